@@ -34,6 +34,7 @@ pub async fn purge(shared: &Shared, service: &Service, request: &ClientHead) -> 
         authority: &request.authority,
         path_and_query: &request.path_and_query,
         headers: &request.headers,
+        hosts: &settings.hosts,
     };
     let (selectors, mode) = match purging::asked(&asked, &settings.key, &settings.policy.tag_headers) {
         Ok(asked) => asked,
@@ -41,7 +42,7 @@ pub async fn purge(shared: &Shared, service: &Service, request: &ClientHead) -> 
             let text = format!(
                 "nothing was purged: {why}. `POST /v1/purge` on the admin listener takes URLs, tags, hosts and prefixes"
             );
-            return Answer::new(StatusCode::UNPROCESSABLE_ENTITY, "purge-not-understood", text);
+            return Answer::new(StatusCode::BAD_REQUEST, "purge-not-understood", text);
         }
     };
     let order = Purge { service: settings.name.clone(), selectors, mode };

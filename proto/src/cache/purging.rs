@@ -10,10 +10,14 @@
 //! | some | `FULLBAN`, `PURGEALL` | the host |
 //! | WordPress plugins | `PURGE /path/.*`, mostly with `X-Purge-Method: regex` | all that begins so |
 //! | Magento | `X-Magento-Tags-Pattern: ((^\|,)tag(,\|$))\|...`, or `.*` | the tags, or the service |
-//! | Varnish's `xkey`, Souin, Drupal, ... | a field with tags | the tags |
+//! | Varnish's `xkey`, Souin, Drupal, ... | a field with tags, or with `a\|b` | the tags |
+//! | FOSHttpCache | `BAN /` with patterns in `X-Cache-Tags`, or in `X-Host` and `X-Url` | tags, hosts, a prefix or a URL |
+
+mod patterns;
 
 use http::{HeaderMap, HeaderName};
 
+use self::patterns::{Path, SPECIAL};
 use super::{
     key::{self, KeyRules},
     tags,
@@ -21,30 +25,31 @@ use super::{
 use crate::purge::{Mode, Purge, Selector};
 
 /// Fields with tags beside those in which the service's origin sends them.
-const TAG_FIELDS: [&str; 9] = [
+const TAG_FIELDS: [&str; 11] = [
     "cache-tag",
     "cache-tags",
     "purge-cache-tags",
     "surrogate-key",
     "x-cache-tags",
+    "x-cache-tags-pattern",
     "x-magento-tags",
+    "x-magento-tags-pattern",
     "xkey",
     "xkey-purge",
     "xkey-softpurge",
 ];
 /// Fields that narrow or widen what is meant, in ways that selectors cannot say.
-const PATTERN_FIELDS: [&str; 8] = [
+const PATTERN_FIELDS: [&str; 7] = [
+    "apiplatform-ban-regex",
     "ban-url",
     "x-ban-host",
     "x-ban-url",
-    "x-content-type",
-    "x-host",
+    "x-pool",
     "x-purge-regex",
-    "x-url",
     "x-url-pattern",
 ];
-/// Characters that mean something in a regular expression, beside the `.`, which names are full of.
-const REGEX: &[char] = &['(', ')', '[', ']', '{', '}', '|', '^', '$', '+', '?', '*', '\\'];
+/// The patterns of a ban by FOSHttpCache.
+const BAN_FIELDS: [&str; 3] = ["x-host", "x-url", "x-content-type"];
 
 /// A request by the method `PURGE` or its like.
 #[derive(Clone, Copy, Debug)]
@@ -57,11 +62,13 @@ pub struct Request<'a> {
     pub path_and_query: &'a str,
     /// Its fields.
     pub headers: &'a HeaderMap,
+    /// The `hosts` of its service.
+    pub hosts: &'a [String],
 }
 
 /// Whether a method asks caches to purge.
 pub fn is_purge(method: &str) -> bool {
-    matches!(method, "PURGE" | "BAN" | "URIBAN" | "FULLBAN" | "PURGEALL")
+    matches!(method, "PURGE" | "BAN" | "URIBAN" | "FULLBAN" | "PURGEALL" | "PURGEKEYS" | "PURGETAGS")
 }
 
 /// What the request means, or why it cannot be carried out. `tag_headers` are those of the service.
@@ -72,13 +79,15 @@ pub fn asked(
 ) -> Result<(Vec<Selector>, Mode), String> {
     let headers = request.headers;
     let is_set = |name: &str| headers.get(name).is_some_and(|value| value == "1");
-    let soft = is_set("soft-purge") || is_set("fastly-soft-purge") || headers.contains_key("xkey-softpurge");
+    // One purge has one mode, and a hard one does all that a soft one promises.
+    let has_soft_keys = headers.contains_key("xkey-softpurge") && !headers.contains_key("xkey-purge");
+    let soft = is_set("soft-purge") || is_set("fastly-soft-purge") || has_soft_keys;
     let selectors = match tagged(headers, tag_headers)? {
         Some(selectors) => selectors,
         None => located(request, rules)?,
     };
     if selectors.len() > Purge::SELECTORS_MAX {
-        return Err(format!("it names more than {} tags", Purge::SELECTORS_MAX));
+        return Err(format!("it names more than {} tags or URLs", Purge::SELECTORS_MAX));
     }
     Ok((selectors, if soft { Mode::Soft } else { Mode::Hard }))
 }
@@ -106,29 +115,90 @@ fn written(of: fn(String) -> Selector, url: String) -> Vec<Selector> {
 
 /// What is named by tags, if any are.
 fn tagged(headers: &HeaderMap, tag_headers: &[HeaderName]) -> Result<Option<Vec<Selector>>, String> {
-    if let Some(pattern) = headers.get("x-magento-tags-pattern") {
-        let selectors = magento(pattern.to_str().unwrap_or_default());
-        return selectors
-            .map(Some)
-            .ok_or_else(|| "this `X-Magento-Tags-Pattern` is not understood".to_owned());
-    }
     let mut fields: Vec<_> = TAG_FIELDS.map(HeaderName::from_static).into();
     fields.extend(tag_headers.iter().filter(|name| !TAG_FIELDS.contains(&name.as_str())).cloned());
-    let Some(name) = fields.iter().find(|name| headers.contains_key(*name)) else { return Ok(None) };
-    let tags = tags::tags(headers, &fields).map_err(|_| format!("`{name}` has too many or too long tags"))?;
-    if tags.is_empty() || tags.iter().any(|tag| tag.contains(REGEX)) {
-        return Err(format!("`{name}` has no tags that are understood"));
+    let mut named = Vec::new();
+    for name in fields {
+        let Some(value) = super::fields::joined(headers, &name) else { continue };
+        let value = String::from_utf8_lossy(&value);
+        let is_pattern = !name.as_str().starts_with("xkey") && value.contains(SPECIAL);
+        if is_pattern && patterns::is_all(&value) {
+            return Ok(Some(vec![Selector::Service]));
+        }
+        let tags = match is_pattern {
+            true => patterns::tags(&value).unwrap_or_default(),
+            false => tags::tags(headers, std::slice::from_ref(&name))
+                .map_err(|_| format!("`{name}` has too many or too long tags"))?,
+        };
+        if tags.is_empty() {
+            return Err(format!("`{name}` is not a list of tags"));
+        }
+        for tag in tags {
+            named.extend(tags::purged_by(&tag).map_err(|why| format!("a tag in `{name}`: {why}"))?);
+        }
     }
-    let tags = tags.iter().filter_map(|tag| tags::purged_by(tag).ok()).flatten();
-    Ok(Some(tags.map(Selector::Tag).collect()))
+    named.sort_unstable();
+    named.dedup();
+    Ok((!named.is_empty()).then(|| named.into_iter().map(Selector::Tag).collect()))
+}
+
+/// What is named by the patterns in [`BAN_FIELDS`].
+fn banned(request: &Request<'_>, rules: &KeyRules) -> Result<Vec<Selector>, String> {
+    let [hosts, path, content_type] = BAN_FIELDS.map(|name| {
+        let pattern = request.headers.get(name)?.to_str().unwrap_or_default();
+        (!patterns::is_all(pattern)).then_some(pattern)
+    });
+    if content_type.is_some() {
+        return Err("objects cannot be purged by `X-Content-Type`".to_owned());
+    }
+    if !request.headers.contains_key("x-url") && request.path_and_query != "/" {
+        return Err("`X-Host` and `X-Content-Type` need the path in `X-Url`".to_owned());
+    }
+    let mut hosts = match (hosts, path) {
+        (None, None) => return Ok(vec![Selector::Service]),
+        (None, Some(_)) => {
+            let listed = request.hosts.iter().map(String::as_str).filter(|host| !host.starts_with('*'));
+            listed.chain([request.authority, host_of(request.authority)]).map(str::to_owned).collect()
+        }
+        (Some(pattern), _) => hosts_of_service(pattern, request.hosts)?,
+    };
+    hosts.sort_unstable();
+    hosts.dedup();
+    let path = path
+        .map(|path| patterns::path(path).ok_or("`X-Url` is neither a path nor the start of one"))
+        .transpose()?;
+    let selectors = hosts.iter().flat_map(|host| match &path {
+        None => vec![Selector::Host(key::normalise_host(host))],
+        Some(Path::Exact(path)) => url(host, path, rules),
+        Some(Path::Prefix(path)) => prefix(host, path, rules),
+    });
+    Ok(selectors.collect())
+}
+
+/// The hosts in a pattern. One of another service is refused, because nothing of it would be purged.
+fn hosts_of_service(pattern: &str, served: &[String]) -> Result<Vec<String>, String> {
+    let hosts = patterns::hosts(&pattern.to_ascii_lowercase()).ok_or("`X-Host` is not a list of hosts")?;
+    let is_served = |host: &str| {
+        served.iter().any(|ours| ours.strip_prefix('*').map_or(ours == host, |suffix| host.ends_with(suffix)))
+    };
+    match hosts.iter().find(|host| !is_served(host_of(host))) {
+        Some(other) => Err(format!("{other:?} in `X-Host` is not a host of the service in `Host`")),
+        None => Ok(hosts),
+    }
 }
 
 /// What is named by host and path.
 fn located(request: &Request<'_>, rules: &KeyRules) -> Result<Vec<Selector>, String> {
-    let Request { method, authority, path_and_query, headers } = *request;
+    let Request { method, authority, path_and_query, headers, .. } = *request;
+    if matches!(method, "PURGEKEYS" | "PURGETAGS") {
+        return Err(format!("{method} needs tags, such as in `xkey-purge` or `X-Cache-Tags`"));
+    }
     let host = host_of(authority);
     if let Some(name) = PATTERN_FIELDS.iter().find(|name| headers.contains_key(**name)) {
-        return Err(format!("the patterns of `{name}` are not understood"));
+        return Err(format!("`{name}` is not understood"));
+    }
+    if BAN_FIELDS.iter().any(|name| headers.contains_key(*name)) {
+        return banned(request, rules);
     }
     if let Some(other) = headers.get("x-purge-host").filter(|other| *other != authority && *other != host) {
         return Err(format!("`X-Purge-Host` says {other:?}, and `Host` {authority:?}"));
@@ -139,7 +209,7 @@ fn located(request: &Request<'_>, rules: &KeyRules) -> Result<Vec<Selector>, Str
     let is_regex =
         headers.get("x-purge-method").is_some_and(|method| method.as_bytes().starts_with(b"regex"));
     let target = if is_regex { path_and_query.trim_end_matches('$') } else { path_and_query };
-    if is_regex && target.strip_suffix(".*").unwrap_or(target).contains(REGEX) {
+    if is_regex && target.strip_suffix(".*").unwrap_or(target).contains(SPECIAL) {
         return Err("of regular expressions only a path with `.*` at its end is understood".to_owned());
     }
     let mut selectors = url(authority, target, rules);
@@ -159,19 +229,6 @@ fn host_of(authority: &str) -> &str {
     }
 }
 
-/// The tags of `((^|,)tag(,|$))|((^|,)other(,|$))`; `.*` is all there is.
-fn magento(pattern: &str) -> Option<Vec<Selector>> {
-    if pattern == ".*" {
-        return Some(vec![Selector::Service]);
-    }
-    let tag = |part: &str| {
-        let tag = part.strip_prefix("((^|,)")?.strip_suffix("(,|$)")?;
-        (!tag.contains(REGEX)).then(|| tags::purged_by(tag).ok())?
-    };
-    let parts: Option<Vec<_>> = pattern.strip_suffix(')')?.split(")|").map(tag).collect();
-    Some(parts?.into_iter().flatten().map(Selector::Tag).collect())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -183,7 +240,13 @@ mod tests {
 
     fn by(method: &str, target: &str, fields: &[(&str, &str)]) -> Result<Vec<Selector>, String> {
         let headers = headers(fields);
-        let request = Request { method, authority: "shop.test", path_and_query: target, headers: &headers };
+        let request = Request {
+            method,
+            authority: "shop.test",
+            path_and_query: target,
+            headers: &headers,
+            hosts: &["shop.test".to_owned(), "*.shop.test".to_owned()],
+        };
         asked(&request, &KeyRules::default(), &tags::FIELDS).map(|(selectors, _)| selectors)
     }
 
@@ -228,6 +291,14 @@ mod tests {
                 tagged(&["cat_p_1", "cms_b"]),
             ),
             ("/", &[("x-magento-tags-pattern", ".*")], vec![Selector::Service]),
+            ("/", &[("cache-tags", "node:1|node_list")], tagged(&["node:1", "node_list"])),
+            ("/", &[("x-cache-tags", r"(^|,)(a\-1|b\|\))(,|$)"), ("x-url", ".*")], tagged(&["a-1", "b|)"])),
+            ("/", &[("x-cache-tags", "(a|b)(,.+)?$")], tagged(&["a", "b"])),
+            ("/", &[("xkey-purge", r"app\post")], tagged(&[r"app\post"])),
+            ("/", &[("x-url", "^/img/.*"), ("x-host", ".*")], vec![prefix("shop.test/img/")]),
+            ("/", &[("x-url", r"^/a\?b$"), ("x-host", r"^(m\.shop\.test)$")], vec![url("m.shop.test/a?b")]),
+            ("/", &[("x-url", ".*"), ("x-host", "Shop.test")], vec![Selector::Host("shop.test".into())]),
+            ("/", &[("x-url", ".*"), ("x-host", ".*")], vec![Selector::Service]),
         ] {
             assert_eq!(purged(target, fields), Ok(selectors), "{target} {fields:?}");
         }
@@ -239,9 +310,16 @@ mod tests {
     fn what_is_not_understood_is_refused() {
         for (target, field) in [
             ("/(a|b)/.*", ("x-purge-method", "regex")),
-            ("/", ("x-url", "/img/.*")),
-            ("/", ("x-cache-tags", "(^|,)(a|b)(,|$)")),
-            ("/", ("x-cache-tags", "(a|b)(,.+)?$")),
+            ("/", ("x-url", r".*\.png$")),
+            ("/", ("x-url", "^/(a|b)")),
+            ("/", ("x-host", "^blog.test$")),
+            ("/a", ("x-host", "shop.test")),
+            ("/", ("x-content-type", "image/png")),
+            ("/", ("x-cache-tags", "(a|b)c")),
+            ("/", ("x-cache-tags", "c(a|b)")),
+            ("/", ("x-cache-tags", r"a\d")),
+            ("/", ("cache-tags", "a|")),
+            ("/", ("x-pool", "web")),
             ("/", ("surrogate-key", " ")),
             ("/", ("x-magento-tags-pattern", "((^|,)cat_p_[0-9]+(,|$))")),
             ("/", ("x-purge-host", "blog.test")),
@@ -254,7 +332,13 @@ mod tests {
     fn a_port_names_the_host_without_it_too() {
         let headers = HeaderMap::new();
         let named = |authority, target| {
-            let request = Request { method: "PURGE", authority, path_and_query: target, headers: &headers };
+            let request = Request {
+                method: "PURGE",
+                authority,
+                path_and_query: target,
+                headers: &headers,
+                hosts: &["shop.test".to_owned(), "*.shop.test".to_owned()],
+            };
             asked(&request, &KeyRules::default(), &tags::FIELDS).map(|(selectors, _)| selectors)
         };
         assert_eq!(named("shop.test:6081", "/a"), Ok(vec![url("shop.test:6081/a"), url("shop.test/a")]));

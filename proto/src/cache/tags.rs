@@ -23,10 +23,23 @@ const X_MAGENTO_TAGS: HeaderName = HeaderName::from_static("x-magento-tags");
 const CACHE_TAGS: HeaderName = HeaderName::from_static("cache-tags");
 /// Akamai.
 const EDGE_CACHE_TAG: HeaderName = HeaderName::from_static("edge-cache-tag");
+/// FOSHttpCache.
+const X_CACHE_TAGS: HeaderName = HeaderName::from_static("x-cache-tags");
+/// Drupal's HTTP purger.
+const PURGE_CACHE_TAGS: HeaderName = HeaderName::from_static("purge-cache-tags");
 
 /// The fields with tags, where the operator names no others.
-pub const FIELDS: [HeaderName; 7] =
-    [SURROGATE_KEY, CACHE_TAG, CACHE_GROUPS, CACHE_TAGS, EDGE_CACHE_TAG, X_MAGENTO_TAGS, XKEY];
+pub const FIELDS: [HeaderName; 9] = [
+    SURROGATE_KEY,
+    CACHE_TAG,
+    CACHE_GROUPS,
+    CACHE_TAGS,
+    EDGE_CACHE_TAG,
+    X_MAGENTO_TAGS,
+    XKEY,
+    X_CACHE_TAGS,
+    PURGE_CACHE_TAGS,
+];
 
 /// A response names more, or longer, tags than are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +51,7 @@ pub struct TagsTooLong;
 /// | --- | --- | --- |
 /// | `Cache-Groups` | a Structured Field (RFC 9875) | |
 /// | `Cache-Tag`, `Cache-Tags` | commas | the words of a tag are tags, too; letter case is ignored |
-/// | `Edge-Cache-Tag`, `X-Magento-Tags` | commas | the words of a tag are tags, too |
+/// | `Edge-Cache-Tag`, `X-Magento-Tags`, `X-Cache-Tags` | commas | the words of a tag are tags, too |
 /// | all others | spaces and commas | |
 pub fn tags(headers: &HeaderMap, fields: &[HeaderName]) -> Result<Vec<String>, TagsTooLong> {
     let mut tags = Tags::default();
@@ -53,7 +66,7 @@ pub fn tags(headers: &HeaderMap, fields: &[HeaderName]) -> Result<Vec<String>, T
         }
         // A phrase that is too long for a tag is a list of words.
         let is_phrase = |text: &&str| {
-            [CACHE_TAG, CACHE_TAGS, EDGE_CACHE_TAG, X_MAGENTO_TAGS].contains(name)
+            [CACHE_TAG, CACHE_TAGS, EDGE_CACHE_TAG, X_MAGENTO_TAGS, X_CACHE_TAGS].contains(name)
                 && text.len() <= TAG_BYTES_MAX
         };
         let is_folded = [CACHE_TAG, CACHE_TAGS].contains(name);
