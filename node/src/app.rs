@@ -16,6 +16,7 @@ mod open_files;
 mod purging;
 mod queueing;
 mod receipts;
+mod records;
 mod reload;
 mod report;
 mod routing;
@@ -64,13 +65,13 @@ use crate::{
     admin::{Admin, AdminState, CommandError, TargetUrl},
     clock::Clock,
     config::{Config, Sources},
-    edge::{self, Edge, EdgeParts, MeshParts, PurgeGuard},
+    edge::{self, Edge, EdgeParts, MeshParts},
     formats,
     front::{self, Certificates, Drained, Front},
     metrics::Metrics,
     output::say,
     store::Store,
-    tokens::{Scope, Tokens},
+    tokens::{IssuedTokens, Tokens},
     trust::Trust,
 };
 
@@ -211,7 +212,7 @@ impl Running {
         let unless_started = stop.clone().drop_guard();
         let doors = Doors::open(config.anycast, config.dns.as_ref(), &tasks)?;
         let (data, shown) = (&config.node.data, Arc::clone(&managed));
-        let ordering = Ordering::open(config.acme, data, clock, shown, secret, doors.names())?;
+        let ordering = Ordering::open(config.acme, data, clock, shown, secret.clone(), doors.names())?;
         let acme = ordering.acme.clone();
 
         let identity = mesh::identity(&config.node, config.mesh.as_ref())?;
@@ -254,6 +255,10 @@ impl Running {
                 witness: mesh.witness.clone(),
             }),
         });
+        let records = records::open(&store, purging.clone(), identity.id, clock);
+        let secret = secret.or_else(|| records::default_secret(&identity, config.mesh.as_ref()));
+        let tokens = Tokens::new(config.admin.tokens).and(IssuedTokens::new(records.clone(), secret));
+        admin.use_tokens(tokens.clone());
 
         let parts_of_mesh = mesh.as_ref().zip(config.mesh.as_ref()).map(|(mesh, settings)| MeshParts {
             view: mesh.gossip.view(),
@@ -267,7 +272,7 @@ impl Running {
             services,
             clock,
             access_log: access_log.clone(),
-            purge_guard: guard(Tokens::new(config.admin.tokens)),
+            purge_guard: records::purge_guard(tokens),
             purger: Arc::new(purging.clone()),
             awaits_certificate: Arc::new(move |host| managed.is_awaited(host)),
             trust: trust.clone(),
@@ -545,13 +550,5 @@ fn propose(purging: Purging) -> services::Propose {
     Arc::new(move |change| {
         let purging = purging.clone();
         Box::pin(async move { purging.change(change).await })
-    })
-}
-
-/// Without tokens nobody may use `PURGE` on the client's listener: who comes from loopback may be a proxy
-/// that passes on a stranger's request.
-fn guard(tokens: Tokens) -> PurgeGuard {
-    Arc::new(move |headers, service| {
-        tokens.authorise(headers, Scope::Purge).is_ok_and(|token| token.covers(service))
     })
 }

@@ -25,6 +25,7 @@ pub mod metrics;
 pub mod origin;
 pub mod output;
 pub mod pem;
+pub mod records;
 pub mod region;
 pub mod secret;
 pub mod store;

@@ -41,8 +41,13 @@ impl ClusterSecret {
         }
         match text.trim() {
             text if text.len() < CHARACTERS_MIN => Err(SecretError::Short),
-            text => Ok(Self(blake3::derive_key("starling cluster secret", text.as_bytes()))),
+            text => Ok(Self::derive(text.as_bytes())),
         }
+    }
+
+    /// The secret that follows from this key material.
+    pub fn derive(material: &[u8]) -> Self {
+        Self(blake3::derive_key("starling cluster secret", material))
     }
 
     /// Seals bytes for `purpose`: none but who knows both reads or makes such.

@@ -3,10 +3,16 @@
 //! A presented token is hashed and compared with every hash in constant time, so that neither the comparison nor the
 //! number of tokens before a match tells anything about them. The tokens themselves are kept only to check what is
 //! signed with them; of a token that is configured by its hash nothing else is known.
+//!
+//! Tokens come from the node's file, or are issued at run time for the whole mesh ([`IssuedTokens`]).
 
-use std::fmt;
+mod issued;
+
+use std::{fmt, sync::Arc};
 
 use http::{HeaderMap, header::AUTHORIZATION};
+
+pub use self::issued::{IssueError, IssuedTokens, PREFIX};
 
 /// One token, as its operator set it.
 #[derive(Clone, Debug)]
@@ -47,14 +53,19 @@ pub enum Scope {
     Purge,
     /// Status, services and metrics.
     Read,
+    /// Upload and delete the files of a service.
+    Upload,
     /// Everything, drain among it.
     Admin,
 }
 
 impl Scope {
+    /// Every scope.
+    pub const ALL: [Self; 4] = [Self::Purge, Self::Read, Self::Upload, Self::Admin];
+
     /// The scope called `text`.
     pub fn parse(text: &str) -> Option<Self> {
-        [Self::Purge, Self::Read, Self::Admin].into_iter().find(|scope| scope.as_str() == text)
+        Self::ALL.into_iter().find(|scope| scope.as_str() == text)
     }
 
     /// Its name in the configuration.
@@ -62,6 +73,7 @@ impl Scope {
         match self {
             Self::Purge => "purge",
             Self::Read => "read",
+            Self::Upload => "upload",
             Self::Admin => "admin",
         }
     }
@@ -81,7 +93,7 @@ pub enum Refusal {
     Scope,
     /// 401: signed by nobody we know.
     #[error(
-        "no token of this name can sign: the id is the `name` of one that is set by `token` or `token_file`"
+        "no token of this name can sign: the id is the name of a token, and `starling tokens` shows which ones can"
     )]
     Signer,
     /// 401: not signed by who it says.
@@ -91,29 +103,47 @@ pub enum Refusal {
 
 /// All tokens of a node.
 #[derive(Clone, Debug, Default)]
-pub struct Tokens(Vec<Token>);
+pub struct Tokens {
+    configured: Vec<Arc<Token>>,
+    issued: Option<IssuedTokens>,
+}
 
 impl Tokens {
     /// These tokens; none means that nobody is authorised by token.
     pub fn new(tokens: Vec<Token>) -> Self {
-        Self(tokens)
+        Self { configured: tokens.into_iter().map(Arc::new).collect(), issued: None }
     }
 
-    /// Whether there are none.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    /// Adds the tokens that are issued at run time.
+    pub fn and(self, issued: IssuedTokens) -> Self {
+        Self { issued: Some(issued), ..self }
+    }
+
+    /// The tokens of the node's file.
+    pub fn configured(&self) -> &[Arc<Token>] {
+        &self.configured
+    }
+
+    /// The tokens that are issued at run time.
+    pub fn issued(&self) -> Option<&IssuedTokens> {
+        self.issued.as_ref()
     }
 
     /// The token that a request presents, if it allows `scope`. Ask [`Token::covers`] for the service.
-    pub fn authorise(&self, headers: &HeaderMap, scope: Scope) -> Result<&Token, Refusal> {
+    pub fn authorise(&self, headers: &HeaderMap, scope: Scope) -> Result<Arc<Token>, Refusal> {
         self.authorise_presented(bearer(headers), scope)
     }
 
     /// The same for a token that came by another field.
-    pub fn authorise_presented(&self, presented: Option<&[u8]>, scope: Scope) -> Result<&Token, Refusal> {
-        let hash = blake3::hash(presented.ok_or(Refusal::Missing)?);
+    pub fn authorise_presented(&self, presented: Option<&[u8]>, scope: Scope) -> Result<Arc<Token>, Refusal> {
+        let presented = presented.ok_or(Refusal::Missing)?;
+        let hash = blake3::hash(presented);
+        let token = self
+            .configured
+            .iter()
+            .fold(None, |found, token| if token.hash == hash { Some(token) } else { found });
         let token =
-            self.0.iter().fold(None, |found, token| if token.hash == hash { Some(token) } else { found });
+            token.cloned().or_else(|| self.issued()?.named_in(presented).filter(|token| token.hash == hash));
         token.ok_or(Refusal::Unknown)?.allowing(scope)
     }
 
@@ -124,9 +154,10 @@ impl Tokens {
         name: &str,
         is_signed_with: impl Fn(&[u8]) -> bool,
         scope: Scope,
-    ) -> Result<&Token, Refusal> {
+    ) -> Result<Arc<Token>, Refusal> {
         let mut refusal = Refusal::Signer;
-        for token in self.0.iter().filter(|token| token.name == name) {
+        let issued = self.issued().and_then(|issued| issued.get(name));
+        for token in self.configured.iter().filter(|token| token.name == name).cloned().chain(issued) {
             let Some(TokenSecret(secret)) = &token.secret else { continue };
             if is_signed_with(secret.as_bytes()) {
                 return token.allowing(scope);
@@ -138,7 +169,7 @@ impl Tokens {
 }
 
 impl Token {
-    fn allowing(&self, scope: Scope) -> Result<&Self, Refusal> {
+    fn allowing(self: Arc<Self>, scope: Scope) -> Result<Arc<Self>, Refusal> {
         let is_allowed = self.scopes.contains(&scope) || self.scopes.contains(&Scope::Admin);
         is_allowed.then_some(self).ok_or(Refusal::Scope)
     }
@@ -180,7 +211,7 @@ mod tests {
     fn a_token_allows_its_scopes_and_admin_allows_all() {
         let tokens = tokens();
         let ci = headers("Bearer secret-of-ci");
-        assert_eq!(tokens.authorise(&ci, Scope::Purge).map(|t| t.name.as_str()), Ok("ci"));
+        assert_eq!(tokens.authorise(&ci, Scope::Purge).unwrap().name, "ci");
         assert_eq!(tokens.authorise(&ci, Scope::Read).err(), Some(Refusal::Scope));
         assert!(tokens.authorise(&headers("bearer secret-of-root"), Scope::Read).is_ok());
         assert!(tokens.authorise(&ci, Scope::Purge).unwrap().covers("shop"));

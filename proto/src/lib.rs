@@ -20,6 +20,7 @@
 //! | [`wire`] | what nodes say to each other, and how it is written |
 
 pub mod cache;
+mod cow_map;
 pub mod fence;
 pub mod group;
 pub mod heat;
@@ -34,6 +35,7 @@ pub mod sim;
 pub mod ticket;
 pub mod wire;
 
+pub use cow_map::CowMap;
 pub use key::Key;
 pub use node::{NodeId, NodeIdError};
 

@@ -71,6 +71,11 @@ impl FromStr for NodeId {
     type Err = NodeIdError;
 
     fn from_str(text: &str) -> Result<Self, NodeIdError> {
+        // Decoding base58 takes quadratic time, and an id has 52 characters.
+        const TEXT_BYTES_MAX: usize = 100;
+        if text.len() > TEXT_BYTES_MAX {
+            return Err(NodeIdError(text.chars().take(TEXT_BYTES_MAX).collect()));
+        }
         let peer: PeerId = text.parse().map_err(|_| NodeIdError(text.to_owned()))?;
         Self::of_peer(&peer)
     }
@@ -79,6 +84,11 @@ impl FromStr for NodeId {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_text_is_refused_without_being_decoded_or_repeated() {
+        assert!("1z".repeat(5_000).parse::<NodeId>().is_err_and(|error| error.to_string().len() < 300));
+    }
 
     #[test]
     fn it_is_the_peer_id_of_its_key() {

@@ -258,7 +258,8 @@ fn check_signature(ticket: &Ticket, cluster: NodeId) -> Result<(), TicketError> 
     }
 }
 
-fn is_name(text: &str) -> bool {
+/// Whether a text may be a name: 1 to 64 letters, digits, `.`, `_` and `-`.
+pub fn is_name(text: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(allowed)
 }

@@ -40,6 +40,7 @@ const NEUTRAL: &[&str] = &[
     "listen",
     "output",
     "pem",
+    "records",
     "secret",
     "synced",
     "text",

@@ -1,19 +1,21 @@
 //! Who may ask the API.
 //!
-//! With tokens, a request needs one with the right scope. Without, the listener is on loopback and whoever
+//! With tokens in the node's file, a request needs one with the right scope. Without, the listener is on loopback and whoever
 //! reaches it may ask; a browser on the same machine reaches it too, on behalf of any web page. So such a
 //! request must name the listener by an IP address, `localhost` or a configured name (a page that rebinds its
 //! own name to 127.0.0.1 does not), and no request may come from a page of another origin.
 
+use std::sync::Arc;
+
 use http::{HeaderMap, StatusCode, header};
 
 use super::{Settings, api::ApiError};
-use crate::tokens::{Refusal, Scope, Token, Tokens};
+use crate::tokens::{PREFIX, Refusal, Scope, Token, Tokens};
 
 /// Decides for each request.
 #[derive(Clone, Debug)]
 pub(super) struct Guard {
-    tokens: Tokens,
+    pub tokens: Tokens,
     hosts: Vec<String>,
 }
 
@@ -26,8 +28,8 @@ pub(super) struct Permit {
 }
 
 impl Guard {
-    pub fn new(settings: &Settings) -> Self {
-        Self { tokens: Tokens::new(settings.tokens.clone()), hosts: settings.hosts.clone() }
+    pub fn new(settings: &Settings, tokens: Tokens) -> Self {
+        Self { tokens, hosts: settings.hosts.clone() }
     }
 
     pub fn check(&self, headers: &HeaderMap, scope: Scope) -> Result<Permit, ApiError> {
@@ -60,16 +62,27 @@ impl Guard {
         self.admit(headers, &[scope], |scope| self.tokens.authorise_signed(name, &is_signed_with, scope))
     }
 
-    /// Whether no token is needed.
-    pub fn is_open(&self) -> bool {
-        self.tokens.is_empty()
+    /// Whether a request needs no token. Issuing a token never closes an open listener, which would lock out its operator. But a
+    /// request that uses an issued token is held to it, so that scopes and revocations act alike on all listeners.
+    pub fn is_open(&self, headers: &HeaderMap) -> bool {
+        let is_issued = |value: &str| {
+            // SigV4 and EdgeGrid carry the name of the token.
+            let signer = ["Credential=", "client_token="].iter().find_map(|label| value.split_once(label));
+            match signer.and_then(|(_, rest)| rest.split(['/', ';']).next()) {
+                Some(name) => self.tokens.issued().is_some_and(|issued| issued.was_issued(name)),
+                None => value.split(' ').any(|word| word.starts_with(PREFIX)),
+            }
+        };
+        let credentials = ["authorization", "x-auth-key", "fastly-key"].into_iter();
+        self.tokens.configured().is_empty()
+            && !credentials.filter_map(|name| headers.get(name)?.to_str().ok()).any(is_issued)
     }
 
-    fn admit<'a>(
+    fn admit(
         &self,
         headers: &HeaderMap,
         scopes: &[Scope],
-        authorise: impl Fn(Scope) -> Result<&'a Token, Refusal>,
+        authorise: impl Fn(Scope) -> Result<Arc<Token>, Refusal>,
     ) -> Result<Permit, ApiError> {
         let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or("");
         if let Some(origin) = headers.get(header::ORIGIN) {
@@ -79,7 +92,7 @@ impl Guard {
                 return Err(ApiError::new(StatusCode::FORBIDDEN, "foreign-origin", message));
             }
         }
-        if self.tokens.is_empty() {
+        if self.is_open(headers) {
             return self.named_well(host).then_some(Permit { holder: None, services: None }).ok_or_else(
                 || {
                     let message = format!("the host {host:?} is not one of `admin.hosts`");

@@ -15,6 +15,7 @@ mod routes;
 mod services;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod vendors;
 
 use std::{
@@ -50,8 +51,13 @@ pub use api::{
 pub use certificates::{CertificateSet, CertificateSource, CertificateStatus, Certificates};
 pub use mesh::{PeerState, PeerStatus, PeersReport, RingNode, RingReport};
 pub use services::{CheckService, ServiceSet, ServiceSource, ServiceStatus};
+pub use tokens::{TokenChange, TokenStatus};
 
-use crate::{clock::Clock, metrics::Metrics, tokens::Token};
+use crate::{
+    clock::Clock,
+    metrics::Metrics,
+    tokens::{Token, Tokens},
+};
 
 /// What it may take until a region's group has let go of a member.
 pub const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -247,6 +253,7 @@ pub struct BindError {
 pub struct Admin {
     listeners: Vec<TcpListener>,
     settings: Settings,
+    tokens: Tokens,
     tls: Option<TlsAcceptor>,
 }
 
@@ -263,7 +270,12 @@ impl Admin {
             .iter()
             .map(|address| bind(address).map_err(|source| BindError { address: *address, source }))
             .collect::<Result<_, _>>()?;
-        Ok(Self { listeners, settings, tls: None })
+        Ok(Self { listeners, tokens: Tokens::new(settings.tokens.clone()), settings, tls: None })
+    }
+
+    /// Checks requests against these tokens instead of those of its settings.
+    pub fn use_tokens(&mut self, tokens: Tokens) {
+        self.tokens = tokens;
     }
 
     /// Speaks TLS with whoever begins it, and with all that are not on this machine.
@@ -279,7 +291,7 @@ impl Admin {
     /// Answers until `stop`, then finishes what is under way, within bounds.
     pub async fn run(self, state: AdminState, stop: CancellationToken) {
         let in_clear = routes::health(state.clone());
-        let router = routes::router(state, &self.settings);
+        let router = routes::router(state, &self.settings, self.tokens);
         let places = Places::default();
         let mut listeners = JoinSet::new();
         for listener in self.listeners {

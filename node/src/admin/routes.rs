@@ -22,7 +22,10 @@ use super::{
     PurgesReport, REMOVE_TIMEOUT, Settings, StatusReport, WarmBody, certificates, guard::Guard, mesh, purge,
     services, vendors,
 };
-use crate::tokens::Scope;
+use crate::{
+    records::RecordError,
+    tokens::{Scope, Tokens},
+};
 
 /// The document at `/v1/openapi.json`.
 pub(crate) const OPENAPI: &str = include_str!("openapi.json");
@@ -76,8 +79,8 @@ pub(super) struct Room {
 
 pub(super) type Answer = Result<Response, ApiError>;
 
-pub(super) fn router(state: AdminState, settings: &Settings) -> Router {
-    let room = Room { state, guard: Arc::new(Guard::new(settings)) };
+pub(super) fn router(state: AdminState, settings: &Settings, tokens: Tokens) -> Router {
+    let room = Room { state, guard: Arc::new(Guard::new(settings, tokens)) };
     let mut router = services::routes().merge(certificates::routes()).merge(vendors::routes());
     for (method, path) in ROUTES {
         let handler = match (method, path) {
@@ -108,6 +111,7 @@ pub(super) fn router(state: AdminState, settings: &Settings) -> Router {
         ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", "see /v1/openapi.json")
     };
     router
+        .merge(super::tokens::routes())
         .fallback(not_found)
         .method_not_allowed_fallback(not_allowed)
         .layer(middleware::from_fn(vendors::in_their_words))
@@ -407,6 +411,18 @@ impl From<CommandError> for ApiError {
             CommandError::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
         };
         Self::new(status, code, error.to_string())
+    }
+}
+
+impl From<RecordError> for ApiError {
+    fn from(error: RecordError) -> Self {
+        match error {
+            RecordError::Refused(why) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", why),
+            RecordError::NoQuorum(why) => CommandError::NoQuorum(why).into(),
+            RecordError::NotDurable(why) => CommandError::NotDurable(why).into(),
+            RecordError::Unknown(why) => CommandError::Unknown(why).into(),
+            RecordError::Unavailable(why) => CommandError::Unavailable(why).into(),
+        }
     }
 }
 

@@ -424,6 +424,7 @@ async fn the_document_describes_every_route_and_no_other() {
         .collect();
     let routed = ROUTES
         .iter()
+        .chain(&super::tokens::ROUTES)
         .chain(&super::services::ROUTES)
         .chain(&super::certificates::ROUTES)
         .chain(&super::vendors::described())

@@ -6,7 +6,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use starling_proto::{
     UnixMs,
     members::View,
-    purge::{Base, Batch, Region, Version},
+    purge::{Batch, Catalog, Region, Version},
 };
 use tokio::{sync::watch, time::timeout};
 
@@ -44,8 +44,8 @@ impl Log for Logs {
         self.store.find(&self.region, key)
     }
 
-    fn base(&self) -> Base {
-        self.store.catalog().borrow().base(&self.region)
+    fn catalog(&self) -> Arc<Catalog> {
+        self.store.catalog().borrow().clone()
     }
 
     fn catch_up(&self, to: Version) -> BoxFuture<'static, ()> {

@@ -397,12 +397,15 @@ fn shields(
     store: &Store,
 ) -> (watch::Receiver<Arc<ShieldRings>>, impl Future<Output = ()> + Send + 'static) {
     let mut catalog = store.catalog();
-    let first = Arc::new(ShieldRings::of(mine.clone(), &catalog.borrow_and_update()));
+    let mut known = Arc::clone(&catalog.borrow_and_update());
+    let first = Arc::new(ShieldRings::of(mine.clone(), &known));
     let (sender, shields) = watch::channel(first);
     let following = async move {
         while catalog.changed().await.is_ok() {
-            let rings = ShieldRings::of(mine.clone(), &catalog.borrow_and_update());
-            sender.send_replace(Arc::new(rings));
+            let before = std::mem::replace(&mut known, Arc::clone(&catalog.borrow_and_update()));
+            if before.shields().ne(known.shields()) {
+                sender.send_replace(Arc::new(ShieldRings::of(mine.clone(), &known)));
+            }
         }
     };
     (shields, following)

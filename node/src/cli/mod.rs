@@ -15,6 +15,7 @@ mod services;
 mod show;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod watch;
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
@@ -32,6 +33,7 @@ pub use self::{
     purge::{PurgeOptions, ReceiptWait, ReceiptsOptions, WaitFor},
     routes::{DrainOptions, RoutesOptions, UndrainOptions},
     services::{ServicesCommand, ServicesOptions},
+    tokens::{TokensCommand, TokensOptions},
     watch::WatchOptions,
 };
 use crate::{
@@ -70,6 +72,8 @@ pub enum Command {
     Ring(RingOptions),
     /// List the services, show one, or change them in all of the mesh
     Services(ServicesOptions),
+    /// List the tokens of the admin API, or create and revoke them for all nodes
+    Tokens(TokensOptions),
     /// List the certificates that clients are shown, or give some to all nodes
     Certificates(CertificatesOptions),
     /// Have a node fetch URLs, so that the first client finds them there
@@ -280,6 +284,7 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
             tell(&options.client, &path, show::ring).await
         }
         Command::Services(options) => services::run(options).await,
+        Command::Tokens(options) => tokens::run(options).await,
         Command::Certificates(options) => certificates::run(options).await,
         Command::Routes(options) => routes::run(options).await,
         Command::Drain(options) => routes::drain(options).await,

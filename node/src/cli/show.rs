@@ -6,6 +6,7 @@ mod purge;
 mod routes;
 mod services;
 mod table;
+mod tokens;
 
 use std::fmt::Write;
 
@@ -17,6 +18,7 @@ pub(super) use self::{
     purge::{receipt, receipts},
     routes::{drain, routes},
     services::{service, service_set, services},
+    tokens::{token_change, tokens},
 };
 use crate::{
     admin::{StatusReport, WarmResult},

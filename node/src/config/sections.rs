@@ -322,7 +322,7 @@ fn token(section: &Section<'_, '_>) -> Option<Token> {
     let plain = section.string("token");
     let file = section.string("token_file");
     let hashed = section.string("token_blake3");
-    let scopes = section.list("scopes", "one of \"purge\", \"read\", \"admin\"", Scope::parse);
+    let scopes = section.list("scopes", "one of \"purge\", \"read\", \"upload\", \"admin\"", Scope::parse);
     let services = section.strings("services").map(|found| values(found.value));
     section.close();
     if name.is_none() {
@@ -339,7 +339,7 @@ fn token(section: &Section<'_, '_>) -> Option<Token> {
     }
     let Some(scopes) = scopes else {
         if !section.is_set("scopes") {
-            section.problem("scopes", "missing: a list of \"purge\", \"read\", \"admin\"");
+            section.problem("scopes", "missing: a list of \"purge\", \"read\", \"upload\", \"admin\"");
         }
         return None;
     };

@@ -165,7 +165,7 @@ impl Machine {
         if is_behind() {
             let _ = tokio::time::timeout(CATCH_UP_MAX, self.log.catch_up(after)).await;
         }
-        let base = is_behind().then(|| self.log.base());
+        let base = is_behind().then(|| self.log.catalog().base(&self.region));
         let since = if base.is_some() { 0 } else { after.index };
         let batch = Batch { region: self.region.clone(), since, after, base, entries };
         self.log.apply(batch).await.map_err(refused)
@@ -270,7 +270,7 @@ impl RaftSnapshotBuilder<Types> for Machine {
         let Applied { last, members } = self.applied.clone();
         let id = last.map_or_else(|| "empty".to_owned(), |last| last.to_string());
         let meta = SnapshotMeta { last_log_id: last, last_membership: members, snapshot_id: id };
-        let base = codec::encode(&self.log.base()).map_err(refused)?;
+        let base = codec::encode(&self.log.catalog().base(&self.region)).map_err(refused)?;
         let Kept { meta, base } = self.keep(Kept { meta, base }, None).await?;
         Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(base)) })
     }

@@ -41,7 +41,7 @@ use parking_lot::Mutex;
 use starling_proto::{
     NodeId, UnixMs,
     members::View,
-    purge::{Base, Batch, Region, Version},
+    purge::{Batch, Catalog, Region, Version},
     wire::{Call, Committed, NotCommitted, Proposal, Reply},
 };
 use tokio::sync::{Semaphore, watch};
@@ -88,8 +88,8 @@ pub trait Log: Send + Sync + 'static {
     fn applied(&self) -> Option<Version>;
     /// The entry of the own region that carries this key, if it is remembered.
     fn find(&self, key: u128) -> Option<(Version, UnixMs)>;
-    /// What the own region's log came to.
-    fn base(&self) -> Base;
+    /// What the logs came to.
+    fn catalog(&self) -> Arc<Catalog>;
     /// Fetches entries of the own region up to `to` from whoever has them, as far as can be done soon.
     fn catch_up(&self, to: Version) -> BoxFuture<'static, ()>;
 }

@@ -12,7 +12,7 @@ use std::{
 use openraft::error::{ClientWriteError, RaftError};
 use starling_proto::{
     NodeId, UnixMs,
-    purge::{Change, EntryId, ServiceChange, Version},
+    purge::{Change, EntryId, Version},
     wire::{Call, Committed, NotCommitted, Proposal, Reply},
 };
 use tokio::{
@@ -28,8 +28,6 @@ use super::{
 };
 use crate::channels::seen;
 
-/// Texts of a change, in bytes.
-const TEXT_BYTES_MAX: usize = 1 << 20;
 /// Who sets a service holds the lock of this key, too, which no proposal has: each sees what the one before it came
 /// to, and together they stay within the bounds of the catalog.
 const CATALOG: u128 = 0;
@@ -58,8 +56,8 @@ impl Member {
         may_forward: bool,
     ) -> Result<Committed, NotCommitted> {
         let text_bytes = proposal.change.text_bytes();
-        if text_bytes > TEXT_BYTES_MAX {
-            let why = format!("{text_bytes} bytes of text are more than {TEXT_BYTES_MAX}");
+        if text_bytes > Change::TEXT_BYTES_MAX {
+            let why = format!("{text_bytes} bytes of text are more than {}", Change::TEXT_BYTES_MAX);
             return Err(NotCommitted::Refused(why));
         }
         if proposal.key == CATALOG {
@@ -196,7 +194,7 @@ impl Member {
         // Purges are forgotten by this time: a proposer whose clock is behind must not have its own forgotten early.
         let at_ms = at_ms.max(self.clock.now_ms());
         let setting = match change {
-            Change::Service(service) => match self.make_room(service, deadline).await {
+            Change::Service(_) | Change::Record(..) => match self.make_room(change, deadline).await {
                 Ok(setting) => Some(setting),
                 Err(tried) => {
                     self.land(key, held);
@@ -235,16 +233,12 @@ impl Member {
         timeout_at(deadline, flight.lock_owned()).await.ok()
     }
 
-    /// Lets one service at a time be set, and none that the catalog has no room for.
-    async fn make_room(
-        &self,
-        service: &ServiceChange,
-        deadline: Instant,
-    ) -> Result<OwnedMutexGuard<()>, Tried> {
+    /// Lets one service or record at a time be set, and none that the catalog has no room for.
+    async fn make_room(&self, change: &Change, deadline: Instant) -> Result<OwnedMutexGuard<()>, Tried> {
         let Some(setting) = self.take_off(CATALOG, deadline).await else {
-            return Err(not("another service is being set"));
+            return Err(not("another change of the catalog is under way"));
         };
-        match self.log.base().room_for(&service.name, service.definition.as_deref()) {
+        match self.log.catalog().admits(change) {
             Ok(()) => Ok(setting),
             Err(why) => {
                 self.land(CATALOG, setting);

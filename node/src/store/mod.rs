@@ -240,6 +240,15 @@ impl Store {
         self.0.purges.catalog()
     }
 
+    /// Makes room in the catalog, durably: see [`Catalog::forget_deletions`].
+    pub async fn forget_deletions(
+        &self,
+        before_ms: UnixMs,
+        keep: impl Fn(&str) -> bool + Send + 'static,
+    ) -> Result<(), StoreError> {
+        self.step(move |purges, index| purges.forget_deletions(index, before_ms, keep)).await
+    }
+
     /// Writes a change to the log of the own region, for a node that stands alone: durable, then applied, when this
     /// returns. With a `key` that is not 0 it is written once, however often it is asked for: the answer is the entry
     /// that was. A log that came from another node is not gone on with; a later life of it is begun. On an error

@@ -278,6 +278,23 @@ impl Purges {
         Ok(gone)
     }
 
+    /// See [`Catalog::forget_deletions`]; blocks.
+    pub fn forget_deletions(
+        &self,
+        index: &Index,
+        before_ms: UnixMs,
+        keep: impl Fn(&str) -> bool,
+    ) -> Result<(), StoreError> {
+        let _writing = self.writing.lock();
+        let before = self.catalog.borrow().clone();
+        let mut after = Catalog::clone(&before);
+        if after.forget_deletions(before_ms, keep) {
+            index.replace_catalog(&before, &after).map_err(StoreError::NotDurable)?;
+            self.catalog.send_replace(Arc::new(after));
+        }
+        Ok(())
+    }
+
     /// Opens an index anew that could not be written, and has it say what is applied here; blocks. Nothing is
     /// applied, swept or read meanwhile. On an error nothing is applied until it is called again and succeeds.
     pub fn reopen(&self, index: &Index) -> Result<(), IndexError> {
@@ -350,9 +367,9 @@ impl Purges {
             floors.set(region.clone(), after);
             floors
         });
-        let catalog = self.catalog_after(advance);
+        let (before, catalog) = (self.catalog.borrow().clone(), self.catalog_after(advance));
         index
-            .advance(advance, &applied, floors.as_ref(), catalog.as_ref())
+            .advance(advance, &applied, floors.as_ref(), catalog.as_ref().map(|after| (&*before, after)))
             .map_err(StoreError::NotDurable)?;
         self.take_in(advance);
         if let Some(catalog) = catalog {

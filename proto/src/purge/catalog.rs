@@ -1,14 +1,17 @@
-//! What the logs came to beside purges: who shields each region, and the services that were set at run time.
+//! What the logs came to beside purges: who shields each region, and the services and records that were set at run time.
 //!
 //! Changes of one region's log come in its order. Services are changed in any region: what was said last by a
 //! hybrid logical clock holds, so that all nodes come to the same, in whatever order the logs reach them
 //! (last-writer-wins register; Kulkarni et al., "Logical Physical Clocks", 2014).
 
+mod table;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Entry, Region, Version};
+use self::table::{Item, SERVICES, Table};
+use super::{Change, Entry, Record, Region, Version};
 use crate::{NodeId, UnixMs};
 
 /// A time of a hybrid logical clock. Times are ordered; no two are the same.
@@ -51,15 +54,30 @@ pub struct Shields(pub Vec<Shield>);
 pub struct Base {
     /// The shields of the region, and the entry that named them.
     pub shields: Option<(Version, Shields)>,
-    /// The services of all regions, deleted ones among them.
+    /// The services and the encoded [`Record`]s of all regions, deleted ones among them.
     pub services: Vec<ServiceChange>,
 }
 
-/// What all logs came to at one node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// What all logs came to at one node. Clones share their memory.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
     shields: BTreeMap<Region, (Version, Shields)>,
-    services: BTreeMap<String, ServiceChange>,
+    /// By kind.
+    tables: BTreeMap<String, Table>,
+    latest: Hlc,
+}
+
+/// How full the catalog is with services, or with the records of one kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Usage<'a> {
+    /// `service`, or the kind of the records.
+    pub kind: &'a str,
+    /// Names, deleted ones included, of at most [`Catalog::NAMES_MAX`].
+    pub names: usize,
+    /// The length of names and values.
+    pub text_bytes: usize,
+    /// The limit of that length.
+    pub text_bytes_max: usize,
 }
 
 impl Hlc {
@@ -76,63 +94,132 @@ impl Hlc {
 impl Base {
     /// The length of the texts in it, in bytes.
     pub fn text_bytes(&self) -> usize {
-        self.services.iter().map(ServiceChange::text_bytes).sum()
-    }
-
-    /// As [`Catalog::room_for`].
-    pub fn room_for(&self, name: &str, definition: Option<&str>) -> Result<(), String> {
-        room_for(self.services.iter(), name, definition)
+        self.services.iter().map(|change| text_bytes(&change.name, change.definition.as_deref())).sum()
     }
 }
 
-impl ServiceChange {
-    fn text_bytes(&self) -> usize {
-        text_bytes(&self.name, self.definition.as_deref())
+impl<'a> Usage<'a> {
+    /// How much of the nearer limit is used.
+    pub fn percent(&self) -> usize {
+        (100 * self.names / Catalog::NAMES_MAX).max(100 * self.text_bytes / self.text_bytes_max)
+    }
+
+    fn of(kind: &'a str, table: Option<&Table>) -> Self {
+        let (names, text_bytes) = table.map_or((0, 0), |table| (table.items.len(), table.text_bytes));
+        match kind {
+            SERVICES => Self { kind: "service", names, text_bytes, text_bytes_max: Catalog::TEXT_BYTES_MAX },
+            _ => Self { kind, names, text_bytes, text_bytes_max: Catalog::RECORDS_BYTES_MAX },
+        }
     }
 }
 
 impl Catalog {
-    /// Names of services, deleted ones among them, beyond which no other is set. What was deleted stays known: a log
-    /// that comes late may still say that it is there.
-    pub const NAMES_MAX: usize = 4_096;
+    /// The most names of services, and of each kind of records. Deleted names count until they are forgotten.
+    pub const NAMES_MAX: usize = 32_768;
 
-    /// Names and definitions, in bytes, beyond which nothing is set that takes more. A [`Base`] goes into one message
-    /// and one snapshot. Regions that do not hear of each other may each come as far.
-    pub const TEXT_BYTES_MAX: usize = 1 << 20;
+    /// Names and definitions of services, in bytes, beyond which nothing is set that takes more. A [`Base`] goes into one
+    /// message and one snapshot. Regions that do not hear of each other may each come as far.
+    pub const TEXT_BYTES_MAX: usize = 4 << 20;
+
+    /// The same limit for the keys and values of each kind of records.
+    pub const RECORDS_BYTES_MAX: usize = 2 << 20;
 
     /// Whether a service may still be set like this. What takes no more than before always may, so that a catalog
     /// that is too large can be made smaller. The error is for people, and names the bound.
     pub fn room_for(&self, name: &str, definition: Option<&str>) -> Result<(), String> {
-        room_for(self.services(), name, definition)
+        self.room_in(SERVICES, name, definition)
+    }
+
+    /// The same for any change.
+    pub fn admits(&self, change: &Change) -> Result<(), String> {
+        match change {
+            Change::Service(change) => self.room_for(&change.name, change.definition.as_deref()),
+            Change::Record(record, _) => self.room_in(&record.kind, &record.key, record.value.as_deref()),
+            Change::Nothing | Change::Purge(_) | Change::Shields(_) => Ok(()),
+        }
+    }
+
+    /// How full it is, kind by kind.
+    pub fn usage(&self) -> impl Iterator<Item = Usage<'_>> {
+        self.tables.iter().map(|(kind, table)| Usage::of(kind, Some(table)))
     }
 
     /// Takes in an entry that has just been applied; answers whether anything is other than before.
     pub fn apply(&mut self, entry: &Entry) -> bool {
         match &entry.change {
             Change::Nothing | Change::Purge(_) => false,
-            Change::Service(change) => self.set(change),
+            Change::Service(change) => self.set(Item::Service(change.clone())),
+            Change::Record(record, _) => self.set(Item::Record(record.clone())),
             Change::Shields(shields) => self.shield(&entry.region, entry.version, shields),
         }
     }
 
     /// Takes in what the entries of `region` that were stepped over came to.
     pub fn adopt(&mut self, region: &Region, base: &Base) -> bool {
-        let mut is_new = false;
-        if let Some((version, shields)) = &base.shields {
-            is_new |= self.shield(region, *version, shields);
+        let has_shields =
+            base.shields.as_ref().is_some_and(|(version, shields)| self.shield(region, *version, shields));
+        self.merge(&base.services) || has_shields
+    }
+
+    /// Merges all that another catalog has [`encoded`](Self::encoded). Returns whether anything changed.
+    pub fn merge(&mut self, encoded: &[ServiceChange]) -> bool {
+        let mut theirs: BTreeMap<String, (Vec<Item>, UnixMs)> = BTreeMap::new();
+        for change in encoded {
+            self.latest = self.latest.max(change.at);
+            if let Some(kind) = Table::decode_horizon(change) {
+                theirs.entry(kind.to_owned()).or_default().1 = change.at.ms;
+            } else {
+                let item = Item::decode(change);
+                theirs.entry(item.kind().to_owned()).or_default().0.push(item);
+            }
         }
-        for change in &base.services {
-            is_new |= self.set(change);
+        let mut is_new = false;
+        for (kind, (items, horizon_ms)) in theirs {
+            is_new |= self.tables.entry(kind).or_default().merge(items, horizon_ms);
+        }
+        is_new
+    }
+
+    /// Forgets deletions from before a time in each kind that is half full, except those of the services to `keep`. The caller
+    /// must have applied every region's changes up to that time. Returns whether anything was forgotten.
+    pub fn forget_deletions(&mut self, before_ms: UnixMs, keep: impl Fn(&str) -> bool) -> bool {
+        let mut is_new = false;
+        for (kind, table) in &mut self.tables {
+            if Usage::of(kind, Some(table)).percent() >= 50 {
+                is_new |= table.forget(before_ms, |name| kind == SERVICES && keep(name));
+                self.latest = self.latest.max(Hlc { ms: table.horizon_ms, ..Hlc::default() });
+            }
         }
         is_new
     }
 
     /// What somebody needs to know who steps over entries of `region`.
     pub fn base(&self, region: &Region) -> Base {
-        Base {
-            shields: self.shields.get(region).cloned(),
-            services: self.services.values().cloned().collect(),
+        let mut services: Vec<_> = self.encoded().collect();
+        services.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+        Base { shields: self.shields.get(region).cloned(), services }
+    }
+
+    /// All services and records, as they are sent and stored.
+    pub fn encoded(&self) -> impl Iterator<Item = ServiceChange> {
+        self.tables.iter().flat_map(|(kind, table)| {
+            table.items.values().map(|item| item.encode()).chain(table.encode_horizon(kind))
+        })
+    }
+
+    /// What to write, and which names to remove, where an earlier state of this catalog is stored.
+    pub fn encoded_since(&self, earlier: &Self) -> (Vec<ServiceChange>, Vec<String>) {
+        let (mut written, mut removed) = (Vec::new(), Vec::new());
+        for (kind, table) in &self.tables {
+            written.extend(table.encode_horizon(kind));
+            for name in self.changed_records(earlier, kind) {
+                match self.item(kind, name) {
+                    Some(item) => written.push(item.encode()),
+                    None => removed.extend(earlier.item(kind, name).map(|item| item.encode().name)),
+                }
+            }
         }
+        (written, removed)
     }
 
     /// The shields of each region, and the entry that named them: their epoch.
@@ -142,26 +229,74 @@ impl Catalog {
 
     /// The services that were set, deleted ones among them, by name.
     pub fn services(&self) -> impl Iterator<Item = &ServiceChange> {
-        self.services.values()
+        let mut all: Vec<_> = self.items(SERVICES).filter_map(Item::service).collect();
+        all.sort_unstable_by_key(|change| change.name.as_str());
+        all.into_iter()
     }
 
     /// The last word on a service.
     pub fn service(&self, name: &str) -> Option<&ServiceChange> {
-        self.services.get(name)
+        self.item(SERVICES, name)?.service()
+    }
+
+    /// The names of the services that were set, deleted or forgotten since an earlier state of this catalog.
+    pub fn changed_services<'a>(&'a self, earlier: &'a Self) -> Vec<&'a str> {
+        self.changed_records(earlier, SERVICES)
+    }
+
+    /// The records of a kind, deleted ones included, in no order.
+    pub fn records<'a>(&'a self, kind: &str) -> impl Iterator<Item = &'a Record> + use<'a> {
+        self.items(kind).filter_map(Item::record)
+    }
+
+    /// The last change of a record, which may be its deletion.
+    pub fn record(&self, kind: &str, key: &str) -> Option<&Record> {
+        self.item(kind, key)?.record()
+    }
+
+    /// The keys of a kind that were set, deleted or forgotten since an earlier state of this catalog.
+    pub fn changed_records<'a>(&'a self, earlier: &'a Self, kind: &str) -> Vec<&'a str> {
+        match (self.tables.get(kind), earlier.tables.get(kind)) {
+            (Some(now), Some(then)) => now.items.diff(&then.items, |one, other| one == other),
+            (Some(only), None) | (None, Some(only)) => only.items.iter().map(|(name, _)| name).collect(),
+            (None, None) => Vec::new(),
+        }
     }
 
     /// The latest time any change carries; the next one is to be after it.
     pub fn latest(&self) -> Hlc {
-        self.services.values().map(|change| change.at).max().unwrap_or_default()
+        self.latest
     }
 
-    fn set(&mut self, change: &ServiceChange) -> bool {
-        let known = self.services.get(&change.name);
-        let is_new = known.is_none_or(|known| known.at < change.at);
-        if is_new {
-            self.services.insert(change.name.clone(), change.clone());
+    fn item(&self, kind: &str, name: &str) -> Option<&Item> {
+        self.tables.get(kind)?.items.get(name).map(|item| &**item)
+    }
+
+    fn items<'a>(&'a self, kind: &str) -> impl Iterator<Item = &'a Item> + use<'a> {
+        self.tables.get(kind).into_iter().flat_map(|table| table.items.values()).map(|item| &**item)
+    }
+
+    fn set(&mut self, item: Item) -> bool {
+        self.latest = self.latest.max(item.at());
+        self.tables.entry(item.kind().to_owned()).or_default().set(item)
+    }
+
+    fn room_in(&self, kind: &str, name: &str, value: Option<&str>) -> Result<(), String> {
+        let (before, after) = (self.item(kind, name).map(Item::text_bytes), text_bytes(name, value));
+        let Usage { kind, names, text_bytes, text_bytes_max } = Usage::of(kind, self.tables.get(kind));
+        if before.is_none() && names >= Self::NAMES_MAX {
+            return Err(format!(
+                "the mesh knows {names} names of {kind}s, recently deleted ones among them, and takes {} at most",
+                Self::NAMES_MAX
+            ));
         }
-        is_new
+        let whole = text_bytes - before.unwrap_or(0) + after;
+        if whole > text_bytes.max(text_bytes_max) {
+            return Err(format!(
+                "with it the {kind}s of the mesh would be {whole} bytes of names and definitions, and {text_bytes_max} are the most"
+            ));
+        }
+        Ok(())
     }
 
     fn shield(&mut self, region: &Region, version: Version, shields: &Shields) -> bool {
@@ -171,36 +306,6 @@ impl Catalog {
         }
         is_new
     }
-}
-
-fn room_for<'a>(
-    services: impl Iterator<Item = &'a ServiceChange>,
-    name: &str,
-    definition: Option<&str>,
-) -> Result<(), String> {
-    let (mut names, mut bytes, mut before) = (0, 0, None);
-    for change in services {
-        names += 1;
-        bytes += change.text_bytes();
-        if change.name == name {
-            before = Some(change.text_bytes());
-        }
-    }
-    if before.is_none() && names >= Catalog::NAMES_MAX {
-        return Err(format!(
-            "the mesh knows {names} names of services, deleted ones among them, and takes {} at most",
-            Catalog::NAMES_MAX
-        ));
-    }
-    let (before, after) = (before.unwrap_or(0), text_bytes(name, definition));
-    let whole = bytes - before + after;
-    if after > before && whole > Catalog::TEXT_BYTES_MAX {
-        return Err(format!(
-            "with it the services of the mesh would be {whole} bytes of names and definitions, and {} are the most",
-            Catalog::TEXT_BYTES_MAX
-        ));
-    }
-    Ok(())
 }
 
 fn text_bytes(name: &str, definition: Option<&str>) -> usize {

@@ -48,21 +48,65 @@ fn a_catalog_takes_so_many_names_and_so_much_text_and_can_always_be_made_smaller
         assert_eq!(many.room_for(&name, Some("")), Ok(()));
         many.apply(&entry(&eu, 0, service(&name, at(1), (number % 2 == 0).then_some(""))));
     }
-    assert!(many.room_for("other", None).is_err_and(|why| why.contains("4096")));
+    assert!(many.room_for("other", None).is_err_and(|why| why.contains("32768")));
     assert_eq!((many.room_for("0", None), many.room_for("1", Some("back"))), (Ok(()), Ok(())));
 
     let mut long = Catalog::default();
     let half = "x".repeat(Catalog::TEXT_BYTES_MAX / 2 - 1);
     long.apply(&entry(&eu, 0, service("a", at(1), Some(&half))));
     assert_eq!(long.room_for("b", Some(&half)), Ok(()), "to the last byte");
-    assert!(long.room_for("b", Some(&format!("{half}x"))).is_err_and(|why| why.contains("1048576")));
+    assert!(long.room_for("b", Some(&format!("{half}x"))).is_err_and(|why| why.contains("4194304")));
     // Another region set it, and did not know of the first.
     long.apply(&entry(&eu, 0, service("b", at(1), Some(&format!("{half}xx")))));
     assert!(long.room_for("c", None).is_err() && long.room_for("a", Some(&format!("{half}x"))).is_err());
     assert_eq!((long.room_for("a", Some(&half)), long.room_for("b", None)), (Ok(()), Ok(())));
     let base = long.base(&eu);
     assert_eq!(base.text_bytes(), Catalog::TEXT_BYTES_MAX + 2);
-    assert_eq!((base.room_for("c", None).is_err(), base.room_for("b", None)), (true, Ok(())));
+}
+
+fn record(kind: &str, key: &str, at: Hlc, value: Option<&str>) -> Change {
+    Change::Record(Record { kind: kind.into(), key: key.into(), at, value: value.map(str::to_owned) }, None)
+}
+
+#[test]
+fn each_kind_has_its_own_keys_and_limits() {
+    let (eu, at) = (Region::new("eu"), Hlc::default());
+    let long = "x".repeat(Catalog::RECORDS_BYTES_MAX - 1);
+    let full = catalog([&entry(&eu, 0, record("bucket", "a", at, Some(&long)))]);
+    assert!(full.admits(&record("bucket", "b", at, Some(""))).is_err_and(|why| why.contains("buckets")));
+    assert_eq!(full.admits(&record("bucket", "a", at, None)), Ok(()));
+    assert_eq!(full.admits(&record("token", "b", at, Some(""))), Ok(()));
+    assert_eq!(
+        (full.record("token", "a"), full.services().count(), full.records("bucket").count()),
+        (None, 0, 1)
+    );
+}
+
+/// Deleted names once counted for ever, so a mesh with short-lived services took no new one in the end.
+#[test]
+fn old_deletions_make_room_and_nothing_deleted_comes_back() {
+    let eu = Region::new("eu");
+    let set = |name: &str, ms, text| entry(&eu, 0, service(name, Hlc { ms, count: 0, node: node(1) }, text));
+    let early = [set("old", 1, Some("kept")), set("2", 2, Some("deleted later"))];
+    let (mut away, mut here) = (catalog(&early), catalog(&early));
+    here.apply(&set("recent", 100, None));
+    assert!(!here.forget_deletions(200, |_| false), "there is room");
+    for number in 2..Catalog::NAMES_MAX {
+        here.apply(&set(&number.to_string(), 10, None));
+    }
+    assert!(here.room_for("new", Some("")).is_err());
+    let full = here.clone();
+    assert!(here.forget_deletions(50, |name| name == "7"));
+    assert_eq!(here.room_for("new", Some("")), Ok(()));
+    assert_eq!(Vec::from_iter(here.services().map(|change| &change.name)), ["7", "old", "recent"]);
+    assert_eq!(here.encoded_since(&full).1.len(), Catalog::NAMES_MAX - 3);
+
+    assert!(!here.apply(&early[1]), "an old log is replayed");
+    assert!(!here.adopt(&eu, &away.base(&eu)), "an old snapshot arrives");
+    let mut new = Catalog::default();
+    assert!(away.adopt(&eu, &here.base(&eu)) && new.adopt(&eu, &here.base(&eu)));
+    assert_eq!((&away, &new), (&here, &here));
+    assert!(here.apply(&set("2", 101, Some("set again"))));
 }
 
 #[test]
@@ -94,7 +138,7 @@ fn the_clock_goes_on_where_its_count_ends() {
 
 /// A log: what each entry changes. A clock that was seen goes on, by a wall clock that may step back.
 fn any_log() -> impl Strategy<Value = Vec<(u8, bool, u64)>> {
-    proptest::collection::vec((0u8..5, any::<bool>(), 0u64..20), 0..10)
+    proptest::collection::vec((0u8..7, any::<bool>(), 0u64..20), 0..10)
 }
 
 /// The entries of a region's log; times are of the region's own node, so no two are the same.
@@ -110,6 +154,7 @@ fn entries(name: &str, log: &[(u8, bool, u64)]) -> Vec<Entry> {
             1 => {
                 Change::Shields(Shields(vec![Shield { node: me, weight: u16::try_from(*now).unwrap_or(1) }]))
             }
+            2 | 3 => record("token", &what.to_string(), clock, (!is_deleted).then_some(name)),
             _ => service(&what.to_string(), clock, (!is_deleted).then_some(name)),
         });
     }

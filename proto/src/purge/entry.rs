@@ -1,10 +1,10 @@
 //! One entry of a region's log: a purge, or another change that every node learns.
 
-use std::fmt;
+use std::{borrow::Cow, fmt};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::{Base, Region, ServiceChange, Shields, Version};
+use super::{Base, Record, Region, ServiceChange, Shields, Version};
 use crate::UnixMs;
 
 /// A change in its place in a region's log.
@@ -24,7 +24,7 @@ pub struct Entry {
 }
 
 /// What an entry changes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Nothing: the log's group needed the place for itself.
     Nothing,
@@ -34,6 +34,44 @@ pub enum Change {
     Service(ServiceChange),
     /// The region's shields are these from now on.
     Shields(Shields),
+    /// A record is set or deleted. The purge applies in the same step, even if a later record has won already.
+    Record(Record, Option<Purge>),
+}
+
+/// A [`Change`] on the wire and on disk. A new variant here would stop the logs of earlier releases: add a kind of [`Record`].
+#[derive(Serialize, Deserialize)]
+enum Encoded<'a> {
+    Nothing,
+    Purge(Cow<'a, Purge>),
+    Service(Cow<'a, ServiceChange>),
+    Shields(Cow<'a, Shields>),
+}
+
+impl Serialize for Change {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let encoded = match self {
+            Self::Nothing => Encoded::Nothing,
+            Self::Purge(purge) => Encoded::Purge(Cow::Borrowed(purge)),
+            Self::Service(change) => Encoded::Service(Cow::Borrowed(change)),
+            Self::Shields(shields) => Encoded::Shields(Cow::Borrowed(shields)),
+            Self::Record(record, purge) => Encoded::Service(Cow::Owned(record.encode(purge.as_ref()))),
+        };
+        encoded.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Change {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(match Encoded::deserialize(deserializer)? {
+            Encoded::Nothing => Self::Nothing,
+            Encoded::Purge(purge) => Self::Purge(purge.into_owned()),
+            Encoded::Service(change) => match Record::decode(&change) {
+                Some((record, purge)) => Self::Record(record, purge),
+                None => Self::Service(change.into_owned()),
+            },
+            Encoded::Shields(shields) => Self::Shields(shields.into_owned()),
+        })
+    }
 }
 
 /// What is purged.
@@ -67,10 +105,10 @@ impl Entry {
         EntryId { region: self.region.clone(), version: self.version }
     }
 
-    /// The purge, if it is one.
+    /// The purge, if it is one or carries one.
     pub fn purge(&self) -> Option<&Purge> {
         match &self.change {
-            Change::Purge(purge) => Some(purge),
+            Change::Purge(purge) | Change::Record(_, Some(purge)) => Some(purge),
             _ => None,
         }
     }
@@ -84,16 +122,22 @@ impl Entry {
 impl Purge {
     /// Selectors in one purge; nodes take no entry with more.
     pub const SELECTORS_MAX: usize = 4_096;
+
+    fn text_bytes(&self) -> usize {
+        self.service.len() + self.selectors.iter().map(Selector::text_bytes).sum::<usize>()
+    }
 }
 
 impl Change {
+    /// The most text that one change may have, in bytes.
+    pub const TEXT_BYTES_MAX: usize = 1 << 20;
+
     /// The length of the texts in it, in bytes.
     pub fn text_bytes(&self) -> usize {
         match self {
             Self::Nothing | Self::Shields(_) => 0,
-            Self::Purge(purge) => {
-                purge.service.len() + purge.selectors.iter().map(Selector::text_bytes).sum::<usize>()
-            }
+            Self::Purge(purge) => purge.text_bytes(),
+            Self::Record(record, purge) => record.text_bytes() + purge.as_ref().map_or(0, Purge::text_bytes),
             Self::Service(change) => change.name.len() + change.definition.as_ref().map_or(0, String::len),
         }
     }

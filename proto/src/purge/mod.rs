@@ -7,12 +7,14 @@
 
 mod catalog;
 mod entry;
+mod record;
 mod replica;
 mod table;
 mod versions;
 
-pub use catalog::{Base, Catalog, Hlc, ServiceChange, Shield, Shields};
+pub use catalog::{Base, Catalog, Hlc, ServiceChange, Shield, Shields, Usage};
 pub use entry::{Batch, Change, Entry, EntryId, EntryIdError, Mode, Purge, Selector};
+pub use record::Record;
 pub use replica::{Input, Output, Replica, ReplicaSettings};
 pub use table::{ApplyError, PurgeTable, Purged, Subject};
 pub use versions::{Region, Stamp, Version, Versions};

@@ -98,6 +98,9 @@ pub struct PurgeTable {
     /// that began anew has one at its beginning, for the end of its former life may never have come here.
     floors: Versions,
     seq: u64,
+    /// Sums over all services, kept here because every purge is checked against their limits.
+    selectors: usize,
+    bytes: usize,
 }
 
 /// The purges of one service, by the kind of their selector.
@@ -150,12 +153,12 @@ impl PurgeTable {
 
     /// The number of selectors in the table.
     pub fn len(&self) -> usize {
-        self.services.values().map(ServiceTable::len).sum()
+        self.selectors
     }
 
     /// The memory that the selectors take, as an estimate.
     pub fn bytes(&self) -> usize {
-        self.services.values().map(|service| service.bytes).sum()
+        self.bytes
     }
 
     /// Whether no purge is remembered.
@@ -229,6 +232,7 @@ impl PurgeTable {
             service.sweep(oldest_ms);
         }
         self.services.retain(|_, service| service.len() > 0);
+        self.recount();
         before - self.len()
     }
 
@@ -242,8 +246,25 @@ impl PurgeTable {
             let Some(service) = self.services.values_mut().max_by_key(|service| service.bytes) else { break };
             let Some((region, upto)) = service.older_half() else { break };
             service.widen(&region, upto);
+            self.recount();
         }
         before.saturating_sub(self.len())
+    }
+
+    /// Whether a selector of a service still has a mark of its own: it is neither too old nor merged.
+    pub fn contains(&self, service: &str, selector: &Selector) -> bool {
+        self.services.get(service).is_some_and(|service| match selector {
+            Selector::Service => !service.whole.0.is_empty(),
+            Selector::Host(host) => service.hosts.contains_key(host),
+            Selector::Url(url) => service.urls.contains_key(url),
+            Selector::Tag(tag) => service.tags.contains_key(tag),
+            Selector::Prefix(prefix) => service.prefixes.contains_key(prefix),
+        })
+    }
+
+    fn recount(&mut self) {
+        self.selectors = self.services.values().map(ServiceTable::len).sum();
+        self.bytes = self.services.values().map(|service| service.bytes).sum();
     }
 
     /// Whether some region's log has begun a new life since the stamp was taken (promise P6).
@@ -263,12 +284,15 @@ impl PurgeTable {
         let service = self.services.entry(service.clone()).or_default();
         let Entry { region, version, at_ms, .. } = entry;
         let mark = Mark { region: region.clone(), mode: *mode, version: *version, at_ms: *at_ms };
+        let (len, bytes) = (service.len(), service.bytes);
         for selector in selectors {
             service.mark(selector, &mark);
             if let Some(selector) = encoded(selector) {
                 service.mark(&selector, &mark);
             }
         }
+        self.selectors += service.len() - len;
+        self.bytes += service.bytes - bytes;
     }
 }
 

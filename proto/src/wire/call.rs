@@ -17,8 +17,10 @@ const ENTRIES_MAX: usize = 4_096;
 const SHIELDS_MAX: usize = 4_096;
 /// Nodes that one message may name.
 const NODES_MAX: usize = 20_000;
-/// Services that one message may tell of.
-const SERVICES_MAX: usize = 20_000;
+/// Services and records that one message may tell of.
+const SERVICES_MAX: usize = 200_000;
+/// A call or a reply has room for a full catalog. Earlier releases read 4 MiB and 20,000 services.
+const BYTES_MAX: usize = 16 << 20;
 
 /// A small question to a peer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -162,7 +164,7 @@ pub struct Receipt {
     pub missing: Vec<NodeId>,
 }
 
-message!(Call, 4 << 20, |call| match call {
+message!(Call, BYTES_MAX, |call| match call {
     Call::Push { batch, relay } => {
         bounded::check("nodes", relay.len(), NODES_MAX)?;
         check(std::slice::from_ref(batch))
@@ -171,7 +173,7 @@ message!(Call, 4 << 20, |call| match call {
     Call::Propose(proposal) => check_change(&proposal.change),
     _ => Ok(()),
 });
-message!(Reply, 4 << 20, |reply| match reply {
+message!(Reply, BYTES_MAX, |reply| match reply {
     Reply::Batches(batches) => check(batches),
     Reply::Reached(nodes) => bounded::check("nodes", nodes.len(), NODES_MAX),
     Reply::Leases(leases) => bounded::check("leases", leases.len(), BATCHES_MAX),
@@ -194,9 +196,11 @@ fn check(batches: &[Batch]) -> Result<(), WireError> {
 
 fn check_change(change: &Change) -> Result<(), WireError> {
     match change {
-        Change::Purge(purge) => bounded::check("selectors", purge.selectors.len(), Purge::SELECTORS_MAX),
+        Change::Purge(purge) | Change::Record(_, Some(purge)) => {
+            bounded::check("selectors", purge.selectors.len(), Purge::SELECTORS_MAX)
+        }
         Change::Shields(shields) => check_shields(shields),
-        Change::Nothing | Change::Service(_) => Ok(()),
+        Change::Nothing | Change::Service(_) | Change::Record(_, None) => Ok(()),
     }
 }
 

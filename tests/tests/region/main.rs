@@ -12,6 +12,7 @@ mod old_content;
 mod old_disk;
 mod receipts;
 mod services;
+mod tokens;
 
 use std::sync::{
     Arc,

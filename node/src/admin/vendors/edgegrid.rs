@@ -43,7 +43,7 @@ struct Signed {
 
 /// What the signer of a request may purge.
 pub(super) fn permit(room: &Room, nonces: &Nonces, head: &Parts, body: &[u8]) -> Result<Permit, ApiError> {
-    if room.guard.is_open() {
+    if room.guard.is_open(&head.headers) {
         return room.guard.check(&head.headers, Scope::Purge);
     }
     let now_ms = room.state.clock.now_ms();

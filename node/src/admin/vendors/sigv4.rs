@@ -27,7 +27,7 @@ struct Signed {
 
 /// What the signer of a request may purge.
 pub(super) fn permit(room: &Room, head: &Parts, body: &[u8]) -> Result<Permit, ApiError> {
-    if room.guard.is_open() {
+    if room.guard.is_open(&head.headers) {
         return room.guard.check(&head.headers, Scope::Purge);
     }
     let signed = Signed::read(head, body, room.state.clock.now_ms())?;

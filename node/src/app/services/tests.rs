@@ -245,13 +245,13 @@ async fn what_the_catalog_has_no_room_for_is_neither_checked_in_nor_proposed() {
     let full = "?".repeat(Catalog::TEXT_BYTES_MAX - "full".len());
     let node = start(catalog(&[("full", 1, Some(&full))]));
     let refused = node.live.check()("shop", SHOP).expect_err("there is no room");
-    assert!(refused.contains("1048576"), "{refused}");
+    assert!(refused.contains("4194304"), "{refused}");
     let propose: Propose =
         Arc::new(|_| Box::pin(async { Err(CommandError::Unavailable("asked".to_owned())) }));
     let setter = node.live.setter(super::tests::node(1), Clock::start(), propose);
     for (name, definition) in [("shop", Some(SHOP)), ("file", None)] {
         let refused = setter.set(name.to_owned(), definition.map(str::to_owned)).await;
-        assert!(matches!(refused, Err(CommandError::Failed(why)) if why.contains("1048576")), "{name}");
+        assert!(matches!(refused, Err(CommandError::Failed(why)) if why.contains("4194304")), "{name}");
     }
     let less = setter.set("full".to_owned(), None).await;
     assert!(matches!(less, Err(CommandError::Unavailable(_))), "what takes less is proposed");

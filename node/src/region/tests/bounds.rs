@@ -27,7 +27,7 @@ async fn services_that_are_set_at_once_stay_within_the_bounds_together() {
     });
     let all = futures_util::future::join_all(sets).await;
     let refused =
-        |one: &&Result<_, _>| matches!(one, Err(NotCommitted::Refused(why)) if why.contains("1048576"));
+        |one: &&Result<_, _>| matches!(one, Err(NotCommitted::Refused(why)) if why.contains("4194304"));
     assert_eq!(all.iter().filter(|one| one.is_ok()).count(), 4, "{all:?}");
     assert_eq!(all.iter().filter(refused).count(), 2, "{all:?}");
     // What is no service goes on, and what takes less.

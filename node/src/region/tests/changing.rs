@@ -127,7 +127,7 @@ async fn a_node_that_reaches_no_peer_forms_no_group_alone_unless_it_is_told_to()
 async fn a_snapshot_that_was_installed_is_not_replaced_by_an_older_one() {
     let dir = tempfile::tempdir().expect("a directory");
     let log: Arc<dyn Log> = Arc::new(Logs(Arc::new(Memory::default())));
-    let base = codec::encode(&log.base()).expect("encoded");
+    let base = codec::encode(&log.catalog().base(&super::world::region())).expect("encoded");
     let disk = Arc::new(Disk::open(dir.path()).expect("opened"));
     let mut machine = Machine::open(disk, log, region()).expect("opened");
     let meta = |index| {

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use starling_proto::{
     NodeId, UnixMs,
     members::{Addresses, Member as Node, Profile, Status, View},
-    purge::{Base, Batch, Catalog, Change, Entry, Mode, Purge, Region, Selector, Version},
+    purge::{Batch, Catalog, Change, Entry, Mode, Purge, Region, Selector, Version},
     ring::Ring,
     ticket::{Claim, Ticket},
     wire::{Call, Committed, NotCommitted, Proposal, Reply},
@@ -126,8 +126,8 @@ impl Log for Logs {
         entries.values().find(|entry| entry.key == key).map(|entry| (entry.version, entry.at_ms))
     }
 
-    fn base(&self) -> Base {
-        self.0.catalog.lock().base(&region())
+    fn catalog(&self) -> Arc<Catalog> {
+        Arc::new(self.0.catalog.lock().clone())
     }
 
     fn catch_up(&self, to: Version) -> BoxFuture<'static, ()> {

@@ -8,7 +8,7 @@
 //! | `own` | the epoch of the log that this node began itself, standing alone |
 //! | `remains` | [`Remains`]: what is left of those that were dropped before their time |
 //! | `shields/` and a region | who shields it, and the entry that named them |
-//! | `service/` and a name | the last word on a service |
+//! | `service/` and a name | the last word on a service, or a record in that form |
 //! | `oldest_segment` | the first segment that may be named |
 //! | `tally` | what the index has to have: see [`recovery`](super::recovery) |
 //!
@@ -18,7 +18,7 @@
 use rocksdb::{Direction, IteratorMode, WriteBatch};
 use starling_proto::{
     UnixMs,
-    purge::{Base, Catalog, Change, Entry, Region, ServiceChange, Shields, Version, Versions},
+    purge::{Base, Catalog, Entry, Region, ServiceChange, Shields, Version, Versions},
 };
 
 use super::{
@@ -105,13 +105,13 @@ impl Index {
 
     /// Makes entries durable, and with them how far the logs are `applied` and what they came to: all of it is on
     /// disk when this returns, or nothing of it is used. `floors` and `catalog` are given where they are other than
-    /// before.
+    /// before, the catalog as it was and as it is.
     pub fn advance(
         &self,
         advance: &Advance<'_>,
         applied: &Versions,
         floors: Option<&Versions>,
-        catalog: Option<&Catalog>,
+        catalog: Option<(&Catalog, &Catalog)>,
     ) -> Result<(), IndexError> {
         let (db, mut batch) = (&*self.db()?, WriteBatch::default());
         for entry in advance.entries {
@@ -125,11 +125,18 @@ impl Index {
         if advance.begins {
             batch.put_cf(db.family(META), OWN, codec::encode(&advance.after.epoch)?);
         }
-        if let Some(catalog) = catalog {
-            put_catalog(db, &mut batch, advance, catalog)?;
+        if let Some((before, after)) = catalog {
+            put_catalog(db, &mut batch, before, after)?;
         }
         let added = advance.entries.len() as u64;
         self.write_tallied(db, batch, true, |entries| entries + added)
+    }
+
+    /// Makes a change of the catalog durable that no entry brought.
+    pub fn replace_catalog(&self, before: &Catalog, after: &Catalog) -> Result<(), IndexError> {
+        let (db, mut batch) = (&*self.db()?, WriteBatch::default());
+        put_catalog(db, &mut batch, before, after)?;
+        self.write_tallied(db, batch, true, |entries| entries)
     }
 
     /// Takes an index into use again that could not be written: opens it anew, and has it say what is applied, no
@@ -290,8 +297,8 @@ fn take_back(db: &Opened, batch: &mut WriteBatch, applied: &Versions) -> Result<
 
 /// Writes what the logs came to.
 pub(super) fn put_known(db: &Opened, batch: &mut WriteBatch, known: &Known<'_>) -> Result<(), IndexError> {
-    for service in known.catalog.services() {
-        put_service(db, batch, service)?;
+    for service in known.catalog.encoded() {
+        put_service(db, batch, &service)?;
     }
     for (region, version, shields) in known.catalog.shields() {
         put_shields(db, batch, region, version, shields)?;
@@ -306,28 +313,24 @@ pub(super) fn put_known(db: &Opened, batch: &mut WriteBatch, known: &Known<'_>) 
     Ok(())
 }
 
-/// Writes what an advance changed in the catalog, as it stands after it.
+/// Writes what changed in the catalog.
 fn put_catalog(
     db: &Opened,
     batch: &mut WriteBatch,
-    advance: &Advance<'_>,
-    catalog: &Catalog,
+    before: &Catalog,
+    after: &Catalog,
 ) -> Result<(), IndexError> {
-    let of_base = advance.base.iter().flat_map(|base| &base.services);
-    let of_entries = advance.entries.iter().filter_map(|entry| match &entry.change {
-        Change::Service(change) => Some(change),
-        _ => None,
-    });
-    for change in of_base.chain(of_entries) {
-        if let Some(last) = catalog.service(&change.name) {
-            put_service(db, batch, last)?;
-        }
+    let (written, removed) = after.encoded_since(before);
+    for name in removed {
+        batch.delete_cf(db.family(META), [SERVICE, name.as_bytes()].concat());
     }
-    let of_region = catalog.shields().find(|(region, ..)| *region == advance.region);
-    match of_region {
-        Some((region, version, shields)) => put_shields(db, batch, region, version, shields),
-        None => Ok(()),
+    written.iter().try_for_each(|change| put_service(db, batch, change))?;
+    if before.shields().eq(after.shields()) {
+        return Ok(());
     }
+    after
+        .shields()
+        .try_for_each(|(region, version, shields)| put_shields(db, batch, region, version, shields))
 }
 
 fn put_service(db: &Opened, batch: &mut WriteBatch, service: &ServiceChange) -> Result<(), IndexError> {
@@ -350,11 +353,8 @@ fn put_shields(
 
 pub(super) fn catalog(db: &Opened) -> Result<Catalog, IndexError> {
     let mut catalog = Catalog::default();
-    for (name, value) in named(db, SERVICE)? {
-        let services = vec![codec::decode::<ServiceChange>(&value)?];
-        // Services are of no region; the name is not looked at.
-        catalog.adopt(&Region::new(&name), &Base { shields: None, services });
-    }
+    let services = named(db, SERVICE)?.into_iter().map(|(_, value)| codec::decode::<ServiceChange>(&value));
+    catalog.merge(&services.collect::<Result<Vec<_>, _>>()?);
     for (name, value) in named(db, SHIELDS)? {
         let shields = Some(codec::decode::<(Version, Shields)>(&value)?);
         catalog.adopt(&Region::new(&name), &Base { shields, services: Vec::new() });

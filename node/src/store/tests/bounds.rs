@@ -60,7 +60,7 @@ async fn a_reply_has_one_base_and_no_more_text_beside_it_than_fits() {
     let (lon, fra) = (open(dirs[0].path()).await, open(dirs[1].path()).await);
     let base = || {
         let mut service = service_at("large", 1);
-        service.definition = Some("x".repeat(Catalog::TEXT_BYTES_MAX - 5));
+        service.definition = Some("x".repeat(Change::TEXT_BYTES_MAX - 5));
         Some(Base { shields: None, services: vec![service] })
     };
     let long = "long".repeat(1 << 15);

@@ -226,7 +226,7 @@ async fn what_was_refused_is_taken_back_when_the_index_is_opened_anew() {
     }
     let floors = versions(&us, after);
     let advance = Advance { region: &us, after, base: base.as_ref(), entries: &entries, begins: true };
-    index.advance(&advance, &applied, Some(&floors), Some(&catalog)).expect("writes");
+    index.advance(&advance, &applied, Some(&floors), Some((&Catalog::default(), &catalog))).expect("writes");
     index.fail(false);
 
     let refused = store.apply(step(2)).await;

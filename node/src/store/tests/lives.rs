@@ -57,6 +57,41 @@ async fn what_a_lone_node_sets_is_in_the_catalog_and_stays_there() {
     assert_eq!(services, [later, service_at("shop", 5)]);
 }
 
+#[tokio::test]
+async fn a_record_and_its_purge_survive_a_restart_and_the_end_of_the_log() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    let store = open(dirs[0].path()).await;
+    put(&store, "page", &content(1, 100)).await;
+    let (at, value) = (service_at("", 1).at, Some("{}".to_owned()));
+    let record = starling_proto::purge::Record { kind: "bucket".into(), key: "site".into(), at, value };
+    let Change::Purge(purge) = purge_url("page") else { unreachable!("it is a purge") };
+    store.write(Change::Record(record.clone(), Some(purge)), 0, NOW).await.expect("writes");
+    let store = reopen(store, dirs[0].path()).await;
+    assert!(find(&store, "page").await.is_none());
+
+    store.0.purges.sweep(&store.0.tiers.index, u64::MAX).expect("drops all entries");
+    let batch = store.missing(Stamp::default()).await.expect("reads").remove(0);
+    assert!(batch.entries.is_empty());
+    let newcomer = open(dirs[1].path()).await;
+    newcomer.apply(batch).await.expect("steps over");
+    let catalog = reopen(newcomer, dirs[1].path()).await.catalog().borrow().clone();
+    assert_eq!((catalog.record("bucket", "site"), catalog.services().count()), (Some(&record), 0));
+}
+
+#[tokio::test]
+async fn forgotten_deletions_stay_forgotten_and_deleted_after_a_restart() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let store = open(dir.path()).await;
+    let mut services: Vec<_> =
+        (0..Catalog::NAMES_MAX).map(|number| service_at(&number.to_string(), 5)).collect();
+    services[1..].iter_mut().for_each(|service| service.definition = None);
+    store.apply(batch_of("eu", 7, 5, Some(Base { shields: None, services }), vec![])).await.expect("applies");
+    store.forget_deletions(10, |_| false).await.expect("writes");
+    let store = reopen(store, dir.path()).await;
+    store.write(Change::Service(service_at("1", 4)), 0, NOW).await.expect("writes");
+    assert_eq!(Vec::from_iter(store.catalog().borrow().services().cloned()), [service_at("0", 5)]);
+}
+
 /// Its entries have another layout, so they are not read; objects without the purges that name them would be purged
 /// content that came back.
 #[tokio::test]

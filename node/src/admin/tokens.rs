@@ -1,0 +1,179 @@
+//! `/v1/tokens`: lists tokens, and issues and revokes them for the whole mesh.
+
+use std::time::Duration;
+
+use axum::{
+    Json, Router,
+    body::Body,
+    extract::{Path, State},
+    response::IntoResponse,
+    routing::{delete, get},
+};
+use http::{HeaderMap, Request, StatusCode, header};
+use serde::{Deserialize, Serialize};
+use starling_proto::{UnixMs, purge::EntryId, ticket::is_name};
+
+use super::{
+    ApiError, Command, ServiceSource, Wait,
+    guard::Permit,
+    routes::{Answer, Room, json},
+};
+use crate::{
+    access_log::timestamp,
+    tokens::{IssueError, IssuedTokens, Scope, Token},
+};
+
+/// Method and path of each route; the test of `openapi.json` reads this list.
+#[cfg(test)]
+pub(super) const ROUTES: [(&str, &str); 3] =
+    [("get", "/v1/tokens"), ("post", "/v1/tokens"), ("delete", "/v1/tokens/{name}")];
+
+/// How long an answer waits for all nodes to apply a change.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
+const SERVICES_MAX: usize = 1_000;
+
+/// A token, without its secret.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct TokenStatus {
+    /// Its name, which is also its access key id.
+    pub name: String,
+    /// What it allows.
+    pub scopes: Vec<String>,
+    /// The services that it is limited to; all if absent.
+    pub services: Option<Vec<String>>,
+    /// Where it is set.
+    pub source: ServiceSource,
+    /// When it was issued (RFC 3339); absent for a token of the file.
+    pub created_at: Option<String>,
+    /// Whether this node can check signatures that are made with it.
+    pub can_sign: bool,
+}
+
+/// The result of issuing or revoking a token.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct TokenChange {
+    /// The token's name.
+    pub name: String,
+    /// A new token. No other answer contains it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+    /// Whether a new token can sign.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub can_sign: Option<bool>,
+    /// The log entry: `region/epoch/index`.
+    pub id: String,
+    /// Whether every node that is not dead has applied it.
+    pub complete: bool,
+    /// The nodes that have not.
+    pub missing: Vec<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NewToken {
+    name: String,
+    scopes: Vec<String>,
+    services: Option<Vec<String>>,
+}
+
+pub(super) fn routes() -> Router<Room> {
+    Router::new().route("/v1/tokens", get(list).post(create)).route("/v1/tokens/{name}", delete(revoke))
+}
+
+async fn list(State(room): State<Room>, headers: HeaderMap) -> Answer {
+    let (_, issued) = authorise(&room, &headers)?;
+    let mut all: Vec<_> = room.guard.tokens.configured().iter().map(|token| status(token, None)).collect();
+    all.extend(issued.list().iter().map(|(token, at_ms)| status(token, Some(*at_ms))));
+    all.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(Json(serde_json::json!({ "tokens": all })).into_response())
+}
+
+async fn create(State(room): State<Room>, request: Request<Body>) -> Answer {
+    let headers = request.headers().clone();
+    authorise(&room, &headers)?;
+    let new: NewToken = json(request).await?;
+    // A caller who was revoked while the body arrived must not get a successor.
+    let (permit, issued) = authorise(&room, &headers)?;
+    let scopes = new.check()?;
+    refuse_configured(&room, &new.name)?;
+    let (token, id) = issued.issue(&new.name, &scopes, new.services).await.map_err(|error| match error {
+        IssueError::Exists => ApiError::new(StatusCode::CONFLICT, "exists", error.to_string()),
+        IssueError::Record(error) => error.into(),
+    })?;
+    tracing::info!(token = new.name, by = permit.holder, ?scopes, "a token was issued");
+    let can_sign = issued.get(&new.name).map(|token| token.secret.is_some());
+    let change = TokenChange { token: Some(token), can_sign, ..applied(&room, new.name, id).await };
+    Ok((StatusCode::CREATED, [(header::CACHE_CONTROL, "no-store")], Json(change)).into_response())
+}
+
+async fn revoke(State(room): State<Room>, Path(name): Path<String>, headers: HeaderMap) -> Answer {
+    let (permit, issued) = authorise(&room, &headers)?;
+    if issued.get(&name).is_none() {
+        refuse_configured(&room, &name)?;
+    }
+    if !issued.was_issued(&name) {
+        return Err(ApiError::new(StatusCode::NOT_FOUND, "not-found", format!("there is no token {name:?}")));
+    }
+    let id = issued.revoke(&name).await?;
+    tracing::info!(token = name, by = permit.holder, "a token was revoked");
+    Ok(Json(applied(&room, name, id).await).into_response())
+}
+
+impl NewToken {
+    /// Returns its scopes if it is valid.
+    fn check(&self) -> Result<Vec<Scope>, ApiError> {
+        if !is_name(&self.name) {
+            return Err(ApiError::field("name", "a name has 1 to 64 letters, digits, `-`, `_` and `.`"));
+        }
+        let named: Option<Vec<_>> = self.scopes.iter().map(|scope| Scope::parse(scope)).collect();
+        let Some(named) = named.filter(|named| !named.is_empty()) else {
+            let all = Scope::ALL.map(Scope::as_str).join(", ");
+            return Err(ApiError::field("scopes", format!("give one or more of {all}")));
+        };
+        if let Some(services) = &self.services {
+            if !(1..=SERVICES_MAX).contains(&services.len()) || !services.iter().all(|name| is_name(name)) {
+                let message = format!("give 1 to {SERVICES_MAX} names of services, or leave it out for all");
+                return Err(ApiError::field("services", message));
+            }
+            if named.contains(&Scope::Admin) {
+                return Err(ApiError::field("services", "the scope admin cannot be limited to services"));
+            }
+        }
+        Ok(Scope::ALL.into_iter().filter(|scope| named.contains(scope)).collect())
+    }
+}
+
+fn authorise<'a>(room: &'a Room, headers: &HeaderMap) -> Result<(Permit, &'a IssuedTokens), ApiError> {
+    let permit = room.guard.check(headers, Scope::Admin)?;
+    permit.demand_all()?;
+    let none = || ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "this node issues no tokens");
+    Ok((permit, room.guard.tokens.issued().ok_or_else(none)?))
+}
+
+fn refuse_configured(room: &Room, name: &str) -> Result<(), ApiError> {
+    if room.guard.tokens.configured().iter().all(|token| token.name != name) {
+        return Ok(());
+    }
+    let message =
+        format!("the token {name:?} is in this node's [[admin.tokens]], and can only be changed there");
+    Err(ApiError::new(StatusCode::CONFLICT, "exists", message))
+}
+
+/// Waits until all nodes have applied a change. It is committed, so a missing receipt is not an error.
+async fn applied(room: &Room, name: String, id: EntryId) -> TokenChange {
+    let ask = |reply| Command::Receipt { id: id.clone(), wait: Wait::Applied, timeout: APPLY_TIMEOUT, reply };
+    let receipt = room.ask(APPLY_TIMEOUT, ask).await.ok().flatten();
+    let (complete, missing) = receipt.map(|receipt| (receipt.complete, receipt.missing)).unwrap_or_default();
+    TokenChange { name, token: None, can_sign: None, id: id.to_string(), complete, missing }
+}
+
+fn status(token: &Token, issued_ms: Option<UnixMs>) -> TokenStatus {
+    TokenStatus {
+        name: token.name.clone(),
+        scopes: token.scopes.iter().map(|scope| scope.as_str().to_owned()).collect(),
+        services: token.services.clone(),
+        source: if issued_ms.is_some() { ServiceSource::Mesh } else { ServiceSource::File },
+        created_at: issued_ms.map(timestamp),
+        can_sign: token.secret.is_some(),
+    }
+}

@@ -1,0 +1,35 @@
+//! Tokens, for people.
+
+use serde_json::Value;
+
+use super::{
+    read,
+    table::{Column, table},
+};
+use crate::admin::{TokenChange, TokenStatus};
+
+/// One row for each token.
+pub(in crate::cli) fn tokens(answer: &Value) -> String {
+    let row = |token: TokenStatus| {
+        [
+            token.name,
+            token.scopes.join(","),
+            token.services.map_or_else(|| "(all)".to_owned(), |services| services.join(",")),
+            if token.can_sign { "yes" } else { "no" }.to_owned(),
+            token.created_at.unwrap_or_else(|| "(in the file)".to_owned()),
+        ]
+    };
+    read(&answer["tokens"], |tokens: Vec<TokenStatus>| {
+        let rows: Vec<_> = tokens.into_iter().map(row).collect();
+        table(["NAME", "SCOPES", "SERVICES", "CAN SIGN", "CREATED"].map(Column::Left), &rows)
+            .trim_end()
+            .to_owned()
+    })
+}
+
+/// A new token stands alone, so that a script can capture it.
+pub(in crate::cli) fn token_change(answer: &Value) -> String {
+    read(answer, |change: TokenChange| {
+        change.token.unwrap_or_else(|| format!("{} is revoked: {}", change.name, change.id))
+    })
+}

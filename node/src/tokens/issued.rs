@@ -1,0 +1,183 @@
+//! Tokens that are issued and revoked at run time, as records of the catalog.
+//!
+//! A token is `stl_<name>_<random>`, so a request leads straight to its record. Nothing is cached: a node refuses a token from the
+//! moment in which it applies the revocation.
+
+use std::{fmt, sync::Arc};
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use serde::{Deserialize, Serialize};
+use starling_proto::{
+    UnixMs,
+    purge::{EntryId, Record},
+};
+
+use super::{Scope, Token, TokenSecret};
+use crate::{
+    records::{RecordError, Records},
+    secret::ClusterSecret,
+};
+
+/// The start of every issued token.
+pub const PREFIX: &str = "stl_";
+const KIND: &str = "token";
+
+/// A cheap handle to the issued tokens of the mesh.
+#[derive(Clone)]
+pub struct IssuedTokens {
+    records: Records,
+    secret: Option<ClusterSecret>,
+    /// Held from the check that a name is free until it is taken.
+    issuing: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// Why no token was issued.
+#[derive(Debug, thiserror::Error)]
+pub enum IssueError {
+    /// The name is taken.
+    #[error("a token of this name exists: revoke it first, or choose another name")]
+    Exists,
+    /// Its record is not known to be committed.
+    #[error(transparent)]
+    Record(#[from] RecordError),
+}
+
+/// The value of a record. A field of a later release may restrict the token, so it makes the token unusable here.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Stored {
+    blake3: String,
+    /// Scopes of later releases are skipped.
+    scopes: Vec<String>,
+    services: Option<Vec<String>>,
+    /// The encrypted token, in base64. Signatures cannot be checked with a hash.
+    sealed: Option<String>,
+}
+
+impl IssuedTokens {
+    /// Without a secret, tokens are stored as hashes only and cannot sign.
+    pub fn new(records: Records, secret: Option<ClusterSecret>) -> Self {
+        Self { records, secret, issuing: Arc::default() }
+    }
+
+    /// Issues a token. Returns its text, and the entry that brings it to all nodes.
+    pub async fn issue(
+        &self,
+        name: &str,
+        scopes: &[Scope],
+        services: Option<Vec<String>>,
+    ) -> Result<(String, EntryId), IssueError> {
+        let _issuing = self.issuing.lock().await;
+        if self.exists(name) {
+            return Err(IssueError::Exists);
+        }
+        let text = format!("{PREFIX}{name}_{:032x}{:016x}", rand::random::<u128>(), rand::random::<u64>());
+        let hash = blake3::hash(text.as_bytes());
+        let sealed = self.secret.as_ref().and_then(|secret| secret.seal(KIND, text.as_bytes()));
+        let stored = Stored {
+            blake3: hash.to_string(),
+            scopes: scopes.iter().map(|scope| scope.as_str().to_owned()).collect(),
+            services,
+            sealed: sealed.map(|sealed| BASE64_STANDARD.encode(sealed)),
+        };
+        let value = serde_json::to_string(&stored).expect("strings and lists are JSON");
+        let id = self.records.set(KIND, name, Some(value), None).await?;
+        // Another node may have issued this name at the same time, and won.
+        self.get(name).filter(|token| token.hash == hash).map(|_| (text, id)).ok_or(IssueError::Exists)
+    }
+
+    /// Revokes a token.
+    pub async fn revoke(&self, name: &str) -> Result<EntryId, RecordError> {
+        self.records.set(KIND, name, None, None).await
+    }
+
+    /// The valid token of this name.
+    pub fn get(&self, name: &str) -> Option<Arc<Token>> {
+        self.read(self.records.catalog().record(KIND, name)?).map(Arc::new)
+    }
+
+    /// Whether a token of this name was issued, even if it is revoked.
+    pub fn was_issued(&self, name: &str) -> bool {
+        self.records.catalog().record(KIND, name).is_some()
+    }
+
+    /// All valid tokens with the times at which they were issued, in no order.
+    pub fn list(&self) -> Vec<(Token, UnixMs)> {
+        self.records
+            .catalog()
+            .records(KIND)
+            .filter_map(|record| Some((self.read(record)?, record.at.ms)))
+            .collect()
+    }
+
+    /// The token that a text claims to be. The caller compares the hashes.
+    pub(super) fn named_in(&self, presented: &[u8]) -> Option<Arc<Token>> {
+        self.get(str::from_utf8(presented).ok()?.strip_prefix(PREFIX)?.rsplit_once('_')?.0)
+    }
+
+    fn exists(&self, name: &str) -> bool {
+        self.records.catalog().record(KIND, name).is_some_and(|record| record.value.is_some())
+    }
+
+    fn read(&self, record: &Record) -> Option<Token> {
+        let stored: Stored = serde_json::from_str(record.value.as_ref()?).ok()?;
+        let open = |sealed: String| {
+            let text = self.secret.as_ref()?.open(KIND, &BASE64_STANDARD.decode(sealed).ok()?)?;
+            String::from_utf8(text).ok().map(TokenSecret)
+        };
+        Some(Token {
+            name: record.key.clone(),
+            hash: blake3::Hash::from_hex(stored.blake3).ok()?,
+            scopes: stored.scopes.iter().filter_map(|scope| Scope::parse(scope)).collect(),
+            services: stored.services,
+            secret: stored.sealed.and_then(open),
+        })
+    }
+}
+
+impl fmt::Debug for IssuedTokens {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("IssuedTokens")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tokens::{Refusal, Tokens};
+
+    #[tokio::test]
+    async fn the_catalog_holds_no_token_and_only_the_right_secret_checks_signatures() {
+        let records = Records::in_memory();
+        let with = |secret: &[u8]| IssuedTokens::new(records.clone(), Some(ClusterSecret::derive(secret)));
+        let (text, _) = with(b"ours").issue("my_ci", &[Scope::Upload], None).await.unwrap();
+        assert!(!format!("{:?}", records.catalog()).contains(&text[text.len() - 32..]));
+        for (secret, refusal) in [(&b"ours"[..], None), (b"other", Some(Refusal::Signer))] {
+            let tokens = Tokens::default().and(with(secret));
+            assert_eq!(
+                tokens.authorise_signed("my_ci", |key| key == text.as_bytes(), Scope::Upload).err(),
+                refusal
+            );
+            assert!(tokens.authorise_presented(Some(text.as_bytes()), Scope::Upload).is_ok());
+            assert_eq!(
+                tokens.authorise_presented(Some(b"stl_my_ci_0"), Scope::Upload).err(),
+                Some(Refusal::Unknown)
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn a_record_of_a_later_release_never_allows_more() {
+        let records = Records::in_memory();
+        let known = format!(r#""blake3":"{}","services":["shop"],"sealed":null"#, blake3::hash(b""));
+        for (rest, scopes) in
+            [(r#"["read","later"]"#, Some(vec![Scope::Read])), (r#"["read"],"until":1"#, None)]
+        {
+            records.set(KIND, "ci", Some(format!(r#"{{{known},"scopes":{rest}}}"#)), None).await.unwrap();
+            assert_eq!(
+                IssuedTokens::new(records.clone(), None).get("ci").map(|token| token.scopes.clone()),
+                scopes
+            );
+        }
+    }
+}
