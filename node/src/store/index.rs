@@ -19,6 +19,7 @@
 
 mod handle;
 mod logs;
+mod marks;
 mod recovery;
 
 use std::path::Path;

@@ -391,6 +391,7 @@ impl Store {
             fills: counters.fills.get(),
             purge_selectors: purges.selectors(),
             purge_bytes: purges.bytes(),
+            purge_table_percent: purges.percent(),
             purge_selectors_merged: purges.merged.get(),
             purge_log_entries: purges.entries(),
             purge_log_entries_dropped: purges.dropped.get(),

@@ -7,7 +7,7 @@
 //! Invariants:
 //! - Of a region's log only the latest life is applied and handed out.
 //! - An entry that was not applied lies below the floor of its region, on disk and in the table.
-//! - An entry that is dropped before its time leaves its [`Remains`] on disk.
+//! - An entry that is dropped before its time leaves marks or [`Remains`] on disk.
 
 use std::sync::{
     Arc,
@@ -18,8 +18,8 @@ use parking_lot::{Mutex, RwLock};
 use starling_proto::{
     UnixMs,
     purge::{
-        Base, Batch, Catalog, Change, Entry, EntryId, PurgeTable, Purged, Region, Stamp, Subject, Version,
-        Versions,
+        Base, Batch, Catalog, Change, Entry, EntryId, PurgeTable, Purged, Region, Selector, Stamp, Subject,
+        Version, Versions,
     },
 };
 use tokio::sync::watch;
@@ -60,6 +60,8 @@ pub(super) struct Purges {
     /// One step is written at a time, in the order of the logs. The epoch of the log that this node began itself.
     writing: Mutex<Option<u64>>,
     remains: Mutex<Remains>,
+    /// Selectors that have left the table since the marks on disk were last compared with it.
+    left_table: Counter,
     pub merged: Counter,
     pub dropped: Counter,
 }
@@ -78,12 +80,18 @@ impl Purges {
         let merged = Counter::default();
         let bytes_max = usize::try_from(settings.memory_bytes_max / MEMORY_PART).unwrap_or(usize::MAX);
         life.applied.iter().for_each(|(region, at)| recent.live_in(region, at.epoch));
-        life.remains.entries().iter().for_each(|entry| table.restore(entry));
+        life.remains.unmarked.entries().into_iter().for_each(|entry| table.restore(entry));
+        index.each_mark(|mark| {
+            table.restore(&mark);
+            merged.add(table.compact(settings.purge_selectors_max, bytes_max) as u64);
+        })?;
         index.each_entry(|entry| {
             table.restore(&entry);
             recent.push(&entry);
             merged.add(table.compact(settings.purge_selectors_max, bytes_max) as u64);
         })?;
+        let left_table = Counter::default();
+        left_table.add(merged.get());
         Ok(Self {
             region: Region::new(&settings.region),
             entries_max: settings.purge_log_entries_max,
@@ -96,6 +104,7 @@ impl Purges {
             recent: RwLock::new(recent),
             writing: Mutex::new(life.own),
             remains: Mutex::new(life.remains.clone()),
+            left_table,
             merged,
             dropped: Counter::default(),
         })
@@ -266,10 +275,18 @@ impl Purges {
         let gone = self.table.write().sweep(oldest_ms);
         let mut remains = self.remains.lock();
         remains.sweep(oldest_ms);
+        let is_in_table = |service: &str, selector: &Selector| self.table.read().contains(service, selector);
+        self.left_table.add(gone as u64);
+        // All marks are read, so this waits until a fair share of them can go.
+        let left = self.left_table.get();
+        if left > self.selectors() / 16 {
+            index.drop_marks(oldest_ms, &mut remains, &is_in_table)?;
+            self.left_table.sub(left);
+        }
         let kept: Vec<_> = self.recent.read().kept().map(|(region, kept)| (region.clone(), kept)).collect();
         for (region, kept) in kept {
             let excess = kept.saturating_sub(self.entries_max);
-            let dropped = index.drop_entries(&region, oldest_ms, excess, &mut remains)?;
+            let dropped = index.drop_entries(&region, oldest_ms, excess, &mut remains, &is_in_table)?;
             if let Some(last) = dropped.last {
                 self.recent.write().dropped(&region, dropped.entries, last);
                 self.dropped.add(dropped.early);
@@ -319,6 +336,12 @@ impl Purges {
     /// The memory that the table takes, as an estimate.
     pub fn bytes(&self) -> u64 {
         self.table.read().bytes() as u64
+    }
+
+    /// How much of its nearer limit the table uses.
+    pub fn percent(&self) -> usize {
+        let table = self.table.read();
+        (100 * table.len() / self.selectors_max.max(1)).max(100 * table.bytes() / self.bytes_max.max(1))
     }
 
     /// Selectors in the table.
@@ -409,7 +432,9 @@ impl Purges {
             // `after` is not before what is applied, and the entries follow it without a gap.
             tracing::error!(%error, "a purge did not follow its predecessor");
         }
-        self.merged.add(table.compact(self.selectors_max, self.bytes_max) as u64);
+        let merged = table.compact(self.selectors_max, self.bytes_max) as u64;
+        self.merged.add(merged);
+        self.left_table.add(merged);
         self.seq.store(table.seq(), Ordering::Release);
     }
 }

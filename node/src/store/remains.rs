@@ -1,47 +1,71 @@
 //! What has to be remembered of entries that were dropped from a log before their time.
 //!
-//! Their purges are remembered as purges of the whole service they are of: that names more objects than they did,
-//! and none less, so nothing that was purged comes back. It costs one entry for each region, life of its log,
-//! service and mode, however many went.
+//! The index keeps a *mark* for each of their selectors, for as long as the purge table has that selector. So a restart purges
+//! what was purged before it, and the marks are bounded as the table is. A selector that the table merged is remembered here, as
+//! a purge of its whole service: that names more objects, and none less.
+//!
+//! Earlier releases do not read marks. For them, every dropped purge is also written as a purge of its whole service.
 
-use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
 use starling_proto::{
     UnixMs,
-    purge::{Change, Entry, Purge, Selector},
+    purge::{Change, Entry, Mode, Purge, Region, Selector},
 };
 
-/// Entries that stand for those that were dropped.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Remains(Vec<Entry>);
+/// Purges of whole services that stand for dropped entries.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Remains {
+    /// For selectors without a mark.
+    pub unmarked: WholeServices,
+    /// For all selectors.
+    pub all: WholeServices,
+}
+
+/// One purge for each region, life of its log, service and mode, however many it stands for.
+#[derive(Clone, Debug, Default)]
+pub(super) struct WholeServices(BTreeMap<(Region, u64, String, bool), Entry>);
 
 impl Remains {
-    /// An entry is about to be dropped.
-    pub fn remember(&mut self, entry: &Entry) {
-        let Some(Purge { service, mode, .. }) = entry.purge() else { return };
-        let stands_for = |other: &&mut Entry| {
-            other.region == entry.region
-                && other.version.epoch == entry.version.epoch
-                && other.purge().is_some_and(|purge| purge.service == *service && purge.mode == *mode)
-        };
-        match self.0.iter_mut().find(stands_for) {
-            Some(other) => {
-                other.version.index = other.version.index.max(entry.version.index);
-                other.at_ms = other.at_ms.max(entry.at_ms);
-            }
-            None => {
-                let whole =
-                    Purge { service: service.clone(), selectors: vec![Selector::Service], mode: *mode };
-                self.0.push(Entry { key: 0, change: Change::Purge(whole), ..entry.clone() });
-            }
-        }
+    /// `noted` is what `all` was when `unmarked` was written. What differs was dropped by an earlier release, without marks.
+    pub fn restore(all: &[Entry], noted: &[Entry], unmarked: &[Entry]) -> Self {
+        let [all, noted, mut unmarked] = [all, noted, unmarked].map(|entries| {
+            let mut whole = WholeServices::default();
+            entries.iter().for_each(|entry| whole.remember(entry));
+            whole
+        });
+        let foreign = all.0.iter().filter(|(key, entry)| noted.0.get(key) != Some(entry));
+        foreign.for_each(|(_, entry)| unmarked.remember(entry));
+        Self { unmarked, all }
     }
 
     /// Forgets those that no object can be older than.
     pub fn sweep(&mut self, oldest_ms: UnixMs) {
-        self.0.retain(|entry| entry.at_ms >= oldest_ms);
+        for whole in [&mut self.unmarked, &mut self.all] {
+            whole.0.retain(|_, entry| entry.at_ms >= oldest_ms);
+        }
+    }
+}
+
+impl WholeServices {
+    /// Covers the purge of an entry.
+    pub fn remember(&mut self, entry: &Entry) {
+        let Some(purge) = entry.purge() else { return };
+        let key =
+            (entry.region.clone(), entry.version.epoch, purge.service.clone(), purge.mode == Mode::Hard);
+        let whole = self.0.entry(key).or_insert_with(|| with_selector(entry, purge, Selector::Service));
+        whole.version = whole.version.max(entry.version);
+        whole.at_ms = whole.at_ms.max(entry.at_ms);
     }
 
-    pub fn entries(&self) -> &[Entry] {
-        &self.0
+    pub fn entries(&self) -> Vec<&Entry> {
+        self.0.values().collect()
     }
+}
+
+/// An entry in the same place whose purge names one selector.
+pub(super) fn with_selector(entry: &Entry, purge: &Purge, selector: Selector) -> Entry {
+    let change =
+        Change::Purge(Purge { service: purge.service.clone(), selectors: vec![selector], mode: purge.mode });
+    Entry { region: entry.region.clone(), key: 0, change, ..*entry }
 }

@@ -106,6 +106,8 @@ pub struct Stats {
     pub purge_selectors: u64,
     /// The memory that the purge table takes, estimated.
     pub purge_bytes: u64,
+    /// How much of its nearer limit the purge table uses.
+    pub purge_table_percent: usize,
     /// Selectors that became purges of their whole service, because the table was full.
     pub purge_selectors_merged: u64,
     /// Entries kept of all regions' logs.

@@ -6,7 +6,7 @@
 //! | `applied` | [`Versions`]: how far each log is applied |
 //! | `floors` | [`Versions`]: up to where entries of a log were stepped over |
 //! | `own` | the epoch of the log that this node began itself, standing alone |
-//! | `remains` | [`Remains`]: what is left of those that were dropped before their time |
+//! | `remains`, `unmarked`, `mark/` | what is left of those that were dropped before their time: see [`marks`](super::marks) |
 //! | `shields/` and a region | who shields it, and the entry that named them |
 //! | `service/` and a name | the last word on a service, or a record in that form |
 //! | `oldest_segment` | the first segment that may be named |
@@ -24,6 +24,7 @@ use starling_proto::{
 use super::{
     super::{codec, errors::IndexError, remains::Remains},
     FAMILIES, Index, META, OLDEST_SEGMENT, Opened, PURGES, handle,
+    marks::{IsInTable, NewMarks, put_remains},
     recovery::Tally,
 };
 
@@ -31,7 +32,6 @@ pub(super) const LIFE: &[u8] = b"life";
 pub(super) const APPLIED: &[u8] = b"applied";
 pub(super) const FLOORS: &[u8] = b"floors";
 pub(super) const OWN: &[u8] = b"own";
-pub(super) const REMAINS: &[u8] = b"remains";
 pub(super) const TALLY: &[u8] = b"tally";
 const SHIELDS: &[u8] = b"shields/";
 const SERVICE: &[u8] = b"service/";
@@ -207,9 +207,10 @@ impl Index {
         oldest_ms: UnixMs,
         excess: u64,
         remains: &mut Remains,
+        is_in_table: IsInTable<'_>,
     ) -> Result<Dropped, IndexError> {
         let (db, first) = (&*self.db()?, region_name(region));
-        let mut dropped = Dropped::default();
+        let (mut dropped, mut marks) = (Dropped::default(), NewMarks::default());
         // Entries without a time that follow those: they are as old as what comes after them.
         let mut undated = 0;
         let mut end = None;
@@ -229,7 +230,7 @@ impl Index {
                 }
             } else if entry.at_ms >= oldest_ms {
                 dropped.early += 1;
-                remains.remember(&entry);
+                marks.add(&entry, remains, is_in_table)?;
             }
             dropped.entries += undated + 1;
             undated = 0;
@@ -240,7 +241,8 @@ impl Index {
         if let Some(end) = end {
             let mut batch = WriteBatch::default();
             batch.delete_range_cf(db.family(PURGES), first, end);
-            batch.put_cf(db.family(META), REMAINS, codec::encode(&*remains)?);
+            marks.put(db, &mut batch);
+            put_remains(db, &mut batch, remains)?;
             self.write_tallied(db, batch, false, |entries| entries.saturating_sub(dropped.entries))?;
         }
         Ok(dropped)
@@ -309,8 +311,7 @@ pub(super) fn put_known(db: &Opened, batch: &mut WriteBatch, known: &Known<'_>) 
     }
     batch.put_cf(db.family(META), APPLIED, codec::encode(known.applied)?);
     batch.put_cf(db.family(META), FLOORS, codec::encode(known.floors)?);
-    batch.put_cf(db.family(META), REMAINS, codec::encode(known.remains)?);
-    Ok(())
+    put_remains(db, batch, known.remains)
 }
 
 /// Writes what changed in the catalog.

@@ -25,7 +25,7 @@ use super::{
     },
     Index, Known, Life, META, OBJECTS, OLDEST_SEGMENT, Opened, SEGMENTS,
     handle::{self, Handle},
-    logs::{APPLIED, FLOORS, LIFE, OWN, PAST_ALL, REMAINS, TALLY, catalog, meta, put_known},
+    logs::{APPLIED, FLOORS, LIFE, OWN, PAST_ALL, TALLY, catalog, meta, put_known},
 };
 use crate::synced::{SyncedWrites, is_manifest_cut};
 
@@ -175,7 +175,7 @@ fn life(db: &Opened) -> Result<Life, IndexError> {
         floors: meta(db, FLOORS)?.unwrap_or_default(),
         own: meta(db, OWN)?,
         catalog: catalog(db)?,
-        remains: meta(db, REMAINS)?.unwrap_or_default(),
+        remains: super::marks::remains(db)?,
         oldest_segment: meta(db, OLDEST_SEGMENT)?.unwrap_or_default(),
     })
 }

@@ -31,9 +31,10 @@ async fn a_log_that_is_too_long_loses_its_beginning_and_what_it_purged_stays_pur
     store.close().await;
     drop(store);
     let store = Store::open(bounded(), NOW).await.expect("opens");
-    assert_eq!((store.stats().purge_log_entries, store.stats().purge_selectors), (10, 11));
+    assert_eq!((store.stats().purge_log_entries, store.stats().purge_selectors), (10, 25));
     assert!(find(&store, "0").await.is_none(), "its purge is not kept, and holds");
-    for text in ["other", "new"] {
+    // A restart once made the dropped purges a purge of the whole service.
+    for text in ["unnamed", "other", "new"] {
         let found = find(&store, text).await.expect("no purge names it");
         assert_eq!(store.purged(&found), Purged::No, "{text}");
     }
@@ -45,6 +46,46 @@ async fn a_log_that_is_too_long_loses_its_beginning_and_what_it_purged_stays_pur
     drop(store);
     let store = Store::open(bounded(), NOW + kept_for + 1).await.expect("opens");
     assert_eq!(store.stats().purge_selectors, 0, "no object is so old");
+}
+
+#[tokio::test]
+async fn marks_of_dropped_purges_are_bounded_like_the_table_and_lose_no_purge() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let bounded = || Settings { purge_log_entries_max: 2, purge_selectors_max: 20, ..settings(dir.path()) };
+    let store = Store::open(bounded(), NOW).await.expect("opens");
+    let mut stamps = Vec::new();
+    for number in 0..100 {
+        stamps.push(store.stamp());
+        store.write(purge_url(&number.to_string()), 0, NOW).await.expect("purges");
+        // First the table merges selectors that have marks, then ones that are still in the log.
+        if number < 50 || number == 99 {
+            store.0.purges.sweep(&store.0.tiers.index, 0).expect("sweeps");
+        }
+    }
+    let mut marks = 0;
+    store.0.tiers.index.each_mark(|_| marks += 1).expect("reads");
+    assert!((1..=20).contains(&marks), "{marks}");
+    let store = reopen(store, dir.path()).await;
+    for (number, stamp) in stamps.iter().enumerate() {
+        let subject = Subject { service: "default", url: &format!("example.org/{number}"), tags: &[] };
+        assert_eq!(store.purged_subject(subject, stamp), Purged::Hard, "{number}");
+    }
+}
+
+/// An earlier release drops entries without writing marks, also after a rollback.
+#[tokio::test]
+async fn what_an_earlier_release_dropped_purges_its_whole_service() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let store =
+        Store::open(Settings { purge_log_entries_max: 0, ..settings(dir.path()) }, NOW).await.expect("opens");
+    put(&store, "unnamed", &content(1, 100)).await;
+    store.write(purge_url("a"), 0, NOW).await.expect("purges");
+    store.0.purges.sweep(&store.0.tiers.index, 0).expect("sweeps");
+    let entry = store.write(purge_url("b"), 0, NOW).await.expect("purges");
+    let whole =
+        crate::store::remains::with_selector(&entry, entry.purge().expect("a purge"), Selector::Service);
+    store.0.tiers.index.put_meta_raw("remains", &codec::encode(&vec![whole]).expect("encodes"));
+    assert!(find(&reopen(store, dir.path()).await, "unnamed").await.is_none());
 }
 
 async fn assert_the_first_15_are_left_out(store: &Store) {

@@ -1,0 +1,119 @@
+//! The marks of purges that were dropped from their log, and their [`Remains`], in `meta`.
+//!
+//! | name | value |
+//! | --- | --- |
+//! | `mark/` and a hash | the last dropped purge of one selector, region, epoch and mode, as an [`Entry`] |
+//! | `remains` | [`Remains::all`], which earlier releases read and write too |
+//! | `unmarked` | a copy of that, and [`Remains::unmarked`] |
+
+use std::collections::HashMap;
+
+use rocksdb::{Direction, IteratorMode, WriteBatch};
+use starling_proto::{
+    UnixMs,
+    purge::{Entry, Selector},
+};
+
+use super::{
+    super::{
+        codec,
+        errors::IndexError,
+        remains::{Remains, with_selector},
+    },
+    Index, META, Opened,
+    logs::meta,
+};
+
+const MARK: &[u8] = b"mark/";
+const REMAINS: &[u8] = b"remains";
+const UNMARKED: &[u8] = b"unmarked";
+
+/// Whether the purge table has a selector of a service.
+pub(super) type IsInTable<'a> = &'a dyn Fn(&str, &Selector) -> bool;
+
+/// Marks that are yet to be written, by name.
+#[derive(Default)]
+pub(super) struct NewMarks(HashMap<Vec<u8>, Vec<u8>>);
+
+impl NewMarks {
+    /// Takes in an entry that is dropped early. Entries come in the order of their log.
+    pub fn add(
+        &mut self,
+        entry: &Entry,
+        remains: &mut Remains,
+        is_in_table: IsInTable<'_>,
+    ) -> Result<(), IndexError> {
+        let Some(purge) = entry.purge() else { return Ok(()) };
+        remains.all.remember(entry);
+        for selector in &purge.selectors {
+            if is_in_table(&purge.service, selector) {
+                let mark = with_selector(entry, purge, selector.clone());
+                let hash = blake3::hash(&codec::encode(&(&mark.region, mark.version.epoch, &mark.change))?);
+                self.0.insert([MARK, hash.as_bytes()].concat(), codec::encode(&mark)?);
+            } else {
+                remains.unmarked.remember(entry);
+            }
+        }
+        Ok(())
+    }
+
+    pub fn put(self, db: &Opened, batch: &mut WriteBatch) {
+        self.0.into_iter().for_each(|(name, mark)| batch.put_cf(db.family(META), name, mark));
+    }
+}
+
+impl Index {
+    /// All marks, in no order.
+    pub fn each_mark(&self, mut take: impl FnMut(Entry)) -> Result<(), IndexError> {
+        each(&*self.db()?, |_, mark| take(mark))
+    }
+
+    /// Drops the marks that are too old, and those whose selectors the table has merged, which go into `remains`.
+    pub fn drop_marks(
+        &self,
+        oldest_ms: UnixMs,
+        remains: &mut Remains,
+        is_in_table: IsInTable<'_>,
+    ) -> Result<(), IndexError> {
+        let (db, mut batch) = (&*self.db()?, WriteBatch::default());
+        each(db, |name, mark| {
+            let Some(purge) = mark.purge() else { return };
+            if mark.at_ms >= oldest_ms {
+                if purge.selectors.iter().all(|selector| is_in_table(&purge.service, selector)) {
+                    return;
+                }
+                remains.unmarked.remember(&mark);
+            }
+            batch.delete_cf(db.family(META), name);
+        })?;
+        if batch.is_empty() {
+            return Ok(());
+        }
+        put_remains(db, &mut batch, remains)?;
+        self.write_tallied(db, batch, false, |entries| entries)
+    }
+}
+
+pub(super) fn put_remains(db: &Opened, batch: &mut WriteBatch, remains: &Remains) -> Result<(), IndexError> {
+    let all = remains.all.entries();
+    batch.put_cf(db.family(META), REMAINS, codec::encode(&all)?);
+    batch.put_cf(db.family(META), UNMARKED, codec::encode(&(all, remains.unmarked.entries()))?);
+    Ok(())
+}
+
+pub(super) fn remains(db: &Opened) -> Result<Remains, IndexError> {
+    let all: Vec<Entry> = meta(db, REMAINS)?.unwrap_or_default();
+    let (noted, unmarked): (Vec<Entry>, Vec<Entry>) = meta(db, UNMARKED)?.unwrap_or_default();
+    Ok(Remains::restore(&all, &noted, &unmarked))
+}
+
+fn each(db: &Opened, mut take: impl FnMut(&[u8], Entry)) -> Result<(), IndexError> {
+    for item in db.iterator_cf(db.family(META), IteratorMode::From(MARK, Direction::Forward)) {
+        let (name, value) = item?;
+        if !name.starts_with(MARK) {
+            break;
+        }
+        take(&name, codec::decode(&value)?);
+    }
+    Ok(())
+}
