@@ -10,6 +10,7 @@ mod certificates;
 mod commands;
 mod exposition;
 mod fence;
+mod limits;
 mod logs;
 mod mesh;
 mod open_files;
@@ -278,6 +279,9 @@ impl Running {
             trust: trust.clone(),
             mesh: parts_of_mesh,
         });
+        let forget =
+            limits::forget_deletions(store.clone(), live.of_file(), trust.clone(), clock, lifetime_max_ms);
+        tasks.spawn(stop.child_token().run_until_cancelled_owned(forget));
         let (draining, is_draining) = watch::channel(false);
         let (ending, is_ending) = watch::channel(false);
         let (queueing, routes) = (Queueing::default(), Arc::<OnceLock<_>>::default());

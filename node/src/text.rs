@@ -6,9 +6,12 @@ use std::{
     path::Path,
 };
 
+/// No text is longer, so that a wrong file or a device cannot fill the memory.
+const BYTES_MAX: u64 = 64 << 20;
+
 /// What a file says.
 pub fn read(file: &Path) -> io::Result<String> {
-    decode(fs::read(file)?).ok_or_else(no_text)
+    read_from(fs::File::open(file)?)
 }
 
 /// What a file says, or standard input where the file is `-`.
@@ -16,8 +19,17 @@ pub fn read_or_input(file: &Path) -> io::Result<String> {
     if file.as_os_str() != "-" {
         return read(file);
     }
+    read_from(io::stdin())
+}
+
+fn read_from(source: impl Read) -> io::Result<String> {
     let mut bytes = Vec::new();
-    io::stdin().read_to_end(&mut bytes)?;
+    if source.take(BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > BYTES_MAX {
+        return Err(io::Error::new(
+            io::ErrorKind::FileTooLarge,
+            format!("it is larger than {} MiB", BYTES_MAX >> 20),
+        ));
+    }
     decode(bytes).ok_or_else(no_text)
 }
 

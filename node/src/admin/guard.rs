@@ -5,11 +5,11 @@
 //! request must name the listener by an IP address, `localhost` or a configured name (a page that rebinds its
 //! own name to 127.0.0.1 does not), and no request may come from a page of another origin.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use http::{HeaderMap, StatusCode, header};
 
-use super::{Settings, api::ApiError};
+use super::{ServiceView, ServiceViews, Settings, api::ApiError};
 use crate::tokens::{PREFIX, Refusal, Scope, Token, Tokens};
 
 /// Decides for each request.
@@ -130,6 +130,16 @@ impl Permit {
     /// Whether `service` may be touched.
     pub fn covers(&self, service: &str) -> bool {
         self.services.as_ref().is_none_or(|services| services.iter().any(|name| name == service))
+    }
+
+    /// The services that may be touched, by name.
+    pub fn covered<'a>(&self, services: &'a ServiceViews) -> Vec<&'a ServiceView> {
+        match &self.services {
+            None => services.sorted().collect(),
+            Some(names) => {
+                BTreeSet::from_iter(names).into_iter().filter_map(|name| services.get(name)).collect()
+            }
+        }
     }
 
     /// Fails unless `service` may be touched.

@@ -17,6 +17,7 @@ mod services;
 mod tests;
 mod tokens;
 mod vendors;
+mod views;
 
 use std::{
     io,
@@ -52,6 +53,7 @@ pub use certificates::{CertificateSet, CertificateSource, CertificateStatus, Cer
 pub use mesh::{PeerState, PeerStatus, PeersReport, RingNode, RingReport};
 pub use services::{CheckService, ServiceSet, ServiceSource, ServiceStatus};
 pub use tokens::{TokenChange, TokenStatus};
+pub use views::ServiceViews;
 
 use crate::{
     clock::Clock,
@@ -222,7 +224,7 @@ pub struct AdminState {
     /// The status of now; cheap, never blocks.
     pub status: Arc<dyn Fn() -> StatusReport + Send + Sync>,
     /// The services of now.
-    pub services: watch::Receiver<Arc<Vec<ServiceView>>>,
+    pub services: watch::Receiver<Arc<ServiceViews>>,
     /// Says whether a service may be set.
     pub check: CheckService,
     /// The mesh as the node sees it now; a node that stands alone sees itself.

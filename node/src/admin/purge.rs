@@ -12,7 +12,7 @@ use starling_proto::{
     purge::{Change, EntryId, Mode, Purge, Selector},
 };
 
-use super::{ApiError, PurgeBody, PurgeRequest, ServiceView, Wait, guard::Permit};
+use super::{ApiError, PurgeBody, PurgeRequest, ServiceView, ServiceViews, Wait, guard::Permit};
 
 use names::{host_name, split};
 
@@ -31,7 +31,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// not named to it.
 pub(super) fn request(
     body: &PurgeBody,
-    services: &[ServiceView],
+    services: &ServiceViews,
     permit: &Permit,
 ) -> Result<PurgeRequest, ApiError> {
     let count = body.urls.len() + body.tags.len() + body.hosts.len() + body.prefixes.len();
@@ -214,15 +214,17 @@ pub(super) fn id(text: &str) -> Result<EntryId, ApiError> {
 /// touched, else `default`.
 fn service_of<'a>(
     body: &PurgeBody,
-    services: &'a [ServiceView],
+    services: &'a ServiceViews,
     permit: &Permit,
 ) -> Result<&'a ServiceView, ApiError> {
-    let covered: Vec<&ServiceView> = services.iter().filter(|service| permit.covers(&service.name)).collect();
     if let Some(name) = &body.service {
         // Before it is looked up: whether there is such a service is told to those it is for.
         permit.demand(name)?;
-        return covered.iter().copied().find(|service| service.name == *name).ok_or_else(|| {
-            ApiError::field("service", format!("there is no service {name:?}: {}", names(&covered)))
+        return services.get(name).ok_or_else(|| {
+            ApiError::field(
+                "service",
+                format!("there is no service {name:?}: {}", names(&permit.covered(services))),
+            )
         });
     }
     let named = [("urls", &body.urls), ("prefixes", &body.prefixes), ("hosts", &body.hosts)];
@@ -233,10 +235,10 @@ fn service_of<'a>(
         let (authority, _) = split(url).map_err(|why| ApiError::field(format!("{list}[{number}]"), why))?;
         let host = host_name(&authority);
         // Among all: a request for this host is served by the best of all, and not by the best of these.
-        let Some(service) = service_for_host(&host, services) else {
+        let Some(service) = services.for_host(&host) else {
             return Err(ApiError::field(
                 "service",
-                format!("no service has the host {host:?}: {}", names(&covered)),
+                format!("no service has the host {host:?}: {}", names(&permit.covered(services))),
             ));
         };
         if !permit.covers(&service.name) {
@@ -249,30 +251,26 @@ fn service_of<'a>(
         }
         found = Some(service);
     }
-    let only = || if let [only] = covered[..] { Some(only) } else { None };
-    found
-        .or_else(only)
-        .or_else(|| covered.iter().copied().find(|s| s.name == "default"))
-        .ok_or_else(|| ApiError::field("service", format!("which service is meant? {}", names(&covered))))
-}
-
-/// An exact host wins over `*.parent`, the longest parent over shorter ones, and these over `*`.
-pub(super) fn service_for_host<'a>(host: &str, services: &'a [ServiceView]) -> Option<&'a ServiceView> {
-    let rank = |pattern: &str| match pattern.strip_prefix('*') {
-        None if pattern == host => Some(usize::MAX),
-        None => None,
-        Some(suffix) => host.ends_with(suffix).then_some(suffix.len()),
+    let only = || {
+        let covered = permit.covered(services);
+        if let [only] = covered[..] { Some(only) } else { None }
     };
-    services
-        .iter()
-        .filter_map(|service| {
-            Some((service.hosts.iter().filter_map(|pattern| rank(pattern)).max()?, service))
-        })
-        .max_by_key(|(rank, _)| *rank)
-        .map(|(_, service)| service)
+    found.or_else(|| services.get("default").filter(|_| permit.covers("default"))).or_else(only).ok_or_else(
+        || {
+            ApiError::field(
+                "service",
+                format!("which service is meant? {}", names(&permit.covered(services))),
+            )
+        },
+    )
 }
 
 fn names(services: &[&ServiceView]) -> String {
-    let names: Vec<&str> = services.iter().map(|service| service.name.as_str()).collect();
-    format!("the services are {}", names.join(", "))
+    const NAMED_MAX: usize = 20;
+    let names: Vec<&str> = services.iter().take(NAMED_MAX).map(|service| service.name.as_str()).collect();
+    format!(
+        "the services are {}{}",
+        names.join(", "),
+        if services.len() > NAMED_MAX { ", and more" } else { "" }
+    )
 }

@@ -90,7 +90,7 @@ async fn list(State(room): State<Room>, headers: HeaderMap) -> Answer {
     let permit = room.guard.check(&headers, Scope::Read)?;
     let tells_all = may_set(&room, &headers).is_ok();
     let services = Arc::clone(&room.state.services.borrow());
-    let covered = services.iter().filter(|service| permit.covers(&service.name));
+    let covered = permit.covered(&services).into_iter();
     let list: Vec<ServiceStatus> = covered.map(|service| status(service, tells_all)).collect();
     Ok(Json(serde_json::json!({ "services": list })).into_response())
 }
@@ -146,7 +146,7 @@ async fn change(room: &Room, name: String, definition: Option<String>, done: Sta
 }
 
 fn find(room: &Room, name: &str) -> Option<ServiceView> {
-    room.state.services.borrow().iter().find(|service| service.name == name).cloned()
+    room.state.services.borrow().get(name).cloned()
 }
 
 fn none(name: &str) -> ApiError {

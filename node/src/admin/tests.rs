@@ -155,11 +155,11 @@ impl Node {
         let address = admin.addresses()[0];
         let (commands, mut asked) = mpsc::channel(4);
         let draining = Arc::new(Mutex::new(false));
-        let (_, services) = watch::channel(Arc::new(vec![
+        let (_, services) = watch::channel(Arc::new(super::ServiceViews::from_iter([
             service("shop", &["shop.example", "*.shop.example"]),
             service("blog", &["*"]),
             ServiceView { purge_ids: vec!["E2NEWS".to_owned()], ..service("news", &["news.example"]) },
-        ]));
+        ])));
         let shown = Arc::clone(&draining);
         let status = move || StatusReport {
             node: "n1".to_owned(),

@@ -19,7 +19,7 @@ use crate::{
     acme::{
         Acme, Exchange, OTHER_SECRET, Orderer, Peers, Prove, Settings, Source, UploadError, Uploads, Wires,
     },
-    admin::{self, ApiError, CertificateSource, CertificateStatus, ServiceView},
+    admin::{self, ApiError, CertificateSource, CertificateStatus, ServiceViews},
     anycast::dns,
     clock::Clock,
     front::{self, Managed},
@@ -50,6 +50,8 @@ pub struct Ordering {
     /// What is known of it.
     pub acme: Acme,
     orderer: Orderer,
+    /// Whether there is an authority to order from.
+    orders: bool,
     secret: Option<ClusterSecret>,
 }
 
@@ -65,8 +67,9 @@ impl Ordering {
     ) -> anyhow::Result<Self> {
         let prove = names.map(|names| -> Prove { Box::new(move |name, texts| names.prove(name, texts)) });
         let acme = Acme::open(settings.as_ref(), data, clock, managed, prove)?;
+        let orders = settings.is_some();
         let orderer = Orderer::new(acme.clone(), settings)?;
-        Ok(Self { acme, orderer, secret })
+        Ok(Self { acme, orderer, orders, secret })
     }
 
     /// What answers the other nodes of a mesh.
@@ -78,7 +81,7 @@ impl Ordering {
     /// certificates that somebody gives.
     pub fn run(
         self,
-        services: watch::Receiver<Arc<Vec<ServiceView>>>,
+        services: watch::Receiver<Arc<ServiceViews>>,
         files: front::Certificates,
         mesh: Option<&Mesh>,
         tasks: &TaskTracker,
@@ -95,7 +98,9 @@ impl Ordering {
             tasks: tasks.clone(),
         };
         let (hosts, following) = hosts(services);
-        tasks.spawn(stop.child_token().run_until_cancelled_owned(following));
+        if self.orders {
+            tasks.spawn(stop.child_token().run_until_cancelled_owned(following));
+        }
         tasks.spawn(self.orderer.among(exchange).run(Wires { hosts, files }, stop.child_token()));
         Arc::new(desk)
     }
@@ -201,15 +206,18 @@ impl Peers for ByLink {
 
 /// The hosts of all services, and what keeps them so.
 fn hosts(
-    mut services: watch::Receiver<Arc<Vec<ServiceView>>>,
+    mut services: watch::Receiver<Arc<ServiceViews>>,
 ) -> (watch::Receiver<Arc<BTreeSet<String>>>, impl Future<Output = ()> + Send + 'static) {
     let all =
-        |views: &[ServiceView]| views.iter().flat_map(|view| view.hosts.clone()).collect::<BTreeSet<_>>();
+        |views: &ServiceViews| views.iter().flat_map(|view| view.hosts.clone()).collect::<BTreeSet<_>>();
     let first = Arc::new(all(&services.borrow_and_update()));
     let (sender, hosts) = watch::channel(first);
     let following = async move {
         while services.changed().await.is_ok() {
-            sender.send_replace(Arc::new(all(&services.borrow_and_update())));
+            let views = Arc::clone(&services.borrow_and_update());
+            sender.send_replace(Arc::new(all(&views)));
+            // Each round looks at all hosts, so a burst of changes shares rounds.
+            tokio::time::sleep(std::time::Duration::from_micros(100 * views.len() as u64)).await;
         }
     };
     (hosts, following)

@@ -244,6 +244,10 @@ fn tiers(out: &mut Exposition<'_>, store: &Store) {
     );
     out.counter("records_damaged", "Index records that could not be read.", None, stats.records_damaged);
     out.gauge("purge_selectors", "Selectors in the purge table.", None, stats.purge_selectors as f64);
+    let help = "Selectors that became purges of their whole service because the table was full.";
+    out.counter("purge_selectors_merged", help, None, stats.purge_selectors_merged);
+    let help = "Entries that were dropped early because a log was full.";
+    out.counter("purge_log_entries_dropped", help, None, stats.purge_log_entries_dropped);
     let places: Vec<_> = stats.versions.iter().map(|(region, at)| (region.to_string(), at.index)).collect();
     let labels: Vec<_> = places.iter().map(|(region, _)| [("region", region.as_str())]).collect();
     let values: Vec<_> =

@@ -11,7 +11,10 @@ use tokio::sync::watch;
 use super::fence::Fencing;
 use crate::{
     acme::Acme,
-    admin::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, ServiceView, StatusReport, StoreStatus},
+    admin::{
+        CacheStatus, MeshStatus, OriginStatus, RegionStatus, ServiceView, ServiceViews, StatusReport,
+        StoreStatus,
+    },
     anycast::Routes,
     clock::Clock,
     config::NodeSettings,
@@ -36,7 +39,7 @@ pub struct Reporter {
     /// What was served.
     pub edge: Edge,
     /// The services, and what is wrong with them.
-    pub services: watch::Receiver<Arc<Vec<ServiceView>>>,
+    pub services: watch::Receiver<Arc<ServiceViews>>,
     /// What clients are shown, and callers of the admin API.
     pub certificates: Vec<front::Certificates>,
     /// Certificates that come while it runs.
@@ -145,7 +148,7 @@ impl Reporter {
     }
 
     fn problems(&self, of_disk: impl Iterator<Item = String>) -> Vec<String> {
-        let services = self.services.borrow();
+        let services = Arc::clone(&self.services.borrow());
         let told = |service: &ServiceView| {
             service.problem.as_ref().map(|problem| format!("service {}: {problem}", service.name))
         };
@@ -177,6 +180,7 @@ impl Reporter {
         let of_routes = of_routes.into_iter().flatten();
         of_disk
             .chain(of_group)
+            .chain(super::limits::warnings(&self.store))
             .chain(of_ticket)
             .chain(of_names)
             .chain(of_certificates)
@@ -219,7 +223,10 @@ impl Reporter {
                 in_flight: origin.in_flight as u64,
             })
         };
-        self.edge.services().iter().flat_map(|service| service.ways()).flat_map(of_way).collect()
+        let mut all: Vec<_> =
+            self.edge.services().iter().flat_map(|service| service.ways()).flat_map(of_way).collect();
+        all.sort_by(|one, other| one.service.cmp(&other.service));
+        all
     }
 }
 

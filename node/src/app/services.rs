@@ -12,7 +12,11 @@ mod book;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -25,7 +29,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use self::book::{Book, Listed};
 use crate::{
-    admin::{CheckService, CommandError, ServiceSource, ServiceView},
+    admin::{CheckService, CommandError, ServiceSource, ServiceView, ServiceViews},
     channels::seen,
     clock::Clock,
     config,
@@ -43,7 +47,7 @@ pub type Propose = Arc<dyn Fn(Change) -> BoxFuture<'static, Result<EntryId, Comm
 pub struct Live {
     book: Arc<Mutex<Book>>,
     catalog: watch::Receiver<Arc<Catalog>>,
-    views: watch::Sender<Arc<Vec<ServiceView>>>,
+    views: watch::Sender<Arc<ServiceViews>>,
     /// The catalog that the edge serves by.
     settled: watch::Sender<Arc<Catalog>>,
     /// Told when the file was read again.
@@ -58,6 +62,11 @@ pub struct OfFile {
 }
 
 impl OfFile {
+    /// Their names.
+    pub fn names(&self) -> HashSet<String> {
+        self.book.lock().file().keys().cloned().collect()
+    }
+
     /// The file says these now. They are served as soon as they are set up.
     pub fn replace(&self, services: Vec<ServiceSettings>) {
         self.book.lock().replace_file(services);
@@ -83,22 +92,24 @@ pub struct Setter {
 pub fn begin(
     file: Vec<ServiceSettings>,
     lifetime_max_ms: u64,
-    mut catalog: watch::Receiver<Arc<Catalog>>,
+    catalog: watch::Receiver<Arc<Catalog>>,
 ) -> Result<(Services, Live), ServicesError> {
-    let of_file = Services::build(file.clone())?;
     let parse = move |name: &str, text: &str| {
         config::parse_service(name, text, lifetime_max_ms).map_err(|error| error.to_string())
     };
     let book = Arc::new(Mutex::new(Book::new(file, Box::new(parse))));
-    let known = Arc::clone(&catalog.borrow_and_update());
-    let (services, views) = table(&book, &known, &of_file);
+    // By name, so that the same services have counters of their own on all nodes and after each start.
+    let mut of_file: Vec<_> = book.lock().file().values().cloned().collect();
+    of_file.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+    let Update { services, views, catalog: known, .. } =
+        update(&book, &catalog, &Services::build(of_file)?, ServiceViews::default());
     let (views, settled) = (watch::Sender::new(Arc::new(views)), watch::Sender::new(known));
     Ok((services, Live { book, catalog, views, settled, file_changed: Arc::default() }))
 }
 
 impl Live {
     /// What the admin API tells of the services.
-    pub fn views(&self) -> watch::Receiver<Arc<Vec<ServiceView>>> {
+    pub fn views(&self) -> watch::Receiver<Arc<ServiceViews>> {
         self.views.subscribe()
     }
 
@@ -111,9 +122,9 @@ impl Live {
     pub fn check(&self) -> CheckService {
         let (book, catalog) = (Arc::clone(&self.book), self.catalog.clone());
         Arc::new(move |name, definition| {
+            let mut book = book.lock();
             let latest = Arc::clone(&catalog.borrow());
             latest.room_for(name, Some(definition))?;
-            let mut book = book.lock();
             book.learn(&latest);
             let settings = book.check(name, definition)?;
             drop(book);
@@ -129,9 +140,9 @@ impl Live {
 
     /// Follows the catalog until `stop`. Health checks run on `tracker`, for as long as their service is served.
     pub async fn run(mut self, edge: Edge, tracker: TaskTracker, stop: CancellationToken) {
-        let mut checks = Checks { running: Vec::new(), tracker, stop: stop.clone() };
+        let mut checks = Checks { running: HashMap::new(), tracker, stop: stop.clone() };
+        edge.services().iter().for_each(|service| checks.follow(&service.name, Some(service)));
         loop {
-            checks.follow(&edge.services());
             let (is_followed, is_of_file) = tokio::select! {
                 () = stop.cancelled() => return,
                 () = self.file_changed.notified() => (true, true),
@@ -142,48 +153,70 @@ impl Live {
                 return stop.cancelled().await;
             }
             let catalog = Arc::clone(&self.catalog.borrow_and_update());
-            if !is_of_file && self.settled.borrow().services().eq(catalog.services()) {
+            if !is_of_file && catalog.changed_services(&self.settled.borrow()).is_empty() {
                 continue;
             }
-            let (book, known, previous) = (Arc::clone(&self.book), Arc::clone(&catalog), edge.services());
+            let (book, catalog, services) = (Arc::clone(&self.book), self.catalog.clone(), edge.services());
+            let views = ServiceViews::clone(&self.views.borrow());
             // Certificates are read on the way.
-            let made = tokio::task::spawn_blocking(move || table(&book, &known, &previous)).await;
-            match made {
-                Ok((services, views)) => {
+            match tokio::task::spawn_blocking(move || update(&book, &catalog, &services, views)).await {
+                Ok(Update { services, views, names, catalog }) => {
+                    names.iter().for_each(|name| checks.follow(name, services.by_name(name)));
                     edge.set_services(services);
                     self.views.send_replace(Arc::new(views));
+                    self.settled.send_replace(catalog);
                 }
                 Err(error) => tracing::error!(%error, "the services stay as they were"),
             }
-            self.settled.send_replace(catalog);
         }
     }
 }
 
-/// The services there are to be, those of `previous` that did not change among them, and what is told of all.
-fn table(book: &Mutex<Book>, catalog: &Catalog, previous: &Services) -> (Services, Vec<ServiceView>) {
-    let list = {
+/// The services after a change.
+struct Update {
+    services: Services,
+    views: ServiceViews,
+    /// Those that may differ from before.
+    names: Vec<String>,
+    /// The catalog that they follow.
+    catalog: Arc<Catalog>,
+}
+
+/// Brings services and views up to date, at the cost of what changed.
+fn update(
+    book: &Mutex<Book>,
+    catalog: &watch::Receiver<Arc<Catalog>>,
+    services: &Services,
+    mut views: ServiceViews,
+) -> Update {
+    let (catalog, list, names) = {
         let mut book = book.lock();
-        book.learn(catalog);
-        book.list()
+        // Read under the lock, so that the book never goes back to an earlier catalog.
+        let catalog = Arc::clone(&catalog.borrow());
+        book.learn(&catalog);
+        let names = book.take_changed();
+        (catalog, book.list_of(&names), names)
     };
-    let wanted = list.iter().filter_map(|listed| listed.settings.clone()).collect();
-    let (services, errors) = Services::rebuild(previous, wanted);
+    let (services, errors) =
+        services.update(&names, list.iter().filter_map(|listed| listed.settings.clone()).collect());
     let errors: HashMap<&str, String> =
         errors.iter().map(|error| (error.service(), error.to_string())).collect();
-    let views = list.into_iter().map(|listed| view(listed, &services, &errors)).collect::<Vec<_>>();
-    for view in &views {
+    errors.keys().for_each(|name| book.lock().retry(name));
+    names.iter().for_each(|name| views.remove(name));
+    for listed in list {
+        let view = view(listed, &services, &errors);
         if let Some(problem) = &view.problem {
             tracing::error!(service = view.name, problem, "a service is not as it was set");
         }
+        views.insert(view);
     }
-    (services, views)
+    Update { services, views, names, catalog }
 }
 
 fn view(listed: Listed, services: &Services, errors: &HashMap<&str, String>) -> ServiceView {
     let problem = errors.get(listed.name.as_str()).cloned().or(listed.problem);
     let source = if listed.definition.is_some() { ServiceSource::Mesh } else { ServiceSource::File };
-    let served = services.by_name(&listed.name).map(|service| &service.settings);
+    let served = services.by_name(&listed.name).map(|service| &*service.settings);
     let origins = |settings: &ServiceSettings| settings.pool.origins.iter().map(|o| o.url.clone()).collect();
     ServiceView {
         hosts: served.map(|settings| settings.hosts.clone()).unwrap_or_default(),
@@ -200,28 +233,30 @@ fn view(listed: Listed, services: &Services, errors: &HashMap<&str, String>) -> 
 
 /// The health checks that run.
 struct Checks {
-    running: Vec<(Pool, CancellationToken)>,
+    /// By service.
+    running: HashMap<String, Vec<(Pool, CancellationToken)>>,
     tracker: TaskTracker,
     stop: CancellationToken,
 }
 
 impl Checks {
-    /// Starts those of new pools, and ends those of pools that are gone.
-    fn follow(&mut self, services: &Services) {
-        self.running.retain(|(pool, stop)| {
-            let is_served = services.iter().flat_map(|service| service.ways()).any(|way| way.pool.is(pool));
-            if !is_served {
-                stop.cancel();
-            }
-            is_served
-        });
-        for service in services.iter().flat_map(|service| service.ways()) {
-            if !self.running.iter().any(|(pool, _)| service.pool.is(pool)) {
-                let stop = self.stop.child_token();
-                service.pool.spawn_health_checks(&self.tracker, stop.clone());
-                self.running.push((service.pool.clone(), stop));
-            }
+    /// Starts those of a service's new pools, and ends those of its pools that are gone.
+    fn follow(&mut self, name: &str, service: Option<&Arc<Service>>) {
+        let mut before = self.running.remove(name).unwrap_or_default();
+        if let Some(service) = service {
+            let running =
+                service.ways().map(|way| match before.iter().position(|(pool, _)| way.pool.is(pool)) {
+                    Some(at) => before.swap_remove(at),
+                    None => {
+                        let stop = self.stop.child_token();
+                        way.pool.spawn_health_checks(&self.tracker, stop.clone());
+                        (way.pool.clone(), stop)
+                    }
+                });
+            let running = running.collect();
+            self.running.insert(name.to_owned(), running);
         }
+        before.iter().for_each(|(_, stop)| stop.cancel());
     }
 }
 

@@ -240,9 +240,10 @@ fn document<'a>(
 ) -> Result<(toml::Spanned<toml::de::DeTable<'a>>, Reader<'a>), ConfigError> {
     let (document, syntax) = toml::de::DeTable::parse_recoverable(text);
     let reader = Reader::new(name, text, sources.flags.clone(), &sources.environment);
-    for error in &syntax {
+    for (number, error) in syntax.iter().enumerate() {
         let span = error.span().unwrap_or(0..0);
-        let why = typeset(text, span.start).unwrap_or(error.message());
+        let hint = if number < problem::PRINTED_MAX { typeset(text, span.start) } else { None };
+        let why = hint.unwrap_or(error.message());
         reader.problem(reader.place(span), "", format!("not TOML: {why}"));
     }
     if !syntax.is_empty() {

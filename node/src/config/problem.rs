@@ -3,6 +3,11 @@
 
 use std::fmt;
 
+/// Problems that are printed; the rest is counted.
+pub(super) const PRINTED_MAX: usize = 100;
+/// Bytes between two positions that [`Positions`] remembers.
+const STRIDE: usize = 128;
+
 /// All that was found wrong, in the order of the file.
 #[derive(Debug, thiserror::Error)]
 pub struct ConfigError {
@@ -12,11 +17,14 @@ pub struct ConfigError {
 
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (number, problem) in self.problems.iter().enumerate() {
+        for (number, problem) in self.problems.iter().take(PRINTED_MAX).enumerate() {
             if number > 0 {
                 f.write_str("\n")?;
             }
             write!(f, "{problem}")?;
+        }
+        if self.problems.len() > PRINTED_MAX {
+            write!(f, "\nand {} more", self.problems.len() - PRINTED_MAX)?;
         }
         Ok(())
     }
@@ -67,17 +75,62 @@ impl fmt::Display for Place {
     }
 }
 
-/// Line and column, both from 1, of a byte offset.
-pub(super) fn position(text: &str, offset: usize) -> (usize, usize) {
-    let before = text.get(..offset.min(text.len())).unwrap_or(text);
-    let line = before.matches('\n').count() + 1;
-    let column = before.rsplit('\n').next().unwrap_or("").chars().count() + 1;
-    (line, column)
+/// Turns byte offsets of a text into lines and columns, in constant time.
+pub(super) struct Positions<'a> {
+    text: &'a [u8],
+    /// The position at each multiple of [`STRIDE`].
+    known: Vec<(usize, usize)>,
+}
+
+impl<'a> Positions<'a> {
+    pub fn new(text: &'a str) -> Self {
+        let mut known = vec![(1, 1)];
+        for (number, chunk) in text.as_bytes().chunks_exact(STRIDE).enumerate() {
+            known.push(advance(known[number], chunk));
+        }
+        Self { text: text.as_bytes(), known }
+    }
+
+    /// Line and column, both from 1.
+    pub fn of(&self, offset: usize) -> (usize, usize) {
+        let offset = offset.min(self.text.len());
+        advance(self.known[offset / STRIDE], &self.text[offset - offset % STRIDE..offset])
+    }
+}
+
+fn advance(from: (usize, usize), bytes: &[u8]) -> (usize, usize) {
+    bytes.iter().fold(from, |(line, column), byte| match byte {
+        b'\n' => (line + 1, 1),
+        // These continue a character of UTF-8.
+        0x80..0xc0 => (line, column),
+        _ => (line, column + 1),
+    })
+}
+
+/// A text that quotes the configuration, made fit for a terminal: the middle of a long one is left out, and control characters
+/// are escaped.
+pub(super) fn printable(text: &str) -> String {
+    const BYTES_MAX: usize = 1_000;
+    const KEPT_BYTES: usize = 120;
+    if text.len() > BYTES_MAX {
+        let (start, end) =
+            (text.floor_char_boundary(KEPT_BYTES), text.floor_char_boundary(text.len() - KEPT_BYTES));
+        return format!("{}...{}", printable(&text[..start]), printable(&text[end..]));
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character.is_control() {
+            true => escaped.extend(character.escape_debug()),
+            false => escaped.push(character),
+        }
+    }
+    escaped
 }
 
 /// The candidate that was probably meant by `word`: at most a third of its letters differ.
 pub(super) fn did_you_mean<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     candidates
+        .filter(|candidate| word.len() <= 2 * candidate.len())
         .map(|candidate| (edits(word, candidate), candidate))
         .filter(|(edits, candidate)| *edits <= candidate.len().max(word.len()) / 3)
         .min_by_key(|(edits, _)| *edits)
@@ -106,6 +159,9 @@ mod tests {
 
     #[test]
     fn positions_count_from_one_and_in_characters() {
+        let position = |text: &str, offset| Positions::new(text).of(offset);
+        let long = format!("{}\n{}", "\u{20ac}".repeat(100), "\u{20ac}".repeat(100));
+        assert_eq!((position(&long, 300), position(&long, 601)), ((1, 101), (2, 101)));
         let text = "a = 1\n# ä\nñ = 2\n";
         assert_eq!(position(text, 0), (1, 1));
         assert_eq!(position(text, text.find('=').unwrap()), (1, 3));

@@ -20,14 +20,14 @@ use toml::{
 };
 
 use super::{
-    problem::{Place, Problem, did_you_mean, position},
+    problem::{Place, Positions, Problem, did_you_mean, printable},
     units,
 };
 
 /// The sources of one configuration, and what was found wrong in them.
 pub(super) struct Reader<'a> {
     file: &'a str,
-    text: &'a str,
+    positions: Positions<'a>,
     overrides: BTreeMap<String, Override>,
     environment: &'a BTreeMap<String, String>,
     used: RefCell<BTreeSet<String>>,
@@ -79,7 +79,7 @@ impl<'a> Reader<'a> {
     ) -> Self {
         Self {
             file,
-            text,
+            positions: Positions::new(text),
             overrides,
             environment,
             used: RefCell::default(),
@@ -112,12 +112,16 @@ impl<'a> Reader<'a> {
     }
 
     pub fn place(&self, span: Range<usize>) -> Place {
-        let (line, column) = position(self.text, span.start);
+        let (line, column) = self.positions.of(span.start);
         Place::File { file: self.file.to_owned(), line, column }
     }
 
     pub fn problem(&self, place: Place, key: &str, message: impl Into<String>) {
-        self.problems.borrow_mut().push(Problem { place, key: key.to_owned(), message: message.into() });
+        self.problems.borrow_mut().push(Problem {
+            place,
+            key: printable(key),
+            message: printable(&message.into()),
+        });
     }
 
     /// Every key that was asked for, as `section.key`, with `[]` for any element of an array.
@@ -426,7 +430,6 @@ impl<'r, 'a> Section<'r, 'a> {
         wanted: &str,
         parse: impl Fn(&str) -> Option<T>,
     ) -> Option<Found<T>> {
-        let path = self.path(key);
         let (text, found, place) = match self.raw(key)? {
             Raw::Text(values, place) => {
                 let text = values.last().cloned().unwrap_or_default();
@@ -434,6 +437,7 @@ impl<'r, 'a> Section<'r, 'a> {
             }
             Raw::Toml(value, span) => (text_of(value), shown(value), self.reader.place(span)),
         };
+        let path = self.path(key);
         match text.and_then(|text| parse(&text)) {
             Some(value) => Some(Found { value, place, key: path }),
             None => {
@@ -450,8 +454,8 @@ impl<'r, 'a> Section<'r, 'a> {
 
     fn raw(&self, key: &'static str) -> Option<Raw<'a>> {
         self.ask(key);
-        let path = self.path(key);
         if self.overridable {
+            let path = self.path(key);
             if let Some(given) = self.reader.overrides.get(&path) {
                 self.reader.used.borrow_mut().insert(path);
                 return Some(Raw::Text(given.values.clone(), Place::Named(given.flag.clone())));
@@ -469,6 +473,10 @@ impl<'r, 'a> Section<'r, 'a> {
         if !asked.contains(&key) {
             debug_assert!(!self.closed.get(), "`{key}` is asked for before its section is closed");
             asked.push(key);
+            // Only flags and variables are compared with these names, and the documentation by a test.
+            if !self.overridable && !cfg!(test) {
+                return;
+            }
             let name = self.path(key).split('.').map(without_number).collect::<Vec<_>>().join(".");
             self.reader.known.borrow_mut().insert(name);
         }

@@ -385,10 +385,9 @@ fn check_token_services(
     admin: &admin::Settings,
     services: &[crate::edge::ServiceSettings],
 ) {
+    let names: std::collections::HashSet<_> = services.iter().map(|service| &service.name).collect();
     for token in &admin.tokens {
-        for unknown in
-            token.services.iter().flatten().filter(|name| services.iter().all(|s| s.name != **name))
-        {
+        for unknown in token.services.iter().flatten().filter(|name| !names.contains(name)) {
             let message =
                 format!("the token {:?} names the service {unknown:?}, which there is not", token.name);
             root.problem("admin.tokens", message);

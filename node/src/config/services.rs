@@ -1,6 +1,10 @@
 //! `[[services]]`: hosts → origins, and how the objects of each are keyed, kept, edited and compressed.
 
-use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
+use std::{
+    collections::{BTreeMap, HashSet},
+    net::IpAddr,
+    path::PathBuf,
+};
 
 use http::{HeaderName, HeaderValue, Uri};
 use ipnet::IpNet;
@@ -90,14 +94,13 @@ pub(super) fn services<'a>(
         root.problem("services", message);
     }
     let mut hosts: BTreeMap<String, String> = BTreeMap::new();
-    let mut names: Vec<String> = Vec::new();
-    let mut services = Vec::new();
-    for section in &sections {
-        let service = service(section, None, &mut hosts, lifetime_max_ms, Files::Allowed);
-        if names.contains(&service.name) {
+    let mut names = HashSet::new();
+    let mut services = Vec::with_capacity(sections.len());
+    for section in sections {
+        let service = service(&section, None, &mut hosts, lifetime_max_ms, Files::Allowed);
+        if !names.insert(service.name.clone()) {
             section.problem("name", format!("another service is called {:?} already", service.name));
         }
-        names.push(service.name.clone());
         services.push(service);
     }
     services

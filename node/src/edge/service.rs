@@ -1,12 +1,11 @@
 //! Which service a host belongs to.
 //!
-//! A table of services never changes; the edge changes its table as a whole. A request keeps the service it began
+//! A table of services never changes; the edge swaps it for one that shares all that stayed. A request keeps the service it began
 //! with, whatever becomes of the table.
 
-use std::{
-    collections::{HashMap, HashSet},
-    sync::Arc,
-};
+use std::sync::Arc;
+
+use starling_proto::CowMap;
 
 use super::{
     door::ClientHead,
@@ -19,7 +18,7 @@ use crate::origin::{Pool, PoolError, PoolSettings};
 /// A service at work: its settings and the pool of its origins.
 pub struct Service {
     /// What its operator said.
-    pub settings: ServiceSettings,
+    pub settings: Arc<ServiceSettings>,
     /// Its name, as objects carry it.
     pub name: Arc<str>,
     /// Its origins.
@@ -35,14 +34,18 @@ pub struct Service {
 }
 
 /// All services of the node, by host.
+#[derive(Clone)]
 pub struct Services {
-    all: Vec<Arc<Service>>,
-    exact: HashMap<String, Arc<Service>>,
+    /// By name.
+    all: CowMap<Arc<Service>>,
+    exact: CowMap<Arc<Service>>,
     /// By the part behind `*.`, dot included.
-    wildcard: HashMap<String, Arc<Service>>,
+    wildcard: CowMap<Arc<Service>>,
     catch_all: Option<Arc<Service>>,
     /// Where those are counted that have no counters of their own.
     others: Counted,
+    /// How many have counters of their own.
+    counted_alone: usize,
 }
 
 /// Why services could not be set up.
@@ -81,12 +84,12 @@ impl ServicesError {
 impl Service {
     /// Whether a service can be set up with these settings.
     pub fn check(settings: ServiceSettings) -> Result<(), ServicesError> {
-        Self::set_up(settings, None, Counted::default()).map(drop)
+        Self::set_up(Arc::new(settings), None, Counted::default()).map(drop)
     }
 
     /// Sets up the ways to its origins; nobody is connected to yet. Those that `known` has already are kept.
     fn set_up(
-        settings: ServiceSettings,
+        settings: Arc<ServiceSettings>,
         known: Option<&Self>,
         counted: Counted,
     ) -> Result<Self, ServicesError> {
@@ -108,7 +111,7 @@ impl Service {
                     Some(wanted) => pool(wanted, kept.map(|(_, service)| &**service))?,
                     None => own.clone(),
                 },
-                settings: route.settings(&settings),
+                settings: Arc::new(route.settings(&settings)),
                 name: Arc::clone(&name),
                 route: Some(route.matcher.to_string()),
                 counted: counted.clone(),
@@ -140,29 +143,30 @@ impl Service {
 
 impl Services {
     /// Sets up all services; none is set up when one cannot be.
-    pub fn build(settings: Vec<ServiceSettings>) -> Result<Self, ServicesError> {
-        let (services, errors) = Self::rebuild(&Self::default(), settings);
+    pub fn build(settings: Vec<impl Into<Arc<ServiceSettings>>>) -> Result<Self, ServicesError> {
+        let (services, errors) = Self::default().update(&[], settings.into_iter().map(Into::into).collect());
         errors.into_iter().next().map_or(Ok(services), Err)
     }
 
-    /// A table of these services, and what is wrong with some. Each stands for itself: one that claims a host of one
-    /// before it is left out as a whole; one that cannot be set up stays as it was in `previous`, if it was there.
+    /// This table with the services in `replaced` taken out and those in `wanted` put in, and what is wrong with some. It costs
+    /// nothing for other services. One that claims a taken host is left out as a whole; one that cannot be set up stays as it
+    /// was.
     ///
-    /// A service that is in `previous` with the same settings is the same here, with its connections and with what is
+    /// A service that is here with the same settings stays the same, with its connections and with what is
     /// known of its origins; one that is other, but for the way to its origins, keeps those.
-    pub fn rebuild(previous: &Self, settings: Vec<ServiceSettings>) -> (Self, Vec<ServicesError>) {
-        let mut services = Self { others: previous.others.clone(), ..Self::default() };
-        let mut errors = Vec::new();
-        let before: HashMap<&str, &Arc<Service>> =
-            previous.all.iter().map(|service| (&*service.name, service)).collect();
-        let mut counted_alone = {
-            let wanted: HashSet<&str> = settings.iter().map(|settings| settings.name.as_str()).collect();
-            let stay =
-                |service: &&Arc<Service>| !service.counted.is_shared && wanted.contains(&*service.name);
-            previous.all.iter().filter(stay).count()
-        };
-        for settings in settings {
-            let known = before.get(settings.name.as_str()).copied();
+    pub fn update(
+        &self,
+        replaced: &[String],
+        wanted: Vec<Arc<ServiceSettings>>,
+    ) -> (Self, Vec<ServicesError>) {
+        let (mut services, mut errors) = (self.clone(), Vec::new());
+        let names = || wanted.iter().map(|settings| &settings.name);
+        replaced.iter().chain(names()).for_each(|name| services.remove(name));
+        let returning =
+            names().filter_map(|name| self.by_name(name)).filter(|known| !known.counted.is_shared);
+        let mut counted_alone = services.counted_alone + returning.count();
+        for settings in wanted {
+            let known = self.by_name(&settings.name);
             let service = match known {
                 Some(known) if known.settings == settings => Ok(Arc::clone(known)),
                 known => {
@@ -202,13 +206,26 @@ impl Services {
             if host == "*" {
                 self.catch_all = Some(Arc::clone(&service));
             } else if let Some(suffix) = host.strip_prefix('*') {
-                self.wildcard.insert(suffix.to_owned(), Arc::clone(&service));
+                self.wildcard.insert(suffix, Arc::clone(&service));
             } else {
-                self.exact.insert(host.clone(), Arc::clone(&service));
+                self.exact.insert(host, Arc::clone(&service));
             }
         }
-        self.all.push(service);
+        self.counted_alone += usize::from(!service.counted.is_shared);
+        self.all.insert(&service.name, Arc::clone(&service));
         Ok(())
+    }
+
+    fn remove(&mut self, name: &str) {
+        let Some(service) = self.all.remove(name) else { return };
+        self.counted_alone -= usize::from(!service.counted.is_shared);
+        for host in &service.settings.hosts {
+            match host.strip_prefix('*') {
+                Some("") => self.catch_all.take(),
+                Some(suffix) => self.wildcard.remove(suffix),
+                None => self.exact.remove(host),
+            };
+        }
     }
 
     /// The first of these hosts that is claimed, and by whom.
@@ -232,18 +249,18 @@ impl Services {
 
     /// The service called `name`.
     pub fn by_name(&self, name: &str) -> Option<&Arc<Service>> {
-        self.all.iter().find(|service| service.settings.name == name)
+        self.all.get(name)
     }
 
-    /// All services in the order they were set up.
+    /// All services in no order.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Service>> {
-        self.all.iter()
+        self.all.values()
     }
 
     /// What was counted of each service, by name, and of those beyond [`SERVICES_MAX`] together.
     pub fn tallies(&self) -> impl Iterator<Item = (&str, &Tally)> {
-        let alone = self.all.iter().filter(|service| !service.counted.is_shared);
-        let has_others = self.all.iter().any(|service| service.counted.is_shared);
+        let alone = self.iter().filter(|service| !service.counted.is_shared);
+        let has_others = self.all.len() > self.counted_alone;
         alone
             .map(|service| (&*service.name, &*service.counted.tally))
             .chain(has_others.then_some((OTHERS, &*self.others.tally)))
@@ -257,9 +274,10 @@ impl Services {
 impl Default for Services {
     fn default() -> Self {
         Self {
-            all: Vec::new(),
-            exact: HashMap::new(),
-            wildcard: HashMap::new(),
+            all: CowMap::default(),
+            exact: CowMap::default(),
+            wildcard: CowMap::default(),
+            counted_alone: 0,
             catch_all: None,
             others: Counted { is_shared: true, ..Counted::default() },
         }
@@ -297,6 +315,14 @@ mod tests {
         let mut settings = ServiceSettings::catch_all(name, pool);
         settings.hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
         settings
+    }
+
+    impl Services {
+        /// A table of these services alone.
+        pub fn rebuild(previous: &Self, settings: Vec<ServiceSettings>) -> (Self, Vec<ServicesError>) {
+            let all: Vec<_> = previous.iter().map(|service| service.settings.name.clone()).collect();
+            previous.update(&all, settings.into_iter().map(Arc::new).collect())
+        }
     }
 
     fn name_for(services: &Services, authority: &str) -> Option<String> {
@@ -386,7 +412,9 @@ mod tests {
 
         // All are others than before.
         let (replaced, _) = Services::rebuild(&after, many(5_000).take(3).collect());
-        assert_eq!(names(&replaced), ["5000", "5001", "5002"]);
+        let mut names = names(&replaced);
+        names.sort();
+        assert_eq!(names, ["5000", "5001", "5002"]);
     }
 
     #[tokio::test]
@@ -410,7 +438,7 @@ mod tests {
         let twice = service("twice", &["free.org", "a.org"]);
         let all = vec![service("a", &["a.org"]), twice, service("b", &["b.org"])];
         let (services, errors) = Services::rebuild(&Services::default(), all);
-        assert_eq!(services.iter().map(|service| &*service.name).collect::<Vec<_>>(), ["a", "b"]);
+        assert_eq!(["a", "twice", "b"].map(|name| services.by_name(name).is_some()), [true, false, true]);
         assert_eq!(name_for(&services, "free.org"), None, "none of its hosts is claimed");
         assert_eq!(errors.len(), 1);
         assert_eq!(errors[0].service(), "twice");

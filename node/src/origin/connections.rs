@@ -50,6 +50,8 @@ pub(super) struct Connections {
     shared: Mutex<Vec<Arc<Shared>>>,
     /// Held while a connection is made to an origin that may speak HTTP/2: others for the same name will share it.
     making: Mutex<HashMap<Name, Arc<tokio::sync::Mutex<()>>>>,
+    /// Notified when a connection is about to be made. Before the first one there is nothing to prune.
+    pub(super) connecting: tokio::sync::Notify,
     speaks_http1: AtomicBool,
     keep_alive: Duration,
     age_max: Duration,
@@ -77,6 +79,7 @@ impl Connections {
             idle: Mutex::default(),
             shared: Mutex::default(),
             making: Mutex::default(),
+            connecting: tokio::sync::Notify::new(),
             speaks_http1: AtomicBool::new(false),
             keep_alive: settings.keep_alive,
             age_max: settings.connection_age_max.min(AGE_LIMIT),
@@ -105,6 +108,7 @@ impl Connections {
         if !is_alone && let Some(stream) = self.take_shared(&name, after) {
             return Ok(stream);
         }
+        self.connecting.notify_one();
         match timeout(self.connect_timeout, self.make(name, after, is_alone)).await {
             Ok(made) => made,
             Err(_) => Err((FetchErrorKind::ConnectTimeout, None)),
@@ -230,7 +234,7 @@ impl Connections {
         name: &ServerName<'static>,
         is_alone: bool,
     ) -> Result<TlsStream<TcpStream>, ConnectError> {
-        let connector = if is_alone { &tls.http1_connector } else { &tls.connector };
+        let connector = tls.connector(is_alone);
         let error = match connector.connect(name.clone(), self.dial().await?).await {
             Ok(stream) => return Ok(stream),
             Err(error) => (FetchErrorKind::Tls, Some(tls::explain(error))),

@@ -199,7 +199,7 @@ pub enum PoolError {
     #[error("sni `{0}` is not the name of a host")]
     Sni(String),
     /// The path of the health checks cannot be sent.
-    #[error("health check path `{0}` is not a path")]
+    #[error("health check path {0:?} is not a path")]
     HealthPath(String),
     /// The file of certificates to trust cannot be used.
     #[error("ca_file {path}: {why}")]

@@ -221,6 +221,7 @@ fn may_go_on(failed: &Failed, errand: &Errand<'_>) -> bool {
 }
 
 async fn prune(member: Arc<Member>) {
+    member.connections.connecting.notified().await;
     let mut ticks = interval(PRUNE_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

@@ -11,8 +11,10 @@ use super::{
 use crate::pem;
 use http::uri::Authority;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, RootCertStore,
+    SignatureScheme,
     client::{
+        WantsClientCert,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
@@ -24,7 +26,7 @@ use std::{
     io,
     net::IpAddr,
     path::Path,
-    sync::{Arc, LazyLock},
+    sync::{Arc, LazyLock, OnceLock},
 };
 use tokio_rustls::TlsConnector;
 use tracing::warn;
@@ -40,6 +42,8 @@ static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
     Arc::new(roots)
 });
 
+static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
+
 /// Whom the origins of a pool are believed.
 pub(super) struct Trust {
     provider: Arc<CryptoProvider>,
@@ -51,10 +55,10 @@ pub(super) struct Trust {
 
 /// TLS with one origin.
 pub(super) struct Tls {
-    /// For HTTP/2 if the origin can, else HTTP/1.1.
-    pub(super) connector: TlsConnector,
-    /// For HTTP/1.1 alone.
-    pub(super) http1_connector: TlsConnector,
+    config: ConfigBuilder<ClientConfig, WantsClientCert>,
+    /// Without HTTP/2, and with it. They are made on first use, because their session cache takes more memory than all the rest
+    /// of a service.
+    connectors: OnceLock<[TlsConnector; 2]>,
     /// The name in the origin's URL.
     own: ServerName<'static>,
     /// The name for all requests; none when it is that of each request's `Host`.
@@ -64,7 +68,7 @@ pub(super) struct Tls {
 impl Trust {
     /// Reads the operator's certificates.
     pub(super) fn new(settings: &PoolSettings) -> Result<Self, PoolError> {
-        let provider = Arc::new(aws_lc_rs::default_provider());
+        let provider = PROVIDER.clone();
         let mut roots = SYSTEM_ROOTS.clone();
         let mut listed = Vec::new();
         if !settings.tls_verify {
@@ -102,15 +106,23 @@ impl Tls {
             also: fixed.is_none().then(|| own.clone()),
             is_verified: trust.is_verified,
         };
-        let mut config = ClientConfig::builder_with_provider(trust.provider.clone())
+        let config = ClientConfig::builder_with_provider(trust.provider.clone())
             .with_safe_default_protocol_versions()?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_no_client_auth();
-        config.alpn_protocols = vec![b"http/1.1".to_vec()];
-        let http1_connector = TlsConnector::from(Arc::new(config.clone()));
-        config.alpn_protocols.insert(0, b"h2".to_vec());
-        Ok(Self { connector: TlsConnector::from(Arc::new(config)), http1_connector, own, fixed })
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        Ok(Self { config, connectors: OnceLock::new(), own, fixed })
+    }
+
+    /// The connector for HTTP/1.1 alone, or the one that prefers HTTP/2.
+    pub(super) fn connector(&self, is_http1_only: bool) -> &TlsConnector {
+        let [http1, both] = self.connectors.get_or_init(|| {
+            let mut http1 = self.config.clone().with_no_client_auth();
+            http1.alpn_protocols = vec![b"http/1.1".to_vec()];
+            let mut both = http1.clone();
+            both.alpn_protocols.insert(0, b"h2".to_vec());
+            [http1, both].map(|config| TlsConnector::from(Arc::new(config)))
+        });
+        if is_http1_only { http1 } else { both }
     }
 
     /// The name to ask for where `host` is sent as `Host`.

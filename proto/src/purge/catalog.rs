@@ -104,6 +104,11 @@ impl<'a> Usage<'a> {
         (100 * self.names / Catalog::NAMES_MAX).max(100 * self.text_bytes / self.text_bytes_max)
     }
 
+    /// Whether old deletions are to be forgotten.
+    pub fn is_crowded(&self) -> bool {
+        self.percent() >= 50
+    }
+
     fn of(kind: &'a str, table: Option<&Table>) -> Self {
         let (names, text_bytes) = table.map_or((0, 0), |table| (table.items.len(), table.text_bytes));
         match kind {
@@ -185,7 +190,7 @@ impl Catalog {
     pub fn forget_deletions(&mut self, before_ms: UnixMs, keep: impl Fn(&str) -> bool) -> bool {
         let mut is_new = false;
         for (kind, table) in &mut self.tables {
-            if Usage::of(kind, Some(table)).percent() >= 50 {
+            if Usage::of(kind, Some(table)).is_crowded() {
                 is_new |= table.forget(before_ms, |name| kind == SERVICES && keep(name));
                 self.latest = self.latest.max(Hlc { ms: table.horizon_ms, ..Hlc::default() });
             }

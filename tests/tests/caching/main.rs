@@ -2,6 +2,7 @@
 
 mod conditional;
 mod encoding;
+mod growth;
 mod purge;
 mod repair;
 mod reuse;

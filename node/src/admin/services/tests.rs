@@ -65,7 +65,8 @@ impl Node {
             definition: Some("hosts = 'blog.org'".to_owned()),
             ..named("blog")
         };
-        let views = watch::Sender::new(Arc::new(vec![named("shop"), blog]));
+        let views =
+            watch::Sender::new(Arc::new(crate::admin::ServiceViews::from_iter([named("shop"), blog])));
         let (commands, mut taken) = mpsc::channel(4);
         let state = AdminState {
             routes: Arc::new(|| None),
@@ -89,11 +90,11 @@ impl Node {
         tasks.spawn(async move {
             while let Some(command) = taken.recv().await {
                 let Command::SetService { name, definition, reply } = command else { panic!("{command:?}") };
-                let mut list = Vec::clone(&views.borrow());
-                list.retain(|view| view.name != name);
+                let mut list = crate::admin::ServiceViews::clone(&views.borrow());
+                list.remove(&name);
                 if definition.is_some() {
                     let problem = name.starts_with("late").then(|| "it lost".to_owned());
-                    list.push(ServiceView { name: name.clone(), problem, ..ServiceView::default() });
+                    list.insert(ServiceView { name: name.clone(), problem, ..ServiceView::default() });
                 }
                 views.send_replace(Arc::new(list));
                 if name == "gone" {
@@ -146,7 +147,7 @@ async fn services_are_told_with_where_they_come_from() {
         "name": "blog", "hosts": ["blog.org"], "origins": [], "source": "mesh", "problem": null,
         "definition": "hosts = 'blog.org'",
     });
-    assert_eq!(answer["services"], json!([shop, blog]));
+    assert_eq!(answer["services"], json!([blog, shop]));
     assert_eq!(node.send("GET", "/v1/services/blog", &[], "").await, (200, blog));
     let (status, answer) = node.send("GET", "/v1/services/none", &[], "").await;
     assert_eq!((status, &answer["error"]["code"]), (404, &json!("no-service")));

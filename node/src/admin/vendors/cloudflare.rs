@@ -16,9 +16,8 @@ use serde_json::{Value, json};
 use super::{id_of, purge_of, service};
 use crate::{
     admin::{
-        ApiError, PurgeBody, ServiceView,
+        ApiError, PurgeBody, ServiceView, ServiceViews,
         guard::Permit,
-        purge::service_for_host,
         routes::{Answer, Room, body_of},
     },
     tokens::{Scope, bearer},
@@ -75,7 +74,7 @@ async fn zones(State(room): State<Room>, Query(query): Query<ZonesQuery>, header
     let services = Arc::clone(&room.state.services.borrow());
     let zones: Vec<Value> = match &query.name {
         Some(name) => zone_called(name, &services, &permit).into_iter().collect(),
-        None => services.iter().filter(|service| permit.covers(&service.name)).map(own_zone).collect(),
+        None => services.sorted().filter(|service| permit.covers(&service.name)).map(own_zone).collect(),
     };
     let count = zones.len();
     // Clients ask for page after page, until one is empty.
@@ -95,14 +94,14 @@ async fn verify(State(room): State<Room>, headers: HeaderMap) -> Answer {
 }
 
 /// The service with the host `name`. A zone has all hosts below it, too: so it may be the only service that has some.
-fn zone_called(name: &str, services: &[ServiceView], permit: &Permit) -> Option<Value> {
+fn zone_called(name: &str, services: &ServiceViews, permit: &Permit) -> Option<Value> {
     let name = name.to_ascii_lowercase();
     let below = format!(".{name}");
     let covered = || services.iter().filter(|service| permit.covers(&service.name));
     let mut under = covered().filter(|service| service.hosts.iter().any(|host| host.ends_with(&below)));
     let only = under.next().filter(|_| under.next().is_none());
     let service = covered().find(|service| service.hosts.contains(&name)).or(only);
-    let service = service.or_else(|| service_for_host(&name, services));
+    let service = service.or_else(|| services.for_host(&name));
     service.filter(|service| permit.covers(&service.name)).map(|service| zone(service, &name))
 }
 

@@ -42,7 +42,7 @@ type Refusal = fn(&ApiError) -> Response;
 /// Where each vendor's calls begin.
 const REFUSALS: [(&str, Refusal); 5] = [
     ("/client/v4/", cloudflare::refusal),
-    ("/service/", fastly::refusal),
+    ("/service", fastly::refusal),
     ("/purge/", fastly::refusal),
     ("/2020-05-31/", cloudfront::refusal),
     ("/ccu/v3/", akamai::refusal),
@@ -86,19 +86,16 @@ async fn received(request: Request<Body>) -> Result<(Parts, Bytes), ApiError> {
 }
 
 /// What stands for a service where vendors have an id of 32 hexadecimal digits: it is the same at all nodes.
-fn id_of(name: &str) -> String {
+pub(super) fn id_of(name: &str) -> String {
     blake3::hash(name.as_bytes()).to_hex()[..32].to_owned()
 }
 
 /// The service that an id stands for: that of its name, its name, one of its `purge_ids`, or a host.
 fn service(room: &Room, permit: &Permit, id: &str) -> Result<ServiceView, ApiError> {
     let services = Arc::clone(&room.state.services.borrow());
-    let is_meant = |service: &&ServiceView| {
-        service.name == id || id_of(&service.name) == id || service.purge_ids.iter().any(|other| other == id)
-    };
     // Names have no dots as a rule: else each mistake would be a host of the service that answers for all hosts.
-    let by_host = || purge::service_for_host(id, &services).filter(|_| id.contains('.'));
-    match services.iter().find(is_meant).or_else(by_host) {
+    let by_host = || services.for_host(id).filter(|_| id.contains('.'));
+    match services.for_id(id).or_else(by_host) {
         Some(service) if permit.covers(&service.name) => Ok(service.clone()),
         // Whether there is such a service is told to those it is for.
         _ => {

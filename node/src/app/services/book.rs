@@ -5,10 +5,15 @@
 //! last is known by its time ([`Hlc`]), which is the same at all nodes. So is who gets a host that two services of the
 //! mesh claim: who was set first; the other one is left out as a whole. The file's services, which are a node's own,
 //! keep their hosts at that node.
+//!
+//! A change can only affect services that are linked to it by contested hosts, so only those are looked at again.
 
-use std::collections::{BTreeMap, HashMap};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+};
 
-use starling_proto::purge::{Catalog, Hlc};
+use starling_proto::purge::{Catalog, Hlc, ServiceChange};
 
 use crate::edge::ServiceSettings;
 
@@ -17,20 +22,25 @@ pub type Parse = Box<dyn Fn(&str, &str) -> Result<ServiceSettings, String> + Sen
 
 /// The services that are known here, and how they came about.
 pub struct Book {
-    file: Vec<ServiceSettings>,
+    file: HashMap<String, Arc<ServiceSettings>>,
     parse: Parse,
-    said: BTreeMap<String, Said>,
+    said: HashMap<String, Said>,
+    /// The catalog that `said` follows.
+    learnt: Catalog,
+    /// For each host, the services that ask for it.
+    claims: HashMap<String, Vec<String>>,
+    /// Services that may have changed since [`Self::take_changed`].
+    changed: BTreeSet<String>,
 }
 
 /// The last word of the mesh on a service.
 struct Said {
-    at: Hlc,
     /// None: there is to be no such service.
     definition: Option<String>,
     /// Why the definition is not understood here.
     problem: Option<String>,
     /// What was understood last, and when that was said.
-    understood: Option<(Hlc, ServiceSettings)>,
+    understood: Option<(Hlc, Arc<ServiceSettings>)>,
 }
 
 /// A service that somebody named, and what became of it.
@@ -41,7 +51,7 @@ pub struct Listed {
     /// The mesh's last word, where it is not of the file.
     pub definition: Option<String>,
     /// It as it is to be served; none when it is not.
-    pub settings: Option<ServiceSettings>,
+    pub settings: Option<Arc<ServiceSettings>>,
     /// Why it is not served, or not as it was said last.
     pub problem: Option<String>,
 }
@@ -49,116 +59,153 @@ pub struct Listed {
 impl Book {
     /// A book of the file's services.
     pub fn new(file: Vec<ServiceSettings>, parse: Parse) -> Self {
-        Self { file, parse, said: BTreeMap::new() }
+        let (said, learnt, claims, changed) = Default::default();
+        let mut book = Self { file: HashMap::new(), parse, said, learnt, claims, changed };
+        book.replace_file(file);
+        book
+    }
+
+    /// The services of the file, overridden or not.
+    pub fn file(&self) -> &HashMap<String, Arc<ServiceSettings>> {
+        &self.file
     }
 
     /// The file says other services now.
     pub fn replace_file(&mut self, file: Vec<ServiceSettings>) {
-        self.file = file;
+        let mut gone: BTreeSet<String> = self.file.keys().cloned().collect();
+        for settings in file {
+            let name = settings.name.clone();
+            gone.remove(&name);
+            if self.file.get(&name).is_none_or(|known| **known != settings) {
+                self.edit(&name, |book| drop(book.file.insert(name.clone(), Arc::new(settings))));
+            }
+        }
+        for name in gone {
+            self.edit(&name, |book| drop(book.file.remove(&name)));
+        }
     }
 
     /// Takes in what the mesh said since. Each definition is read once.
     pub fn learn(&mut self, catalog: &Catalog) {
-        for change in catalog.services() {
-            if self.said.get(&change.name).is_some_and(|said| said.at == change.at) {
-                continue;
-            }
-            let before = self.said.remove(&change.name).and_then(|said| said.understood);
-            let (understood, problem) =
-                match change.definition.as_deref().map(|text| (self.parse)(&change.name, text)) {
-                    None => (None, None),
-                    Some(Ok(settings)) => (Some((change.at, settings)), None),
-                    Some(Err(why)) => {
-                        tracing::error!(service = change.name, why, "a definition is not understood here");
-                        (before, Some(why))
-                    }
-                };
-            let (at, definition) = (change.at, change.definition.clone());
-            self.said.insert(change.name.clone(), Said { at, definition, problem, understood });
+        let before = std::mem::replace(&mut self.learnt, catalog.clone());
+        for name in catalog.changed_services(&before) {
+            self.edit(name, |book| {
+                let understood = book.said.remove(name).and_then(|said| said.understood);
+                if let Some(change) = catalog.service(name) {
+                    book.said.insert(name.to_owned(), book.read(change, understood));
+                }
+            });
         }
     }
 
-    /// All services that somebody named and nobody deleted: those of the file, then those of the mesh, the earlier
-    /// before the later.
-    pub fn list(&self) -> Vec<Listed> {
-        let file = self.file.iter().filter(|service| !self.is_overridden(&service.name));
-        let mut list: Vec<Listed> = file.map(|service| self.of_file(service)).collect();
-        let mut owners: HashMap<&str, &str> = HashMap::new();
-        for (name, settings) in self.understood() {
-            let taken = first_taken(settings, &owners).map(|(host, owner)| lost(host, owner));
+    /// Has a service returned by the next [`Self::take_changed`].
+    pub fn retry(&mut self, name: &str) {
+        self.changed.insert(name.to_owned());
+    }
+
+    /// The names that may have changed since the last call, with all that compete with them for hosts.
+    pub fn take_changed(&mut self) -> Vec<String> {
+        let mut names = std::mem::take(&mut self.changed);
+        let mut open: Vec<String> = names.iter().cloned().collect();
+        while let Some(name) = open.pop() {
+            let hosts = self.wanted(&name).into_iter().flat_map(|(_, settings)| &settings.hosts);
+            let rivals = hosts.filter_map(|host| self.claims.get(host)).flatten();
+            open.extend(rivals.filter(|rival| names.insert((*rival).clone())).cloned());
+        }
+        names.into_iter().collect()
+    }
+
+    /// What becomes of the names from [`Self::take_changed`], deleted ones left out: those of the file, then those of the mesh,
+    /// the earlier before the later.
+    pub fn list_of(&self, names: &[String]) -> Vec<Listed> {
+        let mut wanted: Vec<_> = names.iter().filter_map(|name| self.wanted(name)).collect();
+        wanted.sort_by_key(|(at, _)| *at);
+        let (mut of_file, mut of_mesh, mut list) = (HashMap::new(), HashMap::new(), Vec::new());
+        for (at, settings) in wanted {
+            // The mesh's services compete among themselves first, so that all nodes agree on the winner.
+            let mut taken = first_taken(settings, &of_mesh);
             if taken.is_none() {
-                owners.extend(settings.hosts.iter().map(|host| (host.as_str(), name)));
+                taken = first_taken(settings, &of_file);
+                let owners = if at.is_some() { &mut of_mesh } else { &mut of_file };
+                owners.extend(settings.hosts.iter().map(|host| (host.as_str(), settings.name.as_str())));
             }
-            list.push(self.of_mesh(name, Some(settings), taken));
+            list.push(self.of_mesh(
+                &settings.name,
+                Some(settings),
+                taken.map(|(host, owner)| lost(host, owner)),
+            ));
         }
-        let of_file: HashMap<&str, &str> = self.file_hosts().collect();
-        for listed in list.iter_mut().filter(|listed| self.is_overridden(&listed.name)) {
-            let taken = listed.settings.as_ref().and_then(|settings| first_taken(settings, &of_file));
-            if let Some((host, owner)) = taken {
-                listed.problem = Some(lost(host, owner));
-                listed.settings = None;
-            }
-        }
-        let unknown = self.said.iter().filter(|(name, said)| {
-            said.definition.is_some() && said.understood.is_none() && !self.is_in_file(name)
-        });
-        list.extend(unknown.map(|(name, _)| self.of_mesh(name, None, None)));
+        let is_unknown = |name: &&String| {
+            self.wanted(name).is_none() && self.said.get(*name).is_some_and(|said| said.definition.is_some())
+        };
+        list.extend(names.iter().filter(is_unknown).map(|name| self.of_mesh(name, None, None)));
         list
+    }
+
+    /// All services.
+    #[cfg(test)]
+    pub fn list(&self) -> Vec<Listed> {
+        self.list_of(&Vec::from_iter(BTreeSet::from_iter(self.file.keys().chain(self.said.keys()).cloned())))
     }
 
     /// Whether a service may be set like this from here: it is understood, and its hosts are free. The hosts of a
     /// service that lost them to another count as taken, too: else an update of who has them now would move them.
     pub fn check(&self, name: &str, definition: &str) -> Result<ServiceSettings, String> {
         let settings = (self.parse)(name, definition)?;
-        let mut owners: HashMap<&str, &str> = self.file_hosts().filter(|(_, owner)| *owner != name).collect();
-        for (other, settings) in self.understood().filter(|(other, _)| *other != name) {
-            owners.extend(settings.hosts.iter().map(|host| (host.as_str(), other)));
-        }
-        match first_taken(&settings, &owners) {
-            None => Ok(settings),
-            Some((host, owner)) => {
-                Err(format!("service {name}: hosts: {host:?} belongs to the service {owner:?} already"))
+        for host in &settings.hosts {
+            if let Some(owner) = self.claims.get(host).into_iter().flatten().find(|owner| *owner != name) {
+                return Err(format!(
+                    "service {name}: hosts: {host:?} belongs to the service {owner:?} already"
+                ));
             }
         }
+        Ok(settings)
     }
 
-    /// What was understood of the mesh's services, in the order of its times.
-    fn understood(&self) -> impl Iterator<Item = (&str, &ServiceSettings)> {
-        let mut all: Vec<(Hlc, &str, &ServiceSettings)> = self
-            .said
-            .iter()
-            .filter_map(|(name, said)| {
-                said.understood.as_ref().map(|(at, settings)| (*at, name.as_str(), settings))
-            })
-            .collect();
-        all.sort_by_key(|(at, name, _)| (*at, *name));
-        all.into_iter().map(|(_, name, settings)| (name, settings))
+    /// The settings that count for a name, with their time if they come from the mesh. A service that the mesh redefined in a
+    /// way that was never understood here is served as the file says.
+    fn wanted(&self, name: &str) -> Option<(Option<Hlc>, &Arc<ServiceSettings>)> {
+        let of_file = self.file.get(name).map(|settings| (None, settings));
+        match self.said.get(name) {
+            Some(Said { understood: Some((at, settings)), .. }) => Some((Some(*at), settings)),
+            Some(Said { definition: None, .. }) => of_file.filter(|(_, settings)| settings.is_given),
+            _ => of_file,
+        }
     }
 
-    fn file_hosts(&self) -> impl Iterator<Item = (&str, &str)> {
-        let file = self.file.iter().filter(|service| !self.is_overridden(&service.name));
-        file.flat_map(|service| service.hosts.iter().map(|host| (host.as_str(), service.name.as_str())))
+    /// Changes what is known of one name, and keeps the claims in step.
+    fn edit(&mut self, name: &str, change: impl FnOnce(&mut Self)) {
+        let hosts =
+            |book: &Self| book.wanted(name).map(|(_, settings)| settings.hosts.clone()).unwrap_or_default();
+        for host in hosts(self) {
+            let mut rivals = self.claims.remove(&host).unwrap_or_default();
+            rivals.retain(|rival| rival != name);
+            if !rivals.is_empty() {
+                self.changed.extend(rivals.iter().cloned());
+                self.claims.insert(host, rivals);
+            }
+        }
+        change(self);
+        for host in hosts(self) {
+            self.claims.entry(host).or_default().push(name.to_owned());
+        }
+        self.changed.insert(name.to_owned());
     }
 
-    /// Whether the file's word on a service does not count. One that the mesh redefined in a way that was never
-    /// understood here is served as the file says.
-    fn is_overridden(&self, name: &str) -> bool {
-        let is_given = || self.file.iter().any(|service| service.name == name && service.is_given);
-        self.said.get(name).is_some_and(|said| match said.definition {
-            None => !is_given(),
-            Some(_) => said.understood.is_some(),
-        })
+    fn read(&self, change: &ServiceChange, before: Option<(Hlc, Arc<ServiceSettings>)>) -> Said {
+        let (understood, problem) =
+            match change.definition.as_deref().map(|text| (self.parse)(&change.name, text)) {
+                None => (None, None),
+                Some(Ok(settings)) => (Some((change.at, Arc::new(settings))), None),
+                Some(Err(why)) => {
+                    tracing::error!(service = change.name, why, "a definition is not understood here");
+                    (before, Some(why))
+                }
+            };
+        Said { definition: change.definition.clone(), problem, understood }
     }
 
-    fn is_in_file(&self, name: &str) -> bool {
-        self.file.iter().any(|service| service.name == name)
-    }
-
-    fn of_file(&self, service: &ServiceSettings) -> Listed {
-        self.of_mesh(&service.name, Some(service), None)
-    }
-
-    fn of_mesh(&self, name: &str, settings: Option<&ServiceSettings>, lost: Option<String>) -> Listed {
+    fn of_mesh(&self, name: &str, settings: Option<&Arc<ServiceSettings>>, lost: Option<String>) -> Listed {
         let said = self.said.get(name);
         let misread = said.and_then(|said| said.problem.as_ref()).map(|why| match settings {
             Some(_) => format!(

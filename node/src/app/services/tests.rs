@@ -51,6 +51,25 @@ fn catalog(changes: &[(&str, u64, Option<&str>)]) -> Catalog {
     catalog
 }
 
+fn learn(book: &mut Book, heard: &mut Catalog, changes: &[(&str, u64, Option<&str>)]) {
+    changes.iter().for_each(|(name, ms, text)| tell(heard, change(name, at(*ms), *text)));
+    book.learn(heard);
+}
+
+/// Each change once cost time in proportion to the number of services, and more.
+#[test]
+fn a_change_touches_only_its_service_and_the_rivals_for_its_hosts() {
+    let (mut book, mut heard) = (book(&[("file", &["file.org"])]), Catalog::default());
+    for number in 0..1_000 {
+        learn(&mut book, &mut heard, &[(&number.to_string(), 1, Some(&format!("{number}.org")))]);
+    }
+    assert_eq!(book.take_changed().len(), 1_001);
+    learn(&mut book, &mut heard, &[("7", 2, Some("8.org"))]);
+    assert_eq!(book.take_changed(), ["7", "8"]);
+    book.replace_file(vec![settings("file", &["file.org"]), settings("more", &["more.org"])]);
+    assert_eq!(book.take_changed(), ["more"]);
+}
+
 /// Who is served with which hosts, and who is not.
 fn told(book: &Book) -> Vec<String> {
     let line = |listed: &Listed| match (&listed.settings, &listed.problem) {
@@ -63,17 +82,18 @@ fn told(book: &Book) -> Vec<String> {
 
 #[test]
 fn the_mesh_overrides_the_file_and_deletes_from_it() {
+    let mut heard = Catalog::default();
     let mut book = book(&[("shop", &["shop.org"]), ("blog", &["blog.org"])]);
-    assert_eq!(told(&book), ["shop: shop.org", "blog: blog.org"]);
-    book.learn(&catalog(&[
-        ("shop", 1, Some("shop.org www.shop.org")),
-        ("blog", 2, None),
-        ("new", 3, Some("*")),
-    ]));
+    assert_eq!(told(&book), ["blog: blog.org", "shop: shop.org"]);
+    learn(
+        &mut book,
+        &mut heard,
+        &[("shop", 1, Some("shop.org www.shop.org")), ("blog", 2, None), ("new", 3, Some("*"))],
+    );
     assert_eq!(told(&book), ["shop: shop.org www.shop.org", "new: *"]);
-    book.learn(&catalog(&[("shop", 1, None), ("blog", 4, Some("other.org"))]));
+    learn(&mut book, &mut heard, &[("shop", 1, None), ("blog", 4, Some("other.org"))]);
     assert_eq!(told(&book), ["shop: shop.org www.shop.org", "new: *", "blog: other.org"]);
-    book.learn(&catalog(&[("shop", 5, None)]));
+    learn(&mut book, &mut heard, &[("shop", 5, None)]);
     assert_eq!(told(&book), ["new: *", "blog: other.org"], "deleted, and not back as in the file");
 }
 
@@ -82,25 +102,27 @@ fn the_mesh_overrides_the_file_and_deletes_from_it() {
 #[test]
 fn what_the_command_line_gives_is_served_though_the_mesh_deleted_it() {
     let given = ServiceSettings { is_given: true, ..settings("default", &["*"]) };
+    let mut heard = Catalog::default();
     let mut book = Book::new(vec![given], Box::new(parse));
-    book.learn(&catalog(&[("default", 1, None)]));
+    learn(&mut book, &mut heard, &[("default", 1, None)]);
     assert_eq!(told(&book), ["default: * (!)"]);
-    book.learn(&catalog(&[("default", 2, Some("a.org"))]));
+    learn(&mut book, &mut heard, &[("default", 2, Some("a.org"))]);
     assert_eq!(told(&book), ["default: a.org"]);
 }
 
 #[test]
 fn the_later_of_two_that_claim_a_host_is_left_out_as_a_whole() {
+    let mut heard = Catalog::default();
     let mut book = book(&[("file", &["file.org"])]);
     let clash =
         [("late", 3, Some("free.org x.org")), ("early", 2, Some("x.org")), ("local", 1, Some("file.org"))];
-    book.learn(&catalog(&clash));
+    learn(&mut book, &mut heard, &clash);
     assert_eq!(told(&book), ["file: file.org", "local: -", "early: x.org", "late: -"]);
     let problems: Vec<_> = book.list().into_iter().filter_map(|listed| listed.problem).collect();
     let says =
         "it is not served: the host \"x.org\" belongs to the service \"early\", which was set before it";
     assert_eq!(problems[1], says);
-    book.learn(&catalog(&[("early", 4, Some("y.org"))]));
+    learn(&mut book, &mut heard, &[("early", 4, Some("y.org"))]);
     assert_eq!(
         told(&book),
         ["file: file.org", "local: -", "late: free.org x.org", "early: y.org"],
@@ -110,22 +132,24 @@ fn the_later_of_two_that_claim_a_host_is_left_out_as_a_whole() {
 
 #[test]
 fn what_is_not_understood_leaves_the_former_in_its_place() {
+    let mut heard = Catalog::default();
     let mut book = book(&[("shop", &["shop.org"])]);
-    book.learn(&catalog(&[("shop", 1, Some("?")), ("new", 1, Some("?"))]));
+    learn(&mut book, &mut heard, &[("shop", 1, Some("?")), ("new", 1, Some("?"))]);
     assert_eq!(told(&book), ["shop: shop.org (!)", "new: -"], "the file's, which it never replaced");
-    book.learn(&catalog(&[("shop", 2, Some("two.org"))]));
-    book.learn(&catalog(&[("shop", 3, Some("? three.org"))]));
+    learn(&mut book, &mut heard, &[("shop", 2, Some("two.org"))]);
+    learn(&mut book, &mut heard, &[("shop", 3, Some("? three.org"))]);
     assert_eq!(told(&book), ["shop: two.org (!)", "new: -"]);
     assert!(book.list()[0].problem.as_ref().is_some_and(|problem| problem.ends_with("what is `?`")));
-    book.learn(&catalog(&[("shop", 4, None)]));
+    learn(&mut book, &mut heard, &[("shop", 4, None)]);
     assert_eq!(told(&book), ["new: -"], "that it is gone is understood");
 }
 
 #[test]
 fn hosts_of_others_are_refused_those_of_losers_too() {
+    let mut heard = Catalog::default();
     let mut book = book(&[("file", &["file.org"]), ("gone", &["gone.org"])]);
     let known = [("gone", 1, None), ("a", 2, Some("a.org")), ("loser", 3, Some("a.org b.org"))];
-    book.learn(&catalog(&known));
+    learn(&mut book, &mut heard, &known);
     let check = |name: &str, text: &str| book.check(name, text).map(|settings| settings.hosts.len());
     assert_eq!(check("new", "new.org gone.org"), Ok(2));
     assert_eq!(check("file", "file.org *.file.org"), Ok(2), "a service keeps its own");
@@ -173,9 +197,15 @@ proptest! {
         (0..changes.len()).for_each(|number| tell(&mut whole, said(number)));
         at_once.learn(&whole);
         let (mut one_by_one, mut heard) = (book(file), Catalog::default());
+        let mut served = HashMap::new();
         for number in order {
             tell(&mut heard, said(number));
             one_by_one.learn(&heard);
+            let names = one_by_one.take_changed();
+            served.retain(|name, _| !names.contains(name));
+            let by_name = |list: Vec<Listed>| list.into_iter().map(|listed| (listed.name.clone(), listed));
+            served.extend(by_name(one_by_one.list_of(&names)));
+            prop_assert_eq!(&served, &HashMap::from_iter(by_name(one_by_one.list())));
         }
         prop_assert_eq!(at_once.list(), one_by_one.list());
 
@@ -209,8 +239,8 @@ fn start(known: Catalog) -> Node {
     Node { catalog, live, services }
 }
 
-fn names(views: &[ServiceView]) -> Vec<(&str, ServiceSource, bool)> {
-    views.iter().map(|view| (view.name.as_str(), view.source, view.problem.is_some())).collect()
+fn names(views: &ServiceViews) -> Vec<(&str, ServiceSource, bool)> {
+    views.sorted().map(|view| (view.name.as_str(), view.source, view.problem.is_some())).collect()
 }
 
 /// What was set before the node stopped is there from its first request on.
@@ -224,9 +254,10 @@ async fn a_node_begins_with_what_it_knew() {
     let views = node.live.views();
     let views = views.borrow();
     let (file, mesh) = (ServiceSource::File, ServiceSource::Mesh);
-    assert_eq!(names(&views), [("file", file, false), ("shop", mesh, false), ("newer", mesh, true)]);
-    assert_eq!(views[1].definition.as_deref(), Some(SHOP));
-    assert!(views[2].hosts.is_empty() && views[2].problem.as_ref().unwrap().contains("magic"));
+    assert_eq!(names(&views), [("file", file, false), ("newer", mesh, true), ("shop", mesh, false)]);
+    let [shop, newer] = ["shop", "newer"].map(|name| views.get(name).unwrap());
+    assert_eq!(shop.definition.as_deref(), Some(SHOP));
+    assert!(newer.hosts.is_empty() && newer.problem.as_ref().unwrap().contains("magic"));
 }
 
 #[tokio::test]
@@ -261,26 +292,26 @@ async fn what_the_catalog_has_no_room_for_is_neither_checked_in_nor_proposed() {
 #[tokio::test]
 async fn health_checks_come_and_go_with_their_service() {
     let mut checks =
-        Checks { running: Vec::new(), tracker: TaskTracker::new(), stop: CancellationToken::new() };
+        Checks { running: HashMap::new(), tracker: TaskTracker::new(), stop: CancellationToken::new() };
     let checked = |name: &str, host: &str| {
         let mut settings = settings(name, &[host]);
         settings.pool.health = Some(Default::default());
         settings
     };
     let both = Services::build(vec![checked("a", "a.org"), checked("b", "b.org")]).unwrap();
-    checks.follow(&both);
+    ["a", "b"].into_iter().for_each(|name| checks.follow(name, both.by_name(name)));
     // For each origin: one that checks it, and one that closes idle connections.
     assert_eq!(checks.tracker.len(), 4);
-    let stop_a = checks.running[0].1.clone();
+    let stop_a = checks.running["a"][0].1.clone();
     let (moved, _) = Services::rebuild(&both, vec![checked("a", "other.org"), checked("b", "b.org")]);
-    checks.follow(&moved);
+    ["a", "b"].into_iter().for_each(|name| checks.follow(name, moved.by_name(name)));
     assert_eq!(checks.tracker.len(), 4, "nothing began anew");
     assert!(!stop_a.is_cancelled());
     let (one, _) = Services::rebuild(&moved, vec![checked("b", "b.org")]);
-    checks.follow(&one);
+    ["a", "b"].into_iter().for_each(|name| checks.follow(name, one.by_name(name)));
     assert!(stop_a.is_cancelled());
     assert_eq!(checks.running.len(), 1);
-    assert!(!checks.running[0].1.is_cancelled());
+    assert!(!checks.running["b"][0].1.is_cancelled());
     checks.stop.cancel();
     checks.tracker.close();
     checks.tracker.wait().await;
