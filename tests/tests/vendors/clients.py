@@ -1,13 +1,17 @@
 """Purges through the clients that other CDNs publish: clients.py VENDOR ADMIN_URL STEP.
 
-The step `named` purges /url, what is tagged `news`, and what begins with /img/; `all` purges everything.
+The step `named` purges /url, what is tagged `news`, and what begins with /img/; `host` purges the host and `all`
+everything. The token is in the variable TOKEN.
 """
 
+import json
+import os
 import socket
+import subprocess
 import sys
 
 HOST = "www.example.org"
-TOKEN = "a-long-secret-of-deploy"
+TOKEN = os.environ["TOKEN"]
 # What the service was called at the vendor.
 OLD_ID = "OLD-ID"
 
@@ -30,6 +34,9 @@ def cloudflare(url, step):
     client = cloudflare.Cloudflare(api_token=TOKEN, base_url=f"{url}/client/v4")
     if step == "all":
         client.cache.purge(zone_id=OLD_ID, purge_everything=True)
+        return
+    if step == "host":
+        client.cache.purge(zone_id=OLD_ID, hosts=[HOST])
         return
     [zone] = client.zones.list(name="example.org")
     client.cache.purge(zone_id=zone.id, files=[f"https://{HOST}/url"])
@@ -59,6 +66,9 @@ def fastly(url, step):
         if step == "all":
             assert purge.purge_all(service_id=OLD_ID).status == "ok"
             return
+        if step == "host":
+            assert purge.purge_single_url(cached_url=f"{HOST}/*").id
+            return
         assert purge.purge_single_url(cached_url=f"{HOST}/url").id
         assert purge.purge_tag(service_id="shop", surrogate_key="News").id
         answer = purge.bulk_purge_tag(service_id="shop", surrogate_key="images more", fastly_soft_purge=1)
@@ -75,7 +85,7 @@ def cloudfront(url, step):
 
     keys = {"aws_access_key_id": "deploy", "region_name": "us-east-1"}
     client = boto3.client("cloudfront", endpoint_url=url, aws_secret_access_key=TOKEN, **keys)
-    paths = ["/*"] if step == "all" else ["/url", "#news", "/img/*"]
+    paths = ["/*"] if step != "named" else ["/url", "#news", "/img/*"]
     batch = {"Paths": {"Quantity": len(paths), "Items": paths}, "CallerReference": step}
     first = client.create_invalidation(DistributionId="shop", InvalidationBatch=batch)["Invalidation"]
     assert first["InvalidationBatch"] == batch, first
@@ -107,9 +117,9 @@ def akamai(url, step):
     def purge(path, objects, **more):
         return session.post(f"{url}/ccu/v3/{path}", json={"objects": objects, **more})
 
-    if step == "all":
+    if step != "named":
         # This vendor has no such call; a URL that ends with `*` is all that begins so.
-        assert purge("delete/url/production", [f"https://{HOST}/*"]).status_code == 201
+        purge("delete/url/production", [f"https://{HOST}/*"]).raise_for_status()
         return
     answer = purge("delete/url/production", ["/url"], hostname=HOST)
     assert answer.status_code == 201 and answer.json()["purgeId"], answer.text
@@ -120,6 +130,48 @@ def akamai(url, step):
     assert purge("delete/url/production", ["/url"], hostname=HOST).status_code == 401
 
 
+def run(command, environment, error=None):
+    """Runs a command line that must succeed, or fail with `error`, and returns its output."""
+    done = subprocess.run(command, env={**os.environ, **environment}, capture_output=True, text=True, timeout=120)
+    is_right = done.returncode != 0 and error in done.stderr if error else done.returncode == 0
+    assert is_right, f"{command}: {done.stdout}{done.stderr}"
+    return done.stdout
+
+
+def aws_cli(url, step):
+    def aws(*arguments, service="shop", error=None):
+        command = [sys.executable, "-m", "awscli", "--endpoint-url", url, "--region", "us-east-1", "cloudfront"]
+        keys = {"AWS_ACCESS_KEY_ID": "deploy", "AWS_SECRET_ACCESS_KEY": TOKEN}
+        return run([*command, *arguments, "--distribution-id", service], keys, error)
+
+    if step != "named":
+        aws("create-invalidation", "--paths", "/*", service=OLD_ID)
+        return
+    made = json.loads(aws("create-invalidation", "--paths", "/url", "#news", "/img/*"))["Invalidation"]["Id"]
+    aws("wait", "invalidation-completed", "--id", made)
+    assert made in aws("list-invalidations")
+    aws("create-invalidation", "--paths", "other", error="InvalidArgument")
+    aws("create-invalidation", "--paths", "/*", service="blog", error="AccessDenied")
+
+
+def fastly_cli(url, step):
+    def purge(*arguments, error=None):
+        command = [os.environ["FASTLY_CLI"], "service", "purge", "--non-interactive", "--quiet", *arguments]
+        run(command, {"FASTLY_API_ENDPOINT": url, "FASTLY_ACCOUNT_ENDPOINT": url, "FASTLY_API_TOKEN": TOKEN}, error)
+
+    if step == "all":
+        return purge("--all", "--service-id", OLD_ID)
+    if step == "host":
+        return purge("--url", f"https://{HOST}/*", "--service-id", "shop")
+    purge("--url", f"https://{HOST}/url", "--service-id", "shop")
+    purge("--key", "News", "--service-name", "shop")
+    with open("keys.txt", "w") as keys:
+        keys.write("images\nmore\n")
+    purge("--file", "keys.txt", "--soft", "--service-id", "shop")
+    purge("--all", "--service-id", "blog", error="403")
+
+
 if __name__ == "__main__":
     vendor, url, step = sys.argv[1:]
-    {"cloudflare": cloudflare, "fastly": fastly, "cloudfront": cloudfront, "akamai": akamai}[vendor](url, step)
+    clients = [cloudflare, fastly, cloudfront, akamai, aws_cli, fastly_cli]
+    {client.__name__: client for client in clients}[vendor](url, step)

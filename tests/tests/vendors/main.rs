@@ -1,10 +1,13 @@
 //! The clients that other CDNs publish, pointed at a node; and an invalidation in a mesh. `tests/run` installs the clients
 //! into `target/tools/vendors`. Where they are not, that is told, and their tests are skipped.
 
-use starling_tests::{Mesh, Node, Reply, Request, TestOrigin, send, until, workspace};
+mod plugins;
+
+use starling_tests::{Mesh, Node, Reply, Request, TestOrigin, send, starling, until, workspace};
 use tokio::process::Command;
 
 const HOST: &str = "www.example.org";
+const ROOT: &str = "the-token-of-the-operator";
 const PAGES: [&str; 4] = ["/url", "/tagged", "/img/1", "/other"];
 
 /// A site whose pages carry tags in the fields of each vendor, and the node before it.
@@ -21,70 +24,95 @@ async fn site() -> (TestOrigin, Node) {
     let toml = format!(
         "[[services]]\nname = \"shop\"\nhosts = [\"{HOST}\"]\npurge_ids = [\"OLD-ID\"]\norigins = [\"{0}\"]\n\
          [[services]]\nname = \"blog\"\nhosts = [\"blog.example.org\"]\norigins = [\"{0}\"]\n\
-         [[admin.tokens]]\nname = \"deploy\"\ntoken = \"a-long-secret-of-deploy\"\nscopes = [\"purge\"]\nservices = [\"shop\"]\n",
+         [[admin.tokens]]\nname = \"root\"\ntoken = \"{ROOT}\"\nscopes = [\"admin\"]\n",
         origin.url()
     );
-    let node = Node::builder().toml(toml).token("a-long-secret-of-deploy").start().await;
+    let node = Node::builder().toml(toml).token(ROOT).start().await;
     (origin, node)
 }
 
-/// Has the client of a vendor purge; none where there are no clients.
-async fn purge(vendor: &str, node: &Node, step: &str) -> Option<()> {
+/// Has the client of a vendor purge; none where it is not installed. The error is what the client printed.
+async fn purge(vendor: &str, node: &Node, token: &str, step: &str) -> Option<Result<(), String>> {
     let python = workspace().join("target/tools/vendors/bin/python");
-    if !python.exists() {
-        println!("skipped: {} is not here", python.display());
+    let arch = if cfg!(target_arch = "aarch64") { "arm64" } else { "x64" };
+    let fastly =
+        workspace().join(format!("target/tools/fastly/node_modules/@fastly/cli-linux-{arch}/fastly"));
+    if !python.exists() || (vendor == "fastly_cli" && !fastly.exists()) {
+        println!("skipped: {vendor} is not in target/tools");
         return None;
     }
     let script = workspace().join("tests/tests/vendors/clients.py");
     let mut client = Command::new(python);
-    client.arg(script).args([vendor, &node.admin_url(), step]);
+    client.arg(script).args([vendor, &node.admin_url(), step]).current_dir(node.dir());
     // Nothing of this machine's accounts, proxies or endpoints reaches the clients.
     client.env_clear().env("HOME", node.dir()).env("AWS_EC2_METADATA_DISABLED", "true");
+    // Fastly's command line has no switch for its update check. This proxy ends it on loopback.
+    let proxy = TestOrigin::start(|_| Reply::new(403)).await;
+    client.env("HTTPS_PROXY", proxy.url()).env("FASTLY_CLI", fastly).env("TOKEN", token);
     let output = client.output().await.expect("Python can be started");
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{vendor}, {step}: {told}");
-    Some(())
+    Some(if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).into()) })
 }
 
 async fn is_hit(node: &Node, page: &str) -> bool {
     node.get_with(page, &[("host", HOST)]).await.expect_status(200).is_hit()
 }
 
-/// The client purges three pages of four, and then all.
-async fn purges_what_it_names(vendor: &str) {
+/// The client purges three pages of four, and then all, with a token that is created at run time. When the token is revoked, it
+/// fails with `refusal`.
+async fn purges_what_it_names(vendor: &str, refusal: &str) {
     let (_origin, node) = site().await;
-    for (step, gone) in [("named", &PAGES[..3]), ("all", &PAGES)] {
+    let tokens = async |arguments: &[&str]| {
+        let output =
+            starling(&[&["tokens"], arguments, &["--admin", &node.admin_url(), "--token", ROOT]].concat())
+                .await;
+        assert_eq!(output.code, Some(0), "{output:?}");
+        output.stdout.trim().to_owned()
+    };
+    let token = tokens(&["create", "deploy", "--scope", "purge", "--service", "shop"]).await;
+    for (step, gone) in [("named", &PAGES[..3]), ("host", &PAGES), ("all", &PAGES)] {
         for page in PAGES {
             is_hit(&node, page).await;
             assert!(is_hit(&node, page).await, "{page} is stored");
         }
-        if purge(vendor, &node, step).await.is_none() {
-            return;
-        }
+        let Some(purged) = purge(vendor, &node, &token, step).await else { return };
+        purged.unwrap_or_else(|error| panic!("{vendor}, {step}: {error}"));
         for page in PAGES {
             assert_eq!(is_hit(&node, page).await, !gone.contains(&page), "{vendor}, {step}: {page}");
         }
     }
+    tokens(&["revoke", "deploy"]).await;
+    let error = purge(vendor, &node, &token, "all").await.and_then(Result::err).expect("it is refused");
+    assert!(error.contains(refusal) && is_hit(&node, PAGES[0]).await, "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_client_of_cloudflare_purges_what_it_names() {
-    purges_what_it_names("cloudflare").await;
+    purges_what_it_names("cloudflare", "AuthenticationError").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_client_of_fastly_purges_what_it_names() {
-    purges_what_it_names("fastly").await;
+    purges_what_it_names("fastly", "UnauthorizedException").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_client_of_cloudfront_purges_what_it_names() {
-    purges_what_it_names("cloudfront").await;
+    purges_what_it_names("cloudfront", "InvalidClientTokenId").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_client_of_akamai_purges_what_it_names() {
-    purges_what_it_names("akamai").await;
+    purges_what_it_names("akamai", "401 Client Error").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_line_of_aws_purges_what_it_names() {
+    purges_what_it_names("aws_cli", "InvalidClientTokenId").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_line_of_fastly_purges_what_it_names() {
+    purges_what_it_names("fastly_cli", "401 Unauthorized").await;
 }
 
 /// Who looks for the status of an invalidation asks the same address again, and a load balancer another node.

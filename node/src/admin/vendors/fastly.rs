@@ -26,7 +26,9 @@ use crate::{
 };
 
 #[cfg(test)]
-pub(super) const ROUTES: [(&str, &str); 5] = [
+pub(super) const ROUTES: [(&str, &str); 7] = [
+    ("get", "/service"),
+    ("get", ACCOUNTS),
     ("get", "/service/search"),
     ("post", "/service/{service}/purge"),
     ("post", "/service/{service}/purge/{*key}"),
@@ -34,8 +36,13 @@ pub(super) const ROUTES: [(&str, &str); 5] = [
     ("post", "/purge/{*url}"),
 ];
 
+/// The command line does not start without this document, although it needs nothing in it when it has a token.
+const ACCOUNTS: &str = "/realms/fastly/.well-known/openid-configuration";
+
 pub(super) fn routes() -> Router<Room> {
     Router::new()
+        .route(ACCOUNTS, get(async || Json(json!({}))))
+        .route("/service", get(list))
         .route("/service/search", get(search))
         .route("/service/{service}/purge", post(purge_keys))
         // Keys and URLs have slashes of their own.
@@ -102,6 +109,18 @@ async fn purge_url(State(room): State<Room>, uri: Uri, headers: HeaderMap) -> An
     Ok(Json(json!({ "status": "ok", "id": receipt.id })).into_response())
 }
 
+/// All on one page: without a `Link` field, clients ask for no other.
+async fn list(State(room): State<Room>, headers: HeaderMap) -> Answer {
+    let permit = permit(&room, &headers, &[Scope::Purge, Scope::Read])?;
+    let services = Arc::clone(&room.state.services.borrow());
+    let all = permit.covered(&services).into_iter().map(|service| described(&service.name, &service.name));
+    Ok(Json(all.collect::<Vec<_>>()).into_response())
+}
+
+fn described(service: &str, name: &str) -> serde_json::Value {
+    json!({ "id": id_of(service), "name": name, "type": "vcl", "comment": "", "customer_id": "", "versions": [] })
+}
+
 #[derive(Deserialize)]
 struct Search {
     name: String,
@@ -114,10 +133,7 @@ async fn search(
 ) -> Answer {
     let permit = permit(&room, &headers, &[Scope::Purge, Scope::Read])?;
     let service = service(&room, &permit, &name)?;
-    let answer = json!({
-        "id": id_of(&service.name), "name": name, "type": "vcl", "comment": "", "customer_id": "", "versions": [],
-    });
-    Ok(Json(answer).into_response())
+    Ok(Json(described(&service.name, &name)).into_response())
 }
 
 async fn purge_tags(
