@@ -267,6 +267,7 @@ impl Running {
             services,
             clock,
             access_log: access_log.clone(),
+            tracer: Default::default(),
             purge_guard: guard(Tokens::new(config.admin.tokens)),
             purger: Arc::new(purging.clone()),
             awaits_certificate: Arc::new(move |host| managed.is_awaited(host)),

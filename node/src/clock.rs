@@ -32,6 +32,17 @@ impl Clock {
     }
 }
 
+/// The machine's time since the Unix epoch, which may step. Logs, traces and alerts carry it.
+#[inline]
+pub fn unix_now() -> std::time::Duration {
+    UNIX_EPOCH.elapsed().unwrap_or_default()
+}
+
+/// The same in milliseconds.
+pub fn unix_ms() -> UnixMs {
+    millis(unix_now())
+}
+
 fn millis(duration: std::time::Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -31,4 +31,5 @@ pub mod store;
 mod synced;
 pub mod text;
 pub mod tokens;
+pub mod tracer;
 pub mod trust;

@@ -43,6 +43,7 @@ const NEUTRAL: &[&str] = &[
     "secret",
     "synced",
     "text",
+    "tracer",
     "trust",
 ];
 

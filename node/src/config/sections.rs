@@ -405,6 +405,7 @@ fn log(section: &Section<'_, '_>) -> LogSettings {
         sample_percent: section.percent("sample_percent", default.sample_percent),
         file: section.string("access_file").map(|found| found.value).filter(|f| f != "-").map(PathBuf::from),
         queue_max: section.number("access_queue_max", 1..(1 << 20), default.queue_max),
+        peers: section.flag("access_peers", default.peers),
     };
     section.close();
     settings

@@ -27,8 +27,9 @@ use super::{
     journal::{Entry, Whose},
     life::Life,
     mesh::Mesh,
+    service::Service,
     stream::{FillingReader, Refill},
-    upward::{Reply, ReplyBody},
+    upward::{Asker, Reply, ReplyBody},
     verdict::Verdict,
 };
 use crate::store::Object;
@@ -216,7 +217,7 @@ async fn read(life: &Life, object: &Arc<Object>, range: Range<u64>) -> Result<Cl
     match reader.next().await {
         Ok(first) => Ok(ClientBody::stream(reader.into_stream(first), bytes)),
         Err(error) => {
-            tracing::debug!(%error, url = %object.url, "a stored object cannot be read");
+            tracing::debug!(%error, url = %object.url, request_id = life.asker.request_id, "a stored object cannot be read");
             Err(Unreadable(Arc::clone(object)))
         }
     }
@@ -332,10 +333,29 @@ fn sign(
     headers.append(header::VIA, shared.via.member(request.version));
 }
 
+fn is_debugged(service: Option<&Service>, request: &ClientHead) -> bool {
+    request.headers.get(STARLING_DEBUG).is_some_and(|value| value == "1")
+        && (service.is_some_and(|service| service.settings.debug) || request.peer.ip().is_loopback())
+}
+
+/// Adds the ids of the request and of its trace to `Starling-Debug`, whatever the response is.
+pub fn debug_ids(service: Option<&Service>, request: &ClientHead, asker: &Asker, headers: &mut HeaderMap) {
+    if !is_debugged(service, request) {
+        return;
+    }
+    let parts = [
+        headers.get(STARLING_DEBUG).and_then(|value| value.to_str().ok()).map(str::to_owned),
+        Some(format!("request_id={}", asker.request_id)),
+        asker.span.map(|span| format!("trace_id={}", span.trace_hex())),
+    ];
+    if let Ok(value) = HeaderValue::from_str(&parts.into_iter().flatten().collect::<Vec<_>>().join("; ")) {
+        headers.insert(STARLING_DEBUG, value);
+    }
+}
+
 /// What `Starling-Debug: 1` tells: where the object lives and how far purges are applied.
 fn debug(life: &Life, object: &Object, headers: &mut HeaderMap) {
-    let asked = life.request.headers.get(STARLING_DEBUG).is_some_and(|value| value == "1");
-    if !asked || !(life.service.settings.debug || life.request.peer.ip().is_loopback()) {
+    if !is_debugged(Some(&life.service), &life.request) {
         return;
     }
     let place = |versions: &starling_proto::purge::Versions| {

@@ -228,7 +228,7 @@ impl Errand {
             && let Some(object) = stored
             && let Ok(reason) = reuse::serve_stale_on(trouble, &self.reuse(object))
         {
-            tracing::debug!(%error, url = %self.key.url, "serving stale: {}", reason.as_str());
+            tracing::debug!(%error, url = %self.key.url, request_id = self.upward.request_id(), "serving stale: {}", reason.as_str());
             return Landing::Stale(Arc::clone(object), reason, None);
         }
         Landing::Failed(Arc::new(error))

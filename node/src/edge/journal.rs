@@ -1,25 +1,26 @@
 //! What is counted and written down about requests.
 
 use std::{
-    net::SocketAddr,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
-    time::{Instant, SystemTime},
+    time::Instant,
 };
 
-use http::{HeaderName, HeaderValue, Method, StatusCode, Version, header};
+use http::StatusCode;
 use starling_proto::Key;
 
 use super::{
     door::{Account, ClientHead, PlainGet},
+    recorder::{self, Recorder},
     service::Service,
     tally::Tally,
+    upward::Asker,
     verdict::{Outcome, Verdict},
     ways::{PeerCounts, UpwardCounts},
 };
-use crate::access_log::{AccessLog, AccessRecord};
+use crate::access_log::Record;
 
 /// Upper bounds of the latency histogram's buckets, in milliseconds.
 pub const LATENCY_BOUNDS_MS: [u64; 14] =
@@ -28,11 +29,12 @@ pub const LATENCY_BOUNDS_MS: [u64; 14] =
 /// Counts requests, and writes them down.
 pub struct Journal {
     tallies: Arc<Tallies>,
-    access_log: AccessLog,
 }
 
 #[derive(Default)]
 struct Tallies {
+    /// It is held here so that a request needs one reference for both.
+    recorder: Arc<Recorder>,
     in_flight: AtomicU64,
     outcomes: [OutcomeTally; Outcome::ALL.len()],
     /// By first digit of the status; 0 holds what is no status.
@@ -114,97 +116,27 @@ pub struct Entry(Option<Opened>);
 struct Opened {
     tallies: Arc<Tallies>,
     arrived: Instant,
-    seen: Option<Box<Seen>>,
-}
-
-/// What the access log tells of a request, as far as it is known.
-struct Seen {
-    log: AccessLog,
-    record: AccessRecord,
-}
-
-/// What it tells of the request's head.
-struct Asked<'a> {
-    peer: SocketAddr,
-    method: &'a str,
-    host: &'a str,
-    path: &'a str,
-    version: Version,
-    user_agent: Option<&'a [u8]>,
-    referer: Option<&'a [u8]>,
-}
-
-impl Asked<'_> {
-    fn record(&self) -> AccessRecord {
-        let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
-        AccessRecord {
-            time: SystemTime::now(),
-            request_id: rand::random(),
-            peer: self.peer,
-            method: self.method.to_owned(),
-            host: self.host.to_owned(),
-            path: self.path.to_owned(),
-            protocol: match self.version {
-                Version::HTTP_10 => "HTTP/1.0",
-                Version::HTTP_2 => "HTTP/2.0",
-                Version::HTTP_3 => "HTTP/3.0",
-                _ => "HTTP/1.1",
-            },
-            status: 0,
-            sent_bytes: 0,
-            duration_ms: 0.0,
-            first_byte_ms: 0.0,
-            cache: "",
-            reason: "",
-            service: None,
-            key: None,
-            origin: None,
-            whole: false,
-            user_agent: self.user_agent.map(text),
-            referer: self.referer.map(text),
-        }
-    }
+    seen: Option<Box<Record>>,
 }
 
 impl Journal {
-    /// A journal that writes to `access_log`.
-    pub fn new(access_log: AccessLog) -> Self {
-        Self { tallies: Arc::default(), access_log }
+    /// A journal that hands finished requests to `recorder`.
+    pub fn new(recorder: Arc<Recorder>) -> Self {
+        Self { tallies: Arc::new(Tallies { recorder, ..Tallies::default() }) }
     }
 
     /// Opens the entry of a request whose head has just arrived.
-    pub fn open(&self, request: &ClientHead) -> Entry {
-        let field = |name: HeaderName| request.headers.get(name).map(HeaderValue::as_bytes);
-        self.begin(|| Asked {
-            peer: request.peer,
-            method: request.method.as_str(),
-            host: &request.authority,
-            path: &request.path_and_query,
-            version: request.version,
-            user_agent: field(header::USER_AGENT),
-            referer: field(header::REFERER),
-        })
+    pub fn open(&self, request: &ClientHead, asker: &Asker) -> Entry {
+        self.begin(self.tallies.recorder.begin(request, asker))
     }
 
     /// The same of a plain request.
     pub fn open_plain(&self, request: &PlainGet<'_>) -> Entry {
-        self.begin(|| Asked {
-            peer: request.peer,
-            method: Method::GET.as_str(),
-            host: request.authority,
-            path: request.target,
-            version: request.version,
-            user_agent: request.user_agent,
-            referer: request.referer,
-        })
+        self.begin(self.tallies.recorder.begin_plain(request))
     }
 
-    fn begin<'a>(&self, asked: impl FnOnce() -> Asked<'a>) -> Entry {
+    fn begin(&self, seen: Option<Box<Record>>) -> Entry {
         self.tallies.in_flight.fetch_add(1, Relaxed);
-        let seen = self
-            .access_log
-            .is_on()
-            .then(|| Box::new(Seen { log: self.access_log.clone(), record: asked().record() }));
         Entry(Some(Opened { tallies: Arc::clone(&self.tallies), arrived: Instant::now(), seen }))
     }
 
@@ -256,15 +188,8 @@ impl Drop for Entry {
 impl Opened {
     fn decided(self, status: StatusCode, verdict: &Verdict, whose: Whose<'_>) -> OpenAccount {
         let mut seen = self.seen;
-        if let Some(seen) = &mut seen {
-            let record = &mut seen.record;
-            record.status = status.as_u16();
-            record.cache = verdict.outcome.as_str();
-            record.reason = verdict.detail.or(verdict.fwd).unwrap_or_default();
-            record.service = whose.service.map(|service| Arc::clone(&service.name));
-            record.key = whose.key.map(|key| key.to_string());
-            record.origin = verdict.origin.clone();
-            record.first_byte_ms = millis(self.arrived);
+        if let Some(record) = &mut seen {
+            recorder::decided(record, self.arrived.elapsed(), status.as_u16(), verdict, whose);
         }
         let outcome = Outcome::ALL.iter().position(|outcome| *outcome == verdict.outcome);
         // What follows a 101 may last for hours, and is no request under way.
@@ -303,12 +228,13 @@ struct OpenAccount {
     status: u16,
     collapsed: bool,
     of_service: Option<Arc<Tally>>,
-    seen: Option<Box<Seen>>,
+    seen: Option<Box<Record>>,
 }
 
 impl Account for OpenAccount {
     fn close(&mut self, whole: bool, body_bytes: u64) {
-        let took_ms = millis(self.arrived);
+        let took = self.arrived.elapsed();
+        let took_ms = took.as_secs_f64() * 1_000.0;
         let tallies = &self.tallies;
         if self.answered_ms.is_none() {
             tallies.in_flight.fetch_sub(1, Relaxed);
@@ -319,12 +245,8 @@ impl Account for OpenAccount {
         if let Some(of_service) = &self.of_service {
             of_service.count(self.outcome, self.status, body_bytes);
         }
-        if let Some(seen) = self.seen.take().filter(|seen| seen.log.wants(self.status, whole)) {
-            let Seen { log, mut record } = *seen;
-            record.sent_bytes = body_bytes;
-            record.duration_ms = took_ms;
-            record.whole = whole;
-            log.record(record);
+        if let Some(record) = self.seen.take() {
+            tallies.recorder.finish(record, took, body_bytes, whole);
         }
     }
 }

@@ -126,15 +126,18 @@ pub async fn live(shared: Arc<Shared>, request: ClientRequest) -> ClientResponse
     let is_loop = forward::is_loop(&shared, &request.headers);
     // What the client's hop alone was told is no part of the request: not of its key, not of its variant.
     fields::strip_hop_by_hop(&mut request.headers);
-    let entry = shared.journal.open(&request);
+    let asker = shared.recorder.identify(&request);
+    let entry = shared.journal.open(&request, &asker);
     let (service, mut step) = match receive(&shared, &request, is_loop).await {
         Received::Known(service, step) => (service, step),
         Received::Answered(service, answer) => {
             let whose = Whose { service: service.as_deref(), key: None };
-            return deliver::answer(&shared, &request, answer, entry, whose);
+            let mut response = deliver::answer(&shared, &request, answer, entry, whose);
+            deliver::debug_ids(whose.service, &request, &asker, &mut response.headers);
+            return response;
         }
     };
-    let mut life = Life::new(shared, service, request, Asker::client());
+    let mut life = Life::new(shared, service, request, asker);
     if let Some(mesh) = &life.shared.mesh {
         mesh.count_request(&life.key.key, life.shared.clock.now_ms());
     }
@@ -151,6 +154,7 @@ pub async fn live(shared: Arc<Shared>, request: ClientRequest) -> ClientResponse
         }
     };
     secure(&life.service, &life.request, &mut response.headers);
+    deliver::debug_ids(Some(&life.service), &life.request, &life.asker, &mut response.headers);
     response
 }
 

@@ -15,6 +15,7 @@
 //! | `deliver`, `stream`, `compress` | a stored object as the client sees it: preconditions, ranges, codings |
 //! | `trust` | how far what is stored may be trusted, by service |
 //! | `verdict`, `journal`, `tally` | how it went: `Cache-Status`, the access log, counters of the node and of each service |
+//! | `recorder` | the request id, the record for the access log, spans |
 //! | `purge` | the `PURGE` method |
 //!
 //! The edge decides nothing about caching itself: `proto::cache` does. It sends no byte to a client
@@ -35,6 +36,7 @@ mod mesh;
 mod passage;
 mod peer;
 mod purge;
+mod recorder;
 mod routes;
 mod service;
 mod settings;
@@ -80,9 +82,10 @@ use self::{
     forward::Vias,
     journal::Journal,
     mesh::Mesh,
+    recorder::Recorder,
     ways::PeerTallies,
 };
-use crate::{access_log::AccessLog, clock::Clock, link, store::Store, trust::Trust};
+use crate::{access_log::AccessLog, clock::Clock, link, store::Store, tracer::Tracer, trust::Trust};
 
 /// The edge of this node; a cheap handle.
 #[derive(Clone)]
@@ -103,6 +106,8 @@ pub struct EdgeParts {
     pub clock: Clock,
     /// Where finished requests are written down.
     pub access_log: AccessLog,
+    /// Which requests are traced, and where their spans go.
+    pub tracer: Tracer,
     /// Who may use the `PURGE` method.
     pub purge_guard: PurgeGuard,
     /// Who writes purges.
@@ -128,6 +133,7 @@ struct Shared {
     clock: Clock,
     fills: Fills,
     journal: Journal,
+    recorder: Arc<Recorder>,
     purge_guard: PurgeGuard,
     purger: Arc<dyn Purger>,
     awaits_certificate: AwaitsCertificate,
@@ -165,6 +171,7 @@ impl Edge {
         let peer_requests_max = parts.mesh.as_ref().map_or(0, |mesh| mesh.settings.peer_requests_max);
         let loop_mark = format!("{:016x}.starling", rand::random::<u64>());
         let hit = HopStatus { cache: &parts.node, hit: true, ..HopStatus::default() };
+        let recorder = Arc::new(Recorder { log: parts.access_log, tracer: parts.tracer });
         Self(Arc::new(Shared {
             hit: format!("{}; ttl=", String::from_utf8_lossy(hit.render().as_bytes())),
             via: Vias::of(&parts.node),
@@ -174,7 +181,8 @@ impl Edge {
             services: RwLock::new(Arc::new(parts.services)),
             clock: parts.clock,
             fills: Fills::default(),
-            journal: Journal::new(parts.access_log),
+            journal: Journal::new(Arc::clone(&recorder)),
+            recorder,
             purge_guard: parts.purge_guard,
             purger: parts.purger,
             awaits_certificate: parts.awaits_certificate,

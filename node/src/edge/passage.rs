@@ -129,7 +129,7 @@ async fn ask(life: &Life, body: Option<RequestBody>, forward: &Forward) -> Resul
     };
     let stamp = life.shared.store.stamp();
     let request_ms = life.shared.clock.now_ms();
-    let response = life.service.pool.fetch(request).await?;
+    let response = life.shared.recorder.fetch_origin(&life.asker, &life.service, request).await?;
     Ok(Reply::of_origin(response, stamp, request_ms, life.shared.clock.now_ms()))
 }
 
@@ -174,7 +174,7 @@ async fn invalidate_groups(life: &Life, reply: &Reply) {
             mode: Mode::Hard,
         };
         if let Err(error) = life.shared.purger.purge(order).await {
-            tracing::error!(%error, url = %life.key.url, "groups that the origin invalidated were not");
+            tracing::error!(%error, url = %life.key.url, request_id = life.asker.request_id, "groups that the origin invalidated were not");
         }
     }
 }

@@ -38,6 +38,7 @@ use super::{
     door::{BodyError, ClientHead, Scheme, Wishes},
     errand, forward,
     life::{End, Life, first_step},
+    recorder::PeerRecord,
     stream::{FillingReader, Refill},
     upward::{Asker, Reply, wire_fields},
     verdict::{Outcome, Verdict},
@@ -87,7 +88,7 @@ impl Drop for Work {
 /// Answers a fetch that came over the link.
 pub async fn answer(shared: Arc<Shared>, incoming: Incoming) {
     let Incoming { from, fetch, mut answering } = incoming;
-    let trace = fetch.trace;
+    let request_id = fetch.trace;
     let served = tokio::select! {
         served = serve(&shared, from, fetch) => served,
         () = answering.cancelled() => return,
@@ -95,7 +96,7 @@ pub async fn answer(shared: Arc<Shared>, incoming: Incoming) {
     let PeerReply { head, mut body } = match served {
         Ok(reply) => reply,
         Err(refusal) => {
-            tracing::debug!(%refusal, %from, trace, "a peer's fetch is refused");
+            tracing::debug!(%refusal, %from, request_id, "a peer's fetch is refused");
             return answering.refuse(refusal).await;
         }
     };
@@ -108,7 +109,7 @@ pub async fn answer(shared: Arc<Shared>, incoming: Incoming) {
         let Some(chunk) = chunk else { break };
         match chunk {
             // Dropped, the body ends in an error there, too.
-            Err(error) => return tracing::debug!(%error, %from, trace, "a body for a peer ended early"),
+            Err(error) => return tracing::debug!(%error, %from, request_id, "a body for a peer ended early"),
             Ok(chunk) => {
                 if sender.send(chunk).await.is_err() {
                     return;
@@ -124,10 +125,14 @@ pub async fn answer(shared: Arc<Shared>, incoming: Incoming) {
 pub async fn serve(shared: &Arc<Shared>, from: NodeId, fetch: Fetch) -> Result<PeerReply, Refusal> {
     let work = Work::begin(shared);
     let limit = Duration::from_millis(fetch.deadline_ms.into());
+    let mut record = PeerRecord::default();
     let served = match &work {
-        Ok(_) => match tokio::time::timeout(limit, reply(shared, from, fetch)).await {
+        Ok(_) => match tokio::time::timeout(limit, reply(shared, from, fetch, &mut record)).await {
             Ok(served) => served,
-            Err(_) => Err(Refusal::Failed("no head in time".to_owned())),
+            Err(_) => {
+                record.answered(504, Some("head-timeout"));
+                Err(Refusal::Failed("no head in time".to_owned()))
+            }
         },
         Err(refusal) => Err(refusal.clone()),
     };
@@ -137,20 +142,33 @@ pub async fn serve(shared: &Arc<Shared>, from: NodeId, fetch: Fetch) -> Result<P
         Err(_) => &shared.peers.refused,
     };
     tally.fetch_add(1, Relaxed);
+    record.end_if(served.is_err());
+    if matches!(served, Err(Refusal::NotStored)) {
+        record.answered(404, Some("not-stored"));
+    }
     let (PeerReply { head, body }, _) = served?;
-    let counted = stream::unfold((body, work), |(mut body, work)| async move {
-        let chunk = body.next().await?;
+    record.answered(head.status, None);
+    let counted = stream::unfold((body, work, record), |(mut body, work, mut record)| async move {
+        let chunk = body.next().await;
+        record.end_if(chunk.is_none());
+        let chunk = chunk?;
         if let (Ok(chunk), Ok(work)) = (&chunk, &work) {
             work.shared.peers.body_bytes.fetch_add(chunk.len() as u64, Relaxed);
+            record.sent_bytes += chunk.len() as u64;
         }
-        Some((chunk, (body, work)))
+        Some((chunk, (body, work, record)))
     });
     Ok(PeerReply { head, body: counted.boxed() })
 }
 
 /// The answer, and whether it was at hand.
-async fn reply(shared: &Arc<Shared>, from: NodeId, fetch: Fetch) -> Result<(PeerReply, bool), Refusal> {
-    let Fetch { request, hop, stored_only, until, versions, trace, .. } = fetch;
+async fn reply(
+    shared: &Arc<Shared>,
+    from: NodeId,
+    fetch: Fetch,
+    record: &mut PeerRecord,
+) -> Result<(PeerReply, bool), Refusal> {
+    let Fetch { request, hop, stored_only, until, versions, trace: request_id, .. } = fetch;
     let arrived_ms = shared.clock.now_ms();
     let request = request_of(request).ok_or(Refusal::NotServed)?;
     let service = shared.service_for(&request).ok_or(Refusal::NotServed)?;
@@ -161,26 +179,35 @@ async fn reply(shared: &Arc<Shared>, from: NodeId, fetch: Fetch) -> Result<(Peer
     if forward::is_loop(shared, &request.headers) {
         return Err(Refusal::Failed("loop".to_owned()));
     }
-    let asker = Asker { hop, node: Some(from), versions: Some(Arc::new(versions)), trace };
+    let span = shared.recorder.tracer.follow(request_id, &request.headers);
+    let asker = Asker { hop, node: Some(from), versions: Some(Arc::new(versions)), request_id, span };
     let mut step = first_step(&service, &request);
     let mut life = Life::new(Arc::clone(shared), service, request, asker);
     life.until = until;
+    record.begin(&shared.recorder, &life.request, &life.asker, life.whose());
     if stored_only {
         let object = life.at_hand().await.ok_or(Refusal::NotStored)?;
+        record.decided(&life.hit(), life.whose());
         let served = stored(&life, &object, life.hit(), (arrived_ms, false)).await;
         return served.map(|reply| (reply, true)).map_err(|_| Refusal::NotStored);
     }
     loop {
         step = match life.walk(step, &mut None).await {
             End::Object(object, verdict) => {
+                record.decided(&verdict, life.whose());
                 let is_hit = matches!(verdict.outcome, Outcome::Hit | Outcome::Stale);
                 match stored(&life, &object, verdict, (arrived_ms, true)).await {
                     Ok(reply) => return Ok((reply, is_hit)),
                     Err(deliver::Unreadable(damaged)) => life.damaged(&damaged).await,
                 }
             }
-            End::Through(reply, verdict) => return Ok((through(&life, *reply, verdict), false)),
+            End::Through(reply, verdict) => {
+                record.decided(&verdict, life.whose());
+                return Ok((through(&life, *reply, verdict), false));
+            }
             End::Answer(answer) => {
+                record.decided(&answer.verdict, life.whose());
+                record.answered(answer.status.as_u16(), None);
                 return Err(Refusal::Failed(answer.verdict.detail.unwrap_or("unsaid").to_owned()));
             }
         }
@@ -311,7 +338,7 @@ async fn read(
     match reader.next().await {
         Ok(first) => Ok(reader.into_stream(first)),
         Err(error) => {
-            tracing::debug!(%error, url = %object.url, "a stored object cannot be read");
+            tracing::debug!(%error, url = %object.url, request_id = life.asker.request_id, "a stored object cannot be read");
             Err(deliver::Unreadable(Arc::clone(object)))
         }
     }

@@ -300,6 +300,7 @@ fn edge(store: &crate::store::Store, services: Services) -> Edge {
         services,
         clock: Clock::start(),
         access_log: crate::access_log::AccessLog::open(&Default::default()).unwrap(),
+        tracer: Default::default(),
         purge_guard: Arc::new(|_, _| false),
         purger: Arc::new(super::super::purging::Purging::new(parts)),
         awaits_certificate: Arc::new(|_| false),

@@ -240,6 +240,7 @@ impl World {
                 services: services(&world.origin.url, service),
                 clock,
                 access_log: AccessLog::open(&access_log::Settings::default()).expect("it is off"),
+                tracer: Default::default(),
                 purge_guard: Arc::new(|_, _| true),
                 purger: Arc::new(scribe),
                 awaits_certificate: Arc::new(|_| false),

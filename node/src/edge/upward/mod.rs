@@ -106,9 +106,6 @@ impl Upward {
             failed: false,
         };
         if let Some(mesh) = &shared.mesh {
-            if asker.trace == 0 {
-                upward.asker.trace = rand::random();
-            }
             let view = mesh.view();
             let shard_bytes = mesh.settings.shard_bytes;
             let shard = at.checked_div(shard_bytes).unwrap_or_default();
@@ -121,6 +118,11 @@ impl Upward {
             (upward.hop, upward.ways, upward.view) = (plan.hop, plan.ways, Some(view));
         }
         upward
+    }
+
+    /// The id of the request that asks.
+    pub fn request_id(&self) -> u64 {
+        self.asker.request_id
     }
 
     /// The hop reached here: who waits for this stands no higher.
@@ -178,7 +180,7 @@ impl Upward {
                         tokio::time::sleep(pauses.next().unwrap_or_default()).await;
                     }
                     Err(trouble) => {
-                        tracing::debug!(%trouble, ?way, url = %self.url, trace = self.asker.trace, "a way led nowhere");
+                        tracing::debug!(%trouble, ?way, url = %self.url, request_id = self.request_id(), "a way led nowhere");
                         self.leave();
                         match way {
                             // The shield may be there though the owner cannot reach it.
@@ -211,7 +213,8 @@ impl Upward {
         // Before the origin is asked, so that no purge that comes after is taken for one that came before.
         let stamp = self.asker.stamped(self.shared.store.stamp());
         let request_ms = self.shared.clock.now_ms();
-        let fetched = self.service.pool.fetch(question.forward.request(question.interim.clone())).await;
+        let request = question.forward.request(question.interim.clone());
+        let fetched = self.shared.recorder.fetch_origin(&self.asker, &self.service, request).await;
         if let Some(tallies) = tallies {
             if fetched.is_ok() { tallies.answered(WayKind::Origin) } else { tallies.failed(WayKind::Origin) }
         }
@@ -273,7 +276,7 @@ impl Upward {
         question: &Question<'_>,
         first: impl Future<Output = Result<Reply, Trouble>>,
     ) -> Result<Reply, Trouble> {
-        tracing::debug!(?node, ?other, url = %self.url, "a node is slow to take a question on");
+        tracing::debug!(?node, ?other, url = %self.url, request_id = self.request_id(), "a node is slow to take a question on");
         let mut first = pin!(first);
         let mut second = pin!(self.ask_stored(mesh, WayKind::Hedge, other, question));
         tokio::select! {
@@ -336,14 +339,14 @@ impl Upward {
     fn fetch(&self, question: &Question<'_>, hop: Hop, stored_only: bool) -> wire::Fetch {
         let timeout = self.shared.mesh.as_ref().map_or(Duration::ZERO, |mesh| mesh.settings.answer_timeout);
         wire::Fetch {
-            request: question.wire(&self.shared),
+            request: question.wire(&self.shared, self.asker.span),
             hop,
             stored_only,
             until: (question.may_be_cut && self.shard_end != u64::MAX).then_some(self.shard_end),
             // What the one above asks the origin for has also seen the purges of those who asked this node.
             versions: Versions::clone(&self.asker.stamped(self.shared.store.stamp())),
             deadline_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
-            trace: self.asker.trace,
+            trace: self.request_id(),
         }
     }
 

@@ -18,6 +18,7 @@ use super::super::{
     door::{ClientHead, Interim, Scheme},
     forward::{self, Forward},
 };
+use crate::tracer::SpanContext;
 
 /// For whom something is asked.
 #[derive(Clone, Debug)]
@@ -28,14 +29,16 @@ pub struct Asker {
     pub node: Option<NodeId>,
     /// How far the peer that asks, or one for whom it asks, had applied each log; none for a client.
     pub versions: Option<Arc<Versions>>,
-    /// Names the client's request in the logs of all nodes it passes; 0 before it was given a name.
-    pub trace: u64,
+    /// Names the client's request in the logs of all nodes it passes.
+    pub request_id: u64,
+    /// The request's span at this node, if it is traced.
+    pub span: Option<SpanContext>,
 }
 
 impl Asker {
     /// A client of this node.
-    pub fn client() -> Self {
-        Self { hop: Hop::Client, node: None, versions: None, trace: 0 }
+    pub fn client(request_id: u64, span: Option<SpanContext>) -> Self {
+        Self { hop: Hop::Client, node: None, versions: None, request_id, span }
     }
 }
 
@@ -58,7 +61,7 @@ pub struct Question<'a> {
 
 impl Question<'_> {
     /// The question for a peer: the client's request under the conditions of this node.
-    pub(super) fn wire(&self, shared: &Shared) -> HttpRequest {
+    pub(super) fn wire(&self, shared: &Shared, span: Option<SpanContext>) -> HttpRequest {
         let mut headers = self.headers.clone();
         for name in forward::CONDITIONS {
             headers.remove(&name);
@@ -67,6 +70,9 @@ impl Question<'_> {
             {
                 headers.insert(name, value.clone());
             }
+        }
+        if let Some(span) = span {
+            span.inject(&mut headers);
         }
         forward::mark(shared, self.request.version, &mut headers);
         HttpRequest {

@@ -1,0 +1,193 @@
+//! The access log: one JSON object per line and request, and the subscribers that want the same requests.
+//!
+//! | file | what it holds |
+//! | --- | --- |
+//! | `record` | what is known of a request, and the table of its fields |
+//! | `value`, `time` | how a field is written |
+//! | `queue` | the bounded buffer between requests and a writing thread |
+//! | `file` | the thread that writes the file |
+//!
+//! Requests never wait for the log. The thread that ends a request formats its line and appends it to a buffer, which
+//! the writer takes as a whole. A line costs no allocation and, under load, no wake-up.
+
+mod file;
+mod queue;
+mod record;
+#[cfg(test)]
+mod tests;
+mod time;
+mod value;
+
+use std::{
+    io,
+    path::PathBuf,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use parking_lot::RwLock;
+
+use self::file::LogFile;
+pub use self::{
+    queue::{Batch, LineQueue, QueueLimits},
+    record::{FIELDS, Getter, Record, Text, request_id},
+    time::timestamp,
+    value::Value,
+};
+
+/// What an operator may set.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Which requests are logged.
+    pub access: Access,
+    /// The share that is logged when `access` is sampled, in percent.
+    pub sample_percent: u32,
+    /// Where lines go; standard output when absent.
+    pub file: Option<PathBuf>,
+    /// Lines that may wait to be written; more are dropped and counted.
+    pub queue_max: usize,
+    /// Whether requests of other nodes are logged, too.
+    pub peers: bool,
+}
+
+/// Which requests are logged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// None.
+    Off,
+    /// A share of them, and all that failed on our side (5xx) or were cut off.
+    Sampled,
+    /// All.
+    Full,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self { access: Access::Off, sample_percent: 1, file: None, queue_max: 16 << 10, peers: false }
+    }
+}
+
+/// Receives every finished request, whatever [`Settings::access`] says.
+pub trait Subscriber: Send + Sync {
+    /// Runs on the request's thread, so it must not block. `scratch` is an empty buffer to format in.
+    fn offer(&self, record: &Record, scratch: &mut Vec<u8>);
+}
+
+/// A cheap handle to the log. The thread ends, and what is queued is written, when [`AccessLog::close`] is called.
+#[derive(Clone, Default)]
+pub struct AccessLog(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    file: Option<LogFile>,
+    sampler: Sampler,
+    peers: bool,
+    subscribers: RwLock<Vec<Arc<dyn Subscriber>>>,
+    /// Spares requests the lock while the list is empty.
+    has_subscribers: AtomicBool,
+}
+
+/// The log could not be opened.
+#[derive(Debug, thiserror::Error)]
+#[error("the access log {file:?} cannot be opened: {source}")]
+pub struct OpenError {
+    file: PathBuf,
+    source: io::Error,
+}
+
+impl AccessLog {
+    /// Opens the log and starts its thread; nothing is opened when it is off.
+    pub fn open(settings: &Settings) -> Result<Self, OpenError> {
+        let file = (settings.access != Access::Off)
+            .then(|| LogFile::open(settings.file.clone(), settings.queue_max))
+            .transpose()
+            .map_err(|source| OpenError { file: settings.file.clone().unwrap_or_default(), source })?;
+        let percent = if settings.access == Access::Sampled { settings.sample_percent } else { 100 };
+        Ok(Self(Arc::new(Shared {
+            file,
+            sampler: Sampler::new(percent),
+            peers: settings.peers,
+            subscribers: RwLock::default(),
+            has_subscribers: AtomicBool::new(false),
+        })))
+    }
+
+    /// Whether the file or a subscriber wants requests.
+    #[inline]
+    pub fn is_on(&self) -> bool {
+        self.0.file.is_some() || self.0.has_subscribers.load(Relaxed)
+    }
+
+    /// Whether requests of other nodes are wanted.
+    pub fn is_on_for_peers(&self) -> bool {
+        self.0.peers && self.is_on()
+    }
+
+    /// Logs a finished request.
+    pub fn write(&self, record: &mut Record) {
+        let mut line = std::mem::take(&mut record.scratch);
+        if let Some(file) = &self.0.file
+            && (self.0.sampler.takes_next() || record.status >= 500 || !record.whole)
+        {
+            line.clear();
+            record.write_open_object(&mut line);
+            line.extend_from_slice(b"}\n");
+            file.push(&line);
+        }
+        if self.0.has_subscribers.load(Relaxed) {
+            for subscriber in self.0.subscribers.read().iter() {
+                line.clear();
+                subscriber.offer(record, &mut line);
+            }
+        }
+        record.scratch = line;
+    }
+
+    /// Removes one subscriber and adds another in one step, so that each request reaches exactly one of the two.
+    pub fn replace_subscriber(&self, old: Option<&dyn Subscriber>, new: Option<Arc<dyn Subscriber>>) {
+        let mut subscribers = self.0.subscribers.write();
+        subscribers.retain(|one| old.is_none_or(|old| !std::ptr::addr_eq(Arc::as_ptr(one), old)));
+        subscribers.extend(new);
+        self.0.has_subscribers.store(!subscribers.is_empty(), Relaxed);
+    }
+
+    /// Has the file opened anew, after it was rotated. Later lines go to the new file.
+    pub fn reopen(&self) {
+        self.0.file.iter().for_each(LogFile::reopen);
+    }
+
+    /// Writes what is queued and ends the thread. Later lines are dropped. Blocks.
+    pub fn close(&self) {
+        self.0.file.iter().for_each(LogFile::close);
+    }
+
+    /// Lines written, and lines dropped because the writer was behind, failing or gone.
+    pub fn counts(&self) -> (u64, u64) {
+        self.0.file.as_ref().map_or((0, 0), LogFile::counts)
+    }
+}
+
+/// Picks an exact share of a sequence, evenly spread.
+#[derive(Default)]
+pub struct Sampler {
+    percent: u64,
+    seen: AtomicU64,
+}
+
+impl Sampler {
+    /// A sampler that takes `percent` of every hundred.
+    pub fn new(percent: u32) -> Self {
+        Self { percent: percent.into(), seen: AtomicU64::new(0) }
+    }
+
+    /// Whether the next item belongs to the sample.
+    pub fn takes_next(&self) -> bool {
+        if self.percent >= 100 {
+            return true;
+        }
+        let n = self.seen.fetch_add(1, Relaxed) % 100;
+        n * self.percent / 100 != (n + 1) * self.percent / 100
+    }
+}

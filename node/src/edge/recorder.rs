@@ -1,0 +1,268 @@
+//! What the access log and traces learn of a request, and how its id and its trace reach the origin.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use http::{HeaderName, HeaderValue, Version, header};
+use starling_proto::ring::Hop;
+
+use super::{
+    door::{ClientHead, PlainGet},
+    journal::Whose,
+    service::{Service, host_of},
+    upward::Asker,
+    verdict::{Outcome, Verdict},
+};
+use crate::{
+    access_log::{self, AccessLog, Record, Text},
+    clock::unix_now,
+    origin::{self, FetchError},
+    tracer::{Span, SpanContext, Tracer},
+};
+
+const STARLING_REQUEST_ID: HeaderName = HeaderName::from_static("starling-request-id");
+
+/// Fills in records, and hands them to the log and to the tracer.
+#[derive(Default)]
+pub struct Recorder {
+    /// Where lines go.
+    pub log: AccessLog,
+    /// Where spans go.
+    pub tracer: Tracer,
+}
+
+impl Recorder {
+    /// Gives a client's request its id, and a span if it is sampled.
+    pub fn identify(&self, request: &ClientHead) -> Asker {
+        let request_id = access_log::request_id();
+        Asker::client(request_id, self.tracer.sample(request_id, Some(&request.headers)))
+    }
+
+    /// Begins the record of a request; none if nobody wants it.
+    pub fn begin(&self, request: &ClientHead, asker: &Asker) -> Option<Box<Record>> {
+        if !self.is_logged(asker.node.is_some()) && asker.span.is_none() {
+            return None;
+        }
+        let field = |name: HeaderName| request.headers.get(name).map(HeaderValue::as_bytes);
+        let mut record = begin(asker, request.version);
+        (record.peer, record.scheme) = (Some(request.peer), request.scheme.as_str());
+        record.method.set(Some(request.method.as_str().as_bytes()));
+        record.host.set(Some(request.authority.as_bytes()));
+        record.path.set(Some(request.path_and_query.as_bytes()));
+        record.user_agent.set(field(header::USER_AGENT));
+        record.referer.set(field(header::REFERER));
+        Some(record)
+    }
+
+    /// The same for a plain request, which has no `traceparent`.
+    #[inline]
+    pub fn begin_plain(&self, request: &PlainGet<'_>) -> Option<Box<Record>> {
+        if self.log.is_on() || self.tracer.is_on() { self.sample_plain(request) } else { None }
+    }
+
+    fn sample_plain(&self, request: &PlainGet<'_>) -> Option<Box<Record>> {
+        let request_id = access_log::request_id();
+        let asker = Asker::client(request_id, self.tracer.sample(request_id, None));
+        if !self.log.is_on() && asker.span.is_none() {
+            return None;
+        }
+        let mut record = begin(&asker, request.version);
+        (record.peer, record.scheme) = (Some(request.peer), request.scheme.as_str());
+        record.method.set(Some(b"GET"));
+        record.host.set(Some(request.authority.as_bytes()));
+        record.path.set(Some(request.target.as_bytes()));
+        record.user_agent.set(request.user_agent);
+        record.referer.set(request.referer);
+        Some(record)
+    }
+
+    /// Ends a record that was [decided].
+    pub fn finish(&self, mut record: Box<Record>, duration: Duration, sent_bytes: u64, whole: bool) {
+        (record.duration, record.sent_bytes, record.whole) = (duration, sent_bytes, whole);
+        if self.is_logged(record.hop.is_some()) {
+            self.log.write(&mut record);
+        }
+        if let Some(context) = record.span {
+            self.tracer.finish(server_span(context, &record));
+        }
+        record.recycle();
+    }
+
+    fn is_logged(&self, is_of_peer: bool) -> bool {
+        if is_of_peer { self.log.is_on_for_peers() } else { self.log.is_on() }
+    }
+
+    /// Asks the origin, with the request's id and trace. They are added last, so that they select no variant.
+    pub async fn fetch_origin(
+        &self,
+        asker: &Asker,
+        service: &Service,
+        mut request: origin::Request,
+    ) -> Result<origin::Response, FetchError> {
+        let is_edited = |name: &str| service.settings.request_headers.iter().any(|edit| edit.name() == name);
+        if !is_edited(STARLING_REQUEST_ID.as_str()) {
+            request.headers.insert(STARLING_REQUEST_ID, asker.request_id.into());
+        }
+        let traced = asker.span.map(|parent| {
+            let context = parent.child(asker.request_id);
+            if !is_edited("traceparent") {
+                context.inject(&mut request.headers);
+            }
+            Box::new((client_span(context, &request), Instant::now()))
+        });
+        let fetched = service.pool.fetch(request).await;
+        if let Err(error) = &fetched {
+            tracing::debug!(%error, request_id = asker.request_id, "the origin did not answer");
+        }
+        if let Some(traced) = traced {
+            let (span, sent) = *traced;
+            self.tracer.finish(with_answer(Span { duration: sent.elapsed(), ..span }, &fetched));
+        }
+        fetched
+    }
+}
+
+fn begin(asker: &Asker, version: Version) -> Box<Record> {
+    let mut record = Record::reused();
+    (record.time, record.request_id, record.span) = (unix_now(), asker.request_id, asker.span);
+    record.hop = asker.node.map(|_| if asker.hop == Hop::Owner { "owner" } else { "shield" });
+    record.protocol = match version {
+        Version::HTTP_10 => "HTTP/1.0",
+        Version::HTTP_2 => "HTTP/2.0",
+        Version::HTTP_3 => "HTTP/3.0",
+        _ => "HTTP/1.1",
+    };
+    record
+}
+
+/// Notes the response's head.
+pub fn decided(record: &mut Record, after: Duration, status: u16, verdict: &Verdict, whose: Whose<'_>) {
+    (record.first_byte, record.status) = (after, status);
+    record.cache = verdict.outcome.as_str();
+    record.reason = verdict.detail.or(verdict.fwd).unwrap_or_default();
+    record.service.set(whose.service.map(|service| service.name.as_bytes()));
+    record.key = whose.key.map(|key| *key.as_bytes());
+    record.origin.set(verdict.origin.as_deref().map(str::as_bytes));
+    record.origin_status = verdict.fwd_status;
+}
+
+/// The record of another node's request. It is finished when dropped.
+#[derive(Default)]
+pub struct PeerRecord {
+    open: Option<(Arc<Recorder>, Box<Record>, Instant)>,
+    /// Body bytes handed to the link.
+    pub sent_bytes: u64,
+    whole: bool,
+}
+
+impl PeerRecord {
+    /// Begins it, as that of a request whose sender left before the answer.
+    pub fn begin(&mut self, recorder: &Arc<Recorder>, request: &ClientHead, asker: &Asker, whose: Whose<'_>) {
+        self.open =
+            recorder.begin(request, asker).map(|record| (Arc::clone(recorder), record, Instant::now()));
+        self.decided(&Verdict { detail: Some("client-left"), ..Verdict::new(Outcome::Answered) }, whose);
+    }
+
+    /// Notes whether the response is complete.
+    pub fn end_if(&mut self, is_complete: bool) {
+        self.whole = is_complete;
+    }
+
+    /// Notes what the cache decided.
+    pub fn decided(&mut self, verdict: &Verdict, whose: Whose<'_>) {
+        if let Some((_, record, arrived)) = &mut self.open {
+            decided(record, arrived.elapsed(), 499, verdict, whose);
+        }
+    }
+
+    /// Notes the status that the other node gets, and a reason that replaces the cache's.
+    pub fn answered(&mut self, status: u16, reason: Option<&'static str>) {
+        if let Some((_, record, arrived)) = &mut self.open {
+            (record.first_byte, record.status) = (arrived.elapsed(), status);
+            record.reason = reason.unwrap_or(record.reason);
+        }
+    }
+}
+
+impl Drop for PeerRecord {
+    fn drop(&mut self) {
+        if let Some((recorder, record, arrived)) = self.open.take() {
+            recorder.finish(record, arrived.elapsed(), self.sent_bytes, self.whole);
+        }
+    }
+}
+
+/// Attributes follow OpenTelemetry's conventions for HTTP. The query is left out: it may hold signatures.
+#[cold]
+fn server_span(context: SpanContext, record: &Record) -> Span {
+    let text = |text: &Text| String::from_utf8_lossy(text.as_bytes()).into_owned();
+    let version = match record.protocol.trim_start_matches("HTTP/") {
+        "2.0" => "2",
+        "3.0" => "3",
+        version => version,
+    };
+    Span {
+        context,
+        is_client: false,
+        name: text(&record.method),
+        start: record.time,
+        duration: record.duration,
+        error: (record.status >= 500).then(|| record.status.to_string()),
+        texts: vec![
+            ("url.scheme", record.scheme.to_owned()),
+            ("url.path", path_of(&text(&record.path))),
+            ("server.address", host_of(&text(&record.host)).to_owned()),
+            ("client.address", record.peer.map(|peer| peer.ip().to_string()).unwrap_or_default()),
+            ("network.protocol.version", version.to_owned()),
+            ("user_agent.original", text(&record.user_agent)),
+            ("starling.service", text(&record.service)),
+            ("starling.cache", record.cache.to_owned()),
+            ("starling.reason", record.reason.to_owned()),
+            ("starling.hop", record.hop.unwrap_or("client").to_owned()),
+        ],
+        numbers: vec![
+            ("http.response.status_code", record.status.into()),
+            ("http.response.body.size", record.sent_bytes),
+            ("starling.request_id", record.request_id),
+        ],
+    }
+}
+
+fn client_span(context: SpanContext, request: &origin::Request) -> Span {
+    Span {
+        context,
+        is_client: true,
+        name: request.method.to_string(),
+        start: unix_now(),
+        duration: Duration::ZERO,
+        error: None,
+        texts: vec![("url.path", path_of(&request.path_and_query))],
+        numbers: Vec::new(),
+    }
+}
+
+fn with_answer(mut span: Span, fetched: &Result<origin::Response, FetchError>) -> Span {
+    let origin = match fetched {
+        Ok(response) => {
+            let status = response.status.as_u16();
+            span.numbers.push(("http.response.status_code", status.into()));
+            span.error = (status >= 400).then(|| status.to_string());
+            &response.origin
+        }
+        Err(error) => {
+            span.error = Some(error.as_str().to_owned());
+            &error.origin
+        }
+    };
+    if let Ok(url) = origin.parse::<http::Uri>() {
+        span.texts.extend(url.host().map(|host| ("server.address", host.to_owned())));
+        span.numbers.extend(url.port_u16().map(|port| ("server.port", port.into())));
+    }
+    span
+}
+
+fn path_of(target: &str) -> String {
+    target.split('?').next().unwrap_or_default().to_owned()
+}
