@@ -12,6 +12,7 @@ mod exposition;
 mod fence;
 mod logs;
 mod mesh;
+mod observation;
 mod open_files;
 mod purging;
 mod queueing;
@@ -70,7 +71,9 @@ use crate::{
     metrics::Metrics,
     output::say,
     store::Store,
+    telemetry::{self, NodeLabels, Telemetry},
     tokens::{Scope, Tokens},
+    tracer::Tracer,
     trust::Trust,
 };
 
@@ -147,6 +150,7 @@ pub struct Running {
     purging: Purging,
     reload: Arc<Reload>,
     access_log: AccessLog,
+    telemetry: Telemetry,
     routing: Routing,
     draining: watch::Sender<bool>,
     ending: watch::Sender<bool>,
@@ -214,6 +218,14 @@ impl Running {
         let ordering = Ordering::open(config.acme, data, clock, shown, secret, doors.names())?;
         let acme = ordering.acme.clone();
 
+        let (tracer, node) = (Tracer::default(), config.node.clone());
+        let telemetry = Telemetry::new(telemetry::Parts {
+            labels: NodeLabels { node: node.name, pop: node.pop, region: node.region },
+            data: node.data,
+            log: access_log.clone(),
+            tracer: tracer.clone(),
+        });
+
         let identity = mesh::identity(&config.node, config.mesh.as_ref())?;
         let vitals: Arc<OnceLock<Vitals>> = Arc::default();
         let local: SayLocal = Arc::new({
@@ -235,12 +247,14 @@ impl Running {
                     incarnation: mesh::incarnation(&config.node, clock.now_ms())?,
                     local: &local,
                     certificates: ordering.shared(),
+                    telemetry: &telemetry,
                 };
                 let mesh = Mesh::join(joining).await?;
                 (trust, Some(mesh))
             }
             None => (Trust::alone(), None),
         };
+        telemetry.configure(&config.telemetry);
         let purging = Purging::new(PurgingParts {
             store: store.clone(),
             clock,
@@ -267,7 +281,7 @@ impl Running {
             services,
             clock,
             access_log: access_log.clone(),
-            tracer: Default::default(),
+            tracer,
             purge_guard: guard(Tokens::new(config.admin.tokens)),
             purger: Arc::new(purging.clone()),
             awaits_certificate: Arc::new(move |host| managed.is_awaited(host)),
@@ -342,6 +356,7 @@ impl Running {
             services: live.views(),
             certificates: vec![front.certificates(), admin_certificates.clone()],
             acme: acme.clone(),
+            telemetry: telemetry.clone(),
             draining: is_draining,
             trust: trust.clone(),
             mesh: mesh.as_ref().zip(config.mesh.as_ref()).map(|(mesh, settings)| MeshReporter {
@@ -356,6 +371,13 @@ impl Running {
         let mut metrics = Metrics::new();
         exposition::register(&mut metrics, &edge, &store, front.counters(), access_log.clone());
         let certificates = vec![front.certificates(), admin_certificates.clone()];
+        let observe =
+            observation::observer(edge.clone(), store.clone(), purging.clone(), certificates.clone());
+        let peers =
+            telemetry::Peers { view: Arc::clone(&view), link: mesh.as_ref().map(|mesh| mesh.link.clone()) };
+        let following = telemetry.start(peers, observe, stop.child_token());
+        let (exposed, alerting) = (telemetry.clone(), telemetry.clone());
+        metrics.register(move |out| exposed.expose(out));
         exposition::register_certificates(&mut metrics, certificates, orders.then(|| acme.clone()));
         exposition::register_process(&mut metrics, &reporter.identity);
         exposition::register_purging(&mut metrics, &purging);
@@ -370,6 +392,7 @@ impl Running {
             acme: acme.clone(),
             ticket,
             access_log: access_log.clone(),
+            telemetry: telemetry.clone(),
             routes: routing.renewal(),
         };
         let reload = Arc::new(Reload::new(sources, takers));
@@ -390,6 +413,8 @@ impl Running {
             status: Arc::new(move || reporter.report()),
             services: live.views(),
             check: live.check(),
+            follow: Arc::new(move |filter, services| following.follow(filter, services)),
+            alerts: Arc::new(move || alerting.alerts()),
             routes: Arc::new(move || routes_of.report()),
             adverts: Arc::new(move || adverts_of.adverts()),
             view,
@@ -427,6 +452,7 @@ impl Running {
             purging,
             reload,
             access_log,
+            telemetry,
             routing,
             draining,
             ending,
@@ -461,6 +487,7 @@ impl Running {
         self.draining.send_replace(true);
         self.routing.leave().await;
         self.ending.send_replace(true);
+        self.telemetry.step_down();
         self.purging.close().await;
         if let Some(mesh) = &self.mesh {
             mesh.leave().await;
@@ -479,6 +506,8 @@ impl Running {
         if let Some(mesh) = self.mesh {
             mesh.close().await;
         }
+        // The spool lies in the data directory, which the store keeps locked.
+        let _ = tokio::time::timeout(LOG_TIMEOUT, self.telemetry.close()).await;
         self.store.close().await;
         self.stop_admin.cancel();
         // The admin API only tells of the node: what it lost cannot matter any more.

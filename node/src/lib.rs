@@ -29,6 +29,7 @@ pub mod region;
 pub mod secret;
 pub mod store;
 mod synced;
+pub mod telemetry;
 pub mod text;
 pub mod tokens;
 pub mod tracer;

@@ -22,7 +22,8 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("front", &["edge"]),
     ("acme", &["front", "edge"]),
     ("anycast", &[]),
-    ("admin", &["region"]),
+    ("telemetry", &["link"]),
+    ("admin", &["region", "telemetry"]),
 ];
 
 /// What stands around the rooms and may know them all: the wiring, and what reads settings for it.

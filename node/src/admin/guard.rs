@@ -119,6 +119,11 @@ impl Permit {
         self.services.as_ref().is_none_or(|services| services.iter().any(|name| name == service))
     }
 
+    /// The services that the token is limited to.
+    pub fn services(&self) -> Option<std::collections::BTreeSet<String>> {
+        self.services.as_ref().map(|names| names.iter().cloned().collect())
+    }
+
     /// Fails unless `service` may be touched.
     pub fn demand(&self, service: &str) -> Result<(), ApiError> {
         if self.covers(service) {

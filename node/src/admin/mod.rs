@@ -13,6 +13,7 @@ mod mesh;
 mod purge;
 mod routes;
 mod services;
+mod telemetry;
 #[cfg(test)]
 mod tests;
 mod vendors;
@@ -219,6 +220,10 @@ pub struct AdminState {
     pub services: watch::Receiver<Arc<Vec<ServiceView>>>,
     /// Says whether a service may be set.
     pub check: CheckService,
+    /// Opens a stream of the mesh's requests.
+    pub follow: crate::telemetry::Follow,
+    /// The alerts that fire or ended lately.
+    pub alerts: Arc<dyn Fn() -> Vec<serde_json::Value> + Send + Sync>,
     /// The mesh as the node sees it now; a node that stands alone sees itself.
     pub view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
     /// The key under which a plain GET of a URL is stored; none when no service has its host.

@@ -108,6 +108,7 @@ pub(super) fn router(state: AdminState, settings: &Settings) -> Router {
         ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", "see /v1/openapi.json")
     };
     router
+        .merge(super::telemetry::routes())
         .fallback(not_found)
         .method_not_allowed_fallback(not_allowed)
         .layer(middleware::from_fn(vendors::in_their_words))
@@ -319,7 +320,7 @@ async fn set_draining(room: Room, request: Request<Body>, draining: bool) -> Ans
 }
 
 /// A query as it was meant, or what is wrong with it.
-fn understood<T>(query: Result<Query<T>, QueryRejection>) -> Result<T, ApiError> {
+pub(super) fn understood<T>(query: Result<Query<T>, QueryRejection>) -> Result<T, ApiError> {
     query
         .map(|Query(query)| query)
         .map_err(|error| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "query", error.body_text()))

@@ -176,6 +176,8 @@ impl Node {
             check: Arc::new(|_, _| Ok(())),
             view: Arc::new(move || Arc::clone(&view)),
             key_of: Arc::new(|url| (url.authority == "shop.example").then(|| Key::of(&url.path_and_query))),
+            follow: Arc::new(|_, _| Err(crate::telemetry::FollowError::Busy)),
+            alerts: Arc::new(Vec::new),
             routes: Arc::new(|| None),
             adverts: Arc::new(|| None),
             clock: Clock::start(),
@@ -425,6 +427,7 @@ async fn the_document_describes_every_route_and_no_other() {
     let routed = ROUTES
         .iter()
         .chain(&super::services::ROUTES)
+        .chain(&super::telemetry::ROUTES)
         .chain(&super::certificates::ROUTES)
         .chain(&super::vendors::described())
         .map(|(method, path)| ((*method).to_owned(), path.replace("{*", "{")))

@@ -88,6 +88,8 @@ pub struct Joining<'a> {
     pub local: &'a SayLocal,
     /// Certificates that come by themselves, to share with the others.
     pub certificates: Option<Certificates>,
+    /// Answers calls about followed logs and alerts.
+    pub telemetry: &'a crate::telemetry::Telemetry,
 }
 
 /// The node's part in a mesh, at work.
@@ -200,6 +202,7 @@ impl Mesh {
             fence: fence.clone(),
             witness: witness.clone(),
             certificates: joining.certificates.clone(),
+            telemetry: joining.telemetry.clone(),
             view: gossip.view(),
             ping_timeout: settings.link.ack_timeout,
             stop: stop_link.clone(),

@@ -234,6 +234,11 @@ impl Purging {
         kept.latest_first().map(|kept| self.refresh(kept)).collect()
     }
 
+    /// The latest of these purges in each region's log.
+    pub fn latest(&self) -> starling_proto::purge::Versions {
+        self.0.kept.lock().latest()
+    }
+
     /// What was counted.
     pub fn counts(&self) -> PurgingCounts {
         let counts = &self.0.counts;

@@ -1,5 +1,5 @@
 //! What a node takes over of its configuration while it runs: services, certificates, its ticket, routes and routers,
-//! DNS zones, and the file of the access log.
+//! DNS zones, the receivers of logs, traces and alerts, and the file of the access log.
 //!
 //! The sources are read as at the start. What is wrong with them is told, and everything stays as it was.
 
@@ -16,6 +16,7 @@ use crate::{
     acme::Acme,
     config::{self, Config, MeshSettings, Sources},
     front::{CertificateError, Certificates, Change},
+    telemetry::Telemetry,
 };
 
 /// Reads the configuration again.
@@ -28,6 +29,7 @@ pub struct Reload {
     acme: Acme,
     ticket: RenewTicket,
     access_log: AccessLog,
+    telemetry: Telemetry,
     routes: Renewal,
     /// What only a start takes over, by section, as it was when that was told last.
     fixed: Mutex<BTreeMap<&'static str, String>>,
@@ -50,6 +52,8 @@ pub struct Takers {
     pub ticket: RenewTicket,
     /// What is to open its file anew.
     pub access_log: AccessLog,
+    /// Sends logs, traces and alerts.
+    pub telemetry: Telemetry,
     /// Who announces, and answers queries.
     pub routes: Renewal,
 }
@@ -78,12 +82,23 @@ impl Reload {
     /// For a node that was started with these. Without sources nothing but files is read again.
     pub fn new(
         started: Option<(Sources, BTreeMap<&'static str, String>)>,
-        Takers { services, certificates, admin_certificates, acme, ticket, access_log, routes }: Takers,
+        Takers { services, certificates, admin_certificates, acme, ticket, access_log, telemetry, routes }: Takers,
     ) -> Self {
         let (sources, fixed) = started.unzip();
         let fixed = fixed.unwrap_or_default();
         let fixed = Mutex::new(fixed);
-        Self { sources, services, certificates, admin_certificates, acme, ticket, access_log, routes, fixed }
+        Self {
+            sources,
+            services,
+            certificates,
+            admin_certificates,
+            acme,
+            ticket,
+            access_log,
+            telemetry,
+            routes,
+            fixed,
+        }
     }
 
     /// Takes over what can be. Answers with what waits for a restart; the error is for people.
@@ -109,6 +124,7 @@ impl Reload {
         let Some(config) = config else { return Ok(Vec::new()) };
         let now = fixed(&config);
         let mut notes = self.routes.run(&config);
+        self.telemetry.configure(&config.telemetry);
         self.services.replace(config.services);
         let changed = now.iter().filter(|(section, text)| before.get(*section) != Some(*text));
         notes.extend(

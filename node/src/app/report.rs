@@ -20,6 +20,7 @@ use crate::{
     identity::warning_of_ticket,
     region::Standing,
     store::Store,
+    telemetry::Telemetry,
     trust::Trust,
 };
 
@@ -41,6 +42,8 @@ pub struct Reporter {
     pub certificates: Vec<front::Certificates>,
     /// Certificates that come while it runs.
     pub acme: Acme,
+    /// Receivers of logs, traces and alerts.
+    pub telemetry: Telemetry,
     /// Whether the node is being emptied.
     pub draining: watch::Receiver<bool>,
     /// How far it trusts what is stored.
@@ -182,6 +185,7 @@ impl Reporter {
             .chain(of_certificates)
             .chain(self.acme.problems())
             .chain(of_routes)
+            .chain(self.telemetry.problems())
             .chain(of_services)
             .chain(lacking)
             .collect()

@@ -5,6 +5,7 @@ use std::{net::IpAddr, path::Path, sync::Arc, time::Duration};
 use bytes::Bytes;
 use http::{Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::{
     client::legacy::{Client as HttpClient, connect::HttpConnector},
@@ -139,6 +140,11 @@ impl Client {
         self.ask(Method::DELETE, path, None, timeout).await
     }
 
+    /// A body without an end; `timeout` is for its head.
+    pub async fn stream(&self, path: &str, timeout: Duration) -> Result<Incoming, ClientError> {
+        self.within(timeout, self.send(Method::GET, path, None)).await
+    }
+
     async fn ask(
         &self,
         method: Method,
@@ -146,7 +152,31 @@ impl Client {
         body: Option<Body>,
         timeout: Duration,
     ) -> Result<Value, ClientError> {
-        let garbled = |reason: String| ClientError::Garbled { base: self.base.clone(), reason };
+        let bytes =
+            self.within(timeout, async { self.read(self.send(method, path, body).await?).await }).await?;
+        serde_json::from_slice(&bytes).map_err(|error| self.garbled(error))
+    }
+
+    async fn within<T>(
+        &self,
+        timeout: Duration,
+        exchange: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, ClientError> {
+        let timed_out = |_| ClientError::TimedOut { base: self.base.clone(), timeout };
+        tokio::time::timeout(timeout, exchange).await.map_err(timed_out)?
+    }
+
+    async fn read(&self, body: Incoming) -> Result<Bytes, ClientError> {
+        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
+        Ok(body.map_err(|error| self.garbled(error))?.to_bytes())
+    }
+
+    fn garbled(&self, reason: impl ToString) -> ClientError {
+        ClientError::Garbled { base: self.base.clone(), reason: reason.to_string() }
+    }
+
+    /// The body of a successful response.
+    async fn send(&self, method: Method, path: &str, body: Option<Body>) -> Result<Incoming, ClientError> {
         let mut request = Request::builder().method(method).uri(format!("{}{path}", self.base));
         if let Some(token) = &self.token {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
@@ -155,27 +185,21 @@ impl Client {
             request = request.header(header::CONTENT_TYPE, body.kind);
         }
         let bytes = body.map(|body| body.bytes).unwrap_or_default();
-        let request = request.body(Full::new(bytes)).map_err(|error| garbled(error.to_string()))?;
-        let exchange = async {
-            let response = self.http.request(request).await.map_err(|error| {
-                let reason = reason(&error);
-                let base = self.base.clone();
-                if error.is_connect() {
-                    ClientError::Unreachable { base, reason, is_refused: is_refused(&error) }
-                } else {
-                    ClientError::Lost { base, reason }
-                }
-            })?;
-            let status = response.status();
-            let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
-            Ok((status, body.map_err(|error| garbled(error.to_string()))?.to_bytes()))
-        };
-        let (status, bytes) = tokio::time::timeout(timeout, exchange)
-            .await
-            .map_err(|_| ClientError::TimedOut { base: self.base.clone(), timeout })??;
+        let request = request.body(Full::new(bytes)).map_err(|error| self.garbled(error))?;
+        let response = self.http.request(request).await.map_err(|error| {
+            let reason = reason(&error);
+            let base = self.base.clone();
+            if error.is_connect() {
+                ClientError::Unreachable { base, reason, is_refused: is_refused(&error) }
+            } else {
+                ClientError::Lost { base, reason }
+            }
+        })?;
+        let status = response.status();
         if status.is_success() {
-            return serde_json::from_slice(&bytes).map_err(|error| garbled(error.to_string()));
+            return Ok(response.into_body());
         }
+        let bytes = self.read(response.into_body()).await?;
         match serde_json::from_slice::<ErrorBody>(&bytes) {
             Ok(ErrorBody { error }) => {
                 let (code, mut message, field) = (error.code, error.message, error.field);
@@ -188,7 +212,7 @@ impl Client {
             Err(_) if status.is_client_error() => {
                 Err(ClientError::NoNode { base: self.base.clone(), status })
             }
-            Err(_) => Err(garbled(format!("status {status}"))),
+            Err(_) => Err(self.garbled(format!("status {status}"))),
         }
     }
 }

@@ -6,6 +6,7 @@ mod certificates;
 mod client;
 mod cluster;
 mod events;
+mod logs;
 mod manual;
 mod node;
 mod peers;
@@ -27,6 +28,7 @@ pub use self::{
     certificates::{CertificatesCommand, CertificatesOptions},
     cluster::{AdmitOptions, ClusterCommand, Expiry, InitOptions},
     events::announce_to_stderr,
+    logs::LogsOptions,
     node::{KeyOptions, NodeOptions},
     peers::{PeersCommand, PeersOptions},
     purge::{PurgeOptions, ReceiptWait, ReceiptsOptions, WaitFor},
@@ -68,6 +70,8 @@ pub enum Command {
     Peers(PeersOptions),
     /// Show the ring of a node's PoP, and who owns an object
     Ring(RingOptions),
+    /// Show the requests of all nodes as they end
+    Logs(LogsOptions),
     /// List the services, show one, or change them in all of the mesh
     Services(ServicesOptions),
     /// List the certificates that clients are shown, or give some to all nodes
@@ -279,6 +283,7 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
             let path = ring_path(options.object.as_deref());
             tell(&options.client, &path, show::ring).await
         }
+        Command::Logs(options) => logs::run(options).await,
         Command::Services(options) => services::run(options).await,
         Command::Certificates(options) => certificates::run(options).await,
         Command::Routes(options) => routes::run(options).await,

@@ -16,6 +16,7 @@ mod problem;
 mod reader;
 mod sections;
 mod services;
+mod telemetry;
 #[cfg(test)]
 mod tests;
 mod units;
@@ -55,6 +56,8 @@ pub struct Config {
     pub acme: Option<certificates::Settings>,
     /// What is logged, and how.
     pub log: LogSettings,
+    /// Where logs, traces and alerts are sent.
+    pub telemetry: crate::telemetry::Settings,
     /// How it takes part in a mesh; none when it stands alone.
     pub mesh: Option<MeshSettings>,
     /// Its routes; none when it announces nothing.

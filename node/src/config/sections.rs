@@ -8,7 +8,7 @@ use tracing_subscriber::filter::LevelFilter;
 use super::{
     Config, LogFormat, LogSettings, NodeSettings, acme, anycast, dns, is_name, mesh,
     reader::{Found, Reader, Section},
-    services,
+    services, telemetry,
 };
 use crate::{
     access_log::{self, Access},
@@ -44,6 +44,7 @@ pub(super) fn config<'a>(reader: &Reader<'a>, table: &'a DeTable<'a>, origins: &
     section.close();
     let (admin, admin_certificate) = admin(&root.table("admin"), listen, &front, reader);
     let log = log(&root.table("log"));
+    let telemetry = telemetry::telemetry(&root);
     let (mut anycast, capacity) = anycast::anycast(&root, &node);
     let dns = dns::dns(&root, &node, anycast.as_mut());
     let notes = anycast::notes(anycast.as_ref(), &front).into_iter().collect();
@@ -61,6 +62,7 @@ pub(super) fn config<'a>(reader: &Reader<'a>, table: &'a DeTable<'a>, origins: &
         admin_certificate,
         acme,
         log,
+        telemetry,
         mesh,
         anycast,
         capacity,

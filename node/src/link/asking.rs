@@ -175,12 +175,13 @@ impl Inner {
         within: Duration,
     ) -> Result<wire::Reply, AskError> {
         let peer = self.peers.of(to.id);
-        if matches!(call, wire::Call::Certificates(_)) {
-            if peer.protocol.load(Relaxed) < 2 {
+        let needed = protocol_of(call);
+        if needed > 1 {
+            if peer.protocol.load(Relaxed) < needed {
                 // What it speaks is known once it was asked anything, and may be more than it was.
                 Box::pin(self.call(to, &wire::Call::Ping, within)).await?;
             }
-            if peer.protocol.load(Relaxed) == 1 {
+            if (1..needed).contains(&peer.protocol.load(Relaxed)) {
                 // It would take that for an offence, and close the connection.
                 return Err(AskErrorKind::Refused(wire::Refusal::NotServed).of(to.id));
             }
@@ -338,4 +339,22 @@ impl Inner {
 
 fn make<M: Message>(kind: Kind, question: &M) -> Result<Bytes, AskErrorKind> {
     frame::frame(kind, question).map_err(|error| AskErrorKind::Protocol(format!("the question is {error}")))
+}
+
+/// The first protocol of the link that has this call.
+fn protocol_of(call: &wire::Call) -> u8 {
+    use wire::Call::{Certificates, Group, Head, Leases, Missing, Ping, PingFor, Propose, Push, Receipt};
+    match call {
+        Ping
+        | PingFor(_)
+        | Push { .. }
+        | Missing(_)
+        | Group(_)
+        | Propose(_)
+        | Head
+        | Leases
+        | Receipt { .. } => 1,
+        Certificates(_) => 2,
+        _ => 3,
+    }
 }

@@ -31,15 +31,19 @@ use starling_proto::NodeId;
 ///
 /// | protocol | what is special about it |
 /// | --- | --- |
+/// | `starling-link/3` | a node knows the calls that follow `Call::Certificates` |
 /// | `starling-link/2` | whoever reads a message skips what follows it, and knows [`Call::Certificates`](starling_proto::wire::Call::Certificates) |
 /// | `starling-link/1` | nothing may follow a message: the first release speaks this alone |
 ///
 /// A release that changes what is said adds a protocol, and goes on speaking the one before it.
-pub(super) const PROTOCOLS: [&[u8]; 2] = [b"starling-link/2", b"starling-link/1"];
+pub(super) const PROTOCOLS: [&[u8]; 3] = [b"starling-link/3", b"starling-link/2", b"starling-link/1"];
 
 /// The number of a protocol that was agreed on.
 pub(super) fn number_of(protocol: Option<&[u8]>) -> u8 {
-    if protocol == Some(PROTOCOLS[1]) { 1 } else { 2 }
+    (1..)
+        .zip(PROTOCOLS.iter().rev())
+        .find(|(_, known)| protocol == Some(**known))
+        .map_or(1, |(number, _)| number)
 }
 
 /// The configurations of both sides.

@@ -1,6 +1,7 @@
 //! What is counted of one origin.
 
 use super::error::FetchErrorKind;
+use crate::clock::unix_ms;
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::Duration,
@@ -20,6 +21,9 @@ pub(super) struct Counters {
     failures: [AtomicU64; FetchErrorKind::NAMES.len()],
     latency: [AtomicU64; LATENCY_BUCKETS_MS.len() + 1],
     latency_us: AtomicU64,
+    /// When a request last failed, and last got a response, in Unix milliseconds; 0 for never.
+    failed_ms: AtomicU64,
+    answered_ms: AtomicU64,
 }
 
 /// A reading of one origin's counters.
@@ -41,6 +45,10 @@ pub struct OriginStats {
     pub latency_buckets: Vec<u64>,
     /// Sum of the time to the response head, in microseconds.
     pub latency_us: u64,
+    /// The age of the last failure.
+    pub failed_ms_ago: Option<u64>,
+    /// The age of the last response.
+    pub answered_ms_ago: Option<u64>,
 }
 
 /// Adds one.
@@ -52,10 +60,12 @@ impl Counters {
     /// A request ended so.
     pub(super) fn failed(&self, kind: FetchErrorKind) {
         count(&self.failures[kind.index()]);
+        self.failed_ms.store(unix_ms(), Relaxed);
     }
 
     /// A response head came after so long.
     pub(super) fn answered(&self, after: Duration) {
+        self.answered_ms.store(unix_ms(), Relaxed);
         let ms = u64::try_from(after.as_millis()).unwrap_or(u64::MAX);
         let bucket = LATENCY_BUCKETS_MS.iter().position(|max| ms <= *max);
         count(&self.latency[bucket.unwrap_or(LATENCY_BUCKETS_MS.len())]);
@@ -65,6 +75,9 @@ impl Counters {
     /// What was counted until now.
     pub(super) fn read(&self) -> OriginStats {
         let failures = FetchErrorKind::NAMES.iter().zip(&self.failures);
+        let age = |at: &AtomicU64| {
+            Some(at.load(Relaxed)).filter(|ms| *ms > 0).map(|ms| unix_ms().saturating_sub(ms))
+        };
         OriginStats {
             requests: self.requests.load(Relaxed),
             retries: self.retries.load(Relaxed),
@@ -74,6 +87,8 @@ impl Counters {
             failures: failures.map(|(name, counter)| (*name, counter.load(Relaxed))).collect(),
             latency_buckets: self.latency.iter().map(|counter| counter.load(Relaxed)).collect(),
             latency_us: self.latency_us.load(Relaxed),
+            failed_ms_ago: age(&self.failed_ms),
+            answered_ms_ago: age(&self.answered_ms),
         }
     }
 }

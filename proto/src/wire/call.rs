@@ -53,6 +53,8 @@ pub enum Call {
     },
     /// Of certificates and their keys, in the encoding of `acme`, and sealed. The first release does not know this.
     Certificates(Bytes),
+    /// Of followed logs and of alerts, in the encoding of `telemetry`.
+    Telemetry(Bytes),
 }
 
 /// Its answer.
@@ -80,6 +82,8 @@ pub enum Reply {
     Receipt(Option<Receipt>),
     /// Of certificates and their keys, sealed as the question was.
     Certificates(Bytes),
+    /// The answer of `telemetry`.
+    Telemetry(Bytes),
 }
 
 /// How far a node has applied a log, as it said itself; none when it knows nothing of the log.

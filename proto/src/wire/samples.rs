@@ -454,6 +454,7 @@ pub(super) fn any_call() -> impl Strategy<Value = Call> {
         Just(Call::Leases),
         (any_id(), any::<u32>()).prop_map(|(id, wait_ms)| Call::Receipt { id, wait_ms }),
         any_bytes().prop_map(Call::Certificates),
+        any_bytes().prop_map(Call::Telemetry),
     ]
 }
 
@@ -549,6 +550,7 @@ pub(super) fn any_reply() -> impl Strategy<Value = Reply> {
         vec(any_lease(), 0..4).prop_map(Reply::Leases),
         option::of(any_receipt()).prop_map(Reply::Receipt),
         any_bytes().prop_map(Reply::Certificates),
+        any_bytes().prop_map(Reply::Telemetry),
     ]
 }
 

@@ -56,6 +56,8 @@ impl Site {
 name = "shop"
 hosts = ["shop.test", "waits.test"]
 origins = ["{}"]
+[[logs]]
+url = "http://127.0.0.1:{authority}"
 [acme]
 email = "ops@shop.test"
 directory = "https://127.0.0.1:{authority}/dir"

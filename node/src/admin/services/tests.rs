@@ -68,6 +68,8 @@ impl Node {
         let views = watch::Sender::new(Arc::new(vec![named("shop"), blog]));
         let (commands, mut taken) = mpsc::channel(4);
         let state = AdminState {
+            follow: Arc::new(|_, _| Err(crate::telemetry::FollowError::Busy)),
+            alerts: Arc::new(Vec::new),
             routes: Arc::new(|| None),
             adverts: Arc::new(|| None),
             commands,

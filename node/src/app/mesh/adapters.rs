@@ -19,6 +19,7 @@ use crate::{
     gossip::{Errand, Heard, LinkNews},
     link::{AskErrorKind, Greeting, IncomingCall, Link, Peer, Report},
     region::Group,
+    telemetry::Telemetry,
 };
 
 /// Errands under way; more wait in their channel.
@@ -38,6 +39,8 @@ const HEADS_MAX: usize = 256;
 const RECEIPTS_MAX: usize = 256;
 /// Messages about certificates under way: each may write to disk.
 const CERTIFICATES_MAX: usize = 32;
+/// Calls about followed logs and alerts under way.
+const TELEMETRY_MAX: usize = 128;
 /// There was no place here for a ping: it is tried again after this.
 const PING_AGAIN: Duration = Duration::from_millis(20);
 
@@ -50,6 +53,7 @@ pub(super) struct Adapters {
     pub fence: Fencing,
     pub witness: Witness,
     pub certificates: Option<Certificates>,
+    pub telemetry: Telemetry,
     pub view: watch::Receiver<Arc<View>>,
     /// How long a node may take to say that it is there.
     pub ping_timeout: Duration,
@@ -157,6 +161,7 @@ impl Adapters {
         let (mut group, mut proposals) = (Lane::new(GROUP_CALLS_MAX), Lane::new(PROPOSALS_MAX));
         let (mut heads, mut logs) = (Lane::new(HEADS_MAX), Lane::new(LOG_CALLS_MAX));
         let (mut receipts, mut certificates) = (Lane::new(RECEIPTS_MAX), Lane::new(CERTIFICATES_MAX));
+        let mut telemetry = Lane::new(TELEMETRY_MAX);
         while let Some(IncomingCall { from, call, reply }) = calls.recv().await {
             let this = self.clone();
             match call {
@@ -179,6 +184,11 @@ impl Adapters {
                         drop(reply.send(Reply::Refused(Refusal::Failed(why))));
                     }
                 },
+                Call::Telemetry(request) => telemetry.take(reply, async move {
+                    this.telemetry
+                        .answer(&request)
+                        .map_or(Reply::Refused(Refusal::NotServed), Reply::Telemetry)
+                }),
                 Call::PingFor(node) => match self.addresses_of(node) {
                     Where::Here => drop(reply.send(Reply::PongOf(node, true))),
                     Where::Unknown => drop(reply.send(Reply::PongOf(node, false))),

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use starling_proto::purge::EntryId;
+use starling_proto::purge::{EntryId, Versions};
 use tokio::time::Instant;
 
 use crate::admin::PurgeReceipt;
@@ -66,6 +66,17 @@ impl KeptPurges {
     /// The purge with this entry.
     pub fn find(&self, id: &EntryId) -> Option<&Kept> {
         self.purges.iter().rev().find(|kept| kept.id.as_ref() == Some(id))
+    }
+
+    /// The latest one in each region's log.
+    pub fn latest(&self) -> Versions {
+        let mut latest = Versions::default();
+        for id in self.purges.iter().flat_map(|kept| &kept.id) {
+            if latest.get(&id.region) < Some(id.version) {
+                latest.set(id.region.clone(), id.version);
+            }
+        }
+        latest
     }
 
     /// All, the latest first.

@@ -1,0 +1,66 @@
+//! What the rules of alerts read from the rooms of this node.
+
+use std::collections::BTreeSet;
+
+use super::purging::Purging;
+use crate::{
+    edge::{Edge, Services},
+    front::Certificates,
+    store::Store,
+    telemetry::alerts::{Observation, Observe, OriginId, OriginState, Traffic},
+};
+
+/// Hosts by which an alert names a certificate.
+const HOSTS_MAX: usize = 3;
+
+/// Reads these rooms at each call.
+pub fn observer(edge: Edge, store: Store, purging: Purging, certificates: Vec<Certificates>) -> Observe {
+    Box::new(move |watched| {
+        let certificates = certificates.iter().flat_map(Certificates::standing);
+        let ending = certificates
+            .filter_map(|one| Some((one.names[..one.names.len().min(HOSTS_MAX)].join(", "), one.warning?)));
+        Observation {
+            certificates: ending.collect(),
+            purged: purging.latest(),
+            applied: (*store.stamp()).clone(),
+            ..of_services(&edge.services(), watched)
+        }
+    })
+}
+
+fn of_services(services: &Services, watched: &BTreeSet<OriginId>) -> Observation {
+    let mut seen = Observation::default();
+    let tallies: std::collections::HashMap<_, _> = services.tallies().collect();
+    for service in services.iter() {
+        let mut traffic = Traffic::default();
+        for (health, (_, stats)) in
+            service.ways().flat_map(|way| way.pool.health().into_iter().zip(way.pool.stats()))
+        {
+            traffic.fetches += stats.latency_buckets.iter().sum::<u64>();
+            let origin = OriginState {
+                id: (service.name.to_string(), health.url.to_string()),
+                is_unhealthy: !health.healthy,
+                failed_ms_ago: stats
+                    .failed_ms_ago
+                    .filter(|_| health.circuit != "closed" && health.problem.is_some()),
+                answered_ms_ago: stats.answered_ms_ago,
+                problem: health.problem.as_deref().unwrap_or("its health check fails").to_owned(),
+            };
+            if origin.is_failing() || watched.contains(&origin.id) {
+                seen.origins.push(origin);
+            }
+        }
+        let Some(tally) = tallies.get(&*service.name) else { continue };
+        for (outcome, count) in tally.outcomes() {
+            match outcome {
+                "answered" => {}
+                "pass" => traffic.passes += count,
+                _ => traffic.lookups += count,
+            }
+        }
+        if traffic.lookups + traffic.fetches > 0 {
+            seen.traffic.insert(service.name.to_string(), traffic);
+        }
+    }
+    seen
+}

@@ -1,0 +1,130 @@
+//! `[[logs]]`: lines go to receivers in batches, at least once.
+//!
+//! ```text
+//! request ──► Batcher: filter, format, queue ──► its thread: compress ──► Spool ──► Sink: POST until it is taken
+//! ```
+//!
+//! A sink and its spool live as long as their name is configured. A reload replaces the batcher, so no batch mixes two
+//! formats.
+
+mod batcher;
+mod sink;
+mod spool;
+
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use prometheus_client::registry::Unit;
+use tokio::runtime::Handle;
+use tokio_util::task::TaskTracker;
+
+use self::{batcher::Batcher, sink::Sink};
+use super::{Endpoint, Filter, Format, NodeLabels};
+use crate::{
+    access_log::{AccessLog, Subscriber},
+    metrics::Exposition,
+};
+
+/// One `[[logs]]`.
+#[derive(Clone, Debug)]
+pub struct SinkSettings {
+    /// Names its spool and its metrics.
+    pub name: String,
+    /// The receiver.
+    pub endpoint: Endpoint,
+    /// The shape of a line.
+    pub format: Format,
+    /// Which requests are sent.
+    pub filter: Filter,
+    /// The share of those that is sent.
+    pub sample_percent: u32,
+    /// Whether batches are compressed.
+    pub gzip: bool,
+    /// The largest batch, before compression.
+    pub batch_bytes_max: usize,
+    /// The longest that a line waits for its batch to fill.
+    pub flush: Duration,
+    /// Beyond this the oldest batches are dropped.
+    pub spool_bytes_max: u64,
+}
+
+pub(super) struct Shipping {
+    dir: PathBuf,
+    log: AccessLog,
+    labels: Arc<NodeLabels>,
+    tasks: TaskTracker,
+    runtime: Handle,
+    batchers: Mutex<BTreeMap<String, Arc<Batcher>>>,
+}
+
+impl Shipping {
+    pub fn new(dir: PathBuf, log: AccessLog, labels: Arc<NodeLabels>, tasks: TaskTracker) -> Self {
+        Self { dir, log, labels, tasks, runtime: Handle::current(), batchers: Mutex::default() }
+    }
+
+    /// Starts, changes and ends sinks, without waiting for disk or network.
+    pub fn configure(&self, all: &[SinkSettings]) {
+        let mut batchers = self.batchers.lock();
+        let mut before = std::mem::take(&mut *batchers);
+        for settings in all {
+            let old = before.remove(&settings.name);
+            let sink = old.as_ref().map_or_else(|| self.start(settings), |old| Arc::clone(&old.sink));
+            sink.endpoint.send_replace(settings.endpoint.clone());
+            let new = Arc::new(Batcher::new(settings.clone(), Arc::clone(&self.labels), Arc::clone(&sink)));
+            self.log.replace_subscriber(old.as_deref().map(|old| old as &dyn Subscriber), Some(new.clone()));
+            batchers.insert(settings.name.clone(), Arc::clone(&new));
+            sink.batchers.spawn_blocking_on(move || new.run(), &self.runtime);
+            old.iter().for_each(|old| old.close());
+        }
+        for removed in before.into_values() {
+            self.log.replace_subscriber(Some(&*removed), None);
+            removed.close();
+            removed.sink.batchers.close();
+        }
+    }
+
+    fn start(&self, settings: &SinkSettings) -> Arc<Sink> {
+        let sink = Arc::new(Sink::new(settings, self.dir.join(&settings.name), self.labels.node.clone()));
+        self.tasks.spawn_on(Arc::clone(&sink).run(), &self.runtime);
+        sink
+    }
+
+    pub fn problems(&self) -> Vec<String> {
+        let batchers = self.batchers.lock();
+        let all = batchers.values().flat_map(|batcher| [&batcher.sink.health, &batcher.sink.spool.health]);
+        all.filter_map(|health| health.problem()).collect()
+    }
+
+    pub fn expose(&self, out: &mut Exposition<'_>) {
+        let batchers = self.batchers.lock();
+        if batchers.is_empty() {
+            return;
+        }
+        let sinks: Vec<_> =
+            batchers.iter().map(|(name, one)| ([("sink", name.as_str())], &*one.sink)).collect();
+        let each = |read: fn(&Sink) -> u64| -> Vec<_> {
+            sinks.iter().map(|(labels, sink)| (&labels[..], read(sink))).collect()
+        };
+        out.counters("log_sink_lines", "Lines that a receiver took.", None, &each(|sink| sink.sent.get()));
+        let failures = each(|sink| sink.health.failures.get());
+        out.counters("log_sink_failures", "Failed requests to a receiver.", None, &failures);
+        let spooled: Vec<_> =
+            sinks.iter().map(|(labels, sink)| (&labels[..], sink.spool.bytes() as f64)).collect();
+        out.gauges("log_sink_spool", "Batches that wait for a receiver.", Some(Unit::Bytes), &spooled);
+        let dropped: Vec<_> = sinks
+            .iter()
+            .flat_map(|([name], sink)| {
+                sink.dropped().map(|(reason, count)| ([*name, ("reason", reason)], count))
+            })
+            .collect();
+        let dropped: Vec<_> = dropped.iter().map(|(labels, count)| (&labels[..], *count)).collect();
+        out.counters("log_sink_dropped_lines", "Lines that will not reach a receiver.", None, &dropped);
+    }
+}
+
+/// A runtime cannot end while a batcher blocks one of its threads.
+impl Drop for Shipping {
+    fn drop(&mut self) {
+        self.configure(&[]);
+    }
+}

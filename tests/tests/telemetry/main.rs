@@ -1,0 +1,87 @@
+//! Logs, traces and alerts, as their receivers get them. A [`TestOrigin`] plays each receiver.
+
+mod alerts;
+mod follow;
+mod shipping;
+mod traces;
+
+use serde_json::Value;
+use starling_tests::{Node, Reply, TestOrigin, starling, until};
+
+async fn origin() -> TestOrigin {
+    TestOrigin::start(|request| {
+        if request.path().starts_with("/broken") { Reply::new(500) } else { Reply::cacheable("page") }
+    })
+    .await
+}
+
+async fn receiver(status: u16) -> TestOrigin {
+    TestOrigin::start(move |_| Reply::new(status)).await
+}
+
+fn json(text: impl AsRef<[u8]>) -> Value {
+    serde_json::from_slice(text.as_ref())
+        .unwrap_or_else(|error| panic!("{error}: {}", text.as_ref().escape_ascii()))
+}
+
+/// Waits until a list has at least `count` items.
+async fn at_least<T: std::fmt::Debug>(count: usize, mut list: impl AsyncFnMut() -> Vec<T>) -> Vec<T> {
+    until(&format!("there are {count}"), async || {
+        let all = list().await;
+        if all.len() >= count { Ok(all) } else { Err(format!("{all:#?}")) }
+    })
+    .await
+}
+
+async fn metric_is(node: &Node, name: &str, labels: &[(&str, &str)], value: f64) {
+    until(&format!("{name} is {value}"), async || {
+        let found = node.metrics().await.get(name, labels);
+        if found == Some(value) { Ok(()) } else { Err(format!("{found:?}")) }
+    })
+    .await;
+}
+
+async fn problem(node: &Node, part: &str) -> String {
+    until(part, async || {
+        let problems = node.admin_json("/v1/status").await["problems"].to_string();
+        if problems.contains(part) { Ok(problems) } else { Err(problems) }
+    })
+    .await
+}
+
+async fn reload(node: &Node, toml: &str) {
+    std::fs::write(node.dir().join("starling.toml"), toml).unwrap();
+    let output = starling(&["reload", "--admin", &node.admin_url()]).await;
+    assert!(output.code == Some(0) && !output.stdout.contains("restart"), "{output:?}");
+}
+
+#[tokio::test]
+async fn every_mistake_in_the_configuration_is_named_without_its_secret() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let toml = r#"
+[[logs]]
+name = ".."
+url = "https://user:hunter2@127.0.0.1/"
+template = "${nothing}"
+where = "status>>1"
+headers = ["Bearer hunter2"]
+[tracing]
+url = "http://127.0.0.1:99999"
+sample_percent = 100.5
+[alerts]
+"#;
+    std::fs::write(&file, toml).unwrap();
+    let said = starling(&["config", "check", file.path().to_str().unwrap()]).await.stderr;
+    for key in [
+        "].name",
+        "].url",
+        "].template",
+        "].where",
+        "].headers",
+        "tracing.url",
+        "tracing.sample_percent",
+        "alerts.url",
+    ] {
+        assert!(said.contains(key) && !said.contains("hunter2"), "{key}: {said}");
+    }
+}
