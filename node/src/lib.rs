@@ -30,6 +30,8 @@ pub mod region;
 pub mod secret;
 pub mod store;
 mod synced;
+pub mod telemetry;
 pub mod text;
 pub mod tokens;
+pub mod tracer;
 pub mod trust;

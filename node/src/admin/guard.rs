@@ -142,6 +142,11 @@ impl Permit {
         }
     }
 
+    /// The services that the token is limited to.
+    pub fn services(&self) -> Option<BTreeSet<String>> {
+        self.services.as_ref().map(|names| names.iter().cloned().collect())
+    }
+
     /// Fails unless `service` may be touched.
     pub fn demand(&self, service: &str) -> Result<(), ApiError> {
         if self.covers(service) {

@@ -23,6 +23,7 @@ use crate::{
     identity::warning_of_ticket,
     region::Standing,
     store::Store,
+    telemetry::Telemetry,
     trust::Trust,
 };
 
@@ -44,6 +45,8 @@ pub struct Reporter {
     pub certificates: Vec<front::Certificates>,
     /// Certificates that come while it runs.
     pub acme: Acme,
+    /// Receivers of logs, traces and alerts.
+    pub telemetry: Telemetry,
     /// Whether the node is being emptied.
     pub draining: watch::Receiver<bool>,
     /// How far it trusts what is stored.
@@ -186,6 +189,7 @@ impl Reporter {
             .chain(of_certificates)
             .chain(self.acme.problems())
             .chain(of_routes)
+            .chain(self.telemetry.problems())
             .chain(of_services)
             .chain(lacking)
             .collect()

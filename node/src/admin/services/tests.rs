@@ -69,6 +69,8 @@ impl Node {
             watch::Sender::new(Arc::new(crate::admin::ServiceViews::from_iter([named("shop"), blog])));
         let (commands, mut taken) = mpsc::channel(4);
         let state = AdminState {
+            follow: Arc::new(|_, _| Err(crate::telemetry::FollowError::Busy)),
+            alerts: Arc::new(Vec::new),
             routes: Arc::new(|| None),
             adverts: Arc::new(|| None),
             commands,
