@@ -6,6 +6,7 @@
 //!         is under way) → edge (finish fills, and what peers asked) → group → link → store → admin → logs
 //! ```
 
+mod buckets;
 mod certificates;
 mod commands;
 mod exposition;
@@ -65,6 +66,7 @@ use crate::{
     access_log::AccessLog,
     acme::Answering,
     admin::{Admin, AdminState, CommandError, TargetUrl},
+    bucket::{self, Buckets},
     clock::Clock,
     config::{Config, Sources},
     edge::{self, Edge, EdgeParts, MeshParts},
@@ -275,6 +277,20 @@ impl Running {
         let tokens = Tokens::new(config.admin.tokens).and(IssuedTokens::new(records.clone(), secret));
         admin.use_tokens(tokens.clone());
 
+        let buckets = Buckets::new(bucket::Parts {
+            settings: config.buckets,
+            me: buckets::member(identity.id, &config.node),
+            clock,
+            trust: trust.clone(),
+            catalog: store.catalog(),
+            stamps: store.stamps(),
+            mesh: mesh.as_ref().map(|mesh| (mesh.link.clone(), mesh.gossip.view())),
+            host: Arc::new(buckets::BucketHost { services: live.views(), purging: purging.clone() }),
+            tasks: tasks.clone(),
+            stop: stop.child_token(),
+        });
+        buckets.start();
+
         let parts_of_mesh = mesh.as_ref().zip(config.mesh.as_ref()).map(|(mesh, settings)| MeshParts {
             view: mesh.gossip.view(),
             shields: mesh.shields.clone(),
@@ -293,6 +309,7 @@ impl Running {
             awaits_certificate: Arc::new(move |host| managed.is_awaited(host)),
             trust: trust.clone(),
             mesh: parts_of_mesh,
+            buckets: Some(buckets.clone()),
         });
         let forget =
             limits::forget_deletions(store.clone(), live.of_file(), trust.clone(), clock, lifetime_max_ms);
@@ -390,6 +407,7 @@ impl Running {
         exposition::register_certificates(&mut metrics, certificates, orders.then(|| acme.clone()));
         exposition::register_process(&mut metrics, &reporter.identity);
         exposition::register_purging(&mut metrics, &purging);
+        buckets::register(&mut metrics, buckets.clone());
         exposition::register_routes(&mut metrics, &routing);
         if let Some(mesh) = &mesh {
             exposition::register_mesh(&mut metrics, &edge, mesh, trust);
@@ -424,6 +442,7 @@ impl Running {
             check: live.check(),
             follow: Arc::new(move |filter, services| following.follow(filter, services)),
             alerts: Arc::new(move || alerting.alerts()),
+            buckets,
             routes: Arc::new(move || routes_of.report()),
             adverts: Arc::new(move || adverts_of.adverts()),
             view,

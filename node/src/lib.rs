@@ -10,6 +10,7 @@ pub mod acme;
 pub mod admin;
 pub mod anycast;
 pub mod app;
+pub mod bucket;
 pub mod channels;
 pub mod cli;
 pub mod clock;

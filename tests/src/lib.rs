@@ -21,6 +21,7 @@
 
 mod client;
 mod content;
+mod faults;
 pub mod frames;
 mod load;
 mod mesh;
@@ -35,10 +36,11 @@ pub use client::{
     connect_tls, get, send, try_send,
 };
 pub use content::{Check, content};
+pub use faults::fault_library;
 pub use load::{Choice, Load, Site, Tally};
 pub use mesh::{Admission, Cluster, Mesh, MeshBuilder, Peer, Peers, Ring, RingNode, Standing, free_port};
 pub use metrics::Metrics;
-pub use node::{Aside, Node, NodeBuilder, Output, binary, starling, workspace};
+pub use node::{Aside, Node, NodeBuilder, Output, binary, starling, starling_within, workspace};
 pub use origin::{Gate, Received, Reply, TestOrigin};
 pub use router::{Heard, Route, Router};
 

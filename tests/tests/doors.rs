@@ -17,13 +17,14 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("link", &[]),
     ("origin", &[]),
     ("region", &["link"]),
-    ("edge", &["store", "link", "origin"]),
+    ("bucket", &["link"]),
+    ("edge", &["store", "link", "origin", "bucket"]),
     ("gossip", &["store"]),
     ("front", &["edge"]),
     ("acme", &["front", "edge"]),
     ("anycast", &[]),
     ("telemetry", &["link"]),
-    ("admin", &["region", "telemetry"]),
+    ("admin", &["region", "telemetry", "bucket"]),
 ];
 
 /// What stands around the rooms and may know them all: the wiring, and what reads settings for it.

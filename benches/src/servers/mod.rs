@@ -20,6 +20,7 @@ use std::{
 use anyhow::{Context, Result};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 
+pub use self::nginx::is_root;
 use crate::{
     client,
     machine::{Cores, Programs},
@@ -149,12 +150,12 @@ struct Listening {
 }
 
 /// A port that was free a moment ago, for servers that cannot say which one they took.
-fn free_addr() -> Result<SocketAddr> {
+pub fn free_addr() -> Result<SocketAddr> {
     Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?)
 }
 
 /// Waits until something listens there.
-fn wait_until_listening(process: &mut Process, addr: SocketAddr) -> Result<()> {
+pub fn wait_until_listening(process: &mut Process, addr: SocketAddr) -> Result<()> {
     process.wait_for(|_| std::net::TcpStream::connect(addr).ok().map(drop))
 }
 

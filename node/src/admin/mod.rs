@@ -1,11 +1,12 @@
 //! The operator's door: a JSON API under `/v1`, metrics, health and a dashboard, and the purge APIs of other CDNs.
 //!
-//! It knows no other room. What it is asked to do leaves as a [`Command`] with a channel for the reply; what
+//! It knows no other room but `bucket`. What it is asked to do leaves as a [`Command`] with a channel for the reply; what
 //! it tells comes from [`AdminState`]. The API is described by `openapi.json`, which it serves and which a
 //! test holds against the routes. Who may ask is decided in [`guard`].
 
 mod announce;
 mod api;
+mod buckets;
 mod certificates;
 mod connections;
 mod guard;
@@ -57,6 +58,7 @@ pub use tokens::{TokenChange, TokenStatus};
 pub use views::ServiceViews;
 
 use crate::{
+    bucket::{BucketSettings, Buckets},
     clock::Clock,
     metrics::Metrics,
     tokens::{Token, Tokens},
@@ -200,6 +202,8 @@ pub struct ServiceView {
     pub hosts: Vec<String>,
     /// Its origins' URLs.
     pub origins: Vec<String>,
+    /// Its bucket, if it has one.
+    pub bucket: Option<BucketSettings>,
     /// Whether it sends clients to HTTPS.
     pub https_only: bool,
     /// How its keys are made.
@@ -232,6 +236,8 @@ pub struct AdminState {
     pub follow: crate::telemetry::Follow,
     /// The alerts that fire or ended lately.
     pub alerts: Arc<dyn Fn() -> Vec<serde_json::Value> + Send + Sync>,
+    /// Pushed content.
+    pub buckets: Buckets,
     /// The mesh as the node sees it now; a node that stands alone sees itself.
     pub view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
     /// The key under which a plain GET of a URL is stored; none when no service has its host.

@@ -82,6 +82,7 @@ pub(super) type Answer = Result<Response, ApiError>;
 pub(super) fn router(state: AdminState, settings: &Settings, tokens: Tokens) -> Router {
     let room = Room { state, guard: Arc::new(Guard::new(settings, tokens)) };
     let mut router = services::routes().merge(certificates::routes()).merge(vendors::routes());
+    router = router.merge(super::buckets::routes());
     for (method, path) in ROUTES {
         let handler = match (method, path) {
             ("get", "/") => get(dashboard),
@@ -443,20 +444,32 @@ pub(super) fn demand_type(headers: &HeaderMap, wanted: &str) -> Result<(), ApiEr
 }
 
 pub(super) async fn body_of(request: Request<Body>) -> Result<Bytes, ApiError> {
-    tokio::time::timeout(BODY_TIMEOUT, to_bytes(request.into_body(), BODY_BYTES_MAX))
+    body_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await
+}
+
+async fn body_within(request: Request<Body>, bytes_max: usize, timeout: Duration) -> Result<Bytes, ApiError> {
+    tokio::time::timeout(timeout, to_bytes(request.into_body(), bytes_max))
         .await
         .map_err(|_| {
             ApiError::new(StatusCode::REQUEST_TIMEOUT, "timeout", "the body did not arrive in time")
         })?
         .map_err(|_| {
-            let message = format!("the body is broken, or larger than {BODY_BYTES_MAX} bytes");
+            let message = format!("the body is broken, or larger than {bytes_max} bytes");
             ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "body", message)
         })
 }
 
 pub(super) async fn json<T: DeserializeOwned>(request: Request<Body>) -> Result<T, ApiError> {
+    json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await
+}
+
+pub(super) async fn json_within<T: DeserializeOwned>(
+    request: Request<Body>,
+    bytes_max: usize,
+    timeout: Duration,
+) -> Result<T, ApiError> {
     demand_json(request.headers())?;
-    let body = body_of(request).await?;
+    let body = body_within(request, bytes_max, timeout).await?;
     serde_json::from_slice(&body).map_err(|error| {
         use serde_json::error::Category;
         let status = match error.classify() {

@@ -170,6 +170,7 @@ impl Node {
         };
         let view = Arc::new(view());
         let state = AdminState {
+            buckets: crate::bucket::Buckets::none(),
             commands,
             status: Arc::new(status),
             services,
@@ -427,6 +428,7 @@ async fn the_document_describes_every_route_and_no_other() {
     let routed = ROUTES
         .iter()
         .chain(&super::tokens::ROUTES)
+        .chain(&super::buckets::ROUTES)
         .chain(&super::services::ROUTES)
         .chain(&super::telemetry::ROUTES)
         .chain(&super::certificates::ROUTES)

@@ -37,7 +37,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use self::{
     kept::{Kept, KeptPurges},
-    ways::{Failure, MARGIN, Wanted, Ways},
+    ways::{Failure, MARGIN, Regions, Wanted, Ways},
 };
 use super::{mesh::nearest_of_each, receipts::Witness, spread::Spread};
 use crate::{
@@ -198,6 +198,25 @@ impl Purging {
         self.only_if_here(&done).map_err(CommandError::Unknown)
     }
 
+    /// As [`change`](Self::change), for a change that must not go into another region's log.
+    pub async fn change_in_own_region(
+        &self,
+        change: Change,
+        deadline: Instant,
+    ) -> Result<EntryId, CommandError> {
+        let (mut done, _) = self.propose(change, None, deadline, Regions::Own).await?;
+        if self.comes_here(&done.committed.id, None, deadline).await {
+            done.here_after_ms = Some(done.since_ms());
+        }
+        self.only_if_here(&done).map_err(CommandError::Unknown)
+    }
+
+    /// The leader of the own region. A node that stands alone leads itself.
+    pub fn leader(&self) -> Option<NodeId> {
+        let PurgingParts { me, mesh, .. } = &self.0.parts;
+        mesh.as_ref().map_or(Some(*me), |mesh| mesh.group.standing().borrow().leader)
+    }
+
     /// Who has applied a purge of any region; none when no such entry is known.
     pub async fn receipt(
         &self,
@@ -206,8 +225,10 @@ impl Purging {
         timeout: Duration,
     ) -> Result<Option<PurgeReceipt>, CommandError> {
         let store = &self.0.parts.store;
+        // The stamp comes first: an entry that is applied in between must not be taken for one that is gone.
+        let stamp = store.stamp();
         let entry = store.entry(&id).await.map_err(|error| CommandError::Failed(error.to_string()))?;
-        if entry.is_none() && (is_passed(&store.stamp(), &id) || self.0.parts.mesh.is_none()) {
+        if entry.is_none() && (is_passed(&stamp, &id) || self.0.parts.mesh.is_none()) {
             // It is not kept any more, of a former life of the log, or was never written.
             return Ok(None);
         }
@@ -275,7 +296,7 @@ impl Purging {
         let (this, stop) = (self.clone(), self.0.stop.clone());
         let deadline = Instant::now() + timeout.max(ACCEPTED_TIMEOUT);
         let carry_out = async move {
-            match this.propose(change, key, deadline).await {
+            match this.propose(change, key, deadline, Regions::Any).await {
                 // Who asks for its receipt learns who has applied it: nobody waits for that here.
                 Ok((done, _)) => {
                     tracing::info!(id = %done.committed.id, "an accepted purge is committed");
@@ -299,7 +320,7 @@ impl Purging {
 
     /// Has a change committed, and waits until it is applied here.
     async fn commit(&self, change: Change, key: Option<u128>, deadline: Instant) -> Result<Done, Failure> {
-        let (mut done, by) = self.propose(change, key, deadline).await?;
+        let (mut done, by) = self.propose(change, key, deadline, Regions::Any).await?;
         if done.here_after_ms.is_none() && self.comes_here(&done.committed.id, by, deadline).await {
             done.here_after_ms = Some(done.since_ms());
         }
@@ -312,6 +333,7 @@ impl Purging {
         change: Change,
         key: Option<u128>,
         deadline: Instant,
+        regions: Regions,
     ) -> Result<(Done, Option<NodeId>), Failure> {
         let PurgingParts { clock, mesh, .. } = &self.0.parts;
         let counts = &self.0.counts;
@@ -325,7 +347,7 @@ impl Purging {
         let key = key.filter(|key| *key != 0).unwrap_or_else(|| rand::random::<u128>().max(1));
         let at_ms = clock.now_ms();
         let outcome = match mesh {
-            Some(mesh) => ways::commit(mesh, &Wanted { key, at_ms, change, deadline }).await,
+            Some(mesh) => ways::commit(mesh, &Wanted { key, at_ms, change, deadline, regions }).await,
             None => match timeout_at(deadline, self.write(change, key, at_ms)).await {
                 Ok(written) => written.map(|committed| (committed, None)),
                 Err(_) => {

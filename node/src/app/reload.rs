@@ -69,6 +69,7 @@ pub fn fixed(config: &Config) -> BTreeMap<&'static str, String> {
         ("node", format!("{node:?} {listeners:?} {:?} {mesh:?}", admin.listen)),
         ("limits", format!("{:?}", front.limits)),
         ("store", format!("{store:?}")),
+        ("buckets", format!("{:?}", config.buckets)),
         ("admin", format!("{:?} {:?} {}", admin.hosts, admin.tokens, admin_certificate.is_some())),
         ("acme", format!("{acme:?}")),
         ("log", format!("{log:?}")),

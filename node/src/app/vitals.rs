@@ -152,7 +152,8 @@ fn most_have_origins(services: impl Iterator<Item = Vec<OriginHealth>>) -> bool 
     let (mut all, mut without) = (0_usize, 0_usize);
     for origins in services {
         all += 1;
-        without += usize::from(!origins.iter().any(|origin| origin.healthy));
+        // A service with a bucket needs no origin.
+        without += usize::from(!origins.is_empty() && !origins.iter().any(|origin| origin.healthy));
     }
     without * 2 <= all
 }

@@ -56,6 +56,8 @@ pub(super) enum ClientError {
     Garbled { base: String, reason: String },
     #[error("{path} cannot be read: {source}")]
     File { path: String, source: std::io::Error },
+    #[error(transparent)]
+    Push(#[from] crate::bucket::BucketError),
     #[error("the runtime cannot start: {0}")]
     Runtime(std::io::Error),
 }
@@ -71,6 +73,7 @@ impl ClientError {
             | Self::Unreachable { .. }
             | Self::NoNode { .. }
             | Self::File { .. }
+            | Self::Push(_)
             | Self::Runtime(_) => false,
         }
     }

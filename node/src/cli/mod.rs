@@ -11,6 +11,7 @@ mod manual;
 mod node;
 mod peers;
 mod purge;
+mod push;
 mod routes;
 mod services;
 mod show;
@@ -33,6 +34,7 @@ pub use self::{
     node::{KeyOptions, NodeOptions},
     peers::{PeersCommand, PeersOptions},
     purge::{PurgeOptions, ReceiptWait, ReceiptsOptions, WaitFor},
+    push::PushOptions,
     routes::{DrainOptions, RoutesOptions, UndrainOptions},
     services::{ServicesCommand, ServicesOptions},
     tokens::{TokensCommand, TokensOptions},
@@ -66,6 +68,8 @@ pub enum Command {
     Purge(PurgeOptions),
     /// Show who has applied a purge, when, and who has not; or the last purges that were sent to a node
     Receipts(ReceiptsOptions),
+    /// Release a directory on all nodes at once, with no origin; list releases, or roll back
+    Push(PushOptions),
     /// Show a node's state: store, hit ratio, origins, mesh, its region's group
     Status(WatchOptions),
     /// List the nodes of the mesh as a node sees them, or give up one that is dead for good
@@ -274,6 +278,7 @@ fn check(file: &std::path::Path) -> u8 {
 async fn ask(command: Command) -> Result<u8, ClientError> {
     match command {
         Command::Purge(options) => purge::purge(options).await,
+        Command::Push(options) => push::run(options).await,
         Command::Receipts(options) => purge::receipts(options).await,
         Command::Warm(options) => {
             let body = serde_json::json!({ "urls": options.urls });

@@ -3,6 +3,7 @@
 mod certificates;
 mod mesh;
 mod purge;
+mod push;
 mod routes;
 mod services;
 mod table;
@@ -16,6 +17,7 @@ pub(super) use self::{
     certificates::{certificate_set, certificates},
     mesh::{peers, ring},
     purge::{receipt, receipts},
+    push::{copies, released, releases, rolled_back},
     routes::{drain, routes},
     services::{service, service_set, services},
     tokens::{token_change, tokens},
@@ -160,7 +162,8 @@ pub(super) fn config(config: &Config) -> String {
         );
     }
     for service in &config.services {
-        let origins: Vec<&str> = service.pool.origins.iter().map(|origin| origin.url.as_str()).collect();
+        let urls = service.pool.origins.iter().map(|origin| origin.url.as_str());
+        let origins: Vec<&str> = service.bucket.iter().map(|_| "bucket").chain(urls).collect();
         let _ = write!(
             text,
             "\nservice {}: {} -> {}",
@@ -172,7 +175,7 @@ pub(super) fn config(config: &Config) -> String {
     text
 }
 
-fn size(bytes: u64) -> String {
+pub(super) fn size(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let (mut value, mut unit) = (bytes as f64, 0);
     while value >= 1024.0 && unit + 1 < UNITS.len() {

@@ -9,6 +9,7 @@
 
 mod acme;
 mod anycast;
+mod buckets;
 mod dns;
 mod mesh;
 mod paths;
@@ -48,6 +49,8 @@ pub struct Config {
     pub front: front::Settings,
     /// Memory and disk.
     pub store: store::Settings,
+    /// Pushed content on its disk.
+    pub buckets: crate::bucket::Settings,
     /// The operator's listener.
     pub admin: admin::Settings,
     /// What far callers of it are shown; none: it speaks no TLS.

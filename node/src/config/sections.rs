@@ -36,6 +36,7 @@ pub(super) fn config<'a>(reader: &Reader<'a>, table: &'a DeTable<'a>, origins: &
     let store = store(&root.table("store"), &node);
     front.secret = mesh::secret(&of_mesh);
     let mesh = mesh::mesh(&section, &of_mesh, &root.table("region"), &node, store.slice_bytes);
+    let buckets = super::buckets::of_node(&root.table("buckets"), &node, mesh.as_ref());
     if acme.is_some() && mesh.is_some() && !of_mesh.is_set("secret_file") {
         let message = "[acme] in a mesh needs it: nodes hand certificates to each other, sealed with this secret; \
                        `starling cluster init` makes one";
@@ -58,6 +59,7 @@ pub(super) fn config<'a>(reader: &Reader<'a>, table: &'a DeTable<'a>, origins: &
         node,
         front,
         store,
+        buckets,
         admin,
         admin_certificate,
         acme,

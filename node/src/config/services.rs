@@ -11,6 +11,7 @@ use ipnet::IpNet;
 use starling_proto::{
     cache::{
         Policy,
+        fields::SURROGATE_KEY,
         key::{KeyRules, QueryRule},
         policy::{SetCookie, TtlOverride},
     },
@@ -156,10 +157,18 @@ fn service(
             String::new()
         }
     };
-    let mut service = ServiceSettings::catch_all(&name, pool(section, files));
+    let bucket = section.table_if_present("bucket").map(|table| super::buckets::of_service(&table));
+    let has_origins = bucket.is_none() || section.is_set("origins");
+    let pool = if has_origins { pool(section, files) } else { PoolSettings::default() };
+    let mut service = ServiceSettings::catch_all(&name, pool);
     service.hosts = hosts(section, &name, taken);
     service.key = key(&section.table("key"));
     service.policy = policy(&section.table("policy"), lifetime_max_ms);
+    // A release purges by the tags in this field.
+    if bucket.is_some() && !service.policy.tag_headers.contains(&SURROGATE_KEY) {
+        service.policy.tag_headers.push(SURROGATE_KEY);
+    }
+    service.bucket = bucket;
     service.bypass = section.tables("bypass", |_| false).iter().filter_map(bypass).collect();
     service.request_headers = section.tables("request_headers", |_| false).iter().filter_map(edit).collect();
     service.response_headers =

@@ -234,7 +234,7 @@ fn every_configuration_in_the_repository_loads() {
 /// Every key there is, as `section.key`, with `[]` for any element of an array.
 fn known() -> std::collections::BTreeSet<String> {
     let text = "[anycast]\nproviders = [{}]\ntakers = [{}]\npops = [{}]\nby_hand = [{}]\n[[logs]]\n[[certificates]]\n[[admin.tokens]]\n[[services]]\norigins = [{}]\nhealth = {}\nbypass = [{}]\nroutes = [{}]\n\
-                request_headers = [{}]\nresponse_headers = [{}]\npolicy.ttl_override = [{}]\n";
+                request_headers = [{}]\nresponse_headers = [{}]\npolicy.ttl_override = [{}]\nbucket = {}\n";
     let document = toml::de::DeTable::parse(text).unwrap();
     let environment = BTreeMap::new();
     let reader = Reader::new("all", text, BTreeMap::new(), &environment);

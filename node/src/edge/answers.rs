@@ -28,6 +28,10 @@ impl Answer {
 
     /// No origin could give the content (RFC 9110 sections 15.6.3 to 15.6.5).
     pub fn of_failure(error: &FetchError) -> Self {
+        if &*error.origin == super::source::BUCKET {
+            let text = "bucket: the content cannot be read at present".to_owned();
+            return Self::new(StatusCode::SERVICE_UNAVAILABLE, "bucket-unavailable", text);
+        }
         let status = if error.is_timeout() {
             StatusCode::GATEWAY_TIMEOUT
         } else if matches!(error.kind, FetchErrorKind::QueueFull | FetchErrorKind::CircuitOpen) {

@@ -10,6 +10,7 @@
 //! | `passage` | requests that go past the cache, and what unsafe methods invalidate |
 //! | `forward` | the request as the origin sees it |
 //! | `upward`, `ways` | whom to ask next: the owner, the shield, those behind them, the origin; and how that went |
+//! | `source` | the bucket or the origin at the end of that way |
 //! | `peer` | what other nodes ask of this one |
 //! | `mesh` | who is in the mesh, and what is asked for often |
 //! | `deliver`, `stream`, `compress` | a stored object as the client sees it: preconditions, ranges, codings |
@@ -40,6 +41,7 @@ mod recorder;
 mod routes;
 mod service;
 mod settings;
+mod source;
 mod stream;
 mod tally;
 #[cfg(test)]
@@ -85,7 +87,9 @@ use self::{
     recorder::Recorder,
     ways::PeerTallies,
 };
-use crate::{access_log::AccessLog, clock::Clock, link, store::Store, tracer::Tracer, trust::Trust};
+use crate::{
+    access_log::AccessLog, bucket::Buckets, clock::Clock, link, store::Store, tracer::Tracer, trust::Trust,
+};
 
 /// The edge of this node; a cheap handle.
 #[derive(Clone)]
@@ -118,6 +122,8 @@ pub struct EdgeParts {
     pub trust: Trust,
     /// The mesh it is part of, if it is.
     pub mesh: Option<MeshParts>,
+    /// Pushed content.
+    pub buckets: Option<Buckets>,
 }
 
 struct Shared {
@@ -139,6 +145,7 @@ struct Shared {
     awaits_certificate: AwaitsCertificate,
     trust: Trust,
     mesh: Option<Mesh>,
+    buckets: Option<Buckets>,
     peers: PeerTallies,
     /// For the work that peers ask for.
     peer_places: Arc<Semaphore>,
@@ -188,6 +195,7 @@ impl Edge {
             awaits_certificate: parts.awaits_certificate,
             trust: parts.trust,
             mesh: parts.mesh.map(Mesh::new),
+            buckets: parts.buckets,
             peers: PeerTallies::default(),
             peer_places: Arc::new(Semaphore::new(peer_requests_max)),
             leaving: AtomicBool::new(false),
@@ -224,7 +232,10 @@ impl Edge {
     pub async fn serve_peers(&self, mut fetches: mpsc::Receiver<link::Incoming>, stop: CancellationToken) {
         let answers = async {
             while let Some(incoming) = fetches.recv().await {
-                self.0.spawn(peer::answer(Arc::clone(&self.0), incoming));
+                match &self.0.buckets {
+                    Some(buckets) if Buckets::handles(&incoming) => buckets.serve_peer(incoming),
+                    _ => self.0.spawn(peer::answer(Arc::clone(&self.0), incoming)),
+                }
             }
         };
         stop.run_until_cancelled(answers).await;

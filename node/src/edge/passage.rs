@@ -127,10 +127,7 @@ async fn ask(life: &Life, body: Option<RequestBody>, forward: &Forward) -> Resul
         Some(body) => forward.clone().request_with(body, life.request.body_bytes, interim),
         None => forward.request(interim),
     };
-    let stamp = life.shared.store.stamp();
-    let request_ms = life.shared.clock.now_ms();
-    let response = life.shared.recorder.fetch_origin(&life.asker, &life.service, request).await?;
-    Ok(Reply::of_origin(response, stamp, request_ms, life.shared.clock.now_ms()))
+    life.shared.ask_source(&life.asker, &life.service, forward, request, life.shared.store.stamp()).await
 }
 
 /// Whether the key says all that the origin was told: an answer to more is not for who asks for less.

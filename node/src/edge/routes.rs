@@ -132,6 +132,7 @@ impl Route {
         let mut settings = ServiceSettings { routes: Vec::new(), ..service.clone() };
         if let Some(pool) = &self.pool {
             settings.pool = pool.clone();
+            settings.bucket = None;
         }
         let all = || "/".to_owned();
         if self.bypass {

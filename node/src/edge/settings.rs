@@ -11,7 +11,7 @@ use super::{
     door::Scheme,
     routes::{Redirect, Route},
 };
-use crate::origin::PoolSettings;
+use crate::{bucket::BucketSettings, origin::PoolSettings};
 
 /// One customer configuration: hosts → origins, rules.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,6 +24,8 @@ pub struct ServiceSettings {
     pub hosts: Vec<String>,
     /// Where misses go.
     pub pool: PoolSettings,
+    /// Pushed content, which is asked before the origins.
+    pub bucket: Option<BucketSettings>,
     /// How the cache key is made.
     pub key: KeyRules,
     /// How long things are kept.
@@ -135,6 +137,7 @@ impl ServiceSettings {
             is_given: false,
             hosts: vec!["*".to_owned()],
             pool,
+            bucket: None,
             key: KeyRules::default(),
             policy: Policy::default(),
             bypass: Vec::new(),

@@ -39,9 +39,14 @@ pub struct Output {
 
 /// Runs `starling` with these arguments to its end.
 pub async fn starling(arguments: &[&str]) -> Output {
+    starling_within(PATIENCE, arguments).await
+}
+
+/// The same for a command that may take longer.
+pub async fn starling_within(limit: std::time::Duration, arguments: &[&str]) -> Output {
     let mut command = command();
     command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
-    let output = timeout(PATIENCE, command.output()).await;
+    let output = timeout(limit, command.output()).await;
     let output = output.unwrap_or_else(|_| panic!("starling {arguments:?} came to no end"));
     let output = output.unwrap_or_else(|error| panic!("starling {arguments:?}: {error}"));
     Output {

@@ -7,7 +7,7 @@ mod process;
 
 pub use aside::Aside;
 pub use builder::NodeBuilder;
-pub use command::{Output, binary, starling, workspace};
+pub use command::{Output, binary, starling, starling_within, workspace};
 
 use std::{
     fs,

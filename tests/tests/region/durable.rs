@@ -140,19 +140,5 @@ async fn status(node: &Node) -> Value {
 
 /// A library that has a node's disk fail while a file says so; `None` where there is no C compiler.
 pub(super) fn shim() -> Option<PathBuf> {
-    let source = starling_tests::workspace().join("testbed/faulty.c");
-    let target = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("faulty.so");
-    let built = std::process::Command::new("cc")
-        .args(["-shared", "-fPIC", "-O1", "-o"])
-        .arg(&target)
-        .arg(&source)
-        .arg("-ldl")
-        .status();
-    match built {
-        Ok(status) if status.success() => Some(target),
-        other => {
-            println!("skipped: no C compiler: {other:?}");
-            None
-        }
-    }
+    starling_tests::fault_library(env!("CARGO_TARGET_TMPDIR").as_ref())
 }

@@ -71,6 +71,7 @@ impl Node {
         let state = AdminState {
             follow: Arc::new(|_, _| Err(crate::telemetry::FollowError::Busy)),
             alerts: Arc::new(Vec::new),
+            buckets: crate::bucket::Buckets::none(),
             routes: Arc::new(|| None),
             adverts: Arc::new(|| None),
             commands,

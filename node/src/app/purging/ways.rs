@@ -82,13 +82,25 @@ pub struct Wanted {
     pub change: Change,
     /// When nobody waits for it any more.
     pub deadline: Instant,
+    /// Which regions may commit it.
+    pub regions: Regions,
+}
+
+/// Which regions may commit a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Regions {
+    /// The first that can.
+    Any,
+    /// Only the region of this node.
+    Own,
 }
 
 /// Has a change committed by the first region that can. Answers who did: none is the own region.
 pub async fn commit(ways: &dyn Ways, wanted: &Wanted) -> Result<(Committed, Option<NodeId>), Failure> {
     let mut failures = Failures::default();
     loop {
-        let others: Vec<NodeId> = ways.others().into_iter().take(OTHERS_MAX).collect();
+        let others_max = if wanted.regions == Regions::Any { OTHERS_MAX } else { 0 };
+        let others: Vec<NodeId> = ways.others().into_iter().take(others_max).collect();
         let tries = std::iter::once(None).chain(others.into_iter().map(Some));
         let count = tries.size_hint().0;
         for (tried, whom) in tries.enumerate() {

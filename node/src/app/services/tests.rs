@@ -326,6 +326,7 @@ fn edge(store: &crate::store::Store, services: Services) -> Edge {
         mesh: None,
     };
     Edge::new(crate::edge::EdgeParts {
+        buckets: None,
         node: "n".to_owned(),
         store: store.clone(),
         services,

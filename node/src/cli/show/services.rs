@@ -42,6 +42,8 @@ fn line(service: &ServiceStatus) -> String {
         ServiceSource::Mesh => "mesh",
     };
     let (hosts, origins) = (service.hosts.join(", "), service.origins.join(", "));
+    // Only a service with a bucket can be without origins.
+    let origins = if origins.is_empty() { "bucket" } else { &origins };
     let mut text = match hosts.is_empty() {
         true => format!("{} ({source}): not served", service.name),
         false => format!("{} ({source}): {hosts} -> {origins}", service.name),

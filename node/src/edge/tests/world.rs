@@ -235,6 +235,7 @@ impl World {
             let scribe = Scribe { store: store.clone(), fails: Arc::clone(&world.is_without_quorum) };
             let peers = Arc::new(Door(Arc::clone(&world.net), me));
             let edge = Edge::new(EdgeParts {
+                buckets: None,
                 node: world.name(me),
                 store: store.clone(),
                 services: services(&world.origin.url, service),

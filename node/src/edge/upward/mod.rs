@@ -78,6 +78,8 @@ enum Trouble {
     Unknown,
     #[error("its answer is older than a purge or a change known here")]
     Outdated,
+    #[error("its answer may be of a release that this node has not applied")]
+    Ahead,
     #[error("its answer makes no sense: {0}")]
     Nonsense(&'static str),
 }
@@ -189,6 +191,8 @@ impl Upward {
                             }
                             // Another one would ask the same origin.
                             _ if trouble.is_of_origin() => self.go_to_origin(),
+                            // This node stays with the release that it knows, for all paths.
+                            _ if matches!(trouble, Trouble::Ahead) => self.go_to_origin(),
                             _ => {}
                         }
                     }
@@ -212,13 +216,13 @@ impl Upward {
         }
         // Before the origin is asked, so that no purge that comes after is taken for one that came before.
         let stamp = self.asker.stamped(self.shared.store.stamp());
-        let request_ms = self.shared.clock.now_ms();
         let request = question.forward.request(question.interim.clone());
-        let fetched = self.shared.recorder.fetch_origin(&self.asker, &self.service, request).await;
+        let fetched =
+            self.shared.ask_source(&self.asker, &self.service, question.forward, request, stamp).await;
         if let Some(tallies) = tallies {
             if fetched.is_ok() { tallies.answered(WayKind::Origin) } else { tallies.failed(WayKind::Origin) }
         }
-        Ok(Reply::of_origin(fetched?, stamp, request_ms, self.shared.clock.now_ms()))
+        fetched
     }
 
     async fn ask_peer(&self, mesh: &Mesh, way: Way, question: &Question<'_>) -> Result<Reply, Trouble> {
@@ -317,7 +321,7 @@ impl Upward {
 
     fn count(&self, mesh: &Mesh, kind: WayKind, answered: Result<Reply, Trouble>) -> Result<Reply, Trouble> {
         match &answered {
-            Ok(_) | Err(Trouble::Outdated) => mesh.tallies.answered(kind),
+            Ok(_) | Err(Trouble::Outdated | Trouble::Ahead) => mesh.tallies.answered(kind),
             Err(_) => mesh.tallies.failed(kind),
         }
         answered
@@ -370,6 +374,9 @@ impl Upward {
             mesh.tallies.held_back();
             let settings = &mesh.settings;
             reply.body.hold_back(settings.held_back_bytes, settings.held_back_for).await?;
+        }
+        if self.service.settings.bucket.is_some() && !self.shared.applies_soon(&reply.stamp).await {
+            return Err(Trouble::Ahead);
         }
         // Last, for nothing waits between this look and the reply's use.
         if self.is_outdated(mesh, &reply) {

@@ -15,6 +15,8 @@ use starling_proto::{
 
 use super::{PeerAnswer, PeerBody, word};
 use crate::{
+    bucket::{ByteStream, SiteResponse},
+    edge::source::BUCKET,
     link::AskError,
     origin::{Response, ResponseBody, Tunnel},
 };
@@ -75,6 +77,8 @@ pub struct Cut {
 pub enum ReplyBody {
     /// From the origin.
     Origin(ResponseBody),
+    /// From a bucket. The mutex only makes it `Sync`.
+    Bucket(Mutex<ByteStream>),
     /// From a peer: what was held back, then the rest. Nobody locks it; it may be looked at while it is held.
     Peer(VecDeque<Bytes>, Mutex<PeerBody>),
 }
@@ -94,6 +98,14 @@ impl Reply {
             fed_by: Hop::Origin,
             given: Given::ByOrigin,
         }
+    }
+
+    /// An answer of a bucket, which counts as one of the origin.
+    pub fn of_bucket(response: SiteResponse, stamp: Stamp, request_ms: UnixMs, response_ms: UnixMs) -> Self {
+        let SiteResponse { status, headers, body } = response;
+        let (body, source) = (ReplyBody::Bucket(Mutex::new(body)), BUCKET.into());
+        let (fed_by, given) = (Hop::Origin, Given::ByOrigin);
+        Self { status, headers, body, source, upper: None, stamp, request_ms, response_ms, fed_by, given }
     }
 
     /// An answer of the peer called `name`, to a question that was sent and answered at these times.
@@ -197,6 +209,10 @@ impl ReplyBody {
                 let chunk = body.next().await?;
                 Some(chunk.map_err(|error| Cut { why: error.as_str(), text: error.to_string() }))
             }
+            Self::Bucket(body) => {
+                let chunk = body.get_mut().next().await?;
+                Some(chunk.map_err(|error| Cut { why: "bucket-unavailable", text: error.to_string() }))
+            }
             Self::Peer(held, rest) => {
                 if let Some(chunk) = held.pop_front() {
                     return Some(Ok(chunk));
@@ -211,7 +227,7 @@ impl ReplyBody {
     pub fn trailers(&mut self) -> Option<HeaderMap> {
         match self {
             Self::Origin(body) => body.trailers(),
-            Self::Peer(..) => None,
+            Self::Peer(..) | Self::Bucket(_) => None,
         }
     }
 
@@ -224,7 +240,7 @@ impl ReplyBody {
     pub fn take_tunnel(&mut self) -> Option<Tunnel> {
         match self {
             Self::Origin(body) => body.take_tunnel(),
-            Self::Peer(..) => None,
+            Self::Peer(..) | Self::Bucket(_) => None,
         }
     }
 

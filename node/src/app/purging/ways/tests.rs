@@ -90,7 +90,13 @@ const LONG: Duration = Duration::from_secs(600);
 const SHORT: Duration = Duration::from_millis(300);
 
 async fn committed(script: &Script, timeout: Duration) -> Result<Option<NodeId>, Failure> {
-    let wanted = Wanted { key: 7, at_ms: 1, change: Change::Nothing, deadline: Instant::now() + timeout };
+    let wanted = Wanted {
+        key: 7,
+        at_ms: 1,
+        change: Change::Nothing,
+        deadline: Instant::now() + timeout,
+        regions: Regions::Any,
+    };
     commit(script, &wanted).await.map(|(_, by)| by)
 }
 

@@ -1,0 +1,172 @@
+//! Blocks: immutable bytes that are named by their hash, and the memory in which they are assembled.
+
+use std::{fmt, str::FromStr, sync::Arc};
+
+use bytes::Bytes;
+use futures_util::{TryStreamExt, stream::BoxStream};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::BucketError;
+
+/// The length of the longest block. Files are cut at multiples of it.
+pub const BLOCK_BYTES: usize = 4 << 20;
+/// Direct I/O needs addresses and lengths that are multiples of this.
+pub(super) const ALIGNMENT: usize = 4096;
+/// A block up to this length is hashed in place and travels inside a request.
+pub(super) const SMALL_BYTES_MAX: usize = 64 << 10;
+
+/// The name of a block. As text it is `<BLAKE3 in hexadecimal>-<length>`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct BlockId {
+    pub(super) hash: [u8; 32],
+    length: u32,
+}
+
+/// Index blocks may exceed a node's quota, so that files can be deleted from a full bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Kind {
+    Data,
+    Index,
+}
+
+/// Bytes, and the name that was computed from them.
+#[derive(Clone)]
+pub(super) struct Block {
+    pub id: BlockId,
+    pub bytes: Bytes,
+}
+
+/// A bound on the memory of [`Buffer`]s.
+pub(super) struct Budget(Arc<Semaphore>);
+
+/// A block that is being received. It is aligned for direct I/O.
+pub(super) struct Buffer {
+    memory: Vec<u8>,
+    start: usize,
+    permit: OwnedSemaphorePermit,
+}
+
+impl BlockId {
+    /// The name of these bytes, which are at most [`BLOCK_BYTES`].
+    pub fn of(bytes: &[u8]) -> Self {
+        let length = u32::try_from(bytes.len()).expect("a block is at most BLOCK_BYTES long");
+        Self { hash: blake3::hash(bytes).into(), length }
+    }
+
+    /// The length of the block.
+    pub fn bytes(&self) -> u64 {
+        self.length.into()
+    }
+
+    fn checked(hash: [u8; 32], length: u32) -> Option<Self> {
+        (1..=BLOCK_BYTES).contains(&(length as usize)).then_some(Self { hash, length })
+    }
+}
+
+impl fmt::Display for BlockId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", blake3::Hash::from(self.hash), self.length)
+    }
+}
+
+impl FromStr for BlockId {
+    type Err = BucketError;
+
+    fn from_str(text: &str) -> Result<Self, BucketError> {
+        let id = text.split_once('-').and_then(|(hash, length)| {
+            Self::checked(blake3::Hash::from_hex(hash).ok()?.into(), length.parse().ok()?)
+        });
+        id.ok_or_else(|| {
+            BucketError::Invalid(format!(
+                "a block id is a BLAKE3 hash in hexadecimal, `-`, and a length from 1 to {BLOCK_BYTES}"
+            ))
+        })
+    }
+}
+
+impl Serialize for BlockId {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match serializer.is_human_readable() {
+            true => serializer.collect_str(self),
+            false => (self.hash, self.length).serialize(serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for BlockId {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        if deserializer.is_human_readable() {
+            return String::deserialize(deserializer)?.parse().map_err(D::Error::custom);
+        }
+        let (hash, length) = Deserialize::deserialize(deserializer)?;
+        Self::checked(hash, length).ok_or_else(|| D::Error::custom("the length of a block is out of range"))
+    }
+}
+
+impl Block {
+    pub fn new(bytes: Bytes) -> Self {
+        Self { id: BlockId::of(&bytes), bytes }
+    }
+}
+
+impl Budget {
+    pub fn of_blocks(count: usize) -> Self {
+        Self(Arc::new(Semaphore::new(count * BLOCK_BYTES)))
+    }
+
+    /// Waits for memory for `bytes`, or for a whole block if that is less.
+    pub async fn buffer(&self, bytes: u64) -> Buffer {
+        let bytes = bytes.min(BLOCK_BYTES as u64) as u32;
+        let permit = Arc::clone(&self.0).acquire_many_owned(bytes).await.expect("it is never closed");
+        let mut memory = Vec::<u8>::with_capacity(bytes as usize + ALIGNMENT);
+        let start = memory.as_ptr().addr().wrapping_neg() % ALIGNMENT;
+        memory.resize(start, 0);
+        Buffer { memory, start, permit }
+    }
+}
+
+impl Buffer {
+    pub fn room(&self) -> usize {
+        self.permit.num_permits() - self.as_ref().len()
+    }
+
+    /// Moves as much as fits out of `bytes`.
+    pub fn fill(&mut self, bytes: &mut Bytes) {
+        let taken = bytes.split_to(bytes.len().min(self.room()));
+        self.memory.extend_from_slice(&taken);
+    }
+
+    /// Reads a body that must be the block `id`.
+    pub async fn receive(
+        mut self,
+        id: BlockId,
+        mut body: BoxStream<'_, Result<Bytes, BucketError>>,
+    ) -> Result<Block, BucketError> {
+        let wrong = || BucketError::Invalid(format!("the bytes that arrived are not the block {id}"));
+        while let Some(mut chunk) = body.try_next().await? {
+            self.fill(&mut chunk);
+            if !chunk.is_empty() {
+                return Err(wrong());
+            }
+        }
+        let block = self.seal().await?;
+        if block.id == id { Ok(block) } else { Err(wrong()) }
+    }
+
+    /// Hashes the content. The memory counts against its budget for as long as the block lives.
+    pub async fn seal(self) -> Result<Block, BucketError> {
+        let bytes = Bytes::from_owner(self);
+        if bytes.len() <= SMALL_BYTES_MAX {
+            return Ok(Block::new(bytes));
+        }
+        let hashed = tokio::task::spawn_blocking(|| Block::new(bytes)).await;
+        hashed.map_err(|error| BucketError::Unavailable(error.to_string()))
+    }
+}
+
+impl AsRef<[u8]> for Buffer {
+    fn as_ref(&self) -> &[u8] {
+        &self.memory[self.start..]
+    }
+}

@@ -1,0 +1,308 @@
+//! From a change to the log entry that makes it visible.
+//!
+//! Every node sends its changes to the leader of the bucket's home region. The leader applies all that are waiting to
+//! the index, stores the new index blocks, and proposes the next head together with its purge. Safety does not rest on
+//! there being one leader: a head that lost its compare-and-swap is built again from the winner's.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::{FutureExt, future::BoxFuture};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use starling_proto::{
+    NodeId,
+    purge::{Change, EntryId, Mode, Purge, Selector},
+};
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout_at},
+};
+
+use super::{
+    Bucket, BucketError, Condition, File,
+    head::{Head, Space},
+    rules, site,
+    tree::{Edits, Tree},
+};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// A change that was not committed is tried again for this long, which covers an election.
+const RETRY_FOR: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Changes of one bucket that wait for the next commit.
+const WAITING_MAX: usize = 1_024;
+
+/// New variants go at the end.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Operation {
+    Create,
+    Put(Space, String, Box<File>, Condition),
+    Delete(Space, Vec<String>),
+    Release { tree: Tree, message: String, kept: usize },
+    Rollback(u64),
+    Clear,
+    MoveHome,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Proposal {
+    operation: Operation,
+    copies: usize,
+    /// After this the blocks that it names may be collected, so it must not be proposed any more.
+    valid_for: Duration,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Committed {
+    pub id: EntryId,
+    pub release: u64,
+}
+
+/// The changes that wait, by bucket. A bucket has an entry for as long as a task commits for it.
+#[derive(Default)]
+pub(super) struct Queues(Mutex<HashMap<Arc<str>, Vec<Waiting>>>);
+
+struct Waiting {
+    proposal: Proposal,
+    deadline: Instant,
+    reply: oneshot::Sender<Outcome>,
+}
+
+type Outcome = Result<Committed, BucketError>;
+
+impl Bucket {
+    /// Commits an operation whose blocks were confirmed at `confirmed` or later.
+    pub(super) async fn commit(&self, operation: Operation, confirmed: Instant) -> Outcome {
+        let expires = confirmed + self.shared.parts.settings.gc_grace / 2;
+        let retry_until = expires.min(Instant::now() + RETRY_FOR);
+        loop {
+            let attempt = async {
+                let leader = self.committer(&operation).await?;
+                let valid_for = expires.saturating_duration_since(Instant::now());
+                let proposal =
+                    Proposal { operation: operation.clone(), copies: self.settings.copies, valid_for };
+                self.commit_at(leader, proposal).await
+            };
+            match attempt.boxed().await {
+                Err(BucketError::Unavailable(_)) if Instant::now() + RETRY_PAUSE < retry_until => {
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn committer(&self, operation: &Operation) -> Result<NodeId, BucketError> {
+        let head = self.current_head().await?;
+        let (topology, me) = (self.shared.topology(), self.me());
+        let home = match (operation, &head) {
+            (Operation::MoveHome, _) => &me.region,
+            (_, Some(head)) => &head.home,
+            (_, None) => topology.first_region(),
+        };
+        let mut nodes: Vec<_> =
+            topology.live.iter().enumerate().filter(|(_, node)| node.region == home).collect();
+        nodes.sort_by_key(|(at, node)| (node.id != me.id, topology.suspects.contains(at)));
+        for (_, node) in nodes.into_iter().take(3) {
+            if let Ok(Some(leader)) = self.leader_at(node.id).await {
+                return Ok(leader);
+            }
+        }
+        if self.shared.parts.mesh.is_none() {
+            return Ok(me.id);
+        }
+        Err(BucketError::Unavailable(format!(
+            "the bucket's home region {home} has no leader that can be reached"
+        )))
+    }
+
+    /// Has this node commit a proposal with the next batch.
+    pub(super) async fn enqueue(&self, proposal: Proposal) -> Outcome {
+        let (reply, outcome) = oneshot::channel();
+        {
+            let mut queues = self.shared.queues.0.lock();
+            let queue = queues.entry(Arc::clone(&self.name)).or_insert_with(|| {
+                self.shared.spawn(self.clone().drain_queue());
+                Vec::new()
+            });
+            if queue.len() >= WAITING_MAX {
+                return Err(BucketError::Unavailable(
+                    "too many changes of the bucket are waiting".to_owned(),
+                ));
+            }
+            queue.push(Waiting {
+                deadline: Instant::now() + proposal.valid_for.min(TIMEOUT),
+                proposal,
+                reply,
+            });
+        }
+        let stopped = || BucketError::Unknown(format!("{} stopped while it was committing", self.me().name));
+        // Nobody drains the queue of a node that has stopped.
+        self.shared.parts.stop.run_until_cancelled(outcome).await.and_then(Result::ok).ok_or_else(stopped)?
+    }
+
+    fn drain_queue(mut self) -> BoxFuture<'static, ()> {
+        async move {
+            while let Some(batch) = self.next_batch() {
+                let now = Instant::now();
+                let (batch, late): (Vec<_>, Vec<_>) =
+                    batch.into_iter().partition(|waiting| waiting.deadline > now);
+                late.into_iter().for_each(|waiting| drop(waiting.reply.send(Err(too_late()))));
+                let Some(deadline) = batch.iter().map(|waiting| waiting.deadline).min() else { continue };
+                self.settings.copies =
+                    batch.iter().map(|waiting| waiting.proposal.copies).fold(1, usize::max);
+                let outcomes = self.commit_batch(&batch, deadline).await;
+                let outcomes =
+                    outcomes.unwrap_or_else(|error| batch.iter().map(|_| Err(error.clone())).collect());
+                for (waiting, outcome) in batch.into_iter().zip(outcomes) {
+                    // The requester may have gone.
+                    let _ = waiting.reply.send(outcome);
+                }
+            }
+        }
+        .boxed()
+    }
+
+    fn next_batch(&self) -> Option<Vec<Waiting>> {
+        let mut queues = self.shared.queues.0.lock();
+        let mut batch = std::mem::take(queues.get_mut(&self.name)?);
+        // A requester that has given up may have sent a later change, which this one must not overwrite.
+        batch.retain(|waiting| !waiting.reply.is_closed());
+        if batch.is_empty() {
+            queues.remove(&self.name);
+            return None;
+        }
+        Some(batch)
+    }
+
+    async fn commit_batch(&self, batch: &[Waiting], deadline: Instant) -> Result<Vec<Outcome>, BucketError> {
+        loop {
+            let old = self.head()?.unwrap_or_else(|| Head::new(&self.me().region));
+            let mut draft = Draft { bucket: self, head: old.clone(), edits: BTreeMap::new() };
+            let mut releases = Vec::new();
+            let prepare = async {
+                for waiting in batch {
+                    releases.push(draft.apply(&waiting.proposal.operation).await?);
+                }
+                draft.flush().await?;
+                Ok::<_, BucketError>(self.purge_between(&old, &draft.head).await)
+            };
+            let purge = timeout_at(deadline, prepare).await.map_err(|_| too_late())??;
+            if releases.iter().all(Result::is_err) {
+                return Ok(releases.into_iter().filter_map(Result::err).map(Err).collect());
+            }
+            if Instant::now() >= deadline {
+                return Err(too_late());
+            }
+            let (mut head, commit) = (draft.head, rand::random());
+            head.copies = self.settings.copies;
+            let change = Change::Record(head.advance(&self.name, commit), purge);
+            let id = self.shared.parts.host.commit(change, deadline).await?;
+            match self.head().ok().flatten().and_then(|now| now.descends_from(head.generation, commit)) {
+                Some(true) => {
+                    let committed = |release: Option<u64>| Committed {
+                        id: id.clone(),
+                        release: release.unwrap_or(head.current),
+                    };
+                    return Ok(releases.into_iter().map(|release| release.map(committed)).collect());
+                }
+                Some(false) => {}
+                None => {
+                    return Err(BucketError::Unknown(format!("it is not known whether {id} took effect")));
+                }
+            }
+        }
+    }
+
+    async fn purge_between(&self, old: &Head, new: &Head) -> Option<Purge> {
+        let (before, after) = (old.tree(Space::Live), new.tree(Space::Live));
+        // Responses from before the first release may have no tags, and a former home may have served other files.
+        let is_tagged = (old.current != 0 || before == after) && old.home == new.home;
+        let selectors = match self.changed_keys(before, after, Purge::SELECTORS_MAX).await {
+            Ok(Some(keys)) if is_tagged && !keys.iter().any(|key| rules::FILES.contains(&key.as_str())) => {
+                keys.iter().map(|key| Selector::Tag(site::tag(key))).collect()
+            }
+            // That covers an old index that cannot be read: a release must be able to replace it.
+            _ => vec![Selector::Service],
+        };
+        (!selectors.is_empty()).then(|| Purge { service: self.name.to_string(), selectors, mode: Mode::Hard })
+    }
+}
+
+/// The next head while it is built.
+struct Draft<'a> {
+    bucket: &'a Bucket,
+    head: Head,
+    edits: BTreeMap<Space, Edits>,
+}
+
+impl Draft<'_> {
+    /// Returns the release that the operation switched to. The outer error fails the batch, the inner one the operation.
+    async fn apply(
+        &mut self,
+        operation: &Operation,
+    ) -> Result<Result<Option<u64>, BucketError>, BucketError> {
+        let parts = &self.bucket.shared.parts;
+        if matches!(operation, Operation::MoveHome) || parts.mesh.is_none() {
+            self.head.move_home(&parts.me.region);
+        }
+        if self.head.home != parts.me.region {
+            return Ok(Err(BucketError::Unavailable(format!("the bucket's home is now {}", self.head.home))));
+        }
+        match operation {
+            Operation::Create | Operation::MoveHome => {}
+            Operation::Put(space, key, file, condition) => {
+                let current = match self.edits.get(space).and_then(|edits| edits.get(key)) {
+                    Some(edited) => edited.clone(),
+                    None => self.bucket.find(self.head.tree(*space), key).await?,
+                };
+                if !condition.holds(current.as_ref()) {
+                    return Ok(Err(BucketError::Precondition(format!(
+                        "the condition does not hold for {key:?}"
+                    ))));
+                }
+                self.edits.entry(*space).or_default().insert(key.clone(), Some(File::clone(file)));
+            }
+            Operation::Delete(space, keys) => {
+                self.edits.entry(*space).or_default().extend(keys.iter().map(|key| (key.clone(), None)));
+            }
+            Operation::Release { tree, message, kept } => {
+                self.flush().await?;
+                self.head.add_release(*tree, message.clone(), parts.clock.now_ms(), *kept);
+                return Ok(Ok(Some(self.head.current)));
+            }
+            Operation::Rollback(number) => {
+                self.flush().await?;
+                if let Err(error) = self.head.rollback_target(Some(*number)) {
+                    return Ok(Err(error));
+                }
+                self.head.current = *number;
+                return Ok(Ok(Some(*number)));
+            }
+            Operation::Clear => {
+                self.edits.clear();
+                self.head.releases.clear();
+                (self.head.current, self.head.staging) = (0, Tree::default());
+            }
+        }
+        Ok(Ok(None))
+    }
+
+    async fn flush(&mut self) -> Result<(), BucketError> {
+        for (space, edits) in std::mem::take(&mut self.edits) {
+            let (tree, _) = self.bucket.edit(self.head.tree(space), edits).await?;
+            self.head.set_tree(space, tree, self.bucket.shared.parts.clock.now_ms());
+        }
+        Ok(())
+    }
+}
+
+fn too_late() -> BucketError {
+    BucketError::Unavailable(format!(
+        "the change was not ready within {TIMEOUT:?}, or half of `buckets.gc_grace_ms`"
+    ))
+}

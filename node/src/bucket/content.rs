@@ -1,0 +1,228 @@
+//! The bytes of a file as a sequence of blocks.
+//!
+//! An upload is copied once, into the buffer of a block. That buffer is hashed, written and sent to the other
+//! holders while the next one fills. The node that receives an upload spools nothing to its disk.
+
+use std::{fmt::Display, ops::Range, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{
+    Stream, StreamExt, TryStreamExt,
+    stream::{self, BoxStream},
+};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    BLOCK_BYTES, BlockId, Bucket, BucketError,
+    block::{Block, Budget, Buffer, Kind},
+    codec,
+    replicas::COPYING_MAX,
+};
+
+/// The list of a file's blocks must fit into one block.
+const BLOCKS_MAX: usize = 65_536;
+const FILE_BYTES_MAX: u64 = BLOCKS_MAX as u64 * BLOCK_BYTES as u64;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A body that is read from a bucket.
+pub type ByteStream = BoxStream<'static, Result<Bytes, BucketError>>;
+type Upload<'a> = BoxStream<'a, Result<Bytes, BucketError>>;
+
+/// The bytes of a file. It has a meaning only in the bucket that it came from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Content {
+    /// The length.
+    pub bytes: u64,
+    pub(super) layout: Layout,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) enum Layout {
+    Empty,
+    /// The one data block.
+    Block(BlockId),
+    /// An index block that lists the data blocks.
+    List(BlockId),
+}
+
+impl Content {
+    /// The content that consists of these blocks, and the list that must be stored for it.
+    pub(super) fn of(blocks: &[BlockId]) -> Result<(Self, Option<Block>), BucketError> {
+        let (layout, list) = match blocks {
+            [] => (Layout::Empty, None),
+            [only] => (Layout::Block(*only), None),
+            _ if blocks.len() > BLOCKS_MAX => return Err(too_large()),
+            _ => {
+                let list = Block::new(codec::encode(&blocks));
+                (Layout::List(list.id), Some(list))
+            }
+        };
+        Ok((Self { bytes: blocks.iter().map(BlockId::bytes).sum(), layout }, list))
+    }
+
+    pub(super) fn hash(&self) -> blake3::Hash {
+        blake3::hash(&codec::encode(self))
+    }
+}
+
+impl Bucket {
+    /// Stores a body with the promised number of copies. It is deleted after the grace period unless a file names it.
+    pub async fn upload<E: Display>(
+        &self,
+        body: impl Stream<Item = Result<Bytes, E>> + Send,
+        length: Option<u64>,
+    ) -> Result<Content, BucketError> {
+        let body = watched(body);
+        self.upload_blocks(Splitter { body, rest: Bytes::new(), left: length }).await
+    }
+
+    /// Stores one block of a coming release.
+    pub async fn upload_block<E: Display>(
+        &self,
+        id: BlockId,
+        body: impl Stream<Item = Result<Bytes, E>> + Send,
+    ) -> Result<(), BucketError> {
+        self.create().await?;
+        let block = self.shared.buffers.buffer(id.bytes()).await.receive(id, watched(body)).await?;
+        self.store(block, Kind::Data).await.map(drop)
+    }
+
+    /// Joins contents without copying their bytes.
+    pub async fn concat(&self, parts: &[Content]) -> Result<Content, BucketError> {
+        let lists = stream::iter(parts.to_vec()).map(|part| self.blocks_of(part));
+        let mut lists = lists.buffered(4 * COPYING_MAX).boxed();
+        let mut blocks = Vec::new();
+        while blocks.len() <= BLOCKS_MAX
+            && let Some(list) = lists.try_next().await?
+        {
+            blocks.extend(list);
+        }
+        self.assemble(&blocks).await
+    }
+
+    /// A range of a content. This fails, and returns no stream, if the first byte cannot be read.
+    pub async fn read(&self, content: &Content, range: Range<u64>) -> Result<ByteStream, BucketError> {
+        let (mut pieces, mut start) = (Vec::new(), 0);
+        for id in self.blocks_of(*content).await? {
+            let within = range.start.saturating_sub(start)..range.end.saturating_sub(start).min(id.bytes());
+            if !within.is_empty() {
+                pieces.push((id, within));
+            }
+            start += id.bytes();
+        }
+        let bucket = self.clone();
+        let mut body =
+            stream::iter(pieces).flat_map(move |(id, within)| bucket.read_block(id, within)).boxed();
+        let Some(first) = body.try_next().await? else { return Ok(stream::empty().boxed()) };
+        // The blocks after one that failed must not follow.
+        let rest = stream::try_unfold(body, |mut body| async {
+            Ok(body.try_next().await?.map(|bytes| (bytes, body)))
+        });
+        Ok(stream::iter([Ok(first)]).chain(rest).boxed())
+    }
+
+    pub(super) async fn blocks_of(&self, content: Content) -> Result<Vec<BlockId>, BucketError> {
+        match content.layout {
+            Layout::Empty => Ok(Vec::new()),
+            Layout::Block(id) => Ok(vec![id]),
+            Layout::List(id) => codec::decode(&self.load(id).await?.bytes),
+        }
+    }
+
+    async fn upload_blocks(&self, splitter: Splitter<'_>) -> Result<Content, BucketError> {
+        match splitter.left {
+            Some(length) if length > FILE_BYTES_MAX => return Err(too_large()),
+            Some(length) if length > BLOCK_BYTES as u64 => self.check_room(length).await?,
+            _ => {}
+        }
+        self.create().await?;
+        let buffers = stream::try_unfold(splitter, |mut splitter| async {
+            Ok(splitter.next(&self.shared.buffers).await?.map(|buffer| (buffer, splitter)))
+        });
+        let stored = buffers.map_ok(|buffer| async { self.store(buffer.seal().await?, Kind::Data).await });
+        let mut stored = stored.try_buffered(COPYING_MAX).boxed();
+        let blocks = Mutex::new(Vec::new());
+        let storing = async {
+            while let Some(id) = stored.try_next().await? {
+                let mut blocks = blocks.lock();
+                if blocks.len() == BLOCKS_MAX {
+                    return Err(too_large());
+                }
+                blocks.push(id);
+            }
+            Ok(())
+        };
+        // An upload may take longer than the grace period of its first blocks.
+        let renewing = async {
+            loop {
+                tokio::time::sleep(self.renew_every()).await;
+                let so_far = blocks.lock().clone();
+                self.missing(&so_far).await;
+            }
+        };
+        tokio::select! {
+            done = storing => done?,
+            () = renewing => {}
+        }
+        self.assemble(&blocks.into_inner()).await
+    }
+
+    async fn assemble(&self, blocks: &[BlockId]) -> Result<Content, BucketError> {
+        let (content, list) = Content::of(blocks)?;
+        if let Some(list) = list {
+            self.store(list, Kind::Index).await?;
+        }
+        Ok(content)
+    }
+}
+
+/// Cuts a body into blocks.
+struct Splitter<'a> {
+    body: Upload<'a>,
+    /// What is left of the last chunk.
+    rest: Bytes,
+    /// How much of the announced length is not in a buffer yet.
+    left: Option<u64>,
+}
+
+impl Splitter<'_> {
+    async fn next(&mut self, budget: &Budget) -> Result<Option<Buffer>, BucketError> {
+        match (self.has_more().await?, self.left) {
+            (false, None | Some(0)) => return Ok(None),
+            (true, None | Some(1..)) => {}
+            _ => return Err(BucketError::Body("its length is not the announced one".to_owned())),
+        }
+        let mut buffer = budget.buffer(self.left.unwrap_or(u64::MAX)).await;
+        while buffer.room() > 0 && self.has_more().await? {
+            buffer.fill(&mut self.rest);
+        }
+        self.left = self.left.map(|left| left - buffer.as_ref().len() as u64);
+        Ok(Some(buffer))
+    }
+
+    async fn has_more(&mut self) -> Result<bool, BucketError> {
+        while self.rest.is_empty() {
+            let Some(chunk) = self.body.try_next().await? else { return Ok(false) };
+            self.rest = chunk;
+        }
+        Ok(true)
+    }
+}
+
+/// The body, ended by an error if the client falls silent.
+fn watched<'a, E: Display>(body: impl Stream<Item = Result<Bytes, E>> + Send + 'a) -> Upload<'a> {
+    let chunks = stream::try_unfold(Box::pin(body), |mut body| async {
+        match tokio::time::timeout(IDLE_TIMEOUT, body.next()).await {
+            Ok(Some(Ok(chunk))) => Ok(Some((chunk, body))),
+            Ok(Some(Err(error))) => Err(BucketError::Body(error.to_string())),
+            Ok(None) => Ok(None),
+            Err(_) => Err(BucketError::Body(format!("nothing arrived for {IDLE_TIMEOUT:?}"))),
+        }
+    });
+    chunks.fuse().boxed()
+}
+
+fn too_large() -> BucketError {
+    BucketError::TooLarge(format!("a file may have {} GiB, in {BLOCKS_MAX} blocks", FILE_BYTES_MAX >> 30))
+}

@@ -1,0 +1,152 @@
+//! The head of a bucket: its one mutable part, a record in the catalog.
+//!
+//! The catalog takes a record only if its time is after that of the record it has. The time of a head is its
+//! generation. So of two heads that were derived from the same one, the first in the log holds and the second is
+//! ignored: a compare-and-swap. That needs one log, which is why a bucket has a home region.
+
+use serde::{Deserialize, Serialize};
+use starling_proto::{
+    NodeId,
+    purge::{Catalog, Hlc, Record},
+};
+
+use super::{BucketError, codec, tree::Tree};
+
+const KIND: &str = "bucket";
+const FORMAT: u32 = 1;
+const COMMITS_KEPT: usize = 8;
+/// A new home skips this many generations, so that its heads win over those that the old home still writes.
+const MOVE_GENERATIONS: u64 = 1 << 24;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Head {
+    format: u32,
+    pub generation: u64,
+    /// The region whose log orders the writes.
+    pub home: String,
+    /// For repair, if the service is deleted.
+    pub copies: usize,
+    /// The number of the release that is served; 0 if there is none.
+    pub current: u64,
+    /// The highest number that a release ever had.
+    latest: u64,
+    /// The oldest first.
+    pub releases: Vec<Release>,
+    pub staging: Tree,
+    /// Random ids of the last commits, the newest first. A proposer finds out from them whether it won.
+    commits: Vec<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Release {
+    pub number: u64,
+    pub tree: Tree,
+    pub created_ms: u64,
+    pub message: String,
+}
+
+/// The two key spaces of a bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Space {
+    Live,
+    Staging,
+}
+
+impl Head {
+    pub fn new(home: &str) -> Self {
+        Self { format: FORMAT, home: home.to_owned(), ..Self::default() }
+    }
+
+    pub fn of(catalog: &Catalog, bucket: &str) -> Result<Option<Self>, BucketError> {
+        catalog.record(KIND, bucket).and_then(|record| record.value.as_deref()).map(Self::parse).transpose()
+    }
+
+    pub fn parse(text: &str) -> Result<Self, BucketError> {
+        serde_json::from_str::<Self>(text)
+            .ok()
+            .filter(|head| head.format == FORMAT)
+            .ok_or_else(codec::too_new)
+    }
+
+    /// The name and the generation of each bucket.
+    pub fn generations(catalog: &Catalog) -> Vec<(String, u64)> {
+        catalog.records(KIND).map(|record| (record.key.clone(), record.at.ms)).collect()
+    }
+
+    /// Makes this the next generation, and returns its record.
+    pub fn advance(&mut self, bucket: &str, commit: u64) -> Record {
+        self.generation += 1;
+        self.commits.insert(0, commit);
+        self.commits.truncate(COMMITS_KEPT);
+        // If two regions ever write the same generation, all nodes still choose the same head.
+        let node = NodeId::from_bytes(blake3::hash(self.home.as_bytes()).into());
+        Record {
+            kind: KIND.to_owned(),
+            key: bucket.to_owned(),
+            at: Hlc { ms: self.generation, count: 0, node },
+            value: Some(serde_json::to_string(self).expect("plain data is JSON")),
+        }
+    }
+
+    /// Whether `commit` made `generation`; `None` if that is too long ago to tell.
+    pub fn descends_from(&self, generation: u64, commit: u64) -> Option<bool> {
+        let age = usize::try_from(self.generation.checked_sub(generation)?).ok()?;
+        self.commits.get(age).map(|id| *id == commit)
+    }
+
+    pub fn move_home(&mut self, region: &str) {
+        if self.home != region {
+            region.clone_into(&mut self.home);
+            self.generation += MOVE_GENERATIONS;
+            self.commits.clear();
+        }
+    }
+
+    pub fn tree(&self, space: Space) -> Tree {
+        match space {
+            Space::Live => self.release(self.current).map(|release| release.tree).unwrap_or_default(),
+            Space::Staging => self.staging,
+        }
+    }
+
+    /// Single files change the current release in place. The first one creates a release.
+    pub fn set_tree(&mut self, space: Space, tree: Tree, now_ms: u64) {
+        match (space, self.releases.iter_mut().find(|release| release.number == self.current)) {
+            (Space::Staging, _) => self.staging = tree,
+            (Space::Live, Some(release)) => release.tree = tree,
+            (Space::Live, None) => self.add_release(tree, String::new(), now_ms, 1),
+        }
+    }
+
+    /// Releasing the current tree again changes nothing, so a release can be retried.
+    pub fn add_release(&mut self, tree: Tree, message: String, created_ms: u64, kept: usize) {
+        let previous = self.current;
+        if tree != self.tree(Space::Live) {
+            self.latest += 1;
+            self.current = self.latest;
+            self.releases.push(Release { number: self.latest, tree, created_ms, message });
+        }
+        // The release that was served until now goes last: after a rollback it is the one that is known to work.
+        self.releases.sort_by_key(|r| (r.number == self.current, r.number == previous, r.number));
+        self.releases.drain(..self.releases.len().saturating_sub(kept.max(1)));
+        self.releases.sort_by_key(|release| release.number);
+    }
+
+    /// The release with this number, or else the one before the current one.
+    pub fn rollback_target(&self, number: Option<u64>) -> Result<&Release, BucketError> {
+        let found = match number {
+            Some(number) => self.release(number),
+            None => self.releases.iter().rfind(|release| release.number < self.current),
+        };
+        found.ok_or_else(|| {
+            let kept: Vec<u64> = self.releases.iter().map(|release| release.number).collect();
+            let wanted =
+                number.map_or_else(|| "earlier release".to_owned(), |number| format!("release {number}"));
+            BucketError::NotFound(format!("the bucket has no {wanted}; it keeps {kept:?}"))
+        })
+    }
+
+    fn release(&self, number: u64) -> Option<&Release> {
+        self.releases.iter().find(|release| release.number == number)
+    }
+}

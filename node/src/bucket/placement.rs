@@ -1,0 +1,132 @@
+//! Which nodes hold a block: rendezvous hashing that prefers a new region, then a new PoP.
+//!
+//! Every node computes the same holders from the same members, so no table of locations is kept.
+
+use std::collections::BTreeSet;
+
+use starling_proto::{
+    NodeId,
+    members::{Status, View},
+};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::BlockId;
+
+/// A node that can hold blocks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    /// Its id.
+    pub id: NodeId,
+    /// Its name.
+    pub name: String,
+    /// Its region.
+    pub region: String,
+    /// Its PoP.
+    pub pop: String,
+}
+
+/// The mesh at one moment. Nodes are referred to by their position in `live`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Topology {
+    pub live: Vec<Member>,
+    /// The nodes that are dead or have left.
+    pub down: Vec<Member>,
+    /// Live nodes that do not answer at present. They are chosen last.
+    pub suspects: BTreeSet<usize>,
+    /// A node that has restarted may have lost its disk: this makes the topology differ from the one before.
+    pub incarnations: Vec<u64>,
+    /// The voters of all regions. The logs name them even if this node has met nobody since its start.
+    pub voters: usize,
+}
+
+impl Member {
+    pub(super) fn place(&self) -> (&str, &str) {
+        (&self.region, &self.pop)
+    }
+}
+
+impl Topology {
+    pub fn alone(me: Member) -> Self {
+        Self { live: vec![me], ..Self::default() }
+    }
+
+    pub fn of(view: &View, voters: usize) -> Self {
+        let mut topology = Self { voters, ..Self::default() };
+        for (id, known) in &view.members {
+            let claim = &known.profile.ticket.claim;
+            let (name, region, pop) =
+                (known.profile.name().to_owned(), claim.region.clone(), claim.pop.clone());
+            let member = Member { id: *id, name, region, pop };
+            if !known.status.is_in_ring() && *id != view.me {
+                topology.down.push(member);
+                continue;
+            }
+            if known.status != Status::Alive {
+                topology.suspects.insert(topology.live.len());
+            }
+            topology.incarnations.push(known.profile.incarnation);
+            topology.live.push(member);
+        }
+        topology
+    }
+
+    pub fn without_suspicion(self) -> Self {
+        Self { suspects: BTreeSet::new(), ..self }
+    }
+
+    /// The copies that an acknowledgement needs. A small mesh lowers the number; an outage does not.
+    pub fn required(&self, copies: usize) -> usize {
+        copies.min(self.voters.max(self.live.len() + self.down.len()))
+    }
+
+    /// The copies that repair maintains: at least one in each region.
+    pub fn desired(&self, copies: usize) -> usize {
+        let regions: BTreeSet<&str> = self.live.iter().map(|node| node.region.as_str()).collect();
+        self.required(copies).max(regions.len())
+    }
+
+    /// The best holder of one more copy, beside `chosen` and apart from `excluded`.
+    pub fn next(&self, block: &BlockId, chosen: &[usize], excluded: &[usize]) -> Option<usize> {
+        let free = (0..self.live.len()).filter(|at| !chosen.contains(at) && !excluded.contains(at));
+        free.max_by_key(|at| {
+            let node = &self.live[*at];
+            let is_new_region = chosen.iter().all(|other| self.live[*other].region != node.region);
+            let is_new_pop = chosen.iter().all(|other| self.live[*other].place() != node.place());
+            (!self.suspects.contains(at), is_new_region, is_new_pop, score(block, node))
+        })
+    }
+
+    /// The order in which `me` looks for a block: itself, the expected holders by distance, then all others.
+    pub fn read_order(&self, block: &BlockId, copies: usize, me: &Member) -> Vec<&Member> {
+        let mut holders = Vec::new();
+        for _ in 0..self.desired(copies) {
+            holders.extend(self.next(block, &holders, &[]));
+        }
+        let mut order: Vec<(usize, &Member)> = self.live.iter().enumerate().collect();
+        order.sort_by_cached_key(|(at, node)| {
+            let distance = (node.region != me.region, node.pop != me.pop);
+            (
+                node.id != me.id,
+                self.suspects.contains(at),
+                !holders.contains(at),
+                distance,
+                !score(block, node),
+            )
+        });
+        order.into_iter().map(|(_, node)| node).collect()
+    }
+
+    /// The number of PoPs in which these nodes stand.
+    pub fn pops(&self, nodes: &[usize]) -> usize {
+        nodes.iter().map(|at| self.live[*at].place()).collect::<BTreeSet<_>>().len()
+    }
+
+    /// The home of a new bucket. Nodes that create one at the same time must choose the same.
+    pub fn first_region(&self) -> &str {
+        self.live.iter().chain(&self.down).map(|node| node.region.as_str()).min().unwrap_or_default()
+    }
+}
+
+fn score(block: &BlockId, node: &Member) -> u64 {
+    xxh3_64([block.hash, *node.id.as_bytes()].as_flattened())
+}

@@ -1,0 +1,284 @@
+//! Re-replication and garbage collection.
+//!
+//! Each node walks the index of each bucket, keeps a copy of the index blocks, and looks after the data blocks on its
+//! own disk. It sends them to the nodes that should have them. It deletes those that no release names, and those of
+//! which enough better-placed nodes have confirmed a copy. A confirmation restarts the grace period of that copy, so
+//! two nodes never both delete a block because the other has it.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
+
+use futures_util::{StreamExt, stream};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::{
+    BlockId, Bucket, BucketError, Buckets,
+    block::Kind,
+    content::Layout,
+    head::Head,
+    placement::Topology,
+    replicas::{COPYING_MAX, Located},
+    rpc::IDS_MAX,
+};
+use crate::metrics::Counter;
+
+const TICK: Duration = Duration::from_secs(1);
+/// While the members stay the same, passes over a bucket are at least this far apart.
+const PAUSE_MIN: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_secs(150);
+/// Blocks that are surveyed, or deleted, in one step.
+const STEP: usize = 256;
+const STAGING_LIFETIME_MS: u64 = 7 * 86_400_000;
+
+/// The copies of a bucket on the live nodes.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Copies {
+    /// The number that each block must have.
+    pub copies: usize,
+    /// The blocks of all kept releases.
+    pub blocks: usize,
+    /// The blocks that have fewer copies, but at least one.
+    pub under_replicated: usize,
+    /// The blocks that have none.
+    pub lost: usize,
+}
+
+/// The figures of this node.
+pub struct Stats {
+    /// The length of the blocks on its disk.
+    pub disk_bytes: u64,
+    /// Its blocks that had too few copies after the last pass.
+    pub under_replicated: u64,
+    /// The blocks that its repair has copied.
+    pub repaired: u64,
+    /// The blocks that did not match their hash.
+    pub damaged: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Counters {
+    under_replicated: AtomicU64,
+    repaired: Counter,
+}
+
+/// The last pass over a bucket.
+struct Pass {
+    generation: u64,
+    ended: Instant,
+    took: Duration,
+    /// The number of blocks that still have too few copies; `None` if the pass failed.
+    short: Option<u64>,
+}
+
+/// The blocks that a head names.
+#[derive(Default)]
+struct Reachable {
+    index: HashSet<BlockId>,
+    data: HashSet<BlockId>,
+    /// Why a part of the index could not be read.
+    error: Option<BucketError>,
+}
+
+impl Buckets {
+    /// Starts the task that repairs and collects.
+    pub fn start(&self) {
+        self.0.spawn(self.clone().maintain());
+    }
+
+    /// The figures of now.
+    pub fn stats(&self) -> Stats {
+        Stats {
+            disk_bytes: self.0.disk.used_bytes(),
+            under_replicated: self.0.counters.under_replicated.load(Relaxed),
+            repaired: self.0.counters.repaired.get(),
+            damaged: self.0.disk.damaged(),
+        }
+    }
+
+    async fn maintain(self) {
+        let parts = &self.0.parts;
+        let pause_max = PAUSE_MAX.min(parts.settings.gc_grace / 2);
+        let (mut passes, mut members) = (HashMap::<String, Pass>::new(), Topology::default());
+        loop {
+            tokio::time::sleep(TICK).await;
+            let generations = Head::generations(&parts.catalog.borrow());
+            if generations.is_empty() || !self.caught_up().await {
+                continue;
+            }
+            let now = self.0.topology().without_suspicion();
+            if now != members {
+                passes.clear();
+                members = now;
+            }
+            for (name, generation) in generations {
+                if passes.get(&name).is_some_and(|last| !last.is_due(generation, pause_max)) {
+                    continue;
+                }
+                let began = Instant::now();
+                let short = async { self.open_retained(&name)?.repair().await }.await;
+                let short = short
+                    .inspect_err(|error| tracing::warn!(bucket = name, %error, "a repair pass failed"))
+                    .ok();
+                passes.insert(name, Pass { generation, ended: Instant::now(), took: began.elapsed(), short });
+            }
+            self.0
+                .counters
+                .under_replicated
+                .store(passes.values().filter_map(|pass| pass.short).sum(), Relaxed);
+        }
+    }
+}
+
+impl Pass {
+    fn is_due(&self, generation: u64, pause_max: Duration) -> bool {
+        let has_work = generation != self.generation || self.short != Some(0);
+        self.ended.elapsed()
+            >= if has_work { (self.took * 10).max(PAUSE_MIN).min(pause_max) } else { pause_max }
+    }
+}
+
+impl Bucket {
+    /// Counts the copies of all blocks.
+    pub async fn copies(&self) -> Result<Copies, BucketError> {
+        let reachable = self.reachable(&self.current_head().await?.unwrap_or_default(), |_| true).await;
+        let ids: Vec<BlockId> = reachable.index.union(&reachable.data).copied().collect();
+        let topology = self.shared.topology();
+        let copies = topology.required(self.settings.copies);
+        let mut counted = Copies { copies, blocks: ids.len(), ..Copies::default() };
+        for ids in ids.chunks(IDS_MAX) {
+            for block in self.locate(&topology, ids, Kind::Data, copies).await {
+                counted.lost += usize::from(block.holders.is_empty());
+                counted.under_replicated += usize::from((1..copies).contains(&block.holders.len()));
+            }
+        }
+        match reachable.error {
+            Some(error) if counted.lost == 0 => Err(error),
+            _ => Ok(counted),
+        }
+    }
+
+    /// One pass. It returns the number of this node's blocks that still have too few copies.
+    pub(super) async fn repair(&self) -> Result<u64, BucketError> {
+        let (parts, disk) = (&self.shared.parts, &self.shared.disk);
+        // The fence is checked first: it proves that the head which is read after it is recent.
+        let (as_of, is_fenced) = (Instant::now(), parts.trust.is_fenced(parts.clock.up_ms()));
+        let Some(head) = self.head()? else { return Ok(0) };
+        let is_recent = is_fenced
+            && (parts.mesh.is_none()
+                || self.shared.topology().live.iter().any(|node| node.region == head.home));
+        let listed = disk.list(&self.name).await.map_err(|error| self.shared.disk_error(&error))?;
+        let local: HashSet<BlockId> = listed.iter().copied().collect();
+        let Reachable { index, mut data, error } = self.reachable(&head, |id| local.contains(id)).await;
+
+        let mut copied = Ok(());
+        for id in index.difference(&local) {
+            copied = copied
+                .and(async { self.store_at(parts.me.id, &self.load(*id).await?, Kind::Index).await }.await);
+        }
+        let short = if parts.mesh.is_some() { self.replicate(&mut data).await } else { 0 };
+        error.map_or(Ok(()), Err)?;
+        if is_recent {
+            for ids in listed.chunks(STEP) {
+                let needed = ids.iter().map(|id| (*id, index.contains(id) || data.contains(id))).collect();
+                disk.sweep(&self.name, needed, as_of)
+                    .await
+                    .map_err(|error| self.shared.disk_error(&error))?;
+            }
+        }
+        if parts.host.leader() == Some(parts.me.id) && head.home == parts.me.region {
+            self.expire_staging(&head).await?;
+        }
+        copied.map(|()| short)
+    }
+
+    /// Brings blocks to their holders, and removes those from `blocks` that this node need not keep.
+    async fn replicate(&self, blocks: &mut HashSet<BlockId>) -> u64 {
+        let mut short = 0;
+        for ids in Vec::from_iter(blocks.iter().copied()).chunks(STEP) {
+            // Suspicion is brief, and no reason to move anything.
+            let topology = &self.shared.topology().without_suspicion();
+            let count = topology.desired(self.settings.copies);
+            let surveyed = self.survey(topology, ids, Kind::Data, count).await;
+            let placed = stream::iter(surveyed).map(|block| self.place(topology, block));
+            let mut placed = placed.buffer_unordered(COPYING_MAX).boxed();
+            while let Some((id, holders)) = placed.next().await {
+                let is_mine = holders.iter().any(|at| topology.live[*at].id == self.me().id);
+                if holders.len() < count {
+                    short += 1;
+                } else if !is_mine {
+                    blocks.remove(&id);
+                }
+            }
+        }
+        short
+    }
+
+    async fn place(&self, topology: &Topology, block: Located) -> (BlockId, Vec<usize>) {
+        let Located { id, mut holders, targets, .. } = block;
+        if !targets.is_empty() {
+            let count = holders.len() + targets.len();
+            match async {
+                self.spread(topology, &self.load(id).await?, Kind::Data, holders.clone(), count).await
+            }
+            .await
+            {
+                Ok(all) => {
+                    self.shared.counters.repaired.increment();
+                    holders = all;
+                }
+                Err(error) => tracing::debug!(bucket = &*self.name, %id, %error, "a block was not copied"),
+            }
+        }
+        (id, holders)
+    }
+
+    /// All index blocks of a head, and the data blocks that are wanted.
+    async fn reachable(&self, head: &Head, is_wanted: impl Fn(&BlockId) -> bool) -> Reachable {
+        let mut found = Reachable::default();
+        let trees: Vec<_> = head.releases.iter().map(|release| release.tree).chain([head.staging]).collect();
+        for tree in trees {
+            found.index.extend(tree.root);
+            for child in found.or_empty(self.children(tree).await).iter() {
+                if !found.index.insert(child.id) {
+                    continue;
+                }
+                for (_, file) in found.or_empty(self.leaf(child.id).await).iter() {
+                    if matches!(file.content.layout, Layout::List(id) if !found.index.insert(id)) {
+                        continue;
+                    }
+                    let blocks = found.or_empty(self.blocks_of(file.content).await);
+                    found.data.extend(blocks.into_iter().filter(&is_wanted));
+                }
+                tokio::task::yield_now().await;
+            }
+        }
+        found
+    }
+
+    async fn expire_staging(&self, head: &Head) -> Result<(), BucketError> {
+        let oldest_ms = self.shared.parts.clock.now_ms().saturating_sub(STAGING_LIFETIME_MS);
+        for child in self.children(head.staging).await?.iter() {
+            let leaf = self.leaf(child.id).await?;
+            let expired: Vec<String> = leaf
+                .iter()
+                .filter(|(_, file)| file.modified_ms < oldest_ms)
+                .map(|(key, _)| key.clone())
+                .collect();
+            if !expired.is_empty() {
+                self.staging().delete(&expired).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Reachable {
+    /// The walk goes on after an error, so that the rest of the bucket is repaired.
+    fn or_empty<T: Default>(&mut self, read: Result<T, BucketError>) -> T {
+        read.map_err(|error| self.error = Some(error)).unwrap_or_default()
+    }
+}

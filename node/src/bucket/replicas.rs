@@ -1,0 +1,302 @@
+//! The copies of blocks in the mesh: writing them, counting them, and reading from any of them.
+
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use futures_util::{
+    FutureExt, StreamExt, TryStreamExt,
+    future::{BoxFuture, join_all},
+    stream,
+};
+use starling_proto::NodeId;
+
+use super::{
+    BlockId, Bucket, BucketError, ByteStream, Holder,
+    block::{Block, Kind},
+    placement::Topology,
+    rpc::IDS_MAX,
+};
+
+/// Blocks that one operation copies at a time.
+pub(super) const COPYING_MAX: usize = 4;
+/// An error names at most this many nodes.
+const NAMED_MAX: usize = 8;
+
+/// What is known about the copies of one block. Nodes are positions in a [`Topology`].
+pub(super) struct Located {
+    pub id: BlockId,
+    pub holders: Vec<usize>,
+    /// The nodes that should have it, and have room for it.
+    pub targets: Vec<usize>,
+    /// The nodes that are full or do not answer.
+    pub skipped: Vec<usize>,
+}
+
+/// Where a set of blocks is on disk.
+#[derive(Default)]
+pub(super) struct Durability {
+    /// The fewest copies, and the fewest PoPs, that any block has.
+    pub least: Option<(usize, usize)>,
+    pub holders: BTreeMap<String, Holder>,
+    /// The blocks that no node has.
+    pub missing: Vec<BlockId>,
+}
+
+impl Durability {
+    fn add(&mut self, topology: &Topology, id: BlockId, holders: &[usize]) {
+        if holders.is_empty() {
+            return self.missing.push(id);
+        }
+        let (copies, pops) = self.least.unwrap_or((usize::MAX, usize::MAX));
+        self.least = Some((copies.min(holders.len()), pops.min(topology.pops(holders))));
+        for node in holders.iter().map(|at| &topology.live[*at]) {
+            let new = || Holder { node: node.name.clone(), pop: node.pop.clone(), bytes: 0 };
+            self.holders.entry(node.name.clone()).or_insert_with(new).bytes += id.bytes();
+        }
+    }
+}
+
+impl Bucket {
+    /// Writes the promised number of copies.
+    pub(super) fn store(&self, block: Block, kind: Kind) -> BoxFuture<'_, Result<BlockId, BucketError>> {
+        async move {
+            let topology = self.shared.topology();
+            self.spread(&topology, &block, kind, Vec::new(), topology.required(self.settings.copies)).await?;
+            Ok(block.id)
+        }
+        .boxed()
+    }
+
+    /// Adds copies to those on `holders` until there are `count`. The next node stands in for one that fails.
+    pub(super) async fn spread(
+        &self,
+        topology: &Topology,
+        block: &Block,
+        kind: Kind,
+        mut holders: Vec<usize>,
+        count: usize,
+    ) -> Result<Vec<usize>, BucketError> {
+        let (mut failed, mut errors) = (Vec::new(), Vec::new());
+        while holders.len() < count {
+            let done = holders.len();
+            for _ in done..count {
+                holders.extend(topology.next(&block.id, &holders, &failed));
+            }
+            let targets = holders.split_off(done);
+            if targets.is_empty() {
+                let text =
+                    format!("{done} of {count} copies could be written: {}", reasons(topology, &errors));
+                let is_full = errors.iter().any(|error| matches!(error, BucketError::Full(_)));
+                return Err(if is_full { BucketError::Full(text) } else { BucketError::Unavailable(text) });
+            }
+            let writes = join_all(targets.iter().map(|at| self.store_at(topology.live[*at].id, block, kind)));
+            for (written, at) in writes.await.into_iter().zip(targets) {
+                match written {
+                    Ok(()) => holders.push(at),
+                    Err(error) => {
+                        failed.push(at);
+                        errors.push(error);
+                    }
+                }
+            }
+        }
+        Ok(holders)
+    }
+
+    /// Makes sure that each block that exists has the promised copies, and that they stay for the grace period.
+    pub(super) async fn secure(
+        &self,
+        ids: &[BlockId],
+        kind: Kind,
+        found: &mut Durability,
+    ) -> Result<(), BucketError> {
+        for ids in ids.chunks(IDS_MAX) {
+            let topology = &self.shared.topology();
+            let count = topology.required(self.settings.copies);
+            let located = self.locate(topology, ids, kind, count).await;
+            let copies = stream::iter(located).map(|Located { id, mut holders, .. }| async move {
+                if (1..count).contains(&holders.len()) {
+                    holders = self.spread(topology, &self.load(id).await?, kind, holders, count).await?;
+                }
+                Ok::<_, BucketError>((id, holders))
+            });
+            let mut copies = copies.buffer_unordered(COPYING_MAX).boxed();
+            while let Some((id, holders)) = copies.try_next().await? {
+                found.add(topology, id, &holders);
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds `count` copies of each block, wherever they are. At most [`IDS_MAX`] blocks may be named.
+    pub(super) async fn locate(
+        &self,
+        topology: &Topology,
+        ids: &[BlockId],
+        kind: Kind,
+        count: usize,
+    ) -> Vec<Located> {
+        let mut blocks = self.survey(topology, ids, kind, count).await;
+        let rest = |block: &Located| match block.holders.len() < count {
+            true => {
+                let asked = [&block.holders[..], &block.targets, &block.skipped].concat();
+                (0..topology.live.len()).filter(|at| !asked.contains(at)).collect()
+            }
+            false => Vec::new(),
+        };
+        self.poll(topology, &mut blocks, kind, rest).await;
+        blocks
+    }
+
+    /// Asks the `count` nodes that should hold each block whether they do.
+    pub(super) async fn survey(
+        &self,
+        topology: &Topology,
+        ids: &[BlockId],
+        kind: Kind,
+        count: usize,
+    ) -> Vec<Located> {
+        let unknown = |id| Located { id, holders: Vec::new(), targets: Vec::new(), skipped: Vec::new() };
+        let mut blocks: Vec<Located> = ids.iter().copied().map(unknown).collect();
+        let next = |block: &Located| {
+            let mut chosen = [&block.holders[..], &block.targets].concat();
+            let known = chosen.len();
+            for _ in known..count {
+                chosen.extend(topology.next(&block.id, &chosen, &block.skipped));
+            }
+            chosen.split_off(known)
+        };
+        while self.poll(topology, &mut blocks, kind, next).await {}
+        blocks
+    }
+
+    /// Asks the nodes that `whom` names for each block, with one request for each node. Returns whether it asked any.
+    async fn poll(
+        &self,
+        topology: &Topology,
+        blocks: &mut [Located],
+        kind: Kind,
+        whom: impl Fn(&Located) -> Vec<usize>,
+    ) -> bool {
+        let mut by_node: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+        for (position, block) in blocks.iter().enumerate() {
+            whom(block).into_iter().for_each(|node| by_node.entry(node).or_default().push(position));
+        }
+        let answers = join_all(by_node.iter().map(|(node, positions)| {
+            self.confirm_at(
+                topology.live[*node].id,
+                positions.iter().map(|at| blocks[*at].id).collect(),
+                kind,
+            )
+        }));
+        for (answer, (node, positions)) in answers.await.into_iter().zip(&by_node) {
+            let (present, room) = answer.unwrap_or_default();
+            for (nth, position) in positions.iter().enumerate() {
+                let block = &mut blocks[*position];
+                match present.get(nth) {
+                    Some(true) => block.holders.push(*node),
+                    Some(false) if room >= block.id.bytes() => block.targets.push(*node),
+                    _ => block.skipped.push(*node),
+                }
+            }
+        }
+        !by_node.is_empty()
+    }
+
+    /// Refuses an upload that cannot fit before it fills the disks. In a large mesh the writes find that out.
+    pub(super) async fn check_room(&self, bytes: u64) -> Result<(), BucketError> {
+        let topology = self.shared.topology();
+        let count = topology.required(self.settings.copies);
+        if !(count..=2 * NAMED_MAX).contains(&topology.live.len()) {
+            return Ok(());
+        }
+        let answers =
+            join_all(topology.live.iter().map(|node| self.confirm_at(node.id, Vec::new(), Kind::Data)));
+        let rooms: Vec<u64> = answers
+            .await
+            .into_iter()
+            .map(|answer| answer.map_or(bytes, |(_, room)| room.min(bytes)))
+            .collect();
+        if rooms.iter().sum::<u64>() >= bytes * count as u64 {
+            return Ok(());
+        }
+        let short = topology.live.iter().zip(rooms).filter(|(_, room)| *room < bytes);
+        let short: Vec<_> = short
+            .map(|(node, room)| format!("the disk of {} is full after {room} bytes", node.name))
+            .collect();
+        Err(BucketError::Full(format!(
+            "{bytes} bytes do not fit into the free space or `buckets.disk_bytes_max`: {}",
+            short.join("; ")
+        )))
+    }
+
+    /// A whole block, from any node.
+    pub(super) async fn load(&self, id: BlockId) -> Result<Block, BucketError> {
+        let buffer = self.shared.transfers.loading.buffer(id.bytes()).await;
+        buffer.receive(id, self.read_block(id, 0..id.bytes())).await
+    }
+
+    /// A range of a block. If a node fails, the next one continues where it stopped.
+    pub(super) fn read_block(&self, id: BlockId, range: Range<u64>) -> ByteStream {
+        let topology = self.shared.topology();
+        let nodes = topology
+            .read_order(&id, self.settings.copies, self.me())
+            .iter()
+            .rev()
+            .map(|node| node.id)
+            .collect();
+        let reader = Reader { bucket: self.clone(), id, range, nodes, body: None };
+        stream::try_unfold(reader, |mut reader| async {
+            Ok(reader.next().await?.map(|bytes| (bytes, reader)))
+        })
+        .boxed()
+    }
+}
+
+struct Reader {
+    bucket: Bucket,
+    id: BlockId,
+    range: Range<u64>,
+    /// The nodes that are left, the best last.
+    nodes: Vec<NodeId>,
+    body: Option<ByteStream>,
+}
+
+impl Reader {
+    async fn next(&mut self) -> Result<Option<Bytes>, BucketError> {
+        let mut errors = Vec::new();
+        loop {
+            if let Some(mut body) = self.body.take() {
+                match body.next().await {
+                    Some(Ok(bytes)) if bytes.len() as u64 <= self.range.end - self.range.start => {
+                        self.range.start += bytes.len() as u64;
+                        self.body = Some(body);
+                        return Ok(Some(bytes));
+                    }
+                    Some(Err(error)) => errors.push(error),
+                    _ => {}
+                }
+            }
+            if self.range.is_empty() {
+                return Ok(None);
+            }
+            let Some(node) = self.nodes.pop() else {
+                let (id, name) = (self.id, Arc::clone(&self.bucket.name));
+                let why = reasons(&self.bucket.shared.topology(), &errors);
+                return Err(BucketError::Unavailable(format!(
+                    "the block {id} of {name} cannot be read: {why}"
+                )));
+            };
+            match self.bucket.read_at(node, self.id, self.range.clone()).await {
+                Ok(body) => self.body = Some(body),
+                Err(error) => errors.push(error),
+            }
+        }
+    }
+}
+
+fn reasons(topology: &Topology, errors: &[BucketError]) -> String {
+    let down = topology.down.iter().take(NAMED_MAX).map(|node| format!("{} is down", node.name));
+    let all: Vec<String> = errors.iter().take(NAMED_MAX).map(ToString::to_string).chain(down).collect();
+    if all.is_empty() { "no other node is reachable".to_owned() } else { all.join("; ") }
+}

@@ -1,0 +1,233 @@
+//! The index of a bucket: a sorted map from keys to files, as a copy-on-write tree of two levels.
+//!
+//! A leaf ends after a key whose hash says so. Releases therefore share the leaves in which nothing changed, and two
+//! trees are compared by reading only the leaves that differ.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use quick_cache::{Weighter, sync::Cache};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{
+    BLOCK_BYTES, BlockId, Bucket, BucketError, File,
+    block::{Block, Kind},
+    codec,
+    replicas::COPYING_MAX,
+};
+
+const FILES_MAX: u64 = 1_000_000;
+const LEAF_FILES_MEAN: u64 = 128;
+const LEAF_BYTES_MAX: usize = 256 << 10;
+/// About what an entry takes beside its texts.
+const ENTRY_BYTES: usize = 64;
+/// For roots and for leaves each, counted by their encoded length.
+const CACHE_BYTES: u64 = 16 << 20;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Tree {
+    /// An empty tree has none.
+    pub root: Option<BlockId>,
+    pub files: u64,
+    pub bytes: u64,
+}
+
+/// A leaf, as the root lists it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Child {
+    last_key: String,
+    pub id: BlockId,
+    files: u64,
+    bytes: u64,
+}
+
+pub(super) type Entry = (String, File);
+/// The new file of each key; `None` deletes it.
+pub(super) type Edits = BTreeMap<String, Option<File>>;
+
+/// Decoded index blocks.
+pub(super) struct PageCache {
+    roots: Pages<Child>,
+    leaves: Pages<Entry>,
+}
+
+type Pages<T> = Cache<BlockId, Arc<Vec<T>>, ByLength>;
+
+#[derive(Clone)]
+struct ByLength;
+
+impl<V> Weighter<BlockId, V> for ByLength {
+    fn weight(&self, id: &BlockId, _: &V) -> u64 {
+        id.bytes() + 256
+    }
+}
+
+impl Default for PageCache {
+    fn default() -> Self {
+        Self {
+            // Few expected items make few shards, so that the largest root fits into one.
+            roots: Cache::with_weighter(64, CACHE_BYTES, ByLength),
+            leaves: Cache::with_weighter(1024, CACHE_BYTES, ByLength),
+        }
+    }
+}
+
+impl Bucket {
+    pub(super) async fn children(&self, tree: Tree) -> Result<Arc<Vec<Child>>, BucketError> {
+        match tree.root {
+            Some(root) => self.page(&self.shared.pages.roots, root).await,
+            None => Ok(Arc::default()),
+        }
+    }
+
+    pub(super) async fn leaf(&self, id: BlockId) -> Result<Arc<Vec<Entry>>, BucketError> {
+        self.page(&self.shared.pages.leaves, id).await
+    }
+
+    pub(super) async fn find(&self, tree: Tree, key: &str) -> Result<Option<File>, BucketError> {
+        let children = self.children(tree).await?;
+        let Some(child) = children.get(position(&children, key)) else { return Ok(None) };
+        let leaf = self.leaf(child.id).await?;
+        Ok(leaf.binary_search_by(|(other, _)| other.as_str().cmp(key)).ok().map(|at| leaf[at].1.clone()))
+    }
+
+    pub(super) async fn scan(
+        &self,
+        tree: Tree,
+        prefix: &str,
+        after: &str,
+        limit: usize,
+    ) -> Result<Vec<Entry>, BucketError> {
+        let children = self.children(tree).await?;
+        let mut found = Vec::new();
+        for child in &children[position(&children, prefix.max(after))..] {
+            let leaf = self.leaf(child.id).await?;
+            let start = leaf.partition_point(|(key, _)| key.as_str() <= after || key.as_str() < prefix);
+            for entry in &leaf[start..] {
+                if found.len() == limit || !entry.0.starts_with(prefix) {
+                    return Ok(found);
+                }
+                found.push(entry.clone());
+            }
+        }
+        Ok(found)
+    }
+
+    /// Stores the tree that results from the edits, and returns it with the blocks that were written for it.
+    pub(super) async fn edit(&self, tree: Tree, edits: Edits) -> Result<(Tree, Vec<BlockId>), BucketError> {
+        let old = self.children(tree).await?;
+        let mut by_leaf: BTreeMap<usize, Vec<_>> = BTreeMap::new();
+        for edit in edits {
+            by_leaf.entry(position(&old, &edit.0).min(old.len().saturating_sub(1))).or_default().push(edit);
+        }
+        let (mut children, mut blocks) = (Vec::new(), Vec::new());
+        for at in 0..old.len().max(1) {
+            let Some(edits) = by_leaf.remove(&at) else {
+                children.extend(old.get(at).cloned());
+                continue;
+            };
+            let mut files = BTreeMap::new();
+            if let Some(child) = old.get(at) {
+                files.extend(self.leaf(child.id).await?.to_vec());
+            }
+            for (key, file) in edits {
+                match file {
+                    Some(file) => files.insert(key, file),
+                    None => files.remove(&key),
+                };
+            }
+            for entries in cut(files) {
+                let block = Block::new(codec::encode(&entries));
+                children.push(Child {
+                    last_key: entries[entries.len() - 1].0.clone(),
+                    id: block.id,
+                    files: entries.len() as u64,
+                    bytes: entries.iter().map(|(_, file)| file.content.bytes).sum(),
+                });
+                self.shared.pages.leaves.insert(block.id, Arc::new(entries));
+                blocks.push(block);
+                tokio::task::yield_now().await;
+            }
+        }
+        if children.is_empty() {
+            return Ok((Tree::default(), Vec::new()));
+        }
+        let root = Block::new(codec::encode(&children));
+        let files = children.iter().map(|child| child.files).sum();
+        if files > FILES_MAX || root.bytes.len() > BLOCK_BYTES {
+            let message =
+                format!("a bucket holds {FILES_MAX} files, and fewer if their paths exceed 400 bytes");
+            return Err(BucketError::TooLarge(message));
+        }
+        let tree = Tree { root: Some(root.id), files, bytes: children.iter().map(|child| child.bytes).sum() };
+        self.shared.pages.roots.insert(root.id, Arc::new(children));
+        blocks.push(root);
+        Ok((tree, self.store_index(blocks).await?))
+    }
+
+    pub(super) async fn store_index(&self, blocks: Vec<Block>) -> Result<Vec<BlockId>, BucketError> {
+        let stored = stream::iter(blocks).map(|block| self.store(block, Kind::Index));
+        stored.buffer_unordered(4 * COPYING_MAX).boxed().try_collect().await
+    }
+
+    /// The keys that are served differently by two trees; `None` if there are more than `limit`.
+    pub(super) async fn changed_keys(
+        &self,
+        old: Tree,
+        new: Tree,
+        limit: usize,
+    ) -> Result<Option<HashSet<String>>, BucketError> {
+        let mut changed = HashSet::new();
+        for (one, other) in [(old, new), (new, old)] {
+            let shared: HashSet<BlockId> = self.children(other).await?.iter().map(|child| child.id).collect();
+            for child in self.children(one).await?.iter() {
+                if shared.contains(&child.id) {
+                    continue;
+                }
+                for (key, file) in self.leaf(child.id).await?.iter() {
+                    if !self.find(other, key).await?.is_some_and(|other| other.serves_as(file)) {
+                        changed.insert(key.clone());
+                    }
+                }
+                if changed.len() > limit {
+                    return Ok(None);
+                }
+            }
+        }
+        Ok(Some(changed))
+    }
+
+    async fn page<T: DeserializeOwned>(
+        &self,
+        cache: &Pages<T>,
+        id: BlockId,
+    ) -> Result<Arc<Vec<T>>, BucketError> {
+        let load = async { Ok(Arc::new(codec::decode(&self.load(id).await?.bytes)?)) };
+        cache.get_or_insert_async(&id, load).await
+    }
+}
+
+/// The first leaf that may hold `key` or a greater one.
+fn position(children: &[Child], key: &str) -> usize {
+    children.partition_point(|child| child.last_key.as_str() < key)
+}
+
+/// Cuts files into leaves, none of which is empty.
+fn cut(files: BTreeMap<String, File>) -> Vec<Vec<Entry>> {
+    let (mut leaves, mut leaf, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for (key, file) in files {
+        bytes += ENTRY_BYTES + key.len() + file.text_bytes();
+        let is_last = bytes >= LEAF_BYTES_MAX || xxh3_64(key.as_bytes()).is_multiple_of(LEAF_FILES_MEAN);
+        leaf.push((key, file));
+        if is_last {
+            leaves.push(std::mem::take(&mut leaf));
+            bytes = 0;
+        }
+    }
+    leaves.extend((!leaf.is_empty()).then_some(leaf));
+    leaves
+}
