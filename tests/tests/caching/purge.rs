@@ -272,6 +272,6 @@ async fn who_comes_from_a_listed_address_purges_without_a_token() {
     assert_eq!(purge(&[]).await, (200, false));
     assert_eq!(purge(&[("xkey", "news")]).await, (200, false));
     assert_eq!(purge(&[("xkey", "other")]).await, (200, true));
-    assert_eq!(purge(&[("x-url", "/.*")]).await, (422, true), "a pattern that is not understood");
+    assert_eq!(purge(&[("x-url", "/(a|b)+")]).await, (400, true), "a pattern that is not understood");
     assert_eq!(purge(&[("x-forwarded-for", "192.0.2.7")]).await, (401, true), "a stranger's, by a proxy");
 }
