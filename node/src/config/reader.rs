@@ -90,7 +90,8 @@ impl<'a> Reader<'a> {
 
     pub fn root<'r>(&'r self, table: &'a DeTable<'a>) -> Section<'r, 'a> {
         let place = Place::Named(self.file.to_owned());
-        self.section(String::new(), Some(table), place, true)
+        let has_overrides = !(self.overrides.is_empty() && self.environment.is_empty());
+        self.section(String::new(), Some(table), place, has_overrides)
     }
 
     fn section<'r>(
