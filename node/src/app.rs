@@ -6,6 +6,7 @@
 //!         is under way) → edge (finish fills, and what peers asked) → group → link → store → admin → logs
 //! ```
 
+mod analytics;
 mod buckets;
 mod certificates;
 mod commands;
@@ -66,6 +67,7 @@ use crate::{
     access_log::AccessLog,
     acme::Answering,
     admin::{Admin, AdminState, CommandError, TargetUrl},
+    analytics::Analytics,
     bucket::{self, Buckets},
     clock::Clock,
     config::{Config, Sources},
@@ -156,6 +158,7 @@ pub struct Running {
     access_log: AccessLog,
     telemetry: Telemetry,
     routing: Routing,
+    analytics: Analytics,
     draining: watch::Sender<bool>,
     ending: watch::Sender<bool>,
     drain_timeout: Duration,
@@ -354,6 +357,7 @@ impl Running {
             Some(view) => Arc::clone(&view.borrow()),
             None => mesh::alone(&identity, local(), clock.now_ms()),
         });
+        let analytics = analytics::build(&config.node.data, &edge, &store, &view, mesh.as_ref(), clock);
         let ground = Ground {
             me: mine,
             view: Arc::clone(&view),
@@ -450,11 +454,14 @@ impl Running {
                 let edge = edge.clone();
                 move |url| key_of(&edge, url)
             }),
+            analytics: Some(analytics.clone()),
             clock,
             metrics: Arc::new(metrics),
             certificates,
         };
         tasks.spawn(live.run(edge.clone(), tasks.clone(), stop.child_token()));
+        let counting = analytics::run(analytics.clone(), admin_state.clone(), mesh.as_mut());
+        tasks.spawn(stop.child_token().run_until_cancelled_owned(counting));
         let all = front.addresses();
         let (http, https) = all.split_at(listeners_http.min(all.len()));
         let addresses = Addresses {
@@ -482,6 +489,7 @@ impl Running {
             access_log,
             telemetry,
             routing,
+            analytics,
             draining,
             ending,
             drain_timeout,
@@ -531,6 +539,7 @@ impl Running {
             mesh.refuse();
         }
         self.edge.drain(self.drain_timeout).await;
+        self.analytics.close().await;
         if let Some(mesh) = self.mesh {
             mesh.close().await;
         }

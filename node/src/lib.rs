@@ -8,6 +8,7 @@
 pub mod access_log;
 pub mod acme;
 pub mod admin;
+pub mod analytics;
 pub mod anycast;
 pub mod app;
 pub mod bucket;

@@ -23,8 +23,9 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("front", &["edge"]),
     ("acme", &["front", "edge"]),
     ("anycast", &[]),
+    ("analytics", &["edge", "link", "store"]),
     ("telemetry", &["link"]),
-    ("admin", &["region", "telemetry", "bucket"]),
+    ("admin", &["region", "telemetry", "bucket", "analytics"]),
 ];
 
 /// What stands around the rooms and may know them all: the wiring, and what reads settings for it.

@@ -24,7 +24,8 @@ pub(super) struct Guard {
 pub(super) struct Permit {
     /// The name of the token; none where none is needed.
     pub holder: Option<String>,
-    services: Option<Vec<String>>,
+    /// The services that it is limited to.
+    pub services: Option<Vec<String>>,
 }
 
 impl Guard {

@@ -1,16 +1,19 @@
 //! The operator's door: a JSON API under `/v1`, metrics, health and a dashboard, and the purge APIs of other CDNs.
 //!
-//! It knows no other room but `bucket`. What it is asked to do leaves as a [`Command`] with a channel for the reply; what
+//! What it is asked to do leaves as a [`Command`] with a channel for the reply; what
 //! it tells comes from [`AdminState`]. The API is described by `openapi.json`, which it serves and which a
 //! test holds against the routes. Who may ask is decided in [`guard`].
 
+mod analytics;
 mod announce;
 mod api;
 mod buckets;
 mod certificates;
 mod connections;
+mod dashboard;
 mod guard;
 mod mesh;
+mod overview;
 mod purge;
 mod routes;
 mod services;
@@ -246,6 +249,8 @@ pub struct AdminState {
     pub routes: Arc<dyn Fn() -> Option<RoutesReport> + Send + Sync>,
     /// What it announces, likewise.
     pub adverts: Arc<dyn Fn() -> Option<Vec<Advert>> + Send + Sync>,
+    /// The traffic of the mesh, and the way to its other nodes.
+    pub analytics: Option<crate::analytics::Analytics>,
     /// The node's clock.
     pub clock: Clock,
     /// What `/metrics` tells.

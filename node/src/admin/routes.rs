@@ -10,17 +10,17 @@ use axum::{
         rejection::{PathRejection, QueryRejection},
     },
     middleware,
-    response::{Html, IntoResponse, Response},
+    response::{IntoResponse, Response},
     routing::{delete, get, post},
 };
-use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, header};
+use http::{HeaderMap, Request, StatusCode, header};
 use serde::{Deserialize, de::DeserializeOwned};
 use tokio::sync::oneshot;
 
 use super::{
     AdminState, ApiError, Command, CommandError, DrainBody, PurgeBody, PurgeReceipt, PurgeRequest,
-    PurgesReport, REMOVE_TIMEOUT, Settings, StatusReport, WarmBody, certificates, guard::Guard, mesh, purge,
-    services, vendors,
+    PurgesReport, REMOVE_TIMEOUT, Settings, StatusReport, WarmBody, analytics, certificates, dashboard,
+    guard::Guard, mesh, overview, purge, services, vendors,
 };
 use crate::{
     records::RecordError,
@@ -29,7 +29,6 @@ use crate::{
 
 /// The document at `/v1/openapi.json`.
 pub(crate) const OPENAPI: &str = include_str!("openapi.json");
-const DASHBOARD: &str = include_str!("dashboard.html");
 /// Largest body that is read.
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// Time for a body to arrive.
@@ -44,8 +43,7 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 const WARM_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Method and path of everything but the fallback and the services; the test of `openapi.json` reads this list.
-pub(super) const ROUTES: [(&str, &str); 18] = [
-    ("get", "/"),
+pub(super) const ROUTES: [(&str, &str); 17] = [
     ("get", "/healthz"),
     ("get", "/readyz"),
     ("get", "/metrics"),
@@ -83,9 +81,9 @@ pub(super) fn router(state: AdminState, settings: &Settings, tokens: Tokens) -> 
     let room = Room { state, guard: Arc::new(Guard::new(settings, tokens)) };
     let mut router = services::routes().merge(certificates::routes()).merge(vendors::routes());
     router = router.merge(super::buckets::routes());
+    router = router.merge(analytics::routes()).merge(overview::routes()).merge(dashboard::routes());
     for (method, path) in ROUTES {
         let handler = match (method, path) {
-            ("get", "/") => get(dashboard),
             ("get", "/healthz") => get(healthz),
             ("get", "/readyz") => get(readyz),
             ("get", "/metrics") => get(metrics_text),
@@ -131,16 +129,6 @@ pub(super) fn health(state: AdminState) -> Router {
         async move { readiness(&state) }
     };
     Router::new().route("/healthz", get(healthz)).route("/readyz", get(ready)).fallback(wants_tls)
-}
-
-async fn dashboard() -> Response {
-    let policy = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; connect-src 'self'; \
-                  frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
-    let headers: [(HeaderName, HeaderValue); 2] = [
-        (header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(policy)),
-        (header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
-    ];
-    (headers, Html(DASHBOARD)).into_response()
 }
 
 async fn healthz() -> &'static str {

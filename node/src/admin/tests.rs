@@ -181,6 +181,7 @@ impl Node {
             alerts: Arc::new(Vec::new),
             routes: Arc::new(|| None),
             adverts: Arc::new(|| None),
+            analytics: None,
             clock: Clock::start(),
             metrics: Arc::default(),
             certificates: Arc::new(NoCertificates),
@@ -429,6 +430,9 @@ async fn the_document_describes_every_route_and_no_other() {
         .iter()
         .chain(&super::tokens::ROUTES)
         .chain(&super::buckets::ROUTES)
+        .chain(&super::analytics::ROUTES)
+        .chain(&super::overview::ROUTES)
+        .chain(&super::dashboard::FILES.map(|(path, ..)| ("get", path)))
         .chain(&super::services::ROUTES)
         .chain(&super::telemetry::ROUTES)
         .chain(&super::certificates::ROUTES)

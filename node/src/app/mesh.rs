@@ -48,7 +48,7 @@ use crate::{
     edge::Edge,
     gossip::{self, Gossip, GossipError, Local},
     identity::Identity,
-    link::{Incoming, Link, Peer},
+    link::{Incoming, IncomingCall, Link, Peer},
     region::{self, Group},
     store::Store,
     trust::Trust,
@@ -112,6 +112,8 @@ pub struct Mesh {
     pub addresses: Addresses,
     /// Where it listens; `addresses` may differ behind a translator.
     pub listen: SocketAddr,
+    /// The calls for the analytics and the admin API, which are built later.
+    pub operator_calls: Option<mpsc::Receiver<IncomingCall>>,
     fetches: Option<mpsc::Receiver<Incoming>>,
     stop_serving: CancellationToken,
     gossip_tasks: TaskTracker,
@@ -195,7 +197,9 @@ impl Mesh {
         let (group_tasks, stop_group) = (TaskTracker::new(), CancellationToken::new());
         let InRegion { group, spread, fence, witness } = logs;
         link_tasks.spawn(spread.clone().run(group.standing(), stop_link.clone()));
+        let (to_operator, operator_calls) = mpsc::channel(WAITING_MAX);
         let adapters = Adapters {
+            to_operator,
             link: link.clone(),
             spread: spread.clone(),
             group: group.clone(),
@@ -239,6 +243,7 @@ impl Mesh {
             shields,
             addresses,
             listen,
+            operator_calls: Some(operator_calls),
             fetches: Some(events.fetches),
             stop_serving: CancellationToken::new(),
             gossip_tasks,

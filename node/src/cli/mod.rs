@@ -2,6 +2,7 @@
 //!
 //! Exit codes are a contract: 0 done, 1 failed, 2 usage, 3 timed out.
 
+mod analytics;
 mod certificates;
 mod client;
 mod cluster;
@@ -27,6 +28,7 @@ use clap_complete::Shell;
 
 use self::client::{Client, ClientError};
 pub use self::{
+    analytics::{StatsOptions, TopOptions},
     certificates::{CertificatesCommand, CertificatesOptions},
     cluster::{AdmitOptions, ClusterCommand, Expiry, InitOptions},
     events::announce_to_stderr,
@@ -72,6 +74,10 @@ pub enum Command {
     Push(PushOptions),
     /// Show a node's state: store, hit ratio, origins, mesh, its region's group
     Status(WatchOptions),
+    /// Show the traffic of the whole mesh over time, by service and PoP
+    Stats(StatsOptions),
+    /// Show the most requested URLs, the most frequent misses and the last errors of the whole mesh
+    Top(TopOptions),
     /// List the nodes of the mesh as a node sees them, or give up one that is dead for good
     Peers(PeersOptions),
     /// Show the ring of a node's PoP, and who owns an object
@@ -287,6 +293,8 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
             Ok(if show::all_warm(&answer) { DONE } else { FAILED })
         }
         Command::Status(options) => watch::tell(&options, "/v1/status", show::status).await,
+        Command::Stats(options) => analytics::stats(options).await,
+        Command::Top(options) => analytics::top(options).await,
         Command::Peers(options) => peers::run(options).await,
         Command::Ring(options) => {
             let path = ring_path(options.object.as_deref());

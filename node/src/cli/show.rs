@@ -1,5 +1,6 @@
 //! Answers of a node, for people.
 
+mod analytics;
 mod certificates;
 mod mesh;
 mod purge;
@@ -14,6 +15,7 @@ use std::fmt::Write;
 use serde_json::Value;
 
 pub(super) use self::{
+    analytics::{stats, top},
     certificates::{certificate_set, certificates},
     mesh::{peers, ring},
     purge::{receipt, receipts},

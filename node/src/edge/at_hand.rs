@@ -91,7 +91,7 @@ impl Shared {
         if let Some(mesh) = &self.mesh {
             mesh.count_request(&key.key, now);
         }
-        let whose = Whose { service: Some(&**service), key: Some(&key.key) };
+        let whose = Whose { service: Some(&**service), key: Some(&key.key), url: &key.url };
         let hit = Verdict::new(Outcome::Hit);
         let account = self.journal.open_plain(request).decided(StatusCode::OK, &hit, whose);
         Some(ClientBody::full(body).with_account(account))

@@ -14,6 +14,7 @@ use starling_proto::Key;
 use super::{
     door::{Account, ClientHead, PlainGet},
     recorder::{self, Recorder},
+    sampling::Sampler,
     service::Service,
     tally::Tally,
     upward::Asker,
@@ -43,6 +44,8 @@ struct Tallies {
     collapsed: AtomicU64,
     latency: [AtomicU64; LATENCY_BOUNDS_MS.len() + 1],
     latency_sum_us: AtomicU64,
+    sampler: Sampler,
+    without_service: Arc<Tally>,
 }
 
 impl Tallies {
@@ -140,6 +143,14 @@ impl Journal {
         Entry(Some(Opened { tallies: Arc::clone(&self.tallies), arrived: Instant::now(), seen }))
     }
 
+    pub(super) fn sampler(&self) -> &Sampler {
+        &self.tallies.sampler
+    }
+
+    pub(super) fn without_service(&self) -> &Arc<Tally> {
+        &self.tallies.without_service
+    }
+
     /// What has been counted since the start, beside what was counted elsewhere.
     pub fn counters(&self, upward: UpwardCounts, peers: PeerCounts) -> Counters {
         let tallies = &self.tallies;
@@ -191,6 +202,7 @@ impl Opened {
         if let Some(record) = &mut seen {
             recorder::decided(record, self.arrived.elapsed(), status.as_u16(), verdict, whose);
         }
+        self.tallies.sampler.observe(whose, status.as_u16(), verdict);
         let outcome = Outcome::ALL.iter().position(|outcome| *outcome == verdict.outcome);
         // What follows a 101 may last for hours, and is no request under way.
         let answered_ms = (status == StatusCode::SWITCHING_PROTOCOLS).then(|| {
@@ -217,6 +229,8 @@ pub struct Whose<'a> {
     pub service: Option<&'a Service>,
     /// The object.
     pub key: Option<&'a Key>,
+    /// Its host and target; empty without an object.
+    pub url: &'a str,
 }
 
 struct OpenAccount {
@@ -242,9 +256,8 @@ impl Account for OpenAccount {
         let counted_ms = self.answered_ms.unwrap_or(took_ms);
         tallies.count(self.outcome, self.status, counted_ms, body_bytes, whole);
         tallies.collapsed.fetch_add(u64::from(self.collapsed), Relaxed);
-        if let Some(of_service) = &self.of_service {
-            of_service.count(self.outcome, self.status, body_bytes);
-        }
+        let of_service = self.of_service.as_ref().unwrap_or(&tallies.without_service);
+        of_service.count(self.outcome, self.status, body_bytes, counted_ms);
         if let Some(record) = self.seen.take() {
             tallies.recorder.finish(record, took, body_bytes, whole);
         }

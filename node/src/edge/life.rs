@@ -131,7 +131,7 @@ pub async fn live(shared: Arc<Shared>, request: ClientRequest) -> ClientResponse
     let (service, mut step) = match receive(&shared, &request, is_loop).await {
         Received::Known(service, step) => (service, step),
         Received::Answered(service, answer) => {
-            let whose = Whose { service: service.as_deref(), key: None };
+            let whose = Whose { service: service.as_deref(), key: None, url: "" };
             let mut response = deliver::answer(&shared, &request, answer, entry, whose);
             deliver::debug_ids(whose.service, &request, &asker, &mut response.headers);
             return response;
@@ -302,7 +302,7 @@ impl Life {
 
     /// Whose request this is.
     pub fn whose(&self) -> Whose<'_> {
-        Whose { service: Some(&*self.service), key: Some(&self.key.key) }
+        Whose { service: Some(&*self.service), key: Some(&self.key.key), url: &self.key.url }
     }
 
     fn reuse<'a>(&'a self, object: &'a Object, purged: Purged, trust: Trust) -> Reuse<'a> {

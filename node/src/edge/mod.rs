@@ -17,6 +17,7 @@
 //! | `trust` | how far what is stored may be trusted, by service |
 //! | `verdict`, `journal`, `tally` | how it went: `Cache-Status`, the access log, counters of the node and of each service |
 //! | `recorder` | the request id, the record for the access log, spans |
+//! | `sampling`, `latency` | what the analytics take beside counters: sampled URLs, errors, latency buckets |
 //! | `purge` | the `PURGE` method |
 //!
 //! The edge decides nothing about caching itself: `proto::cache` does. It sends no byte to a client
@@ -32,6 +33,7 @@ mod errand;
 mod fills;
 mod forward;
 mod journal;
+pub mod latency;
 mod life;
 mod mesh;
 mod passage;
@@ -39,6 +41,7 @@ mod peer;
 mod purge;
 mod recorder;
 mod routes;
+mod sampling;
 mod service;
 mod settings;
 mod source;
@@ -72,9 +75,10 @@ pub use self::{
     peer::PeerReply,
     purge::{PurgeGuard, Purger},
     routes::{Matcher, Pattern, Redirect, Route},
+    sampling::{Sample, Samples},
     service::{Service, Services, ServicesError},
     settings::{BypassRule, CompressionSettings, Freshness, HeaderEdit, ServiceSettings},
-    tally::Tally,
+    tally::{Increase, OTHERS, Tally},
     upward::{PeerAnswer, PeerBody, Peers, Taken},
     ways::{PeerCounts, UpwardCounts, WayCount},
 };
@@ -208,6 +212,16 @@ impl Edge {
     pub fn counters(&self) -> Counters {
         let upward = self.0.mesh.as_ref().map(|mesh| mesh.tallies.counts()).unwrap_or_default();
         self.0.journal.counters(upward, self.0.peers.counts())
+    }
+
+    /// The URLs and errors that were sampled since the last call.
+    pub fn take_samples(&self) -> Samples {
+        self.0.journal.sampler().take()
+    }
+
+    /// The counters of requests that belong to no service.
+    pub fn tally_without_service(&self) -> &Arc<Tally> {
+        self.0.journal.without_service()
     }
 
     /// Fills that wait for a response head now.

@@ -121,6 +121,7 @@ impl Service {
         }
         let mut service = Self { name, pool: own, is_plain: false, settings, route: None, counted, routes };
         service.is_plain = service.has_plain_rules();
+        service.ways().for_each(|way| way.pool.count_in(&service.counted.tally.origin));
         Ok(service)
     }
 
@@ -258,12 +259,12 @@ impl Services {
     }
 
     /// What was counted of each service, by name, and of those beyond [`SERVICES_MAX`] together.
-    pub fn tallies(&self) -> impl Iterator<Item = (&str, &Tally)> {
+    pub fn tallies(&self) -> impl Iterator<Item = (&str, &Arc<Tally>)> {
         let alone = self.iter().filter(|service| !service.counted.is_shared);
         let has_others = self.all.len() > self.counted_alone;
         alone
-            .map(|service| (&*service.name, &*service.counted.tally))
-            .chain(has_others.then_some((OTHERS, &*self.others.tally)))
+            .map(|service| (&*service.name, &service.counted.tally))
+            .chain(has_others.then_some((OTHERS, &self.others.tally)))
     }
 
     fn by_wildcard(&self, host: &str) -> Option<&Arc<Service>> {

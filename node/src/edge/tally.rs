@@ -5,11 +5,12 @@
 //! service that goes takes nothing from it, and whoever computes rates sees no fall.
 
 use std::sync::{
-    Arc,
+    Arc, OnceLock,
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use super::verdict::Outcome;
+use super::{latency, verdict::Outcome};
+use crate::origin::{Usage, UsageMeter};
 
 /// How many services are counted each by itself.
 pub const SERVICES_MAX: usize = 1_000;
@@ -25,14 +26,83 @@ pub struct Tally {
     /// Finished requests by outcome, then by class of status: one addition serves both.
     requests: [[AtomicU64; CLASSES]; Outcome::ALL.len()],
     body_bytes: AtomicU64,
+    /// The load on its origins since the analytics took it.
+    pub(super) origin: UsageMeter,
+    /// It is allocated at the first request, so that an idle service costs little.
+    recent: OnceLock<Box<Recent>>,
+}
+
+/// What the analytics have yet to take.
+#[derive(Debug)]
+struct Recent {
+    latency: [AtomicU64; latency::BUCKETS],
+    upstream_hits: AtomicU64,
+    /// The tally's own counters only grow. These are their values when they were last taken.
+    requests_taken: [[AtomicU64; CLASSES]; Outcome::ALL.len()],
+    body_bytes_taken: AtomicU64,
+}
+
+/// What a tally counted between two readings.
+#[derive(Debug, Default, PartialEq)]
+pub struct Increase {
+    /// Outcome, class of status, and requests.
+    pub requests: Vec<(&'static str, u8, u64)>,
+    /// Latency bucket, and requests.
+    pub latency: Vec<(u8, u64)>,
+    /// Body bytes handed to clients.
+    pub body_bytes: u64,
+    /// Requests that missed here and hit at another node.
+    pub upstream_hits: u64,
+    /// The load on the origins.
+    pub origin: Usage,
 }
 
 impl Tally {
     /// A request is over. `outcome` is its place in [`Outcome::ALL`].
-    pub(super) fn count(&self, outcome: usize, status: u16, body_bytes: u64) {
+    pub(super) fn count(&self, outcome: usize, status: u16, body_bytes: u64, took_ms: f64) {
         let class = usize::from(status / 100);
         self.requests[outcome][if class < CLASSES { class } else { 0 }].fetch_add(1, Relaxed);
         self.body_bytes.fetch_add(body_bytes, Relaxed);
+        self.recent().latency[latency::bucket((took_ms * 1_000.0) as u64)].fetch_add(1, Relaxed);
+    }
+
+    pub(super) fn count_upstream_hit(&self) {
+        self.recent().upstream_hits.fetch_add(1, Relaxed);
+    }
+
+    /// What was counted since the last call, if anything. There must be one caller at a time.
+    pub fn take_increase(&self) -> Option<Increase> {
+        let mut increase =
+            Increase { origin: std::mem::take(&mut *self.origin.lock()), ..Increase::default() };
+        if let Some(recent) = self.recent.get() {
+            let growth = |counter: &AtomicU64, taken: &AtomicU64| {
+                let (now, before) = (counter.load(Relaxed), taken.load(Relaxed));
+                taken.store(now, Relaxed);
+                now - before
+            };
+            for (place, outcome) in Outcome::ALL.iter().enumerate() {
+                for class in 0..CLASSES {
+                    let more = growth(&self.requests[place][class], &recent.requests_taken[place][class]);
+                    increase.requests.extend((more > 0).then_some((outcome.as_str(), class as u8, more)));
+                }
+            }
+            let used = (0..).zip(&recent.latency).filter(|(_, count)| count.load(Relaxed) > 0);
+            increase.latency = used.map(|(bucket, count)| (bucket, count.swap(0, Relaxed))).collect();
+            increase.body_bytes = growth(&self.body_bytes, &recent.body_bytes_taken);
+            increase.upstream_hits = recent.upstream_hits.swap(0, Relaxed);
+        }
+        (increase != Increase::default()).then_some(increase)
+    }
+
+    fn recent(&self) -> &Recent {
+        self.recent.get_or_init(|| {
+            Box::new(Recent {
+                latency: std::array::from_fn(|_| AtomicU64::default()),
+                upstream_hits: AtomicU64::default(),
+                requests_taken: Default::default(),
+                body_bytes_taken: AtomicU64::default(),
+            })
+        })
     }
 
     /// Finished requests by outcome.
@@ -70,9 +140,12 @@ mod tests {
     fn a_request_counts_for_its_outcome_and_for_its_class() {
         let tally = Tally::default();
         let place = |outcome| Outcome::ALL.iter().position(|one| *one == outcome).unwrap();
-        tally.count(place(Outcome::Hit), 200, 10);
-        tally.count(place(Outcome::Hit), 404, 5);
-        tally.count(place(Outcome::Answered), 999, 0);
+        tally.count(place(Outcome::Hit), 200, 10, 1.0);
+        tally.count(place(Outcome::Hit), 404, 5, 1.0);
+        tally.count(place(Outcome::Answered), 999, 0, 1.0);
+        let increase = tally.take_increase().unwrap();
+        assert_eq!(increase.requests, [("hit", 2, 1), ("hit", 4, 1), ("answered", 0, 1)]);
+        assert_eq!(tally.take_increase(), None);
         let outcomes = tally.outcomes();
         assert_eq!((outcomes[0], outcomes[6]), (("hit", 2), ("answered", 1)));
         assert_eq!([1, 2, 3, 4, 5].map(|digit| tally.class(digit)), [0, 1, 0, 1, 0]);

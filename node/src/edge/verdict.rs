@@ -87,6 +87,11 @@ impl Verdict {
         }
     }
 
+    /// Whether the owner or a shield answered from its cache.
+    pub fn is_upstream_hit(&self) -> bool {
+        self.upper.as_deref().is_some_and(|members| members.contains("; hit"))
+    }
+
     /// This node's member of `Cache-Status`.
     pub fn hop<'a>(&'a self, node: &'a str, ttl_s: Option<i64>) -> HopStatus<'a> {
         HopStatus {

@@ -19,12 +19,7 @@ use super::{
 };
 use http::{StatusCode, header};
 use parking_lot::Mutex;
-use std::{
-    net::IpAddr,
-    pin::pin,
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{net::IpAddr, pin::pin, sync::Arc, time::Duration};
 use tokio::{
     sync::mpsc,
     time::{Instant, timeout_at},
@@ -83,7 +78,7 @@ impl Visit {
 
     /// Body bytes came.
     pub(super) fn received(&self, bytes: usize) {
-        self.member.counters.body_bytes.fetch_add(bytes as u64, Relaxed);
+        self.member.counters.received(bytes as u64);
     }
 
     /// The response ended well: its connection can be used again, and the place is free.
@@ -135,7 +130,7 @@ impl Member {
             self.failed(&error);
             Failed { error, reach: Reach::Unsent }
         })?;
-        count(&self.counters.requests);
+        self.counters.asked();
         let place = &self.connections.place;
         let outgoing = errand.outgoing.below(&place.base).map_err(|kind| {
             let error = FetchError::new(kind, &self.url);

@@ -70,5 +70,5 @@ pub use pool::{OriginHealth, Pool};
 pub use request::{Interim, Request, RequestBody};
 pub use response::{Response, ResponseBody};
 pub use settings::{HealthSettings, OriginSettings, PoolSettings, Sni};
-pub use stats::{LATENCY_BUCKETS_MS, OriginStats};
+pub use stats::{LATENCY_BUCKETS_MS, OriginStats, Usage, UsageMeter};
 pub use tunnel::Tunnel;

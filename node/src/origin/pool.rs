@@ -150,6 +150,13 @@ impl Pool {
         })
     }
 
+    /// Adds the load on its origins to `meter` from now on.
+    pub fn count_in(&self, meter: &super::UsageMeter) {
+        for member in &self.0.members {
+            *member.counters.meter.lock() = Some(Arc::clone(meter));
+        }
+    }
+
     /// Whether this is the same pool: the same connections, and one view of its origins.
     pub fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)

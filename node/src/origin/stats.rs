@@ -2,8 +2,12 @@
 
 use super::error::FetchErrorKind;
 use crate::clock::unix_ms;
+use parking_lot::Mutex;
 use std::{
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -13,17 +17,37 @@ pub const LATENCY_BUCKETS_MS: [u64; 10] = [1, 5, 10, 25, 50, 100, 250, 500, 1000
 /// Counters of one origin.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
-    pub(super) requests: AtomicU64,
+    requests: AtomicU64,
     pub(super) retries: AtomicU64,
     pub(super) connects: AtomicU64,
     pub(super) reuses: AtomicU64,
-    pub(super) body_bytes: AtomicU64,
+    body_bytes: AtomicU64,
     failures: [AtomicU64; FetchErrorKind::NAMES.len()],
     latency: [AtomicU64; LATENCY_BUCKETS_MS.len() + 1],
     latency_us: AtomicU64,
     /// When a request last failed, and last got a response, in Unix milliseconds; 0 for never.
     failed_ms: AtomicU64,
     answered_ms: AtomicU64,
+    /// Where the origins of its service are counted together.
+    pub(super) meter: Mutex<Option<UsageMeter>>,
+}
+
+/// The load on several origins together. It outlives their pools.
+pub type UsageMeter = Arc<Mutex<Usage>>;
+
+/// The load on origins.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// Requests sent, or tried to send.
+    pub requests: u64,
+    /// Requests that ended without a whole response.
+    pub failures: u64,
+    /// Response heads received.
+    pub responses: u64,
+    /// Body bytes received.
+    pub body_bytes: u64,
+    /// Sum of the time to the response head, in microseconds.
+    pub latency_us: u64,
 }
 
 /// A reading of one origin's counters.
@@ -57,10 +81,23 @@ pub(super) fn count(counter: &AtomicU64) {
 }
 
 impl Counters {
+    /// A request begins.
+    pub(super) fn asked(&self) {
+        count(&self.requests);
+        self.meter(|usage| usage.requests += 1);
+    }
+
+    /// Body bytes came.
+    pub(super) fn received(&self, bytes: u64) {
+        self.body_bytes.fetch_add(bytes, Relaxed);
+        self.meter(|usage| usage.body_bytes += bytes);
+    }
+
     /// A request ended so.
     pub(super) fn failed(&self, kind: FetchErrorKind) {
         count(&self.failures[kind.index()]);
         self.failed_ms.store(unix_ms(), Relaxed);
+        self.meter(|usage| usage.failures += 1);
     }
 
     /// A response head came after so long.
@@ -69,7 +106,18 @@ impl Counters {
         let ms = u64::try_from(after.as_millis()).unwrap_or(u64::MAX);
         let bucket = LATENCY_BUCKETS_MS.iter().position(|max| ms <= *max);
         count(&self.latency[bucket.unwrap_or(LATENCY_BUCKETS_MS.len())]);
-        self.latency_us.fetch_add(u64::try_from(after.as_micros()).unwrap_or(u64::MAX), Relaxed);
+        let micros = u64::try_from(after.as_micros()).unwrap_or(u64::MAX);
+        self.latency_us.fetch_add(micros, Relaxed);
+        self.meter(|usage| {
+            usage.responses += 1;
+            usage.latency_us += micros;
+        });
+    }
+
+    fn meter(&self, add: impl FnOnce(&mut Usage)) {
+        if let Some(meter) = &*self.meter.lock() {
+            add(&mut meter.lock());
+        }
     }
 
     /// What was counted until now.

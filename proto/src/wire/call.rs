@@ -57,6 +57,10 @@ pub enum Call {
     Certificates(Bytes),
     /// Of followed logs and of alerts, in the encoding of `telemetry`.
     Telemetry(Bytes),
+    /// A query or a replica of time series, in the encoding of `analytics`.
+    Analytics(Bytes),
+    /// An operator's request that another node relays, in the encoding of `admin`.
+    Admin(Bytes),
 }
 
 /// Its answer.
@@ -86,6 +90,10 @@ pub enum Reply {
     Certificates(Bytes),
     /// The answer of `telemetry`.
     Telemetry(Bytes),
+    /// The answer to [`Call::Analytics`].
+    Analytics(Bytes),
+    /// The answer to [`Call::Admin`].
+    Admin(Bytes),
 }
 
 /// How far a node has applied a log, as it said itself; none when it knows nothing of the log.

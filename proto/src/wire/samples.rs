@@ -455,6 +455,8 @@ pub(super) fn any_call() -> impl Strategy<Value = Call> {
         (any_id(), any::<u32>()).prop_map(|(id, wait_ms)| Call::Receipt { id, wait_ms }),
         any_bytes().prop_map(Call::Certificates),
         any_bytes().prop_map(Call::Telemetry),
+        any_bytes().prop_map(Call::Analytics),
+        any_bytes().prop_map(Call::Admin),
     ]
 }
 

@@ -83,6 +83,7 @@ impl Node {
             }),
             view: Arc::new(|| Arc::new(view())),
             key_of: Arc::new(|_| None),
+            analytics: None,
             clock: Clock::start(),
             metrics: Arc::default(),
             certificates: Arc::new(crate::admin::tests::NoCertificates),

@@ -47,6 +47,7 @@ const PING_AGAIN: Duration = Duration::from_millis(20);
 /// What the adapters need.
 #[derive(Clone)]
 pub(super) struct Adapters {
+    pub to_operator: mpsc::Sender<IncomingCall>,
     pub link: Link,
     pub spread: Spread,
     pub group: Group,
@@ -167,6 +168,10 @@ impl Adapters {
             match call {
                 // A peer that has gone needs no answer.
                 Call::Ping => drop(reply.send(Reply::Pong)),
+                Call::Analytics(_) | Call::Admin(_) => match this.to_operator.try_reserve() {
+                    Ok(place) => place.send(IncomingCall { from, call, reply }),
+                    Err(_) => drop(reply.send(Reply::Refused(Refusal::Busy))),
+                },
                 Call::Leases => drop(reply.send(this.fence.answer())),
                 Call::Group(_) => group.take(reply, async move { this.group.answer(from, call).await }),
                 Call::Propose(_) => proposals.take(reply, async move { this.group.answer(from, call).await }),

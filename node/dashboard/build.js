@@ -1,0 +1,54 @@
+// Builds dist/, which the node embeds. With --check it fails if the committed files differ from a fresh build.
+
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { fileURLToPath } from 'node:url';
+import { build } from 'esbuild';
+import { feature } from 'topojson-client';
+
+process.chdir(fileURLToPath(new URL('.', import.meta.url)));
+const read = (path) => readFileSync(path, 'utf8');
+
+/** The land as an SVG path of horizontal lines, in degrees. The style sheet draws them dotted. */
+function land() {
+  const GRID = 2;
+  const atlas = JSON.parse(read('node_modules/world-atlas/land-110m.json'));
+  const rings = feature(atlas, atlas.objects.land).features[0].geometry.coordinates.flat();
+  let path = '';
+  for (let latitude = 78.01; latitude > -57; latitude -= GRID) {
+    const crossings = rings.flatMap((ring) => crossingsOf(ring, latitude)).sort((a, b) => a - b);
+    for (let at = 0; at < crossings.length; at += 2) {
+      const [first, last] = [Math.ceil(crossings[at] / GRID), Math.floor(crossings[at + 1] / GRID)];
+      if (first <= last) path += `M${first * GRID} ${-Math.round(latitude)}h${(last - first) * GRID + 1}`;
+    }
+  }
+  return path;
+}
+
+/** The longitudes at which a ring crosses a latitude. The map is cut in the Bering Strait. */
+function crossingsOf(ring, latitude) {
+  const points = ring.map(([x, y]) => [x < -168.5 ? x + 360 : x, y]);
+  return points.slice(1).flatMap(([x, y], at) => {
+    const [x0, y0] = points[at];
+    return y > latitude === y0 > latitude ? [] : [x0 + ((x - x0) * (latitude - y0)) / (y - y0)];
+  });
+}
+
+const { outputFiles } = await build({
+  entryPoints: { dashboard: 'src/main.jsx' },
+  outdir: 'dist',
+  bundle: true,
+  minify: true,
+  write: false,
+  jsx: 'automatic',
+  jsxImportSource: 'preact',
+  target: ['chrome111', 'firefox115', 'safari16.4'],
+  define: { LAND: JSON.stringify(land()) },
+});
+const bundled = Object.entries(JSON.parse(read('package.json')).dependencies);
+const licences = bundled.map(([name, version]) => `${name} ${version}\n\n${read(`node_modules/${name}/LICENSE`)}`);
+
+mkdirSync('dist', { recursive: true });
+for (const { path, text } of [...outputFiles, { path: 'dist/LICENSES', text: licences.join('\n\n') }]) {
+  if (!process.argv.includes('--check')) writeFileSync(path, text);
+  else if (read(path) !== text) throw new Error(`${path} is out of date: run "npm run build" in node/dashboard`);
+}

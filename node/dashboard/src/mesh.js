@@ -1,0 +1,126 @@
+// What the page concludes from the API's answers: the state of nodes and PoPs, and the list of problems.
+
+import { percent, some } from './format.js';
+import { locate } from './places.js';
+import { link } from './route.js';
+
+/** A service is a problem when this share of its last minute's responses are 5xx, and at least this many. */
+const ERROR_SHARE = 0.05;
+const ERRORS_MIN = 5;
+
+export const sum = (items, value) => items.reduce((total, item) => total + (value(item) ?? 0), 0);
+
+function groupBy(items, key) {
+  const groups = new Map();
+  for (const item of items) groups.set(key(item), [...(groups.get(key(item)) ?? []), item]);
+  return [...groups];
+}
+
+/** A node without `[anycast]` reports routes that nobody decides. */
+export const routesOf = (node) => (node.report?.routes?.decider ? node.report.routes : null);
+
+/** `off`, `staged`, `draining` or `drained`. */
+export const drainOf = (node) =>
+  routesOf(node)?.drain_node.state ?? (node.report?.status.draining ? 'draining' : 'off');
+
+export function healthOf(node) {
+  if (node.state !== 'alive') return { tone: { dead: 'bad', left: 'idle' }[node.state] ?? 'warn', text: node.state };
+  if (!node.report) return { tone: 'warn', text: 'no report' };
+  const drain = [drainOf(node), routesOf(node)?.drain_pop.state].find((state) => state && state !== 'off');
+  if (drain) return { tone: 'info', text: drain };
+  return complaintsOf(node.report.status).length
+    ? { tone: 'warn', text: 'degraded' }
+    : { tone: 'good', text: 'healthy' };
+}
+
+/** The mean rate of requests that a group of a report had. */
+export function rateOf(report, group) {
+  return report && (group?.requests ?? 0) / (Math.min(report.to, report.now_ms / 1000) - report.from);
+}
+
+export function popsOf(nodes, recent) {
+  return groupBy(nodes, (node) => `${node.region}/${node.pop}`).map(([id, nodes]) => {
+    const live = nodes.filter((node) => node.state === 'alive');
+    const routes = live.map(routesOf).find(Boolean);
+    const areAllDrained = live.length > 0 && live.every((node) => drainOf(node) !== 'off');
+    const drain = routes?.drain_pop.state ?? (areAllDrained ? 'draining' : 'off');
+    let health = { tone: 'good', text: 'healthy' };
+    if (nodes.some((node) => ['warn', 'bad'].includes(healthOf(node).tone)))
+      health = { tone: 'warn', text: 'degraded' };
+    if (drain !== 'off' || areAllDrained) health = { tone: 'info', text: drain === 'off' ? 'draining' : drain };
+    if (!live.length) health = { tone: 'bad', text: 'down' };
+    const { pop: name, region } = nodes[0];
+    const loads = live.flatMap((node) => node.report?.load ?? []);
+    return {
+      id,
+      name,
+      region,
+      nodes,
+      live,
+      routes,
+      drain,
+      health,
+      location: routes?.weights.pops[0]?.location ?? locate(name),
+      rate: rateOf(
+        recent,
+        recent?.pops.find((pop) => pop.name === id),
+      ),
+      cpu: sum(loads, (load) => load.cpu_permille) / 1000 / loads.length,
+    };
+  });
+}
+
+/** The origins that fail at any node, with those nodes. */
+export function failingOrigins(statuses) {
+  const failing = statuses.flatMap(({ node, origins }) =>
+    origins.filter((origin) => !origin.healthy || origin.problem).map((origin) => ({ ...origin, node })),
+  );
+  return groupBy(failing, ({ service, url }) => `${service} ${url}`).map(([, seen]) => ({
+    ...seen[0],
+    cause: seen[0].problem ?? seen[0].reason,
+    nodes: seen.map(({ node }) => node),
+  }));
+}
+
+export function complaintsOf(status) {
+  const unfenced = !status.fence_valid && 'no fence: services with strict freshness revalidate every hit';
+  const leaderless =
+    status.group && status.group.role !== 'none' && !status.group.leader && `region ${status.region} has no leader`;
+  return [...status.problems, status.group?.problem, leaderless, unfenced].filter(Boolean);
+}
+
+/** The gravest come first. */
+export function problemsOf({ nodes, gone, statuses, origins, pops, recent }) {
+  const problems = [];
+  const add = (tone, title, detail, href) => problems.push({ tone, title, detail, href });
+  for (const { service, url, cause, nodes } of origins) {
+    add(
+      'bad',
+      `Origin ${url} of ${service} is failing`,
+      `${cause} (seen by ${some(nodes)})`,
+      link('traffic', { service }),
+    );
+  }
+  for (const { name, requests, status } of recent?.services ?? []) {
+    if (status['5xx'] < Math.max(ERRORS_MIN, ERROR_SHARE * requests)) continue;
+    const detail = `${percent(status['5xx'] / requests)} of its responses in the last minute were 5xx`;
+    add('bad', `Service ${name} returns errors`, detail, link('traffic', { service: name }));
+  }
+  for (const node of nodes.filter((node) => !node.report && node.state !== 'left')) {
+    const [what, detail] =
+      node.state === 'alive' ? ['sends no report', node.error] : [`is ${node.state}`, `in ${node.region}/${node.pop}`];
+    add(healthOf(node).tone, `Node ${node.node} ${what}`, detail, link('network'));
+  }
+  for (const name of gone) add('warn', `Node ${name} is gone`, 'it had traffic within the last hour', link('network'));
+  const complaints = statuses.flatMap((status) => complaintsOf(status).map((text) => ({ text, node: status.node })));
+  for (const [text, seen] of groupBy(complaints, ({ text }) => text)) {
+    const page = /certificate|ticket/.test(text) ? 'certificates' : text.startsWith('service') ? 'services' : 'network';
+    add('warn', text[0].toUpperCase() + text.slice(1), `on ${some(seen.map(({ node }) => node))}`, link(page));
+  }
+  for (const pop of pops) {
+    const drained = pop.live.filter((node) => drainOf(node) !== 'off').map(({ node }) => node);
+    const what = pop.drain === 'off' ? some(drained) : `PoP ${pop.name}`;
+    if (what) add('info', `A drain is set on ${what}`, pop.routes?.notes.join('; '), link('network'));
+  }
+  return ['bad', 'warn', 'info'].flatMap((tone) => problems.filter((problem) => problem.tone === tone));
+}

@@ -1,0 +1,105 @@
+import { request, usePoll } from '../api.js';
+import { date, duration, some } from '../format.js';
+import { Badge, Card, Failure, Table } from '../parts/basics.jsx';
+import { Dialog, DialogButton, Field } from '../parts/forms.jsx';
+
+const SOON_MS = 14 * 86_400_000;
+const pathOf = (name) => `v1/certificates/${encodeURIComponent(name)}`;
+
+const END_COLUMNS = [
+  { title: 'Expires', cell: ({ ends_at }) => (ends_at ? date(ends_at) : 'never') },
+  { title: 'Time left', cell: (row) => row.ends_at && <TimeLeft {...row} /> },
+];
+const CERTIFICATE_COLUMNS = [
+  {
+    title: 'Hosts',
+    cell: ({ hosts, problem }) => (
+      <>
+        <b>{some(hosts)}</b>
+        {problem && <small class="toned warn">{problem}</small>}
+      </>
+    ),
+  },
+  { title: 'Source', cell: ({ source, name }) => (name ? `${source} as ${name}` : source) },
+  ...END_COLUMNS,
+  {
+    title: 'Actions',
+    kind: 'actions',
+    cell: (row) => row.name && <DialogButton label="Remove" subject={row.name} dialog={Remove} {...row} />,
+  },
+];
+const TICKET_COLUMNS = [
+  { title: 'Node', cell: ({ node }) => <b>{node}</b> },
+  { title: 'PoP', cell: ({ region, pop }) => `${region}/${pop}` },
+  ...END_COLUMNS,
+];
+
+export function Certificates({ mesh }) {
+  const { data, error } = usePoll('v1/certificates', 10_000);
+  const end = ({ ends_at }) => Date.parse(ends_at) || Number.MAX_VALUE;
+  const byEnd = (rows) => rows?.toSorted((a, b) => end(a) - end(b));
+  const hasTickets = mesh.statuses.some((status) => status.mesh && !status.mesh.open);
+  const tickets = hasTickets ? mesh.nodes.map((node) => ({ ...node, ends_at: node.ticket_ends_at })) : [];
+  return (
+    <>
+      <Failure error={error} />
+      <Card
+        title="TLS certificates"
+        note="as this node presents them"
+        actions={<DialogButton label="Upload" kind="primary" dialog={Upload} />}
+      >
+        <Table
+          columns={CERTIFICATE_COLUMNS}
+          rows={byEnd(data?.certificates)}
+          rowKey={({ name }) => name}
+          empty="This node has no certificate."
+        />
+      </Card>
+      <Card title="Tickets" note="A node needs a valid ticket to be in the mesh.">
+        <Table columns={TICKET_COLUMNS} rows={byEnd(tickets)} empty="Nodes without a cluster key need no tickets." />
+      </Card>
+    </>
+  );
+}
+
+function TimeLeft({ ends_at }) {
+  const left = Date.parse(ends_at) - Date.now();
+  return left <= 0 ? (
+    <Badge tone="bad" text="expired" />
+  ) : (
+    <Badge tone={left < SOON_MS ? 'warn' : 'good'} text={duration(left)} />
+  );
+}
+
+export const CertificateFields = ({ required }) => (
+  <>
+    <Field label="Certificate chain (PEM)" name="chain" type="file" required={required} />
+    <Field label="Private key (PEM)" name="key" type="file" hint="Leave it out if the first file contains the key." />
+  </>
+);
+
+export async function upload({ name, chain, key }) {
+  const pem = `${await chain.text()}\n${await key.text()}`;
+  await request('PUT', pathOf(name.trim()), pem, { type: 'application/x-pem-file' });
+}
+
+const Upload = ({ onClose }) => (
+  <Dialog title="Upload a certificate" action="Send to all nodes" onSubmit={upload} onClose={onClose}>
+    <Field label="Name" name="name" required hint="It replaces an uploaded certificate of the same name." />
+    <CertificateFields required />
+  </Dialog>
+);
+
+const Remove = ({ name, hosts, onClose }) => (
+  <Dialog
+    title={`Remove ${name}?`}
+    action="Remove from all nodes"
+    isDangerous
+    onSubmit={() => request('DELETE', pathOf(name))}
+    onClose={onClose}
+  >
+    <p>
+      HTTPS fails for <b>{some(hosts)}</b> until another certificate covers them. The private key is deleted.
+    </p>
+  </Dialog>
+);

@@ -1,0 +1,166 @@
+import { request } from '../api.js';
+import { bytes, duration, percent, plural, rate, some } from '../format.js';
+import { complaintsOf, drainOf, healthOf, rateOf, routesOf } from '../mesh.js';
+import { Badge, Card, Meter, Table } from '../parts/basics.jsx';
+import { Check, Dialog, DialogButton } from '../parts/forms.jsx';
+
+export const Network = ({ mesh }) => (
+  <>
+    {mesh.gone.length > 0 && <p class="notice warn">No longer in the mesh: {some(mesh.gone, 20)}</p>}
+    {mesh.pops.map((pop) => (
+      <Pop key={pop.id} pop={pop} mesh={mesh} />
+    ))}
+  </>
+);
+
+function Pop({ pop, mesh }) {
+  const { recent } = mesh;
+  const rateAt = ({ node }) =>
+    rateOf(
+      recent,
+      recent?.nodes.find(({ name }) => name === node),
+    );
+  const columns = [
+    { title: 'Node', cell: (node) => <Name {...node} /> },
+    { title: 'Health', cell: (node) => <Badge {...healthOf(node)} /> },
+    { title: 'Raft role', cell: ({ report }) => report?.status.group?.role ?? '–' },
+    { title: 'Requests', kind: 'number', cell: (node) => rate(rateAt(node)) },
+    { title: 'CPU', kind: 'number', cell: ({ report }) => percent(report?.load?.cpu_permille / 1000) },
+    { title: 'Memory', kind: 'number', cell: ({ report }) => <Fill store={report?.status.store} tier="memory" /> },
+    { title: 'Disk', kind: 'number', cell: ({ report }) => <Fill store={report?.status.store} tier="disk" /> },
+    {
+      title: 'Actions',
+      kind: 'actions',
+      cell: (node) =>
+        node.report && (
+          <DrainButton name={node.node} state={drainOf(node)} nodes={[node]} load={rateAt(node)} mesh={mesh} />
+        ),
+    },
+  ];
+  const drain = pop.live.length > 0 && (
+    <DrainButton name={pop.name} state={pop.drain} nodes={pop.live} load={pop.rate} mesh={mesh} isPop />
+  );
+  return (
+    <Card title={pop.id} note={<Badge {...pop.health} />} actions={drain}>
+      <div class="nodes">
+        <Table columns={columns} rows={pop.nodes} rowKey={({ id }) => id} />
+      </div>
+      {pop.nodes.map(
+        ({ node, report }) =>
+          report &&
+          complaintsOf(report.status)
+            .slice(0, 3)
+            .map((text) => (
+              <small class="complaint dot warn">
+                {node}: {text}
+              </small>
+            )),
+      )}
+      {pop.routes && <Routes nodes={pop.live.filter(routesOf)} />}
+    </Card>
+  );
+}
+
+const Name = ({ node, report, error }) => (
+  <>
+    <b>{node}</b>
+    <small>{report ? `${report.status.version}, up ${duration(report.status.uptime_ms)}` : error}</small>
+  </>
+);
+
+const Fill = ({ store = {}, tier }) => (
+  <Meter ratio={store[`${tier}_bytes`] / store[`${tier}_bytes_max`]}>{bytes(store[`${tier}_bytes`])}</Meter>
+);
+
+/** What the nodes of a PoP announce, and why. A line names its nodes unless all agree. */
+function Routes({ nodes }) {
+  const lines = new Map();
+  for (const node of nodes) {
+    const { adverts, weights, routers, notes } = routesOf(node);
+    const own = [
+      ...adverts.map(({ prefix, attributes, reason }) => [attributes ? 'good' : 'idle', prefix, reason]),
+      ...weights.pops.map(({ weight, reason }) => [weight ? 'good' : 'idle', `DNS weight ${weight}`, reason]),
+      ...(routers ?? []).map(({ router, phase, fault }) =>
+        phase === 'established' ? ['good', `Router ${router}`, phase] : ['bad', `Router ${router}`, fault ?? phase],
+      ),
+      ...notes.map((note) => ['info', 'Note', note]),
+    ];
+    for (const line of own) lines.set(`${line}`, { line, names: [...(lines.get(`${line}`)?.names ?? []), node.node] });
+  }
+  return (
+    <ul class="routes" aria-label="Routes">
+      {[...lines.values()].map(({ line: [tone, subject, reason], names }) => (
+        <li>
+          <span class={`dot ${tone}`}>{subject}</span>{' '}
+          <span class="muted">
+            {reason}
+            {names.length < nodes.length && ` (${some(names)})`}
+          </span>
+        </li>
+      ))}
+    </ul>
+  );
+}
+
+function DrainButton({ state, ...target }) {
+  const [verb, dialog] = state === 'off' ? ['Drain', Drain] : ['Undrain', Undrain];
+  return <DialogButton label={target.isPop ? `${verb} PoP` : verb} subject={target.name} dialog={dialog} {...target} />;
+}
+
+/** With routes one node drains its whole PoP. Without them each node is drained by itself. */
+function setDrain(verb, { nodes, isPop }, force = false) {
+  const routed = isPop && nodes.find(routesOf);
+  const send = ({ id }) => request('POST', `v1/mesh/nodes/${id}/${verb}`, { pop: Boolean(routed), force });
+  return Promise.all((routed ? [routed] : nodes).map(send));
+}
+
+function Drain({ onClose, ...target }) {
+  const { name, nodes, load, mesh } = target;
+  const others = mesh.nodes.filter(
+    (node) => !nodes.includes(node) && node.state === 'alive' && healthOf(node).tone !== 'info',
+  );
+  const total = rateOf(mesh.recent, mesh.recent?.total);
+  const hasRoutes = nodes.some(routesOf);
+  return (
+    <Dialog
+      title={`Drain ${name}?`}
+      action="Drain"
+      isDangerous
+      onSubmit={({ force }) => setDrain('drain', target, Boolean(force))}
+      onClose={onClose}
+    >
+      <p class={`notice ${others.length ? 'warn' : 'bad'}`}>
+        {name} serves requests at <b>{rate(load)}</b>
+        {total > 0 && (
+          <>
+            , which is <b>{percent(load / total)}</b> of the mesh
+          </>
+        )}
+        .{' '}
+        {others.length ? (
+          `That leaves ${plural(others.length, 'node')} to take them, with caches that may lack this content.`
+        ) : (
+          <b>No other node is left to take them.</b>
+        )}
+      </p>
+      <p>
+        {hasRoutes
+          ? 'Routes and DNS answers are withdrawn step by step. The drain waits while the others have no room.'
+          : 'No routes are configured here, so clients move only if a load balancer checks /readyz.'}{' '}
+        Clients that still arrive are served.
+      </p>
+      {hasRoutes && <Check name="force">Drain even if the others have no room</Check>}
+    </Dialog>
+  );
+}
+
+const Undrain = ({ onClose, ...target }) => (
+  <Dialog
+    title={`End the drain of ${target.name}?`}
+    action="Undrain"
+    onSubmit={() => setDrain('undrain', target)}
+    onClose={onClose}
+  >
+    <p>Clients return to {target.name}.</p>
+  </Dialog>
+);

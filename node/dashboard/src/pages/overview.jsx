@@ -1,0 +1,95 @@
+import { useState } from 'preact/hooks';
+import { percent, plural, rate } from '../format.js';
+import { sum } from '../mesh.js';
+import { Badge, Card, Table } from '../parts/basics.jsx';
+import { Chart } from '../parts/chart.jsx';
+import { FIGURE_COLUMNS, GRAPHS, Totals } from '../parts/figures.jsx';
+import { Icon } from '../parts/icon.jsx';
+import { WorldMap } from '../parts/map.jsx';
+import { useAnalytics } from '../parts/range.jsx';
+import { link } from '../route.js';
+
+const PROBLEMS_SHOWN = 5;
+
+const POP_COLUMNS = [
+  {
+    title: 'PoP',
+    cell: (pop) => (
+      <>
+        <a href={link('traffic', { pop: pop.id })}>{pop.name}</a>
+        <small>
+          {pop.live.length} of {pop.nodes.length} up
+        </small>
+      </>
+    ),
+  },
+  { title: 'Health', cell: (pop) => <Badge {...pop.health} /> },
+  { title: 'Requests', kind: 'number', cell: (pop) => rate(pop.rate) },
+  { title: 'CPU', kind: 'number', cell: (pop) => percent(pop.cpu) },
+];
+
+export function Overview({ route, mesh }) {
+  const traffic = useAnalytics(route);
+  const service = { title: 'Service', cell: ({ name }) => <a href={link('traffic', { service: name })}>{name}</a> };
+  return (
+    <>
+      <Problems {...mesh} />
+      <Totals poll={traffic} />
+      {mesh.pops.length > 0 && (
+        <Card
+          title="PoPs"
+          note={`${sum(mesh.pops, (pop) => pop.live.length)} of ${plural(mesh.nodes.length, 'node')} up · requests of the last minute`}
+        >
+          <div class="world">
+            <WorldMap pops={mesh.pops} />
+            <div>
+              <Table columns={POP_COLUMNS} rows={mesh.pops} pageSize={6} />
+            </div>
+          </div>
+        </Card>
+      )}
+      <div class="columns">
+        <Chart {...GRAPHS.requests} report={traffic.data} />
+        <Chart {...GRAPHS.hits} report={traffic.data} />
+      </div>
+      <Card title="Busiest services">
+        <Table
+          columns={[service, ...FIGURE_COLUMNS]}
+          rows={traffic.data?.services}
+          pageSize={8}
+          empty="There were no requests in this time range."
+        />
+      </Card>
+    </>
+  );
+}
+
+function Problems({ problems, isLoaded, error }) {
+  const [shown, setShown] = useState(PROBLEMS_SHOWN);
+  if (!problems.length) {
+    return (
+      !error && (
+        <p class={`notice dot ${isLoaded ? 'good' : 'idle'}`}>
+          {isLoaded ? 'No problems are reported.' : 'Asking the nodes…'}
+        </p>
+      )
+    );
+  }
+  return (
+    <section class="problems" aria-label="Problems">
+      {problems.slice(0, shown).map(({ tone, title, detail, href }) => (
+        <a key={title} class={`notice dot ${tone}`} href={href}>
+          <span>
+            <b>{title}</b> <span class="muted">{detail}</span>
+          </span>
+          <Icon name="next" />
+        </a>
+      ))}
+      {problems.length > shown && (
+        <button class="plain more" onClick={() => setShown(Infinity)}>
+          Show all {problems.length} problems
+        </button>
+      )}
+    </section>
+  );
+}

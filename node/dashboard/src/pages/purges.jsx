@@ -1,0 +1,185 @@
+import { useState } from 'preact/hooks';
+import { request, usePoll } from '../api.js';
+import { count, millis, moment, plural } from '../format.js';
+import { Badge, Card, Failure, Table } from '../parts/basics.jsx';
+import { Check, Dialog, Field, Form } from '../parts/forms.jsx';
+import { WorldMap } from '../parts/map.jsx';
+import { link, navigate } from '../route.js';
+
+/** By the field of `POST /v1/purge`. A broad purge is confirmed first. */
+const KINDS = {
+  urls: { label: 'URLs', example: 'https://example.org/page' },
+  tags: { label: 'Tags', example: 'product-42' },
+  prefixes: { label: 'Prefixes', example: 'example.org/images/', isBroad: true },
+  hosts: { label: 'Hosts', example: 'example.org', isBroad: true },
+  all: { label: 'Everything', isBroad: true },
+};
+
+const describe = ({ selectors, selector_count: all }) =>
+  selectors.join(', ') + (all > selectors.length ? ` and ${count(all - selectors.length)} more` : '');
+
+const COLUMNS = [
+  {
+    title: 'Purge',
+    kind: 'url',
+    cell: (purge) => (
+      <a href={link('purges', { id: purge.id })} onClick={() => scrollTo(0, 0)}>
+        {describe(purge)}
+      </a>
+    ),
+  },
+  { title: 'Service', cell: (purge) => purge.service },
+  { title: 'Mode', cell: (purge) => (purge.soft ? 'soft' : 'hard') },
+  { title: 'Region', cell: (purge) => purge.id.split('/')[0] },
+  { title: 'Time', kind: 'number', cell: (purge) => moment(purge.committed_at) },
+];
+
+export function Purges({ route, mesh }) {
+  const { data, error } = usePoll(mesh.isLoaded && !mesh.isLimited && 'v1/mesh/purges', 3000);
+  const id = route.id ?? data?.purges[0]?.id;
+  return (
+    <>
+      <div class="columns">
+        <Card title="New purge">
+          <NewPurge {...mesh} />
+        </Card>
+        <Receipt key={id} pops={mesh.pops} id={id} purge={data?.purges.find((purge) => purge.id === id)} />
+      </div>
+      <Failure error={error} />
+      {!mesh.isLimited && (
+        <Card title="Recent purges" note="sent to any node">
+          <Table
+            columns={COLUMNS}
+            rows={data?.purges}
+            rowKey={({ id }) => id}
+            pageSize={15}
+            empty="Nothing was purged lately."
+          />
+        </Card>
+      )}
+    </>
+  );
+}
+
+/** The answer comes at the commit; the receipt then shows the nodes as they apply it. */
+async function send(purge) {
+  const { id } = await request('POST', 'v1/purge', { ...purge, wait: 'committed' });
+  navigate({ id });
+}
+
+function NewPurge({ services = [], recent }) {
+  const [kind, setKind] = useState('urls');
+  const [unconfirmed, setUnconfirmed] = useState();
+  const { label, example, isBroad } = KINDS[kind];
+  async function submit({ service, names, soft }) {
+    const split = (text) => text.trim().split(/\s*\n\s*/);
+    const purge = { service: service || undefined, soft: Boolean(soft), [kind]: kind === 'all' || split(names) };
+    return isBroad ? setUnconfirmed(purge) : send(purge);
+  }
+  return (
+    <>
+      <Form action="Purge" onSubmit={submit}>
+        <div class="segments" role="group" aria-label="What to purge">
+          {Object.entries(KINDS).map(([one, { label }]) => (
+            <button type="button" aria-pressed={one === kind} onClick={() => setKind(one)}>
+              {label}
+            </button>
+          ))}
+        </div>
+        <Field label="Service" as="select" name="service" required={kind !== 'urls'}>
+          {services.length !== 1 && (
+            <option value="">{kind === 'urls' ? 'By the host of the URLs' : 'Choose a service'}</option>
+          )}
+          {services.map(({ name }) => (
+            <option key={name}>{name}</option>
+          ))}
+        </Field>
+        {example && (
+          <Field
+            key={kind}
+            label={`${label}, one per line`}
+            as="textarea"
+            name="names"
+            rows="3"
+            required
+            placeholder={example}
+          />
+        )}
+        <Check name="soft">Soft: mark as stale instead of removing</Check>
+      </Form>
+      {unconfirmed && <Confirm purge={unconfirmed} recent={recent} onClose={setUnconfirmed} />}
+    </>
+  );
+}
+
+function Confirm({ purge, recent, onClose }) {
+  const figures = recent?.services.find(({ name }) => name === purge.service);
+  const what = purge.all ? 'everything' : (purge.hosts ?? purge.prefixes).join(', ');
+  return (
+    <Dialog
+      title={`Purge ${what} of ${purge.service}?`}
+      action="Purge on all nodes"
+      isDangerous
+      onSubmit={() => send(purge)}
+      onClose={onClose}
+    >
+      <p>
+        The origin must {purge.soft ? 'revalidate' : 'send'} each object again when it is next requested.
+        {!purge.soft && ' No stale copy is left to serve if the origin fails.'} A purge cannot be undone.
+      </p>
+      {figures && (
+        <p class="notice warn">
+          In the last minute the cache answered <b>{plural(figures.hits, 'request')}</b> of this service, and the origin
+          got <b>{count(figures.origin.requests)}</b>.
+        </p>
+      )}
+    </Dialog>
+  );
+}
+
+function Receipt({ id, purge, pops }) {
+  const { data, error } = usePoll(id && `v1/purge/${encodeURIComponent(id)}`, 1000);
+  const { applied = [], missing = [] } = data ?? {};
+  const slowest = Math.max(1, ...applied.map((node) => node.after_ms));
+  const times = new Map(applied.map(({ node, after_ms }) => [node, after_ms]));
+  const delayOf = (pop) => Math.max(...pop.nodes.map(({ node }) => times.get(node) ?? 0)) / slowest;
+  const reached = pops.map((pop) => {
+    const hasIt = pop.live.length > 0 && pop.live.every(({ node }) => times.has(node));
+    return { ...pop, health: hasIt ? { tone: 'accent', text: 'applied' } : { tone: 'warn', text: 'waiting' } };
+  });
+  const text = `${applied.length} of ${plural(applied.length + missing.length, 'node')}`;
+  return (
+    <Card
+      title="Receipt"
+      note={purge && describe(purge)}
+      actions={<span role="status">{data && <Badge tone={missing.length ? 'warn' : 'good'} text={text} />}</span>}
+    >
+      <Failure error={error} />
+      {!id && <p class="empty">A receipt shows when each node applied a purge.</p>}
+      {data && pops.length > 1 && <WorldMap pops={reached} delayOf={delayOf} />}
+      <ol class="wave">
+        {missing.map((node) => (
+          <li key={node} class="toned warn">
+            <span>{node}</span>
+            <i />
+            <span>waiting</span>
+          </li>
+        ))}
+        {applied.map(({ node, after_ms }) => (
+          <li key={node}>
+            <span>{node}</span>
+            <i>
+              <i style={{ '--share': after_ms / slowest }} />
+            </i>
+            <span>{millis(after_ms)}</span>
+          </li>
+        ))}
+      </ol>
+      {data && (
+        <small>
+          Times count from the commit of {data.id}.{data.fenced && ' The purge is fenced.'}
+        </small>
+      )}
+    </Card>
+  );
+}

@@ -1,0 +1,90 @@
+import { count, duration, moment, some } from '../format.js';
+import { Badge, Card, Failure, Meter, Table } from '../parts/basics.jsx';
+import { Chart } from '../parts/chart.jsx';
+import { FIGURE_COLUMNS, GRAPHS, Totals } from '../parts/figures.jsx';
+import { useAnalytics } from '../parts/range.jsx';
+import { link, navigate } from '../route.js';
+
+const ERROR_COLUMNS = [
+  { title: 'URL', kind: 'url', cell: (error) => error.url },
+  { title: 'Time', cell: (error) => moment(error.at) },
+  { title: 'Status', cell: (error) => <Badge tone="bad" text={error.status} /> },
+  { title: 'Reason', cell: (error) => error.reason },
+  { title: 'Service', cell: (error) => error.service },
+  { title: 'Node', cell: (error) => error.node },
+];
+const NO_REQUESTS = 'There were none in this time range.';
+
+export function Traffic({ route, mesh }) {
+  const traffic = useAnalytics(route);
+  const top = useAnalytics(route, 'v1/analytics/top?limit=50&');
+  const { service, pop } = route;
+  const names = (groups = []) => groups.map(({ name }) => name);
+  const place = pop
+    ? { title: 'Node', cell: ({ name }) => name }
+    : { title: 'PoP', cell: ({ name }) => <a href={link('traffic', { service, pop: name })}>{name}</a> };
+  return (
+    <>
+      <div class="bar">
+        <Filter label="Service" name="service" value={service} choices={names(mesh.services)} />
+        <Filter
+          label="PoP"
+          name="pop"
+          value={pop}
+          choices={[...mesh.pops.map(({ id }) => id), ...names(traffic.data?.pops)]}
+        />
+        {traffic.data && (
+          <span class="muted">One point is {duration(1000 * traffic.data.step_s)}. Drag across a graph to zoom.</span>
+        )}
+      </div>
+      {mesh.origins
+        .filter((origin) => origin.service === service)
+        .map(({ url, cause, nodes }) => (
+          <p class="notice bad">
+            <b>Origin {url} is failing:</b> {cause} (seen by {some(nodes)})
+          </p>
+        ))}
+      <Totals poll={traffic} />
+      <div class="columns">
+        {Object.values(GRAPHS).map((graph) => (
+          <Chart {...graph} report={traffic.data} />
+        ))}
+      </div>
+      <Card title={pop ? 'By node' : 'By PoP'}>
+        <Table columns={[place, ...FIGURE_COLUMNS]} rows={traffic.data?.[pop ? 'nodes' : 'pops']} empty={NO_REQUESTS} />
+      </Card>
+      <Failure error={!traffic.error && top.error} />
+      <div class="columns">
+        <TopList title="Top URLs" from={top.data?.from} rows={top.data?.urls} />
+        <TopList title="Top misses" from={top.data?.from} rows={top.data?.misses} />
+      </div>
+      <Card title="Last errors">
+        <Table columns={ERROR_COLUMNS} rows={top.data?.errors} pageSize={8} empty={NO_REQUESTS} />
+      </Card>
+    </>
+  );
+}
+
+const Filter = ({ label, name, value = '', choices }) => (
+  <select aria-label={label} value={value} onChange={(event) => navigate({ [name]: event.target.value })}>
+    {[...new Set(['', ...choices, value])].map((choice) => (
+      <option value={choice}>{choice || `${label}: all`}</option>
+    ))}
+  </select>
+);
+
+function TopList({ title, from, rows }) {
+  const columns = [
+    { title: 'URL', kind: 'url', cell: (row) => row.url },
+    {
+      title: 'Requests',
+      kind: 'number',
+      cell: ({ requests }) => <Meter ratio={requests / rows[0].requests}>{count(requests)}</Meter>,
+    },
+  ];
+  return (
+    <Card title={title} note={from && `estimates, from ${moment(1000 * from)}`}>
+      <Table columns={columns} rows={rows} pageSize={8} empty={NO_REQUESTS} />
+    </Card>
+  );
+}

@@ -1,0 +1,63 @@
+// Where a PoP is drawn when `anycast.pops` gives no coordinates: names and airport codes, latitude, longitude.
+
+const CITIES = [
+  ['amsterdam ams', 52, 5],
+  ['ashburn washington iad was', 39, -77],
+  ['atlanta atl', 34, -84],
+  ['auckland akl', -37, 175],
+  ['bangkok bkk', 14, 101],
+  ['berlin ber', 53, 13],
+  ['bogota bog', 5, -74],
+  ['buenosaires eze bue', -35, -58],
+  ['cairo cai', 30, 31],
+  ['capetown cpt', -34, 18],
+  ['chicago ord chi', 42, -88],
+  ['dallas dfw', 33, -97],
+  ['delhi del', 29, 77],
+  ['denver den', 40, -105],
+  ['dubai dxb', 25, 55],
+  ['dublin dub', 53, -6],
+  ['frankfurt fra', 50, 9],
+  ['helsinki hel', 60, 25],
+  ['hongkong hkg', 22, 114],
+  ['istanbul ist', 41, 29],
+  ['jakarta cgk', -6, 107],
+  ['johannesburg jnb', -26, 28],
+  ['lagos los', 7, 3],
+  ['lisbon lis', 39, -9],
+  ['london lon lhr', 52, 0],
+  ['losangeles lax', 34, -118],
+  ['madrid mad', 40, -4],
+  ['melbourne mel', -38, 145],
+  ['mexico mex', 19, -99],
+  ['miami mia', 26, -80],
+  ['milan mil mxp', 45, 9],
+  ['montreal yul', 46, -74],
+  ['mumbai bom', 19, 73],
+  ['nairobi nbo', -1, 37],
+  ['newyork nyc jfk ewr', 41, -74],
+  ['osaka osa kix', 35, 136],
+  ['oslo osl', 60, 11],
+  ['paris par cdg', 49, 2],
+  ['sanfrancisco sanjose sfo sjc', 38, -122],
+  ['santiago scl', -33, -71],
+  ['saopaulo sao gru', -24, -47],
+  ['seattle sea', 48, -122],
+  ['seoul sel icn', 38, 127],
+  ['singapore sin sgp', 1, 104],
+  ['stockholm sto arn', 59, 18],
+  ['sydney syd', -34, 151],
+  ['taipei tpe', 25, 122],
+  ['tokyo tyo nrt hnd', 36, 140],
+  ['toronto yyz tor', 44, -79],
+  ['vienna vie', 48, 16],
+  ['warsaw waw', 52, 21],
+  ['zurich zrh', 47, 9],
+];
+
+/** Latitude and longitude for a name such as `lon`, `fra2`, `eu-ams-1` or `new-york`, if it is known. */
+export function locate(name) {
+  const parts = name.toLowerCase().split(/[^a-z]+/);
+  const find = (word) => CITIES.find(([names]) => names.split(' ').includes(word));
+  return [parts.join(''), ...parts].map(find).find(Boolean)?.slice(1);
+}

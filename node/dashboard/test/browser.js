@@ -1,0 +1,51 @@
+// Opens the dashboard in Chromium. `tests/tests/analytics` starts the nodes, and runs the scripts of this folder with
+// what they need to know as JSON in their first argument.
+
+import assert from 'node:assert/strict';
+import { chromium } from 'playwright-core';
+
+export const given = JSON.parse(process.argv[2]);
+
+const FLAGS = [
+  '--disable-gpu',
+  '--disable-quic',
+  '--no-first-run',
+  '--disable-background-networking',
+  '--disable-component-update',
+  '--disable-sync',
+  '--no-proxy-server',
+  '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1',
+];
+
+/** Runs `play` with a page. An exception of the page, or a breach of its content policy, fails the test. */
+export async function withPage(play) {
+  const browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args: FLAGS });
+  const page = await browser.newPage({ viewport: { width: 1360, height: 860 }, colorScheme: 'dark', locale: 'en-GB' });
+  const faults = [];
+  page.setDefaultTimeout(60_000);
+  page.on('pageerror', (error) => faults.push(error.stack));
+  page.on('console', (message) => /Content.Security.Policy/.test(message.text()) && faults.push(message.text()));
+  page.on('request', (request) => request.url().startsWith(given.admin) || faults.push(request.url()));
+  if (process.env.STARLING_DASHBOARD_DIST) {
+    const file = (route) => process.env.STARLING_DASHBOARD_DIST + new URL(route.request().url()).pathname;
+    await page.route('**/dashboard.*', (route) => route.fulfill({ path: file(route) }));
+  }
+  try {
+    await page.goto(given.admin);
+    await play(page);
+    assert.deepEqual(faults, []);
+  } catch (error) {
+    console.error(...faults, `The page shows:\n${await page.locator('body').innerText()}`);
+    throw error;
+  } finally {
+    await browser.close();
+  }
+}
+
+export const card = (page, name) => page.getByRole('region', { name, exact: true });
+export const button = (within, name) => within.getByRole('button', { name, exact: true });
+
+export async function visit(page, name) {
+  await page.getByRole('navigation').getByRole('link', { name }).click();
+  await page.getByRole('heading', { name, level: 1 }).waitFor();
+}

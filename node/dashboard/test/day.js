@@ -1,0 +1,193 @@
+// An operator's day. The test that runs it checks afterwards what became of the mesh.
+
+import assert from 'node:assert/strict';
+import { setTimeout } from 'node:timers/promises';
+import { button, card, given, visit, withPage } from './browser.js';
+
+// The graphs in the docs show five minutes of traffic.
+if (process.env.STARLING_SCREENSHOTS) await setTimeout(300_000);
+
+await withPage(async (page) => {
+  const steps = [
+    signIn,
+    findTheFailingOrigin,
+    zoom,
+    purgeATag,
+    drainAPop,
+    addAService,
+    useAPhone,
+    deleteAService,
+    loseTheNode,
+  ];
+  for (const step of steps) {
+    console.log(step.name);
+    await step(page);
+  }
+});
+
+async function screenshot(page, name, height) {
+  const dir = process.env.STARLING_SCREENSHOTS;
+  if (!dir) return;
+  const before = page.viewportSize();
+  await page.setViewportSize({ ...before, height });
+  await page.screenshot({ path: `${dir}/dashboard-${name}.png`, animations: 'disabled' });
+  await page.setViewportSize(before);
+}
+
+async function signIn(page) {
+  const enter = async (token) => {
+    await page.getByLabel('Token').fill(token);
+    await page.keyboard.press('Enter');
+  };
+  await enter('a wrong token');
+  await page.getByRole('alert').waitFor();
+  await enter(given.shopToken);
+  await card(page, 'Busiest services').getByRole('link', { name: 'shop' }).waitFor();
+  await page.getByRole('link', { name: 'Network' }).waitFor({ state: 'detached' });
+  assert.doesNotMatch(await page.getByRole('main').innerText(), /billing|images/);
+  await button(page, 'Sign out').click();
+  await enter(given.token);
+  await button(page, '5m').click();
+}
+
+async function findTheFailingOrigin(page) {
+  const problem = card(page, 'Problems').getByRole('link', { name: `Origin ${given.failingOrigin} of billing` });
+  await problem.waitFor();
+  await page.getByRole('group', { name: 'Map of the PoPs' }).getByRole('link', { name: 'sin:' }).waitFor();
+  await page.locator('.tiles[aria-busy=false]').waitFor();
+  await screenshot(page, 'overview', 1160);
+  await problem.click();
+  await page.getByText(/is failing:.*refused/i).waitFor();
+  await card(page, 'Last errors').getByText('billing.example.org/invoices').first().waitFor();
+  assert.doesNotMatch(await card(page, 'Top URLs').innerText(), /shop/);
+}
+
+async function zoom(page) {
+  await button(page, 'Use the light theme').click();
+  await page.getByLabel('Service').selectOption('');
+  await card(page, 'Top URLs').getByText('shop.example.org').first().waitFor();
+  await card(page, 'By PoP').getByText('us/nyc').waitFor();
+  await page.locator('.tiles[aria-busy=false]').waitFor();
+  await screenshot(page, 'traffic', 1735);
+  const graph = card(page, 'Requests').getByRole('img');
+  const drag = () =>
+    graph.dragTo(graph, { sourcePosition: { x: 200, y: 60 }, targetPosition: { x: 350, y: 60 }, steps: 4 });
+  for (const gesture of [drag, () => graph.press('+')]) {
+    const [response] = await Promise.all([page.waitForResponse(/analytics\?from=/), gesture()]);
+    const { from, to } = await response.json();
+    assert.ok(to - from < 200, `${to - from} of 300 seconds`);
+    await page.getByRole('button', { name: 'Reset zoom' }).click();
+  }
+}
+
+/** Presses Tab until `target` has the focus. */
+async function tabTo(page, target) {
+  for (let presses = 0; !(await target.evaluate((element) => element === document.activeElement)); presses++) {
+    assert.ok(presses < 30, `the keyboard does not reach ${target}`);
+    await page.keyboard.press('Tab');
+  }
+}
+
+async function purgeATag(page) {
+  await visit(page, 'Purges');
+  const keys = [
+    [button(page, 'Tags'), '\n'],
+    [page.getByLabel('Service'), 'shop'],
+    [page.getByLabel('Tags, one'), 'sale'],
+    [button(page, 'Purge'), '\n'],
+  ];
+  for (const [target, text] of keys) {
+    await tabTo(page, target);
+    await page.keyboard.type(text);
+  }
+  await card(page, 'Receipt').getByText('tag sale').waitFor();
+  await card(page, 'Receipt').getByText(`${given.nodes} of ${given.nodes} nodes`).waitFor();
+  await card(page, 'Recent purges').getByText('tag logo').waitFor();
+  await screenshot(page, 'purge', 760);
+
+  await button(page, 'Everything').click();
+  await button(page, 'Purge').click();
+  await page
+    .getByRole('dialog', { name: 'Purge everything of shop?' })
+    .getByText(/the cache answered \d/)
+    .waitFor();
+  // The focus is on Cancel.
+  await page.keyboard.press('Enter');
+  await page.getByRole('dialog').waitFor({ state: 'detached' });
+}
+
+async function drainAPop(page) {
+  await button(page, 'Use the dark theme').click();
+  await visit(page, 'Network');
+  await button(page, 'Drain PoP sin').click();
+  const dialog = page.getByRole('dialog');
+  await dialog.getByText(/% of the mesh/).waitFor();
+  await screenshot(page, 'drain', 740);
+  await button(dialog, 'Drain').click();
+  await card(page, 'ap/sin').getByText('withdrawn: the PoP is drained').waitFor();
+  for (const verb of ['Drain', 'Undrain']) {
+    await button(page, `${verb} lon-2`).click();
+    await button(dialog, verb).click();
+  }
+  await button(page, 'Drain lon-2').waitFor();
+}
+
+async function addAService(page) {
+  await visit(page, 'Services');
+  await button(page, 'Add service').click();
+  const dialog = page.getByRole('dialog');
+  await dialog.getByLabel('Name').fill('blog');
+  await dialog.getByLabel('Hosts').fill('blog.example.org');
+  await dialog.getByLabel('Origins').fill(given.origin);
+  await dialog.getByLabel('Certificate chain').setInputFiles(given.certificate);
+  await button(dialog, 'Add to all nodes').click();
+  await dialog.getByText('The service is added, but not its certificate').waitFor();
+  await dialog.getByLabel('Private key').setInputFiles(given.key);
+  await button(dialog, 'Add to all nodes').click();
+
+  await button(page, 'Edit blog').click();
+  const definition = dialog.getByLabel('Definition');
+  await definition.fill((await definition.inputValue()).replace('hosts = [', 'hosts = ["news.example.org", '));
+  await button(dialog, 'Save on all nodes').click();
+  await dialog.waitFor({ state: 'detached' });
+  await page.getByRole('row', { name: 'news.example.org' }).waitFor();
+  await screenshot(page, 'services', 450);
+  await visit(page, 'Certificates');
+  await card(page, 'TLS certificates')
+    .getByRole('row', { name: /blog.example.org uploaded/ })
+    .waitFor();
+  await card(page, 'Tickets')
+    .getByRole('row', { name: /sin-1.*364 days/ })
+    .waitFor();
+}
+
+async function useAPhone(page) {
+  await page.setViewportSize({ width: 375, height: 1000 });
+  for (const name of ['Traffic', 'Services', 'Purges', 'Network', 'Certificates', 'Overview']) {
+    await visit(page, name);
+    await page.locator('table.wide').first().waitFor();
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} is too wide`);
+  }
+  await screenshot(page, 'phone', 1000);
+}
+
+async function deleteAService(page) {
+  await visit(page, 'Services');
+  await button(page, 'Delete billing').click();
+  await page.getByRole('dialog').getByText('billing.example.org get status 421').waitFor();
+  await button(page, 'Delete on all nodes').click();
+  await page.getByRole('link', { name: 'billing' }).waitFor({ state: 'detached' });
+  await visit(page, 'Overview');
+  await card(page, 'Busiest services').getByText('shop').waitFor();
+}
+
+async function loseTheNode(page) {
+  const banner = page.getByRole('alert').filter({ hasText: 'lon-1 does not answer' });
+  await page.context().setOffline(true);
+  await banner.waitFor();
+  await page.context().setOffline(false);
+  await banner.waitFor({ state: 'detached' });
+  process.kill(given.pid, 'SIGKILL');
+  await banner.waitFor();
+  await card(page, 'Busiest services').getByText('shop').waitFor();
+}

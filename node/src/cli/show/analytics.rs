@@ -1,0 +1,109 @@
+//! Traffic and top lists, for people.
+
+use serde_json::Value;
+
+use super::{
+    read, size,
+    table::{
+        Column::{Left, Right},
+        table,
+    },
+};
+use crate::{
+    access_log::timestamp,
+    analytics::{Coverage, Figures, Group, TopReport, TopUrl, TrafficReport},
+};
+
+const BARS: [char; 9] = ['·', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
+const SPARKLINE_WIDTH: usize = 64;
+
+pub(in crate::cli) fn stats(answer: &Value) -> String {
+    read(answer, |report: TrafficReport| {
+        let heading = heading(report.from, report.to, &report.coverage);
+        if report.nodes.is_empty() {
+            return format!("{heading}no requests were counted");
+        }
+        let lines = [
+            sparkline("requests", &report, |figures| figures.requests),
+            sparkline("origin", &report, |figures| figures.origin.requests),
+            sparkline("5xx", &report, |figures| class(figures, "5xx")),
+        ];
+        let mut services = report.services;
+        services.push(Group { name: "(total)".to_owned(), figures: report.total });
+        [heading, lines.concat(), groups("SERVICE", &services), groups("POP", &report.pops)].join("\n")
+    })
+}
+
+pub(in crate::cli) fn top(answer: &Value) -> String {
+    read(answer, |report: TopReport| {
+        let list = |head, urls: Vec<TopUrl>| {
+            let rows =
+                urls.into_iter().map(|row| [row.requests.to_string(), row.service, printable(&row.url)]);
+            table([Right(head), Left("SERVICE"), Left("URL")], &rows.collect::<Vec<_>>())
+        };
+        let errors = report.errors.into_iter().map(|error| {
+            [
+                error.at,
+                error.status.to_string(),
+                error.reason,
+                error.node,
+                error.service,
+                printable(&error.url),
+            ]
+        });
+        let columns = ["LAST ERRORS", "STATUS", "REASON", "NODE", "SERVICE", "URL"].map(Left);
+        let errors = table(columns, &errors.collect::<Vec<_>>());
+        let heading = heading(report.from, report.to, &report.coverage);
+        [heading, list("REQUESTS", report.urls), list("MISSES", report.misses), errors].join("\n")
+    })
+}
+
+fn heading(from: u64, to: u64, coverage: &Coverage) -> String {
+    let [from, to] = [from, to].map(|time| timestamp(time * 1_000).replace(".000", ""));
+    let nodes = if coverage.answered == 1 { "node" } else { "nodes" };
+    let mut text = format!("{from} to {to}, {} {nodes} answered\n", coverage.answered);
+    text.extend(coverage.from_replicas.iter().map(|node| format!("{node} is counted from a replica\n")));
+    text.extend(coverage.missing.iter().map(|one| format!("{} is not counted: {}\n", one.node, one.reason)));
+    text
+}
+
+/// The course of a count, and its rate in the last complete step.
+fn sparkline(name: &str, report: &TrafficReport, count: fn(&Figures) -> u64) -> String {
+    let chunks = report.series.chunks(report.series.len().div_ceil(SPARKLINE_WIDTH).max(1));
+    let peaks: Vec<u64> =
+        chunks.filter_map(|chunk| chunk.iter().map(|point| count(&point.figures)).max()).collect();
+    let highest = peaks.iter().copied().fold(1, u64::max);
+    let bars: String = peaks.iter().map(|peak| BARS[(8 * peak).div_ceil(highest) as usize]).collect();
+    let last = report.series.iter().rfind(|point| (point.time + report.step_s) * 1_000 <= report.now_ms);
+    let rate = last.map(|point| format!("  {:.1}/s", count(&point.figures) as f64 / report.step_s as f64));
+    format!("{name:9}{bars}{}\n", rate.unwrap_or_default())
+}
+
+fn groups(head: &'static str, groups: &[Group]) -> String {
+    let millis = |value: Option<f64>| value.map_or("-".to_owned(), |ms| format!("{ms:.2} ms"));
+    let row = |Group { name, figures }: &Group| {
+        [
+            name.clone(),
+            figures.requests.to_string(),
+            size(figures.bytes),
+            figures.hit_ratio.map_or("-".to_owned(), |ratio| format!("{:.1} %", 100.0 * ratio)),
+            class(figures, "4xx").to_string(),
+            class(figures, "5xx").to_string(),
+            millis(figures.latency_ms.p50),
+            millis(figures.latency_ms.p99),
+            figures.origin.requests.to_string(),
+        ]
+    };
+    let mut columns = [head, "REQUESTS", "SENT", "HITS", "4XX", "5XX", "P50", "P99", "ORIGIN"].map(Right);
+    columns[0] = Left(head);
+    table(columns, &groups.iter().map(row).collect::<Vec<_>>())
+}
+
+fn class(figures: &Figures, class: &str) -> u64 {
+    figures.status.get(class).copied().unwrap_or_default()
+}
+
+/// Clients choose URLs, and must not control the operator's terminal.
+fn printable(url: &str) -> String {
+    url.replace(char::is_control, "\u{fffd}")
+}

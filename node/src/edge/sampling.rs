@@ -1,0 +1,169 @@
+//! Samples of requested URLs, and the last errors, for the analytics.
+//!
+//! Every request is sampled while there are few. Under load the rate falls by powers of two, and a sample counts for the
+//! requests that were skipped. A skipped request costs a random number: no lock, no allocation, no shared write.
+
+use std::{
+    cell::Cell,
+    collections::VecDeque,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
+};
+
+use parking_lot::Mutex;
+
+use super::{
+    journal::Whose,
+    verdict::{Outcome, Verdict},
+};
+
+/// The rate halves after this many samples, until they are taken.
+const SAMPLES_PER_RATE: usize = 256;
+/// Errors that wait to be taken; the oldest are dropped.
+const ERRORS_MAX: usize = 100;
+const URL_BYTES_MAX: usize = 256;
+
+/// A request that stands for `weight` requests.
+pub struct Sample {
+    /// Its service.
+    pub service: Arc<str>,
+    /// Host and path. The query is left out, since it may hold secrets.
+    pub url: String,
+    /// The inverse of the sampling rate.
+    pub weight: u64,
+}
+
+/// A request that was answered with a 5xx.
+pub struct ErrorSample {
+    /// The request.
+    pub request: Sample,
+    /// The status.
+    pub status: u16,
+    /// The reason, as in the access log.
+    pub reason: &'static str,
+}
+
+/// What was sampled since it was last taken.
+pub struct Samples {
+    /// Of all requests.
+    pub requests: Vec<Sample>,
+    /// Of the requests that no cache of the mesh answered.
+    pub misses: Vec<Sample>,
+    /// The last errors, oldest first.
+    pub errors: VecDeque<ErrorSample>,
+}
+
+#[derive(Default)]
+pub(super) struct Sampler {
+    requests: Stream,
+    misses: Stream,
+    errors: Mutex<VecDeque<ErrorSample>>,
+}
+
+#[derive(Default)]
+struct Stream {
+    /// One of `mask + 1` requests is sampled.
+    mask: AtomicU32,
+    samples: Mutex<Vec<Sample>>,
+}
+
+impl Sampler {
+    /// Notes a request whose response begins. It is not inlined, so that a profile shows its cost.
+    #[inline(never)]
+    pub fn observe(&self, whose: Whose<'_>, status: u16, verdict: &Verdict) {
+        let Some(service) = whose.service else { return };
+        self.requests.offer(&service.name, whose.url);
+        if !matches!(verdict.outcome, Outcome::Hit | Outcome::Stale | Outcome::Answered) {
+            if verdict.is_upstream_hit() {
+                service.counted.tally.count_upstream_hit();
+            } else {
+                self.misses.offer(&service.name, whose.url);
+            }
+        }
+        if (500..600).contains(&status) {
+            let request = Sample::new(&service.name, whose.url, 1);
+            let reason = verdict.detail.or(verdict.fwd).unwrap_or_default();
+            let mut errors = self.errors.lock();
+            if errors.len() == ERRORS_MAX {
+                errors.pop_front();
+            }
+            errors.push_back(ErrorSample { request, status, reason });
+        }
+    }
+
+    pub fn take(&self) -> Samples {
+        let errors = std::mem::take(&mut *self.errors.lock());
+        Samples { requests: self.requests.take(), misses: self.misses.take(), errors }
+    }
+}
+
+impl Stream {
+    fn offer(&self, service: &Arc<str>, url: &str) {
+        let mask = self.mask.load(Relaxed);
+        if random() & mask == 0 && !url.is_empty() {
+            self.keep(Sample::new(service, url, u64::from(mask) + 1));
+        }
+    }
+
+    #[cold]
+    fn keep(&self, sample: Sample) {
+        let mut samples = self.samples.lock();
+        samples.push(sample);
+        if samples.len().is_multiple_of(SAMPLES_PER_RATE) {
+            self.mask.store(self.mask.load(Relaxed) << 1 | 1, Relaxed);
+        }
+    }
+
+    fn take(&self) -> Vec<Sample> {
+        let mut samples = self.samples.lock();
+        if samples.len() < SAMPLES_PER_RATE / 2 {
+            self.mask.store(self.mask.load(Relaxed) >> 1, Relaxed);
+        }
+        std::mem::take(&mut *samples)
+    }
+}
+
+impl Sample {
+    fn new(service: &Arc<str>, url: &str, weight: u64) -> Self {
+        let path = url.split_once('?').map_or(url, |(path, _)| path);
+        let url = path[..path.floor_char_boundary(URL_BYTES_MAX)].to_owned();
+        Self { service: Arc::clone(service), url, weight }
+    }
+}
+
+/// Xorshift. A counter would always pick the same URL from clients that repeat a sequence.
+fn random() -> u32 {
+    thread_local!(static STATE: Cell<u64> = const { Cell::new(0x9e37_79b9_7f4a_7c15) });
+    let mut state = STATE.get();
+    state ^= state << 13;
+    state ^= state >> 7;
+    state ^= state << 17;
+    STATE.set(state);
+    (state >> 32) as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn few_samples_estimate_a_flood_and_the_rate_recovers_after_it() {
+        let (stream, service) = (Stream::default(), Arc::from("shop"));
+        let mut samples = Vec::new();
+        for _ in 0..40 {
+            for url in ["h/a?secret", "h/b"].iter().cycle().take(25_000) {
+                stream.offer(&service, url);
+            }
+            samples.extend(stream.take());
+        }
+        assert!(samples.len() < 15_000, "{} samples of a million requests", samples.len());
+        let of_a: u64 = samples.iter().filter(|one| one.url == "h/a").map(|one| one.weight).sum();
+        assert!(of_a.abs_diff(500_000) < 25_000, "{of_a}");
+        (0..10).for_each(|_| drop(stream.take()));
+        stream.offer(&service, &"€".repeat(200));
+        let last = stream.take().pop().expect("every request is sampled again");
+        assert_eq!((last.weight, last.url.len()), (1, 255));
+    }
+}
