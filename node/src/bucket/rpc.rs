@@ -51,12 +51,14 @@ enum Request {
 /// Blocks on their way between nodes.
 pub(super) struct Transfers {
     /// The blocks in memory that peers were asked to pull.
-    offered: Mutex<HashMap<(Arc<str>, BlockId), Weak<Bytes>>>,
+    offered: Mutex<Offers>,
     /// Apart from the budget of uploads: two nodes that upload to each other must not wait for each other.
     pulling: Budget,
     /// For blocks that are read whole.
     pub loading: Budget,
 }
+
+type Offers = HashMap<(Arc<str>, BlockId), Weak<Bytes>>;
 
 impl Default for Transfers {
     fn default() -> Self {
