@@ -105,14 +105,16 @@ impl Analytics {
                 break;
             }
         }
+        best.retain(|_, (_, summary)| summary.weight() > 0);
         let mut coverage = Coverage { answered: asked.len(), ..Coverage::default() };
         for (id, member) in &view.members {
             if !asked.contains(id) && !best.contains_key(id) && filter.allows_source(&member.into()) {
-                let reason = failures.remove(id).unwrap_or_else(|| "it is not alive".to_owned());
+                let reason = failures
+                    .remove(id)
+                    .unwrap_or_else(|| "it is not alive, and no replica has data for this query".to_owned());
                 coverage.missing.push(Missing { node: view.name_of(id), reason });
             }
         }
-        best.retain(|_, (_, summary)| summary.weight() > 0);
         let copies = best.iter().filter(|(id, _)| !asked.contains(id));
         coverage.from_replicas = copies.map(|(_, (source, _))| source.name.clone()).collect();
         coverage.from_replicas.sort();

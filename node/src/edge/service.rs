@@ -385,7 +385,7 @@ mod tests {
             services.tallies().map(|(name, _)| name.to_owned()).collect()
         };
         let count = |services: &Services, name: &str| {
-            services.by_name(name).unwrap().counted.tally.count(0, 200, 1);
+            services.by_name(name).unwrap().counted.tally.count(0, 200, 1, 1.0);
         };
         let total = |services: &Services, wanted: &str| {
             services.tallies().find(|(name, _)| *name == wanted).map(|(_, tally)| tally.body_bytes())

@@ -150,6 +150,8 @@ struct Errand<'a> {
     peer: &'a Arc<PeerEntry>,
     question: Bytes,
     within: Duration,
+    /// Whether the time to the first frame measures the path, and not the work of the peer.
+    measures_rtt: bool,
 }
 
 impl Inner {
@@ -157,7 +159,14 @@ impl Inner {
         let peer = self.peers.of(to.id);
         let place = self.place(&peer, &peer.asking)?;
         let question = make(Kind::Fetch, fetch).map_err(|kind| kind.of(to.id))?;
-        let errand = Errand { to, of: Use::Fetch, peer: &peer, question, within: self.settings.ack_timeout };
+        let errand = Errand {
+            to,
+            of: Use::Fetch,
+            peer: &peer,
+            question,
+            within: self.settings.ack_timeout,
+            measures_rtt: true,
+        };
         let (framed, first) = self.put(errand).await?;
         let (link, address) = (self.clone(), to.address);
         let mut question = Question { link, peer, address, framed: Some(framed), _place: place };
@@ -188,7 +197,9 @@ impl Inner {
         }
         let place = self.place(&peer, &peer.calling)?;
         let question = make(Kind::Call, call).map_err(|kind| kind.of(to.id))?;
-        let errand = Errand { to, of: Use::Call, peer: &peer, question, within };
+        let measures_rtt =
+            !matches!(call, wire::Call::Analytics(_) | wire::Call::Admin(_) | wire::Call::Telemetry(_));
+        let errand = Errand { to, of: Use::Call, peer: &peer, question, within, measures_rtt };
         let (framed, first) = timeout(within, self.put(errand))
             .await
             .unwrap_or_else(|_| Err(self.failed(&peer, AskErrorKind::Silent)))?;
@@ -263,6 +274,7 @@ impl Inner {
             let sent = Instant::now();
             let exchange = self.exchange(&mut framed, &errand, is_fresh);
             match timeout(errand.within, exchange).await.unwrap_or(Err(AskErrorKind::Silent)) {
+                Ok(frame) if !errand.measures_rtt => return Ok((framed, frame)),
                 Ok(frame) => {
                     let took = sent.elapsed();
                     peer.acks.lock().add(took);
