@@ -32,7 +32,7 @@ use parking_lot::RwLock;
 use self::file::LogFile;
 pub use self::{
     queue::{Batch, LineQueue, QueueLimits},
-    record::{FIELDS, Getter, Record, Text, request_id},
+    record::{FIELDS, Getter, Record, Text, VALUE_BYTES_MAX, request_id},
     time::timestamp,
     value::Value,
 };

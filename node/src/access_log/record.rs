@@ -8,7 +8,7 @@ use super::Value::{self, Absent, Bool, Hex, Millis, Null, Number, Socket, Time, 
 use crate::tracer::SpanContext;
 
 /// The longest path or field that is written, in bytes.
-pub(super) const VALUE_BYTES_MAX: usize = 2048;
+pub const VALUE_BYTES_MAX: usize = 2048;
 /// Records that one thread keeps for later requests.
 const POOL_MAX: usize = 128;
 

@@ -2,7 +2,7 @@ use std::{fs, net::SocketAddr, path::Path, time::Duration};
 
 use proptest::prelude::*;
 
-use super::{record::VALUE_BYTES_MAX, *};
+use super::*;
 
 fn open(file: &Path, access: Access, sample_percent: u32) -> AccessLog {
     let file = Some(file.to_owned());

@@ -197,7 +197,7 @@ fn reads_as(name: &HeaderName, known: &str) -> bool {
 
 /// Removes fields whose names an application could read as one that is removed, replaced, or the connection's.
 fn remove_look_alikes(headers: &mut HeaderMap, service: &Service, is_safe: bool) {
-    const OWN: [&str; 3] = ["content-length", "cdn-loop", "surrogate-capability"];
+    const OWN: [&str; 4] = ["starling-request-id", "content-length", "cdn-loop", "surrogate-capability"];
     let names = headers.keys().filter(|name| name.as_str().contains('_')).cloned().collect::<Vec<_>>();
     for name in names {
         let edited = service.settings.request_headers.iter().map(|edit| edit.name().as_str());

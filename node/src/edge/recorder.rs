@@ -234,7 +234,7 @@ fn client_span(context: SpanContext, request: &origin::Request) -> Span {
     Span {
         context,
         is_client: true,
-        name: request.method.to_string(),
+        name: bounded(request.method.as_str()),
         start: unix_now(),
         duration: Duration::ZERO,
         error: None,
@@ -264,5 +264,9 @@ fn with_answer(mut span: Span, fetched: &Result<origin::Response, FetchError>) -
 }
 
 fn path_of(target: &str) -> String {
-    target.split('?').next().unwrap_or_default().to_owned()
+    bounded(target.split('?').next().unwrap_or_default())
+}
+
+fn bounded(text: &str) -> String {
+    text[..text.floor_char_boundary(access_log::VALUE_BYTES_MAX)].to_owned()
 }

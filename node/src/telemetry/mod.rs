@@ -23,6 +23,7 @@ mod tail;
 use std::{path::PathBuf, sync::Arc};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use self::{alerts::Alerts, otlp::Exporter, peers::Request, shipping::Shipping, tail::Tails};
@@ -80,6 +81,8 @@ struct Shared {
     tails: Tails,
     exporter: Exporter,
     alerts: Alerts,
+    /// A reload during the drain must not start anything again.
+    is_leaving: Mutex<bool>,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -93,6 +96,7 @@ impl Telemetry {
             tails: Tails::new(log, Arc::clone(&labels)),
             exporter: Exporter::new(tracer, labels),
             alerts: Alerts::open(data.join("alerts.json")),
+            is_leaving: Mutex::new(false),
             tasks,
             stop: CancellationToken::new(),
         }))
@@ -111,6 +115,10 @@ impl Telemetry {
 
     /// Takes settings over, at the start and at a reload.
     pub fn configure(&self, settings: &Settings) {
+        let is_leaving = self.0.is_leaving.lock();
+        if *is_leaving {
+            return;
+        }
         self.0.shipping.configure(&settings.logs);
         self.0.exporter.configure(settings.tracing.clone());
         self.0.alerts.configure(settings.alerts.clone());
@@ -152,6 +160,7 @@ impl Telemetry {
 
     /// Leaves alerts to the other nodes. A node that is leaving the mesh no longer sees it as it is.
     pub fn step_down(&self) {
+        *self.0.is_leaving.lock() = true;
         self.0.alerts.configure(None);
     }
 

@@ -16,6 +16,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use nix::errno::Errno;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -123,6 +124,13 @@ impl Spool {
             drop(index);
             match payload.map_or_else(|| self.read(name), Ok) {
                 Ok(payload) => return Some((name, payload)),
+                // The file is not at fault. The next batch wakes the sender again.
+                Err(error) if is_shortage(&error) => {
+                    let mut index = self.index.lock();
+                    index.taken_bytes = 0;
+                    index.insert(name, bytes, None);
+                    return None;
+                }
                 Err(error) => {
                     tracing::error!(%error, file = ?self.path(name), "a batch of logs cannot be read");
                     self.damaged.add(name.lines);
@@ -222,6 +230,10 @@ impl Payload {
     pub fn new(body: Bytes, content_type: &str, gzip: bool) -> Self {
         Self { content_type: content_type.to_owned(), gzip, crc32: crc32(&body), body }
     }
+}
+
+fn is_shortage(error: &io::Error) -> bool {
+    matches!(error.raw_os_error().map(Errno::from_raw), Some(Errno::EMFILE | Errno::ENFILE | Errno::ENOMEM))
 }
 
 fn crc32(bytes: &[u8]) -> u32 {
