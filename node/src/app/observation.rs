@@ -52,13 +52,15 @@ fn of_services(services: &Services, watched: &BTreeSet<OriginId>) -> Observation
         }
         let Some(tally) = tallies.get(&*service.name) else { continue };
         for (outcome, count) in tally.outcomes() {
+            traffic.requests += count;
             match outcome {
                 "answered" => {}
                 "pass" => traffic.passes += count,
                 _ => traffic.lookups += count,
             }
         }
-        if traffic.lookups + traffic.fetches > 0 {
+        traffic.errors = tally.class(5);
+        if traffic.requests + traffic.fetches > 0 {
             seen.traffic.insert(service.name.to_string(), traffic);
         }
     }

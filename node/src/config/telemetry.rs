@@ -132,8 +132,9 @@ fn alerts(root: &Section<'_, '_>) -> Option<alerts::Settings> {
     let thresholds = Thresholds {
         for_ms: section.millis("for_ms", 30_000),
         hit_ratio_min_percent: section.percent("hit_ratio_min_percent", 50),
-        hit_ratio_window_ms: section.millis("hit_ratio_window_ms", 300_000),
-        hit_ratio_requests_min: section.number("hit_ratio_requests_min", 1..u64::MAX, 100),
+        errors_max_percent: section.percent("errors_max_percent", 5),
+        window_ms: section.millis("window_ms", 300_000),
+        requests_min: section.number("requests_min", 1..u64::MAX, 100),
     };
     section.close();
     Some(alerts::Settings { endpoint: endpoint?, interval, thresholds })

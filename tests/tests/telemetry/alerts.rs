@@ -74,9 +74,9 @@ async fn a_mesh_alerts_once_though_its_evaluator_dies() {
 }
 
 #[tokio::test]
-async fn misses_and_an_open_circuit_raise_alerts() {
+async fn misses_errors_and_an_open_circuit_raise_alerts() {
     let (origin, webhook) = (origin().await, receiver(200).await);
-    let toml = settings(&webhook) + "hit_ratio_requests_min = 10\n";
+    let toml = settings(&webhook) + "requests_min = 10\nerrors_max_percent = 20\n";
     let node = Node::builder().origin(origin.url()).toml(toml).start().await;
     let mut number = 0;
     let mut load = async |step: usize, name: &str, count: usize| {
@@ -90,9 +90,11 @@ async fn misses_and_an_open_circuit_raise_alerts() {
     load(1, "HitRatioLow", 1).await;
     load(0, "HitRatioLow", 2).await;
     fired_and_was_resolved_once(&webhook, "HitRatioLow").await;
+    assert!(alerts(&webhook, "ErrorRateHigh").is_empty());
     let address = origin.address();
     origin.stop().await;
     load(1, "OriginDown", 1).await;
+    load(1, "ErrorRateHigh", 1).await;
     let _origin = TestOrigin::start_at(address, |_| Reply::new(200)).await;
     load(1, "OriginDown", 2).await;
     fired_and_was_resolved_once(&webhook, "OriginDown").await;

@@ -48,6 +48,10 @@ pub struct OriginState {
 /// Requests of one service.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Traffic {
+    /// All requests of clients.
+    pub requests: u64,
+    /// Those that got a 5xx.
+    pub errors: u64,
     /// Requests of clients that were looked up in the cache.
     pub lookups: u64,
     /// Requests of clients that went past it.

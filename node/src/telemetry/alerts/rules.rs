@@ -10,7 +10,8 @@ use starling_proto::{
 use super::{History, Observation, OriginId, OriginState, Traffic, history::Labels, observation::ITEMS_MAX};
 
 const HIT_RATIO_LOW: &str = "HitRatioLow";
-/// The window of the hit ratio moves in this many steps.
+const ERROR_RATE_HIGH: &str = "ErrorRateHigh";
+/// The window of the ratios moves in this many steps.
 const WINDOW_STEPS: u64 = 30;
 
 /// When alerts fire.
@@ -20,10 +21,12 @@ pub struct Thresholds {
     pub for_ms: u64,
     /// A service with a lower hit ratio has a problem.
     pub hit_ratio_min_percent: u64,
-    /// The time over which the ratio is taken.
-    pub hit_ratio_window_ms: u64,
-    /// Fewer requests in that time are not judged.
-    pub hit_ratio_requests_min: u64,
+    /// A service with a higher share of 5xx responses has a problem.
+    pub errors_max_percent: u64,
+    /// The time over which both ratios are taken.
+    pub window_ms: u64,
+    /// Fewer requests in that time are not judged. It is at least 1.
+    pub requests_min: u64,
 }
 
 /// One node in one round.
@@ -84,7 +87,7 @@ impl<Id: Ord + Copy> Rules<Id> {
     }
 
     fn take_in(&mut self, inputs: Vec<Input<Id>>, limits: &Thresholds, now_ms: u64) {
-        let window_ms = limits.hit_ratio_window_ms;
+        let window_ms = limits.window_ms;
         self.window.retain(|(start_ms, _)| now_ms.abs_diff(*start_ms) < window_ms);
         if self
             .window
@@ -100,7 +103,9 @@ impl<Id: Ord + Copy> Rules<Id> {
             if let (Some(last), Some(now)) = (&last, &input.observation) {
                 for (service, now) in &now.traffic {
                     let last = last.traffic.get(service).copied().unwrap_or_default();
-                    step.entry(service.clone()).or_default().add(now.since(last));
+                    // A counter falls at a restart, or when origins change: that round adds nothing.
+                    let sum = step.entry(service.clone()).or_default();
+                    *sum = sum.combine(now.combine(last, u64::saturating_sub), u64::saturating_add);
                 }
             }
             input.observation = input.observation.or(last);
@@ -109,21 +114,21 @@ impl<Id: Ord + Copy> Rules<Id> {
     }
 
     fn apply(&mut self, limits: &Thresholds, history: &mut History, now_ms: u64) {
+        let ratios = self.ratios(limits);
         let mut problems: BTreeMap<Labels, String> = self
             .origins()
             .into_iter()
             .chain(self.certificates())
             .chain(self.purges())
-            .chain(self.hit_ratios(limits))
+            .chain(ratios.iter().filter_map(|(labels, problem)| Some((labels.clone(), problem.clone()?))))
             .collect();
         let firing: BTreeSet<Labels> = history.firing().map(|alert| alert.labels.clone()).collect();
         // A new evaluator cannot tell that a ratio has recovered before it has seen a whole window.
-        let is_early =
-            self.began_ms.is_some_and(|began_ms| now_ms.abs_diff(began_ms) < limits.hit_ratio_window_ms);
-        let traffic = self.traffic(limits);
+        let is_early = self.began_ms.is_some_and(|began_ms| now_ms.abs_diff(began_ms) < limits.window_ms);
         let is_unknown = |labels: &Labels| {
-            let is_ratio = labels.get("alertname").is_some_and(|name| name == HIT_RATIO_LOW);
-            is_early && is_ratio && labels.get("service").is_some_and(|name| !traffic.contains_key(name))
+            let is_ratio =
+                labels.get("alertname").is_some_and(|name| name == HIT_RATIO_LOW || name == ERROR_RATE_HIGH);
+            is_early && is_ratio && !ratios.contains_key(labels)
         };
         let begun = problems.keys().filter(|labels| !firing.contains(*labels));
         let ended = firing.iter().filter(|labels| !problems.contains_key(*labels) && !is_unknown(labels));
@@ -192,42 +197,47 @@ impl<Id: Ord + Copy> Rules<Id> {
         })
     }
 
-    /// A request is a hit if it cost the origin nothing, whichever node had the object.
-    fn hit_ratios(&self, limits: &Thresholds) -> impl Iterator<Item = (Labels, String)> {
-        let least = limits.hit_ratio_min_percent;
-        self.traffic(limits).into_iter().filter_map(move |(service, Traffic { lookups, passes, fetches })| {
-            let percent = (100 * lookups.saturating_sub(fetches.saturating_sub(passes))).checked_div(lookups)?;
-            let summary = format!("The hit ratio of the service {service} is {percent} % of {lookups} requests, below {least} %.");
-            (percent < least).then(|| (labels(HIT_RATIO_LOW, &[("service", &service)]), summary))
-        })
-    }
-
-    /// The window's traffic of the services that have enough of it.
-    fn traffic(&self, limits: &Thresholds) -> BTreeMap<String, Traffic> {
-        let mut sums: BTreeMap<String, Traffic> = BTreeMap::new();
+    /// The ratios that have enough requests to be judged, each with its problem, if it has one.
+    fn ratios(&self, limits: &Thresholds) -> BTreeMap<Labels, Option<String>> {
+        let mut sums: BTreeMap<&str, Traffic> = BTreeMap::new();
         for (service, traffic) in self.window.iter().flat_map(|(_, step)| step) {
-            sums.entry(service.clone()).or_default().add(*traffic);
+            let sum = sums.entry(service).or_default();
+            *sum = sum.combine(*traffic, u64::saturating_add);
         }
-        sums.retain(|_, sum| sum.lookups >= limits.hit_ratio_requests_min);
-        sums
+        let (least, most) = (limits.hit_ratio_min_percent, limits.errors_max_percent);
+        let mut ratios = BTreeMap::new();
+        for (service, Traffic { requests, errors, lookups, passes, fetches }) in sums {
+            if lookups >= limits.requests_min {
+                // A request is a hit if it cost the origin nothing, whichever node had the object.
+                let percent = 100 * lookups.saturating_sub(fetches.saturating_sub(passes)) / lookups;
+                let summary = format!(
+                    "The hit ratio of the service {service} is {percent} % of {lookups} requests, below {least} %."
+                );
+                ratios.insert(
+                    labels(HIT_RATIO_LOW, &[("service", service)]),
+                    (percent < least).then_some(summary),
+                );
+            }
+            if requests >= limits.requests_min {
+                let is_high = 100 * errors.min(requests) > most * requests;
+                let summary =
+                    format!("The service {service} answered {errors} of {requests} requests with a 5xx.");
+                ratios.insert(labels(ERROR_RATE_HIGH, &[("service", service)]), is_high.then_some(summary));
+            }
+        }
+        ratios
     }
 }
 
 impl Traffic {
-    /// A counter that fell has begun anew.
-    fn since(self, last: Self) -> Self {
-        let grown = |now: u64, last| now.checked_sub(last).unwrap_or(now);
+    fn combine(self, other: Self, by: fn(u64, u64) -> u64) -> Self {
         Self {
-            lookups: grown(self.lookups, last.lookups),
-            passes: grown(self.passes, last.passes),
-            fetches: grown(self.fetches, last.fetches),
+            requests: by(self.requests, other.requests),
+            errors: by(self.errors, other.errors),
+            lookups: by(self.lookups, other.lookups),
+            passes: by(self.passes, other.passes),
+            fetches: by(self.fetches, other.fetches),
         }
-    }
-
-    fn add(&mut self, more: Self) {
-        self.lookups += more.lookups;
-        self.passes += more.passes;
-        self.fetches += more.fetches;
     }
 }
 

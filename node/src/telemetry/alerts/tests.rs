@@ -23,8 +23,9 @@ impl Mesh {
         let limits = Thresholds {
             for_ms: 2_000,
             hit_ratio_min_percent: 50,
-            hit_ratio_window_ms: 10_000,
-            hit_ratio_requests_min: 100,
+            errors_max_percent: 5,
+            window_ms: 10_000,
+            requests_min: 100,
         };
         for _ in 0..count {
             before_each(&mut self.nodes);
@@ -83,8 +84,12 @@ fn the_hit_ratio_is_that_of_the_mesh_and_outlasts_its_evaluator() {
     let traffic = |misses: u64| {
         move |[edge, shield]: &mut [Observation; 2]| {
             let edge = edge.traffic.entry("shop".to_owned()).or_default();
-            *edge =
-                Traffic { lookups: edge.lookups + 20, passes: edge.passes + 50, fetches: edge.fetches + 50 };
+            *edge = Traffic {
+                lookups: edge.lookups + 20,
+                passes: edge.passes + 50,
+                fetches: edge.fetches + 50,
+                ..*edge
+            };
             shield.traffic.entry("shop".to_owned()).or_default().fetches += misses;
         }
     };
