@@ -101,8 +101,13 @@ async fn create(State(room): State<Room>, request: Request<Body>) -> Answer {
         IssueError::Record(error) => error.into(),
     })?;
     tracing::info!(token = new.name, by = permit.holder, ?scopes, "a token was issued");
-    let can_sign = issued.get(&new.name).map(|token| token.secret.is_some());
-    let change = TokenChange { token: Some(token), can_sign, ..applied(&room, new.name, id).await };
+    let change = applied(&room, new.name, id).await;
+    let hash = blake3::hash(token.as_bytes());
+    let Some(valid) = issued.get(&change.name).filter(|valid| valid.hash == hash) else {
+        let message = "another request created or revoked a token of this name at the same time";
+        return Err(ApiError::new(StatusCode::CONFLICT, "exists", message));
+    };
+    let change = TokenChange { token: Some(token), can_sign: Some(valid.secret.is_some()), ..change };
     Ok((StatusCode::CREATED, [(header::CACHE_CONTROL, "no-store")], Json(change)).into_response())
 }
 
