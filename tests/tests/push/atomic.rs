@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use futures_util::future::join_all;
+use futures_util::{StreamExt, future::join_all, stream};
 use serde_json::json;
 use starling_tests::{Reply, TestOrigin, long_mode};
 
@@ -49,7 +49,7 @@ async fn no_client_sees_two_releases_mixed_after_the_acknowledgement() {
             let [page, script] = browse(nodes[at], nodes[other], turn % HOT).await;
             assert!(page.min(script) >= least, "page {page} and script {script} after release {least}");
             assert!(at != other || script >= page, "one node went back from {page} to {script}");
-            tokio::time::sleep(std::time::Duration::from_millis(5 * nodes.len() as u64)).await;
+            tokio::time::sleep(std::time::Duration::from_millis(if long_mode() { 400 } else { 15 })).await;
         }
     }));
     let releases = async {
@@ -59,10 +59,13 @@ async fn no_client_sees_two_releases_mixed_after_the_acknowledgement() {
             }
             push(mesh.node(at), &[path(&site(pairs, changed, version))]).await;
             acknowledged.set(version);
-            for pair in 0..changed {
-                let at = |step: usize| nodes[(pair + step) % nodes.len()];
-                assert_eq!(browse(at(0), at(1), pair).await, [version; 2], "pair {pair}");
-            }
+            println!("release {version} is acknowledged after {} visits", visits.get());
+            stream::iter(0..changed)
+                .for_each_concurrent(8, async |pair| {
+                    let at = |step: usize| nodes[(pair + step) % nodes.len()];
+                    assert_eq!(browse(at(0), at(1), pair).await, [version; 2], "pair {pair}");
+                })
+                .await;
         }
         is_over.set(true);
     };

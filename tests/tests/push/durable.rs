@@ -199,3 +199,35 @@ async fn a_node_that_cannot_apply_a_release_serves_the_old_one_whole() {
         (0..PAIRS).map(async |pair| [browse(leader, leader, pair).await, browse(node, node, pair).await]);
     assert_eq!(join_all(pairs).await, [[[2, 2], [1, 1]]; PAIRS]);
 }
+
+#[tokio::test]
+async fn a_node_that_joins_after_the_log_was_compacted_serves_and_changes_the_bucket() {
+    if !long_mode() {
+        return println!("skipped: it needs STARLING_LONG=1");
+    }
+    let mut mesh = Mesh::builder().patient().toml(SITE).pop("eu", "lon", 1).start().await;
+    mesh.led("eu", 1).await;
+    let first = mesh.node("lon-1");
+    put_files(first, 5).await;
+    // It is longer than two shards of the cache.
+    let film = content(9, 130 << 20);
+    put(first, "/film", film.clone()).await.expect_status(200);
+    // A snapshot is taken every 4,000 entries, and the log keeps 4,000 before it.
+    join_all((0..20).map(async |_| {
+        for _ in 0..420 {
+            first
+                .purge(serde_json::json!({ "tags": ["other"], "wait": "committed", "timeout_ms": 30_000 }))
+                .await;
+        }
+    }))
+    .await;
+    mesh.restart("lon-1").await;
+    mesh.join("lon-2", "eu", "lon", "lon-1").await;
+    mesh.settled().await;
+    mesh.level().await;
+    let joiner = mesh.node("lon-2");
+    has_files(joiner, 5).await;
+    assert!(visit(joiner, "/film").await.body == film);
+    assert_eq!(json_of(&put(joiner, "/film", "new").await.expect_status(200))["copies"], 2);
+    assert_eq!(visit(mesh.node("lon-1"), "/film").await.text(), "new");
+}

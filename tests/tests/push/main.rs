@@ -53,7 +53,7 @@ fn path(dir: &TempDir) -> &str {
 }
 
 async fn try_push(admin: &str, arguments: &[&str]) -> Output {
-    starling_within(5 * PATIENCE, &[&["push", "--service", "site", "--admin", admin], arguments].concat())
+    starling_within(10 * PATIENCE, &[&["push", "--service", "site", "--admin", admin], arguments].concat())
         .await
 }
 

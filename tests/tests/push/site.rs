@@ -125,3 +125,20 @@ async fn the_origin_answers_for_what_the_bucket_does_not_have() {
     assert!(!visit(&node, "/b/").await.is_hit());
     assert_eq!(node.send(Request::new("POST", "/b/").body("form")).await.text(), "origin");
 }
+
+#[tokio::test]
+async fn requests_that_bypass_the_cache_get_conditions_and_ranges_from_the_bucket() {
+    let node = lone_node("bypass = [{ path_prefix = \"/\" }]\n").await;
+    let etag = put(&node, "/a", "abcdef").await.expect_status(200).joined("etag");
+    let mut connection = node.connect().await;
+    let part = || Request::get("/a").header("range", "bytes=1-2");
+    for (request, status, body) in [
+        (Request::new("HEAD", "/a"), 200, ""),
+        (Request::get("/a").header("if-none-match", &etag), 304, ""),
+        (Request::get("/a").header("if-match", "\"other\""), 412, "Precondition Failed\n"),
+        (part().header("if-range", &etag), 206, "bc"),
+        (part().header("if-range", "\"other\""), 200, "abcdef"),
+    ] {
+        assert_eq!(connection.send(&request).await.unwrap().expect_status(status).text(), body);
+    }
+}
