@@ -180,6 +180,7 @@ impl Bucket {
     }
 
     async fn commit_batch(&self, batch: &[Waiting], deadline: Instant) -> Result<Vec<Outcome>, BucketError> {
+        self.reconcile_if_alone().await?;
         loop {
             let old = self.head()?.unwrap_or_else(|| Head::new(&self.me().region));
             let mut draft = Draft { bucket: self, head: old.clone(), edits: BTreeMap::new() };
@@ -204,6 +205,9 @@ impl Bucket {
             let id = self.shared.parts.host.commit(change, deadline).await?;
             match self.head().ok().flatten().and_then(|now| now.descends_from(head.generation, commit)) {
                 Some(true) => {
+                    self.reconcile_if_alone()
+                        .await
+                        .map_err(|error| BucketError::Unknown(error.to_string()))?;
                     let committed = |release: Option<u64>| Committed {
                         id: id.clone(),
                         release: release.unwrap_or(head.current),

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     BLOCK_BYTES, BlockId, Bucket, BucketError,
-    block::{Block, Budget, Buffer, Kind},
+    block::{Block, Buffer, Kind, SMALL_BYTES_MAX},
     codec,
     replicas::COPYING_MAX,
 };
@@ -24,6 +24,9 @@ use super::{
 const BLOCKS_MAX: usize = 65_536;
 const FILE_BYTES_MAX: u64 = BLOCKS_MAX as u64 * BLOCK_BYTES as u64;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// A client that trickles must not hold a buffer for longer.
+const FILL_TIMEOUT: Duration = Duration::from_secs(600);
+const BUFFER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A body that is read from a bucket.
 pub type ByteStream = BoxStream<'static, Result<Bytes, BucketError>>;
@@ -84,7 +87,7 @@ impl Bucket {
         body: impl Stream<Item = Result<Bytes, E>> + Send,
     ) -> Result<(), BucketError> {
         self.create().await?;
-        let block = self.shared.buffers.buffer(id.bytes()).await.receive(id, watched(body)).await?;
+        let block = in_time(self.upload_buffer(id.bytes()).await?.receive(id, watched(body))).await?;
         self.store(block, Kind::Data).await.map(drop)
     }
 
@@ -138,7 +141,7 @@ impl Bucket {
         }
         self.create().await?;
         let buffers = stream::try_unfold(splitter, |mut splitter| async {
-            Ok(splitter.next(&self.shared.buffers).await?.map(|buffer| (buffer, splitter)))
+            Ok(in_time(splitter.next(self)).await?.map(|buffer| (buffer, splitter)))
         });
         let stored = buffers.map_ok(|buffer| async { self.store(buffer.seal().await?, Kind::Data).await });
         let mut stored = stored.try_buffered(COPYING_MAX).boxed();
@@ -168,6 +171,15 @@ impl Bucket {
         self.assemble(&blocks.into_inner()).await
     }
 
+    async fn upload_buffer(&self, bytes: u64) -> Result<Buffer, BucketError> {
+        let budget =
+            if bytes <= SMALL_BYTES_MAX as u64 { &self.shared.small_buffers } else { &self.shared.buffers };
+        let buffer = tokio::time::timeout(BUFFER_TIMEOUT, budget.buffer(bytes)).await;
+        buffer.map_err(|_| {
+            BucketError::Unavailable(format!("{} has too many uploads under way", self.me().name))
+        })
+    }
+
     async fn assemble(&self, blocks: &[BlockId]) -> Result<Content, BucketError> {
         let (content, list) = Content::of(blocks)?;
         if let Some(list) = list {
@@ -187,13 +199,13 @@ struct Splitter<'a> {
 }
 
 impl Splitter<'_> {
-    async fn next(&mut self, budget: &Budget) -> Result<Option<Buffer>, BucketError> {
+    async fn next(&mut self, bucket: &Bucket) -> Result<Option<Buffer>, BucketError> {
         match (self.has_more().await?, self.left) {
             (false, None | Some(0)) => return Ok(None),
             (true, None | Some(1..)) => {}
             _ => return Err(BucketError::Body("its length is not the announced one".to_owned())),
         }
-        let mut buffer = budget.buffer(self.left.unwrap_or(u64::MAX)).await;
+        let mut buffer = bucket.upload_buffer(self.left.unwrap_or(u64::MAX)).await?;
         while buffer.room() > 0 && self.has_more().await? {
             buffer.fill(&mut self.rest);
         }
@@ -221,6 +233,11 @@ fn watched<'a, E: Display>(body: impl Stream<Item = Result<Bytes, E>> + Send + '
         }
     });
     chunks.fuse().boxed()
+}
+
+async fn in_time<T>(filling: impl Future<Output = Result<T, BucketError>>) -> Result<T, BucketError> {
+    let filled = tokio::time::timeout(FILL_TIMEOUT, filling).await;
+    filled.map_err(|_| BucketError::Body(format!("a block took more than {FILL_TIMEOUT:?} to arrive")))?
 }
 
 fn too_large() -> BucketError {

@@ -36,6 +36,8 @@ use crate::metrics::Counter;
 
 /// Ends the name of a bucket's directory: the version of the layout.
 const SUFFIX: &str = ".v1";
+/// The copy of the head, in a bucket's directory.
+const HEAD: &str = "head";
 /// Holds blocks while they are written.
 const INCOMING: &str = "incoming";
 /// Data blocks leave this much of the file system free for the logs; index blocks leave half of it.
@@ -142,6 +144,27 @@ impl Disk {
         }))
     }
 
+    /// It is empty if there is none.
+    pub async fn saved_head(&self, bucket: &str) -> io::Result<Vec<u8>> {
+        let path = self.0.dir(bucket).join(HEAD);
+        match self.0.reads.run(move || fs::read(path)).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+            read => read,
+        }
+    }
+
+    pub async fn save_head(&self, bucket: &str, text: String) -> io::Result<()> {
+        let dir = self.0.dir(bucket);
+        self.modify(move |_| {
+            let new = dir.join(HEAD).with_extension("new");
+            fs::create_dir_all(&dir)?;
+            write_synced(&new, text.as_bytes())?;
+            fs::rename(new, dir.join(HEAD))?;
+            sync(&dir)
+        })
+        .await
+    }
+
     pub async fn list(&self, bucket: &Arc<str>) -> io::Result<Vec<BlockId>> {
         let dir = self.0.dir(bucket);
         let mut ids = Vec::new();
@@ -212,7 +235,9 @@ impl Inner {
     fn confirm(&self, bucket: &Arc<str>, id: &BlockId) -> bool {
         let mut unneeded = self.lock(id);
         unneeded.remove(&(Arc::clone(bucket), *id));
-        fs::metadata(self.path(bucket, id)).is_ok_and(|found| found.len() == id.bytes())
+        File::open(self.path(bucket, id))
+            .and_then(|file| file.metadata())
+            .is_ok_and(|found| found.len() == id.bytes())
     }
 
     fn wants(&self, bucket: &Arc<str>, id: &BlockId, kind: Kind) -> io::Result<bool> {
@@ -293,7 +318,11 @@ impl Inner {
         let path = self.path(bucket, id);
         let intact = || -> io::Result<Option<File>> {
             let file = File::open(&path)?;
-            let hash = blake3::Hasher::new().update_reader(&file)?.finalize();
+            let hash = match blake3::Hasher::new().update_reader(&file) {
+                // A bad sector is damage. Other errors say nothing about the block.
+                Err(error) if error.raw_os_error() == Some(nix::libc::EIO) => return Ok(None),
+                hasher => hasher?.finalize(),
+            };
             Ok((hash == id.hash).then_some(file))
         };
         if let Some(file) = intact()? {

@@ -21,6 +21,9 @@ const MOVE_GENERATIONS: u64 = 1 << 24;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Head {
     format: u32,
+    /// Random. It tells apart buckets of one name that were created independently.
+    #[serde(default)]
+    history: u64,
     pub generation: u64,
     /// The region whose log orders the writes.
     pub home: String,
@@ -54,7 +57,7 @@ pub(super) enum Space {
 
 impl Head {
     pub fn new(home: &str) -> Self {
-        Self { format: FORMAT, home: home.to_owned(), ..Self::default() }
+        Self { format: FORMAT, history: rand::random(), home: home.to_owned(), ..Self::default() }
     }
 
     pub fn of(catalog: &Catalog, bucket: &str) -> Result<Option<Self>, BucketError> {
@@ -78,13 +81,26 @@ impl Head {
         self.generation += 1;
         self.commits.insert(0, commit);
         self.commits.truncate(COMMITS_KEPT);
+        self.record(bucket)
+    }
+
+    /// Whether this is a later head of the same bucket.
+    pub fn follows(&self, earlier: &Self) -> bool {
+        self.history == earlier.history && self.generation > earlier.generation
+    }
+
+    pub fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("plain data is JSON")
+    }
+
+    pub fn record(&self, bucket: &str) -> Record {
         // If two regions ever write the same generation, all nodes still choose the same head.
         let node = NodeId::from_bytes(blake3::hash(self.home.as_bytes()).into());
         Record {
             kind: KIND.to_owned(),
             key: bucket.to_owned(),
             at: Hlc { ms: self.generation, count: 0, node },
-            value: Some(serde_json::to_string(self).expect("plain data is JSON")),
+            value: Some(self.to_json()),
         }
     }
 

@@ -18,9 +18,11 @@
 //! | `placement`, `replicas` | which nodes hold a block, and how it gets there |
 //! | `rpc` | requests between nodes |
 //! | `disk` | the blocks of this node |
+//! | `backup` | the copy of the head beside them |
 //! | `repair` | re-replication and garbage collection |
 //! | `site`, `rules` | a bucket as a web site; `_redirects` and `_headers` |
 
+mod backup;
 mod block;
 mod codec;
 mod commit;
@@ -121,6 +123,10 @@ struct Shared {
     pages: tree::PageCache,
     rules: site::RuleCache,
     buffers: block::Budget,
+    /// For small uploads, which must not wait behind slow films.
+    small_buffers: block::Budget,
+    /// Held while the copy of a head is compared and written.
+    backups: tokio::sync::Mutex<()>,
     transfers: rpc::Transfers,
     queues: commit::Queues,
     counters: repair::Counters,
@@ -136,6 +142,8 @@ impl Buckets {
             pages: tree::PageCache::default(),
             rules: site::RuleCache::default(),
             buffers: block::Budget::of_blocks(32),
+            small_buffers: block::Budget::of_blocks(4),
+            backups: tokio::sync::Mutex::default(),
             transfers: rpc::Transfers::default(),
             queues: commit::Queues::default(),
             counters: repair::Counters::default(),

@@ -101,6 +101,11 @@ impl Buckets {
 
     async fn maintain(self) {
         let parts = &self.0.parts;
+        for name in self.names() {
+            if let Err(error) = async { self.open(&name)?.reconcile_if_alone().await }.await {
+                tracing::error!(bucket = name, %error, "the head was not checked against its copy");
+            }
+        }
         let pause_max = PAUSE_MAX.min(parts.settings.gc_grace / 2);
         let (mut passes, mut members) = (HashMap::<String, Pass>::new(), Topology::default());
         loop {
@@ -164,6 +169,7 @@ impl Bucket {
     /// One pass. It returns the number of this node's blocks that still have too few copies.
     pub(super) async fn repair(&self) -> Result<u64, BucketError> {
         let (parts, disk) = (&self.shared.parts, &self.shared.disk);
+        let reconciled = self.reconcile_backup().await;
         // The fence is checked first: it proves that the head which is read after it is recent.
         let (as_of, is_fenced) = (Instant::now(), parts.trust.is_fenced(parts.clock.up_ms()));
         let Some(head) = self.head()? else { return Ok(0) };
@@ -180,7 +186,7 @@ impl Bucket {
                 .and(async { self.store_at(parts.me.id, &self.load(*id).await?, Kind::Index).await }.await);
         }
         let short = if parts.mesh.is_some() { self.replicate(&mut data).await } else { 0 };
-        error.map_or(Ok(()), Err)?;
+        error.map_or(reconciled, Err)?;
         if is_recent {
             for ids in listed.chunks(STEP) {
                 let needed = ids.iter().map(|id| (*id, index.contains(id) || data.contains(id))).collect();

@@ -99,8 +99,8 @@ pub(super) async fn run(options: PushOptions) -> Result<u8, ClientError> {
         show::print(&answer, json, show::released);
         answer
     } else if let Some(release) = options.rollback {
-        let answer =
-            client.post(&format!("{base}/rollback"), &json!({ "release": release }), TIMEOUT).await?;
+        let answer = client.post(&format!("{base}/rollback"), &json!({ "release": release }), TIMEOUT).await;
+        let answer = answer.map_err(|error| if error.leaves_open() { unknown(&error) } else { error })?;
         show::print(&answer, json, show::rolled_back);
         answer
     } else {
@@ -138,12 +138,7 @@ impl Remote {
             released.inspect_err(|error| may_be_released |= error.leaves_open() && !options.dry_run)
         });
         let mut answer = answer.await.map_err(|error| match may_be_released {
-            true => ClientError::Refused {
-                status: StatusCode::GATEWAY_TIMEOUT,
-                code: "unknown".to_owned(),
-                message: format!("{error}; the release may have been committed: see --list, or push again"),
-                field: None,
-            },
+            true => unknown(&error),
             false => error,
         })?;
         if let Some(fields) = answer.as_object_mut() {
@@ -215,6 +210,17 @@ async fn retrying<T>(
             }
             outcome => return outcome,
         }
+    }
+}
+
+/// An error after which the change may be committed all the same.
+fn unknown(error: &ClientError) -> ClientError {
+    let message = format!("{error}; it may have been committed: --list shows the current release");
+    ClientError::Refused {
+        status: StatusCode::GATEWAY_TIMEOUT,
+        code: "unknown".to_owned(),
+        message,
+        field: None,
     }
 }
 

@@ -231,3 +231,14 @@ async fn a_node_that_joins_after_the_log_was_compacted_serves_and_changes_the_bu
     assert_eq!(json_of(&put(joiner, "/film", "new").await.expect_status(200))["copies"], 2);
     assert_eq!(visit(mesh.node("lon-1"), "/film").await.text(), "new");
 }
+
+#[tokio::test]
+async fn a_lone_node_that_lost_the_index_of_its_cache_keeps_its_bucket() {
+    let mut node = lone_node("").await;
+    put_files(&node, 3).await;
+    node.kill9().await;
+    fs::remove_dir_all(node.data().join("index")).unwrap();
+    node.restart().await;
+    put(&node, "/new", "new").await.expect_status(200);
+    has_files(&node, 3).await;
+}
