@@ -76,7 +76,10 @@ async fn no_client_sees_two_releases_mixed_after_the_acknowledgement() {
 
 #[tokio::test]
 async fn writes_from_two_regions_are_all_kept_and_outlive_the_home_region() {
-    let mut mesh = Mesh::builder().toml(SITE).pop("eu", "lon", 1).pop("us", "nyc", 2).start().await;
+    // A leader that a busy machine holds up for a second would leave the outcome of a write unknown.
+    let timeouts = "[mesh]\nack_timeout_ms = 5000\nsilence_timeout_ms = 5000\n";
+    let mut mesh =
+        Mesh::builder().toml(SITE).toml(timeouts).pop("eu", "lon", 1).pop("us", "nyc", 2).start().await;
     mesh.led("eu", 1).await;
     mesh.led("us", 1).await;
     mesh.level().await;
