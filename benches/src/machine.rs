@@ -43,22 +43,25 @@ pub struct Programs {
     pub wrk: PathBuf,
 }
 
+/// The node's binary: `STARLING_BIN`, or the one beside this program.
+pub fn starling() -> Result<PathBuf> {
+    let starling = match std::env::var_os("STARLING_BIN") {
+        Some(path) => PathBuf::from(path),
+        None => std::env::current_exe()?.with_file_name("starling"),
+    };
+    if !starling.is_file() {
+        bail!("there is no {}: cargo build --release -p starling, or set STARLING_BIN", starling.display());
+    }
+    Ok(starling)
+}
+
 impl Programs {
     /// Finds all of them, or tells what is missing and how to get it. Installs nothing.
     pub fn find() -> Result<Self> {
         for tool in ["taskset", "setpriv", "kill"] {
             which(tool).with_context(|| format!("needs `{tool}`: apt-get install util-linux procps"))?;
         }
-        let starling = match std::env::var_os("STARLING_BIN") {
-            Some(path) => PathBuf::from(path),
-            None => std::env::current_exe()?.with_file_name("starling"),
-        };
-        if !starling.is_file() {
-            bail!(
-                "there is no {}: cargo build --release -p starling, or set STARLING_BIN",
-                starling.display()
-            );
-        }
+        let starling = starling()?;
         let found = [which("nginx"), which("haproxy"), which("varnishd"), which("wrk")];
         let [Some(nginx), Some(haproxy), Some(varnishd), Some(wrk)] = found else {
             let packages =

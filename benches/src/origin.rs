@@ -57,6 +57,11 @@ impl Behind {
         self.origin.stats().requests
     }
 
+    /// How many bytes of bodies it has sent.
+    pub fn body_bytes(&self) -> u64 {
+        self.origin.stats().body_bytes
+    }
+
     /// An error once somebody wants this to end; asked between the steps, so that all is put away in order.
     pub fn go_on(&self) -> Result<()> {
         anyhow::ensure!(!self.interrupted.load(Ordering::Relaxed), "interrupted");

@@ -30,6 +30,7 @@ mod spread;
 #[cfg(test)]
 mod tests;
 mod vitals;
+mod warm;
 mod watchdog;
 
 use std::{

@@ -21,6 +21,7 @@ use anyhow::{Context, Result};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 
 pub use self::nginx::is_root;
+pub use self::starling::listening;
 use crate::{
     client,
     machine::{Cores, Programs},

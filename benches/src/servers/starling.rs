@@ -57,7 +57,7 @@ origins = ["http://{origin}"]
 }
 
 /// The address in the line `listening KIND=ADDRESS`.
-fn listening(said: &str, kind: &str) -> Option<SocketAddr> {
+pub fn listening(said: &str, kind: &str) -> Option<SocketAddr> {
     let address =
         said.lines().find_map(|line| line.strip_prefix("listening ")?.strip_prefix(kind)?.strip_prefix('='));
     address?.parse().ok()

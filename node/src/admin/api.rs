@@ -121,6 +121,27 @@ pub struct WarmResult {
     pub error: Option<String>,
 }
 
+impl WarmResult {
+    /// Whether a whole response came that is no error.
+    pub fn is_success(&self) -> bool {
+        self.error.is_none() && self.status.is_some_and(|status| status < 400)
+    }
+
+    /// Whether a node already had the body.
+    pub fn was_cached(&self) -> bool {
+        self.cache_says(["hit", "fwd-status=304"])
+    }
+
+    /// Whether a node has the body now.
+    pub fn is_stored(&self) -> bool {
+        self.was_cached() || self.cache_says(["stored", "collapsed"])
+    }
+
+    fn cache_says(&self, words: [&str; 2]) -> bool {
+        self.cache.split([';', ',']).any(|word| words.contains(&word.trim()))
+    }
+}
+
 /// Answer of `GET /v1/status`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct StatusReport {

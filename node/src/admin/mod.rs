@@ -26,7 +26,7 @@ mod views;
 
 use std::{
     io,
-    net::{SocketAddr, TcpListener as StdListener},
+    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener as StdListener},
     sync::Arc,
     time::Duration,
 };
@@ -56,6 +56,7 @@ pub use api::{
 };
 pub use certificates::{CertificateSet, CertificateSource, CertificateStatus, Certificates};
 pub use mesh::{PeerState, PeerStatus, PeersReport, RingNode, RingReport};
+pub use purge::names::target_url;
 pub use services::{CheckService, ServiceSet, ServiceSource, ServiceStatus};
 pub use tokens::{TokenChange, TokenStatus};
 pub use views::ServiceViews;
@@ -69,6 +70,11 @@ use crate::{
 
 /// What it may take until a region's group has let go of a member.
 pub const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The longest that a request to warm URLs may take. One of them may be a film.
+pub const WARM_TIMEOUT: Duration = Duration::from_secs(3600);
+/// The client address of the requests that warm the cache, as the access log shows it.
+pub const WARM_PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 /// What an operator may set.
 #[derive(Clone, Debug)]

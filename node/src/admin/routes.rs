@@ -40,7 +40,6 @@ const WARM_URLS_MAX: usize = 1000;
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// What it may take to read the files of many services and certificates.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
-const WARM_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Method and path of everything but the fallback and the services; the test of `openapi.json` reads this list.
 pub(super) const ROUTES: [(&str, &str); 17] = [
@@ -285,7 +284,7 @@ async fn warm(State(room): State<Room>, request: Request<Body>) -> Answer {
             purge::names::target_url(url).map_err(|why| ApiError::field(format!("urls[{number}]"), why))
         })
         .collect::<Result<_, _>>()?;
-    let results = room.ask(WARM_TIMEOUT, |reply| Command::Warm { urls, reply }).await?;
+    let results = room.ask(super::WARM_TIMEOUT, |reply| Command::Warm { urls, reply }).await?;
     Ok(Json(serde_json::json!({ "results": results })).into_response())
 }
 

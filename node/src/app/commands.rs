@@ -1,34 +1,20 @@
 //! What the admin API asks the node to do.
 
-use std::{
-    net::{Ipv4Addr, SocketAddr},
-    sync::Arc,
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
-use futures_util::{StreamExt, stream};
-use http::{HeaderMap, Method, Version};
-use http_body_util::{BodyExt, Empty};
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    sync::{mpsc, watch},
     task::JoinSet,
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{purging::Purging, reload::Reload, routing, services::Setter};
+use super::{purging::Purging, reload::Reload, routing, services::Setter, warm::warm};
 use crate::{
-    admin::{Command, CommandError, REMOVE_TIMEOUT, TargetUrl, WarmResult},
+    admin::{Command, CommandError, REMOVE_TIMEOUT},
     anycast::Routes,
-    edge::{
-        Edge,
-        door::{ClientHead, ClientRequest, Handler, Scheme, Wishes},
-    },
+    edge::Edge,
     region::Group,
 };
-
-/// URLs that one `warm` fetches at a time.
-const WARM_AT_A_TIME: usize = 8;
 
 /// Commands under way; more wait in their channel, and what finds no place there is refused.
 const COMMANDS_MAX: usize = 1_024;
@@ -114,54 +100,4 @@ async fn remove(group: Option<Group>, node: &str) -> Result<bool, CommandError> 
     let Some((id, _)) = member else { return Ok(false) };
     group.release(*id, REMOVE_TIMEOUT - WAY).await.map_err(CommandError::Unavailable)?;
     Ok(true)
-}
-
-async fn warm(
-    edge: Edge,
-    urls: Vec<TargetUrl>,
-    reply: oneshot::Sender<Result<Vec<WarmResult>, CommandError>>,
-) {
-    let results = stream::iter(urls).map(|url| warm_one(&edge, url)).buffered(WARM_AT_A_TIME).collect().await;
-    let _ = reply.send(Ok(results));
-}
-
-/// Asks the edge as a client would, and reads the answer to its end.
-async fn warm_one(edge: &Edge, url: TargetUrl) -> WarmResult {
-    let (interim, _) = mpsc::channel(1);
-    let head = ClientHead {
-        method: Method::GET,
-        scheme: if url.scheme == "https" { Scheme::Https } else { Scheme::Http },
-        authority: url.authority,
-        path_and_query: url.path_and_query,
-        version: Version::HTTP_11,
-        headers: HeaderMap::new(),
-        body_bytes: Some(0),
-        peer: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
-        interim,
-        wishes: Wishes::default(),
-    };
-    let body = Empty::<Bytes>::new().map_err(|never| match never {}).boxed_unsync();
-    let mut response = edge.handle(ClientRequest { head, body }).await;
-    let mut body_bytes = 0;
-    let mut failure = None;
-    while let Some(chunk) = response.body.next().await {
-        match chunk {
-            Ok(chunk) => {
-                response.body.sent(chunk.len());
-                body_bytes += chunk.len() as u64;
-            }
-            Err(error) => failure = Some(error.to_string()),
-        }
-    }
-    if failure.is_none() {
-        response.body.finish();
-    }
-    let cache = response.headers.get("cache-status").and_then(|value| value.to_str().ok());
-    WarmResult {
-        url: url.url,
-        status: Some(response.status.as_u16()),
-        cache: cache.unwrap_or_default().to_owned(),
-        body_bytes,
-        error: failure,
-    }
 }

@@ -130,6 +130,11 @@ impl Client {
         self.ask(Method::GET, path, None, timeout).await
     }
 
+    /// Sends a request to another server, with the same trust in certificates.
+    pub fn send_without_token(&self, request: Request<()>) -> hyper_util::client::legacy::ResponseFuture {
+        self.http.request(request.map(|()| Default::default()))
+    }
+
     pub async fn post(&self, path: &str, body: &Value, timeout: Duration) -> Result<Value, ClientError> {
         let body = Body { kind: "application/json", bytes: body.to_string().into() };
         self.ask(Method::POST, path, Some(body), timeout).await

@@ -19,6 +19,7 @@ mod show;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod warm;
 mod watch;
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
@@ -40,6 +41,7 @@ pub use self::{
     routes::{DrainOptions, RoutesOptions, UndrainOptions},
     services::{ServicesCommand, ServicesOptions},
     tokens::{TokensCommand, TokensOptions},
+    warm::WarmOptions,
     watch::WatchOptions,
 };
 use crate::{
@@ -90,7 +92,7 @@ pub enum Command {
     Tokens(TokensOptions),
     /// List the certificates that clients are shown, or give some to all nodes
     Certificates(CertificatesOptions),
-    /// Have a node fetch URLs, so that the first client finds them there
+    /// Fill the cache before clients come: from URLs, lists, sitemaps, buckets, or by popularity in access logs
     Warm(WarmOptions),
     /// Show what a node announces, with the reason for every choice; or tell BIRD or ExaBGP
     Routes(RoutesOptions),
@@ -172,18 +174,6 @@ pub struct RingOptions {
     pub client: ClientOptions,
 }
 
-/// What to warm.
-#[derive(Args, Debug)]
-#[command(after_help = "Example:\n  starling warm https://example.org/ https://example.org/style.css")]
-pub struct WarmOptions {
-    /// What to fetch
-    #[arg(required = true, value_name = "URL")]
-    pub urls: Vec<String>,
-    /// How to reach the node.
-    #[command(flatten)]
-    pub client: ClientOptions,
-}
-
 const DONE: u8 = 0;
 const FAILED: u8 = 1;
 const TIMED_OUT: u8 = 3;
@@ -191,7 +181,6 @@ const TIMED_OUT: u8 = 3;
 const WAY: Duration = Duration::from_secs(10);
 /// Threads that are still at work when a node has ended.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
-const WARM_TIMEOUT: Duration = Duration::from_secs(310);
 
 /// Runs a command to its end.
 ///
@@ -286,12 +275,7 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         Command::Purge(options) => purge::purge(options).await,
         Command::Push(options) => push::run(options).await,
         Command::Receipts(options) => purge::receipts(options).await,
-        Command::Warm(options) => {
-            let body = serde_json::json!({ "urls": options.urls });
-            let answer = Client::new(&options.client)?.post("/v1/warm", &body, WARM_TIMEOUT).await?;
-            show::print(&answer, options.client.json, show::warmed);
-            Ok(if show::all_warm(&answer) { DONE } else { FAILED })
-        }
+        Command::Warm(options) => warm::run(options).await,
         Command::Status(options) => watch::tell(&options, "/v1/status", show::status).await,
         Command::Stats(options) => analytics::stats(options).await,
         Command::Top(options) => analytics::top(options).await,

@@ -24,11 +24,7 @@ pub(super) use self::{
     services::{service, service_set, services},
     tokens::{token_change, tokens},
 };
-use crate::{
-    admin::{StatusReport, WarmResult},
-    config::Config,
-    output::say,
-};
+use crate::{admin::StatusReport, config::Config, output::say};
 
 /// Prints `answer` as JSON, or as `human` tells it.
 pub(super) fn print(answer: &Value, json: bool, human: impl FnOnce(&Value) -> String) {
@@ -38,24 +34,6 @@ pub(super) fn print(answer: &Value, json: bool, human: impl FnOnce(&Value) -> St
 /// An answer of another version of the node is shown as it came.
 fn read<T: serde::de::DeserializeOwned>(answer: &Value, tell: impl FnOnce(T) -> String) -> String {
     serde_json::from_value(answer.clone()).map_or_else(|_| format!("{answer:#}"), tell)
-}
-
-pub(super) fn warmed(answer: &Value) -> String {
-    read(&answer["results"], |results: Vec<WarmResult>| {
-        let line = |result: &WarmResult| match (&result.error, result.status) {
-            (Some(error), _) => format!("failed  {}: {error}", result.url),
-            (None, status) => {
-                let status = status.map_or_else(|| "-".to_owned(), |status| status.to_string());
-                format!("{status} {:7} {:>9} {}", result.cache, size(result.body_bytes), result.url)
-            }
-        };
-        results.iter().map(line).collect::<Vec<_>>().join("\n")
-    })
-}
-
-pub(super) fn all_warm(answer: &Value) -> bool {
-    serde_json::from_value::<Vec<WarmResult>>(answer["results"].clone())
-        .is_ok_and(|results| results.iter().all(|r| r.error.is_none() && r.status.is_some_and(|s| s < 400)))
 }
 
 pub(super) fn reloaded(answer: &Value) -> String {

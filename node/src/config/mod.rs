@@ -34,7 +34,7 @@ pub use self::{
     problem::{ConfigError, Place, Problem},
     reader::Override,
     services::parse_service,
-    units::parse_duration,
+    units::{parse_bytes, parse_duration},
 };
 use crate::{
     access_log, acme as certificates, admin, anycast as routes, edge::ServiceSettings, front, store, text,

@@ -43,6 +43,11 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     .ok_or_else(|| format!("`{text}` is not a time such as `5s` or `250ms`"))
 }
 
+/// A size on a command line: `4096`, `200GiB`.
+pub fn parse_bytes(text: &str) -> Result<u64, String> {
+    bytes(text).ok_or_else(|| format!("`{text}` is not a size such as `4096` or `200GiB`"))
+}
+
 fn split(text: &str) -> Option<(&str, &str)> {
     let text = text.trim();
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.' && c != '_').unwrap_or(text.len());

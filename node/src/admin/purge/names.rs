@@ -15,7 +15,7 @@ use super::super::TargetUrl;
 const URL_BYTES_MAX: usize = 8 << 10;
 
 /// A URL to warm, or to find in the ring.
-pub(in crate::admin) fn target_url(url: &str) -> Result<TargetUrl, String> {
+pub fn target_url(url: &str) -> Result<TargetUrl, String> {
     let (authority, path_and_query) = split(url)?;
     let is_https = url.trim_start().get(..8).is_some_and(|start| start.eq_ignore_ascii_case("https://"));
     let scheme = if is_https { "https" } else { "http" }.to_owned();

@@ -1,0 +1,105 @@
+//! Input files, line by line, and lists of URLs.
+
+use std::{
+    fs::File,
+    io::{self, BufRead, BufReader, Cursor, Read},
+    path::Path,
+    str::FromStr,
+};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use flate2::bufread::MultiGzDecoder;
+
+use super::plan::{Candidates, Demand};
+use crate::{admin::target_url, config::parse_bytes, text};
+
+const LINE_BYTES_MAX: usize = 1 << 20;
+/// The longest input that is read at once. The sitemap protocol allows 50 MiB.
+pub(super) const DOCUMENT_BYTES_MAX: usize = 64 << 20;
+
+/// The URL that bare paths are appended to, without a final slash.
+#[derive(Clone, Debug)]
+pub(super) struct Base(pub String);
+
+impl FromStr for Base {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        target_url(text).map(|_| Self(text.trim().trim_end_matches('/').to_owned()))
+    }
+}
+
+/// Completes a bare path. A URL stays as it is.
+pub(super) fn absolute(entry: &str, base: Option<&Base>) -> Result<String> {
+    if !entry.starts_with('/') {
+        return Ok(entry.to_owned());
+    }
+    let Base(base) = base.with_context(|| format!("{entry:?} names no host: give --base https://HOST"))?;
+    Ok(format!("{base}{entry}"))
+}
+
+/// Opens a file, or standard input for `-`.
+pub(super) fn open(file: &Path) -> Result<Box<dyn BufRead>> {
+    if file.as_os_str() == "-" {
+        return decompressed(io::stdin().lock());
+    }
+    decompressed(BufReader::new(File::open(file)?))
+}
+
+pub(super) fn decompressed(mut input: impl BufRead + 'static) -> Result<Box<dyn BufRead>> {
+    Ok(match input.fill_buf()? {
+        [0x1f, 0x8b, ..] => Box::new(BufReader::new(MultiGzDecoder::new(input))),
+        _ => Box::new(input),
+    })
+}
+
+pub(super) fn read_document(input: impl Read) -> Result<String> {
+    let mut bytes = Vec::new();
+    input.take(DOCUMENT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    ensure!(bytes.len() <= DOCUMENT_BYTES_MAX, "it is longer than {} MiB", DOCUMENT_BYTES_MAX >> 20);
+    text::decode(bytes).context("it is no text in UTF-8 or UTF-16")
+}
+
+/// Calls `visit` with each line that is neither empty nor a comment. Errors name the file and the line.
+pub(super) fn for_each_line(file: &Path, mut visit: impl FnMut(&str) -> Result<()>) -> Result<()> {
+    let mut read = || {
+        let mut input = open(file)?;
+        if matches!(input.fill_buf()?, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+            input = Box::new(Cursor::new(read_document(input)?));
+        }
+        let (mut bytes, mut number) = (Vec::new(), 0_u64);
+        while input.by_ref().take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut bytes)? > 0 {
+            ensure!(bytes.len() < LINE_BYTES_MAX, "line {} is longer than 1 MiB", number + 1);
+            for line in String::from_utf8_lossy(&bytes).trim_end().split('\r') {
+                number += 1;
+                let line = line.trim_start_matches('\u{feff}').trim();
+                if !line.is_empty() && !line.starts_with('#') {
+                    visit(line).with_context(|| format!("line {number}"))?;
+                }
+            }
+            bytes.clear();
+        }
+        Ok(())
+    };
+    read().with_context(|| file.display().to_string())
+}
+
+/// Reads lines of `URL [EXPECTED_REQUESTS [SIZE]]`.
+pub(super) fn read_list(file: &Path, base: Option<&Base>, candidates: &mut Candidates) -> Result<()> {
+    for_each_line(file, |line| {
+        ensure!(!line.contains(char::REPLACEMENT_CHARACTER), "it is no text in UTF-8 or UTF-16");
+        let mut words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
+        let url = absolute(words.next().unwrap_or_default().trim_matches('"'), base)?;
+        let demand = match words.next() {
+            None | Some("-") => Demand::Pinned,
+            Some(word) => Demand::Expected(word.parse().map_err(|_| {
+                anyhow!("{word:?} is no whole number of requests (a space in a URL is written %20)")
+            })?),
+        };
+        let bytes = match words.collect::<Vec<_>>().join(" ").as_str() {
+            "" | "-" => None,
+            size => Some(parse_bytes(size).map_err(anyhow::Error::msg)?),
+        };
+        candidates.add(&url, demand, bytes)
+    })
+}
