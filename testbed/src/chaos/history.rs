@@ -34,6 +34,19 @@ pub enum Event {
     Read(Read),
     /// A purge was asked for at a node. A retry, with the same key, is another one of these.
     Purge(Purge),
+    /// A file or a release was pushed.
+    Push(Push),
+    /// A pushed file was requested.
+    PushRead(PushRead),
+    /// A node listed the files of the released site.
+    PushListing {
+        /// The node.
+        node: String,
+        /// When it was asked.
+        at_us: Micros,
+        /// The release that each file is of.
+        releases: Vec<u64>,
+    },
     /// A node said how far it has applied the logs.
     Knows {
         /// Who.
@@ -229,4 +242,63 @@ pub enum Ended {
         /// Why.
         why: String,
     },
+}
+
+/// How many files each release has.
+pub const RELEASE_FILES: usize = 4;
+
+/// What is pushed. Each kind counts from 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Pushed {
+    /// A single file with a path of its own.
+    File(u64),
+    /// A release that changes every file of its site.
+    Release(u64),
+}
+
+/// One attempt to push. It is never repeated.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Push {
+    /// The node that was asked.
+    pub node: String,
+    /// What was pushed.
+    pub what: Pushed,
+    /// When it began.
+    pub at_us: Micros,
+    /// When it was answered or given up.
+    pub done_us: Micros,
+    /// The nodes that have applied it, according to its receipt.
+    pub applied: Vec<String>,
+    /// Why it was not acknowledged. It may have taken effect all the same.
+    pub error: Option<String>,
+}
+
+/// One request for a pushed file.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct PushRead {
+    /// The node that was asked.
+    pub node: String,
+    /// What was requested.
+    pub path: String,
+    /// When it was sent.
+    pub at_us: Micros,
+    /// Whether it is a read of an acknowledged file after healing, which must succeed.
+    pub is_last: bool,
+    /// The result.
+    pub found: Found,
+}
+
+/// The result of a request for a pushed file.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Found {
+    /// The bytes of this push.
+    Intact(Pushed),
+    /// Other bytes.
+    Damaged,
+    /// Status 404.
+    Absent,
+    /// An error, or no answer.
+    Failed(String),
 }

@@ -8,6 +8,7 @@ mod after;
 mod mesh;
 mod pollers;
 mod purgers;
+mod pushes;
 mod recorder;
 mod requests;
 mod steps;
@@ -41,6 +42,8 @@ use super::{
 };
 
 use mesh::Mesh;
+use pushes::Publisher;
+pub use pushes::add_buckets;
 use requests::{Objects, PurgePlan, Purges, Request, Requests};
 use steps::Steps;
 
@@ -73,6 +76,8 @@ pub struct Workload {
     pub reads_per_s: f64,
     /// Purges per second. Each is of something that got a new edition right before.
     pub purges_per_s: f64,
+    /// Releases and single files per second, at most. The topology needs [`add_buckets`] for them.
+    pub pushes_per_s: f64,
     /// The hosts whose objects are asked for.
     pub hosts: Vec<Host>,
     /// How many groups of objects each host has.
@@ -103,6 +108,7 @@ impl Default for Workload {
         Self {
             reads_per_s: 60.0,
             purges_per_s: 3.0,
+            pushes_per_s: 0.0,
             hosts: Host::ALL.to_vec(),
             groups: 4,
             names: 8,
@@ -152,9 +158,21 @@ pub async fn run(
         let seconds = clock.now_us() as f64 / 1e6;
         (tell.lock())(&format!("{seconds:6.1} s  {text}"));
     };
+    let publisher = Publisher::new(&mesh, workload.pushes_per_s);
+    let pushes = async {
+        if let Some(publisher) = &publisher {
+            publisher.run(settings.time).await;
+        }
+        Ok(())
+    };
     let whole = async {
-        during(&mesh, &faults, schedule, settings, &say).await?;
-        after::settle(&mesh, cluster, &faults, settings.settle, &say).await
+        tokio::try_join!(during(&mesh, &faults, schedule, settings, &say), pushes)?;
+        let crashed = after::settle(&mesh, cluster, &faults, settings.settle, &say).await?;
+        if let Some(publisher) = &publisher {
+            say("reading all that was pushed");
+            publisher.read_everything().await?;
+        }
+        anyhow::Ok(crashed)
     };
     let settled = tokio::select! {
         settled = whole => settled,

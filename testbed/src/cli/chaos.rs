@@ -17,7 +17,7 @@ use crate::{
     chaos::{
         checker::{Judged, Judgement, judge},
         history::Event,
-        report,
+        report, run,
     },
     topology::Topology,
 };
@@ -31,6 +31,7 @@ Examples:
   testbed/chaos                                  a minute, by a seed that is told
   testbed/chaos --seed 7 --topology three-regions
   testbed/chaos --seed 1 --runs 60               seeds 1 to 60
+  testbed/chaos --pushes-per-s 4                 with releases and uploads, and their rules
   testbed/chaos --hours 8 --netns                a soak, in a network of namespaces (as root)
   testbed/chaos --history FILE                   judge what was recorded";
 
@@ -63,6 +64,9 @@ pub struct Chaos {
     /// Purges per second
     #[arg(long, default_value_t = 3.0, value_name = "N", value_parser = rate)]
     purges_per_s: f64,
+    /// Releases and single files per second, pushed to two buckets
+    #[arg(long, default_value_t = 0.0, value_name = "N", value_parser = rate)]
+    pushes_per_s: f64,
     /// Run so many seeds, from the first one on
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     runs: u64,
@@ -101,7 +105,10 @@ impl Chaos {
         if let Some(history) = &self.history {
             return self.judge_only(history);
         }
-        let topology = Topology::load(&self.topology)?;
+        let mut topology = Topology::load(&self.topology)?;
+        if self.pushes_per_s > 0.0 {
+            run::add_buckets(&mut topology);
+        }
         // Beside the testbed that `up` starts, which may run meanwhile.
         let mut name = dir.file_name().context("`--dir` names no directory")?.to_owned();
         name.push("-chaos");
@@ -160,7 +167,8 @@ impl Chaos {
         let mut again = format!("testbed/chaos --seed {seed} --seconds {}", self.seconds);
         again += &format!(" --topology {}", self.topology);
         let (reads, purges) = (self.reads_per_s, self.purges_per_s);
-        again += &format!(" --reads-per-s {reads} --purges-per-s {purges}");
+        again +=
+            &format!(" --reads-per-s {reads} --purges-per-s {purges} --pushes-per-s {}", self.pushes_per_s);
         for (flag, is_on) in [("--netns", self.netns), ("--calm", self.calm)] {
             if is_on {
                 again += " ";

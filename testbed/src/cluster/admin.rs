@@ -55,7 +55,8 @@ impl Admin {
         }
     }
 
-    fn ask(&self, path: &str) -> Ask {
+    /// A `GET path` with the token.
+    pub fn ask(&self, path: &str) -> Ask {
         let ask = Ask::get(self.address, "", path);
         match &self.token {
             Some(token) => ask.field("authorization", format!("Bearer {token}")),

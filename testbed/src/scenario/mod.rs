@@ -13,6 +13,7 @@
 //! | `network` | needs a network of namespaces, and so root; elsewhere the story is skipped |
 //! | `reads RATE/s of N objects, ...` | what clients ask for; see below |
 //! | `purges RATE/s, P% soft` | what gets a new edition and is purged |
+//! | `pushes RATE/s` | releases and single files are pushed to two buckets |
 //! | `clients move` | who finds nobody, or is left in the middle, asks another node: what anycast and browsers do |
 //! | `at TIME FAULT` | a [fault](crate::faults) |
 //! | `at TIME storm of N purges, ...` | as fast as they are taken; `64 at once`, `waiting for WAIT`, `through NODES` |

@@ -11,8 +11,7 @@ use crate::{
 use super::{Amount, Bound, Counted, Expect, Per, Stage, Story, Trouble, When, words};
 
 /// What the first word of a line may be.
-const LINES: &str =
-    "story, topology, pop, former, way, set, network, reads, purges, clients, at, lasts, settles, expect";
+const LINES: &str = "story, topology, pop, former, way, set, network, reads, purges, pushes, clients, at, lasts, settles, expect";
 
 /// What may follow `reads RATE/s of N objects`.
 const READS: &str = "\"hosts available+strict+stale\", \"up to 64KiB\", \"zipf 0.9\", \"30% over h2\", \
@@ -69,6 +68,7 @@ pub(super) fn workload() -> Workload {
     Workload {
         reads_per_s: 0.0,
         purges_per_s: 0.0,
+        pushes_per_s: 0.0,
         hosts: Host::ALL.to_vec(),
         groups: 10,
         names: 10,
@@ -191,6 +191,10 @@ impl Parser {
             "purges" => {
                 self.once("purges")?;
                 purges(&mut self.story.workload, rest)?;
+            }
+            "pushes" => {
+                self.once("pushes")?;
+                self.story.workload.pushes_per_s = words::rate(rest)?;
             }
             "clients" if rest == "move" => {
                 self.once("clients")?;

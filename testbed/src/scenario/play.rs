@@ -124,6 +124,9 @@ impl Player {
         std::fs::create_dir_all(&out).with_context(|| format!("cannot make {}", out.display()))?;
         self.keep(story, "story.txt", &story.to_string(), tell);
         let mut topology = story.topology()?;
+        if story.workload.pushes_per_s > 0.0 {
+            run::add_buckets(&mut topology);
+        }
         for pop in topology.pops.iter_mut().filter(|pop| story.stage.former.contains(&pop.name)) {
             pop.binary.clone_from(&self.former_binary);
         }

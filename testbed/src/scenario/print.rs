@@ -41,6 +41,9 @@ impl Display for Story {
             workload.through.0,
         )?;
         writeln!(out, "purges {}/s, {} soft", workload.purges_per_s, words::part_text(workload.soft))?;
+        if workload.pushes_per_s > 0.0 {
+            writeln!(out, "pushes {}/s", workload.pushes_per_s)?;
+        }
         if workload.moves {
             writeln!(out, "clients move")?;
         }

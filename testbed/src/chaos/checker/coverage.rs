@@ -59,6 +59,7 @@ pub fn count(events: &[Event], index: &Index<'_>) -> Coverage {
                 counts.add("faults", u64::from(is_harm));
                 counts.one(&format!("faults_{kind}"));
             }
+            Event::Push(_) | Event::PushRead(_) | Event::PushListing { .. } => {}
             Event::Logged { .. } => counts.one("logged"),
             Event::Run(_) | Event::Healed { .. } | Event::End { .. } => {}
         }

@@ -130,6 +130,7 @@ impl<'a> Index<'a> {
                     }
                 }
                 Event::Healed { at_us } => index.healed_us = Some(*at_us),
+                Event::Push(_) | Event::PushRead(_) | Event::PushListing { .. } => {}
                 Event::Logged { node, id, status, selectors } => {
                     index.logged.insert((id, node), (*status, selectors));
                 }

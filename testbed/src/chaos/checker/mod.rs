@@ -11,6 +11,8 @@
 //! | `level` | after healing all nodes become level in the time they are given |
 //! | `logged` | after healing each node has each acknowledged purge, and all of them the same one |
 //! | `fresh` | after healing each read brings what the last acknowledged purges demand |
+//! | `durable` | no pushed file has wrong bytes; after healing every node has each acknowledged file and the last acknowledged release |
+//! | `atomic` | a listing shows one whole release; a node that a receipt names serves no earlier release; after healing all files at all nodes are of one release |
 //! | `recorded` | ids and versions can be read at all |
 //!
 //! Reads that fail break no rule: they are counted, and stories judge them. What each rule demands, and why no right
@@ -99,6 +101,7 @@ pub fn judge(events: &[Event]) -> Judged {
     rules::level(&index, &mut findings);
     rules::logged(&index, &mut findings, &mut coverage);
     rules::fresh_at_last(&index, &mut findings);
+    rules::pushed(events, &mut findings, &mut coverage);
     coverage::lacks(&index, &mut coverage);
     let violations = findings.into_sorted(&mut coverage.counts);
     let judgement = match (violations.is_empty(), coverage.lacks.is_empty()) {

@@ -21,6 +21,11 @@ pub fn summary(events: &[Event], judged: &Judged) -> String {
     _ = violations(&mut out, judged);
     _ = reads(&mut out, &index, judged);
     _ = purges(&mut out, &index, judged);
+    if count(judged, "pushes_acknowledged") > 0 {
+        let kinds =
+            ["pushes_acknowledged", "pushes_failed", "push_reads", "push_reads_failed", "push_listings"];
+        _ = writeln!(out, "\nPushes\n  {}", told(judged, &kinds));
+    }
     _ = faults(&mut out, events);
     _ = coverage(&mut out, judged);
     out

@@ -106,6 +106,7 @@ impl One<'_> {
             workload: run::Workload {
                 reads_per_s: chaos.reads_per_s,
                 purges_per_s: chaos.purges_per_s,
+                pushes_per_s: chaos.pushes_per_s,
                 ..run::Workload::default()
             },
             settle: Duration::from_secs(chaos.settle),
