@@ -16,7 +16,10 @@ mod mesh;
 mod overview;
 mod purge;
 mod routes;
+mod s3;
 mod services;
+mod signing;
+mod sigv4;
 mod telemetry;
 #[cfg(test)]
 mod tests;

@@ -114,6 +114,7 @@ pub(super) fn router(state: AdminState, settings: &Settings, tokens: Tokens) -> 
         .fallback(not_found)
         .method_not_allowed_fallback(not_allowed)
         .layer(middleware::from_fn(vendors::in_their_words))
+        .layer(middleware::from_fn_with_state(room.clone(), super::s3::intercept))
         .with_state(room)
 }
 

@@ -16,8 +16,6 @@ mod cloudfront;
 mod edgegrid;
 mod fastly;
 mod invalidations;
-mod signing;
-mod sigv4;
 
 use std::sync::Arc;
 
@@ -34,6 +32,7 @@ use super::{
     guard::Permit,
     purge,
     routes::{Room, body_of},
+    signing, sigv4,
 };
 
 /// Tells an error as one vendor does.

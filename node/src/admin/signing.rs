@@ -47,7 +47,7 @@ pub(super) fn demand_near(time: &str, now_ms: u64) -> Result<(), ApiError> {
     Err(ApiError::new(StatusCode::UNAUTHORIZED, "signature", message))
 }
 
-fn unix_s(time: &str) -> Option<u64> {
+pub(super) fn unix_s(time: &str) -> Option<u64> {
     let (date, of_day) = time.split_once('T')?;
     let of_day = of_day.strip_suffix('Z').or_else(|| of_day.strip_suffix("+0000"))?.replace(':', "");
     let number = |text: &str, from: usize, to: usize| {
@@ -60,10 +60,13 @@ fn unix_s(time: &str) -> Option<u64> {
     let (year, month, day) = (number(date, 0, 4)?, number(date, 4, 6)?, number(date, 6, 8)?);
     let (hours, minutes, seconds) = (number(&of_day, 0, 2)?, number(&of_day, 2, 4)?, number(&of_day, 4, 6)?);
     let is_time = (1970..=9999).contains(&year) && (1..=12).contains(&month) && (1..=31).contains(&day);
+    if !is_time {
+        return None;
+    }
     // Years that begin in March have their leap day at the end.
     let (year, from_march) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * from_march + 2) / 5 + day - 1;
-    is_time.then(|| (days - 719_468) * 86_400 + hours * 3600 + minutes * 60 + seconds)
+    Some((days - 719_468) * 86_400 + hours * 3600 + minutes * 60 + seconds)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Who signed a request by AWS Signature Version 4. The access key's id is the name of a token, its secret the token.
 
 use aws_lc_rs::digest::{SHA256, digest};
-use http::request::Parts;
+use http::{HeaderMap, request::Parts};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
 use super::signing::{demand_near, field, hex, hmac, is_same, unsigned};
@@ -10,22 +10,31 @@ use crate::{
     tokens::Scope,
 };
 
-const ALGORITHM: &str = "AWS4-HMAC-SHA256";
+pub(super) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
 /// What stays as it is in a query.
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
-const PATH: &AsciiSet = &QUERY.remove(b'/');
+pub(super) const PATH: &AsciiSet = &QUERY.remove(b'/');
 
 /// A signature, and what it must be the signature of.
 #[derive(Debug)]
-struct Signed {
-    id: String,
+pub(super) struct Signed {
+    pub id: String,
     /// What the key is derived for: date, region, service, and a constant.
-    scope: [String; 4],
+    pub scope: [String; 4],
     text: String,
     signature: String,
 }
 
-/// What the signer of a request may purge.
+/// What a request says about its signature, in `Authorization` or in its query.
+pub(super) struct Claim<'a> {
+    pub credential: &'a str,
+    /// The signed fields, separated by semicolons.
+    pub names: &'a str,
+    pub signature: &'a str,
+    pub time: &'a str,
+}
+
+/// What the signer of a CloudFront request may purge.
 pub(super) fn permit(room: &Room, head: &Parts, body: &[u8]) -> Result<Permit, ApiError> {
     if room.guard.is_open(&head.headers) {
         return room.guard.check(&head.headers, Scope::Purge);
@@ -35,9 +44,9 @@ pub(super) fn permit(room: &Room, head: &Parts, body: &[u8]) -> Result<Permit, A
     room.guard.check_signed(&head.headers, Scope::Purge, &signed.id, is_signed_with)
 }
 
-impl Signed {
-    fn read(head: &Parts, body: &[u8], now_ms: u64) -> Result<Self, ApiError> {
-        let header = field(&head.headers, "authorization").and_then(|value| value.strip_prefix(ALGORITHM));
+impl<'a> Claim<'a> {
+    pub fn of_fields(headers: &'a HeaderMap) -> Result<Self, ApiError> {
+        let header = field(headers, "authorization").and_then(|value| value.strip_prefix(ALGORITHM));
         let header =
             header.ok_or_else(|| unsigned("the request is not signed by AWS Signature Version 4"))?;
         let part = |name: &str| {
@@ -47,56 +56,88 @@ impl Signed {
         };
         let (credential, names, signature) =
             (part("Credential")?, part("SignedHeaders")?, part("Signature")?);
-        let (id, scope) =
-            credential_of(credential).ok_or_else(|| unsigned("its Credential is not understood"))?;
-        let time = field(&head.headers, "x-amz-date").ok_or_else(|| unsigned("there is no X-Amz-Date"))?;
-        demand_near(time, now_ms)?;
-        let names: Vec<&str> = names.split(';').collect();
-        if !time.starts_with(&scope[0]) || !["host", "x-amz-date"].iter().all(|name| names.contains(name)) {
-            return Err(unsigned("it must sign Host and X-Amz-Date, with a key of that day"));
-        }
-        let canonical = hex(digest(&SHA256, canonical(head, &names, body).as_bytes()).as_ref());
-        let text = format!("{ALGORITHM}\n{time}\n{}\n{canonical}", scope.join("/"));
-        Ok(Self { id, scope, text, signature: signature.to_owned() })
+        let time = field(headers, "x-amz-date").ok_or_else(|| unsigned("there is no X-Amz-Date"))?;
+        Ok(Self { credential, names, signature, time })
     }
 
-    fn is_signed_with(&self, secret: &[u8]) -> bool {
+    pub fn signs(&self, name: &str) -> bool {
+        self.names.split(';').any(|signed| signed == name)
+    }
+
+    /// Pairs the signature with the text it must sign. `target` is the canonical path and query, on two lines.
+    pub fn covering(
+        &self,
+        service: &str,
+        head: &Parts,
+        target: &str,
+        body_hash: &str,
+    ) -> Result<Signed, ApiError> {
+        let Self { credential, names, signature, time } = *self;
+        let (id, scope) =
+            credential_of(credential, service).ok_or_else(|| unsigned("its Credential is not understood"))?;
+        let signs_date = self.signs("x-amz-date") || !head.headers.contains_key("x-amz-date");
+        if !time.starts_with(&scope[0]) || !self.signs("host") || !signs_date {
+            return Err(unsigned("it must sign Host and X-Amz-Date, with a key of that day"));
+        }
+        let fields = canonical_fields(&head.headers, names);
+        let canonical = format!("{}\n{target}\n{fields}\n{names}\n{body_hash}", head.method);
+        let text = format!("{ALGORITHM}\n{time}\n{}\n{}", scope.join("/"), sha256(canonical.as_bytes()));
+        Ok(Signed { id, scope, text, signature: signature.to_owned() })
+    }
+}
+
+impl Signed {
+    /// Reads a CloudFront request. The body's hash is taken of what came, whatever a field says.
+    fn read(head: &Parts, body: &[u8], now_ms: u64) -> Result<Self, ApiError> {
+        let claim = Claim::of_fields(&head.headers)?;
+        demand_near(claim.time, now_ms)?;
+        let decode = |text| percent_decode_str(text).collect::<Vec<u8>>();
+        let pairs = head.uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
+        let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        let query = canonical_query(pairs.map(|(name, value)| (decode(name), decode(value))));
+        let target = format!("{}\n{query}", utf8_percent_encode(head.uri.path(), PATH));
+        claim.covering("cloudfront", head, &target, &sha256(body))
+    }
+
+    /// The signing key that follows from a secret.
+    pub fn key(&self, secret: &[u8]) -> Vec<u8> {
         let first = [b"AWS4", secret].concat();
-        let key = self.scope.iter().fold(first, |key, part| hmac(&key, part.as_bytes()).as_ref().to_vec());
-        is_same(&hex(hmac(&key, self.text.as_bytes()).as_ref()), &self.signature)
+        self.scope.iter().fold(first, |key, part| hmac(&key, part.as_bytes()).as_ref().to_vec())
+    }
+
+    pub fn is_signed_with(&self, secret: &[u8]) -> bool {
+        is_same(&hex(hmac(&self.key(secret), self.text.as_bytes()).as_ref()), &self.signature)
     }
 }
 
 /// `id/date/region/service/aws4_request`.
-fn credential_of(text: &str) -> Option<(String, [String; 4])> {
+fn credential_of(text: &str, wanted: &str) -> Option<(String, [String; 4])> {
     let mut parts = text.rsplitn(5, '/').map(str::to_owned);
     let (end, service, region, date) = (parts.next()?, parts.next()?, parts.next()?, parts.next()?);
-    let is_ours = end == "aws4_request" && service == "cloudfront" && date.len() == 8;
+    let is_ours = end == "aws4_request" && service == wanted && date.len() == 8;
     is_ours.then_some((parts.next()?, [date, region, service, end]))
 }
 
-/// The request as both sides write it down to sign it. The body's hash is taken of what came, whatever a field says.
-fn canonical(head: &Parts, names: &[&str], body: &[u8]) -> String {
-    let mut text = format!("{}\n{}\n", head.method, utf8_percent_encode(head.uri.path(), PATH));
-    let encoded = |text: &str| {
-        let plain: Vec<u8> = percent_decode_str(text).collect();
-        percent_encoding::percent_encode(&plain, QUERY).to_string()
-    };
-    let pairs = head.uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty());
-    let mut pairs: Vec<String> = pairs
-        .map(|pair| pair.split_once('=').unwrap_or((pair, "")))
-        .map(|(name, value)| format!("{}={}", encoded(name), encoded(value)))
-        .collect();
+pub(super) fn sha256(bytes: &[u8]) -> String {
+    hex(digest(&SHA256, bytes).as_ref())
+}
+
+/// Encodes and sorts the decoded names and values of a query.
+pub(super) fn canonical_query<T: AsRef<[u8]>>(pairs: impl Iterator<Item = (T, T)>) -> String {
+    let encode = |text: T| percent_encoding::percent_encode(text.as_ref(), QUERY).to_string();
+    let mut pairs: Vec<_> = pairs.map(|(name, value)| [encode(name), encode(value)]).collect();
     pairs.sort_unstable();
-    text += &pairs.join("&");
-    text.push('\n');
-    for name in names {
-        let values =
-            head.headers.get_all(*name).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
+    pairs.iter().map(|pair| pair.join("=")).collect::<Vec<_>>().join("&")
+}
+
+fn canonical_fields(headers: &HeaderMap, names: &str) -> String {
+    let line = |name: &str| {
+        let values = headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
         let values = values.map(|value| value.split_ascii_whitespace().collect::<Vec<_>>().join(" "));
-        text += &format!("{name}:{}\n", values.collect::<Vec<_>>().join(","));
-    }
-    text + "\n" + &names.join(";") + "\n" + &hex(digest(&SHA256, body).as_ref())
+        format!("{name}:{}\n", values.collect::<Vec<_>>().join(","))
+    };
+    // A name that is listed many times must not multiply its value.
+    names.split(';').collect::<std::collections::BTreeSet<_>>().into_iter().map(line).collect()
 }
 
 #[cfg(test)]
