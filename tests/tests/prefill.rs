@@ -110,6 +110,10 @@ async fn a_plan_takes_the_most_requested_urls_of_the_access_log() {
     .await;
 
     let node = Node::before(&origin).await;
+    // A shield logs the requests that other nodes have logged already.
+    let rare = log.lines().find(|line| line.contains("/rare")).unwrap();
+    assert!(rare.contains(r#""scheme":"http""#), "{rare}");
+    let log = rare.replace('}', ",\"hop\":\"shield\"}\n").repeat(5) + &log;
     let asked = origin.total();
     let plan = warm(&node, &["--log", &file(&node, log), "--bytes=2500", "--dry-run"]).await.stdout;
     assert!(plan.starts_with("http://site.test/top\t3\t1000\nhttp://site.test/next\t2\t1000\n#"), "{plan}");

@@ -103,6 +103,7 @@ fields! { record;
     "whole" => Bool(record.whole),
     "user_agent" => record.user_agent.value(),
     "referer" => record.referer.value(),
+    "scheme" => Word(record.scheme),
     "origin_status" => record.origin_status.map_or(Absent, |status| Number(status.into())),
     "hop" => record.hop.map_or(Absent, Word),
     "trace_id" => record.span.as_ref().map_or(Absent, |span| Hex(&span.trace_id)),

@@ -26,7 +26,7 @@ fn a_line_has_the_released_fields_in_their_order() {
         r#""host":"example.org","path":"/a","protocol":"HTTP/1.1","status":200,"sent_bytes":1234,"#,
         r#""duration_ms":1.501,"first_byte_ms":0.025,"cache":"hit","reason":"","service":"shop","#,
         r#""key":"9a9a9a9a9a9a9a9a9a9a9a9a9a9a9a9a","origin":null,"whole":true,"#,
-        r#""user_agent":"evil\n\"agent\"","referer":null}"#,
+        r#""user_agent":"evil\n\"agent\"","referer":null,"scheme":"https"}"#,
         "\n"
     );
     assert_eq!(logged(Access::Full, 0, [Record::example("/a")]), expected);

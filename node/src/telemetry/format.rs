@@ -16,7 +16,6 @@ type Derive = for<'a> fn(&'a Record, &'a NodeLabels) -> Value<'a>;
 /// Fields that filters and formats have beside those of the access log.
 const DERIVED: &[(&str, Derive)] = &[
     ("client_ip", |r, _| r.peer.map_or(Null, |peer| Ip(peer.ip()))),
-    ("scheme", |r, _| Word(r.scheme)),
     ("node", |_, labels| Text(labels.node.as_bytes())),
     ("pop", |_, labels| Text(labels.pop.as_bytes())),
     ("region", |_, labels| Text(labels.region.as_bytes())),

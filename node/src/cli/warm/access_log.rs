@@ -27,6 +27,8 @@ struct Record {
     host: Option<String>,
     service: Option<String>,
     peer: Option<String>,
+    /// Another node passed the request on, and has logged it too.
+    hop: Option<String>,
     cache: Option<String>,
     whole: Option<bool>,
 }
@@ -87,7 +89,7 @@ impl Record {
         // Otherwise each plan would vote for itself in the next one.
         let is_prefill = self.peer.as_ref().is_some_and(|peer| peer.parse() == Ok(WARM_PEER));
         let is_other = service.zip(self.service.as_deref()).is_some_and(|(wanted, own)| wanted != own);
-        if self.method != "GET" || !is_cacheable || is_prefill || is_other {
+        if self.method != "GET" || !is_cacheable || is_prefill || is_other || self.hop.is_some() {
             return None;
         }
         let bytes = match self.status {
