@@ -11,6 +11,7 @@ const HOST: &str = "site.test";
 
 async fn origin() -> TestOrigin {
     TestOrigin::start(|request| match request.path() {
+        "/large" => Reply::cacheable(vec![0; 6000]),
         "/gone" => Reply::new(404),
         "/private" => Reply::new(200).header("cache-control", "no-store"),
         "/varies" => Reply::cacheable("text").header("vary", "Accept-Encoding"),
@@ -133,6 +134,10 @@ async fn the_budget_holds_for_objects_of_unknown_size() {
     let totals = report(&node, &["--file", &file(&node, pages(40)), "--bytes=5500"], 0).await;
     assert_eq!([&totals["bytes"], &totals["over_budget"]], [5000, 35]);
     assert_eq!(origin.total(), 5);
+
+    let list = file(&node, format!("/small\n/large\n{}", pages(9)));
+    let totals = report(&node, &["--file", &list, "--bytes=10500", "--concurrency=1"], 0).await;
+    assert_eq!(totals["bytes"], 10_000, "one large object does not end the plan");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -166,11 +171,12 @@ async fn a_second_pop_is_filled_by_its_neighbours() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_files_of_a_bucket_are_warmed_at_their_urls() {
     let node = Node::builder().toml("[[services]]\nname = 'site'\nhosts = ['*']\nbucket = {}").start().await;
-    for path in ["new/index.html", "new/50%25%20%C3%A9%3F", "old"] {
-        let put = Request::new("PUT", &format!("/v1/buckets/site/files/{path}")).body("text");
+    for path in ["new/index.html", "new/50%25%20%C3%A9%3F", "old", "_redirects"] {
+        let put = Request::new("PUT", &format!("/v1/buckets/site/files/{path}")).body("/from /to");
         send(node.admin(), put).await.expect_status(200);
     }
     assert_eq!(report(&node, &["--bucket", "site/new/"], 0).await["warmed"], 3);
     assert!(is_hit(&node, "/new/").await && is_hit(&node, "/new/50%25%20%C3%A9%3F").await);
     assert!(!is_hit(&node, "/old").await);
+    assert_eq!(report(&node, &["--bucket", "site"], 0).await["warmed"], 4);
 }

@@ -65,7 +65,7 @@ pub use self::{
     placement::Member,
     releases::{Changes, Manifest, ManifestFile, RELEASE_FILES_MAX, ReleaseInfo, Released, Summary},
     repair::{Copies, Stats},
-    rules::check_rules,
+    rules::{FILES as RULE_FILES, check_rules},
     settings::{BucketSettings, Settings},
     site::{Lookup, SiteRequest, SiteResponse},
 };

@@ -8,7 +8,8 @@ use crate::text;
 
 pub(super) const REDIRECTS: &str = "_redirects";
 pub(super) const HEADERS: &str = "_headers";
-pub(super) const FILES: [&str; 2] = [REDIRECTS, HEADERS];
+/// The files that hold rules. They are never served.
+pub const FILES: [&str; 2] = [REDIRECTS, HEADERS];
 const BYTES_MAX: u64 = 256 << 10;
 const FIELDS_MAX: usize = 4_096;
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import boto3
 import requests
-from botocore.auth import S3SigV4Auth
+from botocore.auth import S3SigV4Auth, S3SigV4QueryAuth
 from botocore.awsrequest import AWSRequest
 from botocore.config import Config
 from botocore.exceptions import ClientError
@@ -126,6 +126,8 @@ class Objects(Case):
         self.refused("NotImplemented", s3.put_object_acl, **at("kept"), ACL="private")
         self.refused("NotImplemented", s3.delete_object_tagging, **at("kept"))
         self.refused("NotImplemented", s3.put_object, **at("kept"), ServerSideEncryption="AES256")
+        version = {"Objects": [{"Key": "kept", "VersionId": "1"}]}
+        self.refused("NotImplemented", s3.delete_objects, Bucket="site", Delete=version)
         self.refused("KeyTooLongError", s3.put_object, **at("k" * 1025))
         self.refused("NoSuchBucket", s3.create_bucket, Bucket="pulled")
         self.assertEqual(read("kept"), b"kept")
@@ -195,11 +197,19 @@ class Access(Case):
             ("deploy", "wrong", "SignatureDoesNotMatch"),
             ("operator", "a-long-secret-of-operator", "AccessDenied"),
         ]:
-            self.refused(code, client(aws_access_key_id=name, aws_secret_access_key=secret).put_object, **at("x"))
-        client(aws_access_key_id="operator", aws_secret_access_key="a-long-secret-of-operator").head_bucket(Bucket="site")
+            other = client(aws_access_key_id=name, aws_secret_access_key=secret)
+            self.refused(code, other.put_object, **at("x"))
+            self.refused(code, other.get_object, **at("x"))
         self.refused("AccessDenied", s3.put_object, **at("x", "foreign"))
         self.refused("AccessDenied", s3.copy_object, **at("x"), CopySource=at("x", "foreign"))
         self.assertEqual([bucket["Name"] for bucket in s3.list_buckets()["Buckets"]], ["media", "site"])
+
+    def test_fields_in_a_presigned_query_count(self):
+        s3.put_object(**at("original"), Body=b"bytes")
+        request = AWSRequest("PUT", f"{ENDPOINT}/site/hoisted?x-amz-copy-source=site%2Foriginal")
+        S3SigV4QueryAuth(boto3.Session().get_credentials(), "s3", "auto").add_auth(request)
+        requests.put(request.url).raise_for_status()
+        self.assertEqual(read("hoisted"), b"bytes")
 
     def test_a_presigned_url_allows_one_operation_for_a_time(self):
         put = s3.generate_presigned_url("put_object", at("shared"))

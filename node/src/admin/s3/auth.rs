@@ -83,11 +83,7 @@ pub(super) fn authorise(
         }
         is_signer
     };
-    let check = |scope| room.guard.check_signed(&head.headers, scope, &signed.id, is_signed_with);
-    let permit = match check(Scope::Upload) {
-        Err(_) if head.method.is_safe() => check(Scope::Read)?,
-        checked => checked?,
-    };
+    let permit = room.guard.check_signed(&head.headers, Scope::Upload, &signed.id, is_signed_with)?;
     let context = format!("{}\n{}", claim.time, signed.scope.join("/"));
     Ok((permit, Some(ChunkSigner { key: key.take(), context, previous: claim.signature.to_owned() })))
 }

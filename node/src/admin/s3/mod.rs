@@ -79,11 +79,18 @@ pub(super) async fn intercept(State(room): State<Room>, request: Request, next: 
     response
 }
 
-async fn answer(room: &Room, head: http::request::Parts, incoming: &mut Incoming) -> Result<Response> {
+async fn answer(room: &Room, mut head: http::request::Parts, incoming: &mut Incoming) -> Result<Response> {
     let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(&head.uri)
         .map_err(|error| S3Error::invalid(error.body_text()))?;
     let query = BTreeMap::from_iter(pairs);
     let (permit, signer) = auth::authorise(room, &head, &query)?;
+    // Presigners move fields into the query. Checksums stay there, since they are made before the body is known.
+    for (name, value) in &query {
+        let name = name.to_ascii_lowercase();
+        if name.starts_with("x-amz-") && !name.starts_with("x-amz-checksum-") {
+            set_field(&mut head.headers, &name, value);
+        }
+    }
     let buckets = room.state.buckets.clone();
     let (name, key) = bucket_and_key(head.uri.path())?;
     let method = head.method.as_str();

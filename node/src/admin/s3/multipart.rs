@@ -207,7 +207,8 @@ impl Upload {
     async fn remove(&self) -> Result<()> {
         let parts = self.parts(0, PARTS_MAX).await?;
         let mut keys: Vec<_> = parts.iter().map(|(number, _)| self.part_key(*number)).collect();
-        keys.push(format!("{UPLOADS}{}", self.id));
+        // A long list takes several log entries, and an upload that is still open must have all its parts.
+        keys.insert(0, format!("{UPLOADS}{}", self.id));
         self.staging.delete(&keys).await?;
         Ok(())
     }

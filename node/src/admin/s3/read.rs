@@ -60,7 +60,11 @@ pub(super) struct Source {
 
 impl Source {
     pub async fn open(call: &Call) -> Result<Self> {
-        let (name, key) = bucket_and_key(call.field("x-amz-copy-source").unwrap_or_default())?;
+        let source = call.field("x-amz-copy-source").unwrap_or_default().trim_end_matches("?versionId=null");
+        if source.contains("?versionId=") {
+            return Err(S3Error::not_implemented("versionId"));
+        }
+        let (name, key) = bucket_and_key(source)?;
         call.permit.demand(&name)?;
         let bucket = call.buckets.open(&name)?;
         let file = find(&bucket, &key).await?;

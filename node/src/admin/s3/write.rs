@@ -38,7 +38,10 @@ struct Delete {
 #[serde(rename_all = "PascalCase")]
 struct Object {
     key: String,
+    version_id: Option<String>,
     e_tag: Option<String>,
+    size: Option<String>,
+    last_modified_time: Option<String>,
 }
 
 pub(super) async fn put(call: &Call, payload: Payload<'_>) -> Result<Response> {
@@ -64,7 +67,7 @@ pub(super) async fn copy(call: Call) -> Result<(HeaderMap, Xml)> {
 }
 
 pub(super) async fn delete(call: &Call) -> Result<Response> {
-    if call.headers.contains_key("if-match") {
+    if call.headers.keys().any(|name| name.as_str().contains("if-match")) {
         return Err(S3Error::not_implemented("a conditional delete"));
     }
     call.bucket.delete(std::slice::from_ref(&call.key)).await?;
@@ -79,7 +82,13 @@ pub(super) async fn delete_many(call: &Call, payload: Payload<'_>) -> Result<Res
             format!("a request deletes at most {PAGE_MAX} keys"),
         ));
     }
-    if objects.iter().any(|object| object.e_tag.is_some()) {
+    if objects.iter().any(|object| object.version_id.as_deref().is_some_and(|id| id != "null")) {
+        return Err(S3Error::not_implemented("VersionId"));
+    }
+    if objects
+        .iter()
+        .any(|object| object.e_tag.is_some() || object.size.is_some() || object.last_modified_time.is_some())
+    {
         return Err(S3Error::not_implemented("a conditional delete"));
     }
     let keys: Vec<String> = objects.into_iter().map(|object| object.key).collect();

@@ -8,7 +8,10 @@ use super::{
     input::Base,
     plan::{Candidates, Demand},
 };
-use crate::cli::{WAY, client::Client};
+use crate::{
+    bucket::RULE_FILES,
+    cli::{WAY, client::Client},
+};
 
 /// Characters of a file name that mean something else in a URL.
 const RESERVED: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'?').add(b'#').add(b'\\');
@@ -39,7 +42,11 @@ pub(super) async fn read(
     while let Some(after) = next {
         let answer = client.get(&format!("{listing}&after={}", encode(&after)), 6 * WAY).await;
         let page = Page::deserialize(answer.with_context(|| format!("the bucket {service}"))?)?;
-        for file in page.files.iter().filter(|file| !file.path.ends_with('/')) {
+        for file in page
+            .files
+            .iter()
+            .filter(|file| !file.path.ends_with('/') && !RULE_FILES.contains(&file.path.as_str()))
+        {
             let url = format!("{}/{}", base.0, utf8_percent_encode(&file.path, RESERVED));
             // Visitors ask for the directory, which has a cache key of its own.
             if let Some(directory) = url.strip_suffix("/index.html") {

@@ -65,11 +65,15 @@ pub(super) async fn run(client: &Client, plan: &Plan, limits: &Limits) -> Result
     let counts_bytes = limits.bytes.is_some() || matches!(limits.rate, Some(Rate::Bytes(_)));
     // An object of unknown size is taken to be as large as the largest one before it.
     let mut largest: Option<u64> = None;
+    // If that does not fit, it is fetched alone for as long as the smallest one would.
+    let mut smallest = u64::MAX;
     let (mut next, mut reserved) = (0, 0_u64);
     while next < planned || !running.is_empty() {
         let estimate = plan.objects.get(next).and_then(|object| object.bytes.or(largest));
         let bytes = estimate.unwrap_or(0);
-        let needed = totals.bytes.saturating_add(reserved).saturating_add(bytes);
+        let is_guess = plan.objects.get(next).is_some_and(|object| object.bytes.is_none());
+        let room = if is_guess && running.is_empty() { bytes.min(smallest) } else { bytes };
+        let needed = totals.bytes.saturating_add(reserved).saturating_add(room);
         let fits = limits.bytes.is_none_or(|budget| needed <= budget && budget > 0);
         if !fits && running.is_empty() {
             totals.over_budget += 1;
@@ -79,34 +83,35 @@ pub(super) async fn run(client: &Client, plan: &Plan, limits: &Limits) -> Result
         let places = if counts_bytes && estimate.is_none() { 1 } else { limits.concurrency };
         let may_start = next < planned && fits && running.len() < places;
         tokio::select! {
-            biased;
-            () = sleep_until(limits.deadline.unwrap_or(pacer.next_start)), if limits.deadline.is_some() => {
-                totals.after_window = planned - next + running.len();
-                break;
-            }
-            _ = progress.tick() => complain(report::summary(&totals)),
-            () = sleep_until(pacer.next_start), if may_start => {
-                let (index, has_answered) = (next, totals.warmed > 0);
-                let url = &plan.objects[index].url;
-                running.push(async move { (index, bytes, fetch(client, url, has_answered).await) });
-                reserved = reserved.saturating_add(bytes);
-                pacer.charge(Instant::now(), bytes);
-                next += 1;
-            }
-            Some((index, estimate, result)) = running.next() => {
-                let result = result?;
-                reserved = reserved.saturating_sub(estimate);
-                pacer.correct(estimate, result.body_bytes);
-                totals.count(&result);
-                if result.is_success() {
-                    largest = largest.max(Some(result.body_bytes));
+                    biased;
+                    () = sleep_until(limits.deadline.unwrap_or(pacer.next_start)), if limits.deadline.is_some() => {
+                        totals.after_window = planned - next + running.len();
+                        break;
+                    }
+                    _ = progress.tick() => complain(report::summary(&totals)),
+                    () = sleep_until(pacer.next_start), if may_start => {
+                        let (index, has_answered) = (next, totals.warmed > 0);
+                        let url = &plan.objects[index].url;
+                        running.push(async move { (index, bytes, fetch(client, url, has_answered).await) });
+                        reserved = reserved.saturating_add(bytes);
+                        pacer.charge(Instant::now(), bytes);
+                        next += 1;
+                    }
+                    Some((index, estimate, result)) = running.next() => {
+                        let result = result?;
+                        reserved = reserved.saturating_sub(estimate);
+                        pacer.correct(estimate, result.body_bytes);
+                        totals.count(&result);
+                        if result.is_success() {
+                            largest = largest.max(Some(result.body_bytes));
+        smallest = smallest.min(result.body_bytes);
+                        }
+                        let is_listed = !result.is_success() && totals.failed <= FAILURES_LISTED_MAX;
+                        if is_listed || plan.objects[index].is_argument {
+                            results.push((index, result));
+                        }
+                    }
                 }
-                let is_listed = !result.is_success() && totals.failed <= FAILURES_LISTED_MAX;
-                if is_listed || plan.objects[index].is_argument {
-                    results.push((index, result));
-                }
-            }
-        }
     }
     results.sort_by_key(|(index, _)| *index);
     totals.results = results.into_iter().map(|(_, result)| result).collect();
