@@ -254,26 +254,31 @@ impl Life {
         }
     }
 
-    /// Takes steps until the request can be answered.
+    /// Takes steps until the request can be answered. Rare steps with large futures are boxed, so that the future of every
+    /// request stays small.
     pub async fn walk(&mut self, mut step: Step, body: &mut Option<RequestBody>) -> End {
         loop {
             step = match step {
                 Step::Lookup => self.lookup().await,
                 Step::Judge(object) => self.judge(object),
                 Step::Fetch(stored, reason) => self.fetch(stored, reason).await,
-                Step::Alone(stored, reason) => self.alone(stored, reason).await,
-                Step::Pass(reason, stored) => match passage::pass(self, body.take(), reason, stored).await {
-                    passage::Passed::Through(reply, verdict) => Step::Through(reply, verdict),
-                    passage::Passed::Stored(object, verdict, own) => {
-                        self.own = own;
-                        Step::Deliver(object, verdict)
+                Step::Alone(stored, reason) => Box::pin(self.alone(stored, reason)).await,
+                Step::Pass(reason, stored) => {
+                    match Box::pin(passage::pass(self, body.take(), reason, stored)).await {
+                        passage::Passed::Through(reply, verdict) => Step::Through(reply, verdict),
+                        passage::Passed::Stored(object, verdict, own) => {
+                            self.own = own;
+                            Step::Deliver(object, verdict)
+                        }
+                        passage::Passed::Failed(answer) => Step::Answer(answer),
                     }
-                    passage::Passed::Failed(answer) => Step::Answer(answer),
-                },
-                Step::Skip(object, verdict, rest) => match Refill::of(self).skip(&object, rest).await {
-                    true => Step::Deliver(object, verdict),
-                    false => Step::Pass(FetchReason::Partial.as_fwd(), None),
-                },
+                }
+                Step::Skip(object, verdict, rest) => {
+                    match Box::pin(Refill::of(self).skip(&object, rest)).await {
+                        true => Step::Deliver(object, verdict),
+                        false => Step::Pass(FetchReason::Partial.as_fwd(), None),
+                    }
+                }
                 Step::Deliver(object, verdict) => return End::Object(object, verdict),
                 Step::Through(reply, verdict) => return End::Through(reply, verdict),
                 Step::Answer(answer) => return End::Answer(answer),

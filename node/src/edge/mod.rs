@@ -168,7 +168,8 @@ impl Shared {
 
     /// Runs a fill, which outlives the request that caused it but not the node.
     fn spawn(&self, fill: impl Future<Output = ()> + Send + 'static) {
-        let stop = self.stop.clone();
+        // A fill has kilobytes, and each wrapper around it would copy them.
+        let (stop, fill) = (self.stop.clone(), Box::pin(fill));
         self.tasks.spawn(async move {
             // A fill that is dropped aborts its body and frees its followers.
             let _ = stop.run_until_cancelled_owned(fill).await;

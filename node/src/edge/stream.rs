@@ -142,7 +142,7 @@ impl FillingReader {
             match self.reader.next().await {
                 Ok(chunk) => return Ok(chunk),
                 Err(error @ ReadError::Below { .. }) => return Err(BodyError(error.to_string().into())),
-                Err(error) => self.fill(&error).await?,
+                Err(error) => Box::pin(self.fill(&error)).await?,
             }
         }
     }

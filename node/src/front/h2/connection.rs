@@ -29,7 +29,7 @@ const STREAM_WINDOW: u32 = 256 << 10;
 /// What a client may send of all bodies before they are read, in bytes: what a connection can hold of memory.
 const CONNECTION_WINDOW: u32 = 1 << 20;
 /// What of one response may wait in the connection, in bytes.
-const SEND_BUFFER_BYTES_MAX: usize = 64 << 10;
+const SEND_BUFFER_BYTES_MAX: usize = 128 << 10;
 /// Streams whose reset is remembered; frames for them may still be on their way.
 const RESET_STREAMS_MAX: usize = 64;
 /// Streams that were reset before they were accepted, at a time; more is an attack (CVE-2023-44487).

@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// How much of the window is asked for at a time.
-const ASK_BYTES_MAX: usize = 64 << 10;
+const ASK_BYTES_MAX: usize = 128 << 10;
 
 /// Serves one stream.
 pub(super) async fn serve<H: Handler>(

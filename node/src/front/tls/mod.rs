@@ -21,8 +21,9 @@ const SESSIONS_MAX: usize = 32_768;
 /// Handshakes at a time. They are the costliest thing a stranger can ask for; more of them would only make
 /// all of them late.
 const HANDSHAKES_MAX: usize = 512;
-/// What rustls holds for a client that does not read, in bytes.
-const BUFFER_BYTES_MAX: usize = 32 << 10;
+/// What rustls holds for a client that does not read, in bytes. It is also the most that one system call sends, and
+/// those of less than 64 KiB cost far more for each byte.
+const BUFFER_BYTES_MAX: usize = 128 << 10;
 
 /// Why TLS cannot be offered.
 #[derive(Debug, thiserror::Error)]
