@@ -198,7 +198,12 @@ fn tiers(out: &mut Exposition<'_>, store: &Store) {
     out.gauge("purge_table", help, bytes.clone(), stats.purge_bytes as f64);
     out.gauge("memory_entries", "Heads and slices in memory.", None, stats.memory_entries as f64);
     out.counter("memory_evictions", "Entries memory gave up for others.", None, stats.memory_evictions);
-    out.gauge("disk", "What the segments on disk hold.", bytes.clone(), stats.disk_bytes as f64);
+    out.gauge(
+        "disk",
+        "What the cache takes on disk: bodies and their index.",
+        bytes.clone(),
+        (stats.disk_bytes + stats.index_bytes) as f64,
+    );
     out.gauge("disk_objects", "Objects in the index, estimated.", None, stats.disk_objects as f64);
     out.gauge("disk_segments", "Segments on disk.", None, stats.segments as f64);
     out.counter("disk_segments_evicted", "Segments given up for new ones.", None, stats.segments_evicted);

@@ -137,7 +137,7 @@ impl Reporter {
                 memory_bytes: stats.memory_bytes,
                 memory_bytes_max: self.store_limits.0,
                 disk_objects: stats.disk_objects,
-                disk_bytes: stats.disk_bytes,
+                disk_bytes: stats.disk_bytes + stats.index_bytes,
                 disk_bytes_max: self.store_limits.1,
                 evictions: stats.memory_evictions + stats.slices_evicted,
                 damaged_slices: stats.slices_damaged,

@@ -1,18 +1,22 @@
-//! The short way of a hit: a plain GET for a fresh object whose small body is in memory.
+//! The short way of a hit: a plain GET for a fresh object whose body is in memory.
 //!
 //! Such a request is answered in one call, without a task, a future or a copy of the head. Whatever is not as plain as
 //! that takes the way through [`super::life`]: here is answered the same, or nothing. The test `both_ways_answer_alike`
 //! holds the two against each other.
 
-use std::sync::Arc;
+use std::{cell::RefCell, sync::Arc};
 
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
-use starling_proto::cache::{
-    Decision,
-    encoding::{Accepted, Coding},
-    hit::Varies,
-    key::{self, PrimaryKey},
-    reuse::{self, Reuse},
+use starling_proto::{
+    UnixMs,
+    cache::{
+        Decision, StoredHead,
+        encoding::{Accepted, Coding},
+        hit::{HitFields, Varies},
+        key::PrimaryKey,
+        reuse::{self, Reuse, Trust},
+    },
+    purge::Purged,
 };
 
 use super::{
@@ -22,7 +26,12 @@ use super::{
     service::Service,
     verdict::{Outcome, Verdict},
 };
-use crate::store::Object;
+use crate::store::{Held, Object, Packed, Variants};
+
+thread_local! {
+    /// The key of the request that this thread answers.
+    static KEY: RefCell<PrimaryKey> = RefCell::default();
+}
 
 impl Service {
     /// Whether nothing that a client says in its fields, but for `Accept-Encoding`, changes what becomes of a plain GET.
@@ -41,105 +50,152 @@ impl Service {
 impl Shared {
     /// Writes the fields of the answer, and gives its body; none where it is not at hand.
     pub(super) fn at_hand(&self, request: &PlainGet<'_>, head: &mut impl FieldSink) -> Option<ClientBody> {
+        KEY.with_borrow_mut(|key| self.answer_plain(request, head, key))
+    }
+
+    fn answer_plain(
+        &self,
+        request: &PlainGet<'_>,
+        head: &mut impl FieldSink,
+        key: &mut PrimaryKey,
+    ) -> Option<ClientBody> {
         let services = self.services.read();
         let service = services.for_authority(request.authority).filter(|service| service.is_plain)?;
         if service.settings.https_only && request.scheme == Scheme::Http {
             return None;
         }
-        // Of its fields one can change the answer.
-        let no_fields = HeaderMap::new();
+        // Trust is read before purges are. What a node without a fence serves is marked, which takes the long way.
+        if !self.is_fenced() || !self.trust.is_caught_up() {
+            return None;
+        }
         let codings = request.accept_encoding.map(std::str::from_utf8).transpose().ok()?;
-        let accepted = Accepted::parse(codings);
-        let (scheme, rules) = (request.scheme.as_str(), &service.settings.key);
-        let key =
-            key::primary_key(&service.name, scheme, request.authority, request.target, &no_fields, rules);
-        let stored = self.selected(&key, &accepted)?;
         let now = self.clock.now_ms();
-        let (trust, purged) = self.look(service, &stored);
-        let reuse = Reuse {
-            method: &Method::GET,
-            request_headers: &no_fields,
-            stored: &stored.head,
-            purged,
-            trust,
-            policy: &service.settings.policy,
-            now,
-        };
-        // What a node without a fence serves is marked.
-        if reuse::decide(&reuse) != Decision::Serve || !self.is_fenced() {
-            return None;
-        }
-        let bytes = stored.body.total()?;
-        let rules = compress::rules(service);
-        let is_offered = rules.is_some_and(|rules| {
-            stored.hit_fields().is_some_and(|fields| fields.is_compressible(bytes, &rules))
-        });
-        let given = match if is_offered { accepted.best(&compress::OFFERED) } else { Coding::Identity } {
-            Coding::Identity => stored.clone(),
-            coding => compress::find(self, &key, &stored, coding)?,
-        };
-        let body = given.body.inline().filter(|_| given.head.status == 200)?;
-        let ttl_s = stored.head.ttl_ms(now).div_euclid(1_000);
-        let hsts = service.settings.hsts_for(request.scheme);
-        if hsts.is_some() && given.head.headers.has(&header::STRICT_TRANSPORT_SECURITY) {
-            // Ours takes the place of theirs.
-            return None;
-        }
-        self.write_fields(head, &given, is_offered, (now, ttl_s), (body.len(), hsts))?;
-        head.put(b"via", self.via.member(request.version).as_bytes());
-        self.store.count_hit();
+        let (scheme, rules) = (request.scheme.as_str(), &service.settings.key);
+        key.assign(&service.name, scheme, request.authority, request.target, &HeaderMap::new(), rules);
+        let held = self.store.held(&key.key)?;
+        let accepted = Accepted::parse(codings);
+        let hit = Hit { shared: self, service, request, key_text: &key.text, accepted, now };
+        let body = match &held {
+            Held::Packed(packed) => hit.of_packed(packed, head),
+            Held::Ready(variants) => hit.of_variants(variants, head),
+        }?;
+        self.store.count_hit(&held);
         if let Some(mesh) = &self.mesh {
             mesh.count_request(&key.key, now);
         }
         let whose = Whose { service: Some(&**service), key: Some(&key.key), url: &key.url };
         let hit = Verdict::new(Outcome::Hit);
         let account = self.journal.open_plain(request).decided(StatusCode::OK, &hit, whose);
-        Some(ClientBody::full(body).with_account(account))
+        Some(body.with_account(account))
+    }
+}
+
+/// A plain request that has found something in memory.
+struct Hit<'a> {
+    shared: &'a Shared,
+    service: &'a Service,
+    request: &'a PlainGet<'a>,
+    key_text: &'a str,
+    accepted: Accepted,
+    now: UnixMs,
+}
+
+impl Hit<'_> {
+    fn of_packed(&self, packed: &Arc<Packed>, sink: &mut impl FieldSink) -> Option<ClientBody> {
+        let head = packed.head();
+        let fields = head.hit_fields()?;
+        let is_selected =
+            head.key_text == self.key_text.as_bytes() && fields.facts.is_selected_by(&self.accepted);
+        if !is_selected || !self.may_serve(&head.times, Purged::No) {
+            return None;
+        }
+        let body = packed.body();
+        let offer = self.offer(fields, body.len() as u64);
+        if offer.is_some_and(|coding| coding != Coding::Identity) {
+            // The compressed sibling has yet to be made.
+            return None;
+        }
+        self.write_fields(sink, &head.times, fields, offer.is_some(), body.len() as u64)?;
+        Some(ClientBody::full(body))
+    }
+
+    fn of_variants(&self, variants: &Variants, sink: &mut impl FieldSink) -> Option<ClientBody> {
+        let store = &self.shared.store;
+        let stored =
+            self.select(variants).filter(|stored| self.may_serve(&stored.head, store.purged(stored)))?;
+        let offer = self.offer(stored.hit_fields()?, stored.body.total()?);
+        let given = match offer {
+            None | Some(Coding::Identity) => stored,
+            Some(coding) => compress::sibling(variants, stored, coding)?,
+        };
+        let bytes = given.body.total()?;
+        let body = match self.request.takes_file.then(|| store.as_file(&given.body)).flatten() {
+            Some(file) => ClientBody::file(file, bytes),
+            None => ClientBody::full(given.body.inline()?),
+        };
+        self.write_fields(sink, &stored.head, given.hit_fields()?, offer.is_some(), bytes)?;
+        Some(body)
     }
 
     /// The stored response that this request selects, where that can be told without its other fields.
-    fn selected(&self, key: &PrimaryKey, accepted: &Accepted) -> Option<Arc<Object>> {
-        let variants = self.store.peek(&key.key)?;
+    fn select<'v>(&self, variants: &'v Variants) -> Option<&'v Arc<Object>> {
         let identities = variants.objects.iter().filter(|object| object.coding == Coding::Identity);
-        for object in identities.filter(|object| object.key_text == key.text) {
-            let varies_as = match &object.head.vary[..] {
-                [] => true,
-                [(name, value)] if name == "accept-encoding" => value.as_deref() == accepted.told_to_origin(),
-                _ => return None,
-            };
-            let encoded_as = object.hit_fields()?.encoded_as;
-            if varies_as && encoded_as.is_none_or(|coding| accepted.takes(coding)) {
-                return Some(Arc::clone(object));
+        for object in identities.filter(|object| object.key_text == self.key_text) {
+            if object.hit_fields()?.facts.is_selected_by(&self.accepted) {
+                return Some(object);
             }
         }
         None
     }
 
-    /// The fields as `deliver` and the front make them together, but for `Via`.
+    fn may_serve(&self, stored: &StoredHead, purged: Purged) -> bool {
+        let reuse = Reuse {
+            method: &Method::GET,
+            request_headers: &HeaderMap::new(),
+            stored,
+            purged,
+            trust: Trust::Full,
+            policy: &self.service.settings.policy,
+            now: self.now,
+        };
+        reuse::decide(&reuse) == Decision::Serve
+    }
+
+    /// The coding for this client, if the response is one that the edge compresses.
+    fn offer(&self, fields: HitFields<'_>, bytes: u64) -> Option<Coding> {
+        let rules = compress::rules(self.service)?;
+        fields.is_compressible(bytes, &rules).then(|| self.accepted.best(&compress::OFFERED))
+    }
+
+    /// Writes the fields as `deliver` and the front make them together.
     fn write_fields(
         &self,
-        head: &mut impl FieldSink,
-        object: &Object,
+        sink: &mut impl FieldSink,
+        head: &StoredHead,
+        fields: HitFields<'_>,
         is_offered: bool,
-        (now, ttl_s): (u64, i64),
-        (length, hsts): (usize, Option<&HeaderValue>),
+        length: u64,
     ) -> Option<()> {
-        let fields = object.hit_fields()?;
-        if is_offered && fields.varies == Varies::Otherwise {
-            // Ours is joined with theirs.
+        let hsts = self.service.settings.hsts_for(self.request.scheme).map(HeaderValue::as_bytes);
+        // Our `Vary` would be joined with the origin's, and our HSTS would replace theirs.
+        if (is_offered && fields.facts.varies == Varies::Otherwise)
+            || (hsts.is_some() && fields.facts.has_hsts)
+        {
             return None;
         }
-        head.put_all(fields);
-        if is_offered && fields.varies == Varies::Unsaid {
-            head.put(b"vary", b"Accept-Encoding");
+        fields.iter().for_each(|(name, value)| sink.put(name, value));
+        if is_offered && fields.facts.varies == Varies::Unsaid {
+            sink.put(b"vary", b"Accept-Encoding");
         }
         let mut number = itoa::Buffer::new();
-        head.put(b"age", number.format(object.head.age_ms(now) / 1_000).as_bytes());
-        head.put_joined(b"cache-status", [self.hit.as_bytes(), number.format(ttl_s).as_bytes()]);
-        head.put(b"content-length", number.format(length).as_bytes());
+        sink.put(b"age", number.format(head.age_ms(self.now) / 1_000).as_bytes());
+        let ttl_s = head.ttl_ms(self.now).div_euclid(1_000);
+        sink.put_joined(b"cache-status", [self.shared.hit.as_bytes(), number.format(ttl_s).as_bytes()]);
+        sink.put(b"content-length", number.format(length).as_bytes());
         if let Some(hsts) = hsts {
-            head.put(b"strict-transport-security", hsts.as_bytes());
+            sink.put(b"strict-transport-security", hsts);
         }
+        sink.put(b"via", self.shared.via.member(self.request.version).as_bytes());
         Some(())
     }
 }

@@ -32,7 +32,7 @@ use super::{
     service::Service,
     stream::{FillingReader, Refill},
 };
-use crate::store::{BodyWriter, NewObject, Object};
+use crate::store::{BodyWriter, NewObject, Object, Variants};
 
 /// Codings offered, best first where the client likes them equally.
 pub const OFFERED: [Coding; 3] = [Coding::Zstd, Coding::Brotli, Coding::Gzip];
@@ -112,21 +112,20 @@ pub fn rules(service: &Service) -> Option<CompressionRules<'_>> {
     settings.enabled.then_some(CompressionRules { bytes_min, bytes_max, types: &settings.types })
 }
 
-/// A sibling in the store that was made from just this response.
-pub fn find(shared: &Shared, key: &PrimaryKey, object: &Object, coding: Coding) -> Option<Arc<Object>> {
-    let variants = shared.store.peek(&key.key)?;
-    variants
-        .objects
-        .iter()
-        .find(|sibling| {
-            sibling.coding == coding
-                && sibling.key_text == object.key_text
-                && sibling.head.vary == object.head.vary
-                && sibling.head.request_ms == object.head.request_ms
-                && sibling.head.response_ms == object.head.response_ms
-                && sibling.body.is_here_or_arriving()
-        })
-        .cloned()
+fn find(shared: &Shared, key: &PrimaryKey, object: &Object, coding: Coding) -> Option<Arc<Object>> {
+    sibling(&*shared.store.peek(&key.key)?, object, coding).cloned()
+}
+
+/// The sibling that was made from just this response.
+pub fn sibling<'v>(variants: &'v Variants, object: &Object, coding: Coding) -> Option<&'v Arc<Object>> {
+    variants.objects.iter().find(|sibling| {
+        sibling.coding == coding
+            && sibling.key_text == object.key_text
+            && sibling.head.vary == object.head.vary
+            && sibling.head.request_ms == object.head.request_ms
+            && sibling.head.response_ms == object.head.response_ms
+            && sibling.body.is_here_or_arriving()
+    })
 }
 
 async fn make(life: &Life, object: &Arc<Object>, coding: Coding) -> Arc<Object> {

@@ -1,11 +1,11 @@
 //! What passes the door of the edge: a client's request in, a response with a streaming body out.
 
-use std::{future::Future, net::SocketAddr, sync::Arc};
+use std::{fs::File, future::Future, net::SocketAddr, sync::Arc};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream::BoxStream};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header};
-use starling_proto::cache::{fields, hit::HitFields};
+use starling_proto::cache::fields;
 use tokio::sync::{mpsc, oneshot};
 
 pub use crate::origin::{BoxError, Interim, RequestBody, Tunnel};
@@ -19,7 +19,7 @@ pub trait Handler: Clone + Send + Sync + 'static {
     fn handle(&self, request: ClientRequest) -> impl Future<Output = ClientResponse> + Send;
 
     /// Answers a plain request where the answer is at hand, by a 200 with these fields and this body, which is
-    /// [full](ClientBody::full). Else the request comes by [`handle`](Self::handle), and what was written is of no use.
+    /// [full](ClientBody::full) or a file. Else the request comes by [`handle`](Self::handle), and what was written is of no use.
     fn at_hand(&self, _request: &PlainGet<'_>, _fields: &mut impl FieldSink) -> Option<ClientBody> {
         None
     }
@@ -28,28 +28,24 @@ pub trait Handler: Clone + Send + Sync + 'static {
 /// Where fields are written as they come.
 pub trait FieldSink {
     /// A line: the name in lower case, and a value that may be one.
+    #[inline(always)]
     fn put(&mut self, name: &[u8], value: &[u8]) {
         self.put_joined(name, [value, b""]);
     }
 
     /// A line whose value comes in two parts.
     fn put_joined(&mut self, name: &[u8], value: [&[u8]; 2]);
-
-    /// All these lines.
-    fn put_all(&mut self, fields: &HitFields);
 }
 
 /// As HTTP/1.1 has them (RFC 9112 section 5).
 impl FieldSink for BytesMut {
+    #[inline(always)]
     fn put_joined(&mut self, name: &[u8], [value, rest]: [&[u8]; 2]) {
-        self.reserve(name.len() + value.len() + rest.len() + 4);
-        for part in [name, b": ", value, rest, b"\r\n"] {
-            self.put_slice(part);
-        }
-    }
-
-    fn put_all(&mut self, fields: &HitFields) {
-        self.extend_from_slice(&fields.lines);
+        self.extend_from_slice(name);
+        self.extend_from_slice(b": ");
+        self.extend_from_slice(value);
+        self.extend_from_slice(rest);
+        self.extend_from_slice(b"\r\n");
     }
 }
 
@@ -58,13 +54,6 @@ impl FieldSink for HeaderMap {
         let value = HeaderValue::from_maybe_shared(Bytes::from(value.concat()));
         if let (Ok(name), Ok(value)) = (HeaderName::from_bytes(name), value) {
             self.append(name, value);
-        }
-    }
-
-    fn put_all(&mut self, fields: &HitFields) {
-        for (name, value) in fields.iter() {
-            let (name, value) = (HeaderName::from_bytes(name), HeaderValue::from_maybe_shared(value));
-            self.append(name.expect("it was a name"), value.expect("it was a value"));
         }
     }
 }
@@ -87,6 +76,8 @@ pub struct PlainGet<'a> {
     pub referer: Option<&'a [u8]>,
     /// Whose request it is.
     pub peer: SocketAddr,
+    /// Whether the connection can send a body that is a [file](ClientBody::file).
+    pub takes_file: bool,
 }
 
 /// A request that was parsed and checked by the front.
@@ -208,6 +199,7 @@ pub struct ClientBody {
 enum Source {
     Empty,
     Full(Bytes),
+    File(Arc<File>),
     Stream(BoxStream<'static, Result<Bytes, BodyError>>),
     Tunnel(Box<Tunnel>),
 }
@@ -222,6 +214,19 @@ impl ClientBody {
     pub fn full(bytes: Bytes) -> Self {
         let length = bytes.len() as u64;
         Self::of(Source::Full(bytes), Some(length))
+    }
+
+    /// A body that is all of a file in memory, for a request that [takes one](PlainGet::takes_file).
+    pub fn file(file: Arc<File>, bytes: u64) -> Self {
+        Self::of(Source::File(file), Some(bytes))
+    }
+
+    /// The file and its length, if the body is one.
+    pub fn as_file(&self) -> Option<(Arc<File>, u64)> {
+        match &self.source {
+            Source::File(file) => Some((Arc::clone(file), self.bytes?)),
+            _ => None,
+        }
     }
 
     /// A body that arrives; `bytes` is its exact length when that is known.
@@ -282,6 +287,7 @@ impl ClientBody {
             Source::Empty | Source::Tunnel(_) => None,
             Source::Full(bytes) if bytes.is_empty() => None,
             Source::Full(bytes) => Some(Ok(std::mem::take(bytes))),
+            Source::File(_) => Some(Err(BodyError("this connection cannot send a file".into()))),
             Source::Stream(stream) => stream.next().await,
         }
     }
@@ -291,7 +297,7 @@ impl ClientBody {
         match &mut self.source {
             Source::Empty => Some(Bytes::new()),
             Source::Full(bytes) => Some(std::mem::take(bytes)),
-            Source::Stream(_) | Source::Tunnel(_) => None,
+            Source::File(_) | Source::Stream(_) | Source::Tunnel(_) => None,
         }
     }
 

@@ -21,21 +21,33 @@ use tokio_rustls::server::TlsStream;
 
 use super::counters::Counters;
 
-/// Longer writes are handed on with what is held before them.
-const HELD_BYTES_EACH: usize = 4 << 10;
-/// What is held at most: about two TLS records.
-const HELD_BYTES_MAX: usize = 32 << 10;
+/// What is held at most. Copying a frame costs less than a system call and a short TLS record for each.
+const HELD_BYTES_MAX: usize = (112 << 10) - HELD_OFFSET;
+/// What is allocated when the first write is held.
+const HELD_BYTES_FIRST: usize = (16 << 10) - HELD_OFFSET;
+/// What is held begins so far into its block. Bodies and TLS records begin at a page, and AMD processors copy twenty times
+/// slower when the target lies a few bytes further into its page than the source, as it does behind a frame's header.
+const HELD_OFFSET: usize = 512;
 
 /// A connection to a client.
 pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {
     /// Makes the coming drop a reset, so that the client cannot take what it has for the whole.
     fn reset_on_drop(&self);
+
+    /// The socket, if what is written goes to it unchanged.
+    fn as_cleartext(&self) -> Option<&TcpStream> {
+        None
+    }
 }
 
 impl Transport for TcpStream {
     fn reset_on_drop(&self) {
         // Failure means that the socket is closed already.
         let _ = self.set_zero_linger();
+    }
+
+    fn as_cleartext(&self) -> Option<&TcpStream> {
+        Some(self)
     }
 }
 
@@ -46,7 +58,7 @@ impl Transport for TlsStream<TcpStream> {
 }
 
 /// A transport for HTTP/2: gives back bytes that were read to find out that it is HTTP/2, counts, remembers since when the
-/// client takes nothing, and has small writes leave together.
+/// client takes nothing, and has writes leave together.
 pub(crate) struct Observed<T> {
     io: T,
     unread: Bytes,
@@ -76,7 +88,7 @@ impl View {
         *self.0.stalled_since.lock()
     }
 
-    /// Polls what writes to the transport. What it flushes of small writes leaves once it has no more to do, in one write:
+    /// Polls what writes to the transport. What it flushes leaves once it has no more to do, in one write:
     /// the `h2` crate flushes behind each frame with data, and each write costs a call and a TLS record.
     pub(crate) fn together<R>(&self, mut poll: impl FnMut() -> Poll<R>) -> Poll<R> {
         self.0.is_holding.store(true, Relaxed);
@@ -108,6 +120,18 @@ impl<T: Transport> Observed<T> {
             Poll::Ready(Err(_)) => {}
         }
         written
+    }
+
+    fn reserve(&mut self, more: usize) {
+        let length = self.held.len() + more;
+        if length > self.held.capacity() {
+            let capacity = if length <= HELD_BYTES_FIRST { HELD_BYTES_FIRST } else { HELD_BYTES_MAX };
+            let mut held = BytesMut::with_capacity(HELD_OFFSET + capacity);
+            held.resize(HELD_OFFSET, 0);
+            held.advance(HELD_OFFSET);
+            held.extend_from_slice(&self.held);
+            self.held = held;
+        }
     }
 
     /// Writes what is held, then `bufs`; answers how much of these.
@@ -166,10 +190,11 @@ impl<T: Transport> AsyncWrite for Observed<T> {
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         self.view.0.is_unflushed.store(true, Relaxed);
-        let bytes = bufs.iter().map(|buf| buf.len()).sum();
-        if bytes > HELD_BYTES_EACH || self.held.len() + bytes > HELD_BYTES_MAX {
+        let bytes: usize = bufs.iter().map(|buf| buf.len()).sum();
+        if self.held.len() + bytes > HELD_BYTES_MAX {
             return self.poll_write_through(cx, bufs);
         }
+        self.reserve(bytes);
         bufs.iter().for_each(|buf| self.held.extend_from_slice(buf));
         Poll::Ready(Ok(bytes))
     }
@@ -183,6 +208,8 @@ impl<T: Transport> AsyncWrite for Observed<T> {
             return Poll::Ready(Ok(()));
         }
         ready!(self.poll_hand_on(cx))?;
+        // A connection that waits holds no buffer.
+        self.held = BytesMut::new();
         ready!(Pin::new(&mut self.io).poll_flush(cx))?;
         self.view.0.is_unflushed.store(false, Relaxed);
         Poll::Ready(Ok(()))
@@ -240,7 +267,7 @@ mod tests {
         let (mut observed, view) = Observed::new(lazy, Bytes::new(), Arc::default());
         let mut cx = Context::from_waker(Waker::noop());
         let mut total = 0;
-        for bytes in [10, HELD_BYTES_EACH + 1, 10] {
+        for bytes in [10, HELD_BYTES_MAX + 1, 10] {
             let piece = vec![b'x'; bytes];
             let mut unwritten = Some(&piece[..]);
             let polled: Poll<()> = view.together(|| {

@@ -3,7 +3,7 @@
 //! This is the one module that names bincode, so that it can be exchanged. A record of another schema, or
 //! one that does not decode within the limit, is an error; callers treat it as absent.
 
-use serde::{Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 /// The schema of everything this version writes. A record with another is a miss.
 const SCHEMA: u8 = 2;
@@ -43,7 +43,8 @@ impl CodecError {
 
 /// `value` as a record.
 pub(super) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
-    let mut bytes = vec![SCHEMA];
+    let mut bytes = Vec::with_capacity(512);
+    bytes.push(SCHEMA);
     bincode::serde::encode_into_std_write(value, &mut bytes, config())?;
     if bytes.len() > RECORD_BYTES_MAX {
         return Err(CodecError::TooLarge(bytes.len()));
@@ -54,6 +55,12 @@ pub(super) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
 /// The value of a record.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     decode_as(SCHEMA, bytes)
+}
+
+/// The first value in bytes that this process encoded. It may borrow from them.
+pub(super) fn decode_start<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, CodecError> {
+    let record = bytes.get(1..).unwrap_or_default();
+    Ok(bincode::serde::borrow_decode_from_slice(record, bincode::config::standard())?.0)
 }
 
 /// Whether a record is of the versions whose logs held nothing but purges.

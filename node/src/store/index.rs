@@ -3,7 +3,8 @@
 //! | column family | key | value |
 //! | --- | --- | --- |
 //! | `objects` | cache key, body id | [`Record`] |
-//! | `segments` | segment, cache key, body id | nothing: whose slices lie in the segment |
+//! | `segments` | segment, cache key, body id | nothing: whose slices lie in the segment, or who has none and goes with it |
+//! | `segments` | segment | the disk space that the records written with the segment take |
 //! | `purges` | length and name of the log, epoch, index | [`Entry`] |
 //! | `meta` | a name | see [`logs`] |
 //!
@@ -11,8 +12,7 @@
 //! held nothing but purges begins empty.
 //!
 //! Every call here blocks: call from a blocking thread. A record that does not decode is deleted and counted
-//! as absent. Memory is small and bounded: a 16 MiB cache holds data, index and filter blocks, and all write
-//! buffers together 16 MiB.
+//! as absent. [`tuning`] bounds its memory.
 //!
 //! The first write that fails is the last one, until the index is opened anew: see [`handle`]. Whether all of it is
 //! there is seen at each start: see [`recovery`].
@@ -21,18 +21,16 @@ mod handle;
 mod logs;
 mod marks;
 mod recovery;
+mod tuning;
 
 use std::path::Path;
 
 use parking_lot::Mutex;
-use rocksdb::{
-    Cache, DBCompressionType, Direction, IteratorMode, Options, ReadOptions, SliceTransform, WriteBatch,
-};
+use rocksdb::{Direction, IteratorMode, ReadOptions, WriteBatch};
 use starling_proto::Key;
 use tokio::sync::watch;
 
 use super::{codec, errors::IndexError, record::Record, stats::Counter};
-use crate::formats;
 
 const OBJECTS: &str = "objects";
 const SEGMENTS: &str = "segments";
@@ -49,6 +47,7 @@ pub(super) use handle::Failure;
 use handle::{Handle, Opened, Reading};
 pub(super) use logs::{Advance, Known, Life};
 use recovery::Tally;
+pub(super) use tuning::Tuning;
 
 pub(super) struct Index {
     handle: Handle,
@@ -83,21 +82,51 @@ impl Index {
         }
     }
 
-    /// Writes a record and takes those in `gone` away, at once.
-    pub fn put(&self, key: &Key, id: u64, record: &Record<'_>, gone: &[u64]) -> Result<(), IndexError> {
+    /// Writes a record and takes those in `gone` away, at once. A record without slices is listed under the segment `home`.
+    /// Returns the disk space that the record costs.
+    pub fn put(
+        &self,
+        key: &Key,
+        id: u64,
+        record: &Record<'_>,
+        gone: &[u64],
+        home: Option<u32>,
+    ) -> Result<u64, IndexError> {
         let (db, mut batch) = (self.db()?, WriteBatch::default());
         for other in gone {
             batch.delete_cf(db.family(OBJECTS), object_name(key, *other));
         }
         let name = object_name(key, id);
-        batch.put_cf(db.family(OBJECTS), name, codec::encode(record)?);
+        let value = codec::encode(record)?;
+        // Deleted records stay until a compaction, which writes its output beside its input.
+        let cost = (value.len() + 2 * OBJECT_KEY_BYTES) as u64 * 3 / 2;
+        batch.put_cf(db.family(OBJECTS), name, value);
+        let home = home.filter(|_| record.slices.is_empty());
         let mut last = None;
-        for segment in record.slices.iter().map(|slice| slice.place.segment) {
+        for segment in record.slices.iter().map(|slice| slice.place.segment).chain(home) {
             if last.replace(segment) != Some(segment) {
                 batch.put_cf(db.family(SEGMENTS), [&segment.to_be_bytes()[..], &name].concat(), []);
             }
         }
-        self.handle.write(&db, batch, false)
+        self.handle.write(&db, batch, false).map(|()| cost)
+    }
+
+    /// The disk space that the records written with a segment cost.
+    pub fn segment_cost(&self, segment: u32) -> Result<u64, IndexError> {
+        let db = self.db()?;
+        let value = db.get_pinned_cf(db.family(SEGMENTS), segment.to_be_bytes())?;
+        Ok(value.map_or(Ok(0), |value| codec::decode(&value))?)
+    }
+
+    pub fn set_segment_cost(&self, segment: u32, bytes: u64) -> Result<(), IndexError> {
+        let (db, value) = (self.db()?, codec::encode(&bytes)?);
+        self.handle.change(|| db.put_cf(db.family(SEGMENTS), segment.to_be_bytes(), value))
+    }
+
+    /// The length of all its files.
+    pub fn file_bytes(&self) -> u64 {
+        let files = std::fs::read_dir(self.path()).into_iter().flatten().flatten();
+        files.filter_map(|file| file.metadata().ok()).map(|metadata| metadata.len()).sum()
     }
 
     pub fn delete(&self, key: &Key, id: u64) -> Result<(), IndexError> {
@@ -110,6 +139,7 @@ impl Index {
         let (db, mut records) = (self.db()?, Vec::new());
         let mut options = ReadOptions::default();
         options.set_total_order_seek(true);
+        options.fill_cache(false);
         let mode = IteratorMode::From(from, Direction::Forward);
         for (seen, item) in db.iterator_cf_opt(db.family(OBJECTS), options, mode).enumerate() {
             let (name, value) = item?;
@@ -180,6 +210,13 @@ impl Index {
         db.put_cf(db.family(OBJECTS), object_name(key, id), value).expect("writes");
     }
 
+    #[cfg(test)]
+    pub fn compact(&self) {
+        let (db, mut all) = (self.db().expect("is open"), rocksdb::CompactOptions::default());
+        all.set_bottommost_level_compaction(rocksdb::BottommostLevelCompaction::Force);
+        db.compact_range_cf_opt(db.family(OBJECTS), None::<&[u8]>, None::<&[u8]>, &all);
+    }
+
     /// Writes all that is buffered, so that the next start has no log to replay.
     pub fn flush(&self) -> Result<(), IndexError> {
         let db = self.db()?;
@@ -213,40 +250,4 @@ fn object_name(key: &Key, id: u64) -> [u8; OBJECT_KEY_BYTES] {
 fn parse_name(name: &[u8]) -> Option<(Key, u64)> {
     let (key, id) = name.split_first_chunk::<16>()?;
     Some((Key::from_bytes(*key), u64::from_be_bytes(id.try_into().ok()?)))
-}
-
-fn db_options() -> Options {
-    let mut options = Options::default();
-    options.create_if_missing(true);
-    options.create_missing_column_families(true);
-    options.set_db_write_buffer_size(16 << 20);
-    options.set_max_total_wal_size(32 << 20);
-    options.set_max_open_files(128);
-    options.set_max_background_jobs(2);
-    options.set_max_log_file_size(1 << 20);
-    options.set_keep_log_file_num(2);
-    options.set_skip_stats_update_on_db_open(true);
-    options
-}
-
-fn family_options(name: &str, cache: &Cache) -> Options {
-    let mut blocks = formats::tables();
-    blocks.set_block_cache(cache);
-    blocks.set_cache_index_and_filter_blocks(true);
-    blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    blocks.set_bloom_filter(10.0, false);
-    let mut options = Options::default();
-    options.set_block_based_table_factory(&blocks);
-    options.set_compression_type(DBCompressionType::Lz4);
-    options.set_write_buffer_size(8 << 20);
-    options.set_max_write_buffer_number(2);
-    match name {
-        OBJECTS => {
-            options.set_prefix_extractor(SliceTransform::create_fixed_prefix(16));
-            options.set_memtable_prefix_bloom_ratio(0.02);
-        }
-        SEGMENTS => options.set_prefix_extractor(SliceTransform::create_fixed_prefix(4)),
-        _ => {}
-    }
-    options
 }

@@ -1,19 +1,20 @@
 //! The memory tier: heads and body slices under one byte budget.
 //!
-//! The policy is that of `quick_cache` (Clock-PRO, of the scan-resistant class of S3-FIFO): what is read once
-//! passes through a small cold queue and does not push out what is read often. Small bodies live inside the
-//! entry of their head; slices of large ones are entries of their own.
+//! Small bodies live inside the entry of their head; slices of large ones are entries of their own. [`super::eviction`]
+//! decides what stays.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering::Relaxed},
-};
+use std::sync::Arc;
 
 use bytes::Bytes;
-use quick_cache::{DefaultHashBuilder, Lifecycle, OptionsBuilder, Weighter, sync::Cache};
+use parking_lot::Mutex;
 use starling_proto::Key;
 
-use super::{object::Variants, packed::Packed, settings::Settings};
+use super::{
+    eviction::{BoundedCache, Cached},
+    object::Variants,
+    packed::Packed,
+    settings::Settings,
+};
 
 /// What an entry costs beside its value: its slot, its place in the table, its share of the ghost entries.
 const ENTRY_BYTES: u64 = 112;
@@ -58,76 +59,60 @@ enum Entry {
     Slice(Arc<SliceBuf>),
 }
 
-/// What is here under a key.
+/// What memory holds under a key.
 #[derive(Clone, Debug)]
-pub(super) enum Held {
-    /// Ready to be served.
+pub enum Held {
+    /// Variants that any request can use.
     Ready(Arc<Variants>),
-    /// The only variant, and nobody has asked for it.
+    /// The only variant, in the form that serves plain hits alone.
     Packed(Arc<Packed>),
 }
 
-#[derive(Clone)]
-struct ByWeight;
-
-impl Weighter<MemKey, Entry> for ByWeight {
-    fn weight(&self, _: &MemKey, entry: &Entry) -> u64 {
+impl Cached for Entry {
+    fn weight(&self) -> u64 {
         ENTRY_BYTES
-            + match entry {
-                Entry::Head(Held::Ready(variants)) => variants.weight(),
-                Entry::Head(Held::Packed(packed)) => packed.weight(),
-                Entry::Slice(slice) => slice.0.len() as u64 + 64,
+            + match self {
+                Self::Head(Held::Ready(variants)) => variants.weight(),
+                Self::Head(Held::Packed(packed)) => packed.weight(),
+                Self::Slice(slice) => slice.0.len() as u64 + 64,
             }
     }
-}
 
-/// Counts evictions, and keeps what can be found nowhere else.
-#[derive(Clone)]
-struct Keep {
-    evicted: Arc<AtomicU64>,
-}
-
-impl Lifecycle<MemKey, Entry> for Keep {
-    /// What was evicted, so that it is freed after the shard's lock is released.
-    type RequestState = Vec<Entry>;
-
-    fn is_pinned(&self, _: &MemKey, entry: &Entry) -> bool {
-        match entry {
-            Entry::Head(Held::Ready(variants)) => variants.objects.iter().any(|object| object.is_pinned()),
-            Entry::Head(Held::Packed(_)) | Entry::Slice(_) => false,
+    fn is_pinned(&self) -> bool {
+        match self {
+            Self::Head(Held::Ready(variants)) => variants.objects.iter().any(|object| object.is_pinned()),
+            Self::Head(Held::Packed(_)) | Self::Slice(_) => false,
         }
-    }
-
-    fn on_evict(&self, state: &mut Vec<Entry>, _: MemKey, entry: Entry) {
-        self.evicted.fetch_add(1, Relaxed);
-        state.push(entry);
     }
 }
 
 /// The memory tier.
 pub(super) struct Memory {
-    cache: Cache<MemKey, Entry, ByWeight, DefaultHashBuilder, Keep>,
+    cache: BoundedCache<MemKey, Entry>,
     budget: u64,
-    evicted: Arc<AtomicU64>,
+    reserved: Mutex<Reserved>,
+}
+
+/// What others take of the budget, in bytes.
+#[derive(Default)]
+struct Reserved {
+    purges: u64,
+    files: u64,
 }
 
 impl Memory {
     pub fn new(settings: &Settings) -> Self {
         let budget = settings.memory_bytes_max;
-        // A shard that holds but a few slices would evict by chance.
-        let shards = (budget / (16 * u64::from(settings.slice_bytes))).clamp(1, 16) as usize;
-        let items = (budget / (8 << 10)).clamp(1 << 10, 1 << 20) as usize;
-        let options = OptionsBuilder::new()
-            .weight_capacity(budget)
-            .estimated_items_capacity(items)
-            .shards(1 << shards.ilog2())
-            .hot_allocation(0.9)
-            .build()
-            .expect("weight and items are given");
-        let evicted = Arc::new(AtomicU64::new(0));
-        let keep = Keep { evicted: evicted.clone() };
-        let cache = Cache::with_options(options, ByWeight, DefaultHashBuilder::default(), keep);
-        Self { cache, budget, evicted }
+        Self {
+            cache: BoundedCache::new(budget, settings.slice_bytes.into()),
+            budget,
+            reserved: Mutex::default(),
+        }
+    }
+
+    /// See [`BoundedCache::admits`].
+    pub fn admits(&self, body_bytes: u64) -> bool {
+        self.cache.admits(body_bytes)
     }
 
     /// What is here under `key`; counts as a use.
@@ -141,7 +126,7 @@ impl Memory {
     }
 
     pub fn put_head(&self, key: Key, held: Held) {
-        self.cache.insert(MemKey::Head(key), Entry::Head(held));
+        self.cache.put(MemKey::Head(key), Entry::Head(held));
     }
 
     pub fn remove_head(&self, key: &Key) {
@@ -149,7 +134,7 @@ impl Memory {
     }
 
     pub fn put_slice(&self, body: u64, start: u64, slice: Arc<SliceBuf>) {
-        self.cache.insert(MemKey::Slice(body, start), Entry::Slice(slice));
+        self.cache.put(MemKey::Slice(body, start), Entry::Slice(slice));
     }
 
     pub fn remove_slice(&self, body: u64, start: u64) {
@@ -177,9 +162,21 @@ impl Memory {
         self.cache.get_or_insert_async(&MemKey::Slice(body, start), load).await.map(Entry::into_slice)
     }
 
-    /// Leaves so much of the budget to the table of purges; entries above the rest go. Small changes wait for more.
+    /// Leaves so much of the budget to the table of purges.
     pub fn leave(&self, bytes: u64) {
-        let rest = self.budget.saturating_sub(bytes);
+        self.reserve(|reserved| reserved.purges = bytes);
+    }
+
+    /// Leaves so much of the budget to [`super::hot_files`].
+    pub fn leave_to_files(&self, bytes: u64) {
+        self.reserve(|reserved| reserved.files = bytes);
+    }
+
+    /// Entries above the rest of the budget go. Small changes wait for more.
+    fn reserve(&self, change: impl FnOnce(&mut Reserved)) {
+        let mut reserved = self.reserved.lock();
+        change(&mut reserved);
+        let rest = self.budget.saturating_sub(reserved.purges + reserved.files);
         if self.cache.capacity().abs_diff(rest) > self.budget / 100 {
             self.cache.set_capacity(rest);
         }
@@ -199,7 +196,7 @@ impl Memory {
     }
 
     pub fn evictions(&self) -> u64 {
-        self.evicted.load(Relaxed)
+        self.cache.evictions()
     }
 }
 

@@ -25,7 +25,9 @@ mod body;
 mod codec;
 mod disk;
 mod errors;
+pub mod eviction;
 mod healer;
+mod hot_files;
 mod index;
 mod memory;
 mod object;
@@ -42,7 +44,7 @@ mod sweeper;
 mod tests;
 mod tiers;
 
-use std::{sync::Arc, time::Duration};
+use std::{fs::File, sync::Arc, time::Duration};
 
 use starling_proto::{
     Key, UnixMs,
@@ -55,13 +57,16 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 pub use body::{Body, BodyReader, BodyWriter};
 pub use codec::CodecError;
 pub use errors::{IndexError, OpenError, ReadError, StoreError, WriteError};
+pub use memory::Held;
 pub use object::{NewObject, Object, Variants};
+pub use packed::Packed;
 pub use settings::Settings;
 pub use stats::Stats;
 
 use disk::{Disk, Job, Scribe, Segments};
 use healer::Healer;
-use index::{Index, Life};
+use hot_files::HotFiles;
+use index::{Index, Life, Tuning};
 use purges::Purges;
 use stall::DiskHealth;
 use sweeper::Sweeper;
@@ -83,6 +88,7 @@ pub struct Store(Arc<Inner>);
 struct Inner {
     tiers: Arc<Tiers>,
     purges: Arc<Purges>,
+    files: Arc<HotFiles>,
     health: Arc<DiskHealth>,
     /// One step of the logs is written at a time, and none of the others keeps a thread waiting.
     writing: Arc<tokio::sync::Mutex<()>>,
@@ -119,13 +125,15 @@ impl Store {
         tasks.spawn(sweeper.run(stop.clone()));
         let healer = Healer { tiers: tiers.clone(), purges: purges.clone() };
         tasks.spawn(healer.run(stop.clone()));
-        Ok(Self(Arc::new(Inner { tiers, purges, health, writing: Arc::default(), tasks, stop })))
+        let files = Arc::new(HotFiles::new(tiers.clone()));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(files.clone().expire()));
+        Ok(Self(Arc::new(Inner { tiers, purges, files, health, writing: Arc::default(), tasks, stop })))
     }
 
     /// The variants of `key`, if memory has them. No IO, no waiting; hard-purged ones are left out.
     pub fn lookup_memory(&self, key: &Key) -> Option<Arc<Variants>> {
         let counters = &self.0.tiers.counters;
-        let found = self.peek(key);
+        let found = self.0.tiers.variants(key).and_then(|variants| self.unpurged(variants));
         if found.is_some() {
             counters.memory_hits.add(1)
         } else {
@@ -134,14 +142,34 @@ impl Store {
         found
     }
 
-    /// Counts a lookup that was a [`peek`](Self::peek) and found what it looked for.
-    pub fn count_hit(&self) {
-        self.0.tiers.counters.memory_hits.add(1);
-    }
-
     /// The same without being counted, for who has looked before.
     pub fn peek(&self, key: &Key) -> Option<Arc<Variants>> {
-        self.0.tiers.variants(key).and_then(|variants| self.unpurged(variants))
+        self.0.tiers.peek(key).and_then(|variants| self.unpurged(variants))
+    }
+
+    /// What memory holds under `key`, without unpacking it. No purge names a packed object that is returned, and no hard
+    /// purge names a variant. A caller that serves it calls [`count_hit`](Self::count_hit).
+    pub fn held(&self, key: &Key) -> Option<Held> {
+        match self.0.tiers.memory.head(key)? {
+            Held::Packed(packed) => packed.is_unpurged(&self.0.purges).then_some(Held::Packed(packed)),
+            Held::Ready(variants) => self.unpurged(variants).map(Held::Ready),
+        }
+    }
+
+    /// Counts a plain hit. An object from disk that gets plain hits is packed, like one from the origin.
+    pub fn count_hit(&self, held: &Held) {
+        self.0.tiers.counters.memory_hits.add(1);
+        if let Held::Ready(variants) = held
+            && variants.is_from_disk
+            && let [only] = &variants.objects[..]
+        {
+            self.0.tiers.settle(only);
+        }
+    }
+
+    /// A file in memory with all of `body`, if the body is large and asked for this way often.
+    pub fn as_file(&self, body: &Body) -> Option<Arc<File>> {
+        self.0.files.get(body)
     }
 
     /// The length of a body slice: what is read, checked and evicted as one.
@@ -364,7 +392,7 @@ impl Store {
         let Inner { tiers, purges, .. } = &*self.0;
         let counters = &tiers.counters;
         Stats {
-            memory_bytes: tiers.memory.bytes(),
+            memory_bytes: tiers.memory.bytes() + self.0.files.bytes(),
             memory_entries: tiers.memory.entries(),
             memory_evictions: tiers.memory.evictions(),
             memory_hits: counters.memory_hits.get(),
@@ -381,6 +409,7 @@ impl Store {
             records_damaged: tiers.index.damaged(),
             disk_objects: counters.disk_objects.get(),
             disk_bytes: counters.disk_bytes.get(),
+            index_bytes: counters.index_bytes.get(),
             segments: counters.segments.get(),
             segments_evicted: counters.segments_evicted.get(),
             disk_write_errors: counters.disk_write_errors.get(),
@@ -462,7 +491,7 @@ impl Opened {
         std::fs::create_dir_all(&settings.dir).map_err(failed(&settings.dir))?;
         let index_dir = settings.dir.join("index");
         let oldest_ms = now.saturating_sub(settings.object_lifetime_max_ms);
-        let (index, life, purges) = Index::restore(&index_dir, |index, life| {
+        let (index, life, purges) = Index::restore(&index_dir, Tuning::of(&settings), |index, life| {
             let purges = Purges::restore(&settings, index, life)?;
             purges.sweep(index, oldest_ms)?;
             Ok(purges)
@@ -470,7 +499,9 @@ impl Opened {
         let segments = match disk::is_wanted(&settings) {
             true => {
                 let dir = settings.dir.join("segments");
-                Some(Segments::open(&dir, life.oldest_segment).map_err(failed(&dir))?)
+                // A cost that cannot be read is missing from the cap until its segment goes.
+                let cost = |segment| index.segment_cost(segment).unwrap_or_default();
+                Some(Segments::open(&dir, life.oldest_segment, cost).map_err(failed(&dir))?)
             }
             false => None,
         };

@@ -7,7 +7,11 @@ use std::sync::{
 
 use starling_proto::{
     Key,
-    cache::{encoding::Coding, hit::HitFields, storing::StoredHead},
+    cache::{
+        encoding::Coding,
+        hit::{HitFacts, HitFields},
+        storing::StoredHead,
+    },
     purge::{Stamp, Subject},
     ring::Hop,
 };
@@ -63,7 +67,7 @@ pub struct Object {
     /// Its bytes; shared by all heads this representation has had.
     pub body: Body,
     /// See [`Self::hit_fields`].
-    hit: OnceLock<Option<Box<HitFields>>>,
+    hit: OnceLock<Option<HitFacts>>,
     /// The purge table's `seq` at which no purge named this object.
     checked: AtomicU64,
     /// Superseded, removed or aborted: not to be recorded any more.
@@ -117,8 +121,9 @@ impl Object {
     }
 
     /// What hits send of its head, where that is the same for all; worked out when it is asked for first.
-    pub fn hit_fields(&self) -> Option<&HitFields> {
-        self.hit.get_or_init(|| HitFields::of(&self.head).map(Box::new)).as_deref()
+    pub fn hit_fields(&self) -> Option<HitFields<'_>> {
+        let facts = self.hit.get_or_init(|| HitFacts::of(&self.head)).as_ref()?;
+        Some(HitFields { packed: self.head.headers.as_bytes(), facts })
     }
 
     /// What purges see of it.
@@ -159,9 +164,7 @@ impl Object {
 
     /// The memory this object keeps from others, in bytes.
     pub(super) fn weight(&self) -> u64 {
-        // What hits send has about the length of the fields.
-        let hit = size_of::<HitFields>() + self.head.headers.heap_bytes();
-        let heap = self.key_text.capacity() + self.url.capacity() + self.head.heap_bytes() + hit;
+        let heap = self.key_text.capacity() + self.url.capacity() + self.head.heap_bytes();
         (size_of::<Self>() + ALLOCATION + heap + 4 * ALLOCATION) as u64 + self.body.weight()
     }
 }
@@ -176,6 +179,8 @@ pub struct Variants {
     pub objects: Vec<Arc<Object>>,
     /// As weighed when these were put together: the memory tier needs a weight that stays.
     weight: u64,
+    /// They were read from disk and have not been packed since.
+    pub(super) is_from_disk: bool,
 }
 
 impl Variants {
@@ -184,7 +189,11 @@ impl Variants {
         objects.shrink_to_fit();
         let weight = objects.iter().map(|object| object.weight()).sum::<u64>()
             + (size_of::<Self>() + 2 * ALLOCATION) as u64;
-        Self { objects, weight }
+        Self { objects, weight, is_from_disk: false }
+    }
+
+    pub(super) fn from_disk(objects: Vec<Arc<Object>>) -> Self {
+        Self { is_from_disk: true, ..Self::new(objects) }
     }
 
     pub(super) fn weight(&self) -> u64 {

@@ -1,16 +1,28 @@
-//! Small objects as they lie in memory until somebody asks for them: most of what is stored is asked for once, and what is
-//! ready to be served takes half as much again.
+//! The compact form of small objects in memory.
 //!
-//! An object is packed once it has taken its last form. The first lookup unpacks it, in its place.
+//! An object is packed once it has taken its last form. Plain hits are served from the packed form. Any other lookup
+//! unpacks it in its place, which takes some 700 bytes more.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{
+    borrow::Cow,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use starling_proto::{
     Key,
-    cache::{encoding::Coding, key, packed::PackedFields, storing::StoredHead},
-    purge::Stamp,
+    cache::{
+        encoding::Coding,
+        hit::{HitFacts, HitFields},
+        key,
+        packed::PackedFields,
+        storing::StoredHead,
+    },
+    purge::{Purged, Stamp, Subject},
     ring::Hop,
 };
 
@@ -18,85 +30,166 @@ use super::{
     body::Body,
     codec,
     object::{ALLOCATION, NewObject, Object},
+    purges::Purges,
     tiers::Tiers,
 };
 
 /// Beside longer bodies the rest does not count.
-const BODY_BYTES_MAX: usize = 4 << 10;
+const BODY_BYTES_MAX: usize = 8 << 10;
 
-/// An object whose body is one piece of memory.
+/// The only variant of a key, with a small body.
 #[derive(Debug)]
-pub(super) struct Packed {
+pub struct Packed {
     service: Arc<str>,
     stamp: Stamp,
     body_id: u64,
-    /// The length of an encoded [`Inside`] in four bytes, that, and the body: one allocation, of a size that nothing else
-    /// has for a moment, so that memory stays without holes.
-    bytes: Box<[u8]>,
+    /// The purge table's `seq` at which no purge named this object.
+    checked: AtomicU64,
+    /// An encoded [`PackedHead`], then an encoded [`Details`].
+    meta: Box<[u8]>,
+    body: Box<[u8]>,
+}
+
+/// What a hit reads of a packed object. Decoding it allocates nothing.
+#[derive(Serialize, Deserialize)]
+pub struct PackedHead<'a> {
+    /// The text that the key is made of.
+    pub key_text: &'a [u8],
+    /// Times and rules of the head; its fields, `vary` and tags are empty.
+    pub times: StoredHead,
+    coding: Coding,
+    facts: Option<HitFacts>,
+    fields: &'a [u8],
 }
 
 #[derive(Serialize, Deserialize)]
-struct Inside<'a> {
-    key_text: Cow<'a, str>,
+struct Details<'a> {
     /// None: it is what the key's text says.
     url: Option<Cow<'a, str>>,
-    coding: Coding,
-    /// Without its fields, which are packed already.
-    head: StoredHead,
-    fields: Cow<'a, [u8]>,
+    vary: Cow<'a, [(String, Option<String>)]>,
+    tags: Cow<'a, [String]>,
+}
+
+impl PackedHead<'_> {
+    /// See [`Object::hit_fields`]. A compressed sibling has none here: it is served only beside its source.
+    pub fn hit_fields(&self) -> Option<HitFields<'_>> {
+        let facts = self.facts.as_ref().filter(|_| self.coding == Coding::Identity)?;
+        Some(HitFields { packed: self.fields, facts })
+    }
+
+    fn url(&self, details: &Details<'_>) -> String {
+        let of_key = || key::url_of(&String::from_utf8_lossy(self.key_text));
+        details
+            .url
+            .as_deref()
+            .map(str::to_owned)
+            .or_else(of_key)
+            .expect("the text says it where it is left out")
+    }
 }
 
 impl Packed {
     /// None where it cannot be packed, or would gain nothing.
-    pub fn of(object: &Object) -> Option<Self> {
+    pub(super) fn of(object: &Object) -> Option<Self> {
         let body = object.body.inline().filter(|body| body.len() <= BODY_BYTES_MAX)?;
-        let mut head = object.head.clone();
-        let fields = std::mem::take(&mut head.headers);
-        let is_told = key::url_of(&object.key_text).is_some_and(|url| url == object.url);
-        let inside = Inside {
-            key_text: (&object.key_text).into(),
-            url: (!is_told).then(|| (&object.url).into()),
+        let head = PackedHead {
+            key_text: object.key_text.as_bytes(),
+            times: StoredHead {
+                headers: PackedFields::default(),
+                vary: Vec::new(),
+                tags: Vec::new(),
+                ..object.head
+            },
             coding: object.coding,
-            head,
-            fields: fields.as_bytes().into(),
+            facts: HitFacts::of(&object.head),
+            fields: object.head.headers.as_bytes(),
         };
-        let inside = codec::encode(&inside).ok()?;
-        let length = u32::try_from(inside.len()).ok()?.to_le_bytes();
+        let is_told = key::url_of(&object.key_text).is_some_and(|url| url == object.url);
+        let details = Details {
+            url: (!is_told).then(|| (&object.url).into()),
+            vary: (&object.head.vary).into(),
+            tags: (&object.head.tags).into(),
+        };
         Some(Self {
             service: Arc::clone(&object.service),
             stamp: Arc::clone(&object.stamp),
             body_id: object.body.id(),
-            bytes: [&length[..], &inside, &body].concat().into_boxed_slice(),
+            checked: AtomicU64::new(object.checked_at()),
+            // Copies have the exact size; a vector that shrinks keeps its block.
+            meta: codec::encode(&(head, details)).ok()?[..].into(),
+            body: body[..].into(),
         })
     }
 
+    /// What a hit needs of the head.
+    pub fn head(&self) -> PackedHead<'_> {
+        codec::decode_start(&self.meta).expect("it was encoded here")
+    }
+
+    /// The body, as a handle that keeps the object alive.
+    pub fn body(self: &Arc<Self>) -> Bytes {
+        Bytes::from_owner(BodyOf(Arc::clone(self)))
+    }
+
+    pub(super) fn body_id(&self) -> u64 {
+        self.body_id
+    }
+
+    /// Whether no purge names it. This is one comparison when no purge came since the last call.
+    pub(super) fn is_unpurged(&self, purges: &Purges) -> bool {
+        // It is read before the table, so a purge in between is checked again next time.
+        let seq = purges.seq();
+        if self.checked.load(Relaxed) == seq {
+            return true;
+        }
+        let (head, details) = self.decode();
+        let subject = Subject { service: &self.service, url: &head.url(&details), tags: &details.tags };
+        let is_unpurged = purges.check_subject(subject, &self.stamp) == Purged::No;
+        if is_unpurged {
+            self.checked.store(seq, Relaxed);
+        }
+        is_unpurged
+    }
+
     /// The object as it was.
-    pub fn unpack(&self, key: Key, tiers: &Arc<Tiers>) -> Object {
-        let (length, rest) = self.bytes.split_first_chunk().expect("it begins with a length");
-        let (inside, body) = rest.split_at(u32::from_le_bytes(*length) as usize);
-        let inside: Inside<'static> = codec::decode(inside).expect("it was encoded here");
-        let Inside { key_text, url, coding, head, fields } = inside;
-        let headers = PackedFields::from_bytes(fields.into_owned().into_boxed_slice());
-        let url = url.map(Cow::into_owned).or_else(|| key::url_of(&key_text));
+    pub(super) fn unpack(&self, key: Key, tiers: &Arc<Tiers>) -> Object {
+        let (head, details) = self.decode();
         let new = NewObject {
             key,
-            url: url.expect("the text says it where it is left out"),
-            key_text: key_text.into_owned(),
+            url: head.url(&details),
+            key_text: String::from_utf8_lossy(head.key_text).into_owned(),
             service: Arc::clone(&self.service),
-            head: StoredHead { headers, ..head },
+            head: StoredHead {
+                headers: PackedFields::from_bytes(head.fields.into()),
+                vary: details.vary.into_owned(),
+                tags: details.tags.into_owned(),
+                ..head.times
+            },
             stamp: Arc::clone(&self.stamp),
-            total: Some(body.len() as u64),
+            total: Some(self.body.len() as u64),
             from: 0,
             until: None,
-            coding,
+            coding: head.coding,
             fed_by: Hop::Origin,
             transient: false,
         };
-        Object::new(new, Body::whole(self.body_id, Bytes::copy_from_slice(body), tiers))
+        Object::new(new, Body::whole(self.body_id, Bytes::copy_from_slice(&self.body), tiers))
     }
 
     /// The memory it takes, in bytes.
-    pub fn weight(&self) -> u64 {
-        (size_of::<Self>() + self.bytes.len() + 2 * ALLOCATION) as u64
+    pub(super) fn weight(&self) -> u64 {
+        (size_of::<Self>() + self.meta.len() + self.body.len() + 2 * ALLOCATION) as u64
+    }
+
+    fn decode(&self) -> (PackedHead<'_>, Details<'static>) {
+        codec::decode_start(&self.meta).expect("it was encoded here")
+    }
+}
+
+struct BodyOf(Arc<Packed>);
+
+impl AsRef<[u8]> for BodyOf {
+    fn as_ref(&self) -> &[u8] {
+        &self.0.body
     }
 }

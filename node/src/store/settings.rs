@@ -9,7 +9,7 @@ pub struct Settings {
     pub dir: PathBuf,
     /// Budget of the memory tier, in bytes: heads, body slices, and the table of purges, which takes a quarter at most.
     pub memory_bytes_max: u64,
-    /// Cap of the disk tier's segments, in bytes; 0, or less than four slices, keeps bodies in
+    /// Cap of the disk tier, segments and index together, in bytes; 0, or less than four slices, keeps bodies in
     /// memory only.
     pub disk_bytes_max: u64,
     /// Largest body that is stored at all, in bytes.

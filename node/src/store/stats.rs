@@ -43,6 +43,7 @@ pub(super) struct Counters {
     pub records_dropped: Counter,
     pub disk_write_errors: Counter,
     pub disk_bytes: Counter,
+    pub index_bytes: Counter,
     /// Asked once in a while: RocksDB tells it under a lock that a hanging disk may keep.
     pub disk_objects: Counter,
     pub segments: Counter,
@@ -86,6 +87,8 @@ pub struct Stats {
     pub disk_objects: u64,
     /// What the segments hold.
     pub disk_bytes: u64,
+    /// What the files of the index take; 0 without a disk tier.
+    pub index_bytes: u64,
     /// How many segments there are.
     pub segments: u64,
     /// Segments that were given up for new ones.

@@ -148,7 +148,7 @@ impl Tiers {
                 return Some(variants);
             }
             if *stripe == before {
-                let variants = (!loaded.is_empty()).then(|| Arc::new(Variants::new(loaded)))?;
+                let variants = (!loaded.is_empty()).then(|| Arc::new(Variants::from_disk(loaded)))?;
                 self.memory.put_head(*key, Held::Ready(variants.clone()));
                 return Some(variants);
             }
@@ -347,9 +347,17 @@ impl Tiers {
         };
     }
 
-    /// The body of an object, if memory has the object.
-    pub fn body_in_memory(self: &Arc<Self>, key: &Key, id: u64) -> Option<Body> {
-        let variants = self.peek(key)?;
+    /// Whether memory has this body in one piece with its head.
+    pub fn has_whole(&self, key: &Key, id: u64) -> bool {
+        match self.memory.peek_head(key) {
+            Some(Held::Packed(packed)) => packed.body_id() == id,
+            _ => self.body_in_memory(key, id).is_some_and(|body| body.inline().is_some()),
+        }
+    }
+
+    /// The body of an object, if memory has the object unpacked.
+    pub fn body_in_memory(&self, key: &Key, id: u64) -> Option<Body> {
+        let Held::Ready(variants) = self.memory.peek_head(key)? else { return None };
         variants.objects.iter().find(|object| object.body.id() == id).map(|object| object.body.clone())
     }
 
@@ -410,9 +418,10 @@ impl Tiers {
         permit: OwnedSemaphorePermit,
     ) {
         let Some(disk) = &self.disk else { return };
-        let is_queued = disk.send(Job::Slice { body: body.clone(), start, buf, keep, permit }).await;
+        let is_queued =
+            disk.send(Job::Slice { body: body.clone(), start, buf: buf.clone(), keep, permit }).await;
         if !is_queued && !keep {
-            // Only the memory tier has it now.
+            self.memory.put_slice(body.id(), start, buf);
             body.release(start);
         }
     }

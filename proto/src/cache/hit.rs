@@ -1,30 +1,34 @@
-//! What every hit on a stored response sends of its head, worked out at the first of them.
+//! What every hit on a stored response needs to know of its head. It is computed once, so a hit parses no field.
 
-use bytes::Bytes;
-use http::header::VARY;
+use std::ops::Range;
+
+use http::header::{STRICT_TRANSPORT_SECURITY, VARY};
+use serde::{Deserialize, Serialize};
 
 use super::{
-    encoding::{self, Coding, CompressionRules},
+    encoding::{self, Accepted, Coding, CompressionRules},
     fields,
-    packed::{Lines, PackedFields},
+    packed::{Lines, lines_of},
     storing::StoredHead,
 };
 
-/// The fields of a stored response that all clients get as they are.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HitFields {
-    /// As HTTP/1.1 has them: a line each, with its end.
-    pub lines: Bytes,
-    /// How its origin encoded it, where clients negotiate that with us.
-    pub encoded_as: Option<Coding>,
+/// Facts about a stored 200 that depends on no request field but `Accept-Encoding`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HitFacts {
     /// What `Vary` says.
     pub varies: Varies,
-    /// Where it may be compressed on the way.
-    media_type: Option<Box<[u8]>>,
+    /// Whether the origin sent `Strict-Transport-Security`.
+    pub has_hsts: bool,
+    /// If the response varies by coding: whether the origin was offered gzip.
+    for_gzip: Option<bool>,
+    /// How its origin encoded it, where clients negotiate that with us.
+    encoded_as: Option<Coding>,
+    /// If it may be compressed on the way: the position of its media type in the packed fields.
+    media_type: Option<Range<usize>>,
 }
 
 /// What the `Vary` of a response says of codings.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Varies {
     /// There is none.
     Unsaid,
@@ -34,65 +38,74 @@ pub enum Varies {
     Otherwise,
 }
 
-impl HitFields {
-    /// None where some field may have to be joined with one of ours or give way to it, or `Date` is missing.
+/// The fields of a stored response, as hits use them.
+#[derive(Clone, Copy, Debug)]
+pub struct HitFields<'a> {
+    /// The result of [`PackedFields::as_bytes`](super::packed::PackedFields::as_bytes).
+    pub packed: &'a [u8],
+    /// The facts about the same head.
+    pub facts: &'a HitFacts,
+}
+
+impl HitFacts {
+    /// None for other responses, where some field may have to be joined with one of ours or give way to it, and where
+    /// `Date` is missing.
     pub fn of(head: &StoredHead) -> Option<Self> {
-        let mut lines = Vec::with_capacity(head.headers.heap_bytes() + 128);
-        let mut is_dated = false;
-        for (name, value) in as_they_are(&head.headers) {
-            if matches!(name, b"cache-status" | b"alt-svc") {
-                return None;
-            }
-            is_dated |= name == b"date";
-            [name, b": ", value, b"\r\n"].into_iter().for_each(|part| lines.extend_from_slice(part));
+        let has = |wanted: &[u8]| head.headers.iter().any(|(name, _)| name == wanted);
+        if head.status != 200 || !has(b"date") || has(b"cache-status") || has(b"alt-svc") {
+            return None;
         }
+        let for_gzip = match &head.vary[..] {
+            [] => None,
+            [(name, None)] if name == "accept-encoding" => Some(false),
+            [(name, Some(value))] if name == "accept-encoding" && value == "gzip" => Some(true),
+            _ => return None,
+        };
         let names_coding = |name: &[u8]| name == b"*" || name.eq_ignore_ascii_case(b"accept-encoding");
         let varies = match head.headers.first(&VARY) {
             None => Varies::Unsaid,
             Some(vary) if fields::list(vary).any(names_coding) => Varies::ByCoding,
             Some(_) => Varies::Otherwise,
         };
-        is_dated.then(|| Self {
-            lines: lines.into(),
-            encoded_as: encoding::encoded_as(&head.headers),
+        let position = |part: &[u8]| if part.is_empty() { 0..0 } else { head.headers.range_of(part) };
+        Some(Self {
             varies,
-            media_type: encoding::compressible_type(head.status, &head.headers).map(Into::into),
+            has_hsts: head.headers.has(&STRICT_TRANSPORT_SECURITY),
+            for_gzip,
+            encoded_as: encoding::encoded_as(&head.headers),
+            media_type: encoding::compressible_type(head.status, &head.headers).map(position),
         })
     }
 
-    /// The names and values of the lines; the values share their memory.
-    pub fn iter(&self) -> impl Iterator<Item = (&[u8], Bytes)> {
-        let mut at = 0;
-        std::iter::from_fn(move || {
-            let line = self.lines.get(at..).filter(|rest| !rest.is_empty())?;
-            let name = line.iter().position(|byte| *byte == b':')?;
-            let end = line.iter().position(|byte| *byte == b'\r')?;
-            let value = at + name + 2..at + end;
-            at += end + 2;
-            // An empty slice has no place of its own.
-            Some((&line[..name], if value.is_empty() { Bytes::new() } else { self.lines.slice(value) }))
+    /// Whether a request that accepts these codings selects the response (RFC 9111 section 4.1).
+    pub fn is_selected_by(&self, accepted: &Accepted) -> bool {
+        self.for_gzip.is_none_or(|for_gzip| for_gzip == accepted.told_to_origin().is_some())
+            && self.encoded_as.is_none_or(|coding| accepted.takes(coding))
+    }
+}
+
+impl<'a> HitFields<'a> {
+    /// Names and values, without the fields that clients do not get and those that are written anew for each.
+    #[inline]
+    pub fn iter(self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+        lines_of(self.packed).filter(|(name, _)| {
+            !matches!(
+                *name,
+                b"content-length"
+                    | b"age"
+                    | b"set-cookie"
+                    | b"surrogate-control"
+                    | b"surrogate-key"
+                    | b"cache-tag"
+            )
         })
     }
 
     /// Whether a body of this length is worth compressing.
-    pub fn is_compressible(&self, body_bytes: u64, rules: &CompressionRules<'_>) -> bool {
-        self.media_type.as_ref().is_some_and(|media_type| rules.want(media_type, Some(body_bytes)))
+    pub fn is_compressible(self, body_bytes: u64, rules: &CompressionRules<'_>) -> bool {
+        let media_type = self.facts.media_type.clone().and_then(|position| self.packed.get(position));
+        media_type.is_some_and(|media_type| rules.want(media_type, Some(body_bytes)))
     }
-}
-
-/// The fields but for those that do not go to clients, or are written anew for each.
-fn as_they_are(headers: &PackedFields) -> impl Iterator<Item = (&[u8], &[u8])> {
-    headers.iter().filter(|(name, _)| {
-        !matches!(
-            *name,
-            b"content-length"
-                | b"age"
-                | b"set-cookie"
-                | b"surrogate-control"
-                | b"surrogate-key"
-                | b"cache-tag"
-        )
-    })
 }
 
 #[cfg(test)]
@@ -100,20 +113,20 @@ mod tests {
     use super::*;
     use crate::cache::testing::{headers, stored};
 
-    fn of(lines: &[(&str, &str)]) -> Option<HitFields> {
-        HitFields::of(&StoredHead {
-            headers: headers(lines).into(),
-            ..stored(&[("cache-control", "max-age=60")]).unwrap()
-        })
+    fn head(lines: &[(&str, &str)]) -> StoredHead {
+        StoredHead { headers: headers(lines).into(), ..stored(&[("cache-control", "max-age=60")]).unwrap() }
+    }
+
+    fn of(lines: &[(&str, &str)]) -> Option<HitFacts> {
+        HitFacts::of(&head(lines))
     }
 
     #[test]
     fn what_clients_do_not_get_as_it_is_is_left_out() {
-        let fields = of(&[("date", "now"), ("age", "5"), ("x", "a"), ("cache-tag", "t"), ("x", "b")]);
-        let fields = fields.unwrap();
-        assert_eq!(&*fields.lines, b"date: now\r\nx: a\r\nx: b\r\n");
-        let lines: Vec<_> = fields.iter().collect();
-        assert_eq!(lines, [(&b"date"[..], "now".into()), (b"x", "a".into()), (b"x", "b".into())]);
+        let head = head(&[("date", "now"), ("age", "5"), ("x", "a"), ("cache-tag", "t"), ("x", "b")]);
+        let facts = HitFacts::of(&head).unwrap();
+        let lines: Vec<_> = HitFields { packed: head.headers.as_bytes(), facts: &facts }.iter().collect();
+        assert_eq!(lines, [(&b"date"[..], &b"now"[..]), (b"x", b"a"), (b"x", b"b")]);
         assert_eq!(of(&[("x", "a")]), None, "the front would add a date");
         assert_eq!(of(&[("date", "now"), ("cache-status", "other; hit")]), None);
         assert_eq!(of(&[("date", "now"), ("alt-svc", "clear")]), None);

@@ -77,29 +77,64 @@ pub fn primary_key(
     headers: &HeaderMap,
     rules: &KeyRules,
 ) -> PrimaryKey {
-    let host = normal_host(host);
-    let target = normal_target(path_and_query, rules);
-    let mut text = String::with_capacity(service.len() + host.len() + target.len() + 32);
-    push_part(&mut text, 's', service.as_bytes());
-    push_part(&mut text, 'p', scheme.as_bytes());
-    push_part(&mut text, 'h', host.as_bytes());
-    push_part(&mut text, 't', target.as_bytes());
-    for name in &rules.headers {
-        push_part(&mut text, 'f', name.as_str().as_bytes());
-        // An absent field gives no value part; it is not the same as an empty one.
-        for value in headers.get_all(name) {
-            push_part(&mut text, 'v', value.as_bytes());
+    let mut key = PrimaryKey::default();
+    key.assign(service, scheme, host, path_and_query, headers, rules);
+    key
+}
+
+impl Default for PrimaryKey {
+    fn default() -> Self {
+        Self { key: Key::from_bytes([0; 16]), text: String::new(), url: String::new() }
+    }
+}
+
+impl PrimaryKey {
+    /// Makes this the [`primary_key`] of a request. It reuses its memory, so a host and a target in normal form cost no
+    /// allocation.
+    pub fn assign(
+        &mut self,
+        service: &str,
+        scheme: &str,
+        host: &str,
+        path_and_query: &str,
+        headers: &HeaderMap,
+        rules: &KeyRules,
+    ) {
+        let host = normal_host(host);
+        let target = normal_target(path_and_query, rules);
+        let Self { key, text, url } = self;
+        text.clear();
+        text.reserve(service.len() + host.len() + target.len() + 32);
+        push_resource(text, [service, scheme, &host, &target]);
+        for name in &rules.headers {
+            push_part(text, 'f', name.as_str().as_bytes());
+            // An absent field gives no value part; it is not the same as an empty one.
+            for value in headers.get_all(name) {
+                push_part(text, 'v', value.as_bytes());
+            }
+        }
+        for name in &rules.cookies {
+            push_part(text, 'c', name.as_bytes());
+            // Origins differ in which of two cookies of one name they believe: all of them count.
+            for value in cookie_values(headers, name) {
+                push_part(text, 'v', value);
+            }
+        }
+        url.clear();
+        url.reserve(host.len() + target.len());
+        url.extend([&*host, &*target]);
+        *key = Key::of(text);
+    }
+}
+
+/// Appends service, scheme, host and target.
+fn push_resource(text: &mut String, parts: [&str; 4]) {
+    for (kind, part) in ['s', 'p', 'h', 't'].into_iter().zip(parts) {
+        match part.contains('\\') {
+            true => push_part(text, kind, part.as_bytes()),
+            false => push_escaped(text, kind, part),
         }
     }
-    for name in &rules.cookies {
-        push_part(&mut text, 'c', name.as_bytes());
-        // Origins differ in which of two cookies of one name they believe: all of them count.
-        for value in cookie_values(headers, name) {
-            push_part(&mut text, 'v', value);
-        }
-    }
-    let url = [&*host, &*target].concat();
-    PrimaryKey { key: Key::of(&text), text, url }
 }
 
 /// The URL in a key's text, as purges name it; none where the text has none, or another than the URL was because something
@@ -324,10 +359,14 @@ fn push_part(text: &mut String, kind: char, value: &[u8]) {
         Ok(value) if !value.contains('\\') => Cow::Borrowed(value),
         _ => Cow::Owned(value.escape_ascii().to_string()),
     };
+    push_escaped(text, kind, &value);
+}
+
+fn push_escaped(text: &mut String, kind: char, value: &str) {
     text.push(kind);
     push_number(text, value.len());
     text.push(':');
-    text.push_str(&value);
+    text.push_str(value);
 }
 
 /// What `write!` does in several times as long, which every hit would pay.

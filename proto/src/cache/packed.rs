@@ -87,11 +87,7 @@ impl Lines for PackedFields {
 impl PackedFields {
     /// All lines: names in lower case, and values.
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
-        let mut rest = &self.0[..];
-        std::iter::from_fn(move || {
-            let name = take_name(&mut rest)?;
-            Some((name, take(&mut rest)?))
-        })
+        lines_of(&self.0)
     }
 
     /// Whether there is such a line.
@@ -134,10 +130,16 @@ impl PackedFields {
         self.0.len()
     }
 
-    fn range_of(&self, part: &[u8]) -> std::ops::Range<usize> {
+    pub(super) fn range_of(&self, part: &[u8]) -> std::ops::Range<usize> {
         let start = part.as_ptr() as usize - self.0.as_ptr() as usize;
         start..start + part.len()
     }
+}
+
+/// The lines in the result of [`PackedFields::as_bytes`].
+#[inline]
+pub(super) fn lines_of(mut packed: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    std::iter::from_fn(move || Some((take_name(&mut packed)?, take(&mut packed)?)))
 }
 
 /// A length of one byte, or 255 and four bytes; then the text.
@@ -162,6 +164,7 @@ fn put_name(packed: &mut Vec<u8>, name: &str) {
     }
 }
 
+#[inline]
 fn take_name<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let known = rest.first()?.checked_sub(KNOWN).and_then(|place| NAMES.get(usize::from(place)));
     match known {
@@ -180,6 +183,7 @@ fn put_long(packed: &mut Vec<u8>, text: &[u8]) {
     packed.extend_from_slice(text);
 }
 
+#[inline]
 fn take<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let (length, after) = rest.split_first()?;
     let (length, after) = match *length {

@@ -18,6 +18,7 @@ pub struct NodeBuilder {
     admin: String,
     pub(super) token: Option<String>,
     pub(super) namespace: Option<String>,
+    pub(super) wrapper: Vec<String>,
     origins: Vec<String>,
     toml: Option<String>,
     certificates: Vec<CertFiles>,
@@ -33,6 +34,7 @@ impl NodeBuilder {
             admin: "127.0.0.1:0".to_owned(),
             token: None,
             namespace: None,
+            wrapper: Vec::new(),
             origins: Vec::new(),
             toml: None,
             certificates: Vec::new(),
@@ -68,6 +70,12 @@ impl NodeBuilder {
     /// Runs the process in this network namespace.
     pub fn inside(mut self, namespace: &str) -> Self {
         self.namespace = Some(namespace.to_owned());
+        self
+    }
+
+    /// Runs the process under this command, such as `valgrind`.
+    pub fn under(mut self, command: &[&str]) -> Self {
+        self.wrapper = command.iter().map(|word| (*word).to_owned()).collect();
         self
     }
 

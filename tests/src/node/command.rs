@@ -63,8 +63,13 @@ pub(super) fn command() -> Command {
 
 /// The binary, run in a network namespace; it takes the place of `ip`, so that signals reach it.
 pub(super) fn command_in(namespace: &str) -> Command {
-    let mut command = Command::new("ip");
-    command.args(["netns", "exec", namespace]).arg(binary());
+    command_under("ip", &["netns", "exec", namespace].map(str::to_owned))
+}
+
+/// The binary, run by a program that stays the same process, such as `valgrind`.
+pub(super) fn command_under(program: &str, arguments: &[String]) -> Command {
+    let mut command = Command::new(program);
+    command.args(arguments).arg(binary());
     without_settings(command)
 }
 

@@ -13,7 +13,7 @@ use tokio::{
 
 use super::{
     NodeBuilder, binary,
-    command::{command, command_in},
+    command::{command, command_in, command_under},
 };
 use crate::PATIENCE;
 
@@ -42,9 +42,10 @@ impl Running {
             let file = fs::OpenOptions::new().create(true).append(true).open(dir.join(name));
             file.expect("a log can be written")
         };
-        let mut command = match &builder.namespace {
-            Some(namespace) => command_in(namespace),
-            None => command(),
+        let mut command = match (&builder.namespace, &builder.wrapper[..]) {
+            (Some(namespace), _) => command_in(namespace),
+            (None, [program, arguments @ ..]) => command_under(program, arguments),
+            (None, []) => command(),
         };
         command
             .args(builder.arguments(dir))

@@ -3,6 +3,7 @@
 //! Holds two things: no required test fails but those refused on purpose, and no fewer optimal tests pass than
 //! did before.
 
+mod both_paths;
 mod score;
 mod suite;
 

@@ -16,8 +16,6 @@ use tokio::{
     time::timeout,
 };
 
-use super::score::Test;
-
 /// A run takes about a minute; this only ends one that hangs.
 const RUN_MAX: Duration = Duration::from_secs(900);
 
@@ -39,6 +37,9 @@ impl Suite {
     pub async fn installed() -> Self {
         let dir = workspace().join("target/cache-suite");
         fs::create_dir_all(&dir).expect("target/ can be written");
+        // Tests run as processes side by side.
+        let installing = fs::File::create(dir.join("installing")).expect("target/ can be written");
+        installing.lock().expect("a file can be locked");
         let suite = Self { dir };
         let lock = source("package-lock.json");
         let wanted = fs::read_to_string(&lock).expect("the lock is part of the repository");
@@ -54,7 +55,7 @@ impl Suite {
     }
 
     /// All tests of the suite.
-    pub async fn tests(&self) -> Vec<Test> {
+    pub async fn tests<T: serde::de::DeserializeOwned>(&self) -> Vec<T> {
         let printed = output(Command::new("node").arg(source("kinds.mjs")).arg(self.root())).await;
         serde_json::from_str(&printed).expect("kinds.mjs prints the tests as JSON")
     }

@@ -2,6 +2,7 @@
 
 mod conditional;
 mod encoding;
+mod fast_path;
 mod growth;
 mod purge;
 mod repair;

@@ -19,6 +19,7 @@ fn short(world: &World, path: &str, codings: Option<&str>) -> Option<(HeaderMap,
         accept_encoding: codings.map(str::as_bytes),
         user_agent: None,
         referer: None,
+        takes_file: false,
         peer: "192.0.2.1:5000".parse().unwrap(),
     };
     let mut fields = HeaderMap::new();

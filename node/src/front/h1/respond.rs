@@ -1,7 +1,9 @@
 //! Writes one response, while the rest of the request's body may still arrive.
 
 use std::{
+    fs::File,
     future::Future,
+    io,
     pin::pin,
     task::{Context, Poll},
 };
@@ -132,6 +134,14 @@ impl<T: Transport> Responder<'_, T> {
         Ok(())
     }
 
+    /// Writes all of a body that is a file of so many bytes.
+    pub(super) async fn file(&mut self, file: &File, bytes: u64, body: &mut ClientBody) -> Result<(), Cut> {
+        let mut rest = 0..bytes;
+        let sent = self.drive(|wire, cx, taken| wire.poll_send_file(cx, file, &mut rest, taken)).await;
+        body.sent(rest.start as usize);
+        sent
+    }
+
     /// The next piece of the body. What is written already does not wait for it.
     async fn next(&mut self, body: &mut ClientBody) -> Result<Option<Result<Bytes, BodyError>>, Cut> {
         let mut next = pin!(body.next());
@@ -160,11 +170,19 @@ impl<T: Transport> Responder<'_, T> {
 
     /// Writes what is to be written, all of it.
     async fn send(&mut self, mut piece: Bytes, mut tail: &'static [u8]) -> Result<(), Cut> {
+        self.drive(|wire, cx, taken| wire.poll_send(cx, &mut piece, &mut tail, taken)).await
+    }
+
+    /// Polls a write to its end, within the limits for slow clients. The write adds what the client took to its counter.
+    async fn drive(
+        &mut self,
+        mut write: impl FnMut(&mut Wire<T>, &mut Context<'_>, &mut usize) -> Poll<io::Result<()>>,
+    ) -> Result<(), Cut> {
         let mut taken = 0;
         let mut waiting_since: Option<Instant> = None;
         let sent = std::future::poll_fn(|cx| {
             let before = taken;
-            let sent = self.wire.poll_send(cx, &mut piece, &mut tail, &mut taken);
+            let sent = write(self.wire, cx, &mut taken);
             self.pace.moved(taken - before);
             if let Some(since) = waiting_since.take() {
                 self.pace.waited(since.elapsed());

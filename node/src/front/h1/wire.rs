@@ -2,13 +2,16 @@
 
 use std::{
     cell::RefCell,
+    fs::File,
     io::{self, IoSlice},
+    ops::Range,
     pin::Pin,
     task::{Context, Poll, ready},
 };
 
 use bytes::{Buf, Bytes, BytesMut};
-use tokio::io::ReadBuf;
+use socket2::SockRef;
+use tokio::io::{Interest, ReadBuf};
 
 use crate::front::{client::Shared, transport::Transport};
 
@@ -87,6 +90,37 @@ impl<T: Transport> Wire<T> {
             advance(tail);
         }
         Pin::new(&mut self.io).poll_flush(cx)
+    }
+
+    /// Writes the output, then the part `rest` of a file, by `sendfile`. The transport must be cleartext.
+    pub(super) fn poll_send_file(
+        &mut self,
+        cx: &mut Context<'_>,
+        file: &File,
+        rest: &mut Range<u64>,
+        taken: &mut usize,
+    ) -> Poll<io::Result<()>> {
+        let socket = self.io.as_cleartext().ok_or(io::ErrorKind::Unsupported)?;
+        while !rest.is_empty() {
+            ready!(socket.poll_write_ready(cx))?;
+            let sent = socket.try_io(Interest::WRITABLE, || {
+                if self.output.is_empty() {
+                    let count = (rest.end - rest.start) as usize;
+                    return Ok(rustix::fs::sendfile(socket, file, Some(&mut rest.start), count)?);
+                }
+                // The head shares a packet with the first bytes of the body.
+                let sent = SockRef::from(socket).send_with_flags(&self.output, nix::libc::MSG_MORE)?;
+                self.output.advance(sent);
+                Ok(sent)
+            });
+            match sent {
+                Ok(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                Ok(bytes) => *taken += bytes,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(error) => return Poll::Ready(Err(error)),
+            }
+        }
+        Poll::Ready(Ok(()))
     }
 
     /// Gives back memory while nothing happens.

@@ -12,10 +12,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header::CONTENT_LENGTH};
 use quinn::SendStream;
-use starling_proto::{
-    cache::hit::HitFields,
-    http3::{Code, fields::Writer, priority, request::RequestHead},
-};
+use starling_proto::http3::{Code, fields::Writer, priority, request::RequestHead};
 use tokio::time::{Instant, timeout};
 
 use super::{
@@ -45,10 +42,6 @@ impl FieldSink for Writer {
 
     fn put_joined(&mut self, name: &[u8], value: [&[u8]; 2]) {
         self.field(name, &value.concat());
-    }
-
-    fn put_all(&mut self, fields: &HitFields) {
-        fields.iter().for_each(|(name, value)| self.field(name, &value));
     }
 }
 

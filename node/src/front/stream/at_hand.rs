@@ -37,6 +37,7 @@ pub(crate) fn find<H: Handler>(
         user_agent: fields.user_agent,
         referer: fields.referer,
         peer: client.peer,
+        takes_file: false,
     };
     handler.at_hand(&plain, answer)
 }

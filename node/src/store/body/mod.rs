@@ -10,7 +10,10 @@ mod writer;
 
 use std::{
     ops::Range,
-    sync::{Arc, OnceLock, Weak},
+    sync::{
+        Arc, OnceLock, Weak,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
 };
 
 use bytes::Bytes;
@@ -42,6 +45,8 @@ struct Shared {
     extents: Mutex<Option<Box<Extents>>>,
     /// Nothing of it goes to disk; what memory has of it goes with it.
     transient: bool,
+    /// Requests that could have used a copy in a file.
+    requests: AtomicU32,
 }
 
 impl Drop for Shared {
@@ -66,6 +71,7 @@ impl Body {
             whole: OnceLock::from(bytes),
             extents: Mutex::default(),
             transient: false,
+            requests: AtomicU32::new(0),
         }))
     }
 
@@ -90,6 +96,7 @@ impl Body {
             whole: OnceLock::new(),
             extents: Mutex::new(Some(Box::new(extents))),
             transient,
+            requests: AtomicU32::new(0),
         }))
     }
 
@@ -112,6 +119,30 @@ impl Body {
     /// The whole body, where it is small and at hand.
     pub fn inline(&self) -> Option<Bytes> {
         self.0.whole.get().cloned()
+    }
+
+    /// Counts a request; returns how many there were.
+    pub(super) fn count_request(&self) -> u32 {
+        self.0.requests.fetch_add(1, Relaxed).wrapping_add(1)
+    }
+
+    /// The whole body, if it is complete and all of it is in memory. This counts as a use of its slices.
+    pub(super) fn pieces_in_memory(&self) -> Option<Vec<Bytes>> {
+        let tiers = self.0.tiers.upgrade().filter(|_| self.is_whole())?;
+        let (mut pieces, mut position) = (Vec::new(), 0);
+        loop {
+            let piece = match self.look(position, u64::MAX, (0, Hop::Origin)) {
+                Look::End => return Some(pieces),
+                Look::Bytes(bytes) => bytes,
+                Look::Stored { start, len, .. } if start == position => {
+                    Some(tiers.memory.slice(self.id(), start)?.bytes())
+                        .filter(|slice| slice.len() == len as usize)?
+                }
+                _ => return None,
+            };
+            position += piece.len() as u64;
+            pieces.push(piece);
+        }
     }
 
     /// How many separate pieces of `range` are neither here nor coming.

@@ -149,7 +149,9 @@ impl BodyWriter {
         // Nothing can give a slice back that passes through memory alone.
         let held = permit.is_some() || whole_in_one || self.body.is_transient();
         self.body.with_extents(|extents| extents.seal(self.fill, &buf, held));
-        if !whole_in_one {
+        // A long body that the disk keeps enters memory when it is read again.
+        let is_admitted = || self.tiers.memory.admits(self.body.total().unwrap_or(self.position));
+        if !whole_in_one && (permit.is_none() || is_admitted()) {
             self.tiers.memory.put_slice(self.body.id(), start, buf.clone());
         }
         match permit {

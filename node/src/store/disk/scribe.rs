@@ -4,6 +4,9 @@
 //! segments go until the cap holds again. Before a segment goes, those of its slices that are read often are
 //! appended again, up to half a segment's worth, so that there is always progress.
 //!
+//! Records count against the cap with the segment that was active when they were written, so responses without a body
+//! fill segments and go with them, too.
+//!
 //! Nothing is synced: what was written before `kill -9` is in the page cache, and what a power cut tore the
 //! checksum finds. A record is written after its slices, so it never names bytes that were not written.
 //!
@@ -29,10 +32,11 @@ use super::{
     Disk, Job, SharedIndex,
     free_space::{RESERVE_BYTES, Space},
     segment_bytes,
+    segments::Size,
 };
 use crate::store::{
-    body::Body,
     errors::IndexError,
+    index::Tuning,
     object::Object,
     record::{Place, Record, SliceRecord, checksum},
     stall::Operation,
@@ -63,7 +67,7 @@ pub(in super::super) struct Scribe {
     disk: Arc<Disk>,
     index: SharedIndex,
     segment_bytes: u64,
-    /// The cap; less than the operator's where a quota turned out to be narrower.
+    /// The cap for segments and records: the operator's without the overhead of the index, or a narrower quota.
     disk_bytes_max: u64,
     active: Option<Active>,
     /// The first segment that the index may name.
@@ -81,13 +85,16 @@ pub(in super::super) struct Scribe {
 struct Active {
     id: u32,
     file: Arc<File>,
-    length: u64,
+    size: Size,
+    /// The cost of its records as the index has it.
+    saved_cost: u64,
 }
 
 impl Scribe {
     pub fn new(tiers: Arc<Tiers>, disk: Arc<Disk>, index: SharedIndex, oldest: u32) -> Self {
-        let segment_bytes = segment_bytes(tiers.settings.disk_bytes_max);
-        let disk_bytes_max = tiers.settings.disk_bytes_max;
+        let cap = tiers.settings.disk_bytes_max;
+        let disk_bytes_max = cap - Tuning::of(&tiers.settings).overhead_bytes().min(cap / 4);
+        let segment_bytes = segment_bytes(disk_bytes_max);
         let kept_from = disk.segments.oldest().map_or(oldest, |(id, _)| id.max(oldest));
         let scribe = Self {
             tiers,
@@ -119,8 +126,12 @@ impl Scribe {
                 () = stop.cancelled(), if !queue.is_closed() => queue.close(),
                 _ = look.tick() => {}
             }
+            let is_last = queue.is_closed();
             let work = move || {
                 jobs.into_iter().for_each(|job| self.carry_out(job));
+                if is_last {
+                    self.save_cost();
+                }
                 self.look_after_space();
                 self.forget_removed();
                 self.step = None;
@@ -146,11 +157,12 @@ impl Scribe {
         self.next_step();
         match job {
             Job::Slice { body, start, buf, keep, permit } => {
-                if !self.disk.is_resting() {
-                    match self.append(body.id(), start, buf.as_slice()) {
-                        Ok(place) => body.place(start, place),
-                        Err(error) => self.failed(&error),
-                    }
+                let written =
+                    (!self.disk.is_resting()).then(|| self.append(body.id(), start, buf.as_slice()));
+                match written.and_then(|written| written.inspect_err(|error| self.failed(error)).ok()) {
+                    Some(place) => body.place(start, place),
+                    None if keep => {}
+                    None => self.tiers.memory.put_slice(body.id(), start, buf),
                 }
                 if !keep {
                     body.release(start);
@@ -158,6 +170,11 @@ impl Scribe {
                 drop(permit);
             }
             Job::Record(object) => {
+                if !self.disk.is_resting()
+                    && let Err(error) = self.make_room(0)
+                {
+                    self.failed(&error);
+                }
                 if let Err(error) = self.record(&object) {
                     self.failed(&io::Error::other(error));
                 }
@@ -209,6 +226,7 @@ impl Scribe {
         let id = object.body.id();
         let mut others = self.index.variants(&object.key)?;
         let known = others.iter().position(|(other, _)| *other == id).map(|at| others.swap_remove(at).1);
+        let is_new = known.is_none();
         // A settled body has forgotten where it lies; its first record has not.
         let slices = match object.body.placed() {
             Some(slices) => slices,
@@ -228,7 +246,10 @@ impl Scribe {
             total: object.body.total(),
             slices,
         };
-        if !record.is_worth_keeping() {
+        let home = self.active.as_ref().map(|active| active.id).filter(|_| is_new);
+        // No segment would ever take such a record with it.
+        let is_homeless = is_new && home.is_none() && record.slices.is_empty();
+        if !record.is_worth_keeping() || is_homeless {
             return Ok(());
         }
         others.sort_by_key(|(_, other)| std::cmp::Reverse(other.head.response_ms));
@@ -243,24 +264,52 @@ impl Scribe {
             })
             .map(|(id, _)| *id)
             .collect();
-        self.index.put(&object.key, id, &record, &gone)?;
+        let cost = self.index.put(&object.key, id, &record, &gone, home)?;
+        if is_new {
+            self.charge(cost);
+        }
         self.tiers.counters.records_written.add(1);
         self.tiers.counters.records_dropped.add(gone.len() as u64);
         Ok(())
     }
 
+    /// Counts the cost of a record with the active segment.
+    fn charge(&mut self, cost: u64) {
+        if let Some(active) = &mut self.active {
+            active.size.records += cost;
+            self.disk.segments.set_size(active.id, active.size);
+        }
+    }
+
+    /// Writes down what the active segment was charged, for the next start. A failure is seen by the next record, too.
+    fn save_cost(&mut self) {
+        if let Some(active) = &mut self.active
+            && active.saved_cost != active.size.records
+            && self.index.set_segment_cost(active.id, active.size.records).is_ok()
+        {
+            active.saved_cost = active.size.records;
+        }
+    }
+
+    /// Begins a new segment unless the active one has room for so many bytes.
+    fn make_room(&mut self, bytes: u64) -> io::Result<()> {
+        if self.has_room(bytes) { Ok(()) } else { self.begin_segment() }
+    }
+
+    fn has_room(&self, bytes: u64) -> bool {
+        self.active.as_ref().is_some_and(|active| active.size.total() + bytes <= self.segment_bytes)
+    }
+
     fn append(&mut self, body: u64, start: u64, bytes: &[u8]) -> io::Result<Place> {
         self.next_step();
         let len = bytes.len() as u64;
-        if self.active.as_ref().is_none_or(|active| active.length + len > self.segment_bytes) {
-            self.begin_segment()?;
-        }
+        self.make_room(len)?;
         let active = self.active.as_mut().ok_or_else(|| io::Error::other("no active segment"))?;
-        let offset = active.length;
+        let offset = active.size.file;
         let written = active.file.write_all_at(bytes, offset);
         // What a failed write left behind counts against the cap, too.
-        active.length += len;
-        self.disk.segments.set_length(active.id, active.length);
+        active.size.file += len;
+        self.disk.segments.set_size(active.id, active.size);
         self.tiers.counters.disk_bytes.add(len);
         let segment = active.id;
         if let Err(error) = written {
@@ -275,16 +324,23 @@ impl Scribe {
 
     /// Makes space for one more segment, on the disk and under the cap, then begins it.
     fn begin_segment(&mut self) -> io::Result<()> {
+        self.save_cost();
         self.active = None;
         self.give_back()?;
         let usable = match self.disk.free_space.now() {
-            Space::Free(free) => self.disk_bytes_max.min(self.disk.segments.bytes().saturating_add(free)),
+            Space::Free(free) => self.disk_bytes_max.min(self.disk.segments.cost().saturating_add(free)),
             Space::Lacking(_) => return Err(no_space()),
         };
         self.segment_bytes = segment_bytes(usable).max(u64::from(self.tiers.settings.slice_bytes));
         let (id, file) = self.disk.segments.create(self.kept_from)?;
-        self.active = Some(Active { id, file, length: 0 });
-        while self.disk.segments.bytes() + self.segment_bytes > usable {
+        self.active = Some(Active { id, file, size: Size::default(), saved_cost: 0 });
+        // The new segment counts as full, whatever was moved into it so far.
+        let unfilled = |scribe: &Self| {
+            scribe
+                .segment_bytes
+                .saturating_sub(scribe.active.as_ref().map_or(0, |active| active.size.total()))
+        };
+        while self.disk.segments.cost() + unfilled(self) > usable {
             let Some((oldest, _)) = self.disk.segments.oldest().filter(|(oldest, _)| *oldest != id) else {
                 break;
             };
@@ -348,7 +404,7 @@ impl Scribe {
         if self.disk.free_space.now().lacking() > 0 {
             return self.give_back();
         }
-        let held = self.disk.segments.bytes();
+        let held = self.disk.segments.cost();
         let reserve = RESERVE_BYTES.min(held / 4);
         self.disk_bytes_max = self.disk_bytes_max.min(held - reserve);
         let dir = self.tiers.settings.dir.display();
@@ -367,6 +423,8 @@ impl Scribe {
         if let Err(error) = self.give_back() {
             tracing::debug!(%error, "no segment is left to delete");
         }
+        self.save_cost();
+        self.tiers.counters.index_bytes.set(self.index.file_bytes());
         self.tiers.counters.disk_objects.set(self.index.objects_estimate());
         while self.oldest < self.kept_from && now.elapsed() < FORGET_FOR {
             if let Err(error) = self.reclaim(self.oldest) {
@@ -397,8 +455,12 @@ impl Scribe {
             if let Some(body) = &body {
                 moved.iter().for_each(|(start, place)| body.place(*start, *place));
             }
-            if record.is_worth_keeping() {
-                self.index.put(&key, id, &record, &[])?;
+            if record.is_worth_keeping() && !record.slices.is_empty() {
+                let cost = self.index.put(&key, id, &record, &[], None)?;
+                if !moved.is_empty() {
+                    self.charge(cost);
+                    room = room.saturating_sub(cost);
+                }
             } else {
                 self.index.delete(&key, id)?;
                 self.tiers.counters.records_dropped.add(1);
@@ -413,9 +475,8 @@ impl Scribe {
         let len = u64::from(slice.len);
         let hot = self.disk.sketch.reads(id, slice.start) >= HOT_READS
             || self.tiers.memory.has_slice(id, slice.start)
-            || self.tiers.body_in_memory(key, id).is_some_and(|body: Body| body.placed().is_none());
-        let active_room = self.active.as_ref().map_or(0, |active| self.segment_bytes - active.length);
-        if !hot || len > (*room).min(active_room) {
+            || self.tiers.has_whole(key, id);
+        if !hot || len > *room || !self.has_room(len) {
             self.tiers.counters.slices_evicted.add(1);
             return None;
         }

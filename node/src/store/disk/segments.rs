@@ -36,25 +36,39 @@ pub enum SliceError {
 pub(in super::super) struct Segments {
     dir: PathBuf,
     open: Cache<u32, Arc<File>>,
-    /// The length of each segment, the one being written included.
-    lengths: Mutex<BTreeMap<u32, u64>>,
+    /// Of each segment, the one being written included.
+    sizes: Mutex<BTreeMap<u32, Size>>,
+}
+
+/// What a segment takes of the disk, in bytes.
+#[derive(Clone, Copy, Default)]
+pub(in super::super) struct Size {
+    pub file: u64,
+    /// The cost of the records that were written with it. They go when it does.
+    pub records: u64,
+}
+
+impl Size {
+    pub fn total(self) -> u64 {
+        self.file + self.records
+    }
 }
 
 impl Segments {
     /// Takes stock of `dir`. Segments before `oldest` were given up before the last stop: they are deleted.
-    pub fn open(dir: &Path, oldest: u32) -> io::Result<Self> {
+    pub fn open(dir: &Path, oldest: u32, cost: impl Fn(u32) -> u64) -> io::Result<Self> {
         std::fs::create_dir_all(dir)?;
-        let mut lengths = BTreeMap::new();
+        let mut sizes = BTreeMap::new();
         for entry in std::fs::read_dir(dir)? {
             let entry = entry?;
             let Some(id) = entry.file_name().to_str().and_then(id_of) else { continue };
             if id < oldest {
                 std::fs::remove_file(entry.path())?;
             } else {
-                lengths.insert(id, entry.metadata()?.len());
+                sizes.insert(id, Size { file: entry.metadata()?.len(), records: cost(id) });
             }
         }
-        Ok(Self { dir: dir.to_owned(), open: Cache::new(OPEN_FILES_MAX), lengths: Mutex::new(lengths) })
+        Ok(Self { dir: dir.to_owned(), open: Cache::new(OPEN_FILES_MAX), sizes: Mutex::new(sizes) })
     }
 
     /// Reads a slice and proves it.
@@ -72,22 +86,22 @@ impl Segments {
 
     /// A new segment after all others.
     pub fn create(&self, oldest: u32) -> io::Result<(u32, Arc<File>)> {
-        let mut lengths = self.lengths.lock();
-        let id = lengths.last_key_value().map_or(oldest, |(last, _)| last + 1).max(oldest);
+        let mut sizes = self.sizes.lock();
+        let id = sizes.last_key_value().map_or(oldest, |(last, _)| last + 1).max(oldest);
         let options = OpenOptions::new().read(true).write(true).create_new(true).clone();
         let file = Arc::new(options.open(self.path(id))?);
-        lengths.insert(id, 0);
+        sizes.insert(id, Size::default());
         self.open.insert(id, file.clone());
         Ok((id, file))
     }
 
-    pub fn set_length(&self, id: u32, length: u64) {
-        self.lengths.lock().insert(id, length);
+    pub fn set_size(&self, id: u32, size: Size) {
+        self.sizes.lock().insert(id, size);
     }
 
     /// The oldest segment, and its length.
     pub fn oldest(&self) -> Option<(u32, u64)> {
-        self.lengths.lock().first_key_value().map(|(id, length)| (*id, *length))
+        self.sizes.lock().first_key_value().map(|(id, size)| (*id, size.file))
     }
 
     /// Deletes a segment. Who has it open reads on.
@@ -95,17 +109,22 @@ impl Segments {
         self.open.remove(&id);
         match std::fs::remove_file(self.path(id)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => self.lengths.lock().remove(&id),
+            _ => self.sizes.lock().remove(&id),
         };
         Ok(())
     }
 
     pub fn bytes(&self) -> u64 {
-        self.lengths.lock().values().sum()
+        self.sizes.lock().values().map(|size| size.file).sum()
+    }
+
+    /// What counts against the cap: the files and their records.
+    pub fn cost(&self) -> u64 {
+        self.sizes.lock().values().map(|size| size.total()).sum()
     }
 
     pub fn count(&self) -> u64 {
-        self.lengths.lock().len() as u64
+        self.sizes.lock().len() as u64
     }
 
     fn path(&self, id: u32) -> PathBuf {

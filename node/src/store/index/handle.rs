@@ -22,12 +22,13 @@ use std::{
 };
 
 use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard};
-use rocksdb::{Cache, ColumnFamily, ColumnFamilyDescriptor, DB, WriteBatch, WriteOptions};
+use rocksdb::{Cache, ColumnFamily, ColumnFamilyDescriptor, DB, Options, WriteBatch, WriteOptions};
 use tokio::sync::watch;
 
 use super::{
     super::{errors::IndexError, stats::Counter},
-    FAMILIES, db_options, family_options,
+    FAMILIES,
+    tuning::{CACHE_BYTES, Tuning},
 };
 use crate::{
     formats,
@@ -46,6 +47,7 @@ pub(super) struct Opened(DB);
 /// What stays when RocksDB is opened anew.
 pub(super) struct Handle {
     pub path: PathBuf,
+    tuning: Tuning,
     /// None: it was closed, and could not be opened again yet.
     db: RwLock<Option<Opened>>,
     /// The write that failed, since which none is tried.
@@ -74,12 +76,12 @@ impl Deref for Opened {
 }
 
 impl Opened {
-    fn open(path: &Path) -> Result<Self, rocksdb::Error> {
-        let cache = Cache::new_lru_cache(16 << 20);
+    fn open(path: &Path, tuning: Tuning) -> Result<Self, rocksdb::Error> {
+        let cache = Cache::new_lru_cache(CACHE_BYTES);
         let others = formats::other_families(path, &FAMILIES);
         let families = FAMILIES.into_iter().chain(others.iter().map(String::as_str));
-        let families = families.map(|name| ColumnFamilyDescriptor::new(name, family_options(name, &cache)));
-        DB::open_cf_descriptors(&db_options(), path, families).map(Self)
+        let families = families.map(|name| ColumnFamilyDescriptor::new(name, tuning.family(name, &cache)));
+        DB::open_cf_descriptors(&tuning.database(), path, families).map(Self)
     }
 
     pub fn family(&self, name: &str) -> &ColumnFamily {
@@ -88,12 +90,13 @@ impl Opened {
 }
 
 impl Handle {
-    pub fn open(path: &Path) -> Result<Self, IndexError> {
-        let db = Opened::open(path)?;
+    pub fn open(path: &Path, tuning: Tuning) -> Result<Self, IndexError> {
+        let db = Opened::open(path, tuning)?;
         let synced =
             SyncedWrites::open(path).map_err(|source| IndexError::Disk { path: path.to_owned(), source })?;
         Ok(Self {
             path: path.to_owned(),
+            tuning,
             db: RwLock::new(Some(db)),
             failure: watch::Sender::new(None),
             reopened: Counter::default(),
@@ -147,7 +150,7 @@ impl Handle {
             if is_damaged {
                 destroy(&self.path)?;
             }
-            let db = Opened::open(&self.path)?;
+            let db = Opened::open(&self.path, self.tuning)?;
             settle(&db, is_damaged)?;
             *place = Some(db);
             Ok(())
@@ -207,7 +210,7 @@ impl Handle {
 
 /// Takes all of RocksDB's files away. It must be closed.
 pub(super) fn destroy(path: &Path) -> Result<(), rocksdb::Error> {
-    DB::destroy(&db_options(), path)
+    DB::destroy(&Options::default(), path)
 }
 
 /// Writes to an index that is only being opened, or that the handle lets write.

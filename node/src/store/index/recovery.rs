@@ -23,7 +23,7 @@ use super::{
         errors::{IndexError, OpenError},
         stats::Counter,
     },
-    Index, Known, Life, META, OBJECTS, OLDEST_SEGMENT, Opened, SEGMENTS,
+    Index, Known, Life, META, OBJECTS, OLDEST_SEGMENT, Opened, SEGMENTS, Tuning,
     handle::{self, Handle},
     logs::{APPLIED, FLOORS, LIFE, OWN, PAST_ALL, TALLY, catalog, meta, put_known},
 };
@@ -52,16 +52,18 @@ impl Index {
     /// index begins anew. Bodies stay where they are, and nobody names them any more.
     pub fn restore<T>(
         path: &Path,
+        tuning: Tuning,
         read: impl Fn(&Self, &Life) -> Result<T, IndexError>,
     ) -> Result<(Self, Life, T), OpenError> {
         let begin = |index: Self| match index.begin_life().and_then(|life| Ok((read(&index, &life)?, life))) {
             Ok((made, life)) => Ok((index, life, made)),
             Err(error) => Err(Box::new((error, index.left()))),
         };
-        let (error, left) = match Self::open(path).map_err(|error| Box::new((error, None))).and_then(begin) {
-            Ok(restored) => return Ok(restored),
-            Err(failed) => *failed,
-        };
+        let (error, left) =
+            match Self::open(path, tuning).map_err(|error| Box::new((error, None))).and_then(begin) {
+                Ok(restored) => return Ok(restored),
+                Err(failed) => *failed,
+            };
         if !error.is_damage() {
             return Err(refused(path, &error));
         }
@@ -74,7 +76,7 @@ impl Index {
             handle::destroy(path)?;
             SyncedWrites::forget(path)
                 .map_err(|source| IndexError::Disk { path: path.to_owned(), source })?;
-            let index = Self::open(path)?;
+            let index = Self::open(path, tuning)?;
             if let Some(left) = left {
                 index.take_over(&left)?;
             }
@@ -83,11 +85,11 @@ impl Index {
         anew().map_err(|error| refused(path, &error))
     }
 
-    fn open(path: &Path) -> Result<Self, IndexError> {
+    fn open(path: &Path, tuning: Tuning) -> Result<Self, IndexError> {
         if is_manifest_cut(path) {
             return Err(IndexError::Incomplete("RocksDB's MANIFEST is damaged".to_owned()));
         }
-        Ok(Self { handle: Handle::open(path)?, tally: Mutex::default(), damaged: Counter::default() })
+        Ok(Self { handle: Handle::open(path, tuning)?, tally: Mutex::default(), damaged: Counter::default() })
     }
 
     /// Begins a new life: counts it, and reads what the ones before left, but for the entries.

@@ -208,6 +208,8 @@ async fn the_cap_holds_under_churn_and_what_is_hot_stays() {
     put(&store, "hot", &content(999, 20_000)).await;
     for number in 0..600 {
         put(&store, &number.to_string(), &content(number, 20_000)).await;
+        // The first objects fill the empty memory tier, where a scan does not displace them.
+        forget_in_memory(&store, "0");
         forget_in_memory(&store, "hot");
         let hot = find(&store, "hot").await.expect("what is hot stays");
         assert_eq!(read_all(&hot).await.expect("what is hot stays"), content(999, 20_000), "{number}");

@@ -31,6 +31,7 @@ impl<T: Transport> Connection<T> {
             user_agent: fields.user_agent,
             referer: fields.referer,
             peer: client.peer,
+            takes_file: self.wire.io.as_cleartext().is_some(),
         };
         let output = &mut self.wire.output;
         let begun = output.len();
@@ -55,8 +56,11 @@ impl<T: Transport> Connection<T> {
             pace: Pace::default(),
             is_input_broken: false,
         };
-        let whole = body.take_full().unwrap_or_default();
-        match responder.whole(whole, &mut body).await {
+        let sent = match body.as_file() {
+            Some((file, bytes)) => responder.file(&file, bytes, &mut body).await,
+            None => responder.whole(body.take_full().unwrap_or_default(), &mut body).await,
+        };
+        match sent {
             Ok(()) => {
                 body.finish();
                 After::GoOn

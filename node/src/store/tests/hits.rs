@@ -1,0 +1,54 @@
+//! The forms in which plain hits get objects: packed, and as files.
+
+use std::os::unix::fs::FileExt;
+
+use super::{super::hot_files::REQUESTS_PER_TRY, *};
+
+#[tokio::test]
+async fn a_packed_object_is_hit_until_a_purge_names_it() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let store = open(dir.path()).await;
+    let selectors = [Selector::Url("example.org/a".to_owned()), Selector::Tag("news".to_owned())];
+    for (selector, mode) in selectors.into_iter().zip([Mode::Hard, Mode::Soft]) {
+        put(&store, "a", &content(1, 1_000)).await;
+        store.write(purge_url("another"), 0, NOW).await.expect("writes");
+        for _ in 0..2 {
+            let Some(Held::Packed(packed)) = store.held(&Key::of("a")) else { panic!("it stays packed") };
+            assert_eq!(packed.body(), content(1, 1_000));
+        }
+        let purge = Purge { service: "default".to_owned(), selectors: vec![selector], mode };
+        store.write(Change::Purge(purge), 0, NOW).await.expect("writes");
+        assert!(store.held(&Key::of("a")).is_none(), "{mode:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_object_from_disk_is_packed_by_its_first_plain_hit() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let store = open(dir.path()).await;
+    put(&store, "a", &content(1, 1_000)).await;
+    let store = reopen(store, dir.path()).await;
+    find(&store, "a").await.expect("is on disk");
+    store.count_hit(&store.held(&Key::of("a")).expect("is in memory"));
+    assert!(matches!(store.held(&Key::of("a")), Some(Held::Packed(_))));
+}
+
+#[tokio::test]
+async fn popular_bodies_become_files_as_far_as_there_is_room() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let store = open(dir.path()).await;
+    let (first, second) =
+        (put(&store, "a", &content(1, 300_000)).await, put(&store, "b", &content(2, 300_000)).await);
+    let hammer = |object: &Object| (0..REQUESTS_PER_TRY).find_map(|_| store.as_file(&object.body));
+    let idle = || (0..2).for_each(|_| store.0.files.drop_unused());
+    assert!(store.as_file(&first.body).is_none(), "one request makes no copy");
+    let file = hammer(&first).expect("is popular");
+    let mut bytes = vec![0; 300_000];
+    file.read_exact_at(&mut bytes, 0).expect("reads");
+    assert_eq!(bytes, content(1, 300_000));
+    idle();
+    assert!(hammer(&second).is_none(), "a client still reads the first, and both do not fit");
+    drop(file);
+    idle();
+    assert!(hammer(&second).is_some());
+}
