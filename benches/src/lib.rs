@@ -10,9 +10,10 @@
 //! | [`client`] | asks one thing and looks at the answer |
 //! | [`fill`] | makes a server store many objects |
 //! | [`versions`] | clients of each version of HTTP, for what connections cost |
-//! | [`wrk`] | runs the load generator and reads what it says |
+//! | [`wrk`], [`h2load`] | run a load generator and read what it says |
 //! | [`rounds`] | the order of measuring, and medians |
-//! | [`report`] | tables and JSON |
+//! | [`report`], [`plot`] | tables, JSON and charts |
+//! | [`policies`] | eviction policies to compare with |
 //! | [`mesh`] | a simulated mesh, phase by phase |
 //! | [`push`] | purges on their way through a simulated world |
 //!
@@ -20,9 +21,12 @@
 
 pub mod client;
 pub mod fill;
+pub mod h2load;
 pub mod machine;
 pub mod mesh;
 pub mod origin;
+pub mod plot;
+pub mod policies;
 pub mod process;
 pub mod push;
 pub mod report;

@@ -41,6 +41,8 @@ pub struct Programs {
     pub varnishd: PathBuf,
     /// The load generator.
     pub wrk: PathBuf,
+    /// The load generator for HTTP/2 and for fixed rates.
+    pub h2load: PathBuf,
 }
 
 /// The node's binary: `STARLING_BIN`, or the one beside this program.
@@ -62,10 +64,15 @@ impl Programs {
             which(tool).with_context(|| format!("needs `{tool}`: apt-get install util-linux procps"))?;
         }
         let starling = starling()?;
-        let found = [which("nginx"), which("haproxy"), which("varnishd"), which("wrk")];
-        let [Some(nginx), Some(haproxy), Some(varnishd), Some(wrk)] = found else {
-            let packages =
-                [("nginx", "nginx-light"), ("haproxy", "haproxy"), ("varnishd", "varnish"), ("wrk", "wrk")];
+        let found = [which("nginx"), which("haproxy"), which("varnishd"), which("wrk"), which("h2load")];
+        let [Some(nginx), Some(haproxy), Some(varnishd), Some(wrk), Some(h2load)] = found else {
+            let packages = [
+                ("nginx", "nginx-light"),
+                ("haproxy", "haproxy"),
+                ("varnishd", "varnish"),
+                ("wrk", "wrk"),
+                ("h2load", "nghttp2-client"),
+            ];
             let missing: Vec<&str> = packages
                 .iter()
                 .filter(|(name, _)| which(name).is_none())
@@ -73,7 +80,7 @@ impl Programs {
                 .collect();
             bail!("missing: {0}. Install with: testbed/setup {0}, or apt-get install {0}", missing.join(" "));
         };
-        Ok(Self { starling, nginx, haproxy, varnishd, wrk })
+        Ok(Self { starling, nginx, haproxy, varnishd, wrk, h2load })
     }
 
     /// What is compared: the first line in which each says its version.
@@ -84,6 +91,7 @@ impl Programs {
             (&self.haproxy, "-v"),
             (&self.varnishd, "-V"),
             (&self.wrk, "-v"),
+            (&self.h2load, "--version"),
         ];
         asked.iter().filter_map(|(program, flag)| first_line(program, flag)).collect()
     }

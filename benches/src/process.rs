@@ -78,6 +78,12 @@ impl Process {
         self.tree().iter().filter_map(|stat| pss_bytes(stat.pid)).sum()
     }
 
+    /// Bytes that the process has written to files, as the kernel accounts them for the disk.
+    pub fn written_bytes(&self) -> Option<u64> {
+        let io = fs::read_to_string(format!("/proc/{}/io", self.child.id())).ok()?;
+        io.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok())
+    }
+
     fn tree(&self) -> Vec<Stat> {
         let all: Vec<Stat> = fs::read_dir("/proc")
             .into_iter()

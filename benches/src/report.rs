@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use serde_json::{Value, json};
 
 use crate::{
-    machine,
+    machine, plot,
     rounds::{Case, Cell, Figures, Hits, Memory},
     servers::Kind,
 };
@@ -38,17 +38,23 @@ impl Report {
         for (kind, suite) in &self.hits.suites {
             line(format_args!("- {}: {suite}", kind.name()));
         }
-        type Measure = (&'static str, (usize, Best), fn(&Figures) -> f64);
+        type Measure = (&'static str, (usize, Best), fn(&Figures) -> Option<f64>);
         let measures: [Measure; 4] = [
-            ("hits per second, one core (more is better)", (0, f64::max), |figures| figures.requests_per_s),
-            ("server CPU per hit, us (less is better)", (2, f64::min), |figures| figures.cpu_us),
-            ("99th percentile of latency, us, at full load", (0, f64::min), |figures| figures.p99_us),
-            ("how busy the load generator's core was, %", (0, f64::min), |figures| figures.generator_percent),
+            ("hits per second, one core (more is better)", (0, f64::max), |figures| {
+                Some(figures.requests_per_s)
+            }),
+            ("server CPU per hit, us (less is better)", (2, f64::min), |figures| Some(figures.cpu_us)),
+            ("99th percentile of latency, us, at 70 % of the best peer's rate", (0, f64::min), |figures| {
+                figures.p99_us
+            }),
+            ("how busy the load generator's core was, %", (0, f64::min), |figures| {
+                Some(figures.generator_percent)
+            }),
         ];
         for (title, how, figure) in measures {
             line(format_args!("\n| {title} | {HEADER}\n|---|---:|---:|---:|---:|---:|"));
-            for case in Case::all() {
-                let of = |kind| self.figures(case, kind).map(|figures| figure(&figures));
+            for case in self.cases() {
+                let of = |kind| self.figures(case, kind).and_then(|figures| figure(&figures));
                 line(format_args!("| {} | {}", case.name(), row(Kind::ALL.map(of), how)));
             }
         }
@@ -82,7 +88,8 @@ impl Report {
             Some(json!({
                 "server": cell.kind.name(),
                 "body_bytes": cell.case.bytes,
-                "tls": cell.case.tls,
+                "tls": cell.case.is_tls(),
+                "protocol": cell.case.protocol.name(),
                 "requests_per_s": figures.requests_per_s,
                 "cpu_us_per_request": figures.cpu_us,
                 "p99_us": figures.p99_us,
@@ -107,6 +114,18 @@ impl Report {
                 .collect::<Vec<_>>(),
             "objects": memory.collect::<Vec<_>>(),
         })
+    }
+
+    /// Writes a chart of the CPU for a hit.
+    pub fn plot(&self, file: &std::path::Path) -> anyhow::Result<()> {
+        let cpu = |case| Kind::ALL.map(|kind| Some(self.figures(case, kind)?.cpu_us)).to_vec();
+        let groups: Vec<_> = self.cases().map(|case| (case.name(), cpu(case))).collect();
+        let note = format!("{}; {}", self.command, machine::facts()[..2].join("; "));
+        plot::bars(file, "CPU for a hit, in microseconds", &note, &Kind::ALL.map(Kind::name), &groups)
+    }
+
+    fn cases(&self) -> impl Iterator<Item = Case> {
+        self.hits.cells.iter().filter(|cell| cell.kind == Kind::Starling).map(|cell| cell.case)
     }
 
     fn figures(&self, case: Case, kind: Kind) -> Option<Figures> {

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use crate::{
     client,
     fill::fill,
+    h2load,
     origin::{self, Behind},
     servers::{Kind, Server, Setup},
     wrk::{self, Pressure},
@@ -21,37 +22,68 @@ pub struct Plan {
     pub pressure: Pressure,
     /// Objects that are stored to learn what one costs in memory.
     pub objects: u64,
+    /// Whether latency at a fixed rate is measured, too.
+    pub latency: bool,
 }
 
-/// One thing that is measured: hits on a body of some length, in clear or over TLS.
+/// How clients ask.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    /// HTTP/1.1 in clear.
+    Http1,
+    /// HTTP/1.1 over TLS 1.3.
+    Tls,
+    /// HTTP/2 over TLS 1.3, with [`h2load::STREAMS`] requests at a time on a connection.
+    Http2,
+}
+
+impl Protocol {
+    /// As it stands in tables.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Http1 => "HTTP/1.1",
+            Self::Tls => "TLS 1.3",
+            Self::Http2 => "HTTP/2",
+        }
+    }
+}
+
+/// One thing that is measured: hits on a body of some length, over some protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Case {
     /// The length of the body.
     pub bytes: usize,
-    /// Whether over TLS 1.3.
-    pub tls: bool,
+    /// How it is asked for.
+    pub protocol: Protocol,
 }
 
 impl Case {
+    /// The case whose hits can be spread over many objects.
+    pub const SMALL: Self = Self { bytes: 1 << 10, protocol: Protocol::Http1 };
+
     /// All of them, in the order of the tables.
     pub fn all() -> Vec<Self> {
         let sizes = [1 << 10, 64 << 10, 1 << 20];
-        [false, true].into_iter().flat_map(|tls| sizes.map(|bytes| Self { bytes, tls })).collect()
+        let protocols = [Protocol::Http1, Protocol::Tls, Protocol::Http2];
+        protocols.into_iter().flat_map(|protocol| sizes.map(|bytes| Self { bytes, protocol })).collect()
     }
 
     /// As it stands in tables.
     pub fn name(self) -> String {
-        let size = if self.bytes < 1 << 20 {
-            format!("{} KiB", self.bytes >> 10)
-        } else {
-            format!("{} MiB", self.bytes >> 20)
-        };
-        format!("{size}, {}", if self.tls { "TLS 1.3" } else { "HTTP/1.1" })
+        let (size, unit) =
+            if self.bytes < 1 << 20 { (self.bytes >> 10, "KiB") } else { (self.bytes >> 20, "MiB") };
+        format!("{size} {unit}, {}", self.protocol.name())
     }
 
-    fn url(self, server: &Server) -> Option<String> {
-        let (scheme, addr) = if self.tls { ("https", server.https?) } else { ("http", server.http) };
-        Some(format!("{scheme}://{addr}{}", origin::path(self.bytes)))
+    /// Whether it is asked for over TLS.
+    pub fn is_tls(self) -> bool {
+        self.protocol != Protocol::Http1
+    }
+
+    /// The URL of its first object, where the server has such a listener.
+    pub fn url(self, server: &Server) -> Option<String> {
+        let (scheme, addr) = if self.is_tls() { ("https", server.https?) } else { ("http", server.http) };
+        Some(format!("{scheme}://{addr}{}", origin::numbered(self.bytes, 0)))
     }
 }
 
@@ -62,8 +94,9 @@ pub struct Figures {
     pub requests_per_s: f64,
     /// CPU time of the server for one hit, user and system, in microseconds.
     pub cpu_us: f64,
-    /// The latency that 99 of 100 hits did not exceed, in microseconds.
-    pub p99_us: f64,
+    /// The latency that 99 of 100 hits did not exceed at 70 % of the best peer's rate, in microseconds. None for a server
+    /// that does not reach that rate.
+    pub p99_us: Option<f64>,
     /// How much of its core the generator used, in percent.
     pub generator_percent: f64,
 }
@@ -102,68 +135,64 @@ pub struct Memory {
 }
 
 /// Measures hits, after each server was seen to answer them, and to answer them right.
-pub fn hits(setup: &Setup, plan: Plan, behind: &Behind) -> Result<Hits> {
-    let mut servers = Vec::new();
-    for kind in Kind::ALL {
-        servers.push(Server::start(kind, setup)?);
-    }
-    let cases = Case::all();
+pub fn hits(setup: &Setup, plan: Plan, cases: &[Case], behind: &Behind) -> Result<Hits> {
+    let servers = Kind::ALL.into_iter().map(|kind| Server::start(kind, setup)).collect::<Result<Vec<_>>>()?;
     let mut suites = Vec::new();
     for server in &servers {
-        for case in &cases {
+        fill(server.http, Case::SMALL.bytes, 0..setup.objects)?;
+        for case in cases {
             let suite = warm(server, *case, setup, behind)
                 .with_context(|| format!("{} does not hit: {}", server.kind.name(), case.name()))?;
-            suites.extend(suite.filter(|_| case.bytes == 1 << 10).map(|suite| (server.kind, suite)));
+            suites.extend(suite.map(|suite| (server.kind, suite)));
         }
     }
-    let mut runs = Vec::new();
-    let mut resident: Vec<(Kind, u64)> = Kind::ALL.map(|kind| (kind, 0)).to_vec();
-    for round in 0..plan.rounds {
-        for case in &cases {
-            // Another server goes first each time: none always profits from a cool machine.
-            for at in 0..servers.len() {
-                let server = &servers[(at + round as usize) % servers.len()];
+    suites.dedup();
+    let mut resident = Kind::ALL.map(|kind| (kind, 0));
+    let mut cells = Vec::new();
+    for &case in cases {
+        let mut measure = |rate: Option<f64>| -> Result<Vec<Option<Figures>>> {
+            let mut runs = vec![Vec::new(); servers.len()];
+            for turn in 0..plan.rounds as usize * servers.len() {
+                // Another server goes first in each round: none always profits from a cool machine.
+                let at = (turn + turn / servers.len()) % servers.len();
+                let (server, what) = (&servers[at], format!("{}, {}", servers[at].kind.name(), case.name()));
                 behind.go_on()?;
-                let Some(url) = case.url(server) else { continue };
-                let run = run(server, &url, plan.pressure, setup, behind);
-                let run = run.with_context(|| format!("{}: {}", server.kind.name(), case.name()))?;
-                eprintln!(
-                    "round {} of {}: {}, {}: {:.0} hits/s, {:.2} us of CPU each",
-                    round + 1,
-                    plan.rounds,
-                    server.kind.name(),
-                    case.name(),
-                    run.requests_per_s,
-                    run.cpu_us
-                );
-                runs.push((*case, server.kind, run));
-                let held = server.process.resident_bytes();
-                for (_, highest) in resident.iter_mut().filter(|(kind, _)| *kind == server.kind) {
-                    *highest = held.max(*highest);
-                }
+                let run =
+                    run(server, case, rate, plan.pressure, setup, behind).with_context(|| what.clone())?;
+                let Some(run) = run else { continue };
+                eprintln!("{what}: {:.0} hits/s, {:.2} us of CPU each", run.requests_per_s, run.cpu_us);
+                runs[at].push(run);
+                resident[at].1 = server.process.resident_bytes().max(resident[at].1);
             }
+            Ok(runs.iter().map(|runs| medians(runs)).collect())
+        };
+        let full = measure(None)?;
+        let rate = 0.7 * full[1..].iter().flatten().map(|peer| peer.requests_per_s).fold(0.0, f64::max);
+        let paced = if plan.latency { measure(Some(rate))? } else { vec![None; servers.len()] };
+        for ((kind, full), paced) in Kind::ALL.into_iter().zip(full).zip(paced) {
+            let p99_us =
+                paced.filter(|paced| paced.requests_per_s > 0.9 * rate).and_then(|paced| paced.p99_us);
+            cells.push(Cell { case, kind, figures: full.map(|full| Figures { p99_us, ..full }) });
         }
     }
-    let cells = cases.iter().flat_map(|case| Kind::ALL.map(|kind| (*case, kind)));
-    let cells = cells.map(|(case, kind)| {
-        let of = |figure: fn(&Figures) -> f64| {
-            let runs = runs.iter().filter(|(c, k, _)| *c == case && *k == kind);
-            median(runs.map(|(_, _, run)| figure(run)).collect())
-        };
-        let figures = of(|run| run.requests_per_s).zip(of(|run| run.cpu_us)).zip(of(|run| run.p99_us));
-        let figures = figures.zip(of(|run| run.generator_percent)).map(|(((rate, cpu), p99), generator)| {
-            Figures { requests_per_s: rate, cpu_us: cpu, p99_us: p99, generator_percent: generator }
-        });
-        Cell { case, kind, figures }
-    });
-    Ok(Hits { cells: cells.collect(), resident_max_bytes: resident, suites })
+    Ok(Hits { cells, resident_max_bytes: resident.to_vec(), suites })
+}
+
+fn medians(runs: &[Figures]) -> Option<Figures> {
+    let of = |figure: fn(&Figures) -> f64| median(runs.iter().map(figure).collect());
+    Some(Figures {
+        requests_per_s: of(|run| run.requests_per_s)?,
+        cpu_us: of(|run| run.cpu_us)?,
+        p99_us: median(runs.iter().filter_map(|run| run.p99_us).collect()),
+        generator_percent: of(|run| run.generator_percent)?,
+    })
 }
 
 /// Measures what many 1 KiB objects cost, in a fresh server of each kind, one after the other.
 pub fn memory(setup: &Setup, plan: Plan, behind: &Behind) -> Result<Vec<Memory>> {
     Kind::ALL
         .iter()
-        .filter(|kind| kind.grows())
+        .filter(|kind| kind.grows() && plan.objects > 0)
         .map(|kind| {
             behind.go_on()?;
             let server = Server::start(*kind, setup)?;
@@ -178,10 +207,12 @@ pub fn memory(setup: &Setup, plan: Plan, behind: &Behind) -> Result<Vec<Memory>>
 fn fill_and_weigh(server: &Server, objects: u64, behind: &Behind) -> Result<Memory> {
     const BYTES: usize = 1 << 10;
     // What a first request sets up once is not the price of an object.
-    fill(server.http, BYTES / 2, 1000)?;
+    fill(server.http, BYTES / 2, 0..1000)?;
     settle();
     let (resident, disk) = (server.process.resident_bytes(), server.disk_bytes());
-    fill(server.http, BYTES, objects)?;
+    fill(server.http, BYTES, 0..objects)?;
+    // An object that was hit may take more than one that was only stored.
+    fill(server.http, BYTES, 0..objects)?;
     settle();
     let grown = |now: u64, before: u64| (now as f64 - before as f64) / objects as f64;
     let memory = Memory {
@@ -210,12 +241,12 @@ fn settle() {
 
 /// Asks until an answer comes without the origin, and compares it with what the origin serves.
 fn warm(server: &Server, case: Case, setup: &Setup, behind: &Behind) -> Result<Option<String>> {
-    let (path, expected) = (origin::path(case.bytes), origin::body(case.bytes));
-    let addr = if case.tls { server.https } else { Some(server.http) };
+    let (path, expected) = (origin::numbered(case.bytes, 0), origin::body(case.bytes));
+    let addr = if case.is_tls() { server.https } else { Some(server.http) };
     let Some(addr) = addr else { return Ok(None) };
     for _ in 0..10 {
         let asked = behind.requests();
-        let (answer, suite) = match case.tls {
+        let (answer, suite) = match case.is_tls() {
             true => client::get_tls(addr, &path, &setup.identity.certificate)
                 .map(|(answer, suite)| (answer, Some(suite)))?,
             false => (client::get(addr, &path)?, None),
@@ -231,22 +262,36 @@ fn warm(server: &Server, case: Case, setup: &Setup, behind: &Behind) -> Result<O
     anyhow::bail!("ten requests in a row went to the origin")
 }
 
-fn run(server: &Server, url: &str, pressure: Pressure, setup: &Setup, behind: &Behind) -> Result<Figures> {
-    let asked = behind.requests();
-    let before_us = server.process.cpu_us()?;
-    let load = wrk::run(&setup.programs.wrk, url, pressure)?;
+/// One run at full load, or at `rate` requests a second; none where the server has no listener for the case. Hits of
+/// [`Case::SMALL`] at full load are spread over all objects of the setup.
+pub fn run(
+    server: &Server,
+    case: Case,
+    rate: Option<f64>,
+    pressure: Pressure,
+    setup: &Setup,
+    behind: &Behind,
+) -> Result<Option<Figures>> {
+    let Some(url) = case.url(server) else { return Ok(None) };
+    let (asked, before_us) = (behind.requests(), server.process.cpu_us()?);
+    let is_http2 = case.protocol == Protocol::Http2;
+    let load = match is_http2 || rate.is_some() {
+        true => h2load::run(&setup.programs.h2load, &url, is_http2, rate, pressure)?,
+        false => wrk::run(
+            &setup.programs.wrk,
+            &url,
+            if case == Case::SMALL { setup.objects } else { 1 },
+            pressure,
+        )?,
+    };
     let cpu_us = (server.process.cpu_us()? - before_us) / load.requests as f64;
     ensure!(behind.requests() == asked, "not all answers were hits");
-    Ok(Figures {
-        requests_per_s: load.requests_per_s,
-        cpu_us,
-        p99_us: load.p99_us,
-        generator_percent: load.generator_percent,
-    })
+    let wrk::Load { requests_per_s, p99_us, generator_percent, .. } = load;
+    Ok(Some(Figures { requests_per_s, cpu_us, p99_us, generator_percent }))
 }
 
 /// The middle one; of two middle ones their mean.
-fn median(mut values: Vec<f64>) -> Option<f64> {
+pub fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let (low, high) = (values.get(values.len().checked_sub(1)? / 2)?, values.get(values.len() / 2)?);
     Some((low + high) / 2.0)

@@ -13,8 +13,8 @@ pub struct Load {
     pub requests: u64,
     /// Answers per second.
     pub requests_per_s: f64,
-    /// The latency that 99 of 100 answers did not exceed.
-    pub p99_us: f64,
+    /// The latency that 99 of 100 answers did not exceed, where it was recorded.
+    pub p99_us: Option<f64>,
     /// How much of its core the generator used, in percent: near 100 it was the bottleneck, not the server.
     pub generator_percent: f64,
 }
@@ -30,21 +30,49 @@ pub struct Pressure {
     pub seconds: u32,
 }
 
-/// Asks for `url` as fast as the server answers. Any answer but 2xx, and any broken connection, is an error.
-pub fn run(wrk: &Path, url: &str, pressure: Pressure) -> Result<Load> {
-    let before_us = process::ended_children_cpu_us();
-    let mut command = Command::new("taskset");
-    command.args(["-c", &pressure.core.to_string()]).arg(wrk);
-    command.args(["-t1", "--latency", &format!("-c{}", pressure.connections)]);
+impl Pressure {
+    /// A command that runs a load generator on its core.
+    pub(crate) fn command(self, program: &Path) -> Command {
+        let mut command = Command::new("taskset");
+        command.args(["-c", &self.core.to_string()]).arg(program);
+        command
+    }
+
+    /// Runs it to its end. Returns what it printed, and how much of its core it used in percent.
+    pub(crate) fn output(self, mut command: Command) -> Result<(String, f64)> {
+        let before_us = process::ended_children_cpu_us();
+        let output = command.output().context("cannot start the load generator")?;
+        let text = String::from_utf8_lossy(&output.stdout).into_owned();
+        ensure!(
+            output.status.success(),
+            "the load generator failed: {}{text}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+        Ok((text, (process::ended_children_cpu_us() - before_us) / (f64::from(self.seconds) * 1e4)))
+    }
+}
+
+/// Asks for `url` as fast as the server answers. With several `objects`, its last character is replaced by a random number
+/// below that count. Any answer but 2xx, and any broken connection, is an error.
+pub fn run(wrk: &Path, url: &str, objects: u64, pressure: Pressure) -> Result<Load> {
+    let mut command = pressure.command(wrk);
+    command.args(["-t1", &format!("-c{}", pressure.connections), &format!("-d{}s", pressure.seconds)]);
+    let script = tempfile::NamedTempFile::new()?;
+    if objects > 1 {
+        let lua = format!(
+            r#"math.randomseed(os.time())
+            local start = "GET " .. wrk.path:sub(1, -2)
+            function request() return start .. math.random(0, {}) .. " HTTP/1.1\r\nHost: {HOST}\r\n\r\n" end"#,
+            objects - 1
+        );
+        std::fs::write(&script, lua)?;
+        command.arg("-s").arg(script.path());
+    }
     // The same host as when it was warmed: it is part of the cache key.
-    command.args(["-H", &format!("Host: {HOST}"), &format!("-d{}s", pressure.seconds), url]);
-    let output = command.output().context("cannot start wrk")?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "wrk failed: {said}{text}");
-    let load = parse(&text).with_context(|| format!("cannot read what wrk said:\n{said}{text}"))?;
-    let generator_us = process::ended_children_cpu_us() - before_us;
-    Ok(Load { generator_percent: generator_us / (f64::from(pressure.seconds) * 1e4), ..load })
+    command.args(["--latency", "--timeout", "30s", "-H", &format!("Host: {HOST}"), url]);
+    let (text, generator_percent) = pressure.output(command)?;
+    let load = parse(&text).with_context(|| format!("cannot read what wrk said:\n{text}"))?;
+    Ok(Load { generator_percent, ..load })
 }
 
 fn parse(text: &str) -> Result<Load> {
@@ -60,7 +88,7 @@ fn parse(text: &str) -> Result<Load> {
     let after = |name: &str| lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
     let requests_per_s =
         after("Requests/sec:").context("no rate")?.parse().context("the rate is no number")?;
-    let p99_us = after("99%").and_then(micros).context("no latency")?;
+    let p99_us = after("99%").and_then(micros);
     ensure!(requests > 0, "no request was answered");
     Ok(Load { requests, requests_per_s, p99_us, generator_percent: 0.0 })
 }
@@ -84,7 +112,7 @@ mod tests {
     #[test]
     fn what_wrk_says_is_read() {
         let load = parse(SAID).expect("is read");
-        assert_eq!((load.requests, load.requests_per_s, load.p99_us), (50123, 50001.25, 2500.0));
+        assert_eq!((load.requests, load.requests_per_s, load.p99_us), (50123, 50001.25, Some(2500.0)));
         assert_eq!(micros("812.00us"), Some(812.0));
         assert_eq!(micros("2.00s"), Some(2e6));
     }

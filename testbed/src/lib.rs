@@ -13,7 +13,7 @@ pub mod faults;
 pub mod load;
 pub mod net;
 pub mod origin;
-mod picture;
+pub mod picture;
 pub mod press;
 pub mod scenario;
 pub mod text;

@@ -5,9 +5,11 @@ use std::fmt::Write;
 
 use crate::chaos::history::Micros;
 
-/// The left edge of the axis, and its length.
+/// The left edge of the axis.
 pub const LEFT: f64 = 130.0;
+/// The length of the axis.
 pub const WIDE: f64 = 1080.0;
+/// The height of a row.
 pub const ROW: f64 = 18.0;
 /// Colours by name, in the light and in the dark. They are written into each rule, for many viewers know no variables of
 /// CSS, and drew everything black.
@@ -130,6 +132,7 @@ impl Picture {
         writeln!(self.out, r#"<polyline class="{class}" points="{points}"><title>{what}</title></polyline>"#)
     }
 
+    /// The name of the next row; `more` is shown on hover.
     pub fn label(&mut self, row: &str, more: &str) -> Drawn {
         let text: String = row.chars().take(18).collect();
         let (text, what, y) = (escaped(&text), escaped(&format!("{row}{more}")), self.y + 13.0);
@@ -140,22 +143,26 @@ impl Picture {
         )
     }
 
+    /// A heading for the next rows.
     pub fn title(&mut self, text: &str) -> Drawn {
         let y = self.y + 4.0;
         self.y += 10.0;
         writeln!(self.out, r#"<text class="soft" x="{LEFT:.0}" y="{y:.1}">{}</text>"#, escaped(text))
     }
 
+    /// A line of text, set apart.
     pub fn note(&mut self, text: &str) -> Drawn {
         self.y += 14.0;
         self.title(text)
     }
 
+    /// A horizontal line.
     pub fn line(&mut self, y: f64) -> Drawn {
         let to = LEFT + WIDE;
         writeln!(self.out, r#"<line class="grid" x1="{LEFT:.0}" y1="{y:.1}" x2="{to:.0}" y2="{y:.1}"/>"#)
     }
 
+    /// A rectangle; `what` is shown on hover.
     pub fn rect(&mut self, class: &str, (x, y): (f64, f64), (wide, high): (f64, f64), what: &str) -> Drawn {
         let what = escaped(&short(what));
         writeln!(

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use clap::Parser;
 use starling_benches::{
-    machine::{Cores, Programs},
+    machine::Cores,
     origin::Behind,
     report::Report,
-    rounds::{self, Plan},
-    servers::{Identity, Setup},
+    rounds::{self, Case, Plan},
+    servers::Setup,
     wrk::Pressure,
 };
 
@@ -25,13 +25,28 @@ struct Arguments {
     /// Also write the figures to this file
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
+    /// Also draw the CPU for a hit in this file
+    #[arg(long, value_name = "FILE")]
+    svg: Option<PathBuf>,
+    /// Measure only the cases whose name contains this, such as "1 KiB" or "HTTP/2"
+    #[arg(long, value_name = "TEXT", default_value = "")]
+    only: String,
+    /// Also measure latency at 70 % of the best peer's rate
+    #[arg(long)]
+    latency: bool,
+    /// Have every server write its access log
+    #[arg(long)]
+    access_log: bool,
+    /// Store so many objects first, and spread the hits of 1 KiB over HTTP/1.1 over all of them
+    #[arg(long, value_name = "OBJECTS", default_value_t = 1)]
+    spread: u64,
     /// Rounds, of which the median counts [default: 5, quick: 3]
     #[arg(long)]
     rounds: Option<u32>,
     /// Seconds for each server and case in a round [default: 5, quick: 2]
     #[arg(long)]
     seconds: Option<u32>,
-    /// Objects stored to learn what one costs [default: 500000, quick: 50000]
+    /// Objects stored to learn what one costs; 0 leaves that out [default: 500000, quick: 50000]
     #[arg(long)]
     objects: Option<u64>,
     /// Connections of the load generator
@@ -49,29 +64,31 @@ impl Arguments {
                 connections: self.connections.max(1),
                 seconds: self.seconds.unwrap_or(seconds).max(1),
             },
-            objects: self.objects.unwrap_or(objects).max(1),
+            objects: self.objects.unwrap_or(objects),
+            latency: self.latency,
         }
     }
 }
 
-/// Room for all that is stored here, many times over: nothing is evicted while it is measured.
-const MEMORY_BYTES: u64 = 6 << 30;
-
 fn main() -> Result<()> {
     let arguments = Arguments::parse();
-    let (programs, cores) = (Programs::find()?, Cores::choose()?);
-    let plan = arguments.plan(cores);
     let scratch = tempfile::Builder::new().prefix("side-by-side-").tempdir()?;
     let behind = Behind::start(scratch.path())?;
-    let identity = Identity::make(scratch.path())?;
-    let setup = Setup { programs, cores, origin: behind.addr(), identity, memory_bytes: MEMORY_BYTES };
+    let Arguments { access_log, spread, .. } = arguments;
+    let setup = Setup { access_log, objects: spread, ..Setup::new(behind.addr(), scratch.path())? };
+    let plan = arguments.plan(setup.cores);
+    let mut cases = Case::all();
+    cases.retain(|case| case.name().contains(&arguments.only));
 
-    let hits = rounds::hits(&setup, plan, &behind)?;
+    let hits = rounds::hits(&setup, plan, &cases, &behind)?;
     let memory = rounds::memory(&setup, plan, &behind)?;
 
     let command = std::env::args().skip(1).fold("side-by-side".to_owned(), |line, word| line + " " + &word);
     let report = Report { command, versions: setup.programs.versions(), hits, memory };
     println!("{}", report.markdown());
+    if let Some(file) = &arguments.svg {
+        report.plot(file)?;
+    }
     if let Some(file) = &arguments.json {
         let text = format!("{:#}\n", report.json());
         std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()))?;

@@ -51,7 +51,16 @@ fn main() -> Result<()> {
     let scratch = tempfile::Builder::new().prefix("versions-").tempdir()?;
     let behind = Behind::start(scratch.path())?;
     let identity = Identity::make(scratch.path())?;
-    let setup = Setup { programs, cores, origin: behind.addr(), identity, memory_bytes: 1 << 30 };
+    let setup = Setup {
+        programs,
+        cores,
+        origin: behind.addr(),
+        identity,
+        memory_bytes: 1 << 30,
+        disk_bytes: 0,
+        access_log: false,
+        objects: 1,
+    };
 
     println!("| CPU of the server for a hit | {} |", Version::ALL.map(Version::name).join(" | "));
     println!("|---|{}", "---:|".repeat(Version::ALL.len()));

@@ -13,14 +13,17 @@ pub(super) fn start(setup: &Setup, dir: &Path) -> Result<Listening> {
     let pair = dir.join("pair.pem");
     let parts = [std::fs::read(&setup.identity.cert_file)?, std::fs::read(&setup.identity.key_file)?];
     std::fs::write(&pair, parts.concat())?;
+    // An object of 1 KiB takes two blocks of that size.
+    let megabytes = (64 + setup.objects / 480).min(4095);
+    let log = if setup.access_log { "  log stdout format raw local0\n  option httplog\n" } else { "" };
     let config = dir.join("haproxy.cfg");
     std::fs::write(
         &config,
         format!(
-            "global\n  nbthread 1\n  maxconn 16384\n  tune.bufsize 131072\n\
-             defaults\n  mode http\n  timeout client 60s\n  timeout server 60s\n  timeout connect 5s\n\
-             cache objects\n  total-max-size 64\n  max-object-size 16000000\n  max-age 86400\n\
-             frontend clients\n  bind {http}\n  bind {https} ssl crt {} ssl-min-ver TLSv1.3 alpn http/1.1\n  \
+            "global\n  nbthread 1\n  maxconn 4096\n  tune.bufsize 131072\n\
+             defaults\n  mode http\n  timeout client 60s\n  timeout server 60s\n  timeout connect 5s\n{log}\
+             cache objects\n  total-max-size {megabytes}\n  max-object-size 16000000\n  max-age 86400\n\
+             frontend clients\n  bind {http}\n  bind {https} ssl crt {} ssl-min-ver TLSv1.3 alpn h2,http/1.1\n  \
              http-request cache-use objects\n  http-response cache-store objects\n  default_backend origin\n\
              backend origin\n  server origin {}\n",
             pair.display(),

@@ -1,4 +1,4 @@
-//! The servers: each configured as its operator would for this work, on one core, with its access log off.
+//! The servers: each configured as its operator would for this work, on one core.
 //!
 //! | | tier that is measured | what is set beyond defaults |
 //! | --- | --- | --- |
@@ -74,6 +74,30 @@ pub struct Setup {
     pub identity: Identity,
     /// How much each may keep in memory.
     pub memory_bytes: u64,
+    /// How much the node may keep on disk.
+    pub disk_bytes: u64,
+    /// Whether each writes a line for every request to a file. Varnish always logs to shared memory instead.
+    pub access_log: bool,
+    /// How many small objects HAProxy's cache, which is allocated at the start, must hold.
+    pub objects: u64,
+}
+
+impl Setup {
+    /// Finds programs and cores, and makes a certificate in `scratch`. The servers get memory for all that the benches
+    /// store, and neither disk nor access log.
+    pub fn new(origin: SocketAddr, scratch: &Path) -> Result<Self> {
+        let (programs, cores, identity) = (Programs::find()?, Cores::choose()?, Identity::make(scratch)?);
+        Ok(Self {
+            programs,
+            cores,
+            origin,
+            identity,
+            memory_bytes: 6 << 30,
+            disk_bytes: 0,
+            access_log: false,
+            objects: 1,
+        })
+    }
 }
 
 /// A certificate for [`client::HOST`] and its key.
@@ -127,7 +151,7 @@ impl Server {
     pub fn start(kind: Kind, setup: &Setup) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("side-by-side-").tempdir()?;
         let started = match kind {
-            Kind::Starling => starling::start(setup, dir.path()),
+            Kind::Starling => starling::start(setup, dir.path(), &[]),
             Kind::Nginx => nginx::start(setup, dir.path()),
             Kind::Haproxy => haproxy::start(setup, dir.path()),
             Kind::Varnish => varnish::start(setup, dir.path()),
@@ -135,6 +159,29 @@ impl Server {
         let Listening { process, http, https } =
             started.with_context(|| format!("{} does not run", kind.name()))?;
         Ok(Self { kind, process, http, https, dir })
+    }
+
+    /// Starts a node with more arguments.
+    pub fn node(setup: &Setup, arguments: &[&str]) -> Result<Self> {
+        Self::node_in(tempfile::Builder::new().prefix("side-by-side-").tempdir()?, setup, arguments)
+    }
+
+    /// Stops a node. Calling the result starts it again on its files.
+    pub fn stop(self) -> impl FnOnce(&Setup) -> Result<Self> {
+        let Self { process, dir, .. } = self;
+        drop(process);
+        |setup: &Setup| Self::node_in(dir, setup, &[])
+    }
+
+    fn node_in(dir: tempfile::TempDir, setup: &Setup, arguments: &[&str]) -> Result<Self> {
+        let Listening { process, http, https } = starling::start(setup, dir.path(), arguments)?;
+        Ok(Self { kind: Kind::Starling, process, http, https, dir })
+    }
+
+    /// The address of a node's listener of this kind, such as `admin` or `mesh`.
+    pub fn listener(&self, kind: &str) -> Result<SocketAddr> {
+        starling::listening(&self.process.said(), kind)
+            .with_context(|| format!("the node has no listener `{kind}`"))
     }
 
     /// What its files take on disk, and so in the page cache, in bytes.

@@ -1,4 +1,4 @@
-//! The node, with its memory tier alone.
+//! The node.
 
 use std::{net::SocketAddr, path::Path, process::Command};
 
@@ -7,11 +7,11 @@ use anyhow::Result;
 use super::{Listening, Setup};
 use crate::process::Process;
 
-pub(super) fn start(setup: &Setup, dir: &Path) -> Result<Listening> {
+pub(super) fn start(setup: &Setup, dir: &Path, arguments: &[&str]) -> Result<Listening> {
     let config = dir.join("starling.toml");
     std::fs::write(&config, text(setup, dir))?;
     let mut command = Command::new(&setup.programs.starling);
-    command.arg("node").arg("--config").arg(&config);
+    command.arg("node").arg("--config").arg(&config).args(arguments);
     let mut process = Process::start("starling", setup.cores.server, &command, dir)?;
     let (http, https) = process.wait_for(|process| {
         let said = process.said();
@@ -37,11 +37,12 @@ requests_per_connection_max = 1_000_000_000
 
 [store]
 memory_bytes_max = {memory}
-disk_bytes_max = 0
+disk_bytes_max = {disk}
 
 [log]
 level = "warn"
-access = "off"
+access = "{access}"
+access_file = {access_file:?}
 
 [[services]]
 name = "side-by-side"
@@ -52,6 +53,9 @@ origins = ["http://{origin}"]
         cert = setup.identity.cert_file,
         key = setup.identity.key_file,
         memory = setup.memory_bytes,
+        disk = setup.disk_bytes,
+        access = if setup.access_log { "full" } else { "off" },
+        access_file = dir.join("access.log"),
         origin = setup.origin,
     )
 }

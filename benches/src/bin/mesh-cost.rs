@@ -1,0 +1,171 @@
+//! What a mesh of real nodes costs: a hit through the owner, a purge, and gossip while nothing else happens.
+
+use std::{
+    io::{BufReader, Write},
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context, Result, ensure};
+use clap::Parser;
+use starling_benches::{
+    client,
+    fill::{fill, in_parallel},
+    machine,
+    origin::Behind,
+    servers::{Server, Setup},
+};
+
+/// Measures nodes of one PoP on loopback. The node is STARLING_BIN, or `starling` beside this program.
+#[derive(Parser)]
+#[command(version)]
+struct Arguments {
+    /// Objects of 1 KiB that are asked for at two nodes; 0 leaves that out
+    #[arg(long, default_value_t = 50_000)]
+    objects: u64,
+    /// Purges that are sent to three nodes; 0 leaves that out
+    #[arg(long, default_value_t = 12_800)]
+    purges: usize,
+    /// Sizes of idle PoPs. Their bytes are all bytes on loopback, so nothing else should use it
+    #[arg(long, value_delimiter = ',', num_args = 0.., default_value = "10,50")]
+    gossip: Vec<usize>,
+}
+
+/// Purges under way at a time.
+const PURGERS: usize = 64;
+/// For so long an idle PoP is watched.
+const IDLE: Duration = Duration::from_secs(10);
+
+fn main() -> Result<()> {
+    let arguments = Arguments::parse();
+    let scratch = tempfile::Builder::new().prefix("mesh-cost-").tempdir()?;
+    let behind = Behind::start(scratch.path())?;
+    let mut setup = Setup::new(behind.addr(), scratch.path())?;
+    if arguments.objects > 0 {
+        through_the_owner(&mut setup, arguments.objects, &behind)?;
+    }
+    if arguments.purges > 0 {
+        purges(&pop(&mut setup, 3, true)?, arguments.purges)?;
+    }
+    for size in arguments.gossip {
+        behind.go_on()?;
+        gossip(&pop(&mut setup, size, true)?)?;
+    }
+    println!("{}", machine::facts().join("; "));
+    Ok(())
+}
+
+/// Starts nodes, on one core or on both, and waits until all know each other and their region takes purges.
+fn pop(setup: &mut Setup, size: usize, on_both_cores: bool) -> Result<Vec<Server>> {
+    let mut nodes: Vec<Server> = Vec::new();
+    for number in 0..size {
+        let name = format!("--name=n{number}");
+        let peer = nodes
+            .first()
+            .map(|first| first.listener("mesh"))
+            .transpose()?
+            .map(|peer| format!("--peer={peer}"));
+        let arguments: Vec<&str> =
+            [&*name, "--mesh=127.0.0.1:0"].into_iter().chain(peer.as_deref()).collect();
+        nodes.push(Server::node(setup, &arguments)?);
+        if on_both_cores {
+            std::mem::swap(&mut setup.cores.server, &mut setup.cores.generator);
+        }
+    }
+    let until = Instant::now() + Duration::from_secs(180);
+    let all = (size * size) as f64;
+    while metric(&nodes, "starling_mesh_members{status=\"alive\"}")? < all
+        || metric(&nodes, "starling_region_members")? < all
+    {
+        ensure!(Instant::now() < until, "{size} nodes did not find each other");
+        thread::sleep(Duration::from_secs(1));
+    }
+    // Rings and leases follow within some heartbeats.
+    thread::sleep(Duration::from_secs(5));
+    Ok(nodes)
+}
+
+/// The sum over all nodes of the series whose names begin so.
+fn metric(nodes: &[Server], name: &str) -> Result<f64> {
+    let mut sum = 0.0;
+    for node in nodes {
+        let text = String::from_utf8(client::get(node.listener("admin")?, "/metrics")?.body)?;
+        let series = text.lines().filter(|line| line.starts_with(name));
+        sum += series.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum::<f64>();
+    }
+    Ok(sum)
+}
+
+/// The CPU time that the nodes take while `work` is done, in microseconds.
+fn cpu_us(nodes: &[Server], work: impl FnOnce() -> Result<()>) -> Result<f64> {
+    let now = || nodes.iter().map(|node| node.process.cpu_us()).sum::<Result<f64>>();
+    let before = now()?;
+    work()?;
+    Ok(now()? - before)
+}
+
+/// Objects enter at the first node, and are then asked for once at the second, which owns about half of them.
+fn through_the_owner(setup: &mut Setup, objects: u64, behind: &Behind) -> Result<()> {
+    let nodes = pop(setup, 2, false)?;
+    fill(nodes[0].http, 1024, 0..objects)?;
+    let fetches = || metric(&nodes, "starling_peer_fetches_total");
+    let (asked, fetched) = (behind.requests(), fetches()?);
+    let mixed_us = cpu_us(&nodes, || fill(nodes[1].http, 1024, 0..objects))?;
+    let remote = fetches()? - fetched;
+    ensure!(
+        remote > 0.0 && behind.requests() - asked <= objects / 100,
+        "the objects did not come from the owner"
+    );
+    let hot = std::iter::repeat_n(0, objects as usize);
+    let local_us = cpu_us(&nodes, || fill(nodes[1].http, 1024, hot))? / objects as f64;
+    let remote_us = (mixed_us - local_us * (objects as f64 - remote)) / remote;
+    println!(
+        "a hit: {local_us:.1} us at one node, {remote_us:.1} us through the owner ({:.1} times)",
+        remote_us / local_us
+    );
+    Ok(())
+}
+
+fn purges(nodes: &[Server], count: usize) -> Result<()> {
+    let purger = |first: usize| {
+        let mut connection = BufReader::new(client::connect(nodes[first % nodes.len()].listener("admin")?)?);
+        for number in (first..count).step_by(PURGERS) {
+            let body = format!(r#"{{"tags":["tag-{number}"],"wait":"applied"}}"#);
+            let head = "POST /v1/purge HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n";
+            let request = format!("{head}Content-Length: {}\r\n\r\n{body}", body.len());
+            connection.get_mut().write_all(request.as_bytes())?;
+            let answer = client::read_answer(&mut connection)?;
+            ensure!(answer.status == 200, "a purge failed: {}", String::from_utf8_lossy(&answer.body));
+        }
+        Ok(())
+    };
+    let begun = Instant::now();
+    let each_us = cpu_us(nodes, || in_parallel(0..PURGERS, purger))? / count as f64;
+    let rate = count as f64 / begun.elapsed().as_secs_f64();
+    println!("purges applied by {} nodes: {rate:.0} a second, {each_us:.0} us of CPU each", nodes.len());
+    Ok(())
+}
+
+fn gossip(nodes: &[Server]) -> Result<()> {
+    let (begun, before) = (Instant::now(), loopback_bytes()?);
+    let cpu_us = cpu_us(nodes, || {
+        thread::sleep(IDLE);
+        Ok(())
+    })?;
+    let node_seconds = begun.elapsed().as_secs_f64() * nodes.len() as f64;
+    let (kilobytes, percent) =
+        ((loopback_bytes()? - before) / 1e3 / node_seconds, cpu_us / 1e4 / node_seconds);
+    println!(
+        "an idle PoP of {}: each node sends {kilobytes:.0} kB/s and takes {percent:.1} % of a core",
+        nodes.len()
+    );
+    Ok(())
+}
+
+fn loopback_bytes() -> Result<f64> {
+    let devices = std::fs::read_to_string("/proc/net/dev")?;
+    let counters = devices.lines().find_map(|line| line.trim().strip_prefix("lo:"));
+    counters
+        .and_then(|counters| counters.split_whitespace().next()?.parse().ok())
+        .context("no counters of loopback")
+}

@@ -1,0 +1,63 @@
+//! Runs the load generator `h2load`, for HTTP/2 and for requests at a fixed rate.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+
+use crate::{
+    client::HOST,
+    wrk::{Load, Pressure},
+};
+
+/// Requests under way on each connection of HTTP/2.
+pub const STREAMS: u32 = 8;
+
+/// Asks for `url` as fast as the server answers, or at `rate` requests a second. Any answer but 2xx is an error.
+pub fn run(h2load: &Path, url: &str, is_http2: bool, rate: Option<f64>, pressure: Pressure) -> Result<Load> {
+    let log = tempfile::NamedTempFile::new()?;
+    let streams = if is_http2 { STREAMS } else { 1 };
+    let connections = pressure.connections.div_ceil(streams);
+    let mut command = pressure.command(h2load);
+    command.args([format!("-c{connections}"), format!("-m{streams}"), format!("-D{}", pressure.seconds)]);
+    command.args(["-H", &format!(":authority: {HOST}")]).arg(url);
+    command.args((!is_http2).then_some("--h1"));
+    if let Some(rate) = rate {
+        command.arg(format!("--rps={}", rate / f64::from(connections))).arg("--log-file").arg(log.path());
+    }
+    let (text, generator_percent) = pressure.output(command)?;
+    let requests = answered(&text).with_context(|| format!("h2load said:\n{text}"))?;
+    let requests_per_s = requests as f64 / f64::from(pressure.seconds);
+    Ok(Load { requests, requests_per_s, p99_us: p99_us(&std::fs::read_to_string(log)?), generator_percent })
+}
+
+fn answered(text: &str) -> Result<u64> {
+    ensure!(
+        text.contains(" 0 failed, 0 errored") && text.contains(" 0 3xx, 0 4xx, 0 5xx"),
+        "some requests failed"
+    );
+    let before = text.split_once(" succeeded").context("no count of requests")?.0;
+    let requests = before.rsplit(' ').next().and_then(|count| count.parse().ok());
+    requests.filter(|requests| *requests > 0).context("no request was answered")
+}
+
+/// The log has a line for each request: start, status and duration. The first tenth competes with handshakes.
+fn p99_us(log: &str) -> Option<f64> {
+    let settled = log.lines().skip(log.lines().count() / 10);
+    let mut times: Vec<u32> = settled.filter_map(|line| line.split('\t').nth(2)?.parse().ok()).collect();
+    times.sort_unstable();
+    times.get(times.len() * 99 / 100).copied().map(f64::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_counts_only_without_failures() {
+        let said = "requests: 90 total, 98 started, 90 done, 90 succeeded, 0 failed, 0 errored, 0 timeout\n\
+                    status codes: 90 2xx, 0 3xx, 0 4xx, 0 5xx";
+        assert_eq!(answered(said).expect("is read"), 90);
+        assert!(answered(&said.replace("0 failed", "10 failed")).is_err());
+        assert!(answered(&said.replace("0 3xx", "10 3xx")).is_err());
+    }
+}
