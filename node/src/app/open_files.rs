@@ -7,7 +7,7 @@
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// For the disk, origins, other nodes and the admin API.
-const OTHERS: u64 = 500;
+const OTHERS: u64 = 1_000;
 
 /// Raises the limit as far as the process may, and answers how many clients at a time it has room for:
 /// `connections_max`, or fewer, which is logged.
@@ -48,9 +48,9 @@ mod tests {
     #[test]
     fn clients_leave_files_for_the_node() {
         assert_eq!(clients(1 << 20, 20_000), 20_000);
-        assert_eq!(clients(20_500, 20_000), 20_000);
-        assert_eq!(clients(20_499, 20_000), 19_999);
-        assert_eq!(clients(1_024, 20_000), 524);
+        assert_eq!(clients(21_000, 20_000), 20_000);
+        assert_eq!(clients(20_999, 20_000), 19_999);
+        assert_eq!(clients(1_024, 20_000), 512);
         assert_eq!(clients(100, 20_000), 50);
     }
 }

@@ -17,6 +17,9 @@ use super::{
 };
 use crate::edge::door::Scheme;
 
+/// Connections that get large write buffers.
+const LARGE_BUFFERS_MAX: u64 = 512;
+
 /// What all connections share.
 pub(crate) struct Shared {
     pub(crate) limits: Limits,
@@ -52,6 +55,12 @@ impl Shared {
         let mut farewell = self.farewell.lock();
         self.farewells.fetch_add(1, Ordering::Release);
         std::mem::replace(&mut *farewell, self.drain.child_token()).cancel();
+    }
+
+    /// How many bytes a new connection may gather for one write, in TLS and again in HTTP/2. Large writes cost less for each
+    /// byte, but a client that does not read keeps its buffers, so only a bounded number of connections get them.
+    pub(crate) fn write_buffer_bytes(&self) -> usize {
+        if self.counters.connections_open.get() <= LARGE_BUFFERS_MAX { 128 << 10 } else { 32 << 10 }
     }
 
     pub(crate) fn is_draining(&self) -> bool {

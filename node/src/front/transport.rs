@@ -21,8 +21,6 @@ use tokio_rustls::server::TlsStream;
 
 use super::counters::Counters;
 
-/// What is held at most. Copying a frame costs less than a system call and a short TLS record for each.
-const HELD_BYTES_MAX: usize = (112 << 10) - HELD_OFFSET;
 /// What is allocated when the first write is held.
 const HELD_BYTES_FIRST: usize = (16 << 10) - HELD_OFFSET;
 /// What is held begins so far into its block. Bodies and TLS records begin at a page, and AMD processors copy twenty times
@@ -64,6 +62,8 @@ pub(crate) struct Observed<T> {
     unread: Bytes,
     /// Written, and not handed on yet.
     held: BytesMut,
+    /// Copying frames up to here costs less than a system call and a short TLS record for each.
+    held_bytes_max: usize,
     view: View,
     counters: Arc<Counters>,
 }
@@ -102,9 +102,11 @@ impl View {
 }
 
 impl<T: Transport> Observed<T> {
-    pub(crate) fn new(io: T, unread: Bytes, counters: Arc<Counters>) -> (Self, View) {
+    /// `write_bytes` is the most that `io` takes in one write: what is held, and the frame that did not fit.
+    pub(crate) fn new(io: T, unread: Bytes, counters: Arc<Counters>, write_bytes: usize) -> (Self, View) {
+        let held_bytes_max = write_bytes - (16 << 10) - HELD_OFFSET;
         let view = View::default();
-        (Self { io, unread, held: BytesMut::new(), view: view.clone(), counters }, view)
+        (Self { io, unread, held: BytesMut::new(), held_bytes_max, view: view.clone(), counters }, view)
     }
 
     fn note(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
@@ -125,7 +127,7 @@ impl<T: Transport> Observed<T> {
     fn reserve(&mut self, more: usize) {
         let length = self.held.len() + more;
         if length > self.held.capacity() {
-            let capacity = if length <= HELD_BYTES_FIRST { HELD_BYTES_FIRST } else { HELD_BYTES_MAX };
+            let capacity = if length <= HELD_BYTES_FIRST { HELD_BYTES_FIRST } else { self.held_bytes_max };
             let mut held = BytesMut::with_capacity(HELD_OFFSET + capacity);
             held.resize(HELD_OFFSET, 0);
             held.advance(HELD_OFFSET);
@@ -191,7 +193,7 @@ impl<T: Transport> AsyncWrite for Observed<T> {
     ) -> Poll<io::Result<usize>> {
         self.view.0.is_unflushed.store(true, Relaxed);
         let bytes: usize = bufs.iter().map(|buf| buf.len()).sum();
-        if self.held.len() + bytes > HELD_BYTES_MAX {
+        if self.held.len() + bytes > self.held_bytes_max {
             return self.poll_write_through(cx, bufs);
         }
         self.reserve(bytes);
@@ -264,10 +266,10 @@ mod tests {
     fn what_is_written_has_left_when_there_is_no_more_to_do() {
         let lazy = Lazy::default();
         let sent = Arc::clone(&lazy.sent);
-        let (mut observed, view) = Observed::new(lazy, Bytes::new(), Arc::default());
+        let (mut observed, view) = Observed::new(lazy, Bytes::new(), Arc::default(), 32 << 10);
         let mut cx = Context::from_waker(Waker::noop());
         let mut total = 0;
-        for bytes in [10, HELD_BYTES_MAX + 1, 10] {
+        for bytes in [10, 32 << 10, 10] {
             let piece = vec![b'x'; bytes];
             let mut unwritten = Some(&piece[..]);
             let polled: Poll<()> = view.together(|| {

@@ -123,6 +123,16 @@ impl Index {
         self.handle.change(|| db.put_cf(db.family(SEGMENTS), segment.to_be_bytes(), value))
     }
 
+    /// The length of the tables that hold purges and the catalog; 0 while the index is opened anew.
+    pub fn log_bytes(&self) -> u64 {
+        [PURGES, META].map(|family| self.property(family, "rocksdb.total-sst-files-size")).iter().sum()
+    }
+
+    fn property(&self, family: &str, name: &str) -> u64 {
+        let Some(db) = self.handle.db_now() else { return 0 };
+        db.property_int_value_cf(db.family(family), name).ok().flatten().unwrap_or_default()
+    }
+
     /// The length of all its files.
     pub fn file_bytes(&self) -> u64 {
         let files = std::fs::read_dir(self.path()).into_iter().flatten().flatten();
@@ -174,9 +184,7 @@ impl Index {
 
     /// Never waits; 0 while the index is opened anew.
     pub fn objects_estimate(&self) -> u64 {
-        let Some(db) = self.handle.db_now() else { return 0 };
-        let property = "rocksdb.estimate-num-keys";
-        db.property_int_value_cf(db.family(OBJECTS), property).ok().flatten().unwrap_or_default()
+        self.property(OBJECTS, "rocksdb.estimate-num-keys")
     }
 
     pub fn damaged(&self) -> u64 {

@@ -47,7 +47,7 @@ const GOODBYE_TIME: Duration = Duration::from_secs(5);
 pub(crate) async fn serve<T: Transport, H: Handler>(io: T, unread: Bytes, client: Arc<Client>, handler: &H) {
     let limits = &client.shared.limits;
     let counters = &client.shared.counters;
-    let (io, view) = Observed::new(io, unread, counters.clone());
+    let (io, view) = Observed::new(io, unread, counters.clone(), client.shared.write_buffer_bytes());
     let mut builder = h2::server::Builder::new();
     builder
         .initial_window_size(STREAM_WINDOW)

@@ -21,9 +21,6 @@ const SESSIONS_MAX: usize = 32_768;
 /// Handshakes at a time. They are the costliest thing a stranger can ask for; more of them would only make
 /// all of them late.
 const HANDSHAKES_MAX: usize = 512;
-/// What rustls holds for a client that does not read, in bytes. It is also the most that one system call sends, and
-/// those of less than 64 KiB cost far more for each byte.
-const BUFFER_BYTES_MAX: usize = 128 << 10;
 
 /// Why TLS cannot be offered.
 #[derive(Debug, thiserror::Error)]
@@ -152,7 +149,7 @@ impl Tls {
             }
         };
         let (_, session) = stream.get_mut();
-        session.set_buffer_limit(Some(BUFFER_BYTES_MAX));
+        session.set_buffer_limit(Some(shared.write_buffer_bytes()));
         if session.alpn_protocol() == Some(managed::CHALLENGE) {
             // The authority has seen the certificate, and closes (RFC 8737 section 3).
             return None;

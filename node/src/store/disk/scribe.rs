@@ -327,8 +327,10 @@ impl Scribe {
         self.save_cost();
         self.active = None;
         self.give_back()?;
+        // Purges cannot be evicted. They take their space from the cache, but never all of it.
+        let cap = self.disk_bytes_max - self.index.log_bytes().min(self.disk_bytes_max / 2);
         let usable = match self.disk.free_space.now() {
-            Space::Free(free) => self.disk_bytes_max.min(self.disk.segments.cost().saturating_add(free)),
+            Space::Free(free) => cap.min(self.disk.segments.cost().saturating_add(free)),
             Space::Lacking(_) => return Err(no_space()),
         };
         self.segment_bytes = segment_bytes(usable).max(u64::from(self.tiers.settings.slice_bytes));
