@@ -17,6 +17,7 @@ mod logs;
 mod mesh;
 mod observation;
 mod open_files;
+mod process;
 mod purging;
 mod queueing;
 mod receipts;
@@ -44,13 +45,12 @@ use anyhow::Context;
 use http::HeaderMap;
 use starling_proto::{Key, cache::key::primary_key, members::View};
 use tokio::{
-    runtime::Handle,
-    signal::unix::{SignalKind, signal},
     sync::{mpsc, watch},
     task::JoinHandle,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+pub use self::process::run;
 use self::{
     certificates::Ordering,
     commands::Commands,
@@ -60,9 +60,7 @@ use self::{
     reload::Reload,
     report::{MeshReporter, Reporter},
     routing::{Doors, Ground, Routing},
-    service_manager::Pulse,
     vitals::Vitals,
-    watchdog::Watchdog,
 };
 use crate::{
     access_log::AccessLog,
@@ -76,7 +74,6 @@ use crate::{
     formats,
     front::{self, Certificates, Drained, Front},
     metrics::Metrics,
-    output::say,
     store::Store,
     telemetry::{self, NodeLabels, Telemetry},
     tokens::{IssuedTokens, Tokens},
@@ -90,43 +87,6 @@ const COMMANDS_MAX: usize = 1_024;
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest that all but the traffic takes at the end: the mesh, newcomers, the store, the logs, a disk that hangs.
 const END_LIMIT: Duration = Duration::from_secs(30);
-
-/// Runs a node until it is told to stop by SIGTERM or SIGINT, and drains it.
-///
-/// On SIGHUP the configuration is read again from its `sources`: see [`reload`]. An error is returned only when the node
-/// cannot start; what was opened by then is closed.
-pub async fn run(mut config: Config, sources: Sources) -> anyhow::Result<()> {
-    let mut terminate = signal(SignalKind::terminate()).context("SIGTERM cannot be listened for")?;
-    let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT cannot be listened for")?;
-    let mut hangup = signal(SignalKind::hangup()).context("SIGHUP cannot be listened for")?;
-
-    let sources = (sources, reload::fixed(&config));
-    let _watchdog = Watchdog::start(&Handle::current()).context("the watchdog cannot start")?;
-    let _pulse = Pulse::start(&Handle::current());
-    let limits = &mut config.front.limits;
-    limits.connections_max = open_files::raise(limits.connections_max);
-    let node = Running::start_from(config, Some(sources)).await?;
-    announce(node.addresses());
-    say("ready");
-    tracing::info!("ready");
-    service_manager::ready("ready");
-    loop {
-        tokio::select! {
-            _ = terminate.recv() => break,
-            _ = interrupt.recv() => {
-                tracing::info!("ending when what is under way is finished; Ctrl-C again ends at once");
-                break;
-            }
-            _ = hangup.recv() => node.reload().await,
-        }
-    }
-    service_manager::stopping(node.stop_limit());
-    tokio::select! {
-        () = node.stop() => tracing::info!("stopped"),
-        _ = interrupt.recv() => tracing::warn!("asked again to end: what is under way is cut off"),
-    }
-    Ok(())
-}
 
 /// Where a node listens, with the ports that the system chose.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -578,25 +538,6 @@ async fn reload_now(reload: Arc<Reload>) -> Result<Vec<String>, CommandError> {
         Err(_) => "ready; the last reload failed, the log says why",
     });
     reloaded.map_err(CommandError::Failed)
-}
-
-/// One line for each listener on standard output, so that whoever started the node on port 0 learns where
-/// it listens.
-fn announce(addresses: &Addresses) {
-    let mesh: Vec<SocketAddr> = addresses.mesh.into_iter().collect();
-    let all = [
-        ("http", &addresses.http),
-        ("https", &addresses.https),
-        ("admin", &addresses.admin),
-        ("mesh", &mesh),
-        ("dns", &addresses.dns),
-    ];
-    for (kind, addresses) in all {
-        for address in addresses {
-            say(format_args!("listening {kind}={address}"));
-            tracing::info!(%address, "listening for {kind}");
-        }
-    }
 }
 
 /// The key under which a GET without any fields is stored.

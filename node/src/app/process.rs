@@ -1,0 +1,75 @@
+//! A node as a process: signals, the watchdog, and what it tells whoever started it.
+
+use std::net::SocketAddr;
+
+use anyhow::Context;
+use tokio::{
+    runtime::Handle,
+    signal::unix::{SignalKind, signal},
+};
+
+use super::{
+    Addresses, Running, open_files, reload,
+    service_manager::{self, Pulse},
+    watchdog::Watchdog,
+};
+use crate::{
+    config::{Config, Sources},
+    output::say,
+};
+
+/// Runs a node until it is told to stop by SIGTERM or SIGINT, and drains it.
+///
+/// On SIGHUP the configuration is read again from its `sources`: see [`reload`]. An error is returned only when the node
+/// cannot start; what was opened by then is closed.
+pub async fn run(mut config: Config, sources: Sources) -> anyhow::Result<()> {
+    let mut terminate = signal(SignalKind::terminate()).context("SIGTERM cannot be listened for")?;
+    let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT cannot be listened for")?;
+    let mut hangup = signal(SignalKind::hangup()).context("SIGHUP cannot be listened for")?;
+
+    let sources = (sources, reload::fixed(&config));
+    let _watchdog = Watchdog::start(&Handle::current()).context("the watchdog cannot start")?;
+    let _pulse = Pulse::start(&Handle::current());
+    let limits = &mut config.front.limits;
+    limits.connections_max = open_files::raise(limits.connections_max);
+    let node = Running::start_from(config, Some(sources)).await?;
+    announce(node.addresses());
+    say("ready");
+    tracing::info!("ready");
+    service_manager::ready("ready");
+    loop {
+        tokio::select! {
+            _ = terminate.recv() => break,
+            _ = interrupt.recv() => {
+                tracing::info!("ending when what is under way is finished; Ctrl-C again ends at once");
+                break;
+            }
+            _ = hangup.recv() => node.reload().await,
+        }
+    }
+    service_manager::stopping(node.stop_limit());
+    tokio::select! {
+        () = node.stop() => tracing::info!("stopped"),
+        _ = interrupt.recv() => tracing::warn!("asked again to end: what is under way is cut off"),
+    }
+    Ok(())
+}
+
+/// One line for each listener on standard output, so that whoever started the node on port 0 learns where
+/// it listens.
+fn announce(addresses: &Addresses) {
+    let mesh: Vec<SocketAddr> = addresses.mesh.into_iter().collect();
+    let all = [
+        ("http", &addresses.http),
+        ("https", &addresses.https),
+        ("admin", &addresses.admin),
+        ("mesh", &mesh),
+        ("dns", &addresses.dns),
+    ];
+    for (kind, addresses) in all {
+        for address in addresses {
+            say(format_args!("listening {kind}={address}"));
+            tracing::info!(%address, "listening for {kind}");
+        }
+    }
+}
