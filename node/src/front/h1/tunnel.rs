@@ -24,7 +24,8 @@ const BUFFER_BYTES: usize = 4 << 10;
 
 /// Carries bytes to the end of the tunnel. What was read of the client already goes first.
 pub(super) async fn run<T: Transport>(wire: Wire<T>, tunnel: Tunnel, mut body: ClientBody, shared: &Shared) {
-    let (client, _) = Observed::new(wire.io, wire.input.freeze(), shared.counters.clone());
+    let (client, _) =
+        Observed::new(wire.io, wire.input.freeze(), shared.counters.clone(), shared.write_buffer_bytes());
     let (client_read, client_write) = split(client);
     let (origin_read, origin_write) = split(tunnel);
     let (up, down) = (AtomicU64::new(0), AtomicU64::new(0));
