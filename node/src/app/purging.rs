@@ -9,6 +9,7 @@
 //! - Who is told that a purge failed is told whether it may be committed all the same.
 //! - What is asked for twice by the same key is committed once by a region.
 
+mod in_mesh;
 mod kept;
 mod ways;
 
@@ -27,7 +28,7 @@ use starling_proto::{
     NodeId, UnixMs,
     members::View,
     purge::{Change, EntryId, Purge, Region, Stamp},
-    wire::{Call, Committed, NotCommitted, Proposal, Receipt, Reply},
+    wire::{Committed, Receipt},
 };
 use tokio::{
     sync::{Semaphore, watch},
@@ -37,16 +38,16 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use self::{
     kept::{Kept, KeptPurges},
-    ways::{Failure, MARGIN, Regions, Wanted, Ways},
+    ways::{Failure, Regions, Wanted},
 };
-use super::{mesh::nearest_of_each, receipts::Witness, spread::Spread};
+use super::{receipts::Witness, spread::Spread};
 use crate::{
     access_log::timestamp,
     admin::{Applied, CommandError, PurgeReceipt, PurgeRequest, Wait},
     channels::seen,
     clock::Clock,
     edge::Purger,
-    link::{AskErrorKind, Link, Peer},
+    link::Link,
     region::Group,
     store::Store,
 };
@@ -555,47 +556,6 @@ impl Purger for Purging {
                     this.0.kept.lock().forget(number);
                     Err(failure.to_string())
                 }
-            }
-        }
-        .boxed()
-    }
-}
-
-impl Ways for InMesh {
-    fn name(&self) -> String {
-        let view = self.view.borrow();
-        view.name_of(&view.me)
-    }
-
-    fn here(&self, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>> {
-        self.group.propose(proposal).boxed()
-    }
-
-    fn others(&self) -> Vec<NodeId> {
-        nearest_of_each(&self.view.borrow())
-    }
-
-    fn there(&self, node: NodeId, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>> {
-        async move {
-            let (peer, name, region) = {
-                let view = self.view.borrow();
-                let claim = view.members.get(&node).map(|member| &member.profile.ticket.claim);
-                let region = claim.map_or("", |claim| claim.region.as_str());
-                (Peer::of(&view, node), view.name_of(&node), Region::new(region))
-            };
-            let unreached = |why: String| NotCommitted::NoQuorum { region: region.clone(), why };
-            let Some(peer) = peer else { return Err(unreached(format!("{name} is gone"))) };
-            let within = Duration::from_millis(proposal.deadline_ms.into()) + MARGIN;
-            match self.link.call(peer, Call::Propose(proposal), within).await {
-                Ok(Reply::Proposed(outcome)) => outcome,
-                Ok(Reply::Refused(why)) => Err(unreached(format!("{name} says: {why}"))),
-                Ok(_) => Err(NotCommitted::Unknown(format!("{name} gave an answer to something else"))),
-                Err(error) => Err(match error.kind {
-                    AskErrorKind::Connect | AskErrorKind::NotAdmitted(_) | AskErrorKind::Full => {
-                        unreached(format!("{name} was not reached: {error}"))
-                    }
-                    _ => NotCommitted::Unknown(format!("{name} of {region} was asked, and then: {error}")),
-                }),
             }
         }
         .boxed()
