@@ -1,9 +1,14 @@
 //! Blocks: immutable bytes that are named by their hash, and the memory in which they are assembled.
 
-use std::{fmt, str::FromStr, sync::Arc};
+use std::{
+    fmt,
+    str::FromStr,
+    sync::{Arc, Weak},
+};
 
 use bytes::Bytes;
 use futures_util::{TryStreamExt, stream::BoxStream};
+use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -38,13 +43,21 @@ pub(super) struct Block {
 }
 
 /// A bound on the memory of [`Buffer`]s.
-pub(super) struct Budget(Arc<Semaphore>);
+pub(super) struct Budget {
+    bytes: Arc<Semaphore>,
+    /// Buffers own the pool, so it is freed with the last of them.
+    pool: Mutex<Weak<Pool>>,
+}
+
+/// The memory of whole blocks, for reuse. The allocator keeps large blocks that other threads free for a long time.
+type Pool = Mutex<Vec<Vec<u8>>>;
 
 /// A block that is being received. It is aligned for direct I/O.
 pub(super) struct Buffer {
     memory: Vec<u8>,
     start: usize,
     permit: OwnedSemaphorePermit,
+    pool: Option<Arc<Pool>>,
 }
 
 impl BlockId {
@@ -112,17 +125,34 @@ impl Block {
 
 impl Budget {
     pub fn of_blocks(count: usize) -> Self {
-        Self(Arc::new(Semaphore::new(count * BLOCK_BYTES)))
+        Self { bytes: Arc::new(Semaphore::new(count * BLOCK_BYTES)), pool: Mutex::default() }
     }
 
     /// Waits for memory for `bytes`, or for a whole block if that is less.
     pub async fn buffer(&self, bytes: u64) -> Buffer {
         let bytes = bytes.min(BLOCK_BYTES as u64) as u32;
-        let permit = Arc::clone(&self.0).acquire_many_owned(bytes).await.expect("it is never closed");
-        let mut memory = Vec::<u8>::with_capacity(bytes as usize + ALIGNMENT);
+        let permit = Arc::clone(&self.bytes).acquire_many_owned(bytes).await.expect("it is never closed");
+        let pool = (bytes as usize == BLOCK_BYTES).then(|| self.pool());
+        let reused = pool.as_ref().and_then(|pool| pool.lock().pop());
+        let mut memory = reused.unwrap_or_else(|| Vec::with_capacity(bytes as usize + ALIGNMENT));
         let start = memory.as_ptr().addr().wrapping_neg() % ALIGNMENT;
         memory.resize(start, 0);
-        Buffer { memory, start, permit }
+        Buffer { memory, start, permit, pool }
+    }
+
+    fn pool(&self) -> Arc<Pool> {
+        let mut slot = self.pool.lock();
+        let pool = slot.upgrade().unwrap_or_default();
+        *slot = Arc::downgrade(&pool);
+        pool
+    }
+}
+
+impl Drop for Buffer {
+    fn drop(&mut self) {
+        if let Some(pool) = &self.pool {
+            pool.lock().push(std::mem::take(&mut self.memory));
+        }
     }
 }
 

@@ -134,8 +134,9 @@ impl Disk {
                     return Ok(None);
                 }
                 let length = READ_BYTES.min(range.end - range.start);
+                // Each of the many blocking threads would keep a heap of its own for these.
+                let mut bytes = vec![0; length as usize];
                 let read = move || {
-                    let mut bytes = vec![0; length as usize];
                     file.read_exact_at(&mut bytes, range.start)?;
                     Ok(Some((bytes.into(), range.start + length..range.end)))
                 };
