@@ -86,7 +86,7 @@ impl Analytics {
 
 impl Collector {
     pub fn new(edge: Edge) -> Self {
-        Self {
+        let mut collector = Self {
             edge,
             services: Weak::new(),
             tallies: Vec::new(),
@@ -95,7 +95,10 @@ impl Collector {
             read_ms: 0,
             next_write_ms: 0,
             is_failing: false,
-        }
+        };
+        // A service may be deleted before the first tick, and only known ones are read once more.
+        collector.read(0);
+        collector
     }
 
     fn read(&mut self, at_ms: UnixMs) {

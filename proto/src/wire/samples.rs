@@ -481,7 +481,9 @@ fn any_shields() -> impl Strategy<Value = Shields> {
 }
 
 fn any_service() -> impl Strategy<Value = ServiceChange> {
-    (any_text(), any_number(), any::<u32>(), any_node(), option::of(any_text())).prop_map(
+    // No service has a slash in its name: on the wire that marks a record.
+    let name = any_text().prop_map(|name| name.replace('/', "-"));
+    (name, any_number(), any::<u32>(), any_node(), option::of(any_text())).prop_map(
         |(name, ms, count, node, definition)| ServiceChange { name, at: Hlc { ms, count, node }, definition },
     )
 }
