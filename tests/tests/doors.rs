@@ -25,7 +25,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("anycast", &[]),
     ("analytics", &["edge", "link", "store"]),
     ("telemetry", &["link"]),
-    ("admin", &["region", "telemetry", "bucket", "analytics"]),
+    ("admin", &["region", "telemetry", "bucket", "analytics", "anycast"]),
 ];
 
 /// What stands around the rooms and may know them all: the wiring, and what reads settings for it.
@@ -78,6 +78,7 @@ const PROTO_MAY_USE: &[&str] = &[
     "ipnet",
     "libp2p-identity",
     "percent-encoding",
+    "schemars",
     "serde",
     "sfv",
     "thiserror",

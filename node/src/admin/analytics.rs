@@ -2,67 +2,59 @@
 
 use std::ops::Range;
 
-use axum::{
-    Json, Router,
-    extract::{Query, State, rejection::QueryRejection},
-    response::IntoResponse,
-    routing::get,
-};
-use http::{HeaderMap, StatusCode};
+use axum::{Extension, Json, extract::State};
+use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{
-    AdminState, ApiError,
-    guard::Permit,
-    routes::{Answer, Room, understood},
-};
-use crate::{
-    analytics::{Analytics, Filter, Window},
-    tokens::Scope,
-};
-
-/// Method and path of each route; the test of `openapi.json` reads this list.
-#[cfg(test)]
-pub(super) const ROUTES: [(&str, &str); 2] = [("get", "/v1/analytics"), ("get", "/v1/analytics/top")];
+use super::{AdminState, Answer, Api, ApiError, extract::Params, guard::Permit};
+use crate::analytics::{Analytics, Filter, TopReport, TrafficReport, Window};
 
 const ROWS_DEFAULT: usize = 10;
 const ROWS_MAX: usize = 100;
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct Parameters {
+pub(super) struct Parameters {
+    /// The length of the range before `to`, such as 15m or 7d. The default is 1h.
     last: Option<String>,
+    /// The start, instead of `last`: Unix seconds, a date or RFC 3339.
     from: Option<String>,
+    /// The end. The default is now.
     to: Option<String>,
+    /// The length of a point, such as 1m. Top lists refuse it.
     step: Option<String>,
+    /// Only this service counts.
     service: Option<String>,
+    /// Only this PoP counts: `pop` or `region/pop`.
     pop: Option<String>,
+    /// Only this node counts.
     node: Option<String>,
+    /// The rows of each list. Top lists have 1 to 100, and 10 by default. Other lists are complete by default.
     limit: Option<usize>,
 }
 
-type Asked = Result<Query<Parameters>, QueryRejection>;
-
-pub(super) fn routes() -> Router<Room> {
-    Router::new().route("/v1/analytics", get(traffic)).route("/v1/analytics/top", get(top))
-}
-
-async fn traffic(State(room): State<Room>, headers: HeaderMap, query: Asked) -> Answer {
-    let permit = room.guard.check(&headers, Scope::Read)?;
-    let (query, now) = (understood(query)?, room.state.clock.now_ms() / 1_000);
+pub(super) async fn traffic(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+    Params(query): Params<Parameters>,
+) -> Answer<Json<TrafficReport>> {
+    let now = api.state.clock.now_ms() / 1_000;
     let step = query.step.as_deref().map(|step| seconds("step", step)).transpose()?;
     let window =
         Window::of_traffic(query.time(now)?, step, now).map_err(|why| ApiError::field("step", why))?;
-    let mut report = room.state.analytics()?.traffic(window, query.filter(&permit)?).await;
+    let mut report = api.state.analytics()?.traffic(window, query.filter(&permit)?).await;
     for groups in [&mut report.services, &mut report.pops, &mut report.nodes] {
         groups.truncate(query.limit.unwrap_or(usize::MAX));
     }
-    Ok(Json(report).into_response())
+    Ok(Json(report))
 }
 
-async fn top(State(room): State<Room>, headers: HeaderMap, query: Asked) -> Answer {
-    let permit = room.guard.check(&headers, Scope::Read)?;
-    let (query, now) = (understood(query)?, room.state.clock.now_ms() / 1_000);
+pub(super) async fn top(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+    Params(query): Params<Parameters>,
+) -> Answer<Json<TopReport>> {
+    let now = api.state.clock.now_ms() / 1_000;
     let limit = query.limit.unwrap_or(ROWS_DEFAULT);
     if !(1..=ROWS_MAX).contains(&limit) {
         return Err(ApiError::field("limit", format!("a list has 1 to {ROWS_MAX} rows")));
@@ -71,13 +63,12 @@ async fn top(State(room): State<Room>, headers: HeaderMap, query: Asked) -> Answ
         return Err(ApiError::field("step", "top lists have no step"));
     }
     let window = Window::of_top(query.time(now)?, now);
-    Ok(Json(room.state.analytics()?.top(window, query.filter(&permit)?, limit).await).into_response())
+    Ok(Json(api.state.analytics()?.top(window, query.filter(&permit)?, limit).await))
 }
 
 impl AdminState {
     pub(super) fn analytics(&self) -> Result<&Analytics, ApiError> {
-        let none =
-            || ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "this node has no analytics");
+        let none = || ApiError::unavailable("this node has no analytics");
         self.analytics.as_ref().ok_or_else(none)
     }
 }

@@ -1,10 +1,16 @@
 //! The node's routes as `/v1/routes` tells them, and drains.
 
+use axum::{Json, extract::State};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_proto::rib::{Advert, PopReport, Weights};
 
+use super::{Answer, Api, ApiError, extract::JsonBody};
+use crate::anycast::bgp;
+
 /// What the node announces, and why.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Routes")]
 pub struct RoutesReport {
     /// Its name.
     pub node: String,
@@ -25,11 +31,11 @@ pub struct RoutesReport {
     /// What DNS answers with, with the reason of each weight.
     pub weights: Weights,
     /// The sessions with the PoP's routers.
-    pub routers: serde_json::Value,
+    pub routers: Option<Vec<bgp::PeerState>>,
 }
 
 /// A PoP, as it counts for routes.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PopStatus {
     /// Region and PoP.
     pub name: String,
@@ -39,8 +45,9 @@ pub struct PopStatus {
 }
 
 /// What is to be emptied, and how.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
+#[schemars(rename = "Drain")]
 pub struct DrainBody {
     /// All of the PoP, not this node alone.
     pub pop: bool,
@@ -49,7 +56,8 @@ pub struct DrainBody {
 }
 
 /// How a drain stands.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Draining")]
 pub struct DrainStatus {
     /// Whether traffic is being sent away.
     pub draining: bool,
@@ -60,7 +68,7 @@ pub struct DrainStatus {
 }
 
 /// How far a drain is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DrainState {
     /// None is wanted.
@@ -72,4 +80,24 @@ pub enum DrainState {
     Draining,
     /// The routes are withdrawn.
     Drained,
+}
+
+pub(super) async fn routes(State(api): State<Api>) -> Answer<Json<RoutesReport>> {
+    (api.state.routes)().map(Json).ok_or_else(undecided)
+}
+
+/// The health-check sidecars poll this many times a second. A response shows that the node still makes decisions.
+pub(super) async fn adverts(State(api): State<Api>) -> Answer<Json<Vec<Advert>>> {
+    (api.state.adverts)().map(Json).ok_or_else(undecided)
+}
+
+pub(super) async fn set_draining<const DRAINING: bool>(
+    State(api): State<Api>,
+    JsonBody(body): JsonBody<DrainBody>,
+) -> Answer<Json<DrainStatus>> {
+    api.set_draining(DRAINING, body).await.map(Json)
+}
+
+fn undecided() -> ApiError {
+    ApiError::unavailable("the node has no recent routing decision: it has just started, or it is stalled")
 }

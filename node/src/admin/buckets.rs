@@ -3,44 +3,30 @@
 use std::time::Duration;
 
 use axum::{
-    Json, Router,
+    Json,
     body::{Body, HttpBody},
-    extract::{FromRequestParts, Path, Query, State, rejection::QueryRejection},
-    response::{IntoResponse, Response},
-    routing::{get, post, put},
+    extract::{FromRequestParts, Path},
+    response::IntoResponse,
 };
 use futures_util::StreamExt;
-use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header, request::Parts};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header, request::Parts};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use tokio::sync::Semaphore;
 
 use super::{
-    ApiError,
-    routes::{Answer, Room, json, json_within, understood},
+    Answer, Api, ApiError,
+    extract::{Empty, JsonBody, Params, json_within},
+    guard::Permit,
+    openapi::Describe,
 };
 use crate::{
     access_log::timestamp,
-    bucket::{BlockId, Bucket, BucketError, Condition, File, Receipt, SiteResponse, check_key},
-    tokens::Scope,
+    bucket::{
+        BlockId, Bucket, BucketError, Condition, Copies, File, Receipt, Released, SiteResponse, Summary,
+        check_key,
+    },
 };
-
-/// Path and method of each route; the test of `openapi.json` reads this list.
-#[cfg(test)]
-pub(super) const ROUTES: [(&str, &str); 12] = [
-    ("get", "/v1/buckets/{service}"),
-    ("delete", "/v1/buckets/{service}"),
-    ("get", "/v1/buckets/{service}/files"),
-    ("get", "/v1/buckets/{service}/files/{*path}"),
-    ("put", "/v1/buckets/{service}/files/{*path}"),
-    ("delete", "/v1/buckets/{service}/files/{*path}"),
-    ("post", "/v1/buckets/{service}/missing"),
-    ("put", "/v1/buckets/{service}/blocks/{id}"),
-    ("post", "/v1/buckets/{service}/releases"),
-    ("post", "/v1/buckets/{service}/rollback"),
-    ("get", "/v1/buckets/{service}/copies"),
-    ("post", "/v1/buckets/{service}/home"),
-];
 
 const LIST_MAX: usize = 10_000;
 const MANIFEST_BYTES_MAX: usize = 64 << 20;
@@ -62,98 +48,108 @@ const STORED_FIELDS: [&str; 9] = [
     "surrogate-key",
 ];
 
-pub(super) fn routes() -> Router<Room> {
-    Router::new()
-        .route("/v1/buckets/{service}", get(summary).delete(clear))
-        .route("/v1/buckets/{service}/files", get(list))
-        .route("/v1/buckets/{service}/files/{*path}", get(download).put(upload).delete(delete))
-        .route("/v1/buckets/{service}/missing", post(missing))
-        .route("/v1/buckets/{service}/blocks/{id}", put(upload_block))
-        .route("/v1/buckets/{service}/releases", post(release))
-        .route("/v1/buckets/{service}/rollback", post(rollback))
-        .route("/v1/buckets/{service}/copies", get(copies))
-        .route("/v1/buckets/{service}/home", post(move_home))
-}
-
 /// The bucket of a request whose token may use it, and the path or block id in its URL.
-struct Authorised(Bucket, String);
+pub(super) struct Authorised(Bucket, String);
 
-impl FromRequestParts<Room> for Authorised {
+impl Describe for Authorised {}
+
+impl FromRequestParts<Api> for Authorised {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, room: &Room) -> Result<Self, ApiError> {
-        let scopes: &[Scope] =
-            if parts.method.is_safe() { &[Scope::Upload, Scope::Read] } else { &[Scope::Upload] };
-        let permit = room.guard.check_any(&parts.headers, scopes)?;
-        let captures = Path::<Vec<String>>::from_request_parts(parts, room).await;
+    async fn from_request_parts(parts: &mut Parts, api: &Api) -> Result<Self, ApiError> {
+        let captures = Path::<Vec<String>>::from_request_parts(parts, api).await;
         let Path(captures) =
             captures.map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, "path", error.body_text()))?;
         let mut captures = captures.into_iter();
         let service = captures.next().unwrap_or_default();
-        permit.demand(&service)?;
+        parts.extensions.get::<Permit>().expect("bucket routes need a token").demand(&service)?;
         let bucket = match parts.method {
-            Method::PUT | Method::POST => room.state.buckets.open(&service)?,
-            _ => room.state.buckets.open_retained(&service)?,
+            Method::PUT | Method::POST => api.state.buckets.open(&service)?,
+            _ => api.state.buckets.open_retained(&service)?,
         };
         Ok(Self(bucket, captures.next().unwrap_or_default()))
     }
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-struct ListQuery {
+pub(super) struct ListQuery {
     prefix: String,
     after: String,
+    #[schemars(range(min = 1, max = LIST_MAX), extend("default" = 1_000))]
     limit: Option<usize>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct MissingBody {
+#[schemars(rename = "BlockList")]
+pub(super) struct MissingBody {
     blocks: Vec<BlockId>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct RollbackBody {
+#[schemars(rename = "Rollback")]
+pub(super) struct RollbackBody {
     release: Option<u64>,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct HomeBody {}
-
-async fn summary(Authorised(bucket, _): Authorised) -> Answer {
-    Ok(Json(bucket.summary().await?).into_response())
+#[derive(Serialize, JsonSchema)]
+pub(super) struct FileList {
+    files: Vec<FileInfo>,
+    /// The `after` of the next page.
+    next: Option<String>,
 }
 
-async fn copies(Authorised(bucket, _): Authorised) -> Answer {
-    Ok(Json(bucket.copies().await?).into_response())
+#[derive(Serialize, JsonSchema)]
+struct FileInfo {
+    path: String,
+    bytes: u64,
+    etag: String,
+    modified_at: String,
 }
 
-async fn list(Authorised(bucket, _): Authorised, query: Result<Query<ListQuery>, QueryRejection>) -> Answer {
-    let ListQuery { prefix, after, limit } = understood(query)?;
+#[derive(Serialize, JsonSchema)]
+pub(super) struct MissingBlocks {
+    missing: Vec<BlockId>,
+    renew_ms: u64,
+}
+
+type Written<T = Receipt> = (StatusCode, Json<T>);
+
+pub(super) async fn summary(Authorised(bucket, _): Authorised) -> Answer<Json<Summary>> {
+    Ok(Json(bucket.summary().await?))
+}
+
+pub(super) async fn copies(Authorised(bucket, _): Authorised) -> Answer<Json<Copies>> {
+    Ok(Json(bucket.copies().await?))
+}
+
+pub(super) async fn list(
+    Authorised(bucket, _): Authorised,
+    Params(query): Params<ListQuery>,
+) -> Answer<Json<FileList>> {
+    let ListQuery { prefix, after, limit } = query;
     let limit = limit.unwrap_or(1_000);
     if !(1..=LIST_MAX).contains(&limit) {
         return Err(ApiError::field("limit", format!("give 1 to {LIST_MAX}")));
     }
     let found = bucket.list(&prefix, &after, limit + 1).await?;
-    let next = (found.len() > limit).then(|| &found[limit - 1].0);
-    let files = found.iter().take(limit).map(|(path, file)| {
-        let modified_at = timestamp(file.modified_ms);
-        json!({ "path": path, "bytes": file.content.bytes, "etag": file.etag, "modified_at": modified_at })
+    let next = (found.len() > limit).then(|| found[limit - 1].0.clone());
+    let files = found.into_iter().take(limit).map(|(path, file)| FileInfo {
+        path,
+        bytes: file.content.bytes,
+        etag: file.etag,
+        modified_at: timestamp(file.modified_ms),
     });
-    Ok(Json(json!({ "files": files.collect::<Vec<_>>(), "next": next })).into_response())
+    Ok(Json(FileList { files: files.collect(), next }))
 }
 
-async fn download(
-    State(room): State<Room>,
+pub(super) async fn download(
     Authorised(bucket, key): Authorised,
     method: Method,
     asked: HeaderMap,
 ) -> Answer {
-    // The scope `read` is for monitoring: it shows names and sizes, and no content.
-    room.guard.check(&asked, Scope::Upload)?;
     let file = bucket
         .get(&key)
         .await?
@@ -164,7 +160,11 @@ async fn download(
     Ok((status, headers, Body::from_stream(body)).into_response())
 }
 
-async fn upload(Authorised(bucket, key): Authorised, headers: HeaderMap, body: Body) -> Answer {
+pub(super) async fn upload(
+    Authorised(bucket, key): Authorised,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer<([(HeaderName, String); 1], Written)> {
     check_key(&key)?;
     if headers.contains_key(header::CONTENT_RANGE) {
         // RFC 9110 section 14.5: the part must not be taken for the whole.
@@ -188,59 +188,59 @@ async fn upload(Authorised(bucket, key): Authorised, headers: HeaderMap, body: B
     }
     let file = File { headers: stored_fields(&headers), ..File::new(content?) };
     let etag = [(header::ETAG, format!("\"{}\"", file.etag))];
-    Ok((etag, acknowledged(&bucket.put(&key, file, condition).await?)).into_response())
+    Ok((etag, acknowledged(bucket.put(&key, file, condition).await?)))
 }
 
-async fn delete(Authorised(bucket, key): Authorised, headers: HeaderMap) -> Answer {
+pub(super) async fn delete(Authorised(bucket, key): Authorised, headers: HeaderMap) -> Answer<Written> {
     if condition(&headers)? != Condition::Always {
         return Err(BucketError::Invalid("a DELETE takes no condition".to_owned()).into());
     }
-    Ok(acknowledged(&bucket.delete(&[key]).await?))
+    Ok(acknowledged(bucket.delete(&[key]).await?))
 }
 
-async fn missing(Authorised(bucket, _): Authorised, request: Request<Body>) -> Answer {
-    let MissingBody { blocks } = json(request).await?;
-    let missing = bucket.missing(&blocks).await;
-    Ok(Json(json!({ "missing": missing, "renew_ms": bucket.renew_every().as_millis() })).into_response())
+pub(super) async fn missing(
+    Authorised(bucket, _): Authorised,
+    JsonBody(body): JsonBody<MissingBody>,
+) -> Answer<Json<MissingBlocks>> {
+    let missing = bucket.missing(&body.blocks).await;
+    Ok(Json(MissingBlocks { missing, renew_ms: bucket.renew_every().as_millis() as u64 }))
 }
 
-async fn upload_block(Authorised(bucket, id): Authorised, body: Body) -> Answer {
+pub(super) async fn upload_block(Authorised(bucket, id): Authorised, body: Body) -> Answer<Json<Empty>> {
     bucket.upload_block(id.parse()?, body.into_data_stream()).await?;
-    Ok(Json(json!({})).into_response())
+    Ok(Json(Empty {}))
 }
 
-async fn release(Authorised(bucket, _): Authorised, request: Request<Body>) -> Answer {
-    let _turn = MANIFESTS.acquire().await;
-    let released = bucket.release(json_within(request, MANIFEST_BYTES_MAX, MANIFEST_TIMEOUT).await?).await?;
-    Ok(committed(released.receipt.as_ref().is_none_or(|receipt| receipt.complete), &released))
-}
-
-async fn rollback(Authorised(bucket, _): Authorised, request: Request<Body>) -> Answer {
-    let RollbackBody { release } = json(request).await?;
-    Ok(acknowledged(&bucket.rollback(release).await?))
-}
-
-async fn clear(State(room): State<Room>, Authorised(bucket, _): Authorised, headers: HeaderMap) -> Answer {
-    room.guard.check(&headers, Scope::Admin)?;
-    Ok(acknowledged(&bucket.clear().await?))
-}
-
-async fn move_home(
-    State(room): State<Room>,
+pub(super) async fn release(
     Authorised(bucket, _): Authorised,
     request: Request<Body>,
-) -> Answer {
-    room.guard.check(request.headers(), Scope::Admin)?;
-    let HomeBody {} = json(request).await?;
-    Ok(acknowledged(&bucket.move_home().await?))
+) -> Answer<Written<Released>> {
+    let _turn = MANIFESTS.acquire().await;
+    let released = bucket.release(json_within(request, MANIFEST_BYTES_MAX, MANIFEST_TIMEOUT).await?).await?;
+    Ok(committed(released.receipt.as_ref().is_none_or(|receipt| receipt.complete), released))
 }
 
-fn acknowledged(receipt: &Receipt) -> Response {
+pub(super) async fn rollback(
+    Authorised(bucket, _): Authorised,
+    JsonBody(body): JsonBody<RollbackBody>,
+) -> Answer<Written> {
+    Ok(acknowledged(bucket.rollback(body.release).await?))
+}
+
+pub(super) async fn clear(Authorised(bucket, _): Authorised) -> Answer<Written> {
+    Ok(acknowledged(bucket.clear().await?))
+}
+
+pub(super) async fn move_home(Authorised(bucket, _): Authorised, _: JsonBody<Empty>) -> Answer<Written> {
+    Ok(acknowledged(bucket.move_home().await?))
+}
+
+fn acknowledged(receipt: Receipt) -> Written {
     committed(receipt.complete, receipt)
 }
 
-fn committed(is_complete: bool, body: &impl Serialize) -> Response {
-    (if is_complete { StatusCode::OK } else { StatusCode::ACCEPTED }, Json(body)).into_response()
+fn committed<T>(is_complete: bool, body: T) -> Written<T> {
+    (if is_complete { StatusCode::OK } else { StatusCode::ACCEPTED }, Json(body))
 }
 
 fn condition(headers: &HeaderMap) -> Result<Condition, BucketError> {

@@ -1,26 +1,15 @@
 //! `/v1/certificates`: what clients are shown, and certificates that somebody gives to all nodes. Keys go in, and never out.
 
 use axum::{
-    Json, Router,
-    body::Body,
-    extract::{Path, State},
-    response::IntoResponse,
-    routing::{get, put},
+    Json,
+    extract::{Path, Request, State},
 };
 use futures_util::future::BoxFuture;
-use http::{HeaderMap, Request, StatusCode};
+use http::StatusCode;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{
-    ApiError,
-    routes::{Answer, Room, body_of},
-};
-use crate::tokens::Scope;
-
-/// Path and method of each route; the test of `openapi.json` reads this list.
-#[cfg(test)]
-pub(super) const ROUTES: [(&str, &str); 3] =
-    [("get", "/v1/certificates"), ("put", "/v1/certificates/{name}"), ("delete", "/v1/certificates/{name}")];
+use super::{Answer, Api, ApiError, extract::body_of};
 
 /// Who has the certificates.
 pub trait Certificates: Send + Sync {
@@ -33,7 +22,7 @@ pub trait Certificates: Send + Sync {
 }
 
 /// Where a certificate is from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum CertificateSource {
     /// The node's own configuration names its file.
@@ -45,7 +34,8 @@ pub enum CertificateSource {
 }
 
 /// A certificate that clients are shown.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Certificate")]
 pub struct CertificateStatus {
     /// What it was called by who gave it.
     pub name: Option<String>,
@@ -54,13 +44,14 @@ pub struct CertificateStatus {
     /// For whom.
     pub hosts: Vec<String>,
     /// Its end.
+    #[schemars(extend("format" = "date-time"))]
     pub ends_at: String,
     /// What is wrong with its time, or soon will be.
     pub problem: Option<String>,
 }
 
 /// What became of a change.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CertificateSet {
     /// Which.
     pub name: String,
@@ -68,32 +59,33 @@ pub struct CertificateSet {
     pub missed: Vec<String>,
 }
 
-pub(super) fn routes() -> Router<Room> {
-    let one = put(give).delete(take_back);
-    Router::new().route("/v1/certificates", get(list)).route("/v1/certificates/{name}", one)
+#[derive(Serialize, JsonSchema)]
+pub(super) struct CertificateList {
+    certificates: Vec<CertificateStatus>,
 }
 
-async fn list(State(room): State<Room>, headers: HeaderMap) -> Answer {
-    room.guard.check(&headers, Scope::Read)?.demand_all()?;
-    Ok(Json(serde_json::json!({ "certificates": room.state.certificates.list() })).into_response())
+pub(super) async fn list(State(api): State<Api>) -> Json<CertificateList> {
+    Json(CertificateList { certificates: api.state.certificates.list() })
 }
 
-async fn give(State(room): State<Room>, Path(name): Path<String>, request: Request<Body>) -> Answer {
-    room.guard.check(request.headers(), Scope::Admin)?.demand_all()?;
+pub(super) async fn upload(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    request: Request,
+) -> Answer<Json<CertificateSet>> {
     let pem = String::from_utf8(body_of(request).await?.into()).map_err(|_| {
         let message =
             "the body is not PEM: send the certificate, who signed it, and its key, one after the other";
         ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", message)
     })?;
-    set(&room, name, Some(pem)).await
+    set(&api, name, Some(pem)).await
 }
 
-async fn take_back(State(room): State<Room>, Path(name): Path<String>, headers: HeaderMap) -> Answer {
-    room.guard.check(&headers, Scope::Admin)?.demand_all()?;
-    set(&room, name, None).await
+pub(super) async fn delete(State(api): State<Api>, Path(name): Path<String>) -> Answer<Json<CertificateSet>> {
+    set(&api, name, None).await
 }
 
-async fn set(room: &Room, name: String, pem: Option<String>) -> Answer {
-    let missed = room.state.certificates.set(name.clone(), pem).await?;
-    Ok(Json(CertificateSet { name, missed }).into_response())
+async fn set(api: &Api, name: String, pem: Option<String>) -> Answer<Json<CertificateSet>> {
+    let missed = api.state.certificates.set(name.clone(), pem).await?;
+    Ok(Json(CertificateSet { name, missed }))
 }

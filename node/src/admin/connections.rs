@@ -14,7 +14,7 @@ use axum::{
     Router,
     response::{IntoResponse, Response},
 };
-use http::{Request, StatusCode};
+use http::Request;
 use hyper::{
     body::Incoming,
     server::conn::http1,
@@ -286,5 +286,5 @@ async fn answer(
 
 fn refused() -> ApiError {
     let message = format!("{REQUESTS_MAX} requests to the admin API are under way here already; try again");
-    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message)
+    ApiError::unavailable(message)
 }

@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use http::{HeaderMap, StatusCode, header};
 
-use super::{ServiceView, ServiceViews, Settings, api::ApiError};
+use super::{ApiError, ServiceView, ServiceViews, Settings};
 use crate::tokens::{PREFIX, Refusal, Scope, Token, Tokens};
 
 /// Decides for each request.

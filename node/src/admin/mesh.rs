@@ -2,21 +2,31 @@
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
+use axum::{
+    Json,
+    extract::{Path, State},
+};
 use http::StatusCode;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_proto::{
-    Key, NodeId, UnixMs,
+    Key, NodeId,
     members::{Addresses, Health, Load, Member, Status, View},
     ticket::Claim,
 };
 
-use super::ApiError;
+use super::{
+    Answer, Api, ApiError,
+    extract::{Empty, Params},
+    target_url,
+};
 
 /// Nodes named for a key: its owner, and those that stand in for it.
 const REPLICAS: usize = 3;
 
 /// Answer of `GET /v1/peers`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Peers")]
 pub struct PeersReport {
     /// The name of the node that was asked.
     pub node: String,
@@ -27,7 +37,8 @@ pub struct PeersReport {
 }
 
 /// A node as another sees it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Peer")]
 pub struct PeerStatus {
     /// Its name.
     pub node: String,
@@ -65,7 +76,7 @@ pub struct PeerStatus {
 }
 
 /// How a node stands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum PeerState {
     /// It was heard of lately.
@@ -102,7 +113,8 @@ impl From<Status> for PeerState {
 }
 
 /// Answer of `GET /v1/ring`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Ring")]
 pub struct RingReport {
     /// The name of the node that was asked.
     pub node: String,
@@ -124,7 +136,7 @@ pub struct RingReport {
 }
 
 /// A node in the ring.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RingNode {
     /// Its name.
     pub node: String,
@@ -136,8 +148,49 @@ pub struct RingNode {
     pub share_permille: u16,
 }
 
-/// What is known of every node.
-pub(super) fn peers(view: &View, now: UnixMs) -> PeersReport {
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RingQuery {
+    /// The cache key of an object. It excludes `url`.
+    #[schemars(pattern("^[0-9a-fA-F]{32}$"))]
+    key: Option<String>,
+    /// The URL of an object, as a plain GET names it.
+    url: Option<String>,
+}
+
+pub(super) async fn remove_peer(State(api): State<Api>, Path(node): Path<String>) -> Answer<Json<Empty>> {
+    let is_known = is_removable(&(api.state.view)(), &node)?;
+    let was_member = api.remove_peer(node.clone()).await?;
+    if !is_known && !was_member {
+        let message = format!("no node {node:?} is known here, and the region's group has no such member");
+        return Err(ApiError::not_found(message));
+    }
+    Ok(Json(Empty {}))
+}
+
+pub(super) async fn ring(
+    State(api): State<Api>,
+    Params(query): Params<RingQuery>,
+) -> Answer<Json<RingReport>> {
+    let key = match (query.key, query.url) {
+        (None, None) => None,
+        (Some(key), None) => Some(parse_key(&key).ok_or_else(|| {
+            ApiError::field("key", format!("found {key:?}, but a key is 32 hexadecimal digits"))
+        })?),
+        (None, Some(url)) => {
+            let target = target_url(&url).map_err(|why| ApiError::field("url", why))?;
+            let key = (api.state.key_of)(&target);
+            Some(key.ok_or_else(|| {
+                ApiError::field("url", format!("no service has the host of {:?}", target.authority))
+            })?)
+        }
+        (Some(_), Some(_)) => return Err(ApiError::field("url", "give `key` or `url`, not both")),
+    };
+    Ok(Json(ring_report(&(api.state.view)(), key)))
+}
+
+pub(super) async fn peers(State(api): State<Api>) -> Json<PeersReport> {
+    let (view, now) = (&*(api.state.view)(), api.state.clock.now_ms());
     let mine = claim_of(view, &view.me);
     let is_mine = |claim: &Claim| mine.is_some_and(|mine| mine.shares_pop(claim));
     let status = |(id, member): (&NodeId, &Member)| {
@@ -173,11 +226,11 @@ pub(super) fn peers(view: &View, now: UnixMs) -> PeersReport {
     peers.sort_by_cached_key(|peer| {
         (is_far(peer), peer.region.clone(), peer.pop.clone(), peer.node.clone(), peer.id.clone())
     });
-    PeersReport { node: view.name_of(&view.me), id: view.me.to_string(), peers }
+    Json(PeersReport { node: view.name_of(&view.me), id: view.me.to_string(), peers })
 }
 
 /// The ring, and who comes up for `key` in it.
-pub(super) fn ring(view: &View, key: Option<Key>) -> RingReport {
+fn ring_report(view: &View, key: Option<Key>) -> RingReport {
     let node = |(id, weight): &(NodeId, u16)| RingNode {
         node: view.name_of(id),
         id: id.to_string(),
@@ -200,7 +253,7 @@ pub(super) fn ring(view: &View, key: Option<Key>) -> RingReport {
 }
 
 /// A key as it is written: 32 hexadecimal digits.
-pub(super) fn key(text: &str) -> Option<Key> {
+fn parse_key(text: &str) -> Option<Key> {
     if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return None;
     }

@@ -1,25 +1,31 @@
-//! The operator's door: a JSON API under `/v1`, metrics, health and a dashboard, and the purge APIs of other CDNs.
+//! The admin listener: a JSON API under `/v1`, metrics, health checks, the dashboard, and the APIs of other vendors.
 //!
-//! What it is asked to do leaves as a [`Command`] with a channel for the reply; what
-//! it tells comes from [`AdminState`]. The API is described by `openapi.json`, which it serves and which a
-//! test holds against the routes. Who may ask is decided in [`guard`].
+//! [`routes`] is the table of all routes. The router, the token checks and the OpenAPI document follow from that table and
+//! from the signatures of its handlers. Handlers reach the rest of the node through [`AdminState`].
 
 mod analytics;
 mod announce;
 mod api;
 mod buckets;
 mod certificates;
+mod commands;
 mod connections;
 mod dashboard;
+mod error;
+mod extract;
 mod guard;
 mod mesh;
+mod node;
+mod openapi;
 mod overview;
 mod purge;
+mod router;
 mod routes;
 mod s3;
 mod services;
 mod signing;
 mod sigv4;
+mod status;
 mod telemetry;
 #[cfg(test)]
 mod tests;
@@ -34,33 +40,25 @@ use std::{
     time::Duration,
 };
 
-use starling_proto::{
-    Key,
-    cache::key::KeyRules,
-    members::View,
-    purge::{EntryId, Mode, Selector},
-    rib::Advert,
-};
+use starling_proto::{Key, cache::key::KeyRules, members::View, rib::Advert};
 use tokio::{
     net::TcpListener,
-    sync::{mpsc, oneshot, watch},
+    sync::{mpsc, watch},
     task::JoinSet,
 };
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use self::connections::{Answering, Places};
-#[cfg(test)]
-pub(crate) use self::routes::OPENAPI;
 pub use announce::{DrainBody, DrainState, DrainStatus, PopStatus, RoutesReport};
-pub use api::{
-    ApiError, Applied, CacheStatus, ErrorBody, MeshStatus, OriginStatus, PurgeBody, PurgeReceipt,
-    PurgesReport, RegionStatus, StatusReport, StoreStatus, Wait, WarmBody, WarmResult,
-};
+pub use api::{Applied, PurgeBody, PurgeReceipt, PurgesReport, Wait, WarmBody, WarmResult};
 pub use certificates::{CertificateSet, CertificateSource, CertificateStatus, Certificates};
+pub use commands::{Command, CommandError, PurgeRequest};
+pub use error::{ApiError, ErrorBody};
 pub use mesh::{PeerState, PeerStatus, PeersReport, RingNode, RingReport};
 pub use purge::names::target_url;
 pub use services::{CheckService, ServiceSet, ServiceSource, ServiceStatus};
+pub use status::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, StatusReport, StoreStatus};
 pub use tokens::{TokenChange, TokenStatus};
 pub use views::ServiceViews;
 
@@ -90,88 +88,6 @@ pub struct Settings {
     pub tokens: Vec<Token>,
 }
 
-/// What the node is asked to do. Whoever takes a command answers its `reply`; a dropped one is told as a 503.
-#[derive(Debug)]
-pub enum Command {
-    /// Purge, and answer when `wait` is met or `timeout` has passed.
-    Purge {
-        /// What and how.
-        request: PurgeRequest,
-        /// Who has it.
-        reply: oneshot::Sender<Result<PurgeReceipt, CommandError>>,
-    },
-    /// Tell who has applied a purge; none when no such entry is known.
-    Receipt {
-        /// The purge.
-        id: EntryId,
-        /// Wait for what; `Committed` waits for nothing.
-        wait: Wait,
-        /// How long at most.
-        timeout: Duration,
-        /// The receipt of now.
-        reply: oneshot::Sender<Result<Option<PurgeReceipt>, CommandError>>,
-    },
-    /// Tell of the last purges that were sent to this node, the latest first.
-    Receipts {
-        /// Their receipts as of now.
-        reply: oneshot::Sender<Result<Vec<PurgeReceipt>, CommandError>>,
-    },
-    /// Create, update or delete a service in all of the mesh.
-    SetService {
-        /// Its name.
-        name: String,
-        /// It, as TOML; none to delete it. It has been checked.
-        definition: Option<String>,
-        /// Committed; the entry's id.
-        reply: oneshot::Sender<Result<EntryId, CommandError>>,
-    },
-    /// Fetch URLs as a client would.
-    Warm {
-        /// What to fetch.
-        urls: Vec<TargetUrl>,
-        /// One result for each URL, in order.
-        reply: oneshot::Sender<Result<Vec<WarmResult>, CommandError>>,
-    },
-    /// Send traffic away, of the node or its PoP, and go on serving; or no longer.
-    SetDraining {
-        /// Which.
-        draining: bool,
-        /// What, and how.
-        body: DrainBody,
-        /// What comes of it.
-        reply: oneshot::Sender<Result<DrainStatus, CommandError>>,
-    },
-    /// Go on without a node of the region that is dead for good.
-    RemovePeer {
-        /// Its name or id.
-        node: String,
-        /// The region's group counts on it no more; whether it did before.
-        reply: oneshot::Sender<Result<bool, CommandError>>,
-    },
-    /// Read the configuration and the certificates again.
-    Reload {
-        /// What waits for a restart.
-        reply: oneshot::Sender<Result<Vec<String>, CommandError>>,
-    },
-}
-
-/// A purge that has been checked: the service is there, URLs are in the form of cache keys.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PurgeRequest {
-    /// Whose objects.
-    pub service: String,
-    /// Which of them; never empty.
-    pub selectors: Vec<Selector>,
-    /// Whether the old bytes may still be used.
-    pub mode: Mode,
-    /// When to answer.
-    pub wait: Wait,
-    /// When to answer at the latest.
-    pub timeout: Duration,
-    /// By which it is recognised when it comes again.
-    pub key: Option<u128>,
-}
-
 /// A URL that was checked: to fetch, or to find in the ring.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TargetUrl {
@@ -183,26 +99,6 @@ pub struct TargetUrl {
     pub authority: String,
     /// Path and query.
     pub path_and_query: String,
-}
-
-/// Why the node did not do it. The texts are for people, and name the region or the node at fault.
-#[derive(Debug, thiserror::Error)]
-pub enum CommandError {
-    /// It cannot be done, or the node failed at it: nothing was acknowledged.
-    #[error("{0}")]
-    Failed(String),
-    /// Nothing was committed: no region has a leader that a quorum follows. Asking again may help.
-    #[error("{0}")]
-    NoQuorum(String),
-    /// Nothing was acknowledged: a disk failed. Asking again may help, once there is room.
-    #[error("{0}")]
-    NotDurable(String),
-    /// It may be committed, or may be later, or never. Asking again with the same idempotency key finds out.
-    #[error("{0}")]
-    Unknown(String),
-    /// The node is busy or going away; asking again may help.
-    #[error("the node cannot take it now: {0}")]
-    Unavailable(String),
 }
 
 /// What the API knows of a service, to tell it and to normalise URLs as its cache keys are.
@@ -247,7 +143,7 @@ pub struct AdminState {
     /// Opens a stream of the mesh's requests.
     pub follow: crate::telemetry::Follow,
     /// The alerts that fire or ended lately.
-    pub alerts: Arc<dyn Fn() -> Vec<serde_json::Value> + Send + Sync>,
+    pub alerts: Arc<dyn Fn() -> Vec<crate::telemetry::alerts::AlertReport> + Send + Sync>,
     /// Pushed content.
     pub buckets: Buckets,
     /// The mesh as the node sees it now; a node that stands alone sees itself.
@@ -267,6 +163,16 @@ pub struct AdminState {
     /// The certificates that clients are shown.
     pub certificates: Arc<dyn Certificates>,
 }
+
+/// The state of all handlers.
+#[derive(Clone)]
+struct Api {
+    state: AdminState,
+    guard: Arc<guard::Guard>,
+}
+
+/// The result of a handler.
+type Answer<T = axum::response::Response> = Result<T, ApiError>;
 
 /// A listener could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -317,8 +223,8 @@ impl Admin {
 
     /// Answers until `stop`, then finishes what is under way, within bounds.
     pub async fn run(self, state: AdminState, stop: CancellationToken) {
-        let in_clear = routes::health(state.clone());
-        let router = routes::router(state, &self.settings, self.tokens);
+        let api = Api { state, guard: Arc::new(guard::Guard::new(&self.settings, self.tokens)) };
+        let (in_clear, router) = (router::health_only(api.clone()), router::router(api));
         let places = Places::default();
         let mut listeners = JoinSet::new();
         for listener in self.listeners {

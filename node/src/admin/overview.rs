@@ -6,36 +6,28 @@
 use std::time::Duration;
 
 use axum::{
-    Json, Router,
-    body::Body,
+    Json,
     extract::{Path, State},
-    response::IntoResponse,
-    routing::{get, post},
 };
-use http::{HeaderMap, Request, StatusCode};
+use http::StatusCode;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use starling_proto::{
     NodeId,
-    members::{Status, View},
+    members::{Load, Status, View},
     wire::{Call, Reply},
 };
 use tokio::{sync::oneshot, time::timeout};
 
 use super::{
-    AdminState, ApiError, Command, DrainBody, PeerState,
-    routes::{self, Answer, Room},
+    AdminState, Answer, Api, ApiError, Command, DrainBody, DrainStatus, PeerState, RoutesReport,
+    StatusReport, extract::JsonBody,
 };
-use crate::{access_log::timestamp, analytics::Peers, tokens::Scope};
-
-/// Method and path of each route; the test of `openapi.json` reads this list.
-#[cfg(test)]
-pub(super) const ROUTES: [(&str, &str); 4] = [
-    ("get", "/v1/mesh"),
-    ("get", "/v1/mesh/purges"),
-    ("post", "/v1/mesh/nodes/{node}/drain"),
-    ("post", "/v1/mesh/nodes/{node}/undrain"),
-];
+use crate::{
+    access_log::timestamp,
+    analytics::{Peers, RecentPurge},
+};
 
 /// Time for a call, beyond the work that it asks for.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
@@ -50,60 +42,85 @@ enum Relayed {
     Drain { draining: bool, body: DrainBody },
 }
 
-pub(super) fn routes() -> Router<Room> {
-    Router::new()
-        .route("/v1/mesh", get(nodes))
-        .route("/v1/mesh/purges", get(purges))
-        .route("/v1/mesh/nodes/{node}/drain", post(set_draining::<true>))
-        .route("/v1/mesh/nodes/{node}/undrain", post(set_draining::<false>))
+#[derive(Serialize, JsonSchema)]
+pub(super) struct MeshNodes {
+    nodes: Vec<MeshNode>,
 }
 
-async fn nodes(State(room): State<Room>, headers: HeaderMap) -> Answer {
-    room.guard.check(&headers, Scope::Read)?.demand_all()?;
-    let view = (room.state.view)();
+#[derive(Serialize, JsonSchema)]
+struct MeshNode {
+    node: String,
+    id: String,
+    region: String,
+    pop: String,
+    state: PeerState,
+    #[serde(rename = "self")]
+    is_self: bool,
+    ticket_ends_at: Option<String>,
+    // The report is not parsed, because the node may run another release.
+    #[schemars(with = "Option<NodeReport>")]
+    report: Option<Value>,
+    /// The reason why there is no report.
+    error: Option<String>,
+}
+
+/// The status lists only failing origins, and the routes list only the node's own PoP.
+#[derive(Serialize, JsonSchema)]
+struct NodeReport {
+    status: StatusReport,
+    routes: Option<RoutesReport>,
+    load: Option<Load>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct RecentPurges {
+    purges: Vec<RecentPurge>,
+}
+
+pub(super) async fn nodes(State(api): State<Api>) -> Json<MeshNodes> {
+    let view = (api.state.view)();
     let ids = view.members.keys().copied().collect();
-    let mut nodes = Peers::each(ids, |id| describe(&room.state, &view, id)).await;
-    nodes.sort_by_cached_key(|node| ["region", "pop", "node"].map(|field| node[field].to_string()));
-    Ok(Json(json!({ "nodes": nodes })).into_response())
+    let mut nodes = Peers::each(ids, |id| describe(&api.state, &view, id)).await;
+    nodes.sort_by(|a, b| (&a.region, &a.pop, &a.node).cmp(&(&b.region, &b.pop, &b.node)));
+    Json(MeshNodes { nodes })
 }
 
-async fn describe(state: &AdminState, view: &View, id: NodeId) -> Value {
+async fn describe(state: &AdminState, view: &View, id: NodeId) -> MeshNode {
     let member = &view.members[&id];
     let (claim, liveness) = (&member.profile.ticket.claim, PeerState::from(member.status));
     let report = match member.status {
         Status::Alive => state.relay(view, id, Relayed::Report, CALL_TIMEOUT).await,
         _ => Err("it is not alive".to_owned()),
     };
-    json!({
-        "node": claim.name,
-        "id": id.to_string(),
-        "region": claim.region,
-        "pop": claim.pop,
-        "state": liveness,
-        "self": id == view.me,
-        "ticket_ends_at": (claim.expires_ms != u64::MAX).then(|| timestamp(claim.expires_ms)),
-        "report": report.as_ref().ok(),
-        "error": report.as_ref().err(),
-    })
+    MeshNode {
+        node: claim.name.clone(),
+        id: id.to_string(),
+        region: claim.region.clone(),
+        pop: claim.pop.clone(),
+        state: liveness,
+        is_self: id == view.me,
+        ticket_ends_at: (claim.expires_ms != u64::MAX).then(|| timestamp(claim.expires_ms)),
+        error: report.as_ref().err().cloned(),
+        report: report.ok(),
+    }
 }
 
-async fn purges(State(room): State<Room>, headers: HeaderMap) -> Answer {
-    room.guard.check(&headers, Scope::Read)?.demand_all()?;
-    let purges = room.state.analytics()?.recent_purges().await;
-    let purges = purges.map_err(|error| unavailable(format!("this node cannot read the logs: {error}")))?;
-    Ok(Json(json!({ "purges": purges })).into_response())
+pub(super) async fn purges(State(api): State<Api>) -> Answer<Json<RecentPurges>> {
+    let purges = api.state.analytics()?.recent_purges().await;
+    let purges =
+        purges.map_err(|error| ApiError::unavailable(format!("this node cannot read the logs: {error}")))?;
+    Ok(Json(RecentPurges { purges }))
 }
 
-async fn set_draining<const DRAINING: bool>(
-    State(room): State<Room>,
+pub(super) async fn set_draining<const DRAINING: bool>(
+    State(api): State<Api>,
     Path(node): Path<String>,
-    request: Request<Body>,
-) -> Answer {
-    room.guard.check(request.headers(), Scope::Admin)?.demand_all()?;
-    let drain = Relayed::Drain { draining: DRAINING, body: routes::json(request).await? };
-    let view = (room.state.view)();
-    let status = room.state.relay(&view, find(&view, &node)?, drain, DRAIN_TIMEOUT + CALL_TIMEOUT).await;
-    Ok(Json(status.map_err(|why| unavailable(format!("{node}: {why}")))?).into_response())
+    JsonBody(body): JsonBody<DrainBody>,
+) -> Answer<Json<DrainStatus>> {
+    let (view, drain) = ((api.state.view)(), Relayed::Drain { draining: DRAINING, body });
+    let status = api.state.relay(&view, find(&view, &node)?, drain, DRAIN_TIMEOUT + CALL_TIMEOUT).await;
+    let status = status.and_then(|status| serde_json::from_value(status).map_err(|error| error.to_string()));
+    status.map(Json).map_err(|why| ApiError::unavailable(format!("{node}: {why}")))
 }
 
 /// The live node with this name or id.
@@ -116,10 +133,6 @@ fn find(view: &View, node: &str) -> Result<NodeId, ApiError> {
         _ => (StatusCode::CONFLICT, "ambiguous", format!("several nodes are called {node:?}: use the id")),
     };
     Err(ApiError::new(status, code, message))
-}
-
-fn unavailable(message: String) -> ApiError {
-    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message)
 }
 
 impl AdminState {
@@ -170,6 +183,6 @@ impl AdminState {
             routes.pops.truncate(1);
             routes.weights.pops.retain(|pop| routes.pops.iter().any(|own| own.name == pop.name.to_string()));
         }
-        json!({ "status": status, "routes": routes, "load": view.members.get(&view.me).map(|me| me.load) })
+        json!(NodeReport { status, routes, load: view.members.get(&view.me).map(|me| me.load) })
     }
 }

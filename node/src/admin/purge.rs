@@ -3,16 +3,26 @@
 
 pub(super) mod names;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
+use axum::{
+    Extension, Json,
+    extract::{Path, State, rejection::PathRejection},
+};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use starling_proto::{
     cache::{purging, tags},
     purge::{Change, EntryId, Mode, Purge, Selector},
 };
 
-use super::{ApiError, PurgeBody, PurgeRequest, ServiceView, ServiceViews, Wait, guard::Permit};
+use super::{
+    Answer, Api, ApiError, PurgeBody, PurgeReceipt, PurgeRequest, PurgesReport, ServiceView, ServiceViews,
+    Wait,
+    extract::{JsonBody, Params},
+    guard::Permit,
+};
 
 use names::{host_name, split};
 
@@ -26,6 +36,34 @@ pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempote
 const KEY_BYTES_MAX: usize = 255;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+
+pub(super) async fn create(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+    headers: HeaderMap,
+    JsonBody(mut body): JsonBody<PurgeBody>,
+) -> Answer<(StatusCode, Json<PurgeReceipt>)> {
+    take_key(&mut body, &headers)?;
+    let services = Arc::clone(&api.state.services.borrow());
+    let receipt = api.purge(request(&body, &services, &permit)?).await?;
+    Ok((if receipt.id.is_some() { StatusCode::OK } else { StatusCode::ACCEPTED }, Json(receipt)))
+}
+
+/// A receipt does not show what was purged, so the token of any service may read it.
+pub(super) async fn receipt(
+    State(api): State<Api>,
+    path: Result<Path<String>, PathRejection>,
+    Params(query): Params<ReceiptQuery>,
+) -> Answer<Json<PurgeReceipt>> {
+    let Path(text) = path.map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, "id", error.body_text()))?;
+    let (id, (wait, timeout)) = (id(&text)?, query.wait()?);
+    let receipt = api.receipt(id, wait, timeout).await?;
+    receipt.map(Json).ok_or_else(|| ApiError::not_found(format!("no purge {text} is known here")))
+}
+
+pub(super) async fn receipts(State(api): State<Api>) -> Answer<Json<PurgesReport>> {
+    Ok(Json(PurgesReport { purges: api.receipts().await? }))
+}
 
 /// Checks a purge against the services there are, and against those of them that its sender may touch: others are
 /// not named to it.
@@ -103,7 +141,7 @@ fn timeout(ms: Option<u64>) -> Result<Duration, ApiError> {
 }
 
 /// Takes the idempotency key of the header into the body.
-pub(super) fn take_key(body: &mut PurgeBody, headers: &HeaderMap) -> Result<(), ApiError> {
+fn take_key(body: &mut PurgeBody, headers: &HeaderMap) -> Result<(), ApiError> {
     let wrong = |why: &str| ApiError::field(IDEMPOTENCY_KEY.as_str(), why);
     let mut values = headers.get_all(IDEMPOTENCY_KEY).iter();
     let Some(value) = values.next() else { return Ok(()) };
@@ -174,10 +212,14 @@ fn idempotency(key: &str, purge: &Purge) -> Result<u128, ApiError> {
 }
 
 /// How a receipt may be asked for.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReceiptQuery {
+    /// The state to wait for. Without it, the node answers at once.
+    #[schemars(with = "Option<String>", extend("enum" = ["applied", "fenced"]))]
     wait: Option<Wait>,
+    /// The longest wait. It requires `wait`.
+    #[schemars(range(max = 60_000), extend("default" = 5_000))]
     timeout_ms: Option<u64>,
 }
 

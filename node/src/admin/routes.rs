@@ -1,469 +1,462 @@
-//! The routes and their handlers: check who asks, check what is asked, hand it over as a [`Command`].
+//! The table of all routes: method, path, permitted callers, handler and documentation.
+//!
+//! A new route is a row here and a handler. The S3 API has no rows, because [`super::s3`] recognises its requests by their
+//! signatures.
 
-use std::{sync::Arc, time::Duration};
-
-use axum::{
-    Json, Router,
-    body::{Body, Bytes, to_bytes},
-    extract::{
-        Path, Query, State,
-        rejection::{PathRejection, QueryRejection},
-    },
-    middleware,
-    response::{IntoResponse, Response},
-    routing::{delete, get, post},
-};
-use http::{HeaderMap, Request, StatusCode, header};
-use serde::{Deserialize, de::DeserializeOwned};
-use tokio::sync::oneshot;
+use http::Method;
+use serde_json::{Map, Value};
 
 use super::{
-    AdminState, ApiError, Command, CommandError, DrainBody, PurgeBody, PurgeReceipt, PurgeRequest,
-    PurgesReport, REMOVE_TIMEOUT, Settings, StatusReport, WarmBody, analytics, certificates, dashboard,
-    guard::Guard, mesh, overview, purge, services, vendors,
+    analytics, announce, buckets, certificates, dashboard, mesh, node,
+    openapi::{self, BODY_ERRORS, JSON, opaque, schema},
+    overview, purge,
+    router::{
+        Access::{Global, PerService, Public, Vendor},
+        Route, VendorApi, route,
+    },
+    services, telemetry, tokens,
+    vendors::{akamai, cloudflare, cloudfront, fastly},
 };
 use crate::{
-    records::RecordError,
-    tokens::{Scope, Tokens},
+    bucket::Manifest,
+    tokens::Scope::{Admin, Purge, Read, Upload},
 };
 
-/// The document at `/v1/openapi.json`.
-pub(crate) const OPENAPI: &str = include_str!("openapi.json");
-/// Largest body that is read.
-const BODY_BYTES_MAX: usize = 1 << 20;
-/// Time for a body to arrive.
-const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time for the node to answer a command beyond what the command itself may take.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
-const WARM_URLS_MAX: usize = 1000;
-/// What a drain may take until it is known what becomes of it.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// What it may take to read the files of many services and certificates.
-const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) fn all() -> impl Iterator<Item = Route> {
+    [
+        this_node(),
+        cache(),
+        membership(),
+        traffic(),
+        catalog(),
+        observability(),
+        pushed_content(),
+        other_cdns(),
+    ]
+    .into_iter()
+    .flatten()
+}
 
-/// Method and path of everything but the fallback and the services; the test of `openapi.json` reads this list.
-pub(super) const ROUTES: [(&str, &str); 17] = [
-    ("get", "/healthz"),
-    ("get", "/readyz"),
-    ("get", "/metrics"),
-    ("get", "/v1/openapi.json"),
-    ("get", "/v1/status"),
-    ("get", "/v1/peers"),
-    ("delete", "/v1/peers/{node}"),
-    ("get", "/v1/ring"),
-    ("get", "/v1/routes"),
-    ("get", "/v1/routes/adverts"),
-    ("post", "/v1/purge"),
-    // An id has slashes of its own.
-    ("get", "/v1/purge/{*id}"),
-    ("get", "/v1/purges"),
-    ("post", "/v1/warm"),
-    ("post", "/v1/drain"),
-    ("post", "/v1/undrain"),
-    ("post", "/v1/reload"),
+fn this_node() -> Vec<Route> {
+    vec![
+        route(Method::GET, "/", Public, dashboard::page)
+            .named("getDashboard", "Show the dashboard")
+            .produces("text/html", schema::<String>)
+            .status(200, "The page."),
+        route(Method::GET, "/dashboard.js", Public, dashboard::script)
+            .named("getDashboardScript", "Get the dashboard's script")
+            .produces("text/javascript", schema::<String>)
+            .status(200, "The file."),
+        route(Method::GET, "/dashboard.css", Public, dashboard::style)
+            .named("getDashboardStyle", "Get the dashboard's style sheet")
+            .produces("text/css", schema::<String>)
+            .status(200, "The file."),
+        route(Method::GET, "/healthz", Public, node::healthz)
+            .named("checkLiveness", "Check that the process is alive")
+            .status(200, "The process is alive."),
+        route(Method::GET, "/readyz", Public, node::readyz)
+            .named("checkReadiness", "Check that the node is ready for clients")
+            .note(
+                "A node whose disk fails stays ready, because it still serves, and lists that in `problems`.",
+            )
+            .note("Otherwise a fault of shared storage would take out all nodes at once.")
+            .status(200, "The node is ready.")
+            .status(503, "The node is starting or draining."),
+        route(Method::GET, "/metrics", Global(&[Read]), node::metrics)
+            .named("getMetrics", "Get the node's metrics")
+            .note("A client that accepts only `text/plain` gets the older Prometheus text format.")
+            .produces("application/openmetrics-text", schema::<String>)
+            .produces("text/plain", schema::<String>)
+            .status(200, "All metrics."),
+        route(Method::GET, "/v1/openapi.json", PerService(&[Read]), openapi::serve)
+            .named("getOpenApi", "Get this document")
+            .status(200, "The document."),
+        route(Method::GET, "/v1/status", PerService(&[Read]), node::status)
+            .named("getStatus", "Get the node's status")
+            .status(200, "The current status."),
+        route(Method::POST, "/v1/reload", Global(&[Admin]), node::reload)
+            .named("reload", "Reload the configuration and the certificates")
+            .status(200, "The node uses the new services, certificates, routes, routers and DNS zones.")
+            .statuses(NODE_ERRORS),
+    ]
+}
+
+fn cache() -> Vec<Route> {
+    vec![
+        route(Method::POST, "/v1/purge", PerService(&[Purge]), purge::create)
+            .named("purge", "Purge objects")
+            .note("A purge applies to the objects of one service that match any of its selectors.")
+            .note("URLs are normalised like cache keys. All selectors together may have 256 KiB.")
+            .note("If the wait times out after the commit, the status is 200 and `complete` is false.")
+            .note("The purge still stands, and `GET /v1/purge/{id}` shows its progress.")
+            .note("With an idempotency key, a client can retry through any node of the region.")
+            .header(
+                "Idempotency-Key",
+                "The `idempotency_key`, quoted or not. If both are sent, they must match.",
+            )
+            .status(200, "The purge is committed.")
+            .status(202, "The node has accepted the purge and continues with it. `id` is null.")
+            .statuses(COMMIT_ERRORS),
+        route(Method::GET, "/v1/purge/{*id}", PerService(&[Purge, Read]), purge::receipt)
+            .named("getReceipt", "Get the receipt of a purge")
+            .note("Any node can answer. If the wait times out, `complete` is false.")
+            .parameter("id", "An id such as `eu/0000019a3f5c2b10/42`. Its slashes may be percent-encoded.")
+            .status(200, "The current receipt.")
+            .status(400, "The id is malformed.")
+            .status(404, "This node does not know the purge.")
+            .statuses(NODE_ERRORS),
+        route(Method::GET, "/v1/purges", Global(&[Purge, Read]), purge::receipts)
+            .named("listReceipts", "List the last purges that were sent to this node")
+            .status(200, "The current receipts, the latest first.")
+            .statuses(NODE_ERRORS),
+        route(Method::POST, "/v1/warm", Global(&[Purge]), node::warm)
+            .named("warm", "Fetch URLs as a client would")
+            .status(200, "One result for each URL, in order.")
+            .statuses(NODE_ERRORS),
+    ]
+}
+
+fn membership() -> Vec<Route> {
+    vec![
+        route(Method::GET, "/v1/peers", Global(&[Read]), mesh::peers)
+            .named("listPeers", "List the nodes of the mesh, as this node sees them")
+            .status(200, "All known nodes, including this one."),
+        route(Method::DELETE, "/v1/peers/{node}", Global(&[Admin]), mesh::remove_peer)
+            .named("removePeer", "Remove a permanently dead node from the region's Raft group")
+            .note("A silent voter stays a member until then, because a smaller group survives fewer losses.")
+            .note("A removed node that returns is added again.")
+            .parameter("node", "The node's name or id.")
+            .status(200, "The group no longer has this member.")
+            .status(404, "The node is unknown.")
+            .status(409, "The node is alive, or belongs to another region.")
+            .status(503, "The group has not removed the node yet. A retry may help."),
+        route(Method::GET, "/v1/ring", Global(&[Read]), mesh::ring)
+            .named("getRing", "Get the ring of this PoP, and the owner of an object")
+            .status(200, "The nodes of the ring, and the object's owner and replicas."),
+        route(Method::GET, "/v1/mesh", Global(&[Read]), overview::nodes)
+            .named("listNodes", "Get the status, load and routes of every node")
+            .status(200, "The nodes, sorted by region, PoP and name."),
+        route(Method::GET, "/v1/mesh/purges", Global(&[Read]), overview::purges)
+            .named("listPurges", "List the last 50 purges of all regions")
+            .status(200, "The purges, the latest first."),
+    ]
+}
+
+fn traffic() -> Vec<Route> {
+    vec![
+        route(Method::GET, "/v1/routes", Global(&[Read]), announce::routes)
+            .named("getRoutes", "Get the node's announcements, with the reason for each choice")
+            .status(200, "Adverts, notes, drains, PoPs, DNS weights and BGP sessions.")
+            .status(503, UNDECIDED),
+        route(Method::GET, "/v1/routes/adverts", Global(&[Read]), announce::adverts)
+            .named("getAdverts", "Get only the announcements, as health-check sidecars do")
+            .status(200, "The adverts, sorted by prefix.")
+            .status(503, UNDECIDED),
+        route(Method::POST, "/v1/drain", Global(&[Admin]), announce::set_draining::<true>)
+            .named("drain", "Move traffic away from the node or its PoP, which keeps serving")
+            .status(200, "The drain has begun, or is staged until the neighbours have spare capacity.")
+            .statuses(NODE_ERRORS),
+        route(Method::POST, "/v1/undrain", Global(&[Admin]), announce::set_draining::<false>)
+            .named("undrain", "End a drain")
+            .status(200, "The drain has ended.")
+            .statuses(NODE_ERRORS),
+        route(Method::POST, "/v1/mesh/nodes/{node}/drain", Global(&[Admin]), overview::set_draining::<true>)
+            .named("drainNode", "Relay /v1/drain to any live node")
+            .parameter("node", "The node's name or id.")
+            .status(200, "The state of the drain."),
+        route(
+            Method::POST,
+            "/v1/mesh/nodes/{node}/undrain",
+            Global(&[Admin]),
+            overview::set_draining::<false>,
+        )
+        .named("undrainNode", "Relay /v1/undrain to any live node")
+        .parameter("node", "The node's name or id.")
+        .status(200, "The state of the drain."),
+    ]
+}
+
+fn catalog() -> Vec<Route> {
+    vec![
+        route(Method::GET, "/v1/services", PerService(&[Read]), services::list)
+            .named("listServices", "List the services, as this node serves them")
+            .status(200, "The services that the token covers."),
+        route(Method::GET, "/v1/services/{name}", PerService(&[Read]), services::show)
+            .named("getService", "Get a service, as this node serves it")
+            .status(200, "The service.")
+            .status(404, "There is no such service."),
+        // Changes need a global token, because one service could claim the hosts of another.
+        route(Method::POST, "/v1/services", Global(&[Admin]), services::create)
+            .named("createService", "Create a service on all nodes")
+            .with(with_definition)
+            .note("The body must contain `name`.")
+            .status(409, "A service of this name exists."),
+        route(Method::PUT, "/v1/services/{name}", Global(&[Admin]), services::put)
+            .named("setService", "Create or change a service on all nodes")
+            .with(with_definition)
+            .note("It overrides a service of the same name in a node's file.")
+            .status(200, "The change is committed."),
+        route(Method::DELETE, "/v1/services/{name}", Global(&[Admin]), services::delete)
+            .named("deleteService", "Delete a service on all nodes, even where a file defines it")
+            .note("Its objects stay cached, and a new service of the same name finds them. Purge it first.")
+            .status(200, "The deletion is committed.")
+            .status(404, "There is no such service.")
+            .statuses(COMMIT_ERRORS),
+        route(Method::GET, "/v1/certificates", Global(&[Read]), certificates::list)
+            .named("listCertificates", "List the certificates that this node presents")
+            .status(200, "The certificates from files, from ACME and from uploads."),
+        route(Method::PUT, "/v1/certificates/{name}", Global(&[Admin]), certificates::upload)
+            .named("setCertificate", "Upload a certificate to all nodes")
+            .note(
+                "The body holds the certificate, its chain and its key. It replaces an upload of this name.",
+            )
+            .parameter("name", "A name has up to 64 of `a-z`, `0-9`, `-`, `_` and `.`.")
+            .accepts("application/x-pem-file", schema::<String>)
+            .statuses(CERTIFICATE_CHANGE)
+            .status(413, "The body is incomplete or larger than 1 MiB.")
+            .status(422, "The name is invalid, or the body is not a chain with its key.")
+            .status(507, "There are too many certificates."),
+        route(Method::DELETE, "/v1/certificates/{name}", Global(&[Admin]), certificates::delete)
+            .named("deleteCertificate", "Delete an uploaded certificate on all nodes")
+            .statuses(CERTIFICATE_CHANGE)
+            .status(404, "No certificate was uploaded under this name."),
+        route(Method::GET, "/v1/tokens", Global(&[Admin]), tokens::list)
+            .named("listTokens", "List the tokens of the mesh and of this node's file")
+            .status(200, "The tokens, without their secrets."),
+        route(Method::POST, "/v1/tokens", Global(&[Admin]), tokens::create)
+            .named("createToken", "Create a token on all nodes")
+            .note("The node waits up to five seconds for all nodes to apply it.")
+            .status(201, "The token. No other response contains it.")
+            .status(409, "The name is taken.")
+            .status(422, "A field is invalid, or the catalog is full.")
+            .statuses(COMMIT_ERRORS),
+        route(Method::DELETE, "/v1/tokens/{name}", Global(&[Admin]), tokens::revoke)
+            .named("revokeToken", "Revoke a token on all nodes")
+            .note("The node waits up to five seconds for all nodes to apply it. The call can be repeated.")
+            .status(200, "The revocation is committed.")
+            .status(404, "There is no such token.")
+            .status(409, "The token is in the node's file.")
+            .statuses(COMMIT_ERRORS),
+    ]
+}
+
+fn observability() -> Vec<Route> {
+    vec![
+        route(Method::GET, "/v1/analytics", PerService(&[Read]), analytics::traffic)
+            .named("getTraffic", "Get the traffic of the whole mesh over time")
+            .status(200, "The time series and its totals."),
+        route(Method::GET, "/v1/analytics/top", PerService(&[Read]), analytics::top)
+            .named("getTopLists", "Get the top URLs, top misses and last errors of the whole mesh")
+            .status(200, "The lists."),
+        route(Method::GET, "/v1/logs", PerService(&[Read]), telemetry::logs)
+            .named("followLogs", "Follow the requests of all nodes")
+            .note("A token that is limited to some services sees only their requests.")
+            .produces("application/x-ndjson", schema::<String>)
+            .status(200, "An endless stream. Each line is a request, a `notice` about gaps, or empty.")
+            .status(503, "The node already has 16 followers."),
+        route(Method::GET, "/v1/alerts", Global(&[Read]), telemetry::alerts)
+            .named("listAlerts", "List the alerts of the mesh")
+            .status(200, "The alerts that fire or were resolved within a day, the latest first."),
+    ]
+}
+
+fn pushed_content() -> Vec<Route> {
+    vec![
+        route(Method::GET, "/v1/buckets/{service}", PerService(&[Upload, Read]), buckets::summary)
+            .named("listReleases", "List the releases of a bucket")
+            .status(200, "The releases, the newest first."),
+        route(Method::DELETE, "/v1/buckets/{service}", PerService(&[Admin]), buckets::clear)
+            .named("clearBucket", "Delete all releases of a bucket")
+            .statuses(BUCKET_WRITE),
+        route(Method::GET, "/v1/buckets/{service}/files", PerService(&[Upload, Read]), buckets::list)
+            .named("listFiles", "List files")
+            .status(200, "A page of files, in byte order."),
+        // The scope `read` is for monitoring: it shows names and sizes, and no content.
+        route(Method::GET, "/v1/buckets/{service}/files/{*path}", PerService(&[Upload]), buckets::download)
+            .named("getFile", "Download a file, or a range of it, past the cache")
+            .produces("*/*", opaque)
+            .status(200, "The file."),
+        route(Method::PUT, "/v1/buckets/{service}/files/{*path}", PerService(&[Upload]), buckets::upload)
+            .named("putFile", "Upload a file")
+            .accepts("*/*", opaque)
+            .statuses(BUCKET_WRITE),
+        route(Method::DELETE, "/v1/buckets/{service}/files/{*path}", PerService(&[Upload]), buckets::delete)
+            .named("deleteFile", "Delete a file")
+            .statuses(BUCKET_WRITE),
+        route(Method::POST, "/v1/buckets/{service}/missing", PerService(&[Upload]), buckets::missing)
+            .named("findMissingBlocks", "Find the blocks that must be uploaded")
+            .status(200, "The other blocks are kept while the client repeats this call every `renew_ms`."),
+        route(Method::PUT, "/v1/buckets/{service}/blocks/{id}", PerService(&[Upload]), buckets::upload_block)
+            .named("putBlock", "Upload a block")
+            .accepts("*/*", opaque)
+            .status(200, "The promised copies are on disk."),
+        route(Method::POST, "/v1/buckets/{service}/releases", PerService(&[Upload]), buckets::release)
+            .named("createRelease", "Replace all files at once")
+            .note("A dry run has no receipt.")
+            .accepts(JSON, schema::<Manifest>)
+            .statuses(BUCKET_WRITE),
+        route(Method::POST, "/v1/buckets/{service}/rollback", PerService(&[Upload]), buckets::rollback)
+            .named("rollBack", "Serve a kept release again, by default the previous one")
+            .statuses(BUCKET_WRITE),
+        route(Method::GET, "/v1/buckets/{service}/copies", PerService(&[Upload, Read]), buckets::copies)
+            .named("countCopies", "Count the copies of all blocks")
+            .status(200, "The counts on live nodes."),
+        route(Method::POST, "/v1/buckets/{service}/home", PerService(&[Admin]), buckets::move_home)
+            .named("moveHome", "Make this node's region the home of a bucket")
+            .statuses(BUCKET_WRITE),
+    ]
+}
+
+fn other_cdns() -> Vec<Route> {
+    vec![
+        route(Method::GET, "/client/v4/zones", Vendor(CLOUDFLARE, &[Purge, Read]), cloudflare::zones)
+            .named("cloudflareListZones", "Cloudflare: find a zone")
+            .note("`name` is a host of the service, or the domain above its hosts.")
+            .status(200, "The services, as zones."),
+        route(
+            Method::POST,
+            "/client/v4/zones/{zone}/purge_cache",
+            Vendor(CLOUDFLARE, &[Purge]),
+            cloudflare::purge,
+        )
+        .named("cloudflarePurge", "Cloudflare: purge")
+        .with(zone_purge),
+        route(
+            Method::DELETE,
+            "/client/v4/zones/{zone}/purge_cache",
+            Vendor(CLOUDFLARE, &[Purge]),
+            cloudflare::purge,
+        )
+        .named("cloudflarePurgeByDelete", "Cloudflare: purge, as older clients do")
+        .with(zone_purge),
+        route(
+            Method::POST,
+            "/client/v4/zones/{zone}/invalidate_cache",
+            Vendor(CLOUDFLARE, &[Purge]),
+            cloudflare::invalidate,
+        )
+        .named("cloudflareInvalidate", "Cloudflare: soft purge")
+        .with(zone_purge),
+        route(
+            Method::GET,
+            "/client/v4/user/tokens/verify",
+            Vendor(CLOUDFLARE, &[Purge, Read]),
+            cloudflare::verify,
+        )
+        .named("cloudflareVerifyToken", "Cloudflare: verify a token")
+        .status(200, "The token is valid."),
+        route(Method::GET, "/realms/fastly/.well-known/openid-configuration", Public, fastly::accounts)
+            .named("fastlyGetOpenIdConfiguration", "Fastly: get the document that its CLI reads at start")
+            .status(200, "The object is empty, because there is no single sign-on."),
+        route(Method::GET, "/service", Vendor(FASTLY, &[Purge, Read]), fastly::list)
+            .named("fastlyListServices", "Fastly: list services")
+            .status(200, "The services that the token covers, on one page."),
+        route(Method::GET, "/service/search", Vendor(FASTLY, &[Purge, Read]), fastly::search)
+            .named("fastlyFindService", "Fastly: find a service by its name")
+            .status(200, "The service and its id."),
+        route(Method::POST, "/service/{service}/purge", Vendor(FASTLY, &[Purge]), fastly::purge_keys)
+            .named("fastlyPurgeKeys", "Fastly: purge by surrogate keys")
+            .header("Surrogate-Key", "The keys. A JSON body may list them as `surrogate_keys` instead.")
+            .status(200, "Each key, with the id of the receipt."),
+        route(Method::POST, "/service/{service}/purge/{*key}", Vendor(FASTLY, &[Purge]), fastly::purge_key)
+            .named("fastlyPurgeKey", "Fastly: purge by one surrogate key")
+            .parameter("key", "The key may contain slashes.")
+            .status(200, "`id` is the id of the receipt."),
+        route(Method::POST, "/service/{service}/purge_all", Vendor(FASTLY, &[Purge]), fastly::purge_all)
+            .named("fastlyPurgeAll", "Fastly: purge a service")
+            .status(200, "The service is purged."),
+        route(Method::POST, "/purge/{*url}", Vendor(FASTLY, &[Purge]), fastly::purge_url)
+            .named("fastlyPurgeUrl", "Fastly: purge a URL")
+            .parameter("url", "The URL, unescaped and with its query.")
+            .status(200, "`id` is the id of the receipt."),
+        route(Method::GET, INVALIDATIONS, Vendor(CLOUDFRONT, &[Purge]), cloudfront::list)
+            .named("cloudfrontListInvalidations", "CloudFront: ListInvalidations")
+            .status(200, "The invalidations that this node accepted, the latest first."),
+        route(Method::POST, INVALIDATIONS, Vendor(CLOUDFRONT, &[Purge]), cloudfront::create)
+            .named("cloudfrontCreateInvalidation", "CloudFront: CreateInvalidation")
+            .note("A distribution is a service.")
+            .accepts("text/xml", schema::<String>)
+            .status(201, "The invalidation. It is `Completed` when every node has applied it."),
+        route(
+            Method::GET,
+            "/2020-05-31/distribution/{distribution}/invalidation/{id}",
+            Vendor(CLOUDFRONT, &[Purge]),
+            cloudfront::show,
+        )
+        .named("cloudfrontGetInvalidation", "CloudFront: GetInvalidation")
+        .note("Every node knows the status. Only the node that accepted the paths knows them.")
+        .status(200, "The invalidation."),
+        route(Method::POST, "/ccu/v3/{action}/{kind}", Vendor(AKAMAI, &[Purge]), akamai::purge_production)
+            .named("akamaiPurge", "Akamai: Fast Purge")
+            .with(fast_purge),
+        route(
+            Method::POST,
+            "/ccu/v3/{action}/{kind}/{network}",
+            Vendor(AKAMAI, &[Purge]),
+            akamai::purge_network,
+        )
+        .named("akamaiPurgeNetwork", "Akamai: Fast Purge")
+        .with(fast_purge)
+        .parameter("network", "The only network is `production`."),
+    ]
+}
+
+fn with_definition(route: Route) -> Route {
+    route
+        .note("The body is one `[[services]]` table of the configuration, without keys that name files.")
+        .accepts("application/toml", schema::<String>)
+        .accepts(JSON, schema::<Map<String, Value>>)
+        .status(201, "The new service is committed.")
+        .statuses(BODY_ERRORS)
+        .statuses(COMMIT_ERRORS)
+        .status(422, "The definition is invalid, or a host is taken. The message has a line per problem.")
+}
+
+fn zone_purge(route: Route) -> Route {
+    route
+        .parameter("zone", "A service's name, one of its hosts, or its id in `/client/v4/zones`.")
+        .accepts(JSON, cloudflare::body_schema)
+        .status(200, "The result's `id` is the id of the receipt.")
+}
+
+fn fast_purge(route: Route) -> Route {
+    route
+        .parameter("action", "`invalidate` is a soft purge, and `delete` is a hard one.")
+        .parameter("kind", "`url` or `tag`.")
+        .accepts(JSON, schema::<akamai::Objects>)
+        .status(201, "`purgeId` is the id of the receipt.")
+}
+
+const UNDECIDED: &str = "The node has no recent decision: it has just started, or it is stalled.";
+const NODE_ERRORS: &[(u16, &str)] = &[
+    (500, "The node cannot do it. The message says why."),
+    (503, "The node is busy or stopping. A retry may help."),
+    (504, "The node did not answer in time."),
+];
+const COMMIT_ERRORS: &[(u16, &str)] = &[
+    (500, "The change cannot be committed, and nothing was changed."),
+    (
+        503,
+        "The change is not known to be committed, and `code` says why. `no-quorum`: no region has a leader \
+         with a quorum. `not-durable`: a disk failed. `unknown`: the change may be committed now, later or \
+         never. `unavailable`: the node is busy or stopping, and did nothing.",
+    ),
+];
+const CERTIFICATE_CHANGE: &[(u16, &str)] = &[
+    (200, "All nodes except those in `missed` apply the change to new connections."),
+    (409, "The change cannot reach other nodes, because `mesh.secret_file` is not set."),
+    (503, "The node is stopping."),
+];
+const BUCKET_WRITE: &[(u16, &str)] = &[
+    (200, "The change is durable, and all live nodes have applied it."),
+    (202, "The change is durable, but some live nodes have not applied it yet."),
+    (504, "The outcome is unknown. After any other error, nothing was changed."),
 ];
 
-/// A reload is asked for without more.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ReloadBody {}
-
-#[derive(Clone)]
-pub(super) struct Room {
-    pub state: AdminState,
-    pub guard: Arc<Guard>,
-}
-
-pub(super) type Answer = Result<Response, ApiError>;
-
-pub(super) fn router(state: AdminState, settings: &Settings, tokens: Tokens) -> Router {
-    let room = Room { state, guard: Arc::new(Guard::new(settings, tokens)) };
-    let mut router = services::routes().merge(certificates::routes()).merge(vendors::routes());
-    router = router.merge(super::buckets::routes());
-    router = router.merge(analytics::routes()).merge(overview::routes()).merge(dashboard::routes());
-    for (method, path) in ROUTES {
-        let handler = match (method, path) {
-            ("get", "/healthz") => get(healthz),
-            ("get", "/readyz") => get(readyz),
-            ("get", "/metrics") => get(metrics_text),
-            ("get", "/v1/openapi.json") => get(openapi),
-            ("get", "/v1/status") => get(status),
-            ("get", "/v1/peers") => get(peers),
-            ("delete", "/v1/peers/{node}") => delete(remove_peer),
-            ("get", "/v1/ring") => get(ring),
-            ("get", "/v1/routes") => get(announced),
-            ("get", "/v1/routes/adverts") => get(adverts),
-            ("post", "/v1/purge") => post(purge_objects),
-            ("get", "/v1/purge/{*id}") => get(receipt),
-            ("get", "/v1/purges") => get(receipts),
-            ("post", "/v1/warm") => post(warm),
-            ("post", "/v1/drain") => post(drain),
-            ("post", "/v1/undrain") => post(undrain),
-            ("post", "/v1/reload") => post(reload),
-            (method, path) => unreachable!("{method} {path} has a handler"),
-        };
-        router = router.route(path, handler);
-    }
-    let not_found = || async { ApiError::new(StatusCode::NOT_FOUND, "not-found", "see /v1/openapi.json") };
-    let not_allowed = || async {
-        ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", "see /v1/openapi.json")
-    };
-    router
-        .merge(super::tokens::routes())
-        .merge(super::telemetry::routes())
-        .fallback(not_found)
-        .method_not_allowed_fallback(not_allowed)
-        .layer(middleware::from_fn(vendors::in_their_words))
-        .layer(middleware::from_fn_with_state(room.clone(), super::s3::intercept))
-        .with_state(room)
-}
-
-/// What load balancers on other machines may ask without TLS, where the rest wants it.
-pub(super) fn health(state: AdminState) -> Router {
-    let wants_tls = || async {
-        let message = "from other machines this API is spoken over TLS: use https://";
-        ApiError::new(StatusCode::BAD_REQUEST, "tls", message)
-    };
-    let ready = move || {
-        let state = state.clone();
-        async move { readiness(&state) }
-    };
-    Router::new().route("/healthz", get(healthz)).route("/readyz", get(ready)).fallback(wants_tls)
-}
-
-async fn healthz() -> &'static str {
-    "ok\n"
-}
-
-async fn readyz(State(room): State<Room>) -> Response {
-    readiness(&room.state)
-}
-
-fn readiness(state: &AdminState) -> Response {
-    let report = (state.status)();
-    if report.ready && !report.draining {
-        return "ready\n".into_response();
-    }
-    let why = if report.draining { "draining\n" } else { "not ready\n" };
-    (StatusCode::SERVICE_UNAVAILABLE, why).into_response()
-}
-
-async fn metrics_text(State(room): State<Room>, headers: HeaderMap) -> Answer {
-    room.guard.check(&headers, Scope::Read)?.demand_all()?;
-    let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
-    let (kind, text) = room.state.metrics.render_for(accept).map_err(|_| {
-        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "failed", "a metric could not be written")
-    })?;
-    Ok(([(header::CONTENT_TYPE, kind)], text).into_response())
-}
-
-async fn openapi(State(room): State<Room>, headers: HeaderMap) -> Answer {
-    room.guard.check(&headers, Scope::Read)?;
-    Ok(([(header::CONTENT_TYPE, "application/json")], OPENAPI).into_response())
-}
-
-async fn status(State(room): State<Room>, headers: HeaderMap) -> Answer {
-    let permit = room.guard.check(&headers, Scope::Read)?;
-    let mut report: StatusReport = (room.state.status)();
-    report.origins.retain(|origin| permit.covers(&origin.service));
-    Ok(Json(report).into_response())
-}
-
-async fn peers(State(room): State<Room>, headers: HeaderMap) -> Answer {
-    room.guard.check(&headers, Scope::Read)?.demand_all()?;
-    let view = (room.state.view)();
-    Ok(Json(mesh::peers(&view, room.state.clock.now_ms())).into_response())
-}
-
-/// Has the region's group go on without a node that is dead for good.
-async fn remove_peer(State(room): State<Room>, headers: HeaderMap, Path(node): Path<String>) -> Answer {
-    room.guard.check(&headers, Scope::Admin)?.demand_all()?;
-    let is_known = mesh::is_removable(&(room.state.view)(), &node)?;
-    let asked = node.clone();
-    let was_member = room.ask(REMOVE_TIMEOUT, |reply| Command::RemovePeer { node: asked, reply }).await?;
-    if !is_known && !was_member {
-        let message = format!("no node {node:?} is known here, and the region's group has no such member");
-        return Err(ApiError::new(StatusCode::NOT_FOUND, "not-found", message));
-    }
-    Ok(Json(serde_json::json!({})).into_response())
-}
-
-/// What `/v1/ring` may be asked about.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RingQuery {
-    key: Option<String>,
-    url: Option<String>,
-}
-
-async fn ring(
-    State(room): State<Room>,
-    headers: HeaderMap,
-    query: Result<Query<RingQuery>, QueryRejection>,
-) -> Answer {
-    room.guard.check(&headers, Scope::Read)?.demand_all()?;
-    let query = understood(query)?;
-    let key = match (query.key, query.url) {
-        (None, None) => None,
-        (Some(key), None) => Some(mesh::key(&key).ok_or_else(|| {
-            ApiError::field("key", format!("found {key:?}, but a key is 32 hexadecimal digits"))
-        })?),
-        (None, Some(url)) => {
-            let target = purge::names::target_url(&url).map_err(|why| ApiError::field("url", why))?;
-            let key = (room.state.key_of)(&target);
-            Some(key.ok_or_else(|| {
-                ApiError::field("url", format!("no service has the host of {:?}", target.authority))
-            })?)
-        }
-        (Some(_), Some(_)) => return Err(ApiError::field("url", "give `key` or `url`, not both")),
-    };
-    Ok(Json(mesh::ring(&(room.state.view)(), key)).into_response())
-}
-
-async fn announced(State(room): State<Room>, headers: HeaderMap) -> Answer {
-    room.guard.check(&headers, Scope::Read)?.demand_all()?;
-    Ok(Json((room.state.routes)().ok_or_else(undecided)?).into_response())
-}
-
-/// Read by the guards beside the node many times a second: an answer means that the node still decides.
-async fn adverts(State(room): State<Room>, headers: HeaderMap) -> Answer {
-    room.guard.check(&headers, Scope::Read)?.demand_all()?;
-    Ok(Json((room.state.adverts)().ok_or_else(undecided)?).into_response())
-}
-
-fn undecided() -> ApiError {
-    let message = "nothing was decided lately: the node has just begun, or stands still";
-    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message)
-}
-
-async fn purge_objects(State(room): State<Room>, request: Request<Body>) -> Answer {
-    let permit = room.guard.check(request.headers(), Scope::Purge)?;
-    let headers = request.headers().clone();
-    let mut body: PurgeBody = json(request).await?;
-    purge::take_key(&mut body, &headers)?;
-    let services = Arc::clone(&room.state.services.borrow());
-    let receipt = room.purge(purge::request(&body, &services, &permit)?).await?;
-    let status = if receipt.id.is_some() { StatusCode::OK } else { StatusCode::ACCEPTED };
-    Ok((status, Json(receipt)).into_response())
-}
-
-async fn receipt(
-    State(room): State<Room>,
-    headers: HeaderMap,
-    id: Result<Path<String>, PathRejection>,
-    query: Result<Query<purge::ReceiptQuery>, QueryRejection>,
-) -> Answer {
-    // A receipt tells who has applied a purge, and nothing of what was purged: whoever may purge may see it.
-    room.guard.check_any(&headers, &[Scope::Purge, Scope::Read])?;
-    let Path(text) = id.map_err(|error| ApiError::new(StatusCode::BAD_REQUEST, "id", error.body_text()))?;
-    let id = purge::id(&text)?;
-    let (wait, timeout) = understood(query)?.wait()?;
-    let receipt = room.ask(timeout, |reply| Command::Receipt { id, wait, timeout, reply }).await?;
-    let unknown =
-        || ApiError::new(StatusCode::NOT_FOUND, "not-found", format!("no purge {text} is known here"));
-    Ok(Json(receipt.ok_or_else(unknown)?).into_response())
-}
-
-async fn receipts(State(room): State<Room>, headers: HeaderMap) -> Answer {
-    // When others purge is theirs to know.
-    room.guard.check_any(&headers, &[Scope::Purge, Scope::Read])?.demand_all()?;
-    let purges = room.ask(Duration::ZERO, |reply| Command::Receipts { reply }).await?;
-    Ok(Json(PurgesReport { purges }).into_response())
-}
-
-async fn warm(State(room): State<Room>, request: Request<Body>) -> Answer {
-    room.guard.check(request.headers(), Scope::Purge)?.demand_all()?;
-    let body: WarmBody = json(request).await?;
-    if body.urls.is_empty() || body.urls.len() > WARM_URLS_MAX {
-        return Err(ApiError::field("urls", format!("give 1 to {WARM_URLS_MAX} URLs")));
-    }
-    let urls = body
-        .urls
-        .iter()
-        .enumerate()
-        .map(|(number, url)| {
-            purge::names::target_url(url).map_err(|why| ApiError::field(format!("urls[{number}]"), why))
-        })
-        .collect::<Result<_, _>>()?;
-    let results = room.ask(super::WARM_TIMEOUT, |reply| Command::Warm { urls, reply }).await?;
-    Ok(Json(serde_json::json!({ "results": results })).into_response())
-}
-
-async fn drain(State(room): State<Room>, request: Request<Body>) -> Answer {
-    set_draining(room, request, true).await
-}
-
-async fn undrain(State(room): State<Room>, request: Request<Body>) -> Answer {
-    set_draining(room, request, false).await
-}
-
-async fn reload(State(room): State<Room>, request: Request<Body>) -> Answer {
-    room.guard.check(request.headers(), Scope::Admin)?.demand_all()?;
-    let ReloadBody {} = json(request).await?;
-    let notes = room.ask(RELOAD_TIMEOUT, |reply| Command::Reload { reply }).await?;
-    Ok(Json(serde_json::json!({ "notes": notes })).into_response())
-}
-
-async fn set_draining(room: Room, request: Request<Body>, draining: bool) -> Answer {
-    // All services of the node go with it.
-    room.guard.check(request.headers(), Scope::Admin)?.demand_all()?;
-    let body: DrainBody = json(request).await?;
-    let status = room.ask(DRAIN_TIMEOUT, |reply| Command::SetDraining { draining, body, reply }).await?;
-    Ok(Json(status).into_response())
-}
-
-/// A query as it was meant, or what is wrong with it.
-pub(super) fn understood<T>(query: Result<Query<T>, QueryRejection>) -> Result<T, ApiError> {
-    query
-        .map(|Query(query)| query)
-        .map_err(|error| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "query", error.body_text()))
-}
-
-/// Why a command has no answer.
-enum Unanswered {
-    /// The node did not take it: nothing was done.
-    Refused,
-    /// The node went away with it.
-    Gone,
-    /// The time ran out.
-    TimedOut,
-    /// The node could not do it.
-    Error(CommandError),
-}
-
-impl Room {
-    /// Has the node do something that can be done again without harm.
-    pub async fn ask<T>(
-        &self,
-        timeout: Duration,
-        command: impl FnOnce(oneshot::Sender<Result<T, CommandError>>) -> Command,
-    ) -> Result<T, ApiError> {
-        self.command(timeout, command).await.map_err(|why| match why {
-            Unanswered::Gone => {
-                ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "the node is going away")
-            }
-            Unanswered::TimedOut => {
-                ApiError::new(StatusCode::GATEWAY_TIMEOUT, "timeout", "the node did not answer in time")
-            }
-            Unanswered::Refused => busy(),
-            Unanswered::Error(error) => error.into(),
-        })
-    }
-
-    /// Has the node change a region's log. Once the node has taken that on, silence is no refusal.
-    pub async fn change<T>(
-        &self,
-        timeout: Duration,
-        command: impl FnOnce(oneshot::Sender<Result<T, CommandError>>) -> Command,
-    ) -> Result<T, ApiError> {
-        let unknown =
-            |why: &str| CommandError::Unknown(format!("it is not known whether it was committed: {why}"));
-        self.command(timeout, command).await.map_err(|why| match why {
-            Unanswered::Gone => unknown("the node is going away").into(),
-            Unanswered::TimedOut => unknown("the node did not answer in time").into(),
-            Unanswered::Refused => busy(),
-            Unanswered::Error(error) => error.into(),
-        })
-    }
-
-    /// Purges, and answers when what the request waits for has come, or its time is up.
-    pub async fn purge(&self, request: PurgeRequest) -> Result<PurgeReceipt, ApiError> {
-        self.change(request.timeout, |reply| Command::Purge { request, reply }).await
-    }
-
-    async fn command<T>(
-        &self,
-        timeout: Duration,
-        command: impl FnOnce(oneshot::Sender<Result<T, CommandError>>) -> Command,
-    ) -> Result<T, Unanswered> {
-        let (reply, answer) = oneshot::channel();
-        self.state.commands.try_send(command(reply)).map_err(|_| Unanswered::Refused)?;
-        match tokio::time::timeout(timeout + REPLY_TIMEOUT, answer).await {
-            Ok(Ok(answer)) => answer.map_err(Unanswered::Error),
-            Ok(Err(_)) => Err(Unanswered::Gone),
-            Err(_) => Err(Unanswered::TimedOut),
-        }
-    }
-}
-
-fn busy() -> ApiError {
-    let message = "the node is busy or going away; try again";
-    ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message)
-}
-
-impl From<CommandError> for ApiError {
-    fn from(error: CommandError) -> Self {
-        let (status, code) = match &error {
-            CommandError::Failed(_) => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
-            CommandError::NoQuorum(_) => (StatusCode::SERVICE_UNAVAILABLE, "no-quorum"),
-            CommandError::NotDurable(_) => (StatusCode::SERVICE_UNAVAILABLE, "not-durable"),
-            CommandError::Unknown(_) => (StatusCode::SERVICE_UNAVAILABLE, "unknown"),
-            CommandError::Unavailable(_) => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
-        };
-        Self::new(status, code, error.to_string())
-    }
-}
-
-impl From<RecordError> for ApiError {
-    fn from(error: RecordError) -> Self {
-        match error {
-            RecordError::Refused(why) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", why),
-            RecordError::NoQuorum(why) => CommandError::NoQuorum(why).into(),
-            RecordError::NotDurable(why) => CommandError::NotDurable(why).into(),
-            RecordError::Unknown(why) => CommandError::Unknown(why).into(),
-            RecordError::Unavailable(why) => CommandError::Unavailable(why).into(),
-        }
-    }
-}
-
-/// A web page can send other types across origins without asking first; JSON it cannot.
-fn demand_json(headers: &HeaderMap) -> Result<(), ApiError> {
-    demand_type(headers, "application/json")
-}
-
-/// A web page can send some types across origins without asking first; none of those is demanded anywhere.
-pub(super) fn demand_type(headers: &HeaderMap, wanted: &str) -> Result<(), ApiError> {
-    let kind = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or("");
-    if kind.split(';').next().is_some_and(|kind| kind.trim().eq_ignore_ascii_case(wanted)) {
-        return Ok(());
-    }
-    let message = format!("send Content-Type: {wanted}");
-    Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "content-type", message))
-}
-
-pub(super) async fn body_of(request: Request<Body>) -> Result<Bytes, ApiError> {
-    body_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await
-}
-
-async fn body_within(request: Request<Body>, bytes_max: usize, timeout: Duration) -> Result<Bytes, ApiError> {
-    tokio::time::timeout(timeout, to_bytes(request.into_body(), bytes_max))
-        .await
-        .map_err(|_| {
-            ApiError::new(StatusCode::REQUEST_TIMEOUT, "timeout", "the body did not arrive in time")
-        })?
-        .map_err(|_| {
-            let message = format!("the body is broken, or larger than {bytes_max} bytes");
-            ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "body", message)
-        })
-}
-
-pub(super) async fn json<T: DeserializeOwned>(request: Request<Body>) -> Result<T, ApiError> {
-    json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await
-}
-
-pub(super) async fn json_within<T: DeserializeOwned>(
-    request: Request<Body>,
-    bytes_max: usize,
-    timeout: Duration,
-) -> Result<T, ApiError> {
-    demand_json(request.headers())?;
-    let body = body_within(request, bytes_max, timeout).await?;
-    serde_json::from_slice(&body).map_err(|error| {
-        use serde_json::error::Category;
-        let status = match error.classify() {
-            Category::Data => StatusCode::UNPROCESSABLE_ENTITY,
-            Category::Io | Category::Syntax | Category::Eof => StatusCode::BAD_REQUEST,
-        };
-        ApiError::new(status, "json", format!("the body is not what is expected: {error}"))
-    })
-}
+const INVALIDATIONS: &str = "/2020-05-31/distribution/{distribution}/invalidation";
+const CLOUDFLARE: &VendorApi =
+    &VendorApi { schemes: &["bearer", "x-auth-key"], errors: "An error in Cloudflare's format." };
+const FASTLY: &VendorApi = &VendorApi { schemes: &["fastly-key"], errors: "An error in Fastly's format." };
+const CLOUDFRONT: &VendorApi = &VendorApi { schemes: &["sigv4"], errors: "An error in CloudFront's XML." };
+const AKAMAI: &VendorApi =
+    &VendorApi { schemes: &["edgegrid"], errors: "An error in Akamai's `application/problem+json`." };

@@ -3,45 +3,32 @@
 //! A definition is the table of one `[[services]]`, as TOML or as JSON of the same keys; it is kept as TOML. What it
 //! may say is known elsewhere, and asked for by [`CheckService`].
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use axum::{
-    Json, Router,
+    Extension, Json,
     body::Body,
     extract::{Path, State},
-    response::IntoResponse,
-    routing::{MethodRouter, get},
 };
 use http::{HeaderMap, Request, StatusCode};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ApiError, Command, ServiceView,
-    routes::{Answer, Room, body_of, demand_type, json},
+    Answer, Api, ApiError, ServiceView,
+    extract::{body_of, demand_type, json},
+    guard::Permit,
 };
 use crate::tokens::Scope;
 
 #[cfg(test)]
 mod tests;
 
-/// Path and method of each route; the test of `openapi.json` reads this list.
-#[cfg(test)]
-pub(super) const ROUTES: [(&str, &str); 5] = [
-    ("get", "/v1/services"),
-    ("post", "/v1/services"),
-    ("get", "/v1/services/{name}"),
-    ("put", "/v1/services/{name}"),
-    ("delete", "/v1/services/{name}"),
-];
-
-/// Time for a change to be committed.
-const SET_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// Says whether a service may be set like this, by name and TOML; the error is for people.
 pub type CheckService = Arc<dyn Fn(&str, &str) -> Result<(), String> + Send + Sync>;
 
 /// Who said last what a service is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ServiceSource {
     /// The node's own configuration.
@@ -52,7 +39,8 @@ pub enum ServiceSource {
 }
 
 /// A service.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Service")]
 pub struct ServiceStatus {
     /// Its name.
     pub name: String,
@@ -71,7 +59,7 @@ pub struct ServiceStatus {
 }
 
 /// What became of a change of a service.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceSet {
     /// The service.
     pub name: String,
@@ -81,72 +69,78 @@ pub struct ServiceSet {
     pub problem: Option<String>,
 }
 
-pub(super) fn routes() -> Router<Room> {
-    let one: MethodRouter<Room> = get(show).put(put).delete(delete);
-    Router::new().route("/v1/services", get(list).post(create)).route("/v1/services/{name}", one)
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ServiceList {
+    services: Vec<ServiceStatus>,
 }
 
-async fn list(State(room): State<Room>, headers: HeaderMap) -> Answer {
-    let permit = room.guard.check(&headers, Scope::Read)?;
-    let tells_all = may_set(&room, &headers).is_ok();
-    let services = Arc::clone(&room.state.services.borrow());
+type Changed = (StatusCode, Json<ServiceSet>);
+
+pub(super) async fn list(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+    headers: HeaderMap,
+) -> Json<ServiceList> {
+    let with_definition = may_set(&api, &headers);
+    let services = Arc::clone(&api.state.services.borrow());
     let covered = permit.covered(&services).into_iter();
-    let list: Vec<ServiceStatus> = covered.map(|service| status(service, tells_all)).collect();
-    Ok(Json(serde_json::json!({ "services": list })).into_response())
+    Json(ServiceList { services: covered.map(|service| status(service, with_definition)).collect() })
 }
 
-async fn show(State(room): State<Room>, Path(name): Path<String>, headers: HeaderMap) -> Answer {
-    room.guard.check(&headers, Scope::Read)?.demand(&name)?;
-    let service = find(&room, &name).ok_or_else(|| none(&name))?;
-    Ok(Json(status(&service, may_set(&room, &headers).is_ok())).into_response())
+pub(super) async fn show(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+) -> Answer<Json<ServiceStatus>> {
+    permit.demand(&name)?;
+    let service = find(&api, &name).ok_or_else(|| none(&name))?;
+    Ok(Json(status(&service, may_set(&api, &headers))))
 }
 
-async fn create(State(room): State<Room>, request: Request<Body>) -> Answer {
-    may_set(&room, request.headers())?;
+pub(super) async fn create(State(api): State<Api>, request: Request<Body>) -> Answer<Changed> {
     let definition = definition(request).await?;
     let name = name_of(&definition)?;
-    if find(&room, &name).is_some() {
+    if find(&api, &name).is_some() {
         let message = format!("there is a service {name:?} already; PUT /v1/services/{name} changes it");
         return Err(ApiError::new(StatusCode::CONFLICT, "exists", message));
     }
-    set(&room, name, definition, StatusCode::CREATED).await
+    set(&api, name, definition, StatusCode::CREATED).await
 }
 
-async fn put(State(room): State<Room>, Path(name): Path<String>, request: Request<Body>) -> Answer {
-    may_set(&room, request.headers())?;
+pub(super) async fn put(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    request: Request<Body>,
+) -> Answer<Changed> {
     let definition = definition(request).await?;
-    let is_new = find(&room, &name).is_none();
-    set(&room, name, definition, if is_new { StatusCode::CREATED } else { StatusCode::OK }).await
+    let is_new = find(&api, &name).is_none();
+    set(&api, name, definition, if is_new { StatusCode::CREATED } else { StatusCode::OK }).await
 }
 
-async fn delete(State(room): State<Room>, Path(name): Path<String>, headers: HeaderMap) -> Answer {
-    may_set(&room, &headers)?;
-    find(&room, &name).ok_or_else(|| none(&name))?;
-    change(&room, name, None, StatusCode::OK).await
+pub(super) async fn delete(State(api): State<Api>, Path(name): Path<String>) -> Answer<Changed> {
+    find(&api, &name).ok_or_else(|| none(&name))?;
+    change(&api, name, None, StatusCode::OK).await
 }
 
-/// Hosts are one space for all services, so that who may set one may take what is another's: a token that is limited
-/// to some services sets none.
-fn may_set(room: &Room, headers: &HeaderMap) -> Result<(), ApiError> {
-    room.guard.check(headers, Scope::Admin)?.demand_all()
+fn may_set(api: &Api, headers: &HeaderMap) -> bool {
+    api.guard.check(headers, Scope::Admin).is_ok_and(|permit| permit.services.is_none())
 }
 
-async fn set(room: &Room, name: String, definition: String, done: StatusCode) -> Answer {
-    (room.state.check)(&name, &definition)
+async fn set(api: &Api, name: String, definition: String, done: StatusCode) -> Answer<Changed> {
+    (api.state.check)(&name, &definition)
         .map_err(|why| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", why))?;
-    change(room, name, Some(definition), done).await
+    change(api, name, Some(definition), done).await
 }
 
-async fn change(room: &Room, name: String, definition: Option<String>, done: StatusCode) -> Answer {
-    let service = name.clone();
-    let id =
-        room.change(SET_TIMEOUT, |reply| Command::SetService { name: service, definition, reply }).await?;
-    let problem = find(room, &name).and_then(|service| service.problem);
-    Ok((done, Json(ServiceSet { name, id: id.to_string(), problem })).into_response())
+async fn change(api: &Api, name: String, definition: Option<String>, done: StatusCode) -> Answer<Changed> {
+    let id = api.set_service(name.clone(), definition).await?;
+    let problem = find(api, &name).and_then(|service| service.problem);
+    Ok((done, Json(ServiceSet { name, id: id.to_string(), problem })))
 }
 
-fn find(room: &Room, name: &str) -> Option<ServiceView> {
-    room.state.services.borrow().get(name).cloned()
+fn find(api: &Api, name: &str) -> Option<ServiceView> {
+    api.state.services.borrow().get(name).cloned()
 }
 
 fn none(name: &str) -> ApiError {
@@ -154,13 +148,13 @@ fn none(name: &str) -> ApiError {
 }
 
 /// Definitions may hold secrets, such as a field that an origin knows its callers by.
-fn status(service: &ServiceView, tells_all: bool) -> ServiceStatus {
+fn status(service: &ServiceView, with_definition: bool) -> ServiceStatus {
     ServiceStatus {
         name: service.name.clone(),
         hosts: service.hosts.clone(),
         origins: service.origins.clone(),
         source: service.source,
-        definition: service.definition.clone().filter(|_| tells_all),
+        definition: service.definition.clone().filter(|_| with_definition),
         problem: service.problem.clone(),
     }
 }

@@ -6,7 +6,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 
 use super::signing::{demand_near, field, hex, hmac, is_same, unsigned};
 use crate::{
-    admin::{ApiError, guard::Permit, routes::Room},
+    admin::{Api, ApiError, guard::Permit},
     tokens::Scope,
 };
 
@@ -35,13 +35,13 @@ pub(super) struct Claim<'a> {
 }
 
 /// What the signer of a CloudFront request may purge.
-pub(super) fn permit(room: &Room, head: &Parts, body: &[u8]) -> Result<Permit, ApiError> {
-    if room.guard.is_open(&head.headers) {
-        return room.guard.check(&head.headers, Scope::Purge);
+pub(super) fn permit(api: &Api, head: &Parts, body: &[u8]) -> Result<Permit, ApiError> {
+    if api.guard.is_open(&head.headers) {
+        return api.guard.check(&head.headers, Scope::Purge);
     }
-    let signed = Signed::read(head, body, room.state.clock.now_ms())?;
+    let signed = Signed::read(head, body, api.state.clock.now_ms())?;
     let is_signed_with = |secret: &[u8]| signed.is_signed_with(secret);
-    room.guard.check_signed(&head.headers, Scope::Purge, &signed.id, is_signed_with)
+    api.guard.check_signed(&head.headers, Scope::Purge, &signed.id, is_signed_with)
 }
 
 impl<'a> Claim<'a> {

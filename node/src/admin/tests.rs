@@ -1,10 +1,11 @@
 //! The API over a real socket, with a node behind it that notes what it is asked.
 
 mod connections;
+mod openapi;
 mod purge;
 mod vendors;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, ready};
@@ -17,15 +18,12 @@ use serde_json::{Value, json};
 use starling_proto::{
     NodeId,
     members::{Addresses, Health, Load, Member, Profile, Status},
-    purge::{Region, Version, Versions},
+    purge::{Mode, Region, Selector, Version, Versions},
     ring::Ring,
     ticket::{Claim, Ticket},
 };
 
-use super::{
-    routes::{OPENAPI, ROUTES},
-    *,
-};
+use super::*;
 use crate::tokens::{Scope, TokenSecret};
 
 struct Node {
@@ -416,45 +414,6 @@ impl super::Certificates for NoCertificates {
 }
 
 #[tokio::test]
-async fn the_document_describes_every_route_and_no_other() {
-    let document: Value = serde_json::from_str(OPENAPI).unwrap();
-    let described: BTreeSet<(String, String)> = document["paths"]
-        .as_object()
-        .unwrap()
-        .iter()
-        .flat_map(|(path, item)| {
-            item.as_object().unwrap().keys().map(move |method| (method.clone(), path.clone()))
-        })
-        .collect();
-    let routed = ROUTES
-        .iter()
-        .chain(&super::tokens::ROUTES)
-        .chain(&super::buckets::ROUTES)
-        .chain(&super::analytics::ROUTES)
-        .chain(&super::overview::ROUTES)
-        .chain(&super::dashboard::FILES.map(|(path, ..)| ("get", path)))
-        .chain(&super::services::ROUTES)
-        .chain(&super::telemetry::ROUTES)
-        .chain(&super::certificates::ROUTES)
-        .chain(&super::vendors::described())
-        .map(|(method, path)| ((*method).to_owned(), path.replace("{*", "{")))
-        .collect();
-    assert_eq!(described, routed);
-    let node = Node::start(vec![]).await;
-    for (method, path) in ROUTES {
-        let path = path.replace("{*id}", KNOWN).replace("{node}", "ams-1");
-        let (status, _) = node.send(&method.to_uppercase(), &path, &[], "").await;
-        assert!(
-            status != StatusCode::NOT_FOUND && status != StatusCode::METHOD_NOT_ALLOWED,
-            "{method} {path}: {status}"
-        );
-    }
-    assert_eq!(node.get("/v1/nothing", &[]).await, StatusCode::NOT_FOUND);
-    assert_eq!(node.get("/v1/purge", &[]).await, StatusCode::METHOD_NOT_ALLOWED);
-    node.stop().await;
-}
-
-#[tokio::test]
 async fn peers_are_told_as_the_view_has_them_the_own_pop_first() {
     let node = Node::start(vec![]).await;
     let (status, answer) = node.send("GET", "/v1/peers", &[], "").await;
@@ -510,49 +469,6 @@ async fn a_wrong_question_about_the_ring_says_what_is_wrong() {
         assert_eq!(answer["error"]["field"], field, "{query}: {answer}");
     }
     node.stop().await;
-}
-
-#[test]
-fn the_document_holds_the_fields_that_are_written() {
-    let document: Value = serde_json::from_str(OPENAPI).unwrap();
-    let keys = |value: &Value| value.as_object().unwrap().keys().cloned().collect::<BTreeSet<_>>();
-    let report = json!(StatusReport {
-        origins: vec![OriginStatus::default()],
-        mesh: Some(MeshStatus::default()),
-        group: Some(RegionStatus::default()),
-        ..StatusReport::default()
-    });
-    let schema = &document["components"]["schemas"]["Status"]["properties"];
-    assert_eq!(keys(schema), keys(&report));
-    assert_eq!(keys(&schema["store"]["properties"]), keys(&report["store"]));
-    assert_eq!(keys(&schema["cache"]["properties"]), keys(&report["cache"]));
-    assert_eq!(keys(&schema["origins"]["items"]["properties"]), keys(&report["origins"][0]));
-    assert_eq!(keys(&schema["mesh"]["properties"]), keys(&report["mesh"]));
-    assert_eq!(keys(&schema["group"]["properties"]), keys(&report["group"]));
-    let properties = |name: &str| &document["components"]["schemas"][name]["properties"];
-    let body = json!(PurgeBody {
-        service: Some(String::new()),
-        timeout_ms: Some(0),
-        idempotency_key: Some(String::new()),
-        ..PurgeBody::default()
-    });
-    assert_eq!(keys(properties("Purge")), keys(&body));
-    let waits = [Wait::Accepted, Wait::Committed, Wait::Applied, Wait::Fenced];
-    assert_eq!(properties("Purge")["wait"]["enum"], json!(waits.map(Wait::as_str)));
-    assert_eq!(properties("Purge")["wait"]["default"], json!(Wait::default()));
-    let receipt = json!(receipt(Some(KNOWN)));
-    assert_eq!(keys(properties("Receipt")), keys(&receipt));
-    assert_eq!(keys(&properties("Receipt")["applied"]["items"]["properties"]), keys(&receipt["applied"][0]));
-    assert_eq!(keys(properties("Receipts")), keys(&json!(PurgesReport { purges: vec![] })));
-    let peers = json!(super::mesh::peers(&view(), 0));
-    assert_eq!(keys(properties("Peers")), keys(&peers));
-    assert_eq!(keys(properties("Peer")), keys(&peers["peers"][0]));
-    for part in ["load", "health"] {
-        assert_eq!(keys(&properties("Peer")[part]["properties"]), keys(&peers["peers"][0][part]));
-    }
-    let ring = json!(super::mesh::ring(&view(), Some(Key::of("a"))));
-    assert_eq!(keys(properties("Ring")), keys(&ring));
-    assert_eq!(keys(&properties("Ring")["nodes"]["items"]["properties"]), keys(&ring["nodes"][0]));
 }
 
 #[tokio::test]

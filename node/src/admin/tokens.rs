@@ -3,41 +3,32 @@
 use std::time::Duration;
 
 use axum::{
-    Json, Router,
-    body::Body,
+    Extension, Json,
     extract::{Path, State},
-    response::IntoResponse,
-    routing::{delete, get},
 };
-use http::{HeaderMap, Request, StatusCode, header};
+use http::{HeaderMap, HeaderName, StatusCode, header};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_proto::{UnixMs, purge::EntryId, ticket::is_name};
 
-use super::{
-    ApiError, Command, ServiceSource, Wait,
-    guard::Permit,
-    routes::{Answer, Room, json},
-};
+use super::{Answer, Api, ApiError, ServiceSource, Wait, extract::JsonBody, guard::Permit};
 use crate::{
     access_log::timestamp,
     tokens::{IssueError, IssuedTokens, Scope, Token},
 };
-
-/// Method and path of each route; the test of `openapi.json` reads this list.
-#[cfg(test)]
-pub(super) const ROUTES: [(&str, &str); 3] =
-    [("get", "/v1/tokens"), ("post", "/v1/tokens"), ("delete", "/v1/tokens/{name}")];
 
 /// How long an answer waits for all nodes to apply a change.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const SERVICES_MAX: usize = 1_000;
 
 /// A token, without its secret.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Token")]
 pub struct TokenStatus {
     /// Its name, which is also its access key id.
     pub name: String,
     /// What it allows.
+    #[schemars(extend("items" = { "type": "string", "enum": Scope::ALL.map(Scope::as_str) }))]
     pub scopes: Vec<String>,
     /// The services that it is limited to; all if absent.
     pub services: Option<Vec<String>>,
@@ -50,7 +41,7 @@ pub struct TokenStatus {
 }
 
 /// The result of issuing or revoking a token.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct TokenChange {
     /// The token's name.
     pub name: String,
@@ -68,60 +59,71 @@ pub struct TokenChange {
     pub missing: Vec<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct NewToken {
+pub(super) struct NewToken {
+    /// The name is also the access key id.
     name: String,
+    #[schemars(extend("items" = { "type": "string", "enum": Scope::ALL.map(Scope::as_str) }))]
     scopes: Vec<String>,
+    /// The services that the token is limited to. The default is all.
     services: Option<Vec<String>>,
 }
 
-pub(super) fn routes() -> Router<Room> {
-    Router::new().route("/v1/tokens", get(list).post(create)).route("/v1/tokens/{name}", delete(revoke))
+#[derive(Serialize, JsonSchema)]
+pub(super) struct TokenList {
+    tokens: Vec<TokenStatus>,
 }
 
-async fn list(State(room): State<Room>, headers: HeaderMap) -> Answer {
-    let (_, issued) = authorise(&room, &headers)?;
-    let mut all: Vec<_> = room.guard.tokens.configured().iter().map(|token| status(token, None)).collect();
+pub(super) async fn list(State(api): State<Api>) -> Answer<Json<TokenList>> {
+    let issued = issued(&api)?;
+    let mut all: Vec<_> = api.guard.tokens.configured().iter().map(|token| status(token, None)).collect();
     all.extend(issued.list().iter().map(|(token, at_ms)| status(token, Some(*at_ms))));
     all.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(Json(serde_json::json!({ "tokens": all })).into_response())
+    Ok(Json(TokenList { tokens: all }))
 }
 
-async fn create(State(room): State<Room>, request: Request<Body>) -> Answer {
-    let headers = request.headers().clone();
-    authorise(&room, &headers)?;
-    let new: NewToken = json(request).await?;
-    // A caller who was revoked while the body arrived must not get a successor.
-    let (permit, issued) = authorise(&room, &headers)?;
+pub(super) async fn create(
+    State(api): State<Api>,
+    headers: HeaderMap,
+    JsonBody(new): JsonBody<NewToken>,
+) -> Answer<(StatusCode, ([(HeaderName, &'static str); 1], Json<TokenChange>))> {
+    // The token is checked again: a caller who was revoked while the body arrived must not get a successor.
+    let permit = api.guard.check(&headers, Scope::Admin)?;
+    permit.demand_all()?;
+    let issued = issued(&api)?;
     let scopes = new.check()?;
-    refuse_configured(&room, &new.name)?;
+    refuse_configured(&api, &new.name)?;
     let (token, id) = issued.issue(&new.name, &scopes, new.services).await.map_err(|error| match error {
         IssueError::Exists => ApiError::new(StatusCode::CONFLICT, "exists", error.to_string()),
         IssueError::Record(error) => error.into(),
     })?;
     tracing::info!(token = new.name, by = permit.holder, ?scopes, "a token was issued");
-    let change = applied(&room, new.name, id).await;
+    let change = applied(&api, new.name, id).await;
     let hash = blake3::hash(token.as_bytes());
     let Some(valid) = issued.get(&change.name).filter(|valid| valid.hash == hash) else {
         let message = "another request created or revoked a token of this name at the same time";
         return Err(ApiError::new(StatusCode::CONFLICT, "exists", message));
     };
     let change = TokenChange { token: Some(token), can_sign: Some(valid.secret.is_some()), ..change };
-    Ok((StatusCode::CREATED, [(header::CACHE_CONTROL, "no-store")], Json(change)).into_response())
+    Ok((StatusCode::CREATED, ([(header::CACHE_CONTROL, "no-store")], Json(change))))
 }
 
-async fn revoke(State(room): State<Room>, Path(name): Path<String>, headers: HeaderMap) -> Answer {
-    let (permit, issued) = authorise(&room, &headers)?;
+pub(super) async fn revoke(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+    Path(name): Path<String>,
+) -> Answer<Json<TokenChange>> {
+    let issued = issued(&api)?;
     if issued.get(&name).is_none() {
-        refuse_configured(&room, &name)?;
+        refuse_configured(&api, &name)?;
     }
     if !issued.was_issued(&name) {
-        return Err(ApiError::new(StatusCode::NOT_FOUND, "not-found", format!("there is no token {name:?}")));
+        return Err(ApiError::not_found(format!("there is no token {name:?}")));
     }
     let id = issued.revoke(&name).await?;
     tracing::info!(token = name, by = permit.holder, "a token was revoked");
-    Ok(Json(applied(&room, name, id).await).into_response())
+    Ok(Json(applied(&api, name, id).await))
 }
 
 impl NewToken {
@@ -148,15 +150,12 @@ impl NewToken {
     }
 }
 
-fn authorise<'a>(room: &'a Room, headers: &HeaderMap) -> Result<(Permit, &'a IssuedTokens), ApiError> {
-    let permit = room.guard.check(headers, Scope::Admin)?;
-    permit.demand_all()?;
-    let none = || ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "this node issues no tokens");
-    Ok((permit, room.guard.tokens.issued().ok_or_else(none)?))
+fn issued(api: &Api) -> Answer<&IssuedTokens> {
+    api.guard.tokens.issued().ok_or_else(|| ApiError::unavailable("this node issues no tokens"))
 }
 
-fn refuse_configured(room: &Room, name: &str) -> Result<(), ApiError> {
-    if room.guard.tokens.configured().iter().all(|token| token.name != name) {
+fn refuse_configured(api: &Api, name: &str) -> Result<(), ApiError> {
+    if api.guard.tokens.configured().iter().all(|token| token.name != name) {
         return Ok(());
     }
     let message =
@@ -165,9 +164,8 @@ fn refuse_configured(room: &Room, name: &str) -> Result<(), ApiError> {
 }
 
 /// Waits until all nodes have applied a change. It is committed, so a missing receipt is not an error.
-async fn applied(room: &Room, name: String, id: EntryId) -> TokenChange {
-    let ask = |reply| Command::Receipt { id: id.clone(), wait: Wait::Applied, timeout: APPLY_TIMEOUT, reply };
-    let receipt = room.ask(APPLY_TIMEOUT, ask).await.ok().flatten();
+async fn applied(api: &Api, name: String, id: EntryId) -> TokenChange {
+    let receipt = api.receipt(id.clone(), Wait::Applied, APPLY_TIMEOUT).await.ok().flatten();
     let (complete, missing) = receipt.map(|receipt| (receipt.complete, receipt.missing)).unwrap_or_default();
     TokenChange { name, token: None, can_sign: None, id: id.to_string(), complete, missing }
 }

@@ -1,5 +1,6 @@
 //! The last purges of the whole mesh. Every node has all regions' logs, so no other node is asked.
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use starling_proto::purge::{EntryId, Mode, Selector, Version};
 
@@ -11,7 +12,7 @@ const ENTRIES_MAX: usize = 50;
 const SELECTORS_SHOWN: usize = 5;
 
 /// A purge in a region's log.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 pub struct RecentPurge {
     id: String,
     committed_at: String,

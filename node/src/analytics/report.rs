@@ -2,6 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_proto::UnixMs;
 
@@ -14,7 +15,8 @@ use super::{
 use crate::access_log::timestamp;
 
 /// The traffic of a time range.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Traffic")]
 pub struct TrafficReport {
     /// The start of the first step, in Unix seconds.
     pub from: u64,
@@ -38,7 +40,8 @@ pub struct TrafficReport {
     pub coverage: Coverage,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "TrafficPoint")]
 pub struct Point {
     pub time: u64,
     #[serde(flatten)]
@@ -46,7 +49,8 @@ pub struct Point {
 }
 
 /// The traffic of a service, PoP or node.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "TrafficGroup")]
 pub struct Group {
     /// Its name.
     pub name: String,
@@ -56,7 +60,7 @@ pub struct Group {
 }
 
 /// What is known of some requests.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Figures {
     /// Finished requests of clients.
     pub requests: u64,
@@ -76,14 +80,14 @@ pub struct Figures {
     pub origin: OriginFigures,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Percentiles {
     pub p50: Option<f64>,
     pub p95: Option<f64>,
     pub p99: Option<f64>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct OriginFigures {
     pub requests: u64,
     pub failures: u64,
@@ -92,7 +96,7 @@ pub struct OriginFigures {
 }
 
 /// Which nodes an answer counts.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Coverage {
     /// The number of nodes that answered for themselves.
     pub answered: usize,
@@ -102,14 +106,16 @@ pub struct Coverage {
     pub missing: Vec<Missing>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "MissingNode")]
 pub struct Missing {
     pub node: String,
     pub reason: String,
 }
 
 /// The top lists of a time range.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "TopLists")]
 pub struct TopReport {
     /// The start, in Unix seconds.
     pub from: u64,
@@ -126,7 +132,7 @@ pub struct TopReport {
 }
 
 /// A row of a top list.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TopUrl {
     /// The service.
     pub service: String,
@@ -136,7 +142,7 @@ pub struct TopUrl {
     pub requests: u64,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LastError {
     pub at: String,
     pub node: String,

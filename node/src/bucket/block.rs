@@ -9,6 +9,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::{TryStreamExt, stream::BoxStream};
 use parking_lot::Mutex;
+use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -21,8 +22,9 @@ pub(super) const ALIGNMENT: usize = 4096;
 /// A block up to this length is hashed in place and travels inside a request.
 pub(super) const SMALL_BYTES_MAX: usize = 64 << 10;
 
-/// The name of a block. As text it is `<BLAKE3 in hexadecimal>-<length>`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+/// The name of a block of up to 4 MiB. As text it is `<BLAKE3 in hexadecimal>-<length>`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, JsonSchema)]
+#[schemars(with = "String", extend("pattern" = "^[0-9a-f]{64}-[0-9]+$"))]
 pub struct BlockId {
     pub(super) hash: [u8; 32],
     length: u32,

@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -29,7 +30,8 @@ pub struct Bucket {
 }
 
 /// The answer to a write: where its bytes are, and which nodes serve it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "BucketReceipt")]
 pub struct Receipt {
     /// The log entry, `region/epoch/index`.
     pub id: String,
@@ -50,7 +52,7 @@ pub struct Receipt {
 }
 
 /// A node that has blocks of a write on its disk.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Holder {
     /// Its name.
     pub node: String,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -19,7 +20,7 @@ pub const RELEASE_FILES_MAX: usize = 250_000;
 const MESSAGE_BYTES_MAX: usize = 200;
 
 /// All files of a release.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
     /// The files, in any order.
@@ -33,7 +34,7 @@ pub struct Manifest {
 }
 
 /// One file of a [`Manifest`].
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ManifestFile {
     /// Its key.
@@ -43,7 +44,7 @@ pub struct ManifestFile {
 }
 
 /// How a release differs from the one that was served before it.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Changes {
     /// The paths that are new.
     pub added: Vec<String>,
@@ -54,7 +55,7 @@ pub struct Changes {
 }
 
 /// The answer to a [`Manifest`].
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Released {
     /// What it changes.
     #[serde(flatten)]
@@ -65,7 +66,8 @@ pub struct Released {
 }
 
 /// The releases of a bucket.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Releases")]
 pub struct Summary {
     /// The region that orders its writes; none before the first.
     pub home: Option<String>,
@@ -74,7 +76,7 @@ pub struct Summary {
 }
 
 /// One line of a [`Summary`].
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ReleaseInfo {
     /// Its number.
     pub release: u64,

@@ -12,6 +12,7 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -35,7 +36,7 @@ const STEP: usize = 256;
 const STAGING_LIFETIME_MS: u64 = 7 * 86_400_000;
 
 /// The copies of a bucket on the live nodes.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Copies {
     /// The number that each block must have.
     pub copies: usize,

@@ -139,7 +139,7 @@ impl Telemetry {
     }
 
     /// The alerts that fire or were resolved lately, as the webhook gets them.
-    pub fn alerts(&self) -> Vec<serde_json::Value> {
+    pub fn alerts(&self) -> Vec<alerts::AlertReport> {
         self.0.alerts.list()
     }
 

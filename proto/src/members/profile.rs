@@ -2,6 +2,7 @@
 
 use core::net::SocketAddr;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -64,7 +65,7 @@ pub(super) struct Place {
 }
 
 /// How busy a node is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Load {
     /// Of all its cores together, in thousandths.
     pub cpu_permille: u16,
@@ -83,7 +84,7 @@ pub struct Load {
 }
 
 /// What a node says of its own health.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Health {
     /// It serves clients.
     pub ready: bool,

@@ -2,6 +2,7 @@
 
 use core::{fmt, str::FromStr};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// An IP prefix.
@@ -21,8 +22,11 @@ pub struct LargeCommunity(pub u32, pub u32, pub u32);
 pub struct CommunityError(String);
 
 /// Where a prefix comes from (RFC 4271 section 5.1.1); the lesser is preferred.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "BgpOrigin")]
 pub enum Origin {
     /// From within the AS.
     #[default]
@@ -34,7 +38,7 @@ pub enum Origin {
 }
 
 /// The attributes of an announced prefix.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct Attributes {
     /// Where it comes from.
     pub origin: Origin,
@@ -45,15 +49,18 @@ pub struct Attributes {
     /// Among routes of one neighbour AS the lesser is preferred.
     pub med: u32,
     /// In ascending order, each once.
+    #[schemars(with = "Vec<[u16; 2]>")]
     pub communities: Vec<Community>,
     /// In ascending order, each once.
+    #[schemars(with = "Vec<[u32; 3]>")]
     pub large_communities: Vec<LargeCommunity>,
 }
 
 /// One prefix, and whether it is announced from here.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Advert {
     /// The prefix.
+    #[schemars(with = "String")]
     pub prefix: Prefix,
     /// Its attributes; none when it is withdrawn.
     pub attributes: Option<Attributes>,

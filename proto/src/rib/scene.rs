@@ -3,6 +3,7 @@
 use core::fmt;
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Prefix, Stance};
@@ -37,7 +38,7 @@ pub struct Scene<'a> {
 }
 
 /// A PoP: the same name in two regions is two PoPs.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct PopName {
     /// The region.
     pub region: String,
@@ -46,8 +47,9 @@ pub struct PopName {
 }
 
 /// How fit somebody is to serve; the greater is fitter.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "PopHealth")]
 pub enum Fitness {
     /// It does not serve.
     #[default]
@@ -84,7 +86,7 @@ pub struct NodeReport {
 }
 
 /// What is known of a PoP.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PopReport {
     /// The fittest of its nodes. A drain of the whole counts from when it sends the first traffic away.
     pub fitness: Fitness,
@@ -104,7 +106,7 @@ pub struct PopReport {
 }
 
 /// Load, each in thousandths of what can be borne; above 1000 is overload.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Pressure {
     /// Of all cores.
     pub cpu_permille: u32,
@@ -128,7 +130,7 @@ pub struct Limits {
 }
 
 /// Who gets a part of what a PoP sheds.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct Taker {
     /// The PoP.
     pub pop: PopName,

@@ -9,6 +9,7 @@
 use core::net::{Ipv4Addr, Ipv6Addr};
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -23,14 +24,14 @@ const LEAST: u64 = 100;
 const NOTHING_ABOVE_PERMILLE: u64 = 1_300;
 
 /// What DNS answers with.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Weights {
     /// By name; none while nothing is decided.
     pub pops: Vec<PopWeight>,
 }
 
 /// A PoP, as DNS sees it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PopWeight {
     /// Its name, with its region.
     pub name: PopName,
@@ -48,6 +49,7 @@ pub struct PopWeight {
     /// Latitude and longitude in degrees.
     pub location: Option<(f64, f64)>,
     /// Clients that it serves best.
+    #[schemars(with = "Vec<String>")]
     pub clients: Vec<Prefix>,
     /// Why the weight is what it is, for people.
     pub reason: String,

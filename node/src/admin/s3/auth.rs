@@ -9,8 +9,8 @@ use percent_encoding::{percent_decode_str, percent_encode};
 use super::error::{Result, S3Error};
 use crate::{
     admin::{
+        Api,
         guard::Permit,
-        routes::Room,
         signing::{SKEW_MS_MAX, demand_near, field, hex, hmac, is_same, unix_s},
         sigv4::{self, ALGORITHM, Claim, sha256},
     },
@@ -48,11 +48,11 @@ pub(super) fn is_for_s3(request: &Request) -> bool {
 
 /// A node without tokens checks no signature, and returns no signer.
 pub(super) fn authorise(
-    room: &Room,
+    api: &Api,
     head: &Parts,
     query: &BTreeMap<String, String>,
 ) -> Result<(Permit, Option<ChunkSigner>)> {
-    let now_ms = room.state.clock.now_ms();
+    let now_ms = api.state.clock.now_ms();
     let (claim, payload) = if query.contains_key("X-Amz-Credential") {
         (presigned(query, now_ms)?, UNSIGNED_PAYLOAD)
     } else {
@@ -62,8 +62,8 @@ pub(super) fn authorise(
         let missing = || S3Error::bad_request("InvalidRequest", format!("{CONTENT_SHA256} is missing"));
         (claim, field(&head.headers, CONTENT_SHA256).ok_or_else(missing)?)
     };
-    if room.guard.is_open(&head.headers) {
-        return Ok((room.guard.check(&head.headers, Scope::Upload)?, None));
+    if api.guard.is_open(&head.headers) {
+        return Ok((api.guard.check(&head.headers, Scope::Upload)?, None));
     }
     // Otherwise the holder of a presigned upload could turn it into a copy of any object.
     let is_unsigned =
@@ -83,7 +83,7 @@ pub(super) fn authorise(
         }
         is_signer
     };
-    let permit = room.guard.check_signed(&head.headers, Scope::Upload, &signed.id, is_signed_with)?;
+    let permit = api.guard.check_signed(&head.headers, Scope::Upload, &signed.id, is_signed_with)?;
     let context = format!("{}\n{}", claim.time, signed.scope.join("/"));
     Ok((permit, Some(ChunkSigner { key: key.take(), context, previous: claim.signature.to_owned() })))
 }

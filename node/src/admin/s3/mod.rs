@@ -28,7 +28,7 @@ use self::{
     payload::{Incoming, Payload},
     xml::Xml,
 };
-use super::{guard::Permit, routes::Room, signing};
+use super::{Api, guard::Permit, signing};
 use crate::bucket::{Bucket, Buckets};
 
 /// Query parameters that modify an operation. Any other selects one, so `PUT /b/k?acl` is never taken for an upload.
@@ -66,24 +66,24 @@ struct Call {
 }
 
 /// Answers S3 requests, and passes all others on.
-pub(super) async fn intercept(State(room): State<Room>, request: Request, next: Next) -> Response {
+pub(super) async fn intercept(State(api): State<Api>, request: Request, next: Next) -> Response {
     if !auth::is_for_s3(&request) {
         return next.run(request).await;
     }
     let (head, body) = request.into_parts();
     let mut incoming = Incoming::new(body, &head.headers);
-    let mut response = answer(&room, head, &mut incoming).await.into_response();
+    let mut response = answer(&api, head, &mut incoming).await.into_response();
     if !incoming.finish().await {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
 }
 
-async fn answer(room: &Room, mut head: http::request::Parts, incoming: &mut Incoming) -> Result<Response> {
+async fn answer(api: &Api, mut head: http::request::Parts, incoming: &mut Incoming) -> Result<Response> {
     let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(&head.uri)
         .map_err(|error| S3Error::invalid(error.body_text()))?;
     let query = BTreeMap::from_iter(pairs);
-    let (permit, signer) = auth::authorise(room, &head, &query)?;
+    let (permit, signer) = auth::authorise(api, &head, &query)?;
     // Presigners move fields into the query. Checksums stay there, since they are made before the body is known.
     for (name, value) in &query {
         let name = name.to_ascii_lowercase();
@@ -91,7 +91,7 @@ async fn answer(room: &Room, mut head: http::request::Parts, incoming: &mut Inco
             set_field(&mut head.headers, &name, value);
         }
     }
-    let buckets = room.state.buckets.clone();
+    let buckets = api.state.buckets.clone();
     let (name, key) = bucket_and_key(head.uri.path())?;
     let method = head.method.as_str();
     if name.is_empty() && method == "GET" {
@@ -104,7 +104,7 @@ async fn answer(room: &Room, mut head: http::request::Parts, incoming: &mut Inco
         return Err(S3Error::not_implemented(name));
     }
     let payload = Payload::new(incoming, &head.headers, signer)?;
-    let now_ms = room.state.clock.now_ms();
+    let now_ms = api.state.clock.now_ms();
     let call = Call { buckets, permit, bucket, name, key, query, headers: head.headers, now_ms };
     let operation = call.operation();
     let is_copy = call.headers.contains_key("x-amz-copy-source");

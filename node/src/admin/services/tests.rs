@@ -1,6 +1,6 @@
 //! Services over the API, with a mesh behind it that does what it is told.
 
-use std::{collections::BTreeSet, net::SocketAddr};
+use std::net::SocketAddr;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::{
-    admin::{Admin, AdminState, CommandError, Settings, StatusReport},
+    admin::{Admin, AdminState, Command, CommandError, Settings, StatusReport},
     clock::Clock,
     tokens::{Token, TokenSecret},
 };
@@ -266,15 +266,4 @@ async fn only_who_may_do_all_sets_services_and_reads_definitions() {
     let bearer = bearer("blog-token-000000");
     assert_eq!(node.send("GET", "/v1/services/shop", &[("authorization", &bearer)], "").await.0, 403);
     node.stop().await;
-}
-
-#[test]
-fn the_document_holds_the_fields_of_a_service() {
-    let document: Value = serde_json::from_str(crate::admin::routes::OPENAPI).unwrap();
-    let keys = |value: &Value| value.as_object().unwrap().keys().cloned().collect::<BTreeSet<_>>();
-    let properties = |name: &str| &document["components"]["schemas"][name]["properties"];
-    let service = ServiceView { definition: Some(String::new()), ..ServiceView::default() };
-    assert_eq!(keys(properties("Service")), keys(&json!(status(&service, true))));
-    let set = json!(ServiceSet { name: String::new(), id: String::new(), problem: None });
-    assert_eq!(keys(properties("ServiceSet")), keys(&set));
 }

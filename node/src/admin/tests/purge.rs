@@ -1,5 +1,7 @@
 //! Purges and receipts over the API.
 
+use std::collections::BTreeSet;
+
 use super::*;
 
 /// What the node behind the API says to a purge: it goes by its first tag.

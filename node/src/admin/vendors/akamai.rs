@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use axum::{
-    Extension, Json, Router,
+    Extension, Json,
     body::Body,
     extract::{Path, State},
     response::{IntoResponse, Response},
-    routing::post,
 };
 use http::{Request, StatusCode, header};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -17,59 +17,46 @@ use super::{
     edgegrid::{self, Nonces},
     received,
 };
-use crate::admin::{
-    ApiError, PurgeBody, purge,
-    routes::{Answer, Room},
-};
-
-#[cfg(test)]
-pub(super) const ROUTES: [(&str, &str); 2] =
-    [("post", "/ccu/v3/{action}/{kind}"), ("post", "/ccu/v3/{action}/{kind}/{network}")];
+use crate::admin::{Answer, Api, ApiError, PurgeBody, purge};
 
 const BODY_BYTES_MAX: usize = 50_000;
 
-#[derive(Deserialize)]
-struct Objects {
+#[derive(Deserialize, JsonSchema)]
+#[schemars(rename = "AkamaiPurge")]
+pub(in crate::admin) struct Objects {
     objects: Vec<String>,
     /// The host of objects that are paths.
     hostname: Option<String>,
 }
 
-pub(super) fn routes() -> Router<Room> {
-    Router::new()
-        .route("/ccu/v3/{action}/{kind}", post(purge_production))
-        .route("/ccu/v3/{action}/{kind}/{network}", post(purge_network))
-        .layer(Extension(Arc::new(Nonces::default())))
-}
-
-async fn purge_production(
-    State(room): State<Room>,
+pub(in crate::admin) async fn purge_production(
+    State(api): State<Api>,
     Extension(nonces): Extension<Arc<Nonces>>,
     Path((action, kind)): Path<(String, String)>,
     request: Request<Body>,
 ) -> Answer {
-    purge_objects(&room, &nonces, [&action, &kind, "production"], request).await
+    purge_objects(&api, &nonces, [&action, &kind, "production"], request).await
 }
 
-async fn purge_network(
-    State(room): State<Room>,
+pub(in crate::admin) async fn purge_network(
+    State(api): State<Api>,
     Extension(nonces): Extension<Arc<Nonces>>,
     Path((action, kind, network)): Path<(String, String, String)>,
     request: Request<Body>,
 ) -> Answer {
-    purge_objects(&room, &nonces, [&action, &kind, &network], request).await
+    purge_objects(&api, &nonces, [&action, &kind, &network], request).await
 }
 
-async fn purge_objects(room: &Room, nonces: &Nonces, path: [&str; 3], request: Request<Body>) -> Answer {
+async fn purge_objects(api: &Api, nonces: &Nonces, path: [&str; 3], request: Request<Body>) -> Answer {
     let (head, body) = received(request).await?;
-    let permit = edgegrid::permit(room, nonces, &head, &body)?;
+    let permit = edgegrid::permit(api, nonces, &head, &body)?;
     if body.len() > BODY_BYTES_MAX {
         let message = format!("the body has more than {BODY_BYTES_MAX} bytes: send several");
         return Err(ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "body", message));
     }
     let body = named(path, &body)?;
-    let services = Arc::clone(&room.state.services.borrow());
-    let receipt = room.purge(purge::request(&body, &services, &permit)?).await?;
+    let services = Arc::clone(&api.state.services.borrow());
+    let receipt = api.purge(purge::request(&body, &services, &permit)?).await?;
     let answer = json!({
         "httpStatus": 201,
         "detail": "Request accepted",
@@ -87,11 +74,7 @@ fn named([action, kind, network]: [&str; 3], body: &[u8]) -> Result<PurgeBody, A
         "invalidate" => true,
         "delete" => false,
         _ => {
-            return Err(ApiError::new(
-                StatusCode::NOT_FOUND,
-                "not-found",
-                "purge by `invalidate` or `delete`",
-            ));
+            return Err(ApiError::not_found("purge by `invalidate` or `delete`"));
         }
     };
     if network != "production" {

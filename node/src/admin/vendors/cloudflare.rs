@@ -3,62 +3,48 @@
 use std::sync::Arc;
 
 use axum::{
-    Json, Router,
+    Json,
     body::Body,
     extract::{Path, Query, State},
     response::{IntoResponse, Response},
-    routing::{get, post},
 };
 use http::{HeaderMap, Request, StatusCode};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{id_of, purge_of, service};
 use crate::{
-    admin::{
-        ApiError, PurgeBody, ServiceView, ServiceViews,
-        guard::Permit,
-        routes::{Answer, Room, body_of},
-    },
+    admin::{Answer, Api, ApiError, PurgeBody, ServiceView, ServiceViews, extract::body_of, guard::Permit},
     tokens::{Scope, bearer},
 };
 
-#[cfg(test)]
-pub(super) const ROUTES: [(&str, &str); 5] = [
-    ("get", "/client/v4/zones"),
-    ("post", "/client/v4/zones/{zone}/purge_cache"),
-    ("delete", "/client/v4/zones/{zone}/purge_cache"),
-    ("post", "/client/v4/zones/{zone}/invalidate_cache"),
-    ("get", "/client/v4/user/tokens/verify"),
-];
-
-pub(super) fn routes() -> Router<Room> {
-    Router::new()
-        .route("/client/v4/zones", get(zones))
-        // Older clients send DELETE, with the same body.
-        .route("/client/v4/zones/{zone}/purge_cache", post(purge).delete(purge))
-        .route("/client/v4/zones/{zone}/invalidate_cache", post(invalidate))
-        .route("/client/v4/user/tokens/verify", get(verify))
+pub(in crate::admin) async fn purge(
+    State(api): State<Api>,
+    Path(zone): Path<String>,
+    request: Request<Body>,
+) -> Answer {
+    purge_zone(&api, &zone, request, false).await
 }
 
-async fn purge(State(room): State<Room>, Path(zone): Path<String>, request: Request<Body>) -> Answer {
-    purge_zone(&room, &zone, request, false).await
+pub(in crate::admin) async fn invalidate(
+    State(api): State<Api>,
+    Path(zone): Path<String>,
+    request: Request<Body>,
+) -> Answer {
+    purge_zone(&api, &zone, request, true).await
 }
 
-async fn invalidate(State(room): State<Room>, Path(zone): Path<String>, request: Request<Body>) -> Answer {
-    purge_zone(&room, &zone, request, true).await
-}
-
-async fn purge_zone(room: &Room, zone: &str, request: Request<Body>, soft: bool) -> Answer {
-    let permit = permit(room, request.headers(), &[Scope::Purge])?;
-    let service = service(room, &permit, zone)?;
+async fn purge_zone(api: &Api, zone: &str, request: Request<Body>, soft: bool) -> Answer {
+    let permit = permit(api, request.headers(), &[Scope::Purge])?;
+    let service = service(api, &permit, zone)?;
     let body = PurgeBody { soft, ..named(&body_of(request).await?)? };
-    let receipt = purge_of(room, &permit, &service, body).await?;
+    let receipt = purge_of(api, &permit, &service, body).await?;
     Ok(result(json!({ "id": receipt.id })))
 }
 
-#[derive(Deserialize)]
-struct ZonesQuery {
+#[derive(Deserialize, JsonSchema)]
+pub(in crate::admin) struct ZonesQuery {
     name: Option<String>,
     #[serde(default = "first_page")]
     page: u64,
@@ -68,10 +54,14 @@ fn first_page() -> u64 {
     1
 }
 
-async fn zones(State(room): State<Room>, Query(query): Query<ZonesQuery>, headers: HeaderMap) -> Answer {
+pub(in crate::admin) async fn zones(
+    State(api): State<Api>,
+    Query(query): Query<ZonesQuery>,
+    headers: HeaderMap,
+) -> Answer {
     // Who may purge a zone has to find it first.
-    let permit = permit(&room, &headers, &[Scope::Purge, Scope::Read])?;
-    let services = Arc::clone(&room.state.services.borrow());
+    let permit = permit(&api, &headers, &[Scope::Purge, Scope::Read])?;
+    let services = Arc::clone(&api.state.services.borrow());
     let zones: Vec<Value> = match &query.name {
         Some(name) => zone_called(name, &services, &permit).into_iter().collect(),
         None => services.sorted().filter(|service| permit.covers(&service.name)).map(own_zone).collect(),
@@ -87,8 +77,8 @@ async fn zones(State(room): State<Room>, Query(query): Query<ZonesQuery>, header
     Ok(Json(answer).into_response())
 }
 
-async fn verify(State(room): State<Room>, headers: HeaderMap) -> Answer {
-    let permit = permit(&room, &headers, &[Scope::Purge, Scope::Read])?;
+pub(in crate::admin) async fn verify(State(api): State<Api>, headers: HeaderMap) -> Answer {
+    let permit = permit(&api, &headers, &[Scope::Purge, Scope::Read])?;
     let holder = permit.holder.unwrap_or_default();
     Ok(result(json!({ "id": id_of(&holder), "status": "active" })))
 }
@@ -115,9 +105,20 @@ fn zone(service: &ServiceView, name: &str) -> Value {
 }
 
 /// Who asks: by token, or as old clients do by an address, which is not looked at, and a key.
-fn permit(room: &Room, headers: &HeaderMap, scopes: &[Scope]) -> Result<Permit, ApiError> {
+fn permit(api: &Api, headers: &HeaderMap, scopes: &[Scope]) -> Result<Permit, ApiError> {
     let key = headers.get("x-auth-key").map(|key| key.as_bytes());
-    room.guard.check_presented(headers, scopes, bearer(headers).or(key))
+    api.guard.check_presented(headers, scopes, bearer(headers).or(key))
+}
+
+/// The body that [`named`] reads. It has no Rust type, because each mistake in it has its own error code.
+pub(in crate::admin) fn body_schema(_: &mut SchemaGenerator) -> Schema {
+    let list = |items: Value| json!({ "type": "array", "items": items });
+    let text = json!({ "type": "string" });
+    let variant = json!({ "type": "object", "properties": { "url": text }, "required": ["url"] });
+    let (files, texts) = (list(json!({ "oneOf": [text, variant] })), list(text));
+    json_schema!({ "type": "object", "properties": {
+        "files": files, "tags": texts, "hosts": texts, "prefixes": texts, "purge_everything": { "type": "boolean" },
+    } })
 }
 
 /// What the body of a purge names.

@@ -4,14 +4,14 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::{
-    Extension, Router,
+    Extension,
     body::Body,
     extract::{Path, Query, State},
     response::{IntoResponse, Response},
-    routing::get,
 };
 use futures_util::future::join_all;
 use http::{Request, StatusCode, header};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -20,18 +20,8 @@ use super::{
 };
 use crate::{
     access_log::timestamp,
-    admin::{
-        ApiError, Command, PurgeBody, PurgeReceipt, ServiceView, Wait, purge,
-        routes::{Answer, Room},
-    },
+    admin::{Answer, Api, ApiError, PurgeBody, PurgeReceipt, ServiceView, Wait, purge},
 };
-
-#[cfg(test)]
-pub(super) const ROUTES: [(&str, &str); 3] = [
-    ("get", "/2020-05-31/distribution/{distribution}/invalidation"),
-    ("post", "/2020-05-31/distribution/{distribution}/invalidation"),
-    ("get", "/2020-05-31/distribution/{distribution}/invalidation/{id}"),
-];
 
 const NAMESPACE: &str = "http://cloudfront.amazonaws.com/doc/2020-05-31/";
 /// Who asks for an invalidation looks again after 20 seconds: the last nodes have a moment before it is told.
@@ -117,36 +107,28 @@ struct Reason<'a> {
     message: &'a str,
 }
 
-pub(super) fn routes() -> Router<Room> {
-    Router::new()
-        .route("/2020-05-31/distribution/{distribution}/invalidation", get(list).post(create))
-        .route("/2020-05-31/distribution/{distribution}/invalidation/{id}", get(show))
-        .layer(Extension(Arc::new(Invalidations::default())))
-}
-
-async fn create(
-    State(room): State<Room>,
+pub(in crate::admin) async fn create(
+    State(api): State<Api>,
     Extension(kept): Extension<Arc<Invalidations>>,
     Path(distribution): Path<String>,
     request: Request<Body>,
 ) -> Answer {
     let (head, body) = received(request).await?;
-    let permit = sigv4::permit(&room, &head, &body)?;
-    let service = service(&room, &permit, &distribution)?;
+    let permit = sigv4::permit(&api, &head, &body)?;
+    let service = service(&api, &permit, &distribution)?;
     let batch = Batch::read(&body)?;
     let is_again = |kept: &Invalidation| {
         kept.service == service.name && kept.batch.caller_reference == batch.caller_reference
     };
     let invalidation = match kept.find(is_again) {
-        Some(earlier) if earlier.batch == batch => with_status(&room, &kept, earlier).await?,
+        Some(earlier) if earlier.batch == batch => with_status(&api, &kept, earlier).await?,
         Some(_) => {
             let message = "this CallerReference came with other paths before";
             return Err(ApiError::new(StatusCode::CONFLICT, "exists", message));
         }
         None => {
-            let receipt = purge_of(&room, &permit, &service, batch.named(&service)?).await?;
-            let created =
-                receipt.committed_at.clone().unwrap_or_else(|| timestamp(room.state.clock.now_ms()));
+            let receipt = purge_of(&api, &permit, &service, batch.named(&service)?).await?;
+            let created = receipt.committed_at.clone().unwrap_or_else(|| timestamp(api.state.clock.now_ms()));
             let id = receipt.id.as_deref().unwrap_or_default().replace('/', "~");
             let is_complete = is_complete(&receipt);
             let new = Invalidation { id, service: service.name, created, batch, is_complete };
@@ -158,15 +140,15 @@ async fn create(
     Ok((StatusCode::CREATED, [(header::LOCATION, location)], invalidation.shown()).into_response())
 }
 
-async fn show(
-    State(room): State<Room>,
+pub(in crate::admin) async fn show(
+    State(api): State<Api>,
     Extension(kept): Extension<Arc<Invalidations>>,
     Path((distribution, id)): Path<(String, String)>,
     request: Request<Body>,
 ) -> Answer {
     let (head, body) = received(request).await?;
-    let permit = sigv4::permit(&room, &head, &body)?;
-    let service = service(&room, &permit, &distribution)?;
+    let permit = sigv4::permit(&api, &head, &body)?;
+    let service = service(&api, &permit, &distribution)?;
     // Another node may have taken it: its receipt is known here, its paths are not.
     let known = kept.find(|kept| kept.id == id && kept.service == service.name);
     let invalidation = known.unwrap_or_else(|| Invalidation {
@@ -176,26 +158,26 @@ async fn show(
         batch: Batch::default(),
         is_complete: false,
     });
-    Ok(with_status(&room, &kept, invalidation).await?.shown().into_response())
+    Ok(with_status(&api, &kept, invalidation).await?.shown().into_response())
 }
 
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
-struct ListQuery {
+pub(in crate::admin) struct ListQuery {
     marker: String,
     max_items: String,
 }
 
-async fn list(
-    State(room): State<Room>,
+pub(in crate::admin) async fn list(
+    State(api): State<Api>,
     Extension(kept): Extension<Arc<Invalidations>>,
     Path(distribution): Path<String>,
     Query(ListQuery { marker, max_items }): Query<ListQuery>,
     request: Request<Body>,
 ) -> Answer {
     let (head, body) = received(request).await?;
-    let permit = sigv4::permit(&room, &head, &body)?;
-    let service = service(&room, &permit, &distribution)?;
+    let permit = sigv4::permit(&api, &head, &body)?;
+    let service = service(&api, &permit, &distribution)?;
     let max = max_items.parse().unwrap_or(LIST_MAX).clamp(1, LIST_MAX);
     let mut after = kept.of(&service.name);
     if let Some(at) = after.iter().position(|invalidation| invalidation.id == marker) {
@@ -205,7 +187,7 @@ async fn list(
     after.truncate(max);
     let known = join_all(after.into_iter().map(async |invalidation| {
         let other = invalidation.clone();
-        with_status(&room, &kept, invalidation).await.unwrap_or(other)
+        with_status(&api, &kept, invalidation).await.unwrap_or(other)
     }));
     let items: Vec<Summary> = known.await.into_iter().map(Invalidation::summary).collect();
     let list = List {
@@ -222,7 +204,7 @@ async fn list(
 
 /// With what its receipt says now.
 async fn with_status(
-    room: &Room,
+    api: &Api,
     kept: &Invalidations,
     invalidation: Invalidation,
 ) -> Result<Invalidation, ApiError> {
@@ -231,11 +213,10 @@ async fn with_status(
     }
     let unknown = || {
         let message = format!("no invalidation {:?} is known here", invalidation.id);
-        ApiError::new(StatusCode::NOT_FOUND, "not-found", message)
+        ApiError::not_found(message)
     };
     let id = purge::id(&invalidation.id.replace('~', "/")).map_err(|_| unknown())?;
-    let (wait, timeout) = (Wait::Applied, STATUS_TIMEOUT);
-    let receipt = room.ask(timeout, |reply| Command::Receipt { id, wait, timeout, reply }).await?;
+    let receipt = api.receipt(id, Wait::Applied, STATUS_TIMEOUT).await?;
     let receipt = match receipt {
         Some(receipt) => receipt,
         None if invalidation.created.is_empty() => return Err(unknown()),
@@ -247,7 +228,7 @@ async fn with_status(
         kept.complete(&invalidation.id);
     }
     let created = match invalidation.created.is_empty() {
-        true => receipt.committed_at.unwrap_or_else(|| timestamp(room.state.clock.now_ms())),
+        true => receipt.committed_at.unwrap_or_else(|| timestamp(api.state.clock.now_ms())),
         false => invalidation.created,
     };
     Ok(Invalidation { is_complete, created, ..invalidation })

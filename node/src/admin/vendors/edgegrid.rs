@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::signing::{SKEW_MS_MAX, demand_near, field, hmac, is_same, unsigned};
 use crate::{
-    admin::{ApiError, guard::Permit, routes::Room},
+    admin::{Api, ApiError, guard::Permit},
     tokens::Scope,
 };
 
@@ -22,7 +22,7 @@ const NONCES_MAX: usize = 65_536;
 
 /// The nonces of the last minutes: no signed request is taken twice. Each leaves when the time of its signature is far.
 #[derive(Default)]
-pub(super) struct Nonces(Mutex<Seen>);
+pub(in crate::admin) struct Nonces(Mutex<Seen>);
 
 #[derive(Default)]
 struct Seen {
@@ -42,14 +42,14 @@ struct Signed {
 }
 
 /// What the signer of a request may purge.
-pub(super) fn permit(room: &Room, nonces: &Nonces, head: &Parts, body: &[u8]) -> Result<Permit, ApiError> {
-    if room.guard.is_open(&head.headers) {
-        return room.guard.check(&head.headers, Scope::Purge);
+pub(super) fn permit(api: &Api, nonces: &Nonces, head: &Parts, body: &[u8]) -> Result<Permit, ApiError> {
+    if api.guard.is_open(&head.headers) {
+        return api.guard.check(&head.headers, Scope::Purge);
     }
-    let now_ms = room.state.clock.now_ms();
+    let now_ms = api.state.clock.now_ms();
     let signed = Signed::read(head, body, now_ms)?;
     let is_signed_with = |secret: &[u8]| signed.is_signed_with(secret);
-    let permit = room.guard.check_signed(&head.headers, Scope::Purge, &signed.id, is_signed_with)?;
+    let permit = api.guard.check_signed(&head.headers, Scope::Purge, &signed.id, is_signed_with)?;
     // Only now: nobody else fills the memory.
     if !nonces.is_new(&signed.id, &signed.nonce, now_ms) {
         return Err(unsigned("a request with this nonce was here before"));

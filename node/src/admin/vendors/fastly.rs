@@ -3,60 +3,39 @@
 use std::sync::Arc;
 
 use axum::{
-    Json, Router,
+    Json,
     body::Body,
     extract::{Path, Query, State},
     response::{IntoResponse, Response},
-    routing::{get, post},
 };
 use http::{HeaderMap, Request, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::{id_of, purge_of, service};
 use crate::{
     admin::{
-        ApiError, PurgeBody, PurgeReceipt,
+        Answer, Api, ApiError, PurgeBody, PurgeReceipt,
+        extract::{Empty, body_of},
         guard::Permit,
         purge,
-        routes::{Answer, Room, body_of},
     },
     tokens::{Scope, bearer},
 };
 
-#[cfg(test)]
-pub(super) const ROUTES: [(&str, &str); 7] = [
-    ("get", "/service"),
-    ("get", ACCOUNTS),
-    ("get", "/service/search"),
-    ("post", "/service/{service}/purge"),
-    ("post", "/service/{service}/purge/{*key}"),
-    ("post", "/service/{service}/purge_all"),
-    ("post", "/purge/{*url}"),
-];
-
 /// The command line does not start without this document, although it needs nothing in it when it has a token.
-const ACCOUNTS: &str = "/realms/fastly/.well-known/openid-configuration";
-
-pub(super) fn routes() -> Router<Room> {
-    Router::new()
-        .route(ACCOUNTS, get(async || Json(json!({}))))
-        .route("/service", get(list))
-        .route("/service/search", get(search))
-        .route("/service/{service}/purge", post(purge_keys))
-        // Keys and URLs have slashes of their own.
-        .route("/service/{service}/purge/{*key}", post(purge_key))
-        .route("/service/{service}/purge_all", post(purge_all))
-        .route("/purge/{*url}", post(purge_url))
+pub(in crate::admin) async fn accounts() -> Json<Empty> {
+    Json(Empty {})
 }
 
-async fn purge_key(
-    State(room): State<Room>,
+pub(in crate::admin) async fn purge_key(
+    State(api): State<Api>,
     Path((id, key)): Path<(String, String)>,
     headers: HeaderMap,
 ) -> Answer {
-    let receipt = purge_tags(&room, &headers, &id, vec![key]).await?;
+    let receipt = purge_tags(&api, &headers, &id, vec![key]).await?;
     Ok(Json(json!({ "status": "ok", "id": receipt.id })).into_response())
 }
 
@@ -65,10 +44,14 @@ struct Keys {
     surrogate_keys: Vec<String>,
 }
 
-async fn purge_keys(State(room): State<Room>, Path(id): Path<String>, request: Request<Body>) -> Answer {
+pub(in crate::admin) async fn purge_keys(
+    State(api): State<Api>,
+    Path(id): Path<String>,
+    request: Request<Body>,
+) -> Answer {
     let headers = request.headers().clone();
     // Before the body is read.
-    permit(&room, &headers, &[Scope::Purge])?;
+    permit(&api, &headers, &[Scope::Purge])?;
     let body = body_of(request).await?;
     let Keys { mut surrogate_keys } = match &body[..] {
         [] => Keys::default(),
@@ -80,22 +63,26 @@ async fn purge_keys(State(room): State<Room>, Path(id): Path<String>, request: R
         let field = field.to_str().map_err(|_| wrong("Surrogate-Key is no text"))?;
         surrogate_keys.extend(field.split_ascii_whitespace().map(str::to_owned));
     }
-    let receipt = purge_tags(&room, &headers, &id, surrogate_keys.clone()).await?;
+    let receipt = purge_tags(&api, &headers, &id, surrogate_keys.clone()).await?;
     // Clients look for each key that they asked for.
     let ids: Map<String, Value> = surrogate_keys.into_iter().map(|key| (key, json!(receipt.id))).collect();
     Ok(Json(ids).into_response())
 }
 
-async fn purge_all(State(room): State<Room>, Path(id): Path<String>, headers: HeaderMap) -> Answer {
+pub(in crate::admin) async fn purge_all(
+    State(api): State<Api>,
+    Path(id): Path<String>,
+    headers: HeaderMap,
+) -> Answer {
     // It knows no soft mode; a field that asks for it is ignored.
     let body = PurgeBody { all: true, ..PurgeBody::default() };
-    purge_service(&room, &headers, &id, body).await?;
+    purge_service(&api, &headers, &id, body).await?;
     Ok(Json(json!({ "status": "ok" })).into_response())
 }
 
 /// The URL stands in the path as it is, with a scheme or without, and with its query.
-async fn purge_url(State(room): State<Room>, uri: Uri, headers: HeaderMap) -> Answer {
-    let permit = permit(&room, &headers, &[Scope::Purge])?;
+pub(in crate::admin) async fn purge_url(State(api): State<Api>, uri: Uri, headers: HeaderMap) -> Answer {
+    let permit = permit(&api, &headers, &[Scope::Purge])?;
     let target = uri.path_and_query().map_or("", |target| target.as_str());
     let written = target.strip_prefix("/purge/").unwrap_or(target);
     // Some clients encode the URL as one segment of the path.
@@ -104,15 +91,15 @@ async fn purge_url(State(room): State<Room>, uri: Uri, headers: HeaderMap) -> An
         false => percent_decode_str(written).decode_utf8_lossy(),
     };
     let body = PurgeBody { urls: vec![url.into_owned()], soft: is_soft(&headers), ..PurgeBody::default() };
-    let services = Arc::clone(&room.state.services.borrow());
-    let receipt = room.purge(purge::request(&body, &services, &permit)?).await?;
+    let services = Arc::clone(&api.state.services.borrow());
+    let receipt = api.purge(purge::request(&body, &services, &permit)?).await?;
     Ok(Json(json!({ "status": "ok", "id": receipt.id })).into_response())
 }
 
 /// All on one page: without a `Link` field, clients ask for no other.
-async fn list(State(room): State<Room>, headers: HeaderMap) -> Answer {
-    let permit = permit(&room, &headers, &[Scope::Purge, Scope::Read])?;
-    let services = Arc::clone(&room.state.services.borrow());
+pub(in crate::admin) async fn list(State(api): State<Api>, headers: HeaderMap) -> Answer {
+    let permit = permit(&api, &headers, &[Scope::Purge, Scope::Read])?;
+    let services = Arc::clone(&api.state.services.borrow());
     let all = permit.covered(&services).into_iter().map(|service| described(&service.name, &service.name));
     Ok(Json(all.collect::<Vec<_>>()).into_response())
 }
@@ -121,44 +108,44 @@ fn described(service: &str, name: &str) -> serde_json::Value {
     json!({ "id": id_of(service), "name": name, "type": "vcl", "comment": "", "customer_id": "", "versions": [] })
 }
 
-#[derive(Deserialize)]
-struct Search {
+#[derive(Deserialize, JsonSchema)]
+pub(in crate::admin) struct Search {
     name: String,
 }
 
-async fn search(
-    State(room): State<Room>,
+pub(in crate::admin) async fn search(
+    State(api): State<Api>,
     Query(Search { name }): Query<Search>,
     headers: HeaderMap,
 ) -> Answer {
-    let permit = permit(&room, &headers, &[Scope::Purge, Scope::Read])?;
-    let service = service(&room, &permit, &name)?;
+    let permit = permit(&api, &headers, &[Scope::Purge, Scope::Read])?;
+    let service = service(&api, &permit, &name)?;
     Ok(Json(described(&service.name, &name)).into_response())
 }
 
 async fn purge_tags(
-    room: &Room,
+    api: &Api,
     headers: &HeaderMap,
     id: &str,
     tags: Vec<String>,
 ) -> Result<PurgeReceipt, ApiError> {
-    purge_service(room, headers, id, PurgeBody { tags, soft: is_soft(headers), ..PurgeBody::default() }).await
+    purge_service(api, headers, id, PurgeBody { tags, soft: is_soft(headers), ..PurgeBody::default() }).await
 }
 
 async fn purge_service(
-    room: &Room,
+    api: &Api,
     headers: &HeaderMap,
     id: &str,
     body: PurgeBody,
 ) -> Result<PurgeReceipt, ApiError> {
-    let permit = permit(room, headers, &[Scope::Purge])?;
-    let service = service(room, &permit, id)?;
-    purge_of(room, &permit, &service, body).await
+    let permit = permit(api, headers, &[Scope::Purge])?;
+    let service = service(api, &permit, id)?;
+    purge_of(api, &permit, &service, body).await
 }
 
-fn permit(room: &Room, headers: &HeaderMap, scopes: &[Scope]) -> Result<Permit, ApiError> {
+fn permit(api: &Api, headers: &HeaderMap, scopes: &[Scope]) -> Result<Permit, ApiError> {
     let key = headers.get("fastly-key").map(|key| key.as_bytes());
-    let permit = room.guard.check_presented(headers, scopes, key.or_else(|| bearer(headers)))?;
+    let permit = api.guard.check_presented(headers, scopes, key.or_else(|| bearer(headers)))?;
     match headers.get("fastly-purge-environment") {
         Some(other) if other != "production" => Err(wrong("there is no other environment than production")),
         _ => Ok(permit),

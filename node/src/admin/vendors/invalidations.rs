@@ -13,7 +13,7 @@ const KEPT_BYTES_MAX: usize = 4 << 20;
 
 /// The latest invalidations, the last one first.
 #[derive(Default)]
-pub(super) struct Invalidations(Mutex<VecDeque<Invalidation>>);
+pub(in crate::admin) struct Invalidations(Mutex<VecDeque<Invalidation>>);
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Invalidation {
@@ -27,16 +27,16 @@ pub(super) struct Invalidation {
 }
 
 impl Invalidations {
-    pub fn find(&self, is_meant: impl Fn(&Invalidation) -> bool) -> Option<Invalidation> {
+    pub(super) fn find(&self, is_meant: impl Fn(&Invalidation) -> bool) -> Option<Invalidation> {
         self.0.lock().iter().find(|kept| is_meant(kept)).cloned()
     }
 
     /// Those of a service.
-    pub fn of(&self, service: &str) -> Vec<Invalidation> {
+    pub(super) fn of(&self, service: &str) -> Vec<Invalidation> {
         self.0.lock().iter().filter(|kept| kept.service == service).cloned().collect()
     }
 
-    pub fn add(&self, invalidation: Invalidation) {
+    pub(super) fn add(&self, invalidation: Invalidation) {
         let mut kept = self.0.lock();
         // One that was asked for twice at once is one.
         kept.retain(|other| other.id != invalidation.id);
@@ -48,7 +48,7 @@ impl Invalidations {
         }
     }
 
-    pub fn complete(&self, id: &str) {
+    pub(super) fn complete(&self, id: &str) {
         if let Some(kept) = self.0.lock().iter_mut().find(|kept| kept.id == id) {
             kept.is_complete = true;
         }

@@ -10,29 +10,26 @@
 //! | `/2020-05-31/` | CloudFront | a signature, [`sigv4`] |
 //! | `/ccu/v3/` | Akamai | a signature, [`edgegrid`] |
 
-mod akamai;
-mod cloudflare;
-mod cloudfront;
+pub(super) mod akamai;
+pub(super) mod cloudflare;
+pub(super) mod cloudfront;
 mod edgegrid;
-mod fastly;
+pub(super) mod fastly;
 mod invalidations;
 
 use std::sync::Arc;
 
 use axum::{
-    Router,
+    Extension, Router,
     body::{Body, Bytes},
-    middleware::Next,
+    middleware::{self, Next},
     response::Response,
 };
 use http::{Request, StatusCode, header, request::Parts};
 
 use super::{
-    ApiError, PurgeBody, PurgeReceipt, ServiceView,
-    guard::Permit,
-    purge,
-    routes::{Room, body_of},
-    signing, sigv4,
+    Api, ApiError, PurgeBody, PurgeReceipt, ServiceView, extract::body_of, guard::Permit, purge, signing,
+    sigv4,
 };
 
 /// Tells an error as one vendor does.
@@ -47,18 +44,16 @@ const REFUSALS: [(&str, Refusal); 5] = [
     ("/ccu/v3/", akamai::refusal),
 ];
 
-/// Method and path of each route; the test of `openapi.json` reads this list.
-#[cfg(test)]
-pub(super) fn described() -> Vec<(&'static str, &'static str)> {
-    [&cloudflare::ROUTES[..], &fastly::ROUTES, &cloudfront::ROUTES, &akamai::ROUTES].concat()
-}
-
-pub(super) fn routes() -> Router<Room> {
-    cloudflare::routes().merge(fastly::routes()).merge(cloudfront::routes()).merge(akamai::routes())
+/// Adds the state of the vendors' handlers to a router, and the translation of their errors.
+pub(super) fn layers(router: Router<Api>) -> Router<Api> {
+    router
+        .layer(Extension(Arc::new(edgegrid::Nonces::default())))
+        .layer(Extension(Arc::new(invalidations::Invalidations::default())))
+        .layer(middleware::from_fn(translate_errors))
 }
 
 /// Tells errors as the clients of each vendor know them, also where there is no such call.
-pub(super) async fn in_their_words(request: Request<Body>, next: Next) -> Response {
+async fn translate_errors(request: Request<Body>, next: Next) -> Response {
     let path = request.uri().path();
     let refusal = REFUSALS.iter().find(|(start, _)| path.starts_with(start)).map(|(_, refusal)| refusal);
     let response = next.run(request).await;
@@ -90,8 +85,8 @@ pub(super) fn id_of(name: &str) -> String {
 }
 
 /// The service that an id stands for: that of its name, its name, one of its `purge_ids`, or a host.
-fn service(room: &Room, permit: &Permit, id: &str) -> Result<ServiceView, ApiError> {
-    let services = Arc::clone(&room.state.services.borrow());
+fn service(api: &Api, permit: &Permit, id: &str) -> Result<ServiceView, ApiError> {
+    let services = Arc::clone(&api.state.services.borrow());
     // Names have no dots as a rule: else each mistake would be a host of the service that answers for all hosts.
     let by_host = || services.for_host(id).filter(|_| id.contains('.'));
     match services.for_id(id).or_else(by_host) {
@@ -109,18 +104,18 @@ fn service(room: &Room, permit: &Permit, id: &str) -> Result<ServiceView, ApiErr
 
 /// Purges what `body` names of a service. URLs of another one are refused: nothing would be purged.
 async fn purge_of(
-    room: &Room,
+    api: &Api,
     permit: &Permit,
     service: &ServiceView,
     body: PurgeBody,
 ) -> Result<PurgeReceipt, ApiError> {
     let has_hosts = !(body.urls.is_empty() && body.hosts.is_empty() && body.prefixes.is_empty());
     let body = PurgeBody { service: (!has_hosts).then(|| service.name.clone()), ..body };
-    let services = Arc::clone(&room.state.services.borrow());
+    let services = Arc::clone(&api.state.services.borrow());
     let request = purge::request(&body, &services, permit)?;
     if request.service != service.name {
         let message = format!("this is of the service {:?}, not of {:?}", request.service, service.name);
         return Err(ApiError::new(StatusCode::BAD_REQUEST, "invalid", message));
     }
-    room.purge(request).await
+    api.purge(request).await
 }

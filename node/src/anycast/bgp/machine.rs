@@ -48,8 +48,9 @@ const WATCH_WAIT_MS: u64 = 10_000;
 const KEEPALIVES_PER_HOLD: u64 = 3;
 
 /// Where a session stands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(rename = "BgpState")]
 pub enum Phase {
     /// There is none; the next try is waited for.
     Idle,

@@ -43,7 +43,8 @@ pub use self::{
 };
 
 /// How the session with one router stands.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
+#[schemars(rename = "Router")]
 pub struct PeerState {
     /// The router.
     pub router: SocketAddr,
@@ -54,6 +55,7 @@ pub struct PeerState {
     /// Families that are told in it.
     pub families: Vec<Family>,
     /// The prefixes that the router has from this node: what was written to its connection, not what waits to be.
+    #[schemars(with = "Vec<String>")]
     pub told: Vec<Prefix>,
     /// The hold time agreed on, in milliseconds.
     pub hold_ms: u64,

@@ -61,40 +61,7 @@ impl RoutesReporter {
             drain_pop: status(&news, Whole::Pop),
             pops: std::iter::once(pop(&own, &view.pops.own)).chain(others).collect(),
             weights: Weights::clone(&self.weights.borrow()),
-            routers: serde_json::to_value(sessions).unwrap_or_default(),
+            routers: Some(sessions),
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use serde_json::{Value, json};
-
-    use crate::anycast::bgp;
-
-    #[test]
-    fn the_document_holds_the_fields_of_a_router() {
-        let document: Value = serde_json::from_str(crate::admin::OPENAPI).unwrap();
-        let schema = &document["components"]["schemas"]["Router"];
-        let router = json!(bgp::PeerState {
-            router: ([10, 0, 0, 1], 179).into(),
-            asn: 64500,
-            phase: bgp::Phase::OpenSent,
-            families: vec![bgp::Family::V4],
-            told: Vec::new(),
-            hold_ms: 9_000,
-            sessions: 1,
-            updates_ignored: 0,
-            fault: None,
-            bfd: Some(bgp::bfd::State::AdminDown),
-        });
-        let fields: BTreeSet<_> = router.as_object().unwrap().keys().collect();
-        assert_eq!(schema["properties"].as_object().unwrap().keys().collect::<BTreeSet<_>>(), fields);
-        let is_told = |values: &Value, value: &Value| values.as_array().unwrap().contains(value);
-        assert!(is_told(&schema["properties"]["phase"]["enum"], &router["phase"]));
-        assert!(is_told(&schema["properties"]["bfd"]["enum"], &router["bfd"]));
-        assert!(is_told(&schema["properties"]["families"]["items"]["enum"], &router["families"][0]));
     }
 }

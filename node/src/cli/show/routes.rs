@@ -24,7 +24,7 @@ pub(in crate::cli) fn routes(answer: &Value) -> String {
         for note in &report.notes {
             let _ = writeln!(text, "note    {note}");
         }
-        for router in report.routers.as_array().into_iter().flatten() {
+        for router in answer["routers"].as_array().into_iter().flatten() {
             let word = |key: &str| router[key].as_str().unwrap_or("-").to_owned();
             let fault = router["fault"].as_str().map(|fault| format!(": {fault}")).unwrap_or_default();
             let told = router["told"].as_array().map_or(0, Vec::len);

@@ -136,27 +136,40 @@ impl History {
         let alerts: Vec<_> = alike.map(|(.., alert)| Alert { sent, ..alert.clone() }).collect();
         let status = if sent == Sent::Firing { "firing" } else { "resolved" };
         let text: Vec<_> = alerts.iter().map(|alert| format!("[{status}] {}", alert.summary)).collect();
-        let told =
-            alerts.iter().map(|alert| alert.to_json(alert.ended_ms.filter(|_| sent == Sent::Resolved)));
-        let body = json!({ "status": status, "text": text.join("\n"), "alerts": told.collect::<Value>() });
+        let told = alerts.iter().map(|alert| alert.report(alert.ended_ms.filter(|_| sent == Sent::Resolved)));
+        let body = json!({ "status": status, "text": text.join("\n"), "alerts": told.collect::<Vec<_>>() });
         Some((body, Self(alerts)))
     }
 }
 
 impl Alert {
     /// The members are named as in the webhooks of Alertmanager, and `id` is added.
-    pub fn to_json(&self, ended_ms: Option<u64>) -> Value {
+    pub fn report(&self, ended_ms: Option<u64>) -> AlertReport {
         let fingerprint = format!("{:016x}", hash(&self.labels));
-        json!({
-            "id": format!("{fingerprint}-{}", self.started_ms),
-            "fingerprint": fingerprint,
-            "status": if ended_ms.is_some() { "resolved" } else { "firing" },
-            "labels": self.labels,
-            "annotations": { "summary": self.summary },
-            "startsAt": timestamp(self.started_ms),
-            "endsAt": ended_ms.map(timestamp),
-        })
+        AlertReport {
+            id: format!("{fingerprint}-{}", self.started_ms),
+            fingerprint,
+            status: if ended_ms.is_some() { "resolved" } else { "firing" },
+            labels: self.labels.clone(),
+            annotations: [("summary".to_owned(), self.summary.clone())].into(),
+            starts_at: timestamp(self.started_ms),
+            ends_at: ended_ms.map(timestamp),
+        }
     }
+}
+
+/// An alert in the format of Alertmanager's webhooks.
+#[derive(Serialize, schemars::JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct AlertReport {
+    id: String,
+    fingerprint: String,
+    #[schemars(extend("enum" = ["firing", "resolved"]))]
+    status: &'static str,
+    labels: Labels,
+    annotations: Labels,
+    starts_at: String,
+    ends_at: Option<String>,
 }
 
 fn hash(value: &impl Serialize) -> u64 {

@@ -27,6 +27,7 @@ use tokio::sync::{Notify, watch};
 use self::evaluator::Evaluator;
 pub(super) use self::history::History;
 pub use self::{
+    history::AlertReport,
     observation::{Observation, Observe, OriginId, OriginState, Traffic},
     rules::Thresholds,
 };
@@ -116,8 +117,8 @@ impl Alerts {
         self.update(|history| history.merge(other));
     }
 
-    pub fn list(&self) -> Vec<serde_json::Value> {
-        self.history.lock().alerts().iter().rev().map(|alert| alert.to_json(alert.ended_ms)).collect()
+    pub fn list(&self) -> Vec<AlertReport> {
+        self.history.lock().alerts().iter().rev().map(|alert| alert.report(alert.ended_ms)).collect()
     }
 
     pub fn expose(&self, out: &mut Exposition<'_>) {
