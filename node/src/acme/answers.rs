@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use serde::{Deserialize, Serialize};
 
 use super::Acme;
-use crate::edge::door::{
+use crate::edge::types::{
     CHALLENGES, ClientBody, ClientRequest, ClientResponse, FieldSink, Handler, PlainGet,
 };
 
@@ -92,10 +92,10 @@ impl<H: Handler> Handler for Answering<H> {
         }
     }
 
-    fn at_hand(&self, request: &PlainGet<'_>, fields: &mut impl FieldSink) -> Option<ClientBody> {
+    fn fast_path(&self, request: &PlainGet<'_>, fields: &mut impl FieldSink) -> Option<ClientBody> {
         match self.acme.is_some() && request.target.starts_with(CHALLENGES) {
             true => None,
-            false => self.inner.at_hand(request, fields),
+            false => self.inner.fast_path(request, fields),
         }
     }
 }

@@ -129,7 +129,7 @@ pub fn register_mesh(metrics: &mut Metrics, edge: &Edge, mesh: &Mesh, trust: Tru
     metrics.register(move |out| {
         let view = Arc::clone(&gossip.view().borrow());
         let counters = edge.counters();
-        mesh::ways(out, &counters.upward, &counters.peers);
+        mesh::ways(out, &counters.upstream, &counters.peers);
         mesh::gossip(out, &gossip.stats(), &view);
         mesh::link(out, &link.stats(), &link.totals(), &view);
     });

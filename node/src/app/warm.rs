@@ -11,7 +11,7 @@ use crate::{
     admin::{CommandError, TargetUrl, WARM_PEER, WarmResult},
     edge::{
         Edge,
-        door::{ClientHead, ClientRequest, Handler, Scheme, Wishes},
+        types::{ClientHead, ClientRequest, ConnectionOptions, Handler, Scheme},
     },
 };
 
@@ -58,7 +58,7 @@ async fn fetch(edge: &Edge, url: &TargetUrl, headers: HeaderMap) -> (WarmResult,
         body_bytes: Some(0),
         peer: WARM_PEER,
         interim,
-        wishes: Wishes::default(),
+        options: ConnectionOptions::default(),
     };
     let body = Empty::<Bytes>::new().map_err(|never| match never {}).boxed_unsync();
     let mut response = edge.handle(ClientRequest { head, body }).await;

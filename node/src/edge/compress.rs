@@ -27,10 +27,10 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use super::{
     Shared,
-    door::BodyError,
-    life::Life,
+    request::RequestContext,
     service::Service,
     stream::{FillingReader, Refill},
+    types::BodyError,
 };
 use crate::store::{BodyWriter, NewObject, Object, Variants};
 
@@ -41,30 +41,30 @@ pub const OFFERED: [Coding; 3] = [Coding::Zstd, Coding::Brotli, Coding::Gzip];
 type Stream = BoxStream<'static, Result<Bytes, BodyError>>;
 
 /// Whether the response to this request depends on `Accept-Encoding` because of us.
-pub fn offered(life: &Life, object: &Object) -> bool {
-    is_compressible(&life.service, object.head.status, &object.head.headers, object.body.total())
+pub fn offered(ctx: &RequestContext, object: &Object) -> bool {
+    is_compressible(&ctx.service, object.head.status, &object.head.headers, object.body.total())
 }
 
 /// The encoded sibling of an object whose coding is [`offered`] that suits the client, made if there is none yet.
-pub async fn choose(life: &Life, object: &Arc<Object>) -> Option<Arc<Object>> {
-    let coding = suited(life);
+pub async fn choose(ctx: &RequestContext, object: &Arc<Object>) -> Option<Arc<Object>> {
+    let coding = suited(ctx);
     if coding == Coding::Identity {
         return None;
     }
-    if let Some(sibling) = find(&life.shared, &life.key, object, coding) {
+    if let Some(sibling) = find(&ctx.shared, &ctx.key, object, coding) {
         return Some(sibling);
     }
     // A body that nobody reads is not encoded.
-    if life.request.method == Method::HEAD {
+    if ctx.request.method == Method::HEAD {
         return None;
     }
-    Some(make(life, object, coding).await)
+    Some(make(ctx, object, coding).await)
 }
 
 /// Makes the fields of a 304 those of the sibling that the client holds, where codings are [`offered`]: its tag
 /// is weak.
-pub fn validated(life: &Life, headers: &mut HeaderMap) {
-    match suited(life) {
+pub fn validated(ctx: &RequestContext, headers: &mut HeaderMap) {
+    match suited(ctx) {
         Coding::Identity => encoding::add_vary_accept_encoding(headers),
         coding => {
             *headers = encoding::encoded_headers(headers, coding);
@@ -74,11 +74,11 @@ pub fn validated(life: &Life, headers: &mut HeaderMap) {
 }
 
 /// The coding that suits this client. A range is cut from identity bytes only.
-fn suited(life: &Life) -> Coding {
-    if life.request.headers.contains_key(header::RANGE) {
+fn suited(ctx: &RequestContext) -> Coding {
+    if ctx.request.headers.contains_key(header::RANGE) {
         return Coding::Identity;
     }
-    wanted(&life.request.headers)
+    wanted(&ctx.request.headers)
 }
 
 fn wanted(request_headers: &HeaderMap) -> Coding {
@@ -86,19 +86,19 @@ fn wanted(request_headers: &HeaderMap) -> Coding {
 }
 
 /// The coding for a response that goes past the cache, if any.
-pub fn for_passage(
-    life: &Life,
+pub fn for_pass(
+    ctx: &RequestContext,
     status: StatusCode,
     headers: &HeaderMap,
     bytes: Option<u64>,
 ) -> Option<Coding> {
-    if life.request.method == Method::HEAD
+    if ctx.request.method == Method::HEAD
         || status == StatusCode::PARTIAL_CONTENT
-        || !is_compressible(&life.service, status.as_u16(), headers, bytes)
+        || !is_compressible(&ctx.service, status.as_u16(), headers, bytes)
     {
         return None;
     }
-    Some(wanted(&life.request.headers)).filter(|coding| *coding != Coding::Identity)
+    Some(wanted(&ctx.request.headers)).filter(|coding| *coding != Coding::Identity)
 }
 
 fn is_compressible(service: &Service, status: u16, headers: &impl Lines, bytes: Option<u64>) -> bool {
@@ -128,10 +128,10 @@ pub fn sibling<'v>(variants: &'v Variants, object: &Object, coding: Coding) -> O
     })
 }
 
-async fn make(life: &Life, object: &Arc<Object>, coding: Coding) -> Arc<Object> {
+async fn make(ctx: &RequestContext, object: &Arc<Object>, coding: Coding) -> Arc<Object> {
     let mut head = object.head.clone();
     head.headers = encoding::encoded_headers(&head.headers.to_map(), coding).into();
-    let (sibling, writer) = life.shared.store.begin(NewObject {
+    let (sibling, writer) = ctx.shared.store.begin(NewObject {
         key: object.key,
         key_text: object.key_text.clone(),
         service: Arc::clone(&object.service),
@@ -146,10 +146,9 @@ async fn make(life: &Life, object: &Arc<Object>, coding: Coding) -> Arc<Object> 
         fed_by: Hop::Owner,
         transient: false,
     });
-    life.shared.store.commit(&sibling).await;
-    let source =
-        FillingReader::new(Arc::clone(object), 0..u64::MAX, Some(Refill::of(life))).into_stream(None);
-    life.shared.spawn(fill(encode(source, coding), writer));
+    ctx.shared.store.commit(&sibling).await;
+    let source = FillingReader::new(Arc::clone(object), 0..u64::MAX, Some(Refill::of(ctx))).into_stream(None);
+    ctx.shared.spawn(fill(encode(source, coding), writer));
     sibling
 }
 

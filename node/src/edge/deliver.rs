@@ -20,17 +20,16 @@ use tokio::sync::oneshot;
 
 use super::{
     Shared,
-    answers::Answer,
-    compress,
-    door::{BodyError, ClientBody, ClientHead, ClientResponse},
-    errand, forward,
-    journal::{Entry, Whose},
-    life::Life,
+    cache_result::CacheResult,
+    compress, fill, forward,
     mesh::Mesh,
+    request::RequestContext,
+    request_log::{Labels, LogEntry},
     service::Service,
     stream::{FillingReader, Refill},
-    upward::{Asker, Reply, ReplyBody},
-    verdict::Verdict,
+    synthetic::Synthetic,
+    types::{BodyError, ClientBody, ClientHead, ClientResponse},
+    upstream::{Reply, ReplyBody, Requester},
 };
 use crate::store::Object;
 
@@ -47,42 +46,46 @@ pub struct Delivery {
     status: StatusCode,
     headers: HeaderMap,
     body: ClientBody,
-    verdict: Verdict,
+    result: CacheResult,
     ttl_s: Option<i64>,
 }
 
 impl Delivery {
     /// Puts the fields of this hop on, and opens the account.
-    pub fn respond(mut self, life: &Life, entry: Entry) -> ClientResponse {
-        let shared = &life.shared;
-        life.personalise(&mut self.headers);
-        forward::edit(&mut self.headers, &life.service.settings.response_headers);
-        sign(shared, &mut self.headers, &self.verdict, self.ttl_s, &life.request);
-        let account = entry.decided(self.status, &self.verdict, life.whose());
-        ClientResponse { status: self.status, headers: self.headers, body: self.body.with_account(account) }
+    pub fn respond(mut self, ctx: &RequestContext, entry: LogEntry) -> ClientResponse {
+        let shared = &ctx.shared;
+        ctx.personalise(&mut self.headers);
+        forward::edit(&mut self.headers, &ctx.service.settings.response_headers);
+        add_cache_status_and_via(shared, &mut self.headers, &self.result, self.ttl_s, &ctx.request);
+        let on_end = entry.decided(self.status, &self.result, ctx.labels());
+        ClientResponse { status: self.status, headers: self.headers, body: self.body.with_on_end(on_end) }
     }
 }
 
 /// A stored response, as this client asked for it.
-pub async fn object(life: &Life, object: &Arc<Object>, verdict: Verdict) -> Result<Delivery, Unreadable> {
-    let now = life.shared.clock.now_ms();
+pub async fn object(
+    ctx: &RequestContext,
+    object: &Arc<Object>,
+    result: CacheResult,
+) -> Result<Delivery, Unreadable> {
+    let now = ctx.shared.clock.now_ms();
     let mut delivery = Delivery {
         status: StatusCode::from_u16(object.head.status).unwrap_or(StatusCode::OK),
         headers: HeaderMap::new(),
         body: ClientBody::empty(),
         ttl_s: Some(object.head.ttl_ms(now).div_euclid(1_000)),
-        verdict,
+        result,
     };
-    let request = &life.request;
+    let request = &ctx.request;
     match precondition::evaluate(&request.method, &request.headers, &object.head) {
         Precondition::Proceed => {}
         Precondition::NotModified => {
             delivery.status = StatusCode::NOT_MODIFIED;
             delivery.headers = precondition::not_modified_headers(&object.head.headers.to_map());
-            if compress::offered(life, object) {
-                compress::validated(life, &mut delivery.headers);
+            if compress::offered(ctx, object) {
+                compress::validated(ctx, &mut delivery.headers);
             }
-            dress(object, &mut delivery.headers, now);
+            add_age(object, &mut delivery.headers, now);
             return Ok(delivery);
         }
         Precondition::Failed => {
@@ -92,38 +95,38 @@ pub async fn object(life: &Life, object: &Arc<Object>, verdict: Verdict) -> Resu
             return Ok(delivery);
         }
     }
-    let offered = compress::offered(life, object);
-    let chosen = if offered { compress::choose(life, object).await } else { None };
+    let offered = compress::offered(ctx, object);
+    let chosen = if offered { compress::choose(ctx, object).await } else { None };
     let object = chosen.as_ref().unwrap_or(object);
     delivery.headers = object.head.headers.to_map();
     if offered {
         encoding::add_vary_accept_encoding(&mut delivery.headers);
     }
-    debug(life, object, &mut delivery.headers);
-    dress(object, &mut delivery.headers, now);
+    debug(ctx, object, &mut delivery.headers);
+    add_age(object, &mut delivery.headers, now);
     let total = object.body.total();
-    let selected = select(life, object, total);
-    body(life, object, total, selected, &mut delivery).await?;
+    let selected = select(ctx, object, total);
+    body(ctx, object, total, selected, &mut delivery).await?;
     Ok(delivery)
 }
 
 /// Which part of the object this request gets (RFC 9110 section 14.2).
-pub fn select(life: &Life, object: &Object, total: Option<u64>) -> Selected {
-    let headers = &life.request.headers;
+pub fn select(ctx: &RequestContext, object: &Object, total: Option<u64>) -> Selected {
+    let headers = &ctx.request.headers;
     match total {
         Some(total)
             if object.head.status == 200
                 && object.coding == Coding::Identity
                 && precondition::if_range_holds(headers, &object.head) =>
         {
-            range::select(&life.request.method, headers, total)
+            range::select(&ctx.request.method, headers, total)
         }
         _ => Selected::Whole,
     }
 }
 
 async fn body(
-    life: &Life,
+    ctx: &RequestContext,
     object: &Arc<Object>,
     total: Option<u64>,
     selected: Selected,
@@ -136,7 +139,7 @@ async fn body(
             let content = ContentRange { range: part.clone(), total: Some(total) };
             headers.insert(header::CONTENT_RANGE, content.render());
             headers.insert(header::CONTENT_LENGTH, HeaderValue::from(part.end - part.start));
-            delivery.body = read(life, object, part).await?;
+            delivery.body = read(ctx, object, part).await?;
         }
         (Selected::Many(parts), Some(total)) => {
             delivery.status = StatusCode::PARTIAL_CONTENT;
@@ -144,7 +147,7 @@ async fn body(
             let multipart = Multipart::new(parts, total, of_parts, rand::random());
             headers.insert(header::CONTENT_TYPE, multipart.content_type());
             headers.insert(header::CONTENT_LENGTH, HeaderValue::from(multipart.content_length()));
-            delivery.body = read_parts(life, object, &multipart);
+            delivery.body = read_parts(ctx, object, &multipart);
         }
         (Selected::Unsatisfiable, Some(total)) => {
             delivery.status = StatusCode::RANGE_NOT_SATISFIABLE;
@@ -155,24 +158,24 @@ async fn body(
             headers.insert(header::CONTENT_RANGE, range::unsatisfied(total));
             headers.insert(header::CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
-        _ => whole(life, object, total, delivery).await?,
+        _ => whole(ctx, object, total, delivery).await?,
     }
     Ok(())
 }
 
-fn read_parts(life: &Life, object: &Arc<Object>, multipart: &Multipart) -> ClientBody {
+fn read_parts(ctx: &RequestContext, object: &Arc<Object>, multipart: &Multipart) -> ClientBody {
     let pieces: Vec<Stream> = multipart
         .pieces()
         .map(|piece| match piece {
             Piece::Frame(bytes) => stream::once(async move { Ok(bytes) }).boxed(),
-            Piece::Body(part) => filling(life, object, part).into_stream(None),
+            Piece::Body(part) => filling(ctx, object, part).into_stream(None),
         })
         .collect();
     ClientBody::stream(stream::iter(pieces).flatten().boxed(), Some(multipart.content_length()))
 }
 
 async fn whole(
-    life: &Life,
+    ctx: &RequestContext,
     object: &Arc<Object>,
     total: Option<u64>,
     delivery: &mut Delivery,
@@ -188,19 +191,23 @@ async fn whole(
             delivery.headers.remove(header::CONTENT_LENGTH);
         }
     }
-    if life.request.method == Method::HEAD {
+    if ctx.request.method == Method::HEAD {
         return Ok(());
     }
     delivery.body = match object.body.inline() {
         Some(bytes) => ClientBody::full(bytes),
-        None => read(life, object, 0..total.unwrap_or(u64::MAX)).await?,
+        None => read(ctx, object, 0..total.unwrap_or(u64::MAX)).await?,
     };
     Ok(())
 }
 
 /// A part of the body. Of a body that may have gaps the first bytes are had before the head is sent, so
 /// that a damaged object is still a miss.
-async fn read(life: &Life, object: &Arc<Object>, range: Range<u64>) -> Result<ClientBody, Unreadable> {
+async fn read(
+    ctx: &RequestContext,
+    object: &Arc<Object>,
+    range: Range<u64>,
+) -> Result<ClientBody, Unreadable> {
     let bytes = (range.end != u64::MAX).then(|| range.end - range.start);
     if let Some(inline) = object.body.inline() {
         let (start, end) = (usize::try_from(range.start), usize::try_from(range.end));
@@ -210,30 +217,35 @@ async fn read(life: &Life, object: &Arc<Object>, range: Range<u64>) -> Result<Cl
             return Ok(ClientBody::full(inline.slice(start..end)));
         }
     }
-    let mut reader = filling(life, object, range);
+    let mut reader = filling(ctx, object, range);
     if object.body.is_arriving() {
         return Ok(ClientBody::stream(reader.into_stream(None), bytes));
     }
     match reader.next().await {
         Ok(first) => Ok(ClientBody::stream(reader.into_stream(first), bytes)),
         Err(error) => {
-            tracing::debug!(%error, url = %object.url, request_id = life.asker.request_id, "a stored object cannot be read");
+            tracing::debug!(%error, url = %object.url, request_id = ctx.requester.request_id, "a stored object cannot be read");
             Err(Unreadable(Arc::clone(object)))
         }
     }
 }
 
-fn filling(life: &Life, object: &Arc<Object>, range: Range<u64>) -> FillingReader {
-    FillingReader::new(Arc::clone(object), range, Some(Refill::of(life)))
+fn filling(ctx: &RequestContext, object: &Arc<Object>, range: Range<u64>) -> FillingReader {
+    FillingReader::new(Arc::clone(object), range, Some(Refill::of(ctx)))
 }
 
 /// An answer that is for this client only.
-pub fn through(life: &Life, reply: Reply, mut verdict: Verdict, entry: Entry) -> ClientResponse {
-    let given = reply.shared().map(|_| reply.age_ms(life.shared.clock.now_ms()));
+pub fn uncacheable(
+    ctx: &RequestContext,
+    reply: Reply,
+    mut result: CacheResult,
+    entry: LogEntry,
+) -> ClientResponse {
+    let given = reply.shared().map(|_| reply.age_ms(ctx.shared.clock.now_ms()));
     let Reply { status, mut headers, mut body, source, upper, .. } = reply;
-    verdict.fwd_status = Some(status.as_u16());
-    verdict.origin = Some(source);
-    verdict.upper = upper;
+    result.fwd_status = Some(status.as_u16());
+    result.origin = Some(source);
+    result.upper = upper;
     if let Some(age_ms) = given {
         // A peer gives what it has stored, with all its fields and without an age.
         if status == StatusCode::NOT_MODIFIED {
@@ -243,37 +255,37 @@ pub fn through(life: &Life, reply: Reply, mut verdict: Verdict, entry: Entry) ->
         }
         headers.insert(header::AGE, HeaderValue::from(age_ms / 1_000));
     }
-    let mut bytes = errand::content_length(&headers);
+    let mut bytes = fill::content_length(&headers);
     fields::strip_hop_by_hop(&mut headers);
     fields::strip_for_client(&mut headers);
     if let Some(tunnel) = body.take_tunnel() {
-        forward::edit(&mut headers, &life.service.settings.response_headers);
-        sign(&life.shared, &mut headers, &verdict, None, &life.request);
-        let account = entry.decided(status, &verdict, life.whose());
-        return ClientResponse { status, headers, body: ClientBody::tunnel(tunnel).with_account(account) };
+        forward::edit(&mut headers, &ctx.service.settings.response_headers);
+        add_cache_status_and_via(&ctx.shared, &mut headers, &result, None, &ctx.request);
+        let on_end = entry.decided(status, &result, ctx.labels());
+        return ClientResponse { status, headers, body: ClientBody::tunnel(tunnel).with_on_end(on_end) };
     }
     // So is a call of gRPC answered that fails: its client wants the end with the head.
     let is_over = bytes.is_none() && body.is_over();
     let (mut stream, trailers) = body_stream(body);
-    if let Some(coding) = compress::for_passage(life, status, &headers, bytes) {
+    if let Some(coding) = compress::for_pass(ctx, status, &headers, bytes) {
         headers = encoding::encoded_headers(&headers, coding);
         stream = compress::encode(stream, coding);
         bytes = None;
     }
-    if life.request.method == Method::HEAD {
+    if ctx.request.method == Method::HEAD {
         bytes = None;
         stream = stream::empty().boxed();
     }
-    forward::edit(&mut headers, &life.service.settings.response_headers);
-    sign(&life.shared, &mut headers, &verdict, None, &life.request);
-    let bodiless = is_over || life.request.method == Method::HEAD || matches!(status.as_u16(), 204 | 304);
+    forward::edit(&mut headers, &ctx.service.settings.response_headers);
+    add_cache_status_and_via(&ctx.shared, &mut headers, &result, None, &ctx.request);
+    let bodiless = is_over || ctx.request.method == Method::HEAD || matches!(status.as_u16(), 204 | 304);
     let body = match bodiless {
         true => ClientBody::empty(),
-        false if life.request.wishes.trailers => ClientBody::stream(stream, bytes).with_trailers(trailers),
+        false if ctx.request.options.trailers => ClientBody::stream(stream, bytes).with_trailers(trailers),
         false => ClientBody::stream(stream, bytes),
     };
-    let account = entry.decided(status, &verdict, life.whose());
-    ClientResponse { status, headers, body: body.with_account(account) }
+    let on_end = entry.decided(status, &result, ctx.labels());
+    ClientResponse { status, headers, body: body.with_on_end(on_end) }
 }
 
 /// The body of an answer, as it goes on, and the fields that follow it.
@@ -301,35 +313,35 @@ pub fn body_stream(body: ReplyBody) -> (Stream, oneshot::Receiver<HeaderMap>) {
 pub fn answer(
     shared: &Shared,
     request: &ClientHead,
-    answer: Answer,
-    entry: Entry,
-    whose: Whose<'_>,
+    answer: Synthetic,
+    entry: LogEntry,
+    labels: Labels<'_>,
 ) -> ClientResponse {
-    let (status, mut headers, body, verdict) = answer.into_parts();
-    sign(shared, &mut headers, &verdict, None, request);
-    let account = entry.decided(status, &verdict, whose);
+    let (status, mut headers, body, result) = answer.into_parts();
+    add_cache_status_and_via(shared, &mut headers, &result, None, request);
+    let on_end = entry.decided(status, &result, labels);
     let body = if request.method == Method::HEAD { ClientBody::empty() } else { body };
-    ClientResponse { status, headers, body: body.with_account(account) }
+    ClientResponse { status, headers, body: body.with_on_end(on_end) }
 }
 
 /// What every use of a stored response carries (RFC 9111 section 5.1).
-fn dress(object: &Object, headers: &mut HeaderMap, now: u64) {
+fn add_age(object: &Object, headers: &mut HeaderMap, now: u64) {
     fields::strip_for_client(headers);
     headers.insert(header::AGE, HeaderValue::from(object.head.age_ms(now) / 1_000));
 }
 
 /// The marks of this hop (RFC 9211, RFC 9110 section 7.6.3).
-fn sign(
+fn add_cache_status_and_via(
     shared: &Shared,
     headers: &mut HeaderMap,
-    verdict: &Verdict,
+    result: &CacheResult,
     ttl_s: Option<i64>,
     request: &ClientHead,
 ) {
-    if let Some(upper) = verdict.upper.as_deref().and_then(|upper| HeaderValue::from_str(upper).ok()) {
+    if let Some(upper) = result.upper.as_deref().and_then(|upper| HeaderValue::from_str(upper).ok()) {
         headers.append(CACHE_STATUS, upper);
     }
-    verdict.hop(&shared.node, ttl_s).append_to(headers);
+    result.hop(&shared.node, ttl_s).append_to(headers);
     headers.append(header::VIA, shared.via.member(request.version));
 }
 
@@ -339,14 +351,19 @@ fn is_debugged(service: Option<&Service>, request: &ClientHead) -> bool {
 }
 
 /// Adds the ids of the request and of its trace to `Starling-Debug`, whatever the response is.
-pub fn debug_ids(service: Option<&Service>, request: &ClientHead, asker: &Asker, headers: &mut HeaderMap) {
+pub fn debug_ids(
+    service: Option<&Service>,
+    request: &ClientHead,
+    requester: &Requester,
+    headers: &mut HeaderMap,
+) {
     if !is_debugged(service, request) {
         return;
     }
     let parts = [
         headers.get(STARLING_DEBUG).and_then(|value| value.to_str().ok()).map(str::to_owned),
-        Some(format!("request_id={}", asker.request_id)),
-        asker.span.map(|span| format!("trace_id={}", span.trace_hex())),
+        Some(format!("request_id={}", requester.request_id)),
+        requester.span.map(|span| format!("trace_id={}", span.trace_hex())),
     ];
     if let Ok(value) = HeaderValue::from_str(&parts.into_iter().flatten().collect::<Vec<_>>().join("; ")) {
         headers.insert(STARLING_DEBUG, value);
@@ -354,34 +371,35 @@ pub fn debug_ids(service: Option<&Service>, request: &ClientHead, asker: &Asker,
 }
 
 /// What `Starling-Debug: 1` tells: where the object lives and how far purges are applied.
-fn debug(life: &Life, object: &Object, headers: &mut HeaderMap) {
-    if !is_debugged(Some(&life.service), &life.request) {
+fn debug(ctx: &RequestContext, object: &Object, headers: &mut HeaderMap) {
+    if !is_debugged(Some(&ctx.service), &ctx.request) {
         return;
     }
     let place = |versions: &starling_proto::purge::Versions| {
         let places: Vec<String> = versions.iter().map(|(region, at)| format!("{region}/{at}")).collect();
         places.join(" ")
     };
-    let node = &life.shared.node;
-    let (owner, shield, hop, ways) = match &life.shared.mesh {
+    let node = &ctx.shared.node;
+    let (owner, shield, hop, ways) = match &ctx.shared.mesh {
         Some(mesh) => {
             let view = mesh.view();
-            let plan = mesh.plan(&view, &life.service, life.key.key, Hop::Client);
-            let ways: Vec<String> = plan.ways.iter().map(|way| Mesh::describe(&view, *way)).collect();
-            let owner = view.ring.owner(&life.key.key).unwrap_or(view.me);
+            let plan = mesh.plan(&view, &ctx.service, ctx.key.key, Hop::Client);
+            let ways: Vec<String> =
+                plan.ways.iter().map(|candidate| Mesh::describe(&view, *candidate)).collect();
+            let owner = view.ring.owner(&ctx.key.key).unwrap_or(view.me);
             // Without a shield it is the owner who speaks to the origin.
-            let shield_region = life.service.settings.shield_region.as_ref();
-            let shield = mesh.shields().shield(shield_region, &life.key.key).unwrap_or(owner);
+            let shield_region = ctx.service.settings.shield_region.as_ref();
+            let shield = mesh.shields().shield(shield_region, &ctx.key.key).unwrap_or(owner);
             (view.name_of(&owner), view.name_of(&shield), plan.hop, ways.join(" "))
         }
         None => (node.clone(), node.clone(), Hop::Shield, "origin".to_owned()),
     };
     let text = format!(
         "key={}; stamp=\"{}\"; versions=\"{}\"; trust={}; owner=\"{owner}\"; shield=\"{shield}\"; hop={}; ways=\"{ways}\"",
-        life.key.key,
+        ctx.key.key,
         place(&object.stamp),
-        place(&life.shared.store.stamp()),
-        life.shared.trust_word(),
+        place(&ctx.shared.store.stamp()),
+        ctx.shared.trust_label(),
         match hop {
             Hop::Client => "client",
             Hop::Owner => "owner",

@@ -17,10 +17,10 @@ use tokio::sync::mpsc;
 
 use super::{
     Shared,
-    door::{ClientHead, Interim, RequestBody},
-    life::past_the_cache,
+    request::past_the_cache,
     service::Service,
     settings::HeaderEdit,
+    types::{ClientHead, Interim, RequestBody},
 };
 use crate::origin;
 
@@ -122,7 +122,7 @@ impl Forward {
                 headers.remove(header::CACHE_CONTROL);
                 headers.remove(header::PRAGMA);
             }
-        } else if request.wishes.trailers {
+        } else if request.options.trailers {
             headers.insert(header::TE, HeaderValue::from_static("trailers"));
         }
         edit(&mut headers, &service.settings.request_headers);
@@ -131,7 +131,7 @@ impl Forward {
             path_and_query: spelled(&request.path_and_query),
             host,
             headers,
-            upgrade: request.wishes.upgrade.clone(),
+            upgrade: request.options.upgrade.clone(),
             client: request.peer.ip(),
         }
     }

@@ -20,7 +20,7 @@ use starling_proto::{
 };
 use tokio::sync::watch;
 
-use super::{service::Service, upward::Peers, ways::WayTallies};
+use super::{service::Service, upstream::Peers, ways::WayTallies};
 
 /// Changed keys that are remembered.
 const CHANGED_KEYS_MAX: usize = 65_536;
@@ -183,8 +183,8 @@ impl Mesh {
     }
 
     /// A way, as `Starling-Debug` says it.
-    pub fn describe(view: &View, way: Way) -> String {
-        match way {
+    pub fn describe(view: &View, candidate: Way) -> String {
+        match candidate {
             Way::Owner(node) => view.name_of(&node),
             Way::Previous(node) => format!("previous:{}", view.name_of(&node)),
             Way::Shield(node) => format!("shield:{}", view.name_of(&node)),

@@ -2,20 +2,20 @@
 //!
 //! | file | what it holds |
 //! | --- | --- |
-//! | `door` | what passes to and from the front |
+//! | `types` | what passes to and from the front |
 //! | `settings`, `service` | what an operator may say, and which service a host belongs to |
-//! | `life` | the step table a request walks through |
-//! | `at_hand` | the short way of a hit |
-//! | `fills`, `errand` | one fill per object: who leads, who follows, and the errand upward |
-//! | `passage` | requests that go past the cache, and what unsafe methods invalidate |
+//! | `request` | the step table a request walks through |
+//! | `fast_path` | the short way of a hit |
+//! | `collapse`, `fill` | one fill per object: who leads, who follows, and the errand upward |
+//! | `pass` | requests that go past the cache, and what unsafe methods invalidate |
 //! | `forward` | the request as the origin sees it |
-//! | `upward`, `ways` | whom to ask next: the owner, the shield, those behind them, the origin; and how that went |
+//! | `upstream`, `ways` | whom to ask next: the owner, the shield, those behind them, the origin; and how that went |
 //! | `source` | the bucket or the origin at the end of that way |
 //! | `peer` | what other nodes ask of this one |
 //! | `mesh` | who is in the mesh, and what is asked for often |
 //! | `deliver`, `stream`, `compress` | a stored object as the client sees it: preconditions, ranges, codings |
 //! | `trust` | how far what is stored may be trusted, by service |
-//! | `verdict`, `journal`, `tally` | how it went: `Cache-Status`, the access log, counters of the node and of each service |
+//! | `cache_result`, `request_log`, `tally` | how it went: `Cache-Status`, the access log, counters of the node and of each service |
 //! | `recorder` | the request id, the record for the access log, spans |
 //! | `sampling`, `latency` | what the analytics take beside counters: sampled URLs, errors, latency buckets |
 //! | `purge` | the `PURGE` method |
@@ -24,34 +24,34 @@
 //! itself: the front does. Which node owns what is decided by `proto::ring`; peers are asked over the `link`.
 //! A hit, and every request of a node without a mesh, meets none of that.
 
-mod answers;
-mod at_hand;
+mod cache_result;
+mod collapse;
 mod compress;
 mod deliver;
-pub mod door;
-mod errand;
-mod fills;
+mod fast_path;
+mod fill;
 mod forward;
-mod journal;
 pub mod latency;
-mod life;
 mod mesh;
-mod passage;
+mod pass;
 mod peer;
 mod purge;
 mod recorder;
+mod request;
+mod request_log;
 mod routes;
 mod sampling;
 mod service;
 mod settings;
 mod source;
 mod stream;
+mod synthetic;
 mod tally;
 #[cfg(test)]
 mod tests;
 mod trust;
-mod upward;
-mod verdict;
+pub mod types;
+mod upstream;
 mod ways;
 
 use std::{
@@ -68,28 +68,28 @@ use starling_proto::{Key, NodeId, cache::status::HopStatus, wire};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+use self::{
+    collapse::InFlightFetches,
+    forward::Vias,
+    mesh::Mesh,
+    recorder::Recorder,
+    request_log::RequestLog,
+    types::{ClientBody, ClientHead, ClientRequest, ClientResponse, FieldSink, Handler, PlainGet},
+    ways::PeerTallies,
+};
 pub use self::{
-    door::Scheme,
-    journal::{Counters, LATENCY_BOUNDS_MS, OutcomeCount},
     mesh::{MeshParts, MeshSettings},
     peer::PeerReply,
     purge::{PurgeGuard, Purger},
+    request_log::{Counters, LATENCY_BOUNDS_MS, OutcomeCount},
     routes::{Matcher, Pattern, Redirect, Route},
     sampling::{Sample, Samples},
     service::{Service, Services, ServicesError},
     settings::{BypassRule, CompressionSettings, Freshness, HeaderEdit, ServiceSettings},
     tally::{Increase, OTHERS, Tally},
-    upward::{PeerAnswer, PeerBody, Peers, Taken},
+    types::Scheme,
+    upstream::{Accepted, PeerAnswer, PeerBody, Peers},
     ways::{PeerCounts, UpwardCounts, WayCount},
-};
-use self::{
-    door::{ClientBody, ClientHead, ClientRequest, ClientResponse, FieldSink, Handler, PlainGet},
-    fills::Fills,
-    forward::Vias,
-    journal::Journal,
-    mesh::Mesh,
-    recorder::Recorder,
-    ways::PeerTallies,
 };
 use crate::{
     access_log::AccessLog, bucket::Buckets, clock::Clock, link, store::Store, tracer::Tracer, trust::Trust,
@@ -141,8 +141,8 @@ struct Shared {
     store: Store,
     services: RwLock<Arc<Services>>,
     clock: Clock,
-    fills: Fills,
-    journal: Journal,
+    fills: InFlightFetches,
+    request_log: RequestLog,
     recorder: Arc<Recorder>,
     purge_guard: PurgeGuard,
     purger: Arc<dyn Purger>,
@@ -192,8 +192,8 @@ impl Edge {
             store: parts.store,
             services: RwLock::new(Arc::new(parts.services)),
             clock: parts.clock,
-            fills: Fills::default(),
-            journal: Journal::new(Arc::clone(&recorder)),
+            fills: InFlightFetches::default(),
+            request_log: RequestLog::new(Arc::clone(&recorder)),
             recorder,
             purge_guard: parts.purge_guard,
             purger: parts.purger,
@@ -211,18 +211,18 @@ impl Edge {
 
     /// What has been counted since the start.
     pub fn counters(&self) -> Counters {
-        let upward = self.0.mesh.as_ref().map(|mesh| mesh.tallies.counts()).unwrap_or_default();
-        self.0.journal.counters(upward, self.0.peers.counts())
+        let upstream = self.0.mesh.as_ref().map(|mesh| mesh.tallies.counts()).unwrap_or_default();
+        self.0.request_log.counters(upstream, self.0.peers.counts())
     }
 
     /// The URLs and errors that were sampled since the last call.
     pub fn take_samples(&self) -> Samples {
-        self.0.journal.sampler().take()
+        self.0.request_log.sampler().take()
     }
 
     /// The counters of requests that belong to no service.
     pub fn tally_without_service(&self) -> &Arc<Tally> {
-        self.0.journal.without_service()
+        self.0.request_log.without_service()
     }
 
     /// Fills that wait for a response head now.
@@ -287,10 +287,10 @@ impl Edge {
 
 impl Handler for Edge {
     fn handle(&self, request: ClientRequest) -> impl Future<Output = ClientResponse> + Send {
-        life::live(Arc::clone(&self.0), request)
+        request::handle(Arc::clone(&self.0), request)
     }
 
-    fn at_hand(&self, request: &PlainGet<'_>, fields: &mut impl FieldSink) -> Option<ClientBody> {
-        self.0.at_hand(request, fields)
+    fn fast_path(&self, request: &PlainGet<'_>, fields: &mut impl FieldSink) -> Option<ClientBody> {
+        self.0.fast_path(request, fields)
     }
 }

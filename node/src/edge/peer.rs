@@ -34,14 +34,14 @@ use starling_proto::{
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::{
-    Shared, deliver,
-    door::{BodyError, ClientHead, Scheme, Wishes},
-    errand, forward,
-    life::{End, Life, first_step},
+    Shared,
+    cache_result::{CacheResult, Outcome},
+    deliver, fill, forward,
     recorder::PeerRecord,
+    request::{End, RequestContext, first_step},
     stream::{FillingReader, Refill},
-    upward::{Asker, Reply, wire_fields},
-    verdict::{Outcome, Verdict},
+    types::{BodyError, ClientHead, ConnectionOptions, Scheme},
+    upstream::{Reply, Requester, wire_fields},
 };
 use crate::{link::Incoming, store::Object};
 
@@ -180,35 +180,35 @@ async fn reply(
         return Err(Refusal::Failed("loop".to_owned()));
     }
     let span = shared.recorder.tracer.follow(request_id, &request.headers);
-    let asker = Asker { hop, node: Some(from), versions: Some(Arc::new(versions)), request_id, span };
+    let requester = Requester { hop, node: Some(from), versions: Some(Arc::new(versions)), request_id, span };
     let mut step = first_step(&service, &request);
-    let mut life = Life::new(Arc::clone(shared), service, request, asker);
-    life.until = until;
-    record.begin(&shared.recorder, &life.request, &life.asker, life.whose());
+    let mut ctx = RequestContext::new(Arc::clone(shared), service, request, requester);
+    ctx.until = until;
+    record.begin(&shared.recorder, &ctx.request, &ctx.requester, ctx.labels());
     if stored_only {
-        let object = life.at_hand().await.ok_or(Refusal::NotStored)?;
-        record.decided(&life.hit(), life.whose());
-        let served = stored(&life, &object, life.hit(), (arrived_ms, false)).await;
+        let object = ctx.find_servable().await.ok_or(Refusal::NotStored)?;
+        record.decided(&ctx.hit(), ctx.labels());
+        let served = stored(&ctx, &object, ctx.hit(), (arrived_ms, false)).await;
         return served.map(|reply| (reply, true)).map_err(|_| Refusal::NotStored);
     }
     loop {
-        step = match life.walk(step, &mut None).await {
-            End::Object(object, verdict) => {
-                record.decided(&verdict, life.whose());
-                let is_hit = matches!(verdict.outcome, Outcome::Hit | Outcome::Stale);
-                match stored(&life, &object, verdict, (arrived_ms, true)).await {
+        step = match ctx.run(step, &mut None).await {
+            End::Object(object, result) => {
+                record.decided(&result, ctx.labels());
+                let is_hit = matches!(result.outcome, Outcome::Hit | Outcome::Stale);
+                match stored(&ctx, &object, result, (arrived_ms, true)).await {
                     Ok(reply) => return Ok((reply, is_hit)),
-                    Err(deliver::Unreadable(damaged)) => life.damaged(&damaged).await,
+                    Err(deliver::Unreadable(damaged)) => ctx.damaged(&damaged).await,
                 }
             }
-            End::Through(reply, verdict) => {
-                record.decided(&verdict, life.whose());
-                return Ok((through(&life, *reply, verdict), false));
+            End::Uncacheable(reply, result) => {
+                record.decided(&result, ctx.labels());
+                return Ok((uncacheable(&ctx, *reply, result), false));
             }
-            End::Answer(answer) => {
-                record.decided(&answer.verdict, life.whose());
+            End::Synthetic(answer) => {
+                record.decided(&answer.result, ctx.labels());
                 record.answered(answer.status.as_u16(), None);
-                return Err(Refusal::Failed(answer.verdict.detail.unwrap_or("unsaid").to_owned()));
+                return Err(Refusal::Failed(answer.result.detail.unwrap_or("unsaid").to_owned()));
             }
         }
     }
@@ -243,18 +243,18 @@ fn request_of(request: HttpRequest) -> Option<ClientHead> {
         peer: SocketAddr::new(client.ip().to_canonical(), client.port()),
         // Interim responses stay at the node that asked the origin: nobody listens.
         interim: mpsc::channel(1).0,
-        wishes: Wishes::default(),
+        options: ConnectionOptions::default(),
     })
 }
 
 /// A stored response, as this peer asked for it. `refills`: what is missing of it may be asked for.
 async fn stored(
-    life: &Life,
+    ctx: &RequestContext,
     object: &Arc<Object>,
-    verdict: Verdict,
+    result: CacheResult,
     (arrived_ms, refills): (u64, bool),
 ) -> Result<PeerReply, deliver::Unreadable> {
-    let request = &life.request;
+    let request = &ctx.request;
     let mut status = StatusCode::from_u16(object.head.status).unwrap_or(StatusCode::OK);
     let mut headers = object.head.headers.to_map();
     let part = match precondition::evaluate(&request.method, &request.headers, &object.head) {
@@ -268,36 +268,36 @@ async fn stored(
             headers = precondition::failed_headers(&headers);
             None
         }
-        Precondition::Proceed => select(life, object, &mut status, &mut headers),
+        Precondition::Proceed => select(ctx, object, &mut status, &mut headers),
     };
-    life.personalise(&mut headers);
+    ctx.personalise(&mut headers);
     let part = part.filter(|_| request.method != Method::HEAD && object.head.status != 204);
     let body = match part.clone() {
-        Some(part) => read(life, object, part, refills).await?,
+        Some(part) => read(ctx, object, part, refills).await?,
         None => stream::empty().boxed(),
     };
-    let now = life.shared.clock.now_ms();
+    let now = ctx.shared.clock.now_ms();
     let range = part.unwrap_or(0..0);
     let head = wire::Answer {
         status: status.as_u16(),
         headers: wire_fields(&headers),
         stored: Some(provenance(&object.head, &object.stamp, now, arrived_ms)),
         range: (range.start, range.end),
-        cache_status: cache_status(life, &verdict, Some(object.head.ttl_ms(now).div_euclid(1_000))),
-        source: verdict.origin.as_deref().unwrap_or(&life.shared.node).to_owned(),
+        cache_status: cache_status(ctx, &result, Some(object.head.ttl_ms(now).div_euclid(1_000))),
+        source: result.origin.as_deref().unwrap_or(&ctx.shared.node).to_owned(),
     };
     Ok(PeerReply { head, body })
 }
 
 /// Which part of the body goes out, and what the head says of it.
 fn select(
-    life: &Life,
+    ctx: &RequestContext,
     object: &Object,
     status: &mut StatusCode,
     headers: &mut HeaderMap,
 ) -> Option<Range<u64>> {
     let total = object.body.total();
-    match (deliver::select(life, object, total), total) {
+    match (deliver::select(ctx, object, total), total) {
         (Selected::One(part), Some(total)) => {
             *status = StatusCode::PARTIAL_CONTENT;
             let content = ContentRange { range: part.clone(), total: Some(total) };
@@ -314,7 +314,7 @@ fn select(
         // Of several ranges the asker cuts what it needs.
         (_, Some(total)) => {
             headers.insert(header::CONTENT_LENGTH, HeaderValue::from(total));
-            let until = life.until.filter(|until| errand::is_cut_at(&object.head, Some(total), *until));
+            let until = ctx.until.filter(|until| fill::is_cut_at(&object.head, Some(total), *until));
             Some(0..until.unwrap_or(total))
         }
         (_, None) => {
@@ -326,31 +326,31 @@ fn select(
 
 /// A part of the body. Of one that may have gaps the first bytes are had before the head is sent.
 async fn read(
-    life: &Life,
+    ctx: &RequestContext,
     object: &Arc<Object>,
     part: Range<u64>,
     refills: bool,
 ) -> Result<Stream, deliver::Unreadable> {
-    let mut reader = FillingReader::new(Arc::clone(object), part, refills.then(|| Refill::of(life)));
-    if refills && object.body.is_arriving_at(life.asker.hop) {
+    let mut reader = FillingReader::new(Arc::clone(object), part, refills.then(|| Refill::of(ctx)));
+    if refills && object.body.is_arriving_at(ctx.requester.hop) {
         return Ok(reader.into_stream(None));
     }
     match reader.next().await {
         Ok(first) => Ok(reader.into_stream(first)),
         Err(error) => {
-            tracing::debug!(%error, url = %object.url, request_id = life.asker.request_id, "a stored object cannot be read");
+            tracing::debug!(%error, url = %object.url, request_id = ctx.requester.request_id, "a stored object cannot be read");
             Err(deliver::Unreadable(Arc::clone(object)))
         }
     }
 }
 
 /// An answer that is for the peer's client only.
-fn through(life: &Life, reply: Reply, mut verdict: Verdict) -> PeerReply {
-    verdict.fwd_status = Some(reply.status.as_u16());
-    verdict.upper = reply.upper.clone();
+fn uncacheable(ctx: &RequestContext, reply: Reply, mut result: CacheResult) -> PeerReply {
+    result.fwd_status = Some(reply.status.as_u16());
+    result.upper = reply.upper.clone();
     let mut headers = reply.headers;
     fields::strip_hop_by_hop(&mut headers);
-    let is_bodiless = life.request.method == Method::HEAD || matches!(reply.status.as_u16(), 204 | 304);
+    let is_bodiless = ctx.request.method == Method::HEAD || matches!(reply.status.as_u16(), 204 | 304);
     let part = headers.get(header::CONTENT_RANGE).and_then(ContentRange::parse);
     let range = part.map_or((0, u64::MAX), |part| (part.range.start, part.range.end));
     let head = wire::Answer {
@@ -358,7 +358,7 @@ fn through(life: &Life, reply: Reply, mut verdict: Verdict) -> PeerReply {
         headers: wire_fields(&headers),
         stored: None,
         range,
-        cache_status: cache_status(life, &verdict, None),
+        cache_status: cache_status(ctx, &result, None),
         source: reply.source.to_string(),
     };
     let body = if is_bodiless { stream::empty().boxed() } else { deliver::body_stream(reply.body).0 };
@@ -381,10 +381,10 @@ fn provenance(
     }
 }
 
-fn cache_status(life: &Life, verdict: &Verdict, ttl_s: Option<i64>) -> String {
-    let member = verdict.hop(&life.shared.node, ttl_s).render();
+fn cache_status(ctx: &RequestContext, result: &CacheResult, ttl_s: Option<i64>) -> String {
+    let member = result.hop(&ctx.shared.node, ttl_s).render();
     let member = member.to_str().unwrap_or_default();
-    match &verdict.upper {
+    match &result.upper {
         Some(upper) => format!("{upper}, {member}"),
         None => member.to_owned(),
     }

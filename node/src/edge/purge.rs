@@ -9,7 +9,7 @@ use starling_proto::{
     purge::{EntryId, Purge},
 };
 
-use super::{Shared, answers::Answer, door::ClientHead, service::Service};
+use super::{Shared, service::Service, synthetic::Synthetic, types::ClientHead};
 
 /// Says whether the fields of a request carry a token that may purge a service.
 pub type PurgeGuard = Arc<dyn Fn(&HeaderMap, &str) -> bool + Send + Sync>;
@@ -21,11 +21,11 @@ pub trait Purger: Send + Sync + 'static {
 }
 
 /// Carries out what the request means, as [`purging`] has it, for who holds a token or comes from an address that may.
-pub async fn purge(shared: &Shared, service: &Service, request: &ClientHead) -> Answer {
+pub async fn purge(shared: &Shared, service: &Service, request: &ClientHead) -> Synthetic {
     let settings = &service.settings;
     if !may_purge_by_address(service, request) && !(shared.purge_guard)(&request.headers, &settings.name) {
         let text = "a purge needs `Authorization: Bearer TOKEN` with a token of scope `purge`, or an address of the service's `purge_from`";
-        let mut answer = Answer::new(StatusCode::UNAUTHORIZED, "purge-refused", text);
+        let mut answer = Synthetic::new(StatusCode::UNAUTHORIZED, "purge-refused", text);
         answer.headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"purge\""));
         return answer;
     }
@@ -42,16 +42,16 @@ pub async fn purge(shared: &Shared, service: &Service, request: &ClientHead) -> 
             let text = format!(
                 "nothing was purged: {why}. `POST /v1/purge` on the admin listener takes URLs, tags, hosts and prefixes"
             );
-            return Answer::new(StatusCode::BAD_REQUEST, "purge-not-understood", text);
+            return Synthetic::new(StatusCode::BAD_REQUEST, "purge-not-understood", text);
         }
     };
     let order = Purge { service: settings.name.clone(), selectors, mode };
     match shared.purger.purge(order).await {
-        Ok(id) => Answer::new(StatusCode::OK, "purged", format!("purged {id}")),
+        Ok(id) => Synthetic::new(StatusCode::OK, "purged", format!("purged {id}")),
         Err(error) => {
             tracing::error!(%error, "a purge was not committed");
             let text = format!("the purge is not known to be committed: {error}");
-            Answer::new(StatusCode::SERVICE_UNAVAILABLE, "purge-failed", text)
+            Synthetic::new(StatusCode::SERVICE_UNAVAILABLE, "purge-failed", text)
         }
     }
 }

@@ -9,11 +9,11 @@ use http::{HeaderName, HeaderValue, Version, header};
 use starling_proto::ring::Hop;
 
 use super::{
-    door::{ClientHead, PlainGet},
-    journal::Whose,
+    cache_result::{CacheResult, Outcome},
+    request_log::Labels,
     service::{Service, host_of},
-    upward::Asker,
-    verdict::{Outcome, Verdict},
+    types::{ClientHead, PlainGet},
+    upstream::Requester,
 };
 use crate::{
     access_log::{self, AccessLog, Record, Text},
@@ -35,18 +35,18 @@ pub struct Recorder {
 
 impl Recorder {
     /// Gives a client's request its id, and a span if it is sampled.
-    pub fn identify(&self, request: &ClientHead) -> Asker {
+    pub fn identify(&self, request: &ClientHead) -> Requester {
         let request_id = access_log::request_id();
-        Asker::client(request_id, self.tracer.sample(request_id, Some(&request.headers)))
+        Requester::client(request_id, self.tracer.sample(request_id, Some(&request.headers)))
     }
 
     /// Begins the record of a request; none if nobody wants it.
-    pub fn begin(&self, request: &ClientHead, asker: &Asker) -> Option<Box<Record>> {
-        if !self.is_logged(asker.node.is_some()) && asker.span.is_none() {
+    pub fn begin(&self, request: &ClientHead, requester: &Requester) -> Option<Box<Record>> {
+        if !self.is_logged(requester.node.is_some()) && requester.span.is_none() {
             return None;
         }
         let field = |name: HeaderName| request.headers.get(name).map(HeaderValue::as_bytes);
-        let mut record = begin(asker, request.version);
+        let mut record = begin(requester, request.version);
         (record.peer, record.scheme) = (Some(request.peer), request.scheme.as_str());
         record.method.set(Some(request.method.as_str().as_bytes()));
         record.host.set(Some(request.authority.as_bytes()));
@@ -64,11 +64,11 @@ impl Recorder {
 
     fn sample_plain(&self, request: &PlainGet<'_>) -> Option<Box<Record>> {
         let request_id = access_log::request_id();
-        let asker = Asker::client(request_id, self.tracer.sample(request_id, None));
-        if !self.log.is_on() && asker.span.is_none() {
+        let requester = Requester::client(request_id, self.tracer.sample(request_id, None));
+        if !self.log.is_on() && requester.span.is_none() {
             return None;
         }
-        let mut record = begin(&asker, request.version);
+        let mut record = begin(&requester, request.version);
         (record.peer, record.scheme) = (Some(request.peer), request.scheme.as_str());
         record.method.set(Some(b"GET"));
         record.host.set(Some(request.authority.as_bytes()));
@@ -97,16 +97,16 @@ impl Recorder {
     /// Asks the origin, with the request's id and trace. They are added last, so that they select no variant.
     pub async fn fetch_origin(
         &self,
-        asker: &Asker,
+        requester: &Requester,
         service: &Service,
         mut request: origin::Request,
     ) -> Result<origin::Response, FetchError> {
         let is_edited = |name: &str| service.settings.request_headers.iter().any(|edit| edit.name() == name);
         if !is_edited(STARLING_REQUEST_ID.as_str()) {
-            request.headers.insert(STARLING_REQUEST_ID, asker.request_id.into());
+            request.headers.insert(STARLING_REQUEST_ID, requester.request_id.into());
         }
-        let traced = asker.span.map(|parent| {
-            let context = parent.child(asker.request_id);
+        let traced = requester.span.map(|parent| {
+            let context = parent.child(requester.request_id);
             if !is_edited("traceparent") {
                 context.inject(&mut request.headers);
             }
@@ -114,7 +114,7 @@ impl Recorder {
         });
         let fetched = service.pool.fetch(request).await;
         if let Err(error) = &fetched {
-            tracing::debug!(%error, request_id = asker.request_id, "the origin did not answer");
+            tracing::debug!(%error, request_id = requester.request_id, "the origin did not answer");
         }
         if let Some(traced) = traced {
             let (span, sent) = *traced;
@@ -124,10 +124,10 @@ impl Recorder {
     }
 }
 
-fn begin(asker: &Asker, version: Version) -> Box<Record> {
+fn begin(requester: &Requester, version: Version) -> Box<Record> {
     let mut record = Record::reused();
-    (record.time, record.request_id, record.span) = (unix_now(), asker.request_id, asker.span);
-    record.hop = asker.node.map(|_| if asker.hop == Hop::Owner { "owner" } else { "shield" });
+    (record.time, record.request_id, record.span) = (unix_now(), requester.request_id, requester.span);
+    record.hop = requester.node.map(|_| if requester.hop == Hop::Owner { "owner" } else { "shield" });
     record.protocol = match version {
         Version::HTTP_10 => "HTTP/1.0",
         Version::HTTP_2 => "HTTP/2.0",
@@ -138,14 +138,14 @@ fn begin(asker: &Asker, version: Version) -> Box<Record> {
 }
 
 /// Notes the response's head.
-pub fn decided(record: &mut Record, after: Duration, status: u16, verdict: &Verdict, whose: Whose<'_>) {
+pub fn decided(record: &mut Record, after: Duration, status: u16, result: &CacheResult, labels: Labels<'_>) {
     (record.first_byte, record.status) = (after, status);
-    record.cache = verdict.outcome.as_str();
-    record.reason = verdict.detail.or(verdict.fwd).unwrap_or_default();
-    record.service.set(whose.service.map(|service| service.name.as_bytes()));
-    record.key = whose.key.map(|key| *key.as_bytes());
-    record.origin.set(verdict.origin.as_deref().map(str::as_bytes));
-    record.origin_status = verdict.fwd_status;
+    record.cache = result.outcome.as_str();
+    record.reason = result.detail.or(result.fwd).unwrap_or_default();
+    record.service.set(labels.service.map(|service| service.name.as_bytes()));
+    record.key = labels.key.map(|key| *key.as_bytes());
+    record.origin.set(result.origin.as_deref().map(str::as_bytes));
+    record.origin_status = result.fwd_status;
 }
 
 /// The record of another node's request. It is finished when dropped.
@@ -159,10 +159,19 @@ pub struct PeerRecord {
 
 impl PeerRecord {
     /// Begins it, as that of a request whose sender left before the answer.
-    pub fn begin(&mut self, recorder: &Arc<Recorder>, request: &ClientHead, asker: &Asker, whose: Whose<'_>) {
+    pub fn begin(
+        &mut self,
+        recorder: &Arc<Recorder>,
+        request: &ClientHead,
+        requester: &Requester,
+        labels: Labels<'_>,
+    ) {
         self.open =
-            recorder.begin(request, asker).map(|record| (Arc::clone(recorder), record, Instant::now()));
-        self.decided(&Verdict { detail: Some("client-left"), ..Verdict::new(Outcome::Answered) }, whose);
+            recorder.begin(request, requester).map(|record| (Arc::clone(recorder), record, Instant::now()));
+        self.decided(
+            &CacheResult { detail: Some("client-left"), ..CacheResult::new(Outcome::Answered) },
+            labels,
+        );
     }
 
     /// Notes whether the response is complete.
@@ -171,9 +180,9 @@ impl PeerRecord {
     }
 
     /// Notes what the cache decided.
-    pub fn decided(&mut self, verdict: &Verdict, whose: Whose<'_>) {
+    pub fn decided(&mut self, result: &CacheResult, labels: Labels<'_>) {
         if let Some((_, record, arrived)) = &mut self.open {
-            decided(record, arrived.elapsed(), 499, verdict, whose);
+            decided(record, arrived.elapsed(), 499, result, labels);
         }
     }
 

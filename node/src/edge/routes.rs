@@ -11,10 +11,10 @@ use regex::Regex;
 use starling_proto::cache::{key::NO_URI, policy::TtlOverride};
 
 use super::{
-    answers::Answer,
-    door::{CHALLENGES, ClientHead, Scheme},
     service::without_port,
     settings::{BypassRule, HeaderEdit, ServiceSettings},
+    synthetic::Synthetic,
+    types::{CHALLENGES, ClientHead, Scheme},
 };
 use crate::origin::PoolSettings;
 
@@ -191,9 +191,9 @@ impl Redirect {
     }
 
     /// The answer to a request.
-    pub fn answer(&self, request: &ClientHead) -> Answer {
+    pub fn answer(&self, request: &ClientHead) -> Synthetic {
         let location = self.location(request);
-        let mut answer = Answer::new(self.status, "redirect", format!("it is at {location}"));
+        let mut answer = Synthetic::new(self.status, "redirect", format!("it is at {location}"));
         if let Ok(location) = HeaderValue::from_str(&location) {
             answer.headers.insert(header::LOCATION, location);
         }
@@ -299,7 +299,7 @@ mod tests {
             body_bytes: Some(0),
             peer: "127.0.0.1:9".parse().expect("an address"),
             interim: tokio::sync::mpsc::channel(1).0,
-            wishes: super::super::door::Wishes::default(),
+            options: super::super::types::ConnectionOptions::default(),
         };
         Redirect { to: to.to_owned(), status: StatusCode::MOVED_PERMANENTLY, pattern }.location(&request)
     }

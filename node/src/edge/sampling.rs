@@ -15,8 +15,8 @@ use std::{
 use parking_lot::Mutex;
 
 use super::{
-    journal::Whose,
-    verdict::{Outcome, Verdict},
+    cache_result::{CacheResult, Outcome},
+    request_log::Labels,
 };
 
 /// The rate halves after this many samples, until they are taken.
@@ -72,19 +72,19 @@ struct Stream {
 impl Sampler {
     /// Notes a request whose response begins. It is not inlined, so that a profile shows its cost.
     #[inline(never)]
-    pub fn observe(&self, whose: Whose<'_>, status: u16, verdict: &Verdict) {
-        let Some(service) = whose.service else { return };
-        self.requests.offer(&service.name, whose.url);
-        if !matches!(verdict.outcome, Outcome::Hit | Outcome::Stale | Outcome::Answered) {
-            if verdict.is_upstream_hit() {
+    pub fn observe(&self, labels: Labels<'_>, status: u16, result: &CacheResult) {
+        let Some(service) = labels.service else { return };
+        self.requests.offer(&service.name, labels.url);
+        if !matches!(result.outcome, Outcome::Hit | Outcome::Stale | Outcome::Answered) {
+            if result.is_upstream_hit() {
                 service.counted.tally.count_upstream_hit();
             } else {
-                self.misses.offer(&service.name, whose.url);
+                self.misses.offer(&service.name, labels.url);
             }
         }
         if (500..600).contains(&status) {
-            let request = Sample::new(&service.name, whose.url, 1);
-            let reason = verdict.detail.or(verdict.fwd).unwrap_or_default();
+            let request = Sample::new(&service.name, labels.url, 1);
+            let reason = result.detail.or(result.fwd).unwrap_or_default();
             let mut errors = self.errors.lock();
             if errors.len() == ERRORS_MAX {
                 errors.pop_front();

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use starling_proto::CowMap;
 
 use super::{
-    door::ClientHead,
     routes::{Matcher, path_of},
     settings::ServiceSettings,
     tally::{Counted, OTHERS, SERVICES_MAX, Tally},
+    types::ClientHead,
 };
 use crate::origin::{Pool, PoolError, PoolSettings};
 
@@ -23,7 +23,7 @@ pub struct Service {
     pub name: Arc<str>,
     /// Its origins.
     pub pool: Pool,
-    /// See [`super::at_hand`].
+    /// See [`super::fast_path`].
     pub is_plain: bool,
     /// The route whose requests it is for, in words; none for all that have none.
     pub route: Option<String>,

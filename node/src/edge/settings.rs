@@ -8,8 +8,8 @@ use starling_proto::{
 };
 
 use super::{
-    door::Scheme,
     routes::{Redirect, Route},
+    types::Scheme,
 };
 use crate::{bucket::BucketSettings, origin::PoolSettings};
 

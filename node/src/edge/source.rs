@@ -13,7 +13,7 @@ use super::{
     Freshness, Shared,
     forward::Forward,
     service::Service,
-    upward::{Asker, Reply},
+    upstream::{Reply, Requester},
 };
 use crate::{
     bucket::{Bucket, BucketError, Lookup, SiteRequest, SiteResponse},
@@ -32,7 +32,7 @@ impl Shared {
     /// Asks the source. `request` is `forward` with its body, and `stamp` was taken before this call.
     pub(super) async fn ask_source(
         &self,
-        asker: &Asker,
+        requester: &Requester,
         service: &Service,
         forward: &Forward,
         request: Request,
@@ -71,7 +71,7 @@ impl Shared {
                 return Ok(Reply::of_bucket(response, stamp, request_ms, request_ms));
             }
         }
-        let mut response = self.recorder.fetch_origin(asker, service, request).await?;
+        let mut response = self.recorder.fetch_origin(requester, service, request).await?;
         if let Some(tags) = tags {
             // An update without the field keeps the stored one, which has the origin's tags as well as these.
             let is_update = response.status == StatusCode::NOT_MODIFIED || forward.method == Method::HEAD;

@@ -14,13 +14,12 @@ use http::{HeaderValue, StatusCode, header};
 use starling_proto::{cache::range::ContentRange, ring::Hop};
 
 use super::{
-    Shared,
-    door::{BodyError, ClientHead},
-    errand,
+    Shared, fill,
     forward::Forward,
-    life::Life,
+    request::RequestContext,
     service::Service,
-    upward::{Asker, Question, Reply, Upward, Wanted},
+    types::{BodyError, ClientHead},
+    upstream::{Reply, Requester, Target, Upstream, UpstreamRequest},
 };
 use crate::store::{BodyReader, BodyWriter, Object, ReadError};
 
@@ -31,18 +30,18 @@ const REFILLS_MAX: u32 = 16;
 pub struct Refill {
     shared: Arc<Shared>,
     service: Arc<Service>,
-    asker: Asker,
+    requester: Requester,
     request: Arc<ClientHead>,
 }
 
 impl Refill {
     /// For the object that a request asks for.
-    pub fn of(life: &Life) -> Self {
+    pub fn of(ctx: &RequestContext) -> Self {
         Self {
-            shared: Arc::clone(&life.shared),
-            service: Arc::clone(&life.service),
-            asker: life.asker.clone(),
-            request: Arc::clone(&life.request),
+            shared: Arc::clone(&ctx.shared),
+            service: Arc::clone(&ctx.service),
+            requester: ctx.requester.clone(),
+            request: Arc::clone(&ctx.request),
         }
     }
 
@@ -50,14 +49,14 @@ impl Refill {
     /// fill's place: where the origin has something else, or nothing, all goes on as it did. Answers whether the range
     /// is here or coming.
     pub async fn skip(&self, object: &Object, range: Range<u64>) -> bool {
-        let mut upward = self.upward(object, range.start);
-        if upward.shard_end() < range.end {
+        let mut upstream = self.upstream(object, range.start);
+        if upstream.shard_end() < range.end {
             return false;
         }
-        let Ok(reply) = self.ask(&mut upward, object, &range).await else { return false };
+        let Ok(reply) = self.ask(&mut upstream, object, &range).await else { return false };
         match object.body.take_over(range.clone(), reply.fed_by) {
             Some(writer) => {
-                self.shared.spawn(errand::pump(reply.body, writer, false));
+                self.shared.spawn(fill::pump(reply.body, writer, false));
                 true
             }
             // The fill was faster, or somebody else skipped.
@@ -66,15 +65,15 @@ impl Refill {
     }
 
     /// The ways to the byte at `at`.
-    fn upward(&self, object: &Object, at: u64) -> Upward {
-        let wanted = Wanted { key: object.key, url: &object.url, at };
-        Upward::new(&self.shared, &self.service, &self.asker, wanted)
+    fn upstream(&self, object: &Object, at: u64) -> Upstream {
+        let wanted = Target { key: object.key, url: &object.url, at };
+        Upstream::new(&self.shared, &self.service, &self.requester, wanted)
     }
 
     /// Asks for what a writer is to bring of what is still the same representation.
     async fn ask(
         &self,
-        upward: &mut Upward,
+        upstream: &mut Upstream,
         object: &Object,
         range: &Range<u64>,
     ) -> Result<Reply, &'static str> {
@@ -89,7 +88,7 @@ impl Refill {
             .insert(header::RANGE, HeaderValue::from_str(&field).expect("digits are a valid value"));
         let etag = HeaderValue::from_bytes(etag).expect("it was a value");
         forward.headers.insert(header::IF_RANGE, etag.clone());
-        let question = Question {
+        let upstream_request = UpstreamRequest {
             request: &self.request,
             headers: &self.request.headers,
             forward: &forward,
@@ -98,7 +97,7 @@ impl Refill {
             interim: None,
         };
         loop {
-            let reply = upward.ask(&question).await.map_err(|error| error.as_str())?;
+            let reply = upstream.ask(&upstream_request).await.map_err(|error| error.as_str())?;
             let content = reply.headers.get(header::CONTENT_RANGE).and_then(ContentRange::parse);
             let is_same = reply.status == StatusCode::PARTIAL_CONTENT
                 && reply.headers.get(header::ETAG) == Some(&etag)
@@ -108,7 +107,7 @@ impl Refill {
             match is_same && may_join {
                 true => return Ok(reply),
                 // It may have an older one, or a newer.
-                false if reply.is_of_peer() => upward.leave(),
+                false if reply.is_of_peer() => upstream.skip(),
                 false => return Err("the origin has another representation now"),
             }
         }
@@ -131,7 +130,7 @@ impl FillingReader {
     /// A reader of `range` of the object's body; an end of `u64::MAX` means the end of the body. Without a
     /// refill nothing is waited for.
     pub fn new(object: Arc<Object>, range: Range<u64>, refill: Option<Refill>) -> Self {
-        let hop = refill.as_ref().map_or(Hop::Origin, |refill| refill.asker.hop);
+        let hop = refill.as_ref().map_or(Hop::Origin, |refill| refill.requester.hop);
         let reader = object.body.reader_at(range.clone(), hop);
         Self { object, reader, end: range.end, refill, barren: 0, last_at: None }
     }
@@ -176,25 +175,25 @@ impl FillingReader {
         let (Some(_), Some(total)) = (self.object.head.strong_etag(), self.object.body.total()) else {
             return Err(failed("without a strong validator and a length it cannot be resumed"));
         };
-        let mut upward = refill.upward(&self.object, at);
+        let mut upstream = refill.upstream(&self.object, at);
         // Up to the end of a slice, so that many small ranges leave few gaps; not beyond what its owner owns.
         let until = self.end.min(total).max((at + 1).next_multiple_of(slice)).min(total);
-        let until = until.min(upward.shard_end());
+        let until = until.min(upstream.shard_end());
         // Who was asked before takes the question on and gives nothing.
         match self.barren {
             0 | 1 => {}
-            2 | 3 => upward.go_higher(),
-            _ => upward.go_to_origin(),
+            2 | 3 => upstream.escalate(),
+            _ => upstream.go_to_origin(),
         }
-        let Some(writer) = self.object.body.writer(at..until, upward.fed_by()) else {
+        let Some(writer) = self.object.body.writer(at..until, upstream.fed_by()) else {
             // Somebody else has begun to fill it.
             return Ok(());
         };
         let asked = writer.range();
-        let asking = refill.ask(&mut upward, &self.object, &asked);
+        let asking = refill.ask(&mut upstream, &self.object, &asked);
         match asking.await {
             Ok(reply) => {
-                refill.shared.spawn(errand::pump(reply.body, writer, false));
+                refill.shared.spawn(fill::pump(reply.body, writer, false));
                 Ok(())
             }
             Err(why) => Err(give_up(writer, failed(why))),

@@ -9,7 +9,7 @@ use std::sync::{
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use super::{latency, verdict::Outcome};
+use super::{cache_result::Outcome, latency};
 use crate::origin::{Usage, UsageMeter};
 
 /// How many services are counted each by itself.

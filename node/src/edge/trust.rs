@@ -15,7 +15,7 @@
 //!
 //! - what is given only where it is stored (a hedge, a previous owner) is judged in the same way;
 //! - a request joins no flight that began before it came, but waits for the next
-//!   ([`Life::since`](super::life::Life)): what that flight brings may have left the origin before a purge that was
+//!   ([`RequestContext::since`](super::request::RequestContext)): what that flight brings may have left the origin before a purge that was
 //!   complete when the request came;
 //! - where nobody can be asked, a strict service answers with an error.
 
@@ -68,7 +68,7 @@ impl Shared {
     }
 
     /// What `Starling-Debug` says of it.
-    pub(super) fn trust_word(&self) -> &'static str {
+    pub(super) fn trust_label(&self) -> &'static str {
         match (self.trust.is_caught_up(), self.is_fenced()) {
             (true, true) => "fenced",
             (true, false) => "unfenced",

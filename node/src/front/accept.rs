@@ -28,7 +28,7 @@ use super::{
     visitor,
 };
 use crate::{
-    edge::door::{Handler, Scheme},
+    edge::types::{Handler, Scheme},
     listen,
 };
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::{HeaderValue, header::ALT_SVC};
 
 use super::client::Client;
-use crate::edge::door::{ClientBody, ClientRequest, ClientResponse, FieldSink, Handler, PlainGet};
+use crate::edge::types::{ClientBody, ClientRequest, ClientResponse, FieldSink, Handler, PlainGet};
 
 /// What clients that speak TLS are told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,9 +58,9 @@ impl<H: Handler> Handler for Offering<H> {
         response
     }
 
-    fn at_hand(&self, request: &PlainGet<'_>, fields: &mut impl FieldSink) -> Option<ClientBody> {
+    fn fast_path(&self, request: &PlainGet<'_>, fields: &mut impl FieldSink) -> Option<ClientBody> {
         let value = self.value(port(request.authority));
-        let body = self.handler.at_hand(request, fields)?;
+        let body = self.handler.fast_path(request, fields)?;
         if let Some(value) = value {
             fields.put(ALT_SVC.as_str().as_bytes(), value.as_bytes());
         }

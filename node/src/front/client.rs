@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     authority, counters::Counters, refusal::Refusal, settings::Limits, tls::certificates::Certificate,
 };
-use crate::edge::door::Scheme;
+use crate::edge::types::Scheme;
 
 /// Connections that get large write buffers.
 const LARGE_BUFFERS_MAX: u64 = 512;

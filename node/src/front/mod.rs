@@ -5,7 +5,7 @@
 //! bytes of a head, streams, time without progress.
 //!
 //! The edges of the room: it knows nothing of services, caches or origins. It hands
-//! [`crate::edge::door::ClientRequest`]s to a [`Handler`] and writes what comes back.
+//! [`crate::edge::types::ClientRequest`]s to a [`Handler`] and writes what comes back.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -68,7 +68,7 @@ use self::{
     client::Shared,
     tls::TlsError,
 };
-use crate::edge::door::Handler;
+use crate::edge::types::Handler;
 
 /// The listeners of a node, bound and not yet accepting.
 pub struct Front {

@@ -16,7 +16,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::edge::door::Scheme;
+use crate::edge::types::Scheme;
 
 /// What begins a header of version 2 (2.2).
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";

@@ -5,7 +5,7 @@ use http::{
     header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING, UPGRADE},
 };
 
-use crate::edge::door::ClientResponse;
+use crate::edge::types::ClientResponse;
 
 /// Fields that speak of a connection, not of a response (RFC 9110 section 7.6.1). Those of another
 /// connection never pass, and HTTP/2 has none (RFC 9113 section 8.2.2).

@@ -3,22 +3,22 @@
 use http::Method;
 
 use super::{
+    fixture::{TestMesh, content},
     origin::Page,
-    world::{World, content},
 };
 
 #[tokio::test]
 async fn what_others_own_leaves_nothing_behind() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     for (number, bytes) in [10, 3_000, 100_000].into_iter().enumerate() {
         let path = world.path_of(&format!("page{number}"), 0);
         world.origin.put(&path, Page::new(content(bytes)));
         assert_eq!(world.get(1, &path).await.whole(), &content(bytes));
         assert!(world.is_stored(0, &path) && !world.is_stored(1, &path));
     }
-    let asker = &world.stores[1];
-    asker.flush().await;
-    let stats = asker.stats();
+    let requester = &world.stores[1];
+    requester.flush().await;
+    let stats = requester.stats();
     assert_eq!((stats.disk_bytes, stats.records_written), (0, 0));
     assert_eq!(stats.memory_entries, 0, "slices go with their last reader");
     world.stores[0].flush().await;
@@ -28,7 +28,7 @@ async fn what_others_own_leaves_nothing_behind() {
 
 #[tokio::test]
 async fn what_is_asked_for_often_is_kept_everywhere() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new(content(20_000)));
     for _ in 0..3 {
@@ -37,11 +37,11 @@ async fn what_is_asked_for_often_is_kept_everywhere() {
     assert!(world.is_stored(1, &path));
     let kept = world.get(1, &path).await;
     assert!(kept.field("cache-status").starts_with("lon-1; hit"), "{:?}", kept.hops());
-    assert_eq!(world.net.questions(0).len(), 3);
+    assert_eq!(world.net.peer_requests(0).len(), 3);
     for _ in 0..20 {
         world.get(1, &path).await;
     }
-    assert_eq!(world.edges[1].hottest(4), [super::world::key_of(&path)]);
+    assert_eq!(world.edges[1].hottest(4), [super::fixture::key_of(&path)]);
     assert!(world.edges[0].hottest(4).is_empty(), "what peers ask for is not what clients ask for");
     world.close().await;
 }
@@ -49,7 +49,7 @@ async fn what_is_asked_for_often_is_kept_everywhere() {
 /// What could not be resumed after memory gave up its beginning is kept, too.
 #[tokio::test]
 async fn what_could_not_be_resumed_is_kept() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new(content(20_000)).with("etag", ""));
     assert_eq!(world.get(1, &path).await.whole(), &content(20_000));
@@ -59,7 +59,7 @@ async fn what_could_not_be_resumed_is_kept() {
 
 #[tokio::test]
 async fn a_response_is_as_old_on_every_hop() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("hello").with("age", "40").with("cache-control", "max-age=100"));
     let miss = world.get(1, &path).await;
@@ -82,7 +82,7 @@ async fn a_response_is_as_old_on_every_hop() {
 /// Promise P1 between two nodes: only the asker knows of the purge.
 #[tokio::test]
 async fn a_purge_at_the_asker_makes_the_owners_older_copy_useless() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("old"));
     assert_eq!(world.get(1, &path).await.whole(), "old");
@@ -91,7 +91,7 @@ async fn a_purge_at_the_asker_makes_the_owners_older_copy_useless() {
     assert_eq!(world.get(0, &path).await.whole(), "old", "the owner knows of no purge");
     let got = world.get(1, &path).await;
     assert_eq!(got.whole(), "new");
-    assert!(world.edges[1].counters().upward.unusable >= 1, "it was asked, perhaps again after a moment");
+    assert!(world.edges[1].counters().upstream.unusable >= 1, "it was asked, perhaps again after a moment");
     assert!(world.get(1, &path).await.field("cache-status").starts_with("lon-1; hit"), "it is kept");
     world.close().await;
 }
@@ -99,7 +99,7 @@ async fn a_purge_at_the_asker_makes_the_owners_older_copy_useless() {
 /// What the owner fetches because of a fetch has seen the purges of who asked.
 #[tokio::test]
 async fn a_purge_at_the_asker_does_not_keep_it_from_its_owner_for_ever() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("hello"));
     world.purge(1, &path).await;
@@ -111,7 +111,7 @@ async fn a_purge_at_the_asker_does_not_keep_it_from_its_owner_for_ever() {
 
 #[tokio::test]
 async fn an_unsafe_request_through_a_node_is_seen_through_it() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("old"));
     assert_eq!(world.get(1, &path).await.whole(), "old");
@@ -123,7 +123,7 @@ async fn an_unsafe_request_through_a_node_is_seen_through_it() {
 
 #[tokio::test]
 async fn a_kept_copy_is_validated_through_the_owner() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new(content(20_000)).with("cache-control", "no-cache"));
     for _ in 0..4 {
@@ -142,7 +142,7 @@ async fn a_kept_copy_is_validated_through_the_owner() {
 
 #[tokio::test]
 async fn variants_are_told_apart_on_every_node() {
-    let world = World::new(3).await;
+    let world = TestMesh::new(3).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("hallo").with("vary", "accept-language"));
     world.ask(1, Method::GET, &path, &[("accept-language", "de")]).await;
@@ -158,7 +158,7 @@ async fn variants_are_told_apart_on_every_node() {
 
 #[tokio::test]
 async fn what_is_for_one_client_is_for_one_client() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("one").with("cache-control", "private"));
     assert_eq!(world.get(1, &path).await.whole(), "one");
@@ -166,13 +166,13 @@ async fn what_is_for_one_client_is_for_one_client() {
     let got = world.get(1, &path).await;
     assert_eq!((got.whole().as_ref(), got.hops().len()), (&b"two"[..], 1), "the origin is asked at once");
     assert!(!world.is_stored(0, &path) && !world.is_stored(1, &path));
-    assert_eq!(world.net.questions(0).len(), 1);
+    assert_eq!(world.net.peer_requests(0).len(), 1);
     world.close().await;
 }
 
 #[tokio::test]
 async fn a_head_request_is_answered_by_the_owner() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new(content(20_000)).with("age", "10"));
     world.get(0, &path).await;
@@ -188,10 +188,10 @@ async fn a_head_request_is_answered_by_the_owner() {
 
 #[tokio::test]
 async fn other_methods_go_to_the_origin() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("hello"));
     assert_eq!(world.ask(1, Method::POST, &path, &[]).await.whole(), "hello");
-    assert!(world.net.questions(0).is_empty());
+    assert!(world.net.peer_requests(0).is_empty());
     world.close().await;
 }

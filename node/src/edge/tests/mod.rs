@@ -1,10 +1,11 @@
 //! Edges of one process that ask each other directly: the ways upward without a wire.
 //!
-//! Each file tells one kind of story in the language of `world` and `origin`.
+//! Each file tells one kind of story in the language of `fixture` and `origin`.
 
-mod at_hand;
 mod caching;
 mod failing;
+mod fast_path;
+mod fixture;
 mod origin;
 mod personal;
 mod purges;
@@ -14,6 +15,5 @@ mod shards;
 mod shields;
 mod targets;
 mod trust;
-mod upward;
+mod upstream;
 mod variants;
-mod world;

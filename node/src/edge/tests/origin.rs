@@ -60,7 +60,7 @@ impl Page {
 
 /// A request as it came.
 #[derive(Clone, Debug)]
-pub struct Asked {
+pub struct SeenRequest {
     pub method: String,
     pub path: String,
     pub fields: HashMap<String, String>,
@@ -69,7 +69,7 @@ pub struct Asked {
 #[derive(Default)]
 struct Site {
     pages: Mutex<HashMap<String, Page>>,
-    asked: Mutex<Vec<Asked>>,
+    asked: Mutex<Vec<SeenRequest>>,
 }
 
 /// The origin.
@@ -101,7 +101,7 @@ impl Origin {
     }
 
     /// What was asked for this path so far.
-    pub fn asked(&self, path: &str) -> Vec<Asked> {
+    pub fn asked(&self, path: &str) -> Vec<SeenRequest> {
         self.site.asked.lock().iter().filter(|asked| asked.path == path).cloned().collect()
     }
 
@@ -125,7 +125,7 @@ async fn talk(mut stream: TcpStream, site: Arc<Site>) {
     }
 }
 
-async fn answer(stream: &mut TcpStream, asked: &Asked, page: Page) -> Option<()> {
+async fn answer(stream: &mut TcpStream, asked: &SeenRequest, page: Page) -> Option<()> {
     let mut fields = page.fields.clone();
     let (mut status, mut body) = (page.status, page.body.clone());
     let total = body.len();
@@ -158,7 +158,7 @@ async fn answer(stream: &mut TcpStream, asked: &Asked, page: Page) -> Option<()>
     stream.write_all(&body).await.ok()
 }
 
-fn range_of(asked: &Asked, page: &Page, total: usize) -> Option<(usize, usize)> {
+fn range_of(asked: &SeenRequest, page: &Page, total: usize) -> Option<(usize, usize)> {
     page.field("accept-ranges")?;
     if asked.fields.get("if-range").is_some_and(|tag| Some(tag.as_str()) != page.field("etag")) {
         return None;
@@ -168,7 +168,7 @@ fn range_of(asked: &Asked, page: &Page, total: usize) -> Option<(usize, usize)> 
     Some((first, last.parse().unwrap_or(usize::MAX).min(total - 1)))
 }
 
-async fn read(stream: &mut TcpStream) -> Option<Asked> {
+async fn read(stream: &mut TcpStream) -> Option<SeenRequest> {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(stream.read_u8().await.ok()?);
@@ -188,5 +188,5 @@ async fn read(stream: &mut TcpStream) -> Option<Asked> {
     let bytes = fields.get("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
     let mut body = vec![0; bytes];
     stream.read_exact(&mut body).await.ok()?;
-    Some(Asked { method, path, fields })
+    Some(SeenRequest { method, path, fields })
 }

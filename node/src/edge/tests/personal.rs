@@ -3,8 +3,8 @@
 use http::Method;
 
 use super::{
+    fixture::{Fetched, TestMesh, soon},
     origin::Page,
-    world::{Got, World, soon},
 };
 
 /// A page for all, which sets this cookie.
@@ -14,7 +14,7 @@ fn page(cookie: &str) -> Page {
 
 #[tokio::test]
 async fn a_cookie_goes_to_whose_request_brought_it() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     for control in ["public, max-age=60", "max-age=60, private=\"set-cookie\"", "no-cache=\"set-cookie\""] {
         for node in [0, 1] {
             let path = world.path_of(&format!("{node}-{}", control.len()), 0);
@@ -37,7 +37,7 @@ async fn a_cookie_goes_to_whose_request_brought_it() {
 /// A new visitor's session came with a 304, became part of what was stored, and was given to the next visitor.
 #[tokio::test]
 async fn a_cookie_of_a_304_goes_to_whose_request_brought_it() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     let put = |cookie| world.origin.put(&path, page(cookie).with("cache-control", "public, max-age=0"));
     put("");
@@ -59,7 +59,7 @@ async fn a_cookie_of_a_304_goes_to_whose_request_brought_it() {
 
 #[tokio::test]
 async fn who_waits_for_anothers_answer_gets_it_without_the_cookie() {
-    let world = World::new(1).await;
+    let world = TestMesh::new(1).await;
     let gate = std::sync::Arc::new(tokio::sync::Semaphore::new(0));
     let gated = Page { before_head: Some(gate.clone()), ..page("sid=alice") };
     world.origin.put("/page", gated);
@@ -72,7 +72,7 @@ async fn who_waits_for_anothers_answer_gets_it_without_the_cookie() {
     let visitors =
         async { tokio::join!(world.get(0, "/page"), world.get(0, "/page"), world.get(0, "/page")) };
     let ((a, b, c), ()) = soon(async { tokio::join!(visitors, opens) }).await;
-    let has_cookie = |got: &&Got| got.field("set-cookie") == "sid=alice";
+    let has_cookie = |got: &&Fetched| got.field("set-cookie") == "sid=alice";
     assert_eq!([a, b, c].iter().filter(has_cookie).count(), 1);
     assert_eq!(world.origin.count("/page"), 1);
     world.close().await;

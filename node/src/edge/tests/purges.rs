@@ -9,24 +9,24 @@ use starling_proto::purge::{EntryId, Selector};
 use tokio::{sync::Semaphore, task::JoinSet};
 
 use super::{
+    fixture::{SLICE, Setup, TestMesh, ask, begin, content, read, soon},
     origin::Page,
-    world::{SLICE, Setup, World, ask, begin, content, read, soon},
 };
 
-const ASKER: usize = 0;
+const REQUESTER: usize = 0;
 const OWNER: usize = 1;
 const SHIELD: usize = 2;
-const ALL: [usize; 3] = [ASKER, OWNER, SHIELD];
+const ALL: [usize; 3] = [REQUESTER, OWNER, SHIELD];
 
-async fn three_tiers() -> World {
+async fn three_tiers() -> TestMesh {
     let shields = vec![("eu", vec![SHIELD])];
     let mut setup = Setup { shields, ..Setup::at([("eu", "lon"), ("eu", "lon"), ("eu", "fra")]) };
     setup.service = |service| service.policy.honour_request_directives = true;
-    World::of(setup).await
+    TestMesh::of(setup).await
 }
 
-fn path_of(world: &World, start: &str) -> String {
-    world.path_for(start, &[(&world.pop(ASKER), OWNER)])
+fn path_of(world: &TestMesh, start: &str) -> String {
+    world.path_for(start, &[(&world.pop(REQUESTER), OWNER)])
 }
 
 fn old() -> Page {
@@ -38,7 +38,7 @@ fn new() -> Page {
 }
 
 /// Whoever is asked gives what is new, from wherever it has it.
-async fn all_give_new(world: &World, path: &str) {
+async fn all_give_new(world: &TestMesh, path: &str) {
     for node in ALL {
         let got = soon(world.get(node, path)).await;
         assert_eq!(got.whole(), "new", "{}: {:?}", world.name(node), got.hops());
@@ -48,22 +48,24 @@ async fn all_give_new(world: &World, path: &str) {
 /// The purge is known at every subset of the nodes, among them the asker, when the fill comes back.
 #[tokio::test]
 async fn a_slow_fill_at_the_shield_does_not_outlive_a_purge_that_came_meanwhile() {
-    for (number, knowing) in [&[ASKER][..], &[ASKER, OWNER], &[ASKER, SHIELD], &ALL].into_iter().enumerate() {
+    for (number, knowing) in
+        [&[REQUESTER][..], &[REQUESTER, OWNER], &[REQUESTER, SHIELD], &ALL].into_iter().enumerate()
+    {
         let world = three_tiers().await;
         let path = path_of(&world, &format!("page{number}"));
         let gate = Arc::new(Semaphore::new(0));
         world.origin.put(&path, Page { before_head: Some(gate.clone()), ..old() });
         let mut client = JoinSet::new();
-        client.spawn(ask(world.edges[ASKER].clone(), Method::GET, path.clone(), &[]));
+        client.spawn(ask(world.edges[REQUESTER].clone(), Method::GET, path.clone(), &[]));
         soon(world.until_asked(&path, 1)).await;
         world.origin.put(&path, new());
-        world.purge(ASKER, &path).await;
-        world.tell(ASKER, knowing.iter().copied()).await;
+        world.purge(REQUESTER, &path).await;
+        world.tell(REQUESTER, knowing.iter().copied()).await;
         gate.add_permits(1);
         let got = soon(client.join_next()).await.expect("one client").expect("no panic");
         assert_eq!(got.whole(), "new", "{knowing:?}: {:?}", got.hops());
-        assert_eq!(world.get(ASKER, &path).await.whole(), "new");
-        world.tell(ASKER, ALL).await;
+        assert_eq!(world.get(REQUESTER, &path).await.whole(), "new");
+        world.tell(REQUESTER, ALL).await;
         all_give_new(&world, &path).await;
         world.close().await;
     }
@@ -71,7 +73,9 @@ async fn a_slow_fill_at_the_shield_does_not_outlive_a_purge_that_came_meanwhile(
 
 #[tokio::test]
 async fn neither_a_stale_shield_nor_a_stale_owner_brings_purged_content_back() {
-    for (number, knowing) in [&[ASKER][..], &[ASKER, OWNER], &[ASKER, SHIELD]].into_iter().enumerate() {
+    for (number, knowing) in
+        [&[REQUESTER][..], &[REQUESTER, OWNER], &[REQUESTER, SHIELD]].into_iter().enumerate()
+    {
         let world = three_tiers().await;
         let path = path_of(&world, &format!("page{number}"));
         world.origin.put(&path, old());
@@ -79,13 +83,13 @@ async fn neither_a_stale_shield_nor_a_stale_owner_brings_purged_content_back() {
             assert_eq!(world.get(node, &path).await.whole(), "old");
         }
         world.origin.put(&path, new());
-        world.purge(ASKER, &path).await;
-        world.tell(ASKER, knowing.iter().copied()).await;
+        world.purge(REQUESTER, &path).await;
+        world.tell(REQUESTER, knowing.iter().copied()).await;
         for node in knowing {
             let got = soon(world.get(*node, &path)).await;
             assert_eq!(got.whole(), "new", "{knowing:?}: {:?}", got.hops());
         }
-        world.tell(ASKER, ALL).await;
+        world.tell(REQUESTER, ALL).await;
         all_give_new(&world, &path).await;
         world.close().await;
     }
@@ -97,11 +101,11 @@ async fn a_purge_at_the_asker_is_heard_through_the_owner_by_the_shield() {
     let world = three_tiers().await;
     let path = path_of(&world, "page");
     world.origin.put(&path, new());
-    world.purge(ASKER, &path).await;
-    let got = world.get(ASKER, &path).await;
+    world.purge(REQUESTER, &path).await;
+    let got = world.get(REQUESTER, &path).await;
     assert_eq!((got.whole().as_ref(), got.hops().len()), (&b"new"[..], 3), "{:?}", got.hops());
     assert_eq!(world.origin.count(&path), 1);
-    assert_eq!(world.edges[ASKER].counters().upward.unusable, 0);
+    assert_eq!(world.edges[REQUESTER].counters().upstream.unusable, 0);
     world.close().await;
 }
 
@@ -113,7 +117,7 @@ async fn who_follows_a_streaming_fill_is_not_led_back_before_a_purge() {
     let page = Page { within_body: Some((2 * SLICE, gate.clone())), ..Page::new(content(8 * SLICE)) };
     world.origin.put(&path, page);
     // The first client reads what was there when it asked.
-    let first = begin(world.edges[ASKER].clone(), Method::GET, path.clone(), &[]).await;
+    let first = begin(world.edges[REQUESTER].clone(), Method::GET, path.clone(), &[]).await;
     world.origin.put(&path, new());
     world.purge(SHIELD, &path).await;
     world.tell(SHIELD, ALL).await;
@@ -127,7 +131,9 @@ async fn who_follows_a_streaming_fill_is_not_led_back_before_a_purge() {
 /// An origin whose validator says nothing: what is purged is not brought back by its 304, whoever knows of the purge.
 #[tokio::test]
 async fn a_304_does_not_bring_a_purged_body_back() {
-    for (number, knowing) in [&[ASKER][..], &[ASKER, OWNER], &[ASKER, SHIELD], &ALL].into_iter().enumerate() {
+    for (number, knowing) in
+        [&[REQUESTER][..], &[REQUESTER, OWNER], &[REQUESTER, SHIELD], &ALL].into_iter().enumerate()
+    {
         let world = three_tiers().await;
         let path = path_of(&world, &format!("page{number}"));
         world.origin.put(&path, old());
@@ -135,14 +141,14 @@ async fn a_304_does_not_bring_a_purged_body_back() {
             world.get(node, &path).await;
         }
         world.origin.put(&path, Page::new("new"));
-        world.purge(ASKER, &path).await;
-        world.tell(ASKER, knowing.iter().copied()).await;
+        world.purge(REQUESTER, &path).await;
+        world.tell(REQUESTER, knowing.iter().copied()).await;
         let reload = [("cache-control", "no-cache")];
-        let got = soon(world.ask(ASKER, Method::GET, &path, &reload)).await;
+        let got = soon(world.ask(REQUESTER, Method::GET, &path, &reload)).await;
         assert_eq!(got.whole(), "new", "{knowing:?}: {:?}", got.hops());
         // A HEAD is answered by way of what is stored, and tells nothing of its body.
-        world.ask(ASKER, Method::HEAD, &path, &reload).await;
-        world.tell(ASKER, ALL).await;
+        world.ask(REQUESTER, Method::HEAD, &path, &reload).await;
+        world.tell(REQUESTER, ALL).await;
         all_give_new(&world, &path).await;
         world.close().await;
     }
@@ -158,9 +164,9 @@ async fn a_head_does_not_bring_a_purged_body_back() {
         world.get(node, &path).await;
     }
     world.origin.put(&path, Page::new("new"));
-    world.purge(ASKER, &path).await;
-    world.ask(ASKER, Method::HEAD, &path, &[("cache-control", "no-cache")]).await;
-    world.tell(ASKER, ALL).await;
+    world.purge(REQUESTER, &path).await;
+    world.ask(REQUESTER, Method::HEAD, &path, &[("cache-control", "no-cache")]).await;
+    world.tell(REQUESTER, ALL).await;
     all_give_new(&world, &path).await;
     world.close().await;
 }
@@ -173,14 +179,14 @@ async fn pieces_from_before_a_purge_are_not_put_together_with_those_after() {
     world.origin.put(&path, Page::new(content(8 * SLICE)));
     let piece = |slice: usize| format!("bytes={}-{}", slice * SLICE, (slice + 1) * SLICE - 1);
     for slice in [0, 2] {
-        let got = soon(world.ask(ASKER, Method::GET, &path, &[("range", &piece(slice))])).await;
+        let got = soon(world.ask(REQUESTER, Method::GET, &path, &[("range", &piece(slice))])).await;
         assert_eq!(got.whole(), &content(8 * SLICE).slice(slice * SLICE..(slice + 1) * SLICE));
     }
     world.origin.put(&path, Page::new(vec![7; 8 * SLICE]));
     world.purge(OWNER, &path).await;
     world.tell(OWNER, ALL).await;
     for slice in [1, 2, 3] {
-        let got = soon(world.ask(ASKER, Method::GET, &path, &[("range", &piece(slice))])).await;
+        let got = soon(world.ask(REQUESTER, Method::GET, &path, &[("range", &piece(slice))])).await;
         assert_eq!(got.whole(), &vec![7; SLICE], "{slice}: {:?}", got.hops());
     }
     for node in ALL {
@@ -192,7 +198,7 @@ async fn pieces_from_before_a_purge_are_not_put_together_with_those_after() {
 /// A piece that was asked for before the purge once came into the object that was asked for after it.
 #[tokio::test]
 async fn a_piece_on_its_way_since_before_a_purge_does_not_join_what_was_fetched_after_it() {
-    for node in [SHIELD, OWNER, ASKER] {
+    for node in [SHIELD, OWNER, REQUESTER] {
         let world = three_tiers().await;
         let path = path_of(&world, "film");
         let gate = Arc::new(Semaphore::new(0));
@@ -227,7 +233,7 @@ async fn a_purge_takes_all_variants_on_all_tiers() {
     world.origin.put(&path, old().with("vary", "accept-language"));
     for language in languages {
         assert_eq!(
-            world.ask(ASKER, Method::GET, &path, &[("accept-language", language)]).await.whole(),
+            world.ask(REQUESTER, Method::GET, &path, &[("accept-language", language)]).await.whole(),
             "old"
         );
     }
@@ -261,7 +267,7 @@ async fn a_purge_by_tag_takes_what_is_being_stored() {
             },
         );
         let mut client = JoinSet::new();
-        client.spawn(ask(world.edges[ASKER].clone(), Method::GET, path.clone(), &[]));
+        client.spawn(ask(world.edges[REQUESTER].clone(), Method::GET, path.clone(), &[]));
         soon(world.until_asked(&path, 1)).await;
         while !is_before_head && !world.is_stored(SHIELD, &path) {
             tokio::task::yield_now().await;

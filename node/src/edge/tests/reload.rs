@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 use super::{
+    fixture::{Setup, TestMesh, soon},
     origin::Page,
-    world::{Setup, World, soon},
 };
 use http::Method;
 
@@ -16,7 +16,7 @@ const RELOADS: [(&str, &str); 3] =
 /// Anybody could turn the cache off for a page with one field.
 #[tokio::test]
 async fn a_reload_is_a_hit() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("page"));
     for node in [0, 1] {
@@ -37,7 +37,7 @@ async fn a_reload_is_a_hit() {
 async fn where_reloads_are_obeyed_those_of_one_moment_are_one_request() {
     let mut setup = Setup::at([("eu", "lon")]);
     setup.service = |service| service.policy.honour_request_directives = true;
-    let world = World::of(setup).await;
+    let world = TestMesh::of(setup).await;
     world.origin.put("/page", Page::new("old"));
     world.get(0, "/page").await;
     let gate = Arc::new(Semaphore::new(0));

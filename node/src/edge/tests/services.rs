@@ -7,8 +7,8 @@ use tokio::{sync::Semaphore, task::JoinSet};
 
 use super::{
     super::{ServiceSettings, Services},
+    fixture::{TestMesh, ask, begin, content, read, soon},
     origin::{Origin, Page},
-    world::{World, ask, begin, content, read, soon},
 };
 use crate::origin::{OriginSettings, PoolSettings};
 
@@ -20,7 +20,7 @@ fn services_of(origin: &Origin) -> Services {
 
 #[tokio::test]
 async fn a_body_under_way_ends_whole_after_its_service_is_gone() {
-    let world = World::new(1).await;
+    let world = TestMesh::new(1).await;
     let gate = Arc::new(Semaphore::new(0));
     let page = Page { within_body: Some((1_000, Arc::clone(&gate))), ..Page::new(content(50_000)) };
     world.origin.put("/page", page);
@@ -34,7 +34,7 @@ async fn a_body_under_way_ends_whole_after_its_service_is_gone() {
 
 #[tokio::test]
 async fn a_question_under_way_is_answered_by_the_origin_it_was_asked_of() {
-    let world = World::new(1).await;
+    let world = TestMesh::new(1).await;
     let other = Origin::start().await;
     other.put("/page", Page::new("other"));
     other.put("/next", Page::new("other"));

@@ -6,19 +6,19 @@ use http::Method;
 use starling_proto::ring::{Ring, shard_key};
 
 use super::{
+    fixture::{Fault, TestMesh, content, key_of, soon},
     origin::Page,
-    world::{Fault, World, content, key_of, soon},
 };
 
 const SHARD: u64 = 64 << 10;
 const BYTES: usize = 5 * SHARD as usize + 1_000;
 
-async fn world() -> World {
-    World::with(3, |settings| settings.shard_bytes = SHARD).await
+async fn world() -> TestMesh {
+    TestMesh::with(3, |settings| settings.shard_bytes = SHARD).await
 }
 
 /// Who owns a shard of the object at a path.
-fn owner(world: &World, path: &str, shard: u64) -> usize {
+fn owner(world: &TestMesh, path: &str, shard: u64) -> usize {
     let ring: &Ring = &world.views[0].borrow().ring;
     let id = ring.replicas(&shard_key(key_of(path), shard), 1)[0];
     usize::from(id.as_bytes()[0]) - 1
@@ -50,7 +50,7 @@ async fn a_range_goes_to_the_owner_of_its_shard() {
     let got = soon(world.ask(1, Method::GET, &path, &[("range", &range)])).await;
     assert_eq!(got.status, 206);
     assert_eq!(got.whole(), &content(BYTES).slice(first as usize..first as usize + 100));
-    assert_eq!(world.net.questions(owner(&world, &path, shard)).len(), 1);
+    assert_eq!(world.net.peer_requests(owner(&world, &path, shard)).len(), 1);
     assert_eq!(world.origin.count(&path), 1);
     world.close().await;
 }

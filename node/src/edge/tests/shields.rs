@@ -7,8 +7,8 @@ use starling_proto::{purge::Region, ring::Hop};
 use tokio::{sync::Semaphore, task::JoinSet};
 
 use super::{
+    fixture::{Fault, Setup, TestMesh, ask, content, order, soon},
     origin::Page,
-    world::{Fault, Setup, World, ask, content, order, soon},
 };
 use crate::link::Carrier;
 
@@ -23,12 +23,12 @@ fn two_regions() -> Setup {
 }
 
 /// A path that is owned by 1 in London and shielded by 3 in Frankfurt.
-fn far_shielded(world: &World, start: &str) -> String {
+fn far_shielded(world: &TestMesh, start: &str) -> String {
     world.path_for(start, &[(&LON, 1), (&EU_SHIELDS, 3)])
 }
 
 /// All nodes are asked for a cold object at once, some of them twice; answers how often the origin was.
-async fn crowd(world: &World, path: &str) -> usize {
+async fn crowd(world: &TestMesh, path: &str) -> usize {
     let gate = Arc::new(Semaphore::new(0));
     world.origin.put(path, Page { before_head: Some(gate.clone()), ..Page::new(content(50_000)) });
     let mut clients = JoinSet::new();
@@ -44,7 +44,7 @@ async fn crowd(world: &World, path: &str) -> usize {
 
 #[tokio::test]
 async fn a_cold_object_costs_the_origin_one_request_for_each_region() {
-    let world = World::of(two_regions()).await;
+    let world = TestMesh::of(two_regions()).await;
     for round in 0..10 {
         let path = format!("/viral-{round}");
         assert_eq!(crowd(&world, &path).await, 2);
@@ -62,7 +62,7 @@ async fn a_cold_object_costs_the_origin_one_request_for_each_region() {
 #[tokio::test]
 async fn with_a_shield_region_it_costs_one_in_the_world() {
     let world =
-        World::of(Setup { service: |shop| shop.shield_region = Some(Region::new("us")), ..two_regions() })
+        TestMesh::of(Setup { service: |shop| shop.shield_region = Some(Region::new("us")), ..two_regions() })
             .await;
     for round in 0..10 {
         assert_eq!(crowd(&world, &format!("/viral-{round}")).await, 1);
@@ -73,7 +73,7 @@ async fn with_a_shield_region_it_costs_one_in_the_world() {
 
 #[tokio::test]
 async fn every_hop_tells_of_itself_and_near_ones_are_asked_over_tcp() {
-    let world = World::of(two_regions()).await;
+    let world = TestMesh::of(two_regions()).await;
     let path = far_shielded(&world, "page");
     world.origin.put(&path, Page::new("hello"));
     let got = world.ask(2, Method::GET, &path, &[("starling-debug", "1")]).await;
@@ -91,11 +91,11 @@ async fn every_hop_tells_of_itself_and_near_ones_are_asked_over_tcp() {
     let said = got.field("starling-debug");
     assert!(said.contains("owner=\"lon-1\"; shield=\"fra-3\"; hop=client"), "{said}");
     assert!(said.contains("trust=fenced") && said.contains("ways=\"lon-1"), "{said}");
-    let (near, far) = (&world.net.questions(1)[0], &world.net.questions(3)[0]);
+    let (near, far) = (&world.net.peer_requests(1)[0], &world.net.peer_requests(3)[0]);
     assert_eq!((near.from, near.carrier, near.fetch.hop), (2, Carrier::Tcp, Hop::Owner));
     assert_eq!((far.from, far.carrier, far.fetch.hop), (1, Carrier::Quic, Hop::Shield));
     assert_eq!(near.fetch.trace, far.fetch.trace, "one trace, all the way");
-    let counted = world.edges[1].counters().upward.ways;
+    let counted = world.edges[1].counters().upstream.ways;
     let shield = counted.iter().find(|way| way.way == "shield").expect("it is counted");
     assert_eq!((shield.asked, shield.answered), (1, 1));
     let from_shield = world.get(5, &path).await;
@@ -106,7 +106,7 @@ async fn every_hop_tells_of_itself_and_near_ones_are_asked_over_tcp() {
 /// Whatever may be answered from a cache: misses, validations, ranges, HEAD.
 #[tokio::test]
 async fn the_origin_hears_of_what_is_cacheable_from_the_shield_alone() {
-    let world = World::of(two_regions()).await;
+    let world = TestMesh::of(two_regions()).await;
     let path = far_shielded(&world, "page");
     for cache_control in ["max-age=60", "no-cache", "max-age=0, stale-while-revalidate=60"] {
         world.origin.put(&path, Page::new(content(20_000)).with("cache-control", cache_control));
@@ -129,7 +129,7 @@ async fn the_origin_hears_of_what_is_cacheable_from_the_shield_alone() {
 
 #[tokio::test]
 async fn a_validation_goes_through_owner_and_shield_without_a_body() {
-    let world = World::of(two_regions()).await;
+    let world = TestMesh::of(two_regions()).await;
     let path = far_shielded(&world, "page");
     world.origin.put(&path, Page::new(content(20_000)).with("cache-control", "no-cache"));
     assert_eq!(world.get(2, &path).await.whole(), &content(20_000));
@@ -144,7 +144,7 @@ async fn a_validation_goes_through_owner_and_shield_without_a_body() {
 
 #[tokio::test]
 async fn when_the_shield_is_gone_the_next_stands_in() {
-    let world = World::of(two_regions()).await;
+    let world = TestMesh::of(two_regions()).await;
     for (number, fault) in [Fault::Gone, Fault::DiesBeforeHead].into_iter().enumerate() {
         let path = far_shielded(&world, &format!("page{number}"));
         let next = order(&EU_SHIELDS, &path)[1];
@@ -167,7 +167,7 @@ async fn when_the_shield_is_gone_the_next_stands_in() {
 
 #[tokio::test]
 async fn when_all_shields_of_the_region_are_gone_another_regions_stands_in() {
-    let world = World::of(two_regions()).await;
+    let world = TestMesh::of(two_regions()).await;
     let path = world.path_for("page", &[(&LON, 1)]);
     world.origin.put(&path, Page::new("hello"));
     for shield in EU_SHIELDS {
@@ -188,12 +188,12 @@ async fn when_all_shields_of_the_region_are_gone_another_regions_stands_in() {
 /// No owner answers: the next tier does, not the origin.
 #[tokio::test]
 async fn when_the_owners_are_gone_the_shield_is_asked() {
-    let world = World::of(two_regions()).await;
+    let world = TestMesh::of(two_regions()).await;
     let path = world.path_for("page", &[(&LON, 1), (&LON[..2], 1), (&EU_SHIELDS, 3)]);
     world.origin.put(&path, Page::new("hello"));
-    let asker = order(&LON, &path)[2];
+    let requester = order(&LON, &path)[2];
     order(&LON, &path)[..2].iter().for_each(|owner| world.net.fail(*owner, Fault::Gone));
-    let got = soon(world.get(asker, &path)).await;
+    let got = soon(world.get(requester, &path)).await;
     assert_eq!(got.whole(), "hello");
     assert!(got.hops()[0].starts_with("fra-3; fwd"), "{:?}", got.hops());
     world.close().await;
@@ -202,7 +202,7 @@ async fn when_the_owners_are_gone_the_shield_is_asked() {
 /// The shield's own clients do not go by way of the owner, whose question they would wait for.
 #[tokio::test]
 async fn a_shield_whose_client_asks_for_what_another_owns_asks_the_origin_once() {
-    let world = World::of(two_regions()).await;
+    let world = TestMesh::of(two_regions()).await;
     for round in 0..20 {
         let path = world.path_for(&format!("page{round}"), &[(&FRA, 5), (&EU_SHIELDS, 3)]);
         let gate = Arc::new(Semaphore::new(0));
@@ -224,7 +224,7 @@ async fn a_shield_whose_client_asks_for_what_another_owns_asks_the_origin_once()
 /// Each believes that the other is the shield, and that the other is the owner.
 #[tokio::test]
 async fn nodes_whose_shield_rings_disagree_do_not_wait_for_each_other() {
-    let world = World::of(Setup::at([("eu", "lon"); 2])).await;
+    let world = TestMesh::of(Setup::at([("eu", "lon"); 2])).await;
     for round in 0..20 {
         let (path, gate) = (format!("/page-{round}"), Arc::new(Semaphore::new(0)));
         for node in [0, 1] {
@@ -248,7 +248,7 @@ async fn nodes_whose_shield_rings_disagree_do_not_wait_for_each_other() {
 
 #[tokio::test]
 async fn a_slow_shield_is_hedged_with_what_the_next_has() {
-    let world = World::of(two_regions()).await;
+    let world = TestMesh::of(two_regions()).await;
     let path = far_shielded(&world, "page");
     let next = order(&EU_SHIELDS, &path)[1];
     world.origin.put(&path, Page::new("hello"));
@@ -258,7 +258,7 @@ async fn a_slow_shield_is_hedged_with_what_the_next_has() {
     world.net.fail(3, Fault::Slow(Arc::new(Semaphore::new(0))));
     let got = soon(world.get(1, &path)).await;
     assert!(got.hops()[0].starts_with(&format!("{}; hit", world.name(next))), "{:?}", got.hops());
-    let hedge = world.net.questions(next).pop().expect("it was asked");
+    let hedge = world.net.peer_requests(next).pop().expect("it was asked");
     assert!(hedge.from == 1 && hedge.fetch.stored_only);
     assert_eq!(world.origin.count(&path), 1);
     world.close().await;
@@ -267,12 +267,12 @@ async fn a_slow_shield_is_hedged_with_what_the_next_has() {
 /// The owner before the change asks the owner after it, which need not ask back what the other has.
 #[tokio::test]
 async fn who_asks_is_not_asked_for_what_it_has() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     let path = world.path_of("page", 1);
     world.origin.put(&path, Page::new("hello"));
     world.show(1, &[0, 1], Some(&[0]));
     assert_eq!(world.get(0, &path).await.whole(), "hello");
-    assert_eq!((world.net.questions(1).len(), world.net.questions(0).len()), (1, 0));
+    assert_eq!((world.net.peer_requests(1).len(), world.net.peer_requests(0).len()), (1, 0));
     world.close().await;
 }
 
@@ -281,7 +281,7 @@ async fn a_large_object_is_shielded_by_ranges() {
     const SHARD: u64 = 64 << 10;
     let mut setup = two_regions();
     setup.mesh.shard_bytes = SHARD;
-    let world = World::of(setup).await;
+    let world = TestMesh::of(setup).await;
     world.origin.put("/film", Page::new(content(5 * SHARD as usize + 1_000)));
     for node in [1, 5, 2, 3, 0, 4] {
         let got = soon(world.get(node, "/film")).await;

@@ -4,14 +4,14 @@ use http::{HeaderName, HeaderValue, Method};
 
 use super::{
     super::HeaderEdit,
+    fixture::{Setup, TestMesh},
     origin::Page,
-    world::{Setup, World},
 };
 
 /// Browsers and scripts send these as they are, and each was a 400.
 #[tokio::test]
 async fn a_link_reaches_the_origin_however_it_was_written() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     for (sent, asked) in [
         ("/search?q=20%+tax", "/search?q=20%+tax"),
         ("/50%-off", "/50%-off"),
@@ -31,7 +31,7 @@ async fn a_link_reaches_the_origin_however_it_was_written() {
 /// Signatures over the spelling of a URL failed, though nothing was to be cached.
 #[tokio::test]
 async fn what_goes_past_the_cache_keeps_its_spelling() {
-    let world = World::new(1).await;
+    let world = TestMesh::new(1).await;
     for target in ["/a%2fb/%7ex?sig=%e4%2f", "/a|b?sig=`{}`", "/50%"] {
         world.origin.put(target, Page::new("taken"));
         assert_eq!(world.ask(0, Method::POST, target, &[]).await.whole(), "taken", "{target}");
@@ -50,7 +50,7 @@ async fn an_underscore_is_no_way_around_the_removal_of_a_field() {
             HeaderEdit::Set(HeaderName::from_static("x-signed-by"), value),
         ];
     };
-    let world = World::of(setup).await;
+    let world = TestMesh::of(setup).await;
     let lies = [
         "x_forwarded_for",
         "x-forwarded_proto",

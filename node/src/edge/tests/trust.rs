@@ -8,8 +8,8 @@ use tokio::{sync::Semaphore, task::JoinSet};
 
 use super::{
     super::Freshness,
+    fixture::{Setup, TestMesh, ask, fetch, refusal, soon},
     origin::Page,
-    world::{Setup, World, ask, fetch, refusal, soon},
 };
 
 const LONG: &str = "max-age=60, stale-if-error=600, stale-while-revalidate=600";
@@ -19,14 +19,14 @@ fn strict(count: usize) -> Setup {
     Setup { service: |shop| shop.freshness = Freshness::Strict, ..Setup::at(places) }
 }
 
-fn lose_fence(world: &World, node: usize) {
+fn lose_fence(world: &TestMesh, node: usize) {
     world.trusts[node].fence(0);
 }
 
 /// Promise P4.
 #[tokio::test]
 async fn who_has_not_caught_up_revalidates_what_is_fresh() {
-    let world = World::new(1).await;
+    let world = TestMesh::new(1).await;
     world.origin.put("/page", Page::new("hello").with("cache-control", LONG));
     world.get(0, "/page").await;
     world.trusts[0].set_caught_up(false);
@@ -55,7 +55,7 @@ async fn who_has_not_caught_up_revalidates_what_is_fresh() {
 /// Promise P5.
 #[tokio::test]
 async fn a_strict_service_without_a_fence_revalidates_and_fails_closed() {
-    let world = World::of(strict(1)).await;
+    let world = TestMesh::of(strict(1)).await;
     world.origin.put("/page", Page::new("old").with("cache-control", LONG));
     world.get(0, "/page").await;
     assert!(world.get(0, "/page").await.field("cache-status").starts_with("lon-0; hit"));
@@ -82,7 +82,7 @@ async fn a_strict_service_without_a_fence_revalidates_and_fails_closed() {
 
 #[tokio::test]
 async fn an_available_service_without_a_fence_is_served_and_says_so() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("hello").with("cache-control", LONG));
     world.get(0, &path).await;
@@ -100,7 +100,7 @@ async fn an_available_service_without_a_fence_is_served_and_says_so() {
 /// Whoever holds a fence knows every complete purge, so its word is good for who holds none.
 #[tokio::test]
 async fn without_a_fence_the_word_of_a_node_that_has_one_is_good() {
-    let world = World::of(strict(2)).await;
+    let world = TestMesh::of(strict(2)).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("hello").with("cache-control", LONG));
     for _ in 0..4 {
@@ -133,7 +133,7 @@ async fn without_a_fence_the_word_of_a_node_that_has_one_is_good() {
 /// What a flight brings that began before a request came may be older than a purge that was complete when it came.
 #[tokio::test]
 async fn without_a_fence_nobody_shares_a_flight_that_began_before_it_came() {
-    let world = World::of(strict(1)).await;
+    let world = TestMesh::of(strict(1)).await;
     let gate = Arc::new(Semaphore::new(0));
     world.origin.put("/page", Page { before_head: Some(gate.clone()), ..Page::new("old") });
     lose_fence(&world, 0);
@@ -166,7 +166,7 @@ async fn without_a_fence_nobody_shares_a_flight_that_began_before_it_came() {
 
 #[tokio::test]
 async fn with_a_fence_a_flight_is_shared_as_ever() {
-    let world = World::of(strict(1)).await;
+    let world = TestMesh::of(strict(1)).await;
     let gate = Arc::new(Semaphore::new(0));
     world.origin.put("/page", Page { before_head: Some(gate.clone()), ..Page::new("hello") });
     let mut clients = JoinSet::new();

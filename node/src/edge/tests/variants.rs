@@ -4,14 +4,14 @@ use http::{HeaderName, Method};
 
 use super::{
     super::HeaderEdit,
+    fixture::{Setup, TestMesh},
     origin::Page,
-    world::{Setup, World},
 };
 
 /// One page was fetched and stored once for each family of browsers.
 #[tokio::test]
 async fn all_browsers_share_a_page_that_varies_by_coding() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("page").with("vary", "Accept-Encoding"));
     let browsers = ["gzip, deflate, br, zstd", "gzip, deflate, br", "br, gzip", "gzip,deflate", "gzip", "*"];
@@ -44,7 +44,7 @@ async fn a_field_that_the_origin_never_sees_selects_nothing() {
             service.request_headers =
                 names.map(|name| HeaderEdit::Remove(HeaderName::from_static(name))).to_vec();
         };
-        let world = World::of(setup).await;
+        let world = TestMesh::of(setup).await;
         let path = world.path_of("page", 0);
         world.origin.put(&path, Page::new("page").with("vary", vary));
         for (node, value) in [(1, "first"), (0, "second"), (1, "third")] {

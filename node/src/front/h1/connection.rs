@@ -36,7 +36,9 @@ use super::{
     write,
 };
 use crate::{
-    edge::door::{ClientBody, ClientHead, ClientRequest, ClientResponse, Handler, Interim, Tunnel, Wishes},
+    edge::types::{
+        ClientBody, ClientHead, ClientRequest, ClientResponse, ConnectionOptions, Handler, Interim, Tunnel,
+    },
     front::{
         client::{Client, Shared},
         pace::Pace,
@@ -209,7 +211,7 @@ impl<T: Transport> Connection<T> {
             });
         }
         let Some(bytes) = scanner.scan(input, &self.client.shared.limits)? else { return Ok(None) };
-        if let Some(body) = self.at_hand(bytes, handler) {
+        if let Some(body) = self.fast_path(bytes, handler) {
             self.wire.input.advance(bytes);
             self.served += 1;
             return Ok(Some(Next::AtHand(body)));
@@ -325,7 +327,7 @@ impl<T: Transport> Connection<T> {
             Length::Known(bytes) => Some(bytes),
             Length::Chunked => None,
         };
-        let wishes = Wishes::of(&headers, version, body_bytes);
+        let options = ConnectionOptions::of(&headers, version, body_bytes);
         let head = ClientHead {
             method: head.method,
             scheme,
@@ -336,7 +338,7 @@ impl<T: Transport> Connection<T> {
             body_bytes,
             peer,
             interim: interim_sender.clone(),
-            wishes,
+            options,
         };
         let request = ClientRequest { head, body };
         let answer = self.answer(handler.handle(request), &mut pump, &mut interim, &asked).await;

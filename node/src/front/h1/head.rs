@@ -14,7 +14,7 @@ use http::{
 };
 
 use crate::{
-    edge::door::Scheme,
+    edge::types::Scheme,
     front::{authority, client::Client, refusal::Refusal, settings::Limits, target},
 };
 

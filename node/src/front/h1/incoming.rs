@@ -26,7 +26,7 @@ use super::{
     wire::Wire,
 };
 use crate::{
-    edge::door::{BoxError, RequestBody},
+    edge::types::{BoxError, RequestBody},
     front::{client::Shared, pace::Pace, refusal::Refusal, timer::Timer, transport::Transport},
 };
 

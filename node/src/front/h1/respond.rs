@@ -17,7 +17,7 @@ use super::{
     write::{self, Framing, Persistence},
 };
 use crate::{
-    edge::door::{BodyError, ClientBody, ClientResponse},
+    edge::types::{BodyError, ClientBody, ClientResponse},
     front::{
         client::{Client, Shared},
         pace::Pace,

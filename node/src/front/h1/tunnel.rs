@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 
 use super::wire::Wire;
 use crate::{
-    edge::door::{ClientBody, Tunnel},
+    edge::types::{ClientBody, Tunnel},
     front::{
         client::Shared,
         transport::{Observed, Transport},

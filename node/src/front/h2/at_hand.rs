@@ -7,7 +7,7 @@ use h2::{RecvStream, SendStream, server::SendResponse};
 use http::{HeaderMap, Request, Response, Version};
 
 use crate::{
-    edge::door::{ClientBody, Handler},
+    edge::types::{ClientBody, Handler},
     front::{
         client::Client,
         stream::{End, at_hand, request::Pseudo},

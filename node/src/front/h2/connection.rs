@@ -15,7 +15,7 @@ use super::{
     stream,
 };
 use crate::{
-    edge::door::Handler,
+    edge::types::Handler,
     front::{
         client::Client,
         stream::End,

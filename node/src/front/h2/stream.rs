@@ -12,7 +12,7 @@ use http::{HeaderMap, Method, Request, Response, StatusCode, Version};
 use tokio::time::Instant;
 
 use crate::{
-    edge::door::{ClientBody, Handler},
+    edge::types::{ClientBody, Handler},
     front::{
         client::{Client, Shared},
         pace::Pace,

@@ -21,7 +21,7 @@ use super::{
     stream::{self, Answer, Way},
 };
 use crate::{
-    edge::door::Handler,
+    edge::types::Handler,
     front::{stream::End, timer::Timer},
 };
 

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Handshake, Link, SEND_WINDOW, connection, number};
 use crate::{
-    edge::door::{Handler, Scheme},
+    edge::types::{Handler, Scheme},
     front::{
         accept::{Drained, log_panic},
         alt_svc::{Offer, Offering},

@@ -21,7 +21,7 @@ use super::{
     number,
 };
 use crate::{
-    edge::door::{ClientBody, FieldSink, Handler},
+    edge::types::{ClientBody, FieldSink, Handler},
     front::{
         client::Client,
         pace::Pace,

@@ -4,7 +4,7 @@ use http::{HeaderMap, Method, Version};
 
 use super::request::Pseudo;
 use crate::{
-    edge::door::{ClientBody, FieldSink, Handler, PlainGet},
+    edge::types::{ClientBody, FieldSink, Handler, PlainGet},
     front::{authority, client::Client, plain, target},
 };
 
@@ -39,5 +39,5 @@ pub(crate) fn find<H: Handler>(
         peer: client.peer,
         takes_file: false,
     };
-    handler.at_hand(&plain, answer)
+    handler.fast_path(&plain, answer)
 }

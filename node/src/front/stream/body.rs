@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::{
-    edge::door::BoxError,
+    edge::types::BoxError,
     front::{client::Shared, pace::Pace, refusal::Refusal, timer::Timer},
 };
 

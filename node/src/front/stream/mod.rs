@@ -36,8 +36,8 @@ use super::{
     respond::{Cut, body_bytes, remove_connection_fields},
     visitor,
 };
-use crate::edge::door::{
-    BodyError, ClientBody, ClientHead, ClientRequest, ClientResponse, Handler, Interim, Wishes,
+use crate::edge::types::{
+    BodyError, ClientBody, ClientHead, ClientRequest, ClientResponse, ConnectionOptions, Handler, Interim,
 };
 
 /// Interim responses that may wait; more are dropped.
@@ -145,7 +145,7 @@ async fn answer<W: Wire, P: Pieces, H: Handler>(
     let mut headers = head.headers;
     let (peer, scheme) =
         visitor::of(client.peer, client.scheme, &mut headers, &client.shared.trusted_proxies);
-    let wishes = Wishes::of(&headers, version, head.body_bytes);
+    let options = ConnectionOptions::of(&headers, version, head.body_bytes);
     let head = ClientHead {
         method: head.method,
         scheme,
@@ -156,7 +156,7 @@ async fn answer<W: Wire, P: Pieces, H: Handler>(
         body_bytes: head.body_bytes,
         peer,
         interim: interim_sender,
-        wishes,
+        options,
     };
     let mut handling = pin!(handler.handle(ClientRequest { head, body }));
     let response = loop {

@@ -29,7 +29,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{Counters, Drained, Farewell, Front, Settings, settings::Limits};
-use crate::edge::door::{
+use crate::edge::types::{
     BodyError, ClientBody, ClientRequest, ClientResponse, FieldSink, Handler, Interim, PlainGet,
 };
 
@@ -124,7 +124,7 @@ impl Handler for Teller {
         ClientResponse { status, headers: HeaderMap::new(), body: answer }
     }
 
-    fn at_hand(&self, request: &PlainGet<'_>, fields: &mut impl FieldSink) -> Option<ClientBody> {
+    fn fast_path(&self, request: &PlainGet<'_>, fields: &mut impl FieldSink) -> Option<ClientBody> {
         let bytes = request.target.strip_prefix("/at-hand/")?.parse().ok()?;
         fields.put(b"x-hand", b"left");
         Some(ClientBody::full(vec![b'x'; bytes].into()))

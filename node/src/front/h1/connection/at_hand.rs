@@ -7,13 +7,13 @@ use super::{
     After, Connection,
 };
 use crate::{
-    edge::door::{ClientBody, Handler, PlainGet},
+    edge::types::{ClientBody, Handler, PlainGet},
     front::{authority, pace::Pace, plain, target, transport::Transport},
 };
 
 impl<T: Transport> Connection<T> {
     /// The answer to a plain request, where the edge has it at hand. Its head is written.
-    pub(super) fn at_hand<H: Handler>(&mut self, head_bytes: usize, handler: &H) -> Option<ClientBody> {
+    pub(super) fn fast_path<H: Handler>(&mut self, head_bytes: usize, handler: &H) -> Option<ClientBody> {
         let client = &*self.client;
         if self.served + 1 >= client.shared.limits.requests_per_connection_max || client.is_leaving() {
             return None;
@@ -36,7 +36,7 @@ impl<T: Transport> Connection<T> {
         let output = &mut self.wire.output;
         let begun = output.len();
         write::begin(output);
-        let body = handler.at_hand(&request, output);
+        let body = handler.fast_path(&request, output);
         match body {
             Some(_) => write::end(output),
             None => output.truncate(begun),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use starling_proto::cache::status::HopStatus;
 
-use super::upward::Upper;
+use super::upstream::UpstreamCacheStatus;
 
 /// What became of a request; one word each, the same in logs, metrics and docs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl Outcome {
 
 /// How a request went, so far.
 #[derive(Clone, Debug)]
-pub struct Verdict {
+pub struct CacheResult {
     /// What became of it.
     pub outcome: Outcome,
     /// Why it went forward, as an RFC 9211 token; `None` for a hit.
@@ -69,10 +69,10 @@ pub struct Verdict {
     /// Which origin answered, or which node.
     pub origin: Option<Arc<str>>,
     /// What the nodes above say of themselves.
-    pub upper: Upper,
+    pub upper: UpstreamCacheStatus,
 }
 
-impl Verdict {
+impl CacheResult {
     /// A verdict with nothing but its outcome.
     pub fn new(outcome: Outcome) -> Self {
         Self {

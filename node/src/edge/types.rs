@@ -20,7 +20,7 @@ pub trait Handler: Clone + Send + Sync + 'static {
 
     /// Answers a plain request where the answer is at hand, by a 200 with these fields and this body, which is
     /// [full](ClientBody::full) or a file. Else the request comes by [`handle`](Self::handle), and what was written is of no use.
-    fn at_hand(&self, _request: &PlainGet<'_>, _fields: &mut impl FieldSink) -> Option<ClientBody> {
+    fn fast_path(&self, _request: &PlainGet<'_>, _fields: &mut impl FieldSink) -> Option<ClientBody> {
         None
     }
 }
@@ -109,20 +109,20 @@ pub struct ClientHead {
     /// Where 1xx responses of the origin go; a full channel drops them.
     pub interim: mpsc::Sender<Interim>,
     /// What it asks of the connection.
-    pub wishes: Wishes,
+    pub options: ConnectionOptions,
 }
 
 /// What a client asks of its connection, beyond an answer. It holds for one hop (RFC 9110 section 7.6.1), and is asked
 /// of the origin for what goes past the cache.
 #[derive(Clone, Debug, Default)]
-pub struct Wishes {
+pub struct ConnectionOptions {
     /// Another protocol to go on with (section 7.8), such as `websocket`.
     pub upgrade: Option<HeaderValue>,
     /// It reads the fields after a body (section 6.5).
     pub trailers: bool,
 }
 
-impl Wishes {
+impl ConnectionOptions {
     /// Of a request as it came. A change to another HTTP is not wished for: what follows it would pass unseen.
     pub fn of(headers: &HeaderMap, version: Version, body_bytes: Option<u64>) -> Self {
         let lists = |name, wanted: &str| {
@@ -181,7 +181,7 @@ pub struct ClientResponse {
 pub struct BodyError(pub Arc<str>);
 
 /// What the edge wants to hear of a response when it is over.
-pub trait Account: Send {
+pub trait OnResponseEnd: Send {
     /// The response ended: `whole` if all of it was handed to the transport; `body_bytes` were.
     fn close(&mut self, whole: bool, body_bytes: u64);
 }
@@ -191,7 +191,7 @@ pub struct ClientBody {
     source: Source,
     bytes: Option<u64>,
     sent: u64,
-    account: Option<Box<dyn Account>>,
+    on_end: Option<Box<dyn OnResponseEnd>>,
     close_connection: bool,
     trailers: Option<oneshot::Receiver<HeaderMap>>,
 }
@@ -240,7 +240,7 @@ impl ClientBody {
     }
 
     fn of(source: Source, bytes: Option<u64>) -> Self {
-        Self { source, bytes, sent: 0, account: None, close_connection: false, trailers: None }
+        Self { source, bytes, sent: 0, on_end: None, close_connection: false, trailers: None }
     }
 
     /// Fields may follow the body. They are there when it has ended, or there are none.
@@ -271,8 +271,8 @@ impl ClientBody {
     }
 
     /// Has `account` told when the response is over.
-    pub fn with_account(mut self, account: Box<dyn Account>) -> Self {
-        self.account = Some(account);
+    pub fn with_on_end(mut self, on_end: Box<dyn OnResponseEnd>) -> Self {
+        self.on_end = Some(on_end);
         self
     }
 
@@ -309,8 +309,8 @@ impl ClientBody {
     /// The front says that the whole response was handed to the transport. A body dropped without this
     /// counts as aborted by the client.
     pub fn finish(mut self) {
-        if let Some(mut account) = self.account.take() {
-            account.close(true, self.sent);
+        if let Some(mut on_end) = self.on_end.take() {
+            on_end.close(true, self.sent);
         }
     }
 
@@ -327,8 +327,8 @@ impl ClientBody {
 
 impl Drop for ClientBody {
     fn drop(&mut self) {
-        if let Some(mut account) = self.account.take() {
-            account.close(false, self.sent);
+        if let Some(mut on_end) = self.on_end.take() {
+            on_end.close(false, self.sent);
         }
     }
 }

@@ -7,13 +7,13 @@ use starling_proto::wire::Refusal;
 use tokio::{sync::Semaphore, task::JoinSet};
 
 use super::{
+    fixture::{TestMesh, ask, content, fetch, name, refusal, soon},
     origin::Page,
-    world::{World, ask, content, fetch, name, refusal, soon},
 };
 
 #[tokio::test]
 async fn a_crowd_on_every_node_costs_the_origin_one_request() {
-    let world = World::new(4).await;
+    let world = TestMesh::new(4).await;
     let gate = Arc::new(Semaphore::new(0));
     world.origin.put("/viral", Page { before_head: Some(gate.clone()), ..Page::new(content(100_000)) });
     let mut clients = JoinSet::new();
@@ -30,7 +30,7 @@ async fn a_crowd_on_every_node_costs_the_origin_one_request() {
 
 #[tokio::test]
 async fn every_hop_tells_of_itself() {
-    let world = World::new(3).await;
+    let world = TestMesh::new(3).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("hello"));
     let first = world.get(1, &path).await;
@@ -56,12 +56,12 @@ async fn every_hop_tells_of_itself() {
 /// Each of the two believes that the other owns the page.
 #[tokio::test]
 async fn nodes_whose_rings_disagree_do_not_wait_for_each_other() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     world.show(0, &[1], None);
     world.show(1, &[0], None);
     for round in 0..20 {
         let (path, gate) = (format!("/page-{round}"), Arc::new(Semaphore::new(0)));
-        let page = Page { before_head: Some(gate.clone()), ..Page::new(content(3 * super::world::SLICE)) };
+        let page = Page { before_head: Some(gate.clone()), ..Page::new(content(3 * super::fixture::SLICE)) };
         world.origin.put(&path, page);
         let mut clients = JoinSet::new();
         for node in [0, 1, 0, 1] {
@@ -69,7 +69,7 @@ async fn nodes_whose_rings_disagree_do_not_wait_for_each_other() {
         }
         gate.add_permits(10);
         while let Some(got) = soon(clients.join_next()).await {
-            assert_eq!(got.expect("no panic").whole(), &content(3 * super::world::SLICE));
+            assert_eq!(got.expect("no panic").whole(), &content(3 * super::fixture::SLICE));
         }
         assert!(world.origin.count(&path) <= 2);
     }
@@ -78,7 +78,7 @@ async fn nodes_whose_rings_disagree_do_not_wait_for_each_other() {
 
 #[tokio::test]
 async fn what_is_asked_for_as_stored_waits_for_nobody() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     let gate = Arc::new(Semaphore::new(0));
     let page = Page { within_body: Some((5_000, gate.clone())), ..Page::new(content(20_000)) };
@@ -103,7 +103,7 @@ async fn what_is_asked_for_as_stored_waits_for_nobody() {
 
 #[tokio::test]
 async fn a_node_that_joins_fills_from_who_owned_before() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     let path = world.path_of("page", 1);
     world.origin.put(&path, Page::new(content(20_000)));
     world.show(0, &[0], None);
@@ -113,7 +113,7 @@ async fn a_node_that_joins_fills_from_who_owned_before() {
     world.show(1, &[0, 1], Some(&[0]));
     let got = world.get(1, &path).await;
     assert_eq!(got.whole(), &content(20_000));
-    assert!(world.net.questions(0).iter().all(|question| question.fetch.stored_only));
+    assert!(world.net.peer_requests(0).iter().all(|upstream_request| upstream_request.fetch.stored_only));
     assert_eq!(world.origin.count(&path), 1, "{:?}", got.hops());
     assert!(world.is_stored(1, &path), "it keeps what it owns now");
     world.close().await;
@@ -121,21 +121,21 @@ async fn a_node_that_joins_fills_from_who_owned_before() {
 
 #[tokio::test]
 async fn who_is_slow_is_hedged_with_what_another_has() {
-    let world = World::new(3).await;
+    let world = TestMesh::new(3).await;
     let path = world.path_of("page", 0);
     let chain = world.chain(&path);
-    let (second, asker) = (chain[1], chain[2]);
+    let (second, requester) = (chain[1], chain[2]);
     world.origin.put(&path, Page::new("hello"));
     // The second replica has it, because the owner was away.
-    world.net.fail(0, super::world::Fault::Gone);
-    assert_eq!(world.get(asker, &path).await.whole(), "hello");
+    world.net.fail(0, super::fixture::Fault::Gone);
+    assert_eq!(world.get(requester, &path).await.whole(), "hello");
     assert!(world.is_stored(second, &path));
-    world.net.fail(0, super::world::Fault::Slow(Arc::new(Semaphore::new(0))));
-    let got = soon(world.get(asker, &path)).await;
+    world.net.fail(0, super::fixture::Fault::Slow(Arc::new(Semaphore::new(0))));
+    let got = soon(world.get(requester, &path)).await;
     assert_eq!(got.whole(), "hello");
     assert!(got.hops()[0].starts_with(&format!("{}; hit", name(second))), "{:?}", got.hops());
     assert_eq!(world.origin.count(&path), 1);
-    let counted = world.edges[asker].counters().upward;
+    let counted = world.edges[requester].counters().upstream;
     let hedges = counted.ways.iter().find(|way| way.way == "hedge").expect("it is counted");
     assert_eq!((hedges.asked, hedges.answered, counted.failed_over), (1, 1, 1));
     world.close().await;
@@ -143,7 +143,7 @@ async fn who_is_slow_is_hedged_with_what_another_has() {
 
 #[tokio::test]
 async fn a_node_that_leaves_sends_its_askers_elsewhere() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("hello"));
     world.edges[0].refuse_peers();
@@ -154,7 +154,7 @@ async fn a_node_that_leaves_sends_its_askers_elsewhere() {
 
 #[tokio::test]
 async fn peers_get_no_more_places_than_there_are() {
-    let world = World::with(1, |settings| settings.peer_requests_max = 1).await;
+    let world = TestMesh::with(1, |settings| settings.peer_requests_max = 1).await;
     world.origin.put("/page", Page::new(content(20_000)));
     let held = world.serve_peer(0, fetch("/page", false)).await.expect("there is a place");
     assert_eq!(refusal(world.serve_peer(0, fetch("/page", false)).await), Refusal::Busy);
@@ -168,7 +168,7 @@ async fn peers_get_no_more_places_than_there_are() {
 
 #[tokio::test]
 async fn peers_may_read_and_no_more() {
-    let world = World::new(1).await;
+    let world = TestMesh::new(1).await;
     world.origin.put("/page", Page::new("hello"));
     for method in ["POST", "PURGE", "DELETE"] {
         let mut fetch = fetch("/page", false);
@@ -185,7 +185,7 @@ async fn peers_may_read_and_no_more() {
 /// The owner's origin sends the request back to the node it came from.
 #[tokio::test]
 async fn a_request_that_comes_back_is_refused() {
-    let world = World::new(2).await;
+    let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("hello"));
     world.get(1, &path).await;

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use http::{HeaderMap, Version};
 
 use super::{
+    fixture::{TestMesh, ask, content},
     origin::Page,
-    world::{World, ask, content},
 };
-use crate::edge::door::{Handler, PlainGet, Scheme};
+use crate::edge::types::{Handler, PlainGet, Scheme};
 
 /// Fields and body by the short way, if it answers.
-fn short(world: &World, path: &str, codings: Option<&str>) -> Option<(HeaderMap, Bytes)> {
+fn short(world: &TestMesh, path: &str, codings: Option<&str>) -> Option<(HeaderMap, Bytes)> {
     let request = PlainGet {
         scheme: Scheme::Http,
         version: Version::HTTP_11,
@@ -23,22 +23,22 @@ fn short(world: &World, path: &str, codings: Option<&str>) -> Option<(HeaderMap,
         peer: "192.0.2.1:5000".parse().unwrap(),
     };
     let mut fields = HeaderMap::new();
-    let mut body = world.edges[0].at_hand(&request, &mut fields)?;
+    let mut body = world.edges[0].fast_path(&request, &mut fields)?;
     let whole = body.take_full().expect("what is at hand is there");
     body.finish();
     Some((fields, whole))
 }
 
 /// The same by the long way.
-async fn long(world: &World, path: &str, codings: Option<&str>) -> (HeaderMap, Bytes) {
+async fn long(world: &TestMesh, path: &str, codings: Option<&str>) -> (HeaderMap, Bytes) {
     let fields: Vec<_> = codings.map(|codings| ("accept-encoding", codings)).into_iter().collect();
     let got = ask(world.edges[0].clone(), http::Method::GET, path.to_owned(), &fields).await;
     (got.headers.clone(), got.whole().clone())
 }
 
 #[tokio::test]
-async fn both_ways_answer_alike() {
-    let world = World::new(1).await;
+async fn both_paths_answer_alike() {
+    let world = TestMesh::new(1).await;
     let text = |page: Page| page.with("content-type", "text/html; charset=utf-8");
     let pages = [
         ("plain", Page::new(content(900)), true),

@@ -12,13 +12,13 @@ use http::StatusCode;
 use starling_proto::Key;
 
 use super::{
-    door::{Account, ClientHead, PlainGet},
+    cache_result::{CacheResult, Outcome},
     recorder::{self, Recorder},
     sampling::Sampler,
     service::Service,
     tally::Tally,
-    upward::Asker,
-    verdict::{Outcome, Verdict},
+    types::{ClientHead, OnResponseEnd, PlainGet},
+    upstream::Requester,
     ways::{PeerCounts, UpwardCounts},
 };
 use crate::access_log::Record;
@@ -28,7 +28,7 @@ pub const LATENCY_BOUNDS_MS: [u64; 14] =
     [1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 60_000];
 
 /// Counts requests, and writes them down.
-pub struct Journal {
+pub struct RequestLog {
     tallies: Arc<Tallies>,
 }
 
@@ -85,7 +85,7 @@ pub struct Counters {
     /// Sum of these times, in microseconds.
     pub latency_sum_us: u64,
     /// How the ways to other nodes and the origin went.
-    pub upward: UpwardCounts,
+    pub upstream: UpwardCounts,
     /// What peers asked of this node; none of it is among the requests above.
     pub peers: PeerCounts,
 }
@@ -114,7 +114,7 @@ pub struct OutcomeCount {
 }
 
 /// A request that has been opened and waits for its verdict. Dropped without one, its client has left.
-pub struct Entry(Option<Opened>);
+pub struct LogEntry(Option<Opened>);
 
 struct Opened {
     tallies: Arc<Tallies>,
@@ -122,25 +122,25 @@ struct Opened {
     seen: Option<Box<Record>>,
 }
 
-impl Journal {
+impl RequestLog {
     /// A journal that hands finished requests to `recorder`.
     pub fn new(recorder: Arc<Recorder>) -> Self {
         Self { tallies: Arc::new(Tallies { recorder, ..Tallies::default() }) }
     }
 
     /// Opens the entry of a request whose head has just arrived.
-    pub fn open(&self, request: &ClientHead, asker: &Asker) -> Entry {
-        self.begin(self.tallies.recorder.begin(request, asker))
+    pub fn open(&self, request: &ClientHead, requester: &Requester) -> LogEntry {
+        self.begin(self.tallies.recorder.begin(request, requester))
     }
 
     /// The same of a plain request.
-    pub fn open_plain(&self, request: &PlainGet<'_>) -> Entry {
+    pub fn open_plain(&self, request: &PlainGet<'_>) -> LogEntry {
         self.begin(self.tallies.recorder.begin_plain(request))
     }
 
-    fn begin(&self, seen: Option<Box<Record>>) -> Entry {
+    fn begin(&self, seen: Option<Box<Record>>) -> LogEntry {
         self.tallies.in_flight.fetch_add(1, Relaxed);
-        Entry(Some(Opened { tallies: Arc::clone(&self.tallies), arrived: Instant::now(), seen }))
+        LogEntry(Some(Opened { tallies: Arc::clone(&self.tallies), arrived: Instant::now(), seen }))
     }
 
     pub(super) fn sampler(&self) -> &Sampler {
@@ -152,7 +152,7 @@ impl Journal {
     }
 
     /// What has been counted since the start, beside what was counted elsewhere.
-    pub fn counters(&self, upward: UpwardCounts, peers: PeerCounts) -> Counters {
+    pub fn counters(&self, upstream: UpwardCounts, peers: PeerCounts) -> Counters {
         let tallies = &self.tallies;
         Counters {
             in_flight: tallies.in_flight.load(Relaxed),
@@ -170,53 +170,58 @@ impl Journal {
             collapsed: tallies.collapsed.load(Relaxed),
             latency: tallies.latency.iter().map(|bucket| bucket.load(Relaxed)).collect(),
             latency_sum_us: tallies.latency_sum_us.load(Relaxed),
-            upward,
+            upstream,
             peers,
         }
     }
 }
 
-impl Entry {
+impl LogEntry {
     /// Writes the verdict down; the account is closed by the front when the response is over.
-    pub fn decided(mut self, status: StatusCode, verdict: &Verdict, whose: Whose<'_>) -> Box<dyn Account> {
+    pub fn decided(
+        mut self,
+        status: StatusCode,
+        result: &CacheResult,
+        labels: Labels<'_>,
+    ) -> Box<dyn OnResponseEnd> {
         let opened = self.0.take().expect("an entry is opened until it is decided, and decided once");
-        Box::new(opened.decided(status, verdict, whose))
+        Box::new(opened.decided(status, result, labels))
     }
 }
 
-impl Drop for Entry {
+impl Drop for LogEntry {
     fn drop(&mut self) {
         if let Some(opened) = self.0.take() {
-            let mut verdict = Verdict::new(Outcome::Answered);
-            verdict.detail = Some("client-left");
+            let mut result = CacheResult::new(Outcome::Answered);
+            result.detail = Some("client-left");
             // What nginx logs for a client that closed before it was answered; it is never sent.
             let status = StatusCode::from_u16(499).expect("three digits are a status");
-            opened.decided(status, &verdict, Whose::default()).close(false, 0);
+            opened.decided(status, &result, Labels::default()).close(false, 0);
         }
     }
 }
 
 impl Opened {
-    fn decided(self, status: StatusCode, verdict: &Verdict, whose: Whose<'_>) -> OpenAccount {
+    fn decided(self, status: StatusCode, result: &CacheResult, labels: Labels<'_>) -> PendingEntry {
         let mut seen = self.seen;
         if let Some(record) = &mut seen {
-            recorder::decided(record, self.arrived.elapsed(), status.as_u16(), verdict, whose);
+            recorder::decided(record, self.arrived.elapsed(), status.as_u16(), result, labels);
         }
-        self.tallies.sampler.observe(whose, status.as_u16(), verdict);
-        let outcome = Outcome::ALL.iter().position(|outcome| *outcome == verdict.outcome);
+        self.tallies.sampler.observe(labels, status.as_u16(), result);
+        let outcome = Outcome::ALL.iter().position(|outcome| *outcome == result.outcome);
         // What follows a 101 may last for hours, and is no request under way.
         let answered_ms = (status == StatusCode::SWITCHING_PROTOCOLS).then(|| {
             self.tallies.in_flight.fetch_sub(1, Relaxed);
             millis(self.arrived)
         });
-        OpenAccount {
+        PendingEntry {
             answered_ms,
             tallies: self.tallies,
             arrived: self.arrived,
             outcome: outcome.expect("every outcome is in the list of all"),
             status: status.as_u16(),
-            collapsed: verdict.collapsed,
-            of_service: whose.service.map(|service| Arc::clone(&service.counted.tally)),
+            collapsed: result.collapsed,
+            of_service: labels.service.map(|service| Arc::clone(&service.counted.tally)),
             seen,
         }
     }
@@ -224,7 +229,7 @@ impl Opened {
 
 /// Whose request it was, as far as that was found out.
 #[derive(Clone, Copy, Default)]
-pub struct Whose<'a> {
+pub struct Labels<'a> {
     /// The service.
     pub service: Option<&'a Service>,
     /// The object.
@@ -233,7 +238,7 @@ pub struct Whose<'a> {
     pub url: &'a str,
 }
 
-struct OpenAccount {
+struct PendingEntry {
     /// How long the answer took, where what followed it does not count.
     answered_ms: Option<f64>,
     tallies: Arc<Tallies>,
@@ -245,7 +250,7 @@ struct OpenAccount {
     seen: Option<Box<Record>>,
 }
 
-impl Account for OpenAccount {
+impl OnResponseEnd for PendingEntry {
     fn close(&mut self, whole: bool, body_bytes: u64) {
         let took = self.arrived.elapsed();
         let took_ms = took.as_secs_f64() * 1_000.0;

@@ -32,7 +32,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use super::{super::*, origin::Origin};
 use crate::{
     access_log,
-    edge::door::{ClientHead, Scheme, Wishes},
+    edge::types::{ClientHead, ConnectionOptions, Scheme},
     link::{AskError, AskErrorKind, Carrier, Peer},
     origin::{OriginSettings, PoolSettings},
     store::Settings,
@@ -56,7 +56,7 @@ pub enum Fault {
 
 /// What was asked of whom.
 #[derive(Clone, Debug)]
-pub struct Question {
+pub struct PeerRequest {
     pub from: usize,
     pub to: usize,
     pub carrier: Carrier,
@@ -68,7 +68,7 @@ pub struct Question {
 pub struct Net {
     edges: Mutex<Vec<Edge>>,
     faults: Mutex<HashMap<usize, Fault>>,
-    questions: Mutex<Vec<Question>>,
+    peer_requests: Mutex<Vec<PeerRequest>>,
 }
 
 impl Net {
@@ -77,20 +77,25 @@ impl Net {
     }
 
     /// All questions that were asked of `to`.
-    pub fn questions(&self, to: usize) -> Vec<Question> {
-        self.questions.lock().iter().filter(|question| question.to == to).cloned().collect()
+    pub fn peer_requests(&self, to: usize) -> Vec<PeerRequest> {
+        self.peer_requests
+            .lock()
+            .iter()
+            .filter(|upstream_request| upstream_request.to == to)
+            .cloned()
+            .collect()
     }
 }
 
 /// What leads from one node to the others.
-struct Door(Arc<Net>, usize);
+struct TestPeers(Arc<Net>, usize);
 
-impl Peers for Door {
-    fn ask(&self, to: Peer, fetch: Fetch) -> BoxFuture<'static, Result<Taken, AskError>> {
+impl Peers for TestPeers {
+    fn ask(&self, to: Peer, fetch: Fetch) -> BoxFuture<'static, Result<Accepted, AskError>> {
         let (net, from, carrier, to) = (Arc::clone(&self.0), self.1, to.carrier, number(to.id));
         async move {
             let failed = move |kind| AskError { peer: Some(id(to)), kind };
-            net.questions.lock().push(Question { from, to, carrier, fetch: fetch.clone() });
+            net.peer_requests.lock().push(PeerRequest { from, to, carrier, fetch: fetch.clone() });
             let fault = net.faults.lock().get(&to).cloned();
             match &fault {
                 Some(Fault::Gone) => return Err(failed(AskErrorKind::Connect)),
@@ -155,7 +160,7 @@ impl Setup {
 }
 
 /// Edges that know each other.
-pub struct World {
+pub struct TestMesh {
     pub origin: Origin,
     pub net: Arc<Net>,
     pub edges: Vec<Edge>,
@@ -170,14 +175,14 @@ pub struct World {
 }
 
 /// What a client got.
-pub struct Got {
+pub struct Fetched {
     pub status: StatusCode,
     pub headers: HeaderMap,
     /// None: it was cut off.
     pub body: Option<Bytes>,
 }
 
-impl Got {
+impl Fetched {
     pub fn field(&self, name: &str) -> &str {
         self.headers.get(name).map(|value| value.to_str().expect("ASCII")).unwrap_or_default()
     }
@@ -192,7 +197,7 @@ impl Got {
     }
 }
 
-impl World {
+impl TestMesh {
     /// `count` nodes in one ring.
     pub async fn new(count: usize) -> Self {
         Self::with(count, |_| {}).await
@@ -232,8 +237,9 @@ impl World {
             let (view, viewed) = watch::channel(Arc::new(world.view(me, &world.pop(me))));
             let (rings, shielded) = watch::channel(Arc::new(rings(world.places[me].0, &shields)));
             let trust = Trust::alone();
-            let scribe = Scribe { store: store.clone(), fails: Arc::clone(&world.is_without_quorum) };
-            let peers = Arc::new(Door(Arc::clone(&world.net), me));
+            let local_purger =
+                LocalPurger { store: store.clone(), fails: Arc::clone(&world.is_without_quorum) };
+            let peers = Arc::new(TestPeers(Arc::clone(&world.net), me));
             let edge = Edge::new(EdgeParts {
                 buckets: None,
                 node: world.name(me),
@@ -243,7 +249,7 @@ impl World {
                 access_log: AccessLog::open(&access_log::Settings::default()).expect("it is off"),
                 tracer: Default::default(),
                 purge_guard: Arc::new(|_, _| true),
-                purger: Arc::new(scribe),
+                purger: Arc::new(local_purger),
                 awaits_certificate: Arc::new(|_| false),
                 trust: trust.clone(),
                 mesh: Some(MeshParts { view: viewed, shields: shielded, peers, settings: mesh.clone() }),
@@ -305,7 +311,7 @@ impl World {
 
     /// How often a node asked the origin for what could be answered from a cache.
     pub fn origin_asked_by(&self, node: usize) -> u64 {
-        let ways = self.edges[node].counters().upward.ways;
+        let ways = self.edges[node].counters().upstream.ways;
         ways.iter().find(|way| way.way == "origin").expect("it is counted").asked
     }
 
@@ -327,11 +333,11 @@ impl World {
         paths.into_iter().find(|path| self.chain(path)[0] == owner).expect("every node owns something")
     }
 
-    pub async fn get(&self, node: usize, path: &str) -> Got {
+    pub async fn get(&self, node: usize, path: &str) -> Fetched {
         self.ask(node, Method::GET, path, &[]).await
     }
 
-    pub async fn ask(&self, node: usize, method: Method, path: &str, fields: &[(&str, &str)]) -> Got {
+    pub async fn ask(&self, node: usize, method: Method, path: &str, fields: &[(&str, &str)]) -> Fetched {
         ask(self.edges[node].clone(), method, path.to_owned(), fields).await
     }
 
@@ -382,7 +388,7 @@ impl World {
     }
 }
 
-pub async fn ask(edge: Edge, method: Method, path: String, fields: &[(&str, &str)]) -> Got {
+pub async fn ask(edge: Edge, method: Method, path: String, fields: &[(&str, &str)]) -> Fetched {
     read(begin(edge, method, path, fields).await).await
 }
 
@@ -402,14 +408,14 @@ pub async fn begin(edge: Edge, method: Method, path: String, fields: &[(&str, &s
         body_bytes: Some(0),
         peer: "127.0.0.1:9".parse().expect("an address"),
         interim: mpsc::channel(1).0,
-        wishes: Wishes::default(),
+        options: ConnectionOptions::default(),
     };
     let body = Empty::<Bytes>::new().map_err(|never| match never {}).boxed_unsync();
     edge.handle(ClientRequest { head, body }).await
 }
 
 /// Gets the body.
-pub async fn read(response: ClientResponse) -> Got {
+pub async fn read(response: ClientResponse) -> Fetched {
     let ClientResponse { status, headers, mut body } = response;
     let (mut bytes, mut whole) = (Vec::new(), true);
     while let Some(chunk) = body.next().await {
@@ -419,7 +425,7 @@ pub async fn read(response: ClientResponse) -> Got {
         }
     }
     body.finish();
-    Got { status, headers, body: whole.then(|| bytes.into()) }
+    Fetched { status, headers, body: whole.then(|| bytes.into()) }
 }
 
 /// A fetch as a peer would send it.
@@ -462,12 +468,12 @@ pub fn content(bytes: usize) -> Bytes {
 }
 
 /// Writes purges in the log of its own node.
-struct Scribe {
+struct LocalPurger {
     store: Store,
     fails: Arc<AtomicBool>,
 }
 
-impl Purger for Scribe {
+impl Purger for LocalPurger {
     fn purge(&self, purge: Purge) -> BoxFuture<'static, Result<EntryId, String>> {
         let (store, fails) = (self.store.clone(), self.fails.load(Relaxed));
         Box::pin(async move {

@@ -15,14 +15,14 @@ use tokio::sync::mpsc;
 
 use super::super::{
     Shared,
-    door::{ClientHead, Interim, Scheme},
     forward::{self, Forward},
+    types::{ClientHead, Interim, Scheme},
 };
 use crate::tracer::SpanContext;
 
 /// For whom something is asked.
 #[derive(Clone, Debug)]
-pub struct Asker {
+pub struct Requester {
     /// Where its request stands at this node.
     pub hop: Hop,
     /// The peer that asks; none for a client.
@@ -35,7 +35,7 @@ pub struct Asker {
     pub span: Option<SpanContext>,
 }
 
-impl Asker {
+impl Requester {
     /// A client of this node.
     pub fn client(request_id: u64, span: Option<SpanContext>) -> Self {
         Self { hop: Hop::Client, node: None, versions: None, request_id, span }
@@ -43,7 +43,7 @@ impl Asker {
 }
 
 /// One question.
-pub struct Question<'a> {
+pub struct UpstreamRequest<'a> {
     /// The request that causes it.
     pub request: &'a ClientHead,
     /// The fields of that request that peers are told.
@@ -59,7 +59,7 @@ pub struct Question<'a> {
     pub interim: Option<mpsc::Sender<Interim>>,
 }
 
-impl Question<'_> {
+impl UpstreamRequest<'_> {
     /// The question for a peer: the client's request under the conditions of this node.
     pub(super) fn wire(&self, shared: &Shared, span: Option<SpanContext>) -> HttpRequest {
         let mut headers = self.headers.clone();

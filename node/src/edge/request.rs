@@ -37,19 +37,18 @@ use starling_proto::{
 
 use super::{
     Shared,
-    answers::Answer,
-    deliver,
-    door::{CHALLENGES, ClientHead, ClientRequest, ClientResponse, RequestBody},
-    errand,
-    fills::{Part, Selecting},
+    cache_result::{CacheResult, Outcome},
+    collapse::{Part, Selecting},
+    deliver, fill,
     forward::{self, Forward},
-    journal::Whose,
-    passage, purge,
+    pass, purge,
+    request_log::Labels,
     routes::Redirect,
     service::{Service, host_of},
     stream::Refill,
-    upward::{Asker, Reply},
-    verdict::{Outcome, Verdict},
+    synthetic::Synthetic,
+    types::{CHALLENGES, ClientHead, ClientRequest, ClientResponse, RequestBody},
+    upstream::{Reply, Requester},
 };
 use crate::store::{Object, Variants};
 
@@ -67,35 +66,35 @@ pub enum Step {
     /// Look for what is stored.
     Lookup,
     /// Decide about what is stored.
-    Judge(Arc<Object>),
+    Evaluate(Arc<Object>),
     /// Have it brought, together with all who want the same.
     Fetch(Option<Arc<Object>>, FetchReason),
     /// Have it brought for this request only.
-    Alone(Option<Arc<Object>>, FetchReason),
+    FetchAlone(Option<Arc<Object>>, FetchReason),
     /// Go past the cache.
     Pass(&'static str, Option<Arc<Object>>),
     /// Serve a stored response.
-    Deliver(Arc<Object>, Verdict),
+    Deliver(Arc<Object>, CacheResult),
     /// Have the rest of what arrives brought from far ahead, and serve it.
-    Skip(Arc<Object>, Verdict, Range<u64>),
+    Skip(Arc<Object>, CacheResult, Range<u64>),
     /// Serve an answer that is for this request only.
-    Through(Box<Reply>, Verdict),
+    Uncacheable(Box<Reply>, CacheResult),
     /// Answer by itself.
-    Answer(Answer),
+    Synthetic(Synthetic),
 }
 
 /// How a request ends.
 pub enum End {
     /// With a stored response.
-    Object(Arc<Object>, Verdict),
+    Object(Arc<Object>, CacheResult),
     /// With an answer that is for this request only.
-    Through(Box<Reply>, Verdict),
+    Uncacheable(Box<Reply>, CacheResult),
     /// With an answer of the node's own.
-    Answer(Answer),
+    Synthetic(Synthetic),
 }
 
 /// A request on its way, and what is known of it.
-pub struct Life {
+pub struct RequestContext {
     /// The edge.
     pub shared: Arc<Shared>,
     /// The service it belongs to.
@@ -105,13 +104,13 @@ pub struct Life {
     /// The request.
     pub request: Arc<ClientHead>,
     /// For whom it is made, and where it stands.
-    pub asker: Asker,
+    pub requester: Requester,
     /// A peer that asks wants nothing from this offset on, where the rest can be had by range.
     pub until: Option<u64>,
     /// Fields of the answer that this request brought which are for its client alone, such as `Set-Cookie`.
     pub own: HeaderMap,
     /// The request as the origin is told it, once somebody wants to know.
-    told: OnceLock<Forward>,
+    forwarded: OnceLock<Forward>,
     /// The selecting fields of the variant it needs, where they are known.
     selecting: Option<Selecting>,
     /// Flights that had begun when this request first had to ask, where what those bring is too old for it.
@@ -120,41 +119,41 @@ pub struct Life {
 }
 
 /// Lives the life of a client's request.
-pub async fn live(shared: Arc<Shared>, request: ClientRequest) -> ClientResponse {
+pub async fn handle(shared: Arc<Shared>, request: ClientRequest) -> ClientResponse {
     let ClientRequest { head: mut request, body } = request;
     let mut body = Some(body);
     let is_loop = forward::is_loop(&shared, &request.headers);
     // What the client's hop alone was told is no part of the request: not of its key, not of its variant.
     fields::strip_hop_by_hop(&mut request.headers);
-    let asker = shared.recorder.identify(&request);
-    let entry = shared.journal.open(&request, &asker);
+    let requester = shared.recorder.identify(&request);
+    let entry = shared.request_log.open(&request, &requester);
     let (service, mut step) = match receive(&shared, &request, is_loop).await {
         Received::Known(service, step) => (service, step),
         Received::Answered(service, answer) => {
-            let whose = Whose { service: service.as_deref(), key: None, url: "" };
-            let mut response = deliver::answer(&shared, &request, answer, entry, whose);
-            deliver::debug_ids(whose.service, &request, &asker, &mut response.headers);
+            let labels = Labels { service: service.as_deref(), key: None, url: "" };
+            let mut response = deliver::answer(&shared, &request, answer, entry, labels);
+            deliver::debug_ids(labels.service, &request, &requester, &mut response.headers);
             return response;
         }
     };
-    let mut life = Life::new(shared, service, request, asker);
-    if let Some(mesh) = &life.shared.mesh {
-        mesh.count_request(&life.key.key, life.shared.clock.now_ms());
+    let mut ctx = RequestContext::new(shared, service, request, requester);
+    if let Some(mesh) = &ctx.shared.mesh {
+        mesh.count_request(&ctx.key.key, ctx.shared.clock.now_ms());
     }
     let mut response = loop {
-        step = match life.walk(step, &mut body).await {
-            End::Object(object, verdict) => match deliver::object(&life, &object, verdict).await {
-                Ok(delivery) => break delivery.respond(&life, entry),
-                Err(deliver::Unreadable(damaged)) => life.damaged(&damaged).await,
+        step = match ctx.run(step, &mut body).await {
+            End::Object(object, result) => match deliver::object(&ctx, &object, result).await {
+                Ok(delivery) => break delivery.respond(&ctx, entry),
+                Err(deliver::Unreadable(damaged)) => ctx.damaged(&damaged).await,
             },
-            End::Through(reply, verdict) => break deliver::through(&life, *reply, verdict, entry),
-            End::Answer(answer) => {
-                break deliver::answer(&life.shared, &life.request, answer, entry, life.whose());
+            End::Uncacheable(reply, result) => break deliver::uncacheable(&ctx, *reply, result, entry),
+            End::Synthetic(answer) => {
+                break deliver::answer(&ctx.shared, &ctx.request, answer, entry, ctx.labels());
             }
         }
     };
-    secure(&life.service, &life.request, &mut response.headers);
-    deliver::debug_ids(Some(&life.service), &life.request, &life.asker, &mut response.headers);
+    secure(&ctx.service, &ctx.request, &mut response.headers);
+    deliver::debug_ids(Some(&ctx.service), &ctx.request, &ctx.requester, &mut response.headers);
     response
 }
 
@@ -168,18 +167,21 @@ fn secure(service: &Service, request: &ClientHead, headers: &mut HeaderMap) {
 enum Received {
     Known(Arc<Service>, Step),
     /// By the node itself, for this service if there is one.
-    Answered(Option<Arc<Service>>, Answer),
+    Answered(Option<Arc<Service>>, Synthetic),
 }
 
 /// What a request is for, before anything is looked up.
 async fn receive(shared: &Arc<Shared>, request: &ClientHead, is_loop: bool) -> Received {
     let Some(service) = shared.service_for(request) else {
         let text = format!("no service answers for `{}`", request.authority);
-        return Received::Answered(None, Answer::new(StatusCode::MISDIRECTED_REQUEST, "unknown-host", text));
+        return Received::Answered(
+            None,
+            Synthetic::new(StatusCode::MISDIRECTED_REQUEST, "unknown-host", text),
+        );
     };
     if is_loop {
         let text = "this request has passed this node before; an origin points back here";
-        return Received::Answered(Some(service), Answer::new(StatusCode::LOOP_DETECTED, "loop", text));
+        return Received::Answered(Some(service), Synthetic::new(StatusCode::LOOP_DETECTED, "loop", text));
     }
     if purging::is_purge(request.method.as_str()) {
         let answer = purge::purge(shared, &service, request).await;
@@ -188,7 +190,7 @@ async fn receive(shared: &Arc<Shared>, request: &ClientHead, is_loop: bool) -> R
     let to_https = if service.settings.https_only { Redirect::to_https(request) } else { None };
     let host = host_of(&request.authority);
     if to_https.is_some() && (shared.awaits_certificate)(host) {
-        return Received::Answered(Some(service), Answer::of_awaited_certificate(host));
+        return Received::Answered(Some(service), Synthetic::of_awaited_certificate(host));
     }
     if let Some(redirect) = to_https.as_ref().or(service.settings.redirect.as_ref()) {
         let mut answer = redirect.answer(request);
@@ -212,7 +214,7 @@ pub fn past_the_cache(service: &Service, request: &ClientHead) -> Option<&'stati
     if !matches!(request.method, Method::GET | Method::HEAD) {
         return Some(FetchReason::Method.as_fwd());
     }
-    if request.wishes.upgrade.is_some() {
+    if request.options.upgrade.is_some() {
         return Some("request");
     }
     // A body is not part of the key, so an answer to it is no answer to others.
@@ -227,9 +229,14 @@ pub fn past_the_cache(service: &Service, request: &ClientHead) -> Option<&'stati
     bypassed.then_some(FetchReason::Bypass.as_fwd())
 }
 
-impl Life {
+impl RequestContext {
     /// A request that has just come in.
-    pub fn new(shared: Arc<Shared>, service: Arc<Service>, request: ClientHead, asker: Asker) -> Self {
+    pub fn new(
+        shared: Arc<Shared>,
+        service: Arc<Service>,
+        request: ClientHead,
+        requester: Requester,
+    ) -> Self {
         let key = Arc::new(key::primary_key(
             &service.name,
             request.scheme.as_str(),
@@ -244,10 +251,10 @@ impl Life {
             service,
             key,
             request,
-            asker,
+            requester,
             until: None,
             own: HeaderMap::new(),
-            told: OnceLock::new(),
+            forwarded: OnceLock::new(),
             selecting: None,
             since: None,
             looks: 0,
@@ -256,40 +263,40 @@ impl Life {
 
     /// Takes steps until the request can be answered. Rare steps with large futures are boxed, so that the future of every
     /// request stays small.
-    pub async fn walk(&mut self, mut step: Step, body: &mut Option<RequestBody>) -> End {
+    pub async fn run(&mut self, mut step: Step, body: &mut Option<RequestBody>) -> End {
         loop {
             step = match step {
                 Step::Lookup => self.lookup().await,
-                Step::Judge(object) => self.judge(object),
+                Step::Evaluate(object) => self.evaluate(object),
                 Step::Fetch(stored, reason) => self.fetch(stored, reason).await,
-                Step::Alone(stored, reason) => Box::pin(self.alone(stored, reason)).await,
+                Step::FetchAlone(stored, reason) => Box::pin(self.alone(stored, reason)).await,
                 Step::Pass(reason, stored) => {
-                    match Box::pin(passage::pass(self, body.take(), reason, stored)).await {
-                        passage::Passed::Through(reply, verdict) => Step::Through(reply, verdict),
-                        passage::Passed::Stored(object, verdict, own) => {
+                    match Box::pin(pass::pass(self, body.take(), reason, stored)).await {
+                        pass::PassOutcome::Forwarded(reply, result) => Step::Uncacheable(reply, result),
+                        pass::PassOutcome::Stored(object, result, own) => {
                             self.own = own;
-                            Step::Deliver(object, verdict)
+                            Step::Deliver(object, result)
                         }
-                        passage::Passed::Failed(answer) => Step::Answer(answer),
+                        pass::PassOutcome::Failed(answer) => Step::Synthetic(answer),
                     }
                 }
-                Step::Skip(object, verdict, rest) => {
+                Step::Skip(object, result, rest) => {
                     match Box::pin(Refill::of(self).skip(&object, rest)).await {
-                        true => Step::Deliver(object, verdict),
+                        true => Step::Deliver(object, result),
                         false => Step::Pass(FetchReason::Partial.as_fwd(), None),
                     }
                 }
-                Step::Deliver(object, verdict) => return End::Object(object, verdict),
-                Step::Through(reply, verdict) => return End::Through(reply, verdict),
-                Step::Answer(answer) => return End::Answer(answer),
+                Step::Deliver(object, result) => return End::Object(object, result),
+                Step::Uncacheable(reply, result) => return End::Uncacheable(reply, result),
+                Step::Synthetic(answer) => return End::Synthetic(answer),
             }
         }
     }
 
     /// The request as the origin is told it, for an answer that may be stored. Two clients whom the origin cannot tell
     /// apart are one: variants, and what may be shared, are judged by this (RFC 9111 section 4.1).
-    pub fn told(&self) -> &Forward {
-        self.told.get_or_init(|| {
+    pub fn forwarded(&self) -> &Forward {
+        self.forwarded.get_or_init(|| {
             let forward = Forward::of(&self.shared, &self.service, &self.request);
             forward.storable(&self.service.settings.key)
         })
@@ -306,8 +313,8 @@ impl Life {
     }
 
     /// Whose request this is.
-    pub fn whose(&self) -> Whose<'_> {
-        Whose { service: Some(&*self.service), key: Some(&self.key.key), url: &self.key.url }
+    pub fn labels(&self) -> Labels<'_> {
+        Labels { service: Some(&*self.service), key: Some(&self.key.key), url: &self.key.url }
     }
 
     fn reuse<'a>(&'a self, object: &'a Object, purged: Purged, trust: Trust) -> Reuse<'a> {
@@ -332,7 +339,7 @@ impl Life {
             return self.missing(FetchReason::UriMiss);
         };
         match self.choose(&variants) {
-            Some(object) => Step::Judge(object),
+            Some(object) => Step::Evaluate(object),
             None => {
                 self.selecting = self.selecting_fields(&variants);
                 self.missing(FetchReason::VaryMiss)
@@ -362,12 +369,12 @@ impl Life {
             [(name, value)] if name == "accept-encoding" && !is_edited() => {
                 value.as_deref() == encoding::told_to_origin(&self.request.headers)
             }
-            _ => vary::matches(&object.head, &self.told().headers),
+            _ => vary::matches(&object.head, &self.forwarded().headers),
         }
     }
 
     /// A fresh stored response of which all that is asked for is here. Nobody is asked or waited for.
-    pub async fn at_hand(&self) -> Option<Arc<Object>> {
+    pub async fn find_servable(&self) -> Option<Arc<Object>> {
         let variants = self.shared.store.lookup(&self.key.key).await?;
         let object = self.choose(&variants)?;
         if self.decide(&object) != Decision::Serve {
@@ -381,10 +388,10 @@ impl Life {
 
     fn selecting_fields(&self, variants: &Variants) -> Option<Selecting> {
         let newest = variants.objects.iter().find(|object| object.key_text == self.key.text)?;
-        vary::selecting(&newest.head.headers, &self.told().headers).ok()
+        vary::selecting(&newest.head.headers, &self.forwarded().headers).ok()
     }
 
-    fn judge(&mut self, object: Arc<Object>) -> Step {
+    fn evaluate(&mut self, object: Arc<Object>) -> Step {
         match self.decide(&object) {
             Decision::Serve => self.serve(object, None),
             Decision::ServeStale(reason) => self.serve(object, Some(reason)),
@@ -397,7 +404,7 @@ impl Life {
             }
             // Whoever else asks has to ask the origin, too: nothing is won by waiting for each other.
             Decision::Revalidate(reason) if object.head.rules.no_cache || object.head.lifetime.ms == 0 => {
-                self.forbidden_to_ask().unwrap_or(Step::Alone(Some(object), reason))
+                self.forbidden_to_ask().unwrap_or(Step::FetchAlone(Some(object), reason))
             }
             Decision::Revalidate(reason) => {
                 self.forbidden_to_ask().unwrap_or(Step::Fetch(Some(object), reason))
@@ -408,21 +415,21 @@ impl Life {
 
     /// A stored response that may be served, if the bytes asked for are here or soon will be.
     fn serve(&self, object: Arc<Object>, stale: Option<StaleReason>) -> Step {
-        let verdict = match stale {
-            Some(reason) => Verdict { detail: Some(reason.as_str()), ..Verdict::new(Outcome::Stale) },
+        let result = match stale {
+            Some(reason) => CacheResult { detail: Some(reason.as_str()), ..CacheResult::new(Outcome::Stale) },
             None => self.hit(),
         };
         let is_head = self.request.method == Method::HEAD;
         let body = &object.body;
         // In this order: what arrives may be whole in the next moment, and nothing makes that undone.
-        if body.is_arriving_at(self.asker.hop) || body.is_whole() || (is_head && body.total().is_some()) {
-            return self.reach(object, verdict);
+        if body.is_arriving_at(self.requester.hop) || body.is_whole() || (is_head && body.total().is_some()) {
+            return self.reach(object, result);
         }
         match self.part_of(&object) {
             // What is missing of a range is filled on the way, if that takes few questions.
             Some(part) if object.body.gaps(part.clone()) <= GAPS_MAX => match self.forbidden_to_ask() {
                 Some(refusal) if !object.body.has(part) => refusal,
-                _ => Step::Deliver(object, verdict),
+                _ => Step::Deliver(object, result),
             },
             // Nobody brings the rest: it is brought anew.
             _ => self.missing(FetchReason::Partial),
@@ -430,19 +437,19 @@ impl Life {
     }
 
     /// A fresh stored response is served.
-    pub fn hit(&self) -> Verdict {
+    pub fn hit(&self) -> CacheResult {
         let detail = (!self.shared.is_fenced()).then_some("unfenced");
-        Verdict { detail, ..Verdict::new(Outcome::Hit) }
+        CacheResult { detail, ..CacheResult::new(Outcome::Hit) }
     }
 
     /// Delivers what is here or comes, unless the client's first byte is far off: then the rest is brought by a fill of its
     /// own, and the first one ends there. A range that is not the rest, is short, or is of what cannot be resumed, is asked
     /// for by itself.
-    fn reach(&self, object: Arc<Object>, verdict: Verdict) -> Step {
-        let Some(part) = self.part_of(&object) else { return Step::Deliver(object, verdict) };
+    fn reach(&self, object: Arc<Object>, result: CacheResult) -> Step {
+        let Some(part) = self.part_of(&object) else { return Step::Deliver(object, result) };
         let far = object.body.bytes_before(part.start);
         if far.is_none_or(|far| far <= WAIT_BYTES_MAX) {
-            return Step::Deliver(object, verdict);
+            return Step::Deliver(object, result);
         }
         if let Some(refusal) = self.forbidden_to_ask() {
             return refusal;
@@ -450,8 +457,8 @@ impl Life {
         // A few bytes are had twice rather than leave a hole behind them.
         let is_rest = object.body.coming_until(part.start) == Some(part.end);
         let is_long = part.end - part.start > WAIT_BYTES_MAX;
-        match is_rest && is_long && errand::is_cut_at(&object.head, object.body.total(), part.start) {
-            true => Step::Skip(object, verdict, part),
+        match is_rest && is_long && fill::is_cut_at(&object.head, object.body.total(), part.start) {
+            true => Step::Skip(object, result, part),
             false => Step::Pass(FetchReason::Partial.as_fwd(), None),
         }
     }
@@ -471,7 +478,7 @@ impl Life {
     fn is_sharded(&self, object: &Object) -> bool {
         let shard_bytes = self.shared.mesh.as_ref().map(|mesh| mesh.settings.shard_bytes);
         let shard_bytes = shard_bytes.filter(|bytes| *bytes > 0);
-        shard_bytes.is_some_and(|bytes| errand::is_cut_at(&object.head, object.body.total(), bytes))
+        shard_bytes.is_some_and(|bytes| fill::is_cut_at(&object.head, object.body.total(), bytes))
     }
 
     /// A stored body could not be read: it is given up, and what it stood for is looked for elsewhere.
@@ -479,13 +486,13 @@ impl Life {
         self.looks += 1;
         if object.body.is_arriving() {
             // Not damaged: what is missing comes by a fill that this request must not wait for.
-            return Step::Alone(None, FetchReason::Partial);
+            return Step::FetchAlone(None, FetchReason::Partial);
         }
         self.shared.store.remove(object).await;
         match object.coding {
             _ if self.looks > LOOKS_MAX => {
                 let text = "the content could not be read";
-                Step::Answer(Answer::new(StatusCode::BAD_GATEWAY, FetchReason::Damaged.as_str(), text))
+                Step::Synthetic(Synthetic::new(StatusCode::BAD_GATEWAY, FetchReason::Damaged.as_str(), text))
             }
             Coding::Identity => self.missing(FetchReason::Damaged),
             // What it was encoded from is as good as ever.
@@ -504,7 +511,7 @@ impl Life {
             return Step::Pass(reason.as_fwd(), None);
         }
         if self.looks >= LOOKS_MAX || is_unshareable {
-            return Step::Alone(None, reason);
+            return Step::FetchAlone(None, reason);
         }
         Step::Fetch(None, reason)
     }
@@ -513,7 +520,7 @@ impl Life {
     fn forbidden_to_ask(&self) -> Option<Step> {
         reuse::only_if_cached(&self.request.headers).then(|| {
             let text = "the client asked for a stored response only, and none can be used";
-            Step::Answer(Answer::new(StatusCode::GATEWAY_TIMEOUT, "only-if-cached", text))
+            Step::Synthetic(Synthetic::new(StatusCode::GATEWAY_TIMEOUT, "only-if-cached", text))
         })
     }
 

@@ -1,7 +1,7 @@
 //! The short way of a hit: a plain GET for a fresh object whose body is in memory.
 //!
 //! Such a request is answered in one call, without a task, a future or a copy of the head. Whatever is not as plain as
-//! that takes the way through [`super::life`]: here is answered the same, or nothing. The test `both_ways_answer_alike`
+//! that takes the way through [`super::request`]: here is answered the same, or nothing. The test `both_paths_answer_alike`
 //! holds the two against each other.
 
 use std::{cell::RefCell, sync::Arc};
@@ -20,11 +20,12 @@ use starling_proto::{
 };
 
 use super::{
-    Shared, compress,
-    door::{ClientBody, FieldSink, PlainGet, Scheme},
-    journal::Whose,
+    Shared,
+    cache_result::{CacheResult, Outcome},
+    compress,
+    request_log::Labels,
     service::Service,
-    verdict::{Outcome, Verdict},
+    types::{ClientBody, FieldSink, PlainGet, Scheme},
 };
 use crate::store::{Held, Object, Packed, Variants};
 
@@ -49,7 +50,7 @@ impl Service {
 
 impl Shared {
     /// Writes the fields of the answer, and gives its body; none where it is not at hand.
-    pub(super) fn at_hand(&self, request: &PlainGet<'_>, head: &mut impl FieldSink) -> Option<ClientBody> {
+    pub(super) fn fast_path(&self, request: &PlainGet<'_>, head: &mut impl FieldSink) -> Option<ClientBody> {
         KEY.with_borrow_mut(|key| self.answer_plain(request, head, key))
     }
 
@@ -83,10 +84,10 @@ impl Shared {
         if let Some(mesh) = &self.mesh {
             mesh.count_request(&key.key, now);
         }
-        let whose = Whose { service: Some(&**service), key: Some(&key.key), url: &key.url };
-        let hit = Verdict::new(Outcome::Hit);
-        let account = self.journal.open_plain(request).decided(StatusCode::OK, &hit, whose);
-        Some(body.with_account(account))
+        let labels = Labels { service: Some(&**service), key: Some(&key.key), url: &key.url };
+        let hit = CacheResult::new(Outcome::Hit);
+        let on_end = self.request_log.open_plain(request).decided(StatusCode::OK, &hit, labels);
+        Some(body.with_on_end(on_end))
     }
 }
 

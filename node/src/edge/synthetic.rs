@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 
-use super::{door::ClientBody, verdict::Verdict};
+use super::{cache_result::CacheResult, types::ClientBody};
 use crate::origin::{FetchError, FetchErrorKind};
 
 /// A response of the node's own, and why it gives it.
-pub struct Answer {
+pub struct Synthetic {
     /// The status.
     pub status: StatusCode,
     /// Fields beside the usual.
@@ -15,15 +15,15 @@ pub struct Answer {
     /// One line for the person who reads it.
     pub text: String,
     /// How it is accounted.
-    pub verdict: Verdict,
+    pub result: CacheResult,
 }
 
-impl Answer {
+impl Synthetic {
     /// An answer with a reason that logs and `Cache-Status` repeat.
     pub fn new(status: StatusCode, reason: &'static str, text: impl Into<String>) -> Self {
-        let mut verdict = Verdict::new(super::verdict::Outcome::Answered);
-        verdict.detail = Some(reason);
-        Self { status, headers: HeaderMap::new(), text: text.into(), verdict }
+        let mut result = CacheResult::new(super::cache_result::Outcome::Answered);
+        result.detail = Some(reason);
+        Self { status, headers: HeaderMap::new(), text: text.into(), result }
     }
 
     /// No origin could give the content (RFC 9110 sections 15.6.3 to 15.6.5).
@@ -59,11 +59,11 @@ impl Answer {
     }
 
     /// The head's fields and the body, for any method.
-    pub fn into_parts(mut self) -> (StatusCode, HeaderMap, ClientBody, Verdict) {
+    pub fn into_parts(mut self) -> (StatusCode, HeaderMap, ClientBody, CacheResult) {
         let text = Bytes::from(format!("{} {}\n", self.status.as_u16(), self.text));
         self.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
         self.headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
         self.headers.insert(header::CONTENT_LENGTH, HeaderValue::from(text.len()));
-        (self.status, self.headers, ClientBody::full(text), self.verdict)
+        (self.status, self.headers, ClientBody::full(text), self.result)
     }
 }

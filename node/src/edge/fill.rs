@@ -37,11 +37,11 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{
     Shared,
-    door::{ClientHead, Interim},
-    fills::{Answered, Flight, Landing, Part},
+    collapse::{FetchOutcome, InFlightFetch, Part, UpstreamStatus},
     forward::{self, Forward},
     service::Service,
-    upward::{Question, Reply, ReplyBody, Upward, range_cut},
+    types::{ClientHead, Interim},
+    upstream::{Reply, ReplyBody, Upstream, UpstreamRequest, range_cut},
 };
 use crate::{
     origin::{BadResponse, FetchError, FetchErrorKind},
@@ -52,7 +52,7 @@ use crate::{
 const TRANSIENT_BYTES_MAX: u64 = 4 << 20;
 
 /// What is asked, for whom.
-pub struct Errand {
+pub struct Fill {
     /// The edge.
     pub shared: Arc<Shared>,
     /// Whose object it is.
@@ -60,7 +60,7 @@ pub struct Errand {
     /// The object.
     pub key: Arc<PrimaryKey>,
     /// The ways there are to it.
-    pub upward: Upward,
+    pub upstream: Upstream,
     /// The request.
     pub request: Arc<ClientHead>,
     /// The request as the origin sees it, unconditional and whole.
@@ -76,15 +76,15 @@ pub struct Errand {
 }
 
 /// What an errand brought.
-pub enum Brought {
+pub enum FillResult {
     /// Something that all who wait for it may see, and the fields that only the one who asked may.
-    Shared(Landing, HeaderMap),
+    Shared(FetchOutcome, HeaderMap),
     /// An answer for the one who asked, and why it may not be shared.
-    Through(Box<Reply>, NoStoreReason),
+    Uncacheable(Box<Reply>, NoStoreReason),
 }
 
 /// What of a flight's answer is for its leader alone.
-pub enum Own {
+pub enum LeaderOnly {
     /// These fields, beside what all see.
     Fields(HeaderMap),
     /// All of it, and why it may not be shared.
@@ -92,65 +92,65 @@ pub enum Own {
 }
 
 /// A flight whose task may be lost: its followers are freed in any case.
-struct FlightGuard {
+struct FetchGuard {
     shared: Arc<Shared>,
     key: Arc<PrimaryKey>,
-    flight: Arc<Flight>,
-    landed: bool,
+    inflight: Arc<InFlightFetch>,
+    completed: bool,
 }
 
-impl FlightGuard {
-    fn of(errand: &Errand, flight: &Arc<Flight>) -> Self {
-        let (shared, key) = (Arc::clone(&errand.shared), Arc::clone(&errand.key));
-        Self { shared, key, flight: Arc::clone(flight), landed: false }
+impl FetchGuard {
+    fn of(fill: &Fill, inflight: &Arc<InFlightFetch>) -> Self {
+        let (shared, key) = (Arc::clone(&fill.shared), Arc::clone(&fill.key));
+        Self { shared, key, inflight: Arc::clone(inflight), completed: false }
     }
 
-    fn land(&mut self, landing: Landing) {
-        self.landed = true;
-        self.shared.fills.land(self.key.key, &self.flight, landing);
+    fn complete(&mut self, outcome: FetchOutcome) {
+        self.completed = true;
+        self.shared.fills.complete(self.key.key, &self.inflight, outcome);
     }
 }
 
-impl Drop for FlightGuard {
+impl Drop for FetchGuard {
     fn drop(&mut self) {
-        if !self.landed {
-            self.land(Landing::Asking);
+        if !self.completed {
+            self.complete(FetchOutcome::Pending);
         }
     }
 }
 
-impl Errand {
+impl Fill {
     /// Leads a flight in a task of its own, which outlives the client that caused it. What may not be shared
     /// goes to `leader`.
-    pub fn lead(self, flight: Arc<Flight>, leader: oneshot::Sender<Own>) {
+    pub fn lead(self, inflight: Arc<InFlightFetch>, leader: oneshot::Sender<LeaderOnly>) {
         let shared = Arc::clone(&self.shared);
-        let mut guard = FlightGuard::of(&self, &flight);
+        let mut guard = FetchGuard::of(&self, &inflight);
         shared.spawn(async move {
-            match self.bring(&flight).await {
-                Brought::Shared(landing, fields) => {
-                    let _ = leader.send(Own::Fields(fields));
-                    guard.land(landing);
+            match self.run(&inflight).await {
+                FillResult::Shared(outcome, fields) => {
+                    let _ = leader.send(LeaderOnly::Fields(fields));
+                    guard.complete(outcome);
                 }
-                Brought::Through(reply, reason) => {
+                FillResult::Uncacheable(reply, reason) => {
                     self.remember(reason);
-                    guard.land(Landing::Unshareable(reason));
+                    guard.complete(FetchOutcome::Unshareable(reason));
                     // A leader that has left drops the reply, which tells who sends it to stop.
-                    let _ = leader.send(Own::Reply(reply, reason));
+                    let _ = leader.send(LeaderOnly::Reply(reply, reason));
                 }
             }
         });
     }
 
     /// Does the errand for one request, which nobody waits for but it.
-    pub async fn alone(self) -> Brought {
-        let flight = self.shared.fills.alone(self.key.key);
-        let guard = FlightGuard::of(&self, &flight);
-        let brought = self.bring(&flight).await;
+    pub async fn alone(self) -> FillResult {
+        let inflight = self.shared.fills.alone(self.key.key);
+        let guard = FetchGuard::of(&self, &inflight);
+        let filled = self.run(&inflight).await;
         drop(guard);
-        if let Brought::Through(_, reason) = &brought {
+        if let FillResult::Uncacheable(_, reason) = &filled {
             self.remember(*reason);
         }
-        brought
+        filled
     }
 
     /// Spares the next requests for this object the wait for each other, where the answer says that they
@@ -162,9 +162,9 @@ impl Errand {
     }
 
     /// Asks, until an answer is of use.
-    async fn bring(&self, flight: &Flight) -> Brought {
+    async fn run(&self, inflight: &InFlightFetch) -> FillResult {
         let mut stored = self.stored.clone();
-        let mut upward = self.upward.clone();
+        let mut upstream = self.upstream.clone();
         loop {
             stored = stored.filter(|object| self.shared.store.purged(object) != Purged::Hard);
             let mut forward = self.forward.clone();
@@ -175,11 +175,11 @@ impl Errand {
             });
             let mut is_cut = false;
             if let Part::Range(range) = &self.part {
-                let cut = range_cut(range, upward.shard_end());
+                let cut = range_cut(range, upstream.shard_end());
                 is_cut = cut.is_some();
                 forward.headers.insert(header::RANGE, cut.unwrap_or_else(|| range.clone()));
             }
-            let question = Question {
+            let upstream_request = UpstreamRequest {
                 request: &self.request,
                 headers: &self.client_headers,
                 forward: &forward,
@@ -187,34 +187,34 @@ impl Errand {
                 resumes: false,
                 interim: self.interim.clone(),
             };
-            let reply = match upward.ask(&question).await {
+            let reply = match upstream.ask(&upstream_request).await {
                 Ok(reply) => reply,
                 Err(error) => return shared(self.failed(error, stored.as_ref())),
             };
             if reply.status != StatusCode::NOT_MODIFIED {
-                match self.receive(reply, stored.as_ref(), &upward, flight).await {
+                match self.receive(reply, stored.as_ref(), &upstream, inflight).await {
                     // Half of what a client asked for is no answer to it.
-                    Brought::Through(..) if is_cut => {
-                        upward.go_whole();
+                    FillResult::Uncacheable(..) if is_cut => {
+                        upstream.go_whole();
                         continue;
                     }
-                    brought => return brought,
+                    filled => return filled,
                 }
             }
             let Some(old) = condition else {
                 if reply.is_of_peer() {
-                    upward.leave();
+                    upstream.skip();
                     continue;
                 }
-                return shared(Landing::Failed(Arc::new(FetchError {
+                return shared(FetchOutcome::Failed(Arc::new(FetchError {
                     kind: FetchErrorKind::BadResponse(BadResponse::NotModified),
                     origin: reply.source,
                     source: None,
                 })));
             };
-            if let Some(landing) = self.validated(old, &reply, flight).await {
-                let fields = landing.object().map(|object| personal::fields_of(&object.head, &reply.headers));
-                return Brought::Shared(landing, fields.unwrap_or_default());
+            if let Some(outcome) = self.validated(old, &reply, inflight).await {
+                let fields = outcome.object().map(|object| personal::fields_of(&object.head, &reply.headers));
+                return FillResult::Shared(outcome, fields.unwrap_or_default());
             }
             // The 304 spoke of something else, or forbids to keep what it validated: ask without a condition.
             stored = None;
@@ -222,20 +222,25 @@ impl Errand {
     }
 
     /// A stale object, where one may stand in for the failure.
-    fn failed(&self, error: FetchError, stored: Option<&Arc<Object>>) -> Landing {
-        let trouble = if error.is_timeout() { Trouble::TimedOut } else { Trouble::Disconnected };
+    fn failed(&self, error: FetchError, stored: Option<&Arc<Object>>) -> FetchOutcome {
+        let failure = if error.is_timeout() { Trouble::TimedOut } else { Trouble::Disconnected };
         if !error.is_clients_fault()
             && let Some(object) = stored
-            && let Ok(reason) = reuse::serve_stale_on(trouble, &self.reuse(object))
+            && let Ok(reason) = reuse::serve_stale_on(failure, &self.reuse(object))
         {
-            tracing::debug!(%error, url = %self.key.url, request_id = self.upward.request_id(), "serving stale: {}", reason.as_str());
-            return Landing::Stale(Arc::clone(object), reason, None);
+            tracing::debug!(%error, url = %self.key.url, request_id = self.upstream.request_id(), "serving stale: {}", reason.as_str());
+            return FetchOutcome::Stale(Arc::clone(object), reason, None);
         }
-        Landing::Failed(Arc::new(error))
+        FetchOutcome::Failed(Arc::new(error))
     }
 
     /// RFC 9111 section 4.3.4.
-    async fn validated(&self, old: &Arc<Object>, reply: &Reply, flight: &Flight) -> Option<Landing> {
+    async fn validated(
+        &self,
+        old: &Arc<Object>,
+        reply: &Reply,
+        inflight: &InFlightFetch,
+    ) -> Option<FetchOutcome> {
         // What was brought before may not take over a stamp that speaks for purges which this node has not applied:
         // it cannot look whether they name it. After that look, none of them can be missed by the next.
         if !self.shared.has_applied(&reply.stamp) {
@@ -243,21 +248,21 @@ impl Errand {
         }
         // A hard purge leaves nothing to validate, also if it came while the question was on its way.
         let is_purged = self.shared.store.purged(old) == Purged::Hard;
-        if is_purged || flight.is_outdated() || !validate::freshens(&old.head, &reply.headers) {
+        if is_purged || inflight.is_outdated() || !validate::freshens(&old.head, &reply.headers) {
             return None;
         }
         let head = validate::freshen(&old.head, &self.fetched(reply), &self.service.settings.policy);
         match head {
             Ok(head) => {
                 let object = self.shared.store.freshen(old, head, Arc::clone(&reply.stamp)).await?;
-                if self.forget_if_outdated(&object, flight).await {
+                if self.forget_if_outdated(&object, inflight).await {
                     return None;
                 }
-                Some(self.landed(object, reply, answered(reply, true, true)))
+                Some(self.completed(object, reply, answered(reply, true, true)))
             }
             // What this request said of itself says nothing of the stored response, which was validated.
             Err(reason) if reason.is_of_request() => {
-                Some(Landing::Object(Arc::clone(old), answered(reply, true, true)))
+                Some(FetchOutcome::Object(Arc::clone(old), answered(reply, true, true)))
             }
             Err(_) => {
                 self.shared.store.remove(old).await;
@@ -270,19 +275,19 @@ impl Errand {
         &self,
         reply: Reply,
         stored: Option<&Arc<Object>>,
-        upward: &Upward,
-        flight: &Flight,
-    ) -> Brought {
+        upstream: &Upstream,
+        inflight: &InFlightFetch,
+    ) -> FillResult {
         if reply.status.is_server_error()
             && let Some(object) = stored
             && let Ok(reason) = reuse::serve_stale_on(Trouble::Status(reply.status), &self.reuse(object))
         {
-            return shared(Landing::Stale(Arc::clone(object), reason, reply.upper));
+            return shared(FetchOutcome::Stale(Arc::clone(object), reason, reply.upper));
         }
-        match self.admit(&reply, upward) {
+        match self.admit(&reply, upstream) {
             Ok((head, part, total)) => {
                 let fields = personal::fields_of(&head, &reply.headers);
-                Brought::Shared(self.store(head, part, total, reply, upward, flight).await, fields)
+                FillResult::Shared(self.store(head, part, total, reply, upstream, inflight).await, fields)
             }
             Err(reason) => {
                 let now = self.shared.clock.now_ms();
@@ -292,13 +297,13 @@ impl Errand {
                 if let Some(object) = outlived {
                     self.shared.store.remove(object).await;
                 }
-                Brought::Through(Box::new(reply), reason)
+                FillResult::Uncacheable(Box::new(reply), reason)
             }
         }
     }
 
     /// Whether the answer may be stored: as what, which part of it comes, and how long the whole is.
-    fn admit(&self, reply: &Reply, upward: &Upward) -> Result<Admitted, NoStoreReason> {
+    fn admit(&self, reply: &Reply, upstream: &Upstream) -> Result<Admitted, NoStoreReason> {
         let fetched = self.fetched(reply);
         let policy = &self.service.settings.policy;
         let (head, part, total) = if reply.status == StatusCode::PARTIAL_CONTENT && self.part != Part::Whole {
@@ -310,7 +315,7 @@ impl Errand {
             let part = match reply.shared() {
                 Some(shared) => shared.range.clone(),
                 // What is owned by others is theirs to ask for.
-                None if is_cut_at(&head, total, upward.shard_end()) => 0..upward.shard_end(),
+                None if is_cut_at(&head, total, upstream.shard_end()) => 0..upstream.shard_end(),
                 None => 0..u64::MAX,
             };
             (head, part, total)
@@ -330,11 +335,11 @@ impl Errand {
         part: Range<u64>,
         total: Option<u64>,
         reply: Reply,
-        upward: &Upward,
-        flight: &Flight,
-    ) -> Landing {
-        let is_kept = self.is_kept(&head, total, &reply, upward);
-        let mut answered = answered(&reply, false, is_kept && !flight.is_outdated());
+        upstream: &Upstream,
+        inflight: &InFlightFetch,
+    ) -> FetchOutcome {
+        let is_kept = self.is_kept(&head, total, &reply, upstream);
+        let mut answered = answered(&reply, false, is_kept && !inflight.is_outdated());
         let is_cut = total.is_some_and(|total| part.end < total);
         let known = self.same_representation(&head, total, &reply).filter(|known| match self.part {
             Part::Range(_) => true,
@@ -346,8 +351,8 @@ impl Errand {
             let gap = known.body.writer(part.clone(), reply.fed_by);
             if let Some(writer) = gap.filter(|writer| writer.range() == part) {
                 self.shared.spawn(pump(reply.body, writer, is_cut));
-                answered.stored = !flight.is_outdated();
-                return Landing::Object(known, answered);
+                answered.stored = !inflight.is_outdated();
+                return FetchOutcome::Object(known, answered);
             }
             answered.stored &= self.part == Part::Whole;
         }
@@ -358,36 +363,36 @@ impl Errand {
         answered.stored &= self.shared.store.purged(&object) == Purged::No;
         if answered.stored {
             self.shared.store.commit(&object).await;
-            answered.stored = !self.forget_if_outdated(&object, flight).await;
+            answered.stored = !self.forget_if_outdated(&object, inflight).await;
         }
-        let landing = self.landed(object, &reply, answered);
+        let outcome = self.completed(object, &reply, answered);
         self.shared.spawn(pump(reply.body, writer, is_cut));
-        landing
+        outcome
     }
 
     /// A peer that gives what is stale has its reasons: it may serve it, or the origin failed there. Those who
     /// wait here take it as it is, and do not ask again one by one.
-    fn landed(&self, object: Arc<Object>, reply: &Reply, answered: Answered) -> Landing {
+    fn completed(&self, object: Arc<Object>, reply: &Reply, answered: UpstreamStatus) -> FetchOutcome {
         let is_stale = reply.shared().is_some_and(|shared| !shared.fetched)
             && !object.head.is_fresh(self.shared.clock.now_ms());
         if !is_stale {
-            return Landing::Object(object, answered);
+            return FetchOutcome::Object(object, answered);
         }
         let trusted = Reuse { trust: Trust::Full, ..self.reuse(&object) };
         let reason = match reuse::decide(&trusted) {
             Decision::ServeStale(reason) | Decision::ServeStaleAndRevalidate(reason) => reason,
             _ => StaleReason::StaleIfError,
         };
-        Landing::Stale(object, reason, answered.upper)
+        FetchOutcome::Stale(object, reason, answered.upper)
     }
 
     /// Whether this node keeps a copy. Owner and shield do, and so does any node for what cost the origin a request,
     /// for what its clients ask for often, and for what could not be resumed after memory gave up its beginning.
-    fn is_kept(&self, head: &StoredHead, total: Option<u64>, reply: &Reply, upward: &Upward) -> bool {
+    fn is_kept(&self, head: &StoredHead, total: Option<u64>, reply: &Reply, upstream: &Upstream) -> bool {
         let Some(mesh) = &self.shared.mesh else { return true };
         let is_small = total.is_some_and(|total| total <= self.shared.store.slice_bytes());
         let is_resumable = total.is_some() && head.strong_etag().is_some();
-        upward.hop() >= Hop::Owner
+        upstream.hop() >= Hop::Owner
             || !reply.is_of_peer()
             || mesh.is_hot(&self.key.key)
             || total.is_some_and(|total| mesh.owns_part(&self.service, self.key.key, total))
@@ -396,8 +401,8 @@ impl Errand {
 
     /// Takes back what was stored while its key was invalidated. The flight was marked before the
     /// invalidation looked into the store, so that one of the two sees the other.
-    async fn forget_if_outdated(&self, object: &Arc<Object>, flight: &Flight) -> bool {
-        let outdated = flight.is_outdated();
+    async fn forget_if_outdated(&self, object: &Arc<Object>, inflight: &InFlightFetch) -> bool {
+        let outdated = inflight.is_outdated();
         if outdated {
             self.shared.store.remove(object).await;
         }
@@ -476,8 +481,8 @@ impl Errand {
 }
 
 /// What has nothing that is for one alone.
-fn shared(landing: Landing) -> Brought {
-    Brought::Shared(landing, HeaderMap::new())
+fn shared(outcome: FetchOutcome) -> FillResult {
+    FillResult::Shared(outcome, HeaderMap::new())
 }
 
 /// A head to store, the part of its body that comes, and the length of the whole.
@@ -538,8 +543,8 @@ fn replaces(status: StatusCode) -> bool {
         || matches!(status, StatusCode::NOT_FOUND | StatusCode::GONE)
 }
 
-fn answered(reply: &Reply, validated: bool, stored: bool) -> Answered {
-    Answered {
+fn answered(reply: &Reply, validated: bool, stored: bool) -> UpstreamStatus {
+    UpstreamStatus {
         status: reply.status.as_u16(),
         validated,
         stored,

@@ -16,8 +16,8 @@
 //! whoever stores an answer checks it against the purge table after, and promise P1 holds on every way.
 
 mod peers;
-mod question;
 mod reply;
+mod request;
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -31,9 +31,9 @@ use starling_proto::{
 };
 
 pub use self::{
-    peers::{PeerAnswer, PeerBody, Peers, Taken},
-    question::{Asker, Question, range_cut, wire_fields},
-    reply::{Reply, ReplyBody, Upper},
+    peers::{Accepted, PeerAnswer, PeerBody, Peers},
+    reply::{Reply, ReplyBody, UpstreamCacheStatus},
+    request::{Requester, UpstreamRequest, range_cut, wire_fields},
 };
 use super::{Shared, mesh::Mesh, service::Service, ways::WayKind};
 use crate::{
@@ -51,10 +51,10 @@ const PURGE_SPREADS: [Duration; 3] =
 
 /// The ways that are left to one object, or to the shard of it that holds one byte.
 #[derive(Clone)]
-pub struct Upward {
+pub struct Upstream {
     shared: Arc<Shared>,
     service: Arc<Service>,
-    asker: Asker,
+    requester: Requester,
     /// What purges see of the object.
     url: String,
     key: starling_proto::Key,
@@ -69,7 +69,7 @@ pub struct Upward {
 
 /// Why a way led nowhere.
 #[derive(Debug, thiserror::Error)]
-enum Trouble {
+enum UpstreamError {
     #[error(transparent)]
     Ask(#[from] AskError),
     #[error("no head in time")]
@@ -81,28 +81,33 @@ enum Trouble {
     #[error("its answer may be of a release that this node has not applied")]
     Ahead,
     #[error("its answer makes no sense: {0}")]
-    Nonsense(&'static str),
+    Invalid(&'static str),
 }
 
-impl Trouble {
+impl UpstreamError {
     /// Whether the peer did what it could, and its origin failed it.
     fn is_of_origin(&self) -> bool {
         matches!(self, Self::Ask(AskError { kind: AskErrorKind::Refused(Refusal::Failed(_)), .. }))
     }
 }
 
-impl Upward {
+impl Upstream {
     /// The ways to the byte at `at` of an object, for who asks.
-    pub fn new(shared: &Arc<Shared>, service: &Arc<Service>, asker: &Asker, wanted: Wanted<'_>) -> Self {
-        let Wanted { key, url, at } = wanted;
-        let mut upward = Self {
+    pub fn new(
+        shared: &Arc<Shared>,
+        service: &Arc<Service>,
+        requester: &Requester,
+        wanted: Target<'_>,
+    ) -> Self {
+        let Target { key, url, at } = wanted;
+        let mut upstream = Self {
             shared: Arc::clone(shared),
             service: Arc::clone(service),
-            asker: asker.clone(),
+            requester: requester.clone(),
             url: url.to_owned(),
             key,
             view: None,
-            hop: asker.hop.max(Hop::Owner),
+            hop: requester.hop.max(Hop::Owner),
             ways: Vec::new(),
             shard_end: u64::MAX,
             failed: false,
@@ -111,20 +116,22 @@ impl Upward {
             let view = mesh.view();
             let shard_bytes = mesh.settings.shard_bytes;
             let shard = at.checked_div(shard_bytes).unwrap_or_default();
-            let mut plan = mesh.plan(&view, service, ring::shard_key(key, shard), asker.hop);
+            let mut plan = mesh.plan(&view, service, ring::shard_key(key, shard), requester.hop);
             // It would not ask for what it has.
-            plan.ways.retain(|way| !matches!(way, Way::Previous(node) if asker.node == Some(*node)));
+            plan.ways.retain(
+                |candidate| !matches!(candidate, Way::Previous(node) if requester.node == Some(*node)),
+            );
             if shard_bytes > 0 {
-                upward.shard_end = (shard + 1).saturating_mul(shard_bytes);
+                upstream.shard_end = (shard + 1).saturating_mul(shard_bytes);
             }
-            (upward.hop, upward.ways, upward.view) = (plan.hop, plan.ways, Some(view));
+            (upstream.hop, upstream.ways, upstream.view) = (plan.hop, plan.ways, Some(view));
         }
-        upward
+        upstream
     }
 
     /// The id of the request that asks.
     pub fn request_id(&self) -> u64 {
-        self.asker.request_id
+        self.requester.request_id
     }
 
     /// The hop reached here: who waits for this stands no higher.
@@ -139,13 +146,13 @@ impl Upward {
 
     /// The lowest hop that may come to give the bytes.
     pub fn fed_by(&self) -> Hop {
-        self.ways.iter().map(|way| hop_of(*way)).min().unwrap_or(Hop::Origin)
+        self.ways.iter().map(|candidate| hop_of(*candidate)).min().unwrap_or(Hop::Origin)
     }
 
     /// Leaves the ways of the lowest hop.
-    pub fn go_higher(&mut self) {
+    pub fn escalate(&mut self) {
         let lowest = self.fed_by();
-        self.ways.retain(|way| hop_of(*way) > lowest);
+        self.ways.retain(|candidate| hop_of(*candidate) > lowest);
     }
 
     /// Leaves all ways but the origin.
@@ -160,7 +167,7 @@ impl Upward {
     }
 
     /// The last answer was of no use: the next question goes the next way.
-    pub fn leave(&mut self) {
+    pub fn skip(&mut self) {
         if !self.ways.is_empty() {
             self.ways.remove(0);
         }
@@ -168,31 +175,33 @@ impl Upward {
     }
 
     /// Asks, one way after the other. The way that answered is asked again by the next question, unless it is
-    /// [left](Self::leave).
-    pub async fn ask(&mut self, question: &Question<'_>) -> Result<Reply, FetchError> {
+    /// [left](Self::skip).
+    pub async fn ask(&mut self, upstream_request: &UpstreamRequest<'_>) -> Result<Reply, FetchError> {
         let shared = Arc::clone(&self.shared);
         if let Some(mesh) = &shared.mesh {
             let mut pauses = PURGE_SPREADS.into_iter();
-            while let Some(way) = self.ways.first().copied().filter(|way| *way != Way::Origin) {
+            while let Some(candidate) =
+                self.ways.first().copied().filter(|candidate| *candidate != Way::Origin)
+            {
                 self.count_failover(mesh);
-                match self.ask_peer(mesh, way, question).await {
+                match self.ask_peer(mesh, candidate, upstream_request).await {
                     Ok(reply) => return Ok(reply),
                     // Past it, the origin would be asked once more than the purge costs.
-                    Err(Trouble::Outdated) if hop_of(way) != Hop::Origin && pauses.len() > 0 => {
+                    Err(UpstreamError::Outdated) if hop_of(candidate) != Hop::Origin && pauses.len() > 0 => {
                         tokio::time::sleep(pauses.next().unwrap_or_default()).await;
                     }
-                    Err(trouble) => {
-                        tracing::debug!(%trouble, ?way, url = %self.url, request_id = self.request_id(), "a way led nowhere");
-                        self.leave();
-                        match way {
+                    Err(failure) => {
+                        tracing::debug!(%failure, ?candidate, url = %self.url, request_id = self.request_id(), "a way led nowhere");
+                        self.skip();
+                        match candidate {
                             // The shield may be there though the owner cannot reach it.
-                            Way::Owner(_) if trouble.is_of_origin() => {
-                                self.ways.retain(|way| !matches!(way, Way::Owner(_)));
+                            Way::Owner(_) if failure.is_of_origin() => {
+                                self.ways.retain(|candidate| !matches!(candidate, Way::Owner(_)));
                             }
                             // Another one would ask the same origin.
-                            _ if trouble.is_of_origin() => self.go_to_origin(),
+                            _ if failure.is_of_origin() => self.go_to_origin(),
                             // This node stays with the release that it knows, for all paths.
-                            _ if matches!(trouble, Trouble::Ahead) => self.go_to_origin(),
+                            _ if matches!(failure, UpstreamError::Ahead) => self.go_to_origin(),
                             _ => {}
                         }
                     }
@@ -200,7 +209,7 @@ impl Upward {
             }
             self.count_failover(mesh);
         }
-        self.ask_origin(question).await
+        self.ask_origin(upstream_request).await
     }
 
     fn count_failover(&mut self, mesh: &Mesh) {
@@ -209,28 +218,35 @@ impl Upward {
         }
     }
 
-    async fn ask_origin(&self, question: &Question<'_>) -> Result<Reply, FetchError> {
+    async fn ask_origin(&self, upstream_request: &UpstreamRequest<'_>) -> Result<Reply, FetchError> {
         let tallies = self.shared.mesh.as_ref().map(|mesh| &mesh.tallies);
         if let Some(tallies) = tallies {
             tallies.asked(WayKind::Origin);
         }
         // Before the origin is asked, so that no purge that comes after is taken for one that came before.
-        let stamp = self.asker.stamped(self.shared.store.stamp());
-        let request = question.forward.request(question.interim.clone());
-        let fetched =
-            self.shared.ask_source(&self.asker, &self.service, question.forward, request, stamp).await;
+        let stamp = self.requester.stamped(self.shared.store.stamp());
+        let request = upstream_request.forward.request(upstream_request.interim.clone());
+        let fetched = self
+            .shared
+            .ask_source(&self.requester, &self.service, upstream_request.forward, request, stamp)
+            .await;
         if let Some(tallies) = tallies {
             if fetched.is_ok() { tallies.answered(WayKind::Origin) } else { tallies.failed(WayKind::Origin) }
         }
         fetched
     }
 
-    async fn ask_peer(&self, mesh: &Mesh, way: Way, question: &Question<'_>) -> Result<Reply, Trouble> {
-        match way {
-            Way::Owner(node) => self.ask_first(mesh, WayKind::Owner, node, question).await,
-            Way::Shield(node) => self.ask_first(mesh, WayKind::Shield, node, question).await,
-            Way::Previous(node) => self.ask_stored(mesh, WayKind::Previous, node, question).await,
-            Way::Origin => Err(Trouble::Unknown),
+    async fn ask_peer(
+        &self,
+        mesh: &Mesh,
+        candidate: Way,
+        upstream_request: &UpstreamRequest<'_>,
+    ) -> Result<Reply, UpstreamError> {
+        match candidate {
+            Way::Owner(node) => self.ask_first(mesh, WayKind::Owner, node, upstream_request).await,
+            Way::Shield(node) => self.ask_first(mesh, WayKind::Shield, node, upstream_request).await,
+            Way::Previous(node) => self.ask_stored(mesh, WayKind::Previous, node, upstream_request).await,
+            Way::Origin => Err(UpstreamError::Unknown),
         }
     }
 
@@ -241,14 +257,14 @@ impl Upward {
         mesh: &Mesh,
         kind: WayKind,
         node: NodeId,
-        question: &Question<'_>,
-    ) -> Result<Reply, Trouble> {
+        upstream_request: &UpstreamRequest<'_>,
+    ) -> Result<Reply, UpstreamError> {
         let sent_ms = self.shared.clock.now_ms();
         mesh.tallies.asked(kind);
         let asked = async {
-            let fetch = self.fetch(question, kind.hop(), false);
+            let fetch = self.fetch(upstream_request, kind.hop(), false);
             let outcome = mesh.peers.ask(self.peer(node)?, fetch).await;
-            Ok::<Taken, Trouble>(outcome?)
+            Ok::<Accepted, UpstreamError>(outcome?)
         };
         let mut asked = pin!(asked);
         let taken = match self.ways.get(1) {
@@ -256,17 +272,17 @@ impl Upward {
                 biased;
                 taken = &mut asked => taken,
                 () = tokio::time::sleep(self.patience(mesh, node)) => {
-                    return self.hedge(mesh, (kind, node), *other, question, async {
+                    return self.hedge(mesh, (kind, node), *other, upstream_request, async {
                         let taken = asked.await?;
-                        self.answer(mesh, kind, (node, sent_ms), taken, question).await
+                        self.answer(mesh, kind, (node, sent_ms), taken, upstream_request).await
                     }).await;
                 }
             },
             _ => asked.await,
         };
         let answered = match taken {
-            Ok(taken) => self.answer(mesh, kind, (node, sent_ms), taken, question).await,
-            Err(trouble) => Err(trouble),
+            Ok(taken) => self.answer(mesh, kind, (node, sent_ms), taken, upstream_request).await,
+            Err(failure) => Err(failure),
         };
         self.count(mesh, kind, answered)
     }
@@ -277,17 +293,17 @@ impl Upward {
         mesh: &Mesh,
         (kind, node): (WayKind, NodeId),
         other: NodeId,
-        question: &Question<'_>,
-        first: impl Future<Output = Result<Reply, Trouble>>,
-    ) -> Result<Reply, Trouble> {
+        upstream_request: &UpstreamRequest<'_>,
+        first: impl Future<Output = Result<Reply, UpstreamError>>,
+    ) -> Result<Reply, UpstreamError> {
         tracing::debug!(?node, ?other, url = %self.url, request_id = self.request_id(), "a node is slow to take a question on");
         let mut first = pin!(first);
-        let mut second = pin!(self.ask_stored(mesh, WayKind::Hedge, other, question));
+        let mut second = pin!(self.ask_stored(mesh, WayKind::Hedge, other, upstream_request));
         tokio::select! {
             biased;
             answered = &mut first => match self.count(mesh, kind, answered) {
                 Ok(reply) => Ok(reply),
-                Err(trouble) => second.await.map_err(|_| trouble),
+                Err(failure) => second.await.map_err(|_| failure),
             },
             answered = &mut second => match answered {
                 Ok(reply) => Ok(reply),
@@ -302,8 +318,8 @@ impl Upward {
         mesh: &Mesh,
         kind: WayKind,
         node: NodeId,
-        question: &Question<'_>,
-    ) -> Result<Reply, Trouble> {
+        upstream_request: &UpstreamRequest<'_>,
+    ) -> Result<Reply, UpstreamError> {
         mesh.tallies.asked(kind);
         let sent_ms = self.shared.clock.now_ms();
         let patience = match kind {
@@ -311,17 +327,22 @@ impl Upward {
             _ => STORED_ANSWER_TIMEOUT,
         };
         let answered = async {
-            let asked = mesh.peers.ask(self.peer(node)?, self.fetch(question, kind.hop(), true));
-            let taken = tokio::time::timeout(patience, asked).await.map_err(|_| Trouble::TooSlow)??;
-            let answer = self.answer(mesh, kind, (node, sent_ms), taken, question);
-            tokio::time::timeout(STORED_ANSWER_TIMEOUT, answer).await.map_err(|_| Trouble::TooSlow)?
+            let asked = mesh.peers.ask(self.peer(node)?, self.fetch(upstream_request, kind.hop(), true));
+            let taken = tokio::time::timeout(patience, asked).await.map_err(|_| UpstreamError::TooSlow)??;
+            let answer = self.answer(mesh, kind, (node, sent_ms), taken, upstream_request);
+            tokio::time::timeout(STORED_ANSWER_TIMEOUT, answer).await.map_err(|_| UpstreamError::TooSlow)?
         };
         self.count(mesh, kind, answered.await)
     }
 
-    fn count(&self, mesh: &Mesh, kind: WayKind, answered: Result<Reply, Trouble>) -> Result<Reply, Trouble> {
+    fn count(
+        &self,
+        mesh: &Mesh,
+        kind: WayKind,
+        answered: Result<Reply, UpstreamError>,
+    ) -> Result<Reply, UpstreamError> {
         match &answered {
-            Ok(_) | Err(Trouble::Outdated | Trouble::Ahead) => mesh.tallies.answered(kind),
+            Ok(_) | Err(UpstreamError::Outdated | UpstreamError::Ahead) => mesh.tallies.answered(kind),
             Err(_) => mesh.tallies.failed(kind),
         }
         answered
@@ -336,19 +357,19 @@ impl Upward {
         mesh.peers.usual_ack(node).map_or(longest, |usual| usual * 3).clamp(settings.hedge_min, longest)
     }
 
-    fn peer(&self, node: NodeId) -> Result<Peer, Trouble> {
-        self.view.as_ref().and_then(|view| Peer::of(view, node)).ok_or(Trouble::Unknown)
+    fn peer(&self, node: NodeId) -> Result<Peer, UpstreamError> {
+        self.view.as_ref().and_then(|view| Peer::of(view, node)).ok_or(UpstreamError::Unknown)
     }
 
-    fn fetch(&self, question: &Question<'_>, hop: Hop, stored_only: bool) -> wire::Fetch {
+    fn fetch(&self, upstream_request: &UpstreamRequest<'_>, hop: Hop, stored_only: bool) -> wire::Fetch {
         let timeout = self.shared.mesh.as_ref().map_or(Duration::ZERO, |mesh| mesh.settings.answer_timeout);
         wire::Fetch {
-            request: question.wire(&self.shared, self.asker.span),
+            request: upstream_request.wire(&self.shared, self.requester.span),
             hop,
             stored_only,
-            until: (question.may_be_cut && self.shard_end != u64::MAX).then_some(self.shard_end),
+            until: (upstream_request.may_be_cut && self.shard_end != u64::MAX).then_some(self.shard_end),
             // What the one above asks the origin for has also seen the purges of those who asked this node.
-            versions: Versions::clone(&self.asker.stamped(self.shared.store.stamp())),
+            versions: Versions::clone(&self.requester.stamped(self.shared.store.stamp())),
             deadline_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
             trace: self.request_id(),
         }
@@ -360,28 +381,28 @@ impl Upward {
         mesh: &Mesh,
         kind: WayKind,
         (node, sent_ms): (NodeId, u64),
-        taken: Taken,
-        question: &Question<'_>,
-    ) -> Result<Reply, Trouble> {
+        taken: Accepted,
+        upstream_request: &UpstreamRequest<'_>,
+    ) -> Result<Reply, UpstreamError> {
         let answered = tokio::time::timeout(mesh.settings.answer_timeout, taken).await;
-        let answer = answered.map_err(|_| Trouble::TooSlow)??;
+        let answer = answered.map_err(|_| UpstreamError::TooSlow)??;
         let name = self.view.as_ref().map_or_else(|| "".into(), |view| view.name_of(&node).into());
         let received_ms = self.shared.clock.now_ms();
-        let mut reply =
-            Reply::of_peer(answer, name, kind.hop(), (sent_ms, received_ms)).map_err(Trouble::Nonsense)?;
-        let is_bodiless = question.forward.method == http::Method::HEAD;
+        let mut reply = Reply::of_peer(answer, name, kind.hop(), (sent_ms, received_ms))
+            .map_err(UpstreamError::Invalid)?;
+        let is_bodiless = upstream_request.forward.method == http::Method::HEAD;
         if !is_bodiless && !reply.is_resumable() {
             mesh.tallies.held_back();
             let settings = &mesh.settings;
             reply.body.hold_back(settings.held_back_bytes, settings.held_back_for).await?;
         }
         if self.service.settings.bucket.is_some() && !self.shared.applies_soon(&reply.stamp).await {
-            return Err(Trouble::Ahead);
+            return Err(UpstreamError::Ahead);
         }
         // Last, for nothing waits between this look and the reply's use.
         if self.is_outdated(mesh, &reply) {
             mesh.tallies.unusable();
-            return Err(Trouble::Outdated);
+            return Err(UpstreamError::Outdated);
         }
         Ok(reply)
     }
@@ -402,8 +423,8 @@ impl Upward {
 }
 
 /// The hop at which what is asked on this way may wait for others; [`Hop::Origin`] where it waits for no node.
-fn hop_of(way: Way) -> Hop {
-    match way {
+fn hop_of(candidate: Way) -> Hop {
+    match candidate {
         Way::Owner(_) => Hop::Owner,
         Way::Shield(_) => Hop::Shield,
         Way::Previous(_) | Way::Origin => Hop::Origin,
@@ -411,7 +432,7 @@ fn hop_of(way: Way) -> Hop {
 }
 
 /// Which byte of which object is wanted.
-pub struct Wanted<'a> {
+pub struct Target<'a> {
     /// The object.
     pub key: starling_proto::Key,
     /// What purges see of it.
@@ -420,7 +441,7 @@ pub struct Wanted<'a> {
     pub at: u64,
 }
 
-impl Asker {
+impl Requester {
     /// What is asked of the origin now has seen the purges of this node, and those of the peer that asked for
     /// it: it applied them before it asked.
     fn stamped(&self, own: Stamp) -> Stamp {

@@ -15,17 +15,17 @@ use tokio::sync::oneshot;
 
 use super::{
     super::{
-        answers::Answer,
-        errand::{Brought, Errand, Own},
-        fills::{self, Answered, Landing, Part, Seat, Selecting, Want},
-        upward::{Upper, Upward, Wanted},
-        verdict::{Outcome, Verdict},
+        cache_result::{CacheResult, Outcome},
+        collapse::{self, CollapseKey, FetchOutcome, Joined, Part, Selecting, UpstreamStatus},
+        fill::{Fill, FillResult, LeaderOnly},
+        synthetic::Synthetic,
+        upstream::{Target, Upstream, UpstreamCacheStatus},
     },
-    LOOKS_MAX, Life, Step,
+    LOOKS_MAX, RequestContext, Step,
 };
 use crate::store::Object;
 
-impl Life {
+impl RequestContext {
     /// Has it brought, together with all who want the same.
     pub(super) async fn fetch(&mut self, stored: Option<Arc<Object>>, reason: FetchReason) -> Step {
         let part = if stored.is_some() { Part::Whole } else { self.part() };
@@ -33,21 +33,21 @@ impl Life {
             // Which part the origin sends depends on a validator that others may not have.
             return Step::Pass(FetchReason::Partial.as_fwd(), None);
         }
-        let want = Want { part: part.clone(), selecting: self.selecting_for(stored.as_ref()) };
-        let upward = self.upward(self.offset_of(&part));
+        let want = CollapseKey { part: part.clone(), selecting: self.selecting_for(stored.as_ref()) };
+        let upstream = self.upstream(self.offset_of(&part));
         let trust = self.shared.trust(&self.service);
         if trust == Trust::Unfenced {
             self.since.get_or_insert_with(|| self.shared.fills.begun());
         }
-        let flight = match self.shared.fills.join(self.key.key, &want, self.asker.hop, upward.hop()) {
-            Seat::Follower(flight, number) => {
-                let landing = fills::landed(flight).await;
-                return self.follow(landing, number, stored, reason);
+        let inflight = match self.shared.fills.join(self.key.key, &want, self.requester.hop, upstream.hop()) {
+            Joined::Follower(inflight, number) => {
+                let outcome = collapse::completed(inflight).await;
+                return self.follow(outcome, number, stored, reason);
             }
-            Seat::Leader(flight) => flight,
+            Joined::Leader(inflight) => inflight,
         };
         // A flight may have landed between the look into the store and the join.
-        let landed_before = self
+        let completed_before = self
             .shared
             .store
             .peek(&self.key.key)
@@ -58,88 +58,90 @@ impl Life {
             })
             // What is fed from below is of no use to this request: it would be led back here. Whether it still
             // arrives is asked last, for it may be whole in the next moment.
-            .filter(|found| found.body.is_arriving_at(self.asker.hop) || !found.body.is_arriving());
+            .filter(|found| found.body.is_arriving_at(self.requester.hop) || !found.body.is_arriving());
         if let Some(object) =
-            landed_before.filter(|_| self.looks < LOOKS_MAX && reason != FetchReason::Partial)
+            completed_before.filter(|_| self.looks < LOOKS_MAX && reason != FetchReason::Partial)
         {
             self.looks += 1;
-            self.shared.fills.land(self.key.key, &flight, Landing::Asking);
-            return Step::Judge(object);
+            self.shared.fills.complete(self.key.key, &inflight, FetchOutcome::Pending);
+            return Step::Evaluate(object);
         }
         let (sender, receiver) = oneshot::channel();
-        let waiting = flight.landing();
-        self.errand(stored, part, upward).lead(flight, sender);
-        let landing = fills::landed(waiting).await;
+        let waiting = inflight.outcome();
+        self.fill(stored, part, upstream).lead(inflight, sender);
+        let outcome = collapse::completed(waiting).await;
         match receiver.await {
-            Ok(Own::Reply(reply, no_store)) => return Step::Through(reply, uncacheable(reason, no_store)),
-            Ok(Own::Fields(fields)) => self.own = fields,
+            Ok(LeaderOnly::Reply(reply, no_store)) => {
+                return Step::Uncacheable(reply, uncacheable(reason, no_store));
+            }
+            Ok(LeaderOnly::Fields(fields)) => self.own = fields,
             Err(_) => return lost(),
         }
-        match landing {
-            Some(Landing::Object(object, answered)) => self.brought(object, &answered, reason, false),
-            Some(Landing::Stale(object, stale, upper)) => {
-                self.brought_stale(object, stale_after_trouble(reason, stale, false, upper), reason)
+        match outcome {
+            Some(FetchOutcome::Object(object, answered)) => self.filled(object, &answered, reason, false),
+            Some(FetchOutcome::Stale(object, stale, upper)) => {
+                self.filled_stale(object, stale_if_error(reason, stale, false, upper), reason)
             }
-            Some(Landing::Failed(error)) => Step::Answer(Answer::of_failure(&error)),
-            Some(Landing::Unshareable(_) | Landing::Asking) | None => lost(),
+            Some(FetchOutcome::Failed(error)) => Step::Synthetic(Synthetic::of_failure(&error)),
+            Some(FetchOutcome::Unshareable(_) | FetchOutcome::Pending) | None => lost(),
         }
     }
 
     /// What a follower makes of the end of a flight. `stored` is what it would have had validated itself.
     fn follow(
         &mut self,
-        landing: Option<Landing>,
+        outcome: Option<FetchOutcome>,
         number: u64,
         stored: Option<Arc<Object>>,
         reason: FetchReason,
     ) -> Step {
         self.looks += 1;
-        match landing {
+        match outcome {
             // It may have left the origin before a purge that this node cannot know of: all who came meanwhile
             // have it brought again, together.
-            Some(Landing::Object(..) | Landing::Stale(..))
+            Some(FetchOutcome::Object(..) | FetchOutcome::Stale(..))
                 if self.since.is_some_and(|since| number <= since) =>
             {
                 if self.looks < LOOKS_MAX {
                     Step::Lookup
                 } else {
-                    Step::Alone(stored, reason)
+                    Step::FetchAlone(stored, reason)
                 }
             }
-            Some(Landing::Object(object, answered)) => {
+            Some(FetchOutcome::Object(object, answered)) => {
                 if !self.selects(&object) {
-                    self.selecting = vary::selecting(&object.head.headers, &self.told().headers).ok();
+                    self.selecting = vary::selecting(&object.head.headers, &self.forwarded().headers).ok();
                     return self.missing(FetchReason::VaryMiss);
                 }
                 if self.shared.store.purged(&object) != Purged::No {
                     return self.missing(reason);
                 }
                 if !self.may_share(&object, Trust::Full) && !self.is_new_enough(&object) {
-                    return Step::Alone(Some(object), reason);
+                    return Step::FetchAlone(Some(object), reason);
                 }
-                self.brought(object, &answered, reason, true)
+                self.filled(object, &answered, reason, true)
             }
-            Some(Landing::Stale(object, stale, upper)) => {
+            Some(FetchOutcome::Stale(object, stale, upper)) => {
                 if !self.selects(&object) {
                     return self.missing(reason);
                 }
-                self.brought_stale(object, stale_after_trouble(reason, stale, true, upper), reason)
+                self.filled_stale(object, stale_if_error(reason, stale, true, upper), reason)
             }
             // It was the leader's own request that forbade it: this one may lead a flight to share.
-            Some(Landing::Unshareable(why)) if why.is_of_request() && !self.is_particular() => {
+            Some(FetchOutcome::Unshareable(why)) if why.is_of_request() && !self.is_particular() => {
                 self.missing(reason)
             }
-            Some(Landing::Unshareable(_)) => Step::Alone(stored, reason),
-            Some(Landing::Failed(error)) => Step::Answer(Answer::of_failure(&error)),
+            Some(FetchOutcome::Unshareable(_)) => Step::FetchAlone(stored, reason),
+            Some(FetchOutcome::Failed(error)) => Step::Synthetic(Synthetic::of_failure(&error)),
             // The leader found it in the store, or was lost.
-            Some(Landing::Asking) | None if self.looks < LOOKS_MAX => Step::Lookup,
-            Some(Landing::Asking) | None => Step::Alone(stored, reason),
+            Some(FetchOutcome::Pending) | None if self.looks < LOOKS_MAX => Step::Lookup,
+            Some(FetchOutcome::Pending) | None => Step::FetchAlone(stored, reason),
         }
     }
 
     /// Whether what this request says of itself may keep its answer from others.
     fn is_particular(&self) -> bool {
-        let headers = &self.told().headers;
+        let headers = &self.forwarded().headers;
         [header::AUTHORIZATION, header::CACHE_CONTROL, header::COOKIE]
             .iter()
             .any(|name| headers.contains_key(name))
@@ -152,10 +154,10 @@ impl Life {
     }
 
     /// What a flight of this request's own brought.
-    fn brought(
+    fn filled(
         &mut self,
         object: Arc<Object>,
-        answered: &Answered,
+        answered: &UpstreamStatus,
         reason: FetchReason,
         collapsed: bool,
     ) -> Step {
@@ -164,52 +166,55 @@ impl Life {
             self.looks += 1;
             return self.missing(reason);
         }
-        let mut verdict = Verdict::new(if answered.validated { Outcome::Revalidated } else { Outcome::Miss });
-        verdict.fwd = Some(reason.as_fwd());
-        verdict.fwd_status = Some(answered.status);
-        verdict.stored = answered.stored;
-        verdict.collapsed = collapsed;
-        verdict.detail = (reason.as_str() != reason.as_fwd()).then(|| reason.as_str());
-        verdict.origin = Some(Arc::clone(&answered.origin));
-        verdict.upper = answered.upper.clone();
-        self.reach(object, verdict)
+        let mut result =
+            CacheResult::new(if answered.validated { Outcome::Revalidated } else { Outcome::Miss });
+        result.fwd = Some(reason.as_fwd());
+        result.fwd_status = Some(answered.status);
+        result.stored = answered.stored;
+        result.collapsed = collapsed;
+        result.detail = (reason.as_str() != reason.as_fwd()).then(|| reason.as_str());
+        result.origin = Some(Arc::clone(&answered.origin));
+        result.upper = answered.upper.clone();
+        self.reach(object, result)
     }
 
     /// What stands in for what could not be had.
-    fn brought_stale(&mut self, object: Arc<Object>, verdict: Verdict, reason: FetchReason) -> Step {
+    fn filled_stale(&mut self, object: Arc<Object>, result: CacheResult, reason: FetchReason) -> Step {
         if self.shared.store.purged(&object) == Purged::Hard && self.looks < LOOKS_MAX {
             self.looks += 1;
             return self.missing(reason);
         }
-        Step::Deliver(object, verdict)
+        Step::Deliver(object, result)
     }
 
     /// Has it brought for this request only.
     pub(super) async fn alone(&mut self, stored: Option<Arc<Object>>, reason: FetchReason) -> Step {
         let part = if stored.is_some() { Part::Whole } else { self.part() };
-        let upward = self.upward(self.offset_of(&part));
-        let landing = match self.errand(stored, part, upward).alone().await {
-            Brought::Through(reply, no_store) => {
-                return Step::Through(reply, uncacheable(reason, no_store));
+        let upstream = self.upstream(self.offset_of(&part));
+        let outcome = match self.fill(stored, part, upstream).alone().await {
+            FillResult::Uncacheable(reply, no_store) => {
+                return Step::Uncacheable(reply, uncacheable(reason, no_store));
             }
-            Brought::Shared(landing, fields) => {
+            FillResult::Shared(outcome, fields) => {
                 self.own = fields;
-                landing
+                outcome
             }
         };
-        match landing {
-            Landing::Object(object, answered)
+        match outcome {
+            FetchOutcome::Object(object, answered)
                 if self.looks <= LOOKS_MAX || self.shared.store.purged(&object) == Purged::No =>
             {
-                self.brought(object, &answered, reason, false)
+                self.filled(object, &answered, reason, false)
             }
-            Landing::Stale(object, stale, upper) if self.shared.store.purged(&object) != Purged::Hard => {
-                Step::Deliver(object, stale_after_trouble(reason, stale, false, upper))
+            FetchOutcome::Stale(object, stale, upper)
+                if self.shared.store.purged(&object) != Purged::Hard =>
+            {
+                Step::Deliver(object, stale_if_error(reason, stale, false, upper))
             }
-            Landing::Failed(error) => Step::Answer(Answer::of_failure(&error)),
+            FetchOutcome::Failed(error) => Step::Synthetic(Synthetic::of_failure(&error)),
             _ => {
                 let text = "the content is purged faster than the origin gives it";
-                Step::Answer(Answer::new(StatusCode::SERVICE_UNAVAILABLE, "purged", text))
+                Step::Synthetic(Synthetic::new(StatusCode::SERVICE_UNAVAILABLE, "purged", text))
             }
         }
     }
@@ -232,45 +237,45 @@ impl Life {
 
     /// Validates a stale object while it is served (RFC 5861 section 3).
     pub(super) fn revalidate_behind(&self, object: &Arc<Object>) {
-        let want = Want { part: Part::Whole, selecting: self.selecting_for(Some(object)) };
-        let upward = self.upward(0);
-        let seat = self.shared.fills.join(self.key.key, &want, self.asker.hop, upward.hop());
-        if let Seat::Leader(flight) = seat {
-            let mut errand = self.errand(Some(Arc::clone(object)), Part::Whole, upward);
-            errand.interim = None;
+        let want = CollapseKey { part: Part::Whole, selecting: self.selecting_for(Some(object)) };
+        let upstream = self.upstream(0);
+        let joined = self.shared.fills.join(self.key.key, &want, self.requester.hop, upstream.hop());
+        if let Joined::Leader(inflight) = joined {
+            let mut fill = self.fill(Some(Arc::clone(object)), Part::Whole, upstream);
+            fill.interim = None;
             // It is done for all, not for who happened to ask.
             for name in [header::CACHE_CONTROL, header::AUTHORIZATION] {
-                errand.client_headers.remove(&name);
-                errand.forward.headers.remove(&name);
+                fill.client_headers.remove(&name);
+                fill.forward.headers.remove(&name);
             }
             let (nobody, _) = oneshot::channel();
-            errand.lead(flight, nobody);
+            fill.lead(inflight, nobody);
         }
     }
 
     /// The ways to the byte at `at` of the object. Who knows that answers are for one client each does not
     /// bother a peer with them.
-    pub fn upward(&self, at: u64) -> Upward {
-        let wanted = Wanted { key: self.key.key, url: &self.key.url, at };
-        let mut upward = Upward::new(&self.shared, &self.service, &self.asker, wanted);
+    pub fn upstream(&self, at: u64) -> Upstream {
+        let wanted = Target { key: self.key.key, url: &self.key.url, at };
+        let mut upstream = Upstream::new(&self.shared, &self.service, &self.requester, wanted);
         if self.shared.fills.is_unshareable(&self.key.key, self.shared.clock.now_ms()) {
-            upward.go_to_origin();
+            upstream.go_to_origin();
         }
-        upward
+        upstream
     }
 
     fn offset_of(&self, part: &Part) -> u64 {
         if *part == Part::Whole { 0 } else { self.offset() }
     }
 
-    fn errand(&self, stored: Option<Arc<Object>>, part: Part, upward: Upward) -> Errand {
-        Errand {
+    fn fill(&self, stored: Option<Arc<Object>>, part: Part, upstream: Upstream) -> Fill {
+        Fill {
             shared: Arc::clone(&self.shared),
             service: Arc::clone(&self.service),
             key: Arc::clone(&self.key),
-            upward,
+            upstream,
             request: Arc::clone(&self.request),
-            forward: self.told().clone(),
+            forward: self.forwarded().clone(),
             client_headers: self.request.headers.clone(),
             stored,
             part,
@@ -279,22 +284,27 @@ impl Life {
     }
 }
 
-fn uncacheable(reason: FetchReason, no_store: NoStoreReason) -> Verdict {
-    let mut verdict = Verdict::new(Outcome::Uncacheable);
-    verdict.fwd = Some(reason.as_fwd());
-    verdict.detail = Some(no_store.as_str());
-    verdict
+fn uncacheable(reason: FetchReason, no_store: NoStoreReason) -> CacheResult {
+    let mut result = CacheResult::new(Outcome::Uncacheable);
+    result.fwd = Some(reason.as_fwd());
+    result.detail = Some(no_store.as_str());
+    result
 }
 
-fn stale_after_trouble(reason: FetchReason, stale: StaleReason, collapsed: bool, upper: Upper) -> Verdict {
-    let mut verdict = Verdict::new(Outcome::Stale);
-    verdict.fwd = Some(reason.as_fwd());
-    verdict.collapsed = collapsed;
-    verdict.detail = Some(stale.as_str());
-    verdict.upper = upper;
-    verdict
+fn stale_if_error(
+    reason: FetchReason,
+    stale: StaleReason,
+    collapsed: bool,
+    upper: UpstreamCacheStatus,
+) -> CacheResult {
+    let mut result = CacheResult::new(Outcome::Stale);
+    result.fwd = Some(reason.as_fwd());
+    result.collapsed = collapsed;
+    result.detail = Some(stale.as_str());
+    result.upper = upper;
+    result
 }
 
 fn lost() -> Step {
-    Step::Answer(Answer::new(StatusCode::INTERNAL_SERVER_ERROR, "fill-lost", "the fill was lost"))
+    Step::Synthetic(Synthetic::new(StatusCode::INTERNAL_SERVER_ERROR, "fill-lost", "the fill was lost"))
 }

@@ -14,14 +14,14 @@ use crate::link::{AskError, Link, Peer};
 /// Asks peers for objects.
 pub trait Peers: Send + Sync + 'static {
     /// Asks; ready when the peer has taken the question on. Dropped, the question is withdrawn.
-    fn ask(&self, to: Peer, fetch: wire::Fetch) -> BoxFuture<'static, Result<Taken, AskError>>;
+    fn ask(&self, to: Peer, fetch: wire::Fetch) -> BoxFuture<'static, Result<Accepted, AskError>>;
 
     /// The time within which this peer usually takes a question on, if it was asked before.
     fn usual_ack(&self, peer: NodeId) -> Option<Duration>;
 }
 
 /// A question that was taken on: ready when its answer begins.
-pub type Taken = BoxFuture<'static, Result<PeerAnswer, AskError>>;
+pub type Accepted = BoxFuture<'static, Result<PeerAnswer, AskError>>;
 
 /// A body that ends after its last bytes when it is whole, and after an error when it is not.
 pub type PeerBody = BoxStream<'static, Result<Bytes, AskError>>;
@@ -35,7 +35,7 @@ pub struct PeerAnswer {
 }
 
 impl Peers for Link {
-    fn ask(&self, to: Peer, fetch: wire::Fetch) -> BoxFuture<'static, Result<Taken, AskError>> {
+    fn ask(&self, to: Peer, fetch: wire::Fetch) -> BoxFuture<'static, Result<Accepted, AskError>> {
         let link = self.clone();
         async move {
             let asked = link.ask(to, &fetch).await?;

@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// The members of `Cache-Status` of the nodes above, if there were any.
-pub type Upper = Option<Arc<str>>;
+pub type UpstreamCacheStatus = Option<Arc<str>>;
 
 /// An answer of the origin, or of a peer.
 pub struct Reply {
@@ -35,7 +35,7 @@ pub struct Reply {
     /// Who gave it: the URL of an origin, the name of a node.
     pub source: Arc<str>,
     /// What the nodes above say of themselves.
-    pub upper: Upper,
+    pub upper: UpstreamCacheStatus,
     /// The purges that were applied before the origin was asked.
     pub stamp: Stamp,
     /// When the origin was asked, by this node's clock; for what a peer gives, not later than that.
@@ -44,10 +44,10 @@ pub struct Reply {
     pub response_ms: UnixMs,
     /// Who gives the bytes.
     pub fed_by: Hop,
-    given: Given,
+    given: ReplySource,
 }
 
-enum Given {
+enum ReplySource {
     ByOrigin,
     /// By a peer, which says whether it may be shared.
     ByPeer(Option<Shared>),
@@ -67,7 +67,7 @@ pub struct Shared {
 /// Why a body ended early.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{text}")]
-pub struct Cut {
+pub struct Truncated {
     /// In a word.
     pub why: &'static str,
     text: String,
@@ -96,7 +96,7 @@ impl Reply {
             request_ms,
             response_ms,
             fed_by: Hop::Origin,
-            given: Given::ByOrigin,
+            given: ReplySource::ByOrigin,
         }
     }
 
@@ -104,7 +104,7 @@ impl Reply {
     pub fn of_bucket(response: SiteResponse, stamp: Stamp, request_ms: UnixMs, response_ms: UnixMs) -> Self {
         let SiteResponse { status, headers, body } = response;
         let (body, source) = (ReplyBody::Bucket(Mutex::new(body)), BUCKET.into());
-        let (fed_by, given) = (Hop::Origin, Given::ByOrigin);
+        let (fed_by, given) = (Hop::Origin, ReplySource::ByOrigin);
         Self { status, headers, body, source, upper: None, stamp, request_ms, response_ms, fed_by, given }
     }
 
@@ -158,25 +158,25 @@ impl Reply {
             request_ms: response_ms.saturating_sub(delay_ms),
             response_ms,
             fed_by,
-            given: Given::ByPeer(shared),
+            given: ReplySource::ByPeer(shared),
         })
     }
 
     /// Whether a peer gave it.
     pub fn is_of_peer(&self) -> bool {
-        matches!(self.given, Given::ByPeer(_))
+        matches!(self.given, ReplySource::ByPeer(_))
     }
 
     /// Whether a peer gave it, and says that it is for this client only.
     pub fn is_private(&self) -> bool {
-        matches!(self.given, Given::ByPeer(None))
+        matches!(self.given, ReplySource::ByPeer(None))
     }
 
     /// What a peer says of it, if it may be shared.
     pub fn shared(&self) -> Option<&Shared> {
         match &self.given {
-            Given::ByPeer(shared) => shared.as_ref(),
-            Given::ByOrigin => None,
+            ReplySource::ByPeer(shared) => shared.as_ref(),
+            ReplySource::ByOrigin => None,
         }
     }
 
@@ -203,22 +203,22 @@ impl Reply {
 
 impl ReplyBody {
     /// The next bytes; `None` once the body is whole. After an error, `None` too.
-    pub async fn next(&mut self) -> Option<Result<Bytes, Cut>> {
+    pub async fn next(&mut self) -> Option<Result<Bytes, Truncated>> {
         match self {
             Self::Origin(body) => {
                 let chunk = body.next().await?;
-                Some(chunk.map_err(|error| Cut { why: error.as_str(), text: error.to_string() }))
+                Some(chunk.map_err(|error| Truncated { why: error.as_str(), text: error.to_string() }))
             }
             Self::Bucket(body) => {
                 let chunk = body.get_mut().next().await?;
-                Some(chunk.map_err(|error| Cut { why: "bucket-unavailable", text: error.to_string() }))
+                Some(chunk.map_err(|error| Truncated { why: "bucket-unavailable", text: error.to_string() }))
             }
             Self::Peer(held, rest) => {
                 if let Some(chunk) = held.pop_front() {
                     return Some(Ok(chunk));
                 }
                 let chunk = rest.get_mut().next().await?;
-                Some(chunk.map_err(|error| Cut { why: word(&error.kind), text: error.to_string() }))
+                Some(chunk.map_err(|error| Truncated { why: word(&error.kind), text: error.to_string() }))
             }
         }
     }
