@@ -27,7 +27,7 @@ use super::{
     service::Service,
     types::{ClientBody, FieldSink, PlainGet, Scheme},
 };
-use crate::store::{Held, Object, Packed, Variants};
+use crate::store::{CachedHead, Object, Packed, Variants};
 
 thread_local! {
     /// The key of the request that this thread answers.
@@ -77,8 +77,8 @@ impl Shared {
         let accepted = Accepted::parse(codings);
         let hit = Hit { shared: self, service, request, key_text: &key.text, accepted, now };
         let body = match &held {
-            Held::Packed(packed) => hit.of_packed(packed, head),
-            Held::Ready(variants) => hit.of_variants(variants, head),
+            CachedHead::Packed(packed) => hit.of_packed(packed, head),
+            CachedHead::Ready(variants) => hit.of_variants(variants, head),
         }?;
         self.store.count_hit(&held);
         if let Some(mesh) = &self.mesh {

@@ -15,12 +15,12 @@
 //! as absent. [`tuning`] bounds its memory.
 //!
 //! The first write that fails is the last one, until the index is opened anew: see [`handle`]. Whether all of it is
-//! there is seen at each start: see [`recovery`].
+//! there is seen at each start: see [`startup`].
 
 mod handle;
 mod logs;
 mod marks;
-mod recovery;
+mod startup;
 mod tuning;
 
 use std::path::Path;
@@ -44,14 +44,14 @@ const OLDEST_SEGMENT: &[u8] = b"oldest_segment";
 const OBJECT_KEY_BYTES: usize = 24;
 
 pub(super) use handle::Failure;
-use handle::{Handle, Opened, Reading};
-pub(super) use logs::{Advance, Known, Life};
-use recovery::Tally;
+use handle::{DbGuard, Handle, Opened};
+pub(super) use logs::{Advance, AppliedState, StartupState};
+use startup::Checkpoint;
 pub(super) use tuning::Tuning;
 
 pub(super) struct Index {
     handle: Handle,
-    tally: Mutex<Tally>,
+    checkpoint: Mutex<Checkpoint>,
     damaged: Counter,
 }
 
@@ -243,7 +243,7 @@ impl Index {
         }
     }
 
-    fn db(&self) -> Result<Reading<'_>, IndexError> {
+    fn db(&self) -> Result<DbGuard<'_>, IndexError> {
         self.handle.db()
     }
 }

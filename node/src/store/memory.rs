@@ -55,13 +55,13 @@ enum MemKey {
 
 #[derive(Clone, Debug)]
 enum Entry {
-    Head(Held),
+    Head(CachedHead),
     Slice(Arc<SliceBuf>),
 }
 
 /// What memory holds under a key.
 #[derive(Clone, Debug)]
-pub enum Held {
+pub enum CachedHead {
     /// Variants that any request can use.
     Ready(Arc<Variants>),
     /// The only variant, in the form that serves plain hits alone.
@@ -72,16 +72,18 @@ impl Cached for Entry {
     fn weight(&self) -> u64 {
         ENTRY_BYTES
             + match self {
-                Self::Head(Held::Ready(variants)) => variants.weight(),
-                Self::Head(Held::Packed(packed)) => packed.weight(),
+                Self::Head(CachedHead::Ready(variants)) => variants.weight(),
+                Self::Head(CachedHead::Packed(packed)) => packed.weight(),
                 Self::Slice(slice) => slice.0.len() as u64 + 64,
             }
     }
 
     fn is_pinned(&self) -> bool {
         match self {
-            Self::Head(Held::Ready(variants)) => variants.objects.iter().any(|object| object.is_pinned()),
-            Self::Head(Held::Packed(_)) | Self::Slice(_) => false,
+            Self::Head(CachedHead::Ready(variants)) => {
+                variants.objects.iter().any(|object| object.is_pinned())
+            }
+            Self::Head(CachedHead::Packed(_)) | Self::Slice(_) => false,
         }
     }
 }
@@ -116,16 +118,16 @@ impl Memory {
     }
 
     /// What is here under `key`; counts as a use.
-    pub fn head(&self, key: &Key) -> Option<Held> {
+    pub fn head(&self, key: &Key) -> Option<CachedHead> {
         self.cache.get(&MemKey::Head(*key)).and_then(Entry::into_head)
     }
 
     /// What is here under `key`; does not count as a use.
-    pub fn peek_head(&self, key: &Key) -> Option<Held> {
+    pub fn peek_head(&self, key: &Key) -> Option<CachedHead> {
         self.cache.peek(&MemKey::Head(*key)).and_then(Entry::into_head)
     }
 
-    pub fn put_head(&self, key: Key, held: Held) {
+    pub fn put_head(&self, key: Key, held: CachedHead) {
         self.cache.put(MemKey::Head(key), Entry::Head(held));
     }
 
@@ -201,7 +203,7 @@ impl Memory {
 }
 
 impl Entry {
-    fn into_head(self) -> Option<Held> {
+    fn into_head(self) -> Option<CachedHead> {
         match self {
             Self::Head(held) => Some(held),
             Self::Slice(_) => None,

@@ -26,16 +26,16 @@ mod codec;
 mod disk;
 mod errors;
 pub mod eviction;
-mod healer;
 mod hot_files;
 mod index;
+mod index_recovery;
 mod memory;
 mod object;
 mod packed;
+mod pinned;
 mod purges;
 mod recent;
 mod record;
-mod remains;
 mod settings;
 mod stall;
 mod stats;
@@ -57,23 +57,23 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 pub use body::{Body, BodyReader, BodyWriter};
 pub use codec::CodecError;
 pub use errors::{IndexError, OpenError, ReadError, StoreError, WriteError};
-pub use memory::Held;
+pub use memory::CachedHead;
 pub use object::{NewObject, Object, Variants};
 pub use packed::Packed;
 pub use settings::Settings;
 pub use stats::Stats;
 
-use disk::{Disk, Job, Scribe, Segments};
-use healer::Healer;
+use disk::{Disk, DiskWriter, Job, Segments};
 use hot_files::HotFiles;
-use index::{Index, Life, Tuning};
+use index::{Index, StartupState, Tuning};
+use index_recovery::IndexRecovery;
 use purges::Purges;
 use stall::DiskHealth;
 use sweeper::Sweeper;
 use tiers::Tiers;
 
 /// Bodies that one start of the node can name.
-const IDS_PER_LIFE_BITS: u32 = 40;
+const IDS_PER_START_BITS: u32 = 40;
 
 /// What is queued at the end is on disk by then, or never.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -102,7 +102,7 @@ impl Store {
     pub async fn open(settings: Settings, now: UnixMs) -> Result<Self, OpenError> {
         let dir = settings.dir.clone();
         let opened = tokio::task::spawn_blocking(move || Opened::open(settings, now)).await;
-        let Opened { settings, index, life, purges, segments } = match opened {
+        let Opened { settings, index, startup, purges, segments } = match opened {
             Ok(opened) => opened?,
             Err(error) => {
                 return Err(OpenError::Directory { path: dir, source: std::io::Error::other(error) });
@@ -112,19 +112,19 @@ impl Store {
         let health = DiskHealth::watch(&settings.dir);
         let (disk, queue) = segments.map(|segments| Disk::new(&settings, segments, health.clone())).unzip();
         let disk = disk.map(Arc::new);
-        let first_id = life.number << IDS_PER_LIFE_BITS;
+        let first_id = startup.number << IDS_PER_START_BITS;
         let tiers = Arc::new(Tiers::new(settings, index.clone(), disk.clone(), first_id));
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         if let (Some(disk), Some(queue)) = (disk, queue) {
-            let scribe = Scribe::new(tiers.clone(), disk, index, life.oldest_segment);
-            tasks.spawn(scribe.run(queue, stop.clone()));
+            let disk_writer = DiskWriter::new(tiers.clone(), disk, index, startup.oldest_segment);
+            tasks.spawn(disk_writer.run(queue, stop.clone()));
         }
         let purges = Arc::new(purges);
         tiers.memory.leave(purges.bytes());
         let sweeper = Sweeper { tiers: tiers.clone(), purges: purges.clone() };
         tasks.spawn(sweeper.run(stop.clone()));
-        let healer = Healer { tiers: tiers.clone(), purges: purges.clone() };
-        tasks.spawn(healer.run(stop.clone()));
+        let recovery = IndexRecovery { tiers: tiers.clone(), purges: purges.clone() };
+        tasks.spawn(recovery.run(stop.clone()));
         let files = Arc::new(HotFiles::new(tiers.clone()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(files.clone().expire()));
         Ok(Self(Arc::new(Inner { tiers, purges, files, health, writing: Arc::default(), tasks, stop })))
@@ -149,17 +149,19 @@ impl Store {
 
     /// What memory holds under `key`, without unpacking it. No purge names a packed object that is returned, and no hard
     /// purge names a variant. A caller that serves it calls [`count_hit`](Self::count_hit).
-    pub fn held(&self, key: &Key) -> Option<Held> {
+    pub fn held(&self, key: &Key) -> Option<CachedHead> {
         match self.0.tiers.memory.head(key)? {
-            Held::Packed(packed) => packed.is_unpurged(&self.0.purges).then_some(Held::Packed(packed)),
-            Held::Ready(variants) => self.unpurged(variants).map(Held::Ready),
+            CachedHead::Packed(packed) => {
+                packed.is_unpurged(&self.0.purges).then_some(CachedHead::Packed(packed))
+            }
+            CachedHead::Ready(variants) => self.unpurged(variants).map(CachedHead::Ready),
         }
     }
 
     /// Counts a plain hit. An object from disk that gets plain hits is packed, like one from the origin.
-    pub fn count_hit(&self, held: &Held) {
+    pub fn count_hit(&self, held: &CachedHead) {
         self.0.tiers.counters.memory_hits.add(1);
-        if let Held::Ready(variants) = held
+        if let CachedHead::Ready(variants) = held
             && variants.is_from_disk
             && let [only] = &variants.objects[..]
         {
@@ -413,7 +415,7 @@ impl Store {
             segments: counters.segments.get(),
             segments_evicted: counters.segments_evicted.get(),
             disk_write_errors: counters.disk_write_errors.get(),
-            index_problem: healer::problem(&tiers.index),
+            index_problem: index_recovery::problem(&tiers.index),
             disk_problem: self.0.health.problem(),
             index_reopened: tiers.index.reopened(),
             dirty_bytes: tiers.disk.as_ref().map_or(0, |disk| disk.dirty_bytes()),
@@ -475,7 +477,7 @@ impl Store {
 struct Opened {
     settings: Settings,
     index: Index,
-    life: Life,
+    startup: StartupState,
     purges: Purges,
     /// None: bodies are kept in memory only.
     segments: Option<Segments>,
@@ -491,20 +493,21 @@ impl Opened {
         std::fs::create_dir_all(&settings.dir).map_err(failed(&settings.dir))?;
         let index_dir = settings.dir.join("index");
         let oldest_ms = now.saturating_sub(settings.object_lifetime_max_ms);
-        let (index, life, purges) = Index::restore(&index_dir, Tuning::of(&settings), |index, life| {
-            let purges = Purges::restore(&settings, index, life)?;
-            purges.sweep(index, oldest_ms)?;
-            Ok(purges)
-        })?;
+        let (index, startup, purges) =
+            Index::restore(&index_dir, Tuning::of(&settings), |index, startup| {
+                let purges = Purges::restore(&settings, index, startup)?;
+                purges.sweep(index, oldest_ms)?;
+                Ok(purges)
+            })?;
         let segments = match disk::is_wanted(&settings) {
             true => {
                 let dir = settings.dir.join("segments");
                 // A cost that cannot be read is missing from the cap until its segment goes.
                 let cost = |segment| index.segment_cost(segment).unwrap_or_default();
-                Some(Segments::open(&dir, life.oldest_segment, cost).map_err(failed(&dir))?)
+                Some(Segments::open(&dir, startup.oldest_segment, cost).map_err(failed(&dir))?)
             }
             false => None,
         };
-        Ok(Self { settings, index, life, purges, segments })
+        Ok(Self { settings, index, startup, purges, segments })
     }
 }

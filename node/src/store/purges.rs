@@ -7,7 +7,7 @@
 //! Invariants:
 //! - Of a region's log only the latest life is applied and handed out.
 //! - An entry that was not applied lies below the floor of its region, on disk and in the table.
-//! - An entry that is dropped before its time leaves marks or [`Remains`] on disk.
+//! - An entry that is dropped before its time leaves marks or [`PinnedEntries`] on disk.
 
 use std::sync::{
     Arc,
@@ -26,10 +26,10 @@ use tokio::sync::watch;
 
 use super::{
     errors::{IndexError, StoreError},
-    index::{Advance, Index, Known, Life},
+    index::{Advance, AppliedState, Index, StartupState},
     object::Object,
-    recent::Recent,
-    remains::Remains,
+    pinned::PinnedEntries,
+    recent::RecentEntries,
     settings::Settings,
     stats::Counter,
 };
@@ -56,10 +56,10 @@ pub(super) struct Purges {
     catalog: watch::Sender<Arc<Catalog>>,
     /// What is applied; who spreads purges waits for its changes.
     stamp: watch::Sender<Stamp>,
-    recent: RwLock<Recent>,
+    recent: RwLock<RecentEntries>,
     /// One step is written at a time, in the order of the logs. The epoch of the log that this node began itself.
     writing: Mutex<Option<u64>>,
-    remains: Mutex<Remains>,
+    pinned: Mutex<PinnedEntries>,
     /// Selectors that have left the table since the marks on disk were last compared with it.
     left_table: Counter,
     pub merged: Counter,
@@ -67,20 +67,20 @@ pub(super) struct Purges {
 }
 
 /// How much is handed over still.
-struct Room {
+struct Budget {
     entries: usize,
     bytes: usize,
 }
 
 impl Purges {
     /// What the lives before came to; blocks.
-    pub fn restore(settings: &Settings, index: &Index, life: &Life) -> Result<Self, IndexError> {
-        let mut table = PurgeTable::new(life.applied.clone(), life.floors.clone());
-        let mut recent = Recent::default();
+    pub fn restore(settings: &Settings, index: &Index, startup: &StartupState) -> Result<Self, IndexError> {
+        let mut table = PurgeTable::new(startup.applied.clone(), startup.floors.clone());
+        let mut recent = RecentEntries::default();
         let merged = Counter::default();
         let bytes_max = usize::try_from(settings.memory_bytes_max / MEMORY_PART).unwrap_or(usize::MAX);
-        life.applied.iter().for_each(|(region, at)| recent.live_in(region, at.epoch));
-        life.remains.unmarked.entries().into_iter().for_each(|entry| table.restore(entry));
+        startup.applied.iter().for_each(|(region, at)| recent.enter_epoch(region, at.epoch));
+        startup.pinned.unmarked.entries().into_iter().for_each(|entry| table.restore(entry));
         index.each_mark(|mark| {
             table.restore(&mark);
             merged.add(table.compact(settings.purge_selectors_max, bytes_max) as u64);
@@ -99,11 +99,11 @@ impl Purges {
             bytes_max,
             seq: AtomicU64::new(table.seq()),
             table: RwLock::new(table),
-            catalog: watch::Sender::new(Arc::new(life.catalog.clone())),
-            stamp: watch::Sender::new(Arc::new(life.applied.clone())),
+            catalog: watch::Sender::new(Arc::new(startup.catalog.clone())),
+            stamp: watch::Sender::new(Arc::new(startup.applied.clone())),
             recent: RwLock::new(recent),
-            writing: Mutex::new(life.own),
-            remains: Mutex::new(life.remains.clone()),
+            writing: Mutex::new(startup.own),
+            pinned: Mutex::new(startup.pinned.clone()),
             left_table,
             merged,
             dropped: Counter::default(),
@@ -191,7 +191,7 @@ impl Purges {
     /// What `there` has not applied of the logs known here: as many entries as make a batch, and at most one base.
     pub fn missing(&self, index: &Index, there: &Versions) -> Result<Vec<Batch>, IndexError> {
         let mut batches = Vec::new();
-        let mut room = Room::new();
+        let mut room = Budget::new();
         for (region, here) in self.stamp().iter() {
             if room.is_empty() {
                 break;
@@ -217,7 +217,7 @@ impl Purges {
     pub fn missing_in_memory(&self, region: &Region, there: Option<Version>) -> Option<Option<Batch>> {
         let Some(here) = self.stamp().get(region) else { return Some(None) };
         let Some(since) = since(here, there) else { return Some(None) };
-        let entries = self.recent_after(region, since, &Room::new())?;
+        let entries = self.recent_after(region, since, &Budget::new())?;
         Some(Some(self.batch(region, since, here, entries)))
     }
 
@@ -230,7 +230,7 @@ impl Purges {
     ) -> Result<Option<Batch>, IndexError> {
         let Some(here) = self.stamp().get(region) else { return Ok(None) };
         let Some(since) = since(here, there) else { return Ok(None) };
-        let room = Room::new();
+        let room = Budget::new();
         let entries = index.entries_from(region, next(since), room.entries, room.bytes)?;
         Ok(Some(self.batch(region, since, here, entries)))
     }
@@ -273,20 +273,20 @@ impl Purges {
     pub fn sweep(&self, index: &Index, oldest_ms: UnixMs) -> Result<usize, IndexError> {
         let oldest_ms = oldest_ms.saturating_sub(SKEW_MAX_MS);
         let gone = self.table.write().sweep(oldest_ms);
-        let mut remains = self.remains.lock();
-        remains.sweep(oldest_ms);
+        let mut pinned = self.pinned.lock();
+        pinned.sweep(oldest_ms);
         let is_in_table = |service: &str, selector: &Selector| self.table.read().contains(service, selector);
         self.left_table.add(gone as u64);
         // All marks are read, so this waits until a fair share of them can go.
         let left = self.left_table.get();
         if left > self.selectors() / 16 {
-            index.drop_marks(oldest_ms, &mut remains, &is_in_table)?;
+            index.drop_marks(oldest_ms, &mut pinned, &is_in_table)?;
             self.left_table.sub(left);
         }
         let kept: Vec<_> = self.recent.read().kept().map(|(region, kept)| (region.clone(), kept)).collect();
         for (region, kept) in kept {
             let excess = kept.saturating_sub(self.entries_max);
-            let dropped = index.drop_entries(&region, oldest_ms, excess, &mut remains, &is_in_table)?;
+            let dropped = index.drop_entries(&region, oldest_ms, excess, &mut pinned, &is_in_table)?;
             if let Some(last) = dropped.last {
                 self.recent.write().dropped(&region, dropped.entries, last);
                 self.dropped.add(dropped.early);
@@ -316,11 +316,16 @@ impl Purges {
     /// applied, swept or read meanwhile. On an error nothing is applied until it is called again and succeeds.
     pub fn reopen(&self, index: &Index) -> Result<(), IndexError> {
         let own = self.writing.lock();
-        let remains = self.remains.lock();
+        let pinned = self.pinned.lock();
         let floors = self.table.read().floors().clone();
         let (applied, catalog) = (self.stamp(), self.catalog.borrow().clone());
-        let known =
-            Known { applied: &applied, floors: &floors, own: *own, catalog: &catalog, remains: &remains };
+        let known = AppliedState {
+            applied: &applied,
+            floors: &floors,
+            own: *own,
+            catalog: &catalog,
+            pinned: &pinned,
+        };
         index.reopen(&known)
     }
 
@@ -354,7 +359,7 @@ impl Purges {
         self.recent.read().kept().map(|(_, kept)| kept).sum()
     }
 
-    fn recent_after(&self, region: &Region, since: Version, room: &Room) -> Option<Vec<Entry>> {
+    fn recent_after(&self, region: &Region, since: Version, room: &Budget) -> Option<Vec<Entry>> {
         self.recent.read().following(region, since, room.entries, room.bytes)
     }
 
@@ -399,7 +404,7 @@ impl Purges {
             self.catalog.send_replace(Arc::new(catalog));
         }
         let mut recent = self.recent.write();
-        recent.live_in(region, after.epoch);
+        recent.enter_epoch(region, after.epoch);
         entries.iter().for_each(|entry| recent.push(entry));
         drop(recent);
         self.stamp.send_replace(Arc::new(applied));
@@ -439,7 +444,7 @@ impl Purges {
     }
 }
 
-impl Room {
+impl Budget {
     fn new() -> Self {
         Self { entries: BATCH_ENTRIES_MAX, bytes: BATCH_BYTES_MAX }
     }

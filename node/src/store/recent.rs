@@ -18,7 +18,7 @@ pub(super) const KEYS_MAX: usize = 65_536;
 
 /// Of all regions.
 #[derive(Default)]
-pub(super) struct Recent(BTreeMap<Region, Log>);
+pub(super) struct RecentEntries(BTreeMap<Region, Log>);
 
 /// The end of one region's log, in its present life.
 #[derive(Default)]
@@ -36,7 +36,7 @@ struct Log {
     latest_ms: UnixMs,
 }
 
-impl Recent {
+impl RecentEntries {
     /// An entry has been applied, or was before the restart; those of one region come in their order.
     pub fn push(&mut self, entry: &Entry) {
         let log = self.0.entry(entry.region.clone()).or_default();
@@ -45,13 +45,13 @@ impl Recent {
         if entry.version.epoch < log.epoch {
             return;
         }
-        log.live_in(entry.version.epoch);
+        log.enter_epoch(entry.version.epoch);
         log.push(entry);
     }
 
     /// The region's log is in this life now, if it is the later one.
-    pub fn live_in(&mut self, region: &Region, epoch: u64) {
-        self.0.entry(region.clone()).or_default().live_in(epoch);
+    pub fn enter_epoch(&mut self, region: &Region, epoch: u64) {
+        self.0.entry(region.clone()).or_default().enter_epoch(epoch);
     }
 
     /// The entries that follow `after`: at most `count`, and none after `text_bytes` of text. None when they are not
@@ -109,7 +109,7 @@ impl Recent {
 }
 
 impl Log {
-    fn live_in(&mut self, epoch: u64) {
+    fn enter_epoch(&mut self, epoch: u64) {
         if epoch > self.epoch {
             *self = Self { epoch, kept: self.kept, latest_ms: self.latest_ms, ..Self::default() };
         }

@@ -27,12 +27,12 @@ pub(super) struct Record<'a> {
 pub(super) struct SliceRecord {
     pub start: u64,
     pub len: u32,
-    pub place: Place,
+    pub place: SliceLocation,
 }
 
 /// Where a slice lies on disk, and how it is known again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Place {
+pub(super) struct SliceLocation {
     pub segment: u32,
     pub offset: u32,
     /// [`checksum`] of its bytes.

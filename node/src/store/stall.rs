@@ -109,10 +109,10 @@ impl StallDetector {
     fn look(&self) {
         let mut running = self.running.lock();
         running.looks += 1;
-        self.judge(&running);
+        self.evaluate(&running);
     }
 
-    fn judge(&self, running: &Running) {
+    fn evaluate(&self, running: &Running) {
         let oldest = running.begun.first_key_value();
         let is_stalled = oldest.is_some_and(|(_, begun)| running.looks - begun > LOOKS);
         let was_stalled = self.stalled_since.borrow().is_some();
@@ -127,7 +127,7 @@ impl Drop for Operation {
     fn drop(&mut self) {
         let mut running = self.detector.running.lock();
         running.begun.remove(&self.number);
-        self.detector.judge(&running);
+        self.detector.evaluate(&running);
     }
 }
 
@@ -144,7 +144,7 @@ impl DiskHealth {
             reads: Arc::default(),
             logs: Arc::default(),
         });
-        tokio::spawn(look_after(Arc::downgrade(&health)));
+        tokio::spawn(monitor(Arc::downgrade(&health)));
         health
     }
 
@@ -171,7 +171,7 @@ impl DiskHealth {
 }
 
 /// Looks, and has the probe write, until nobody holds the health any more.
-async fn look_after(health: Weak<DiskHealth>) {
+async fn monitor(health: Weak<DiskHealth>) {
     let mut look = interval(LOOK_EVERY);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut looks, mut probe) = (0_u64, None);

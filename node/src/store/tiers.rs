@@ -23,10 +23,10 @@ use super::{
     body::{Body, Extents},
     disk::{Disk, Job, SharedIndex},
     errors::IndexError,
-    memory::{Held, Memory, SliceBuf},
+    memory::{CachedHead, Memory, SliceBuf},
     object::{NewObject, Object, Variants},
     packed::Packed,
-    record::{Place, Record},
+    record::{Record, SliceLocation},
     settings::Settings,
     stats::Counters,
 };
@@ -111,10 +111,10 @@ impl Tiers {
         self.unpacked(key, self.memory.peek_head(key)?)
     }
 
-    fn unpacked(self: &Arc<Self>, key: &Key, held: Held) -> Option<Arc<Variants>> {
+    fn unpacked(self: &Arc<Self>, key: &Key, held: CachedHead) -> Option<Arc<Variants>> {
         match held {
-            Held::Ready(variants) => Some(variants),
-            Held::Packed(_) => self.ready(key, &self.stripe(key).lock()),
+            CachedHead::Ready(variants) => Some(variants),
+            CachedHead::Packed(_) => self.ready(key, &self.stripe(key).lock()),
         }
     }
 
@@ -122,11 +122,11 @@ impl Tiers {
     /// meanwhile.
     fn ready(self: &Arc<Self>, key: &Key, _stripe: &MutexGuard<'_, u64>) -> Option<Arc<Variants>> {
         let packed = match self.memory.peek_head(key)? {
-            Held::Ready(variants) => return Some(variants),
-            Held::Packed(packed) => packed,
+            CachedHead::Ready(variants) => return Some(variants),
+            CachedHead::Packed(packed) => packed,
         };
         let variants = Arc::new(Variants::new(vec![Arc::new(packed.unpack(*key, self))]));
-        self.memory.put_head(*key, Held::Ready(Arc::clone(&variants)));
+        self.memory.put_head(*key, CachedHead::Ready(Arc::clone(&variants)));
         Some(variants)
     }
 
@@ -149,7 +149,7 @@ impl Tiers {
             }
             if *stripe == before {
                 let variants = (!loaded.is_empty()).then(|| Arc::new(Variants::from_disk(loaded)))?;
-                self.memory.put_head(*key, Held::Ready(variants.clone()));
+                self.memory.put_head(*key, CachedHead::Ready(variants.clone()));
                 return Some(variants);
             }
         }
@@ -264,19 +264,19 @@ impl Tiers {
             let last = objects.iter().rposition(|other| !Arc::ptr_eq(other, object));
             last.map(|last| objects.remove(last));
         };
-        self.memory.put_head(object.key, Held::Ready(Arc::new(variants)));
+        self.memory.put_head(object.key, CachedHead::Ready(Arc::new(variants)));
     }
 
     /// Weighs a key's variants anew, after a body among them took its last form, and packs what can be packed.
     pub fn settle(&self, object: &Arc<Object>) {
         object.body.settle();
         let mut stripe = self.stripe(&object.key).lock();
-        let Some(Held::Ready(variants)) = self.memory.peek_head(&object.key) else { return };
+        let Some(CachedHead::Ready(variants)) = self.memory.peek_head(&object.key) else { return };
         if variants.objects.iter().any(|other| Arc::ptr_eq(other, object)) {
             *stripe += 1;
             let packed = if variants.objects.len() == 1 { Packed::of(object) } else { None };
-            let weighed = || Held::Ready(Arc::new(Variants::new(variants.objects.clone())));
-            let held = packed.map_or_else(weighed, |packed| Held::Packed(Arc::new(packed)));
+            let weighed = || CachedHead::Ready(Arc::new(Variants::new(variants.objects.clone())));
+            let held = packed.map_or_else(weighed, |packed| CachedHead::Packed(Arc::new(packed)));
             self.memory.put_head(object.key, held);
         }
     }
@@ -319,7 +319,7 @@ impl Tiers {
         if kept.is_empty() {
             self.memory.remove_head(&object.key);
         } else {
-            self.memory.put_head(object.key, Held::Ready(Arc::new(Variants::new(kept))));
+            self.memory.put_head(object.key, CachedHead::Ready(Arc::new(Variants::new(kept))));
         }
     }
 
@@ -350,14 +350,14 @@ impl Tiers {
     /// Whether memory has this body in one piece with its head.
     pub fn has_whole(&self, key: &Key, id: u64) -> bool {
         match self.memory.peek_head(key) {
-            Some(Held::Packed(packed)) => packed.body_id() == id,
+            Some(CachedHead::Packed(packed)) => packed.body_id() == id,
             _ => self.body_in_memory(key, id).is_some_and(|body| body.inline().is_some()),
         }
     }
 
     /// The body of an object, if memory has the object unpacked.
     pub fn body_in_memory(&self, key: &Key, id: u64) -> Option<Body> {
-        let Held::Ready(variants) = self.memory.peek_head(key)? else { return None };
+        let CachedHead::Ready(variants) = self.memory.peek_head(key)? else { return None };
         variants.objects.iter().find(|object| object.body.id() == id).map(|object| object.body.clone())
     }
 
@@ -374,7 +374,7 @@ impl Tiers {
         start: u64,
         len: u32,
         live: Weak<SliceBuf>,
-        place: Option<Place>,
+        place: Option<SliceLocation>,
     ) -> Option<Arc<SliceBuf>> {
         if let Some(slice) = self.memory.slice(body, start) {
             self.counters.slices_from_memory.add(1);

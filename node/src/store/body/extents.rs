@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 use super::super::{
     memory::SliceBuf,
     object::Object,
-    record::{Place, SliceRecord},
+    record::{SliceLocation, SliceRecord},
 };
 
 /// Chunks below this are joined to their neighbour, so that a body that trickles in costs no handle per byte.
@@ -50,7 +50,7 @@ struct Slice {
     held: Option<Arc<SliceBuf>>,
     /// Whoever has it in memory; shared with those who come later.
     live: Weak<SliceBuf>,
-    place: Option<Place>,
+    place: Option<SliceLocation>,
 }
 
 #[derive(Debug)]
@@ -75,11 +75,11 @@ struct Failure {
 
 /// What a reader finds at its position.
 #[derive(Debug)]
-pub(in super::super) enum Look {
+pub(in super::super) enum ReadState {
     /// These bytes.
     Bytes(Bytes),
     /// A slice that is not held here: ask the memory tier, then `live`, then the disk.
-    Stored { start: u64, len: u32, live: Weak<SliceBuf>, place: Option<Place> },
+    Stored { start: u64, len: u32, live: Weak<SliceBuf>, place: Option<SliceLocation> },
     /// They are coming: look again when notified.
     Coming(Arc<Notify>),
     /// They are coming, but not from above who looks.
@@ -192,17 +192,17 @@ impl Extents {
     }
 
     /// What there is at `position` for a reader that was born when `born` fills had failed, and stands at `hop`.
-    pub fn look(&self, position: u64, end: u64, (born, hop): (u64, Hop)) -> Look {
+    pub fn look(&self, position: u64, end: u64, (born, hop): (u64, Hop)) -> ReadState {
         if position >= end.min(self.total.unwrap_or(u64::MAX)) {
-            return Look::End;
+            return ReadState::End;
         }
         if let Some(index) = self.slice_at(position) {
             return self.slices[index].look(position, end);
         }
         if let Some(fill) = self.fills.iter().find(|f| f.sealed <= position && position < f.until) {
             return fill.look(position, end).unwrap_or_else(|| match fill.fed_by > hop {
-                true => Look::Coming(self.changed.clone()),
-                false => Look::Below,
+                true => ReadState::Coming(self.changed.clone()),
+                false => ReadState::Below,
             });
         }
         let failure = self
@@ -210,7 +210,7 @@ impl Extents {
             .iter()
             .rev()
             .find(|failure| failure.seq > born && failure.at <= position && position < failure.until);
-        failure.map_or(Look::Gap, |failure| Look::Aborted(failure.why))
+        failure.map_or(ReadState::Gap, |failure| ReadState::Aborted(failure.why))
     }
 
     /// What is missing from `range.start` on. None when that byte is present or coming.
@@ -313,7 +313,7 @@ impl Extents {
     }
 
     /// The slice is on disk.
-    pub fn place(&mut self, start: u64, place: Place) {
+    pub fn place(&mut self, start: u64, place: SliceLocation) {
         if let Some(slice) = self.slice_mut(start) {
             slice.place = Some(place);
         }
@@ -334,7 +334,7 @@ impl Extents {
     }
 
     /// The slice is nowhere, or not what it was: from now on a gap. `place` says which was tried.
-    pub fn lose(&mut self, start: u64, place: Option<Place>) -> bool {
+    pub fn lose(&mut self, start: u64, place: Option<SliceLocation>) -> bool {
         let found = self.slices.iter().position(|s| s.start == start && s.place == place && s.held.is_none());
         found.map(|index| self.slices.remove(index)).is_some()
     }
@@ -369,25 +369,28 @@ impl Slice {
         self.start + u64::from(self.len)
     }
 
-    fn look(&self, position: u64, end: u64) -> Look {
+    fn look(&self, position: u64, end: u64) -> ReadState {
         match &self.held {
             Some(buf) => {
                 let to = end.min(self.end()) - self.start;
-                Look::Bytes(buf.bytes().slice((position - self.start) as usize..to as usize))
+                ReadState::Bytes(buf.bytes().slice((position - self.start) as usize..to as usize))
             }
-            None => {
-                Look::Stored { start: self.start, len: self.len, live: self.live.clone(), place: self.place }
-            }
+            None => ReadState::Stored {
+                start: self.start,
+                len: self.len,
+                live: self.live.clone(),
+                place: self.place,
+            },
         }
     }
 }
 
 impl Fill {
-    fn look(&self, position: u64, end: u64) -> Option<Look> {
+    fn look(&self, position: u64, end: u64) -> Option<ReadState> {
         let index = self.open.partition_point(|(start, _)| *start <= position).checked_sub(1)?;
         let (start, chunk) = &self.open[index];
         let from = (position - start) as usize;
         let to = (end - start).min(chunk.len() as u64) as usize;
-        (from < to).then(|| Look::Bytes(chunk.slice(from..to)))
+        (from < to).then(|| ReadState::Bytes(chunk.slice(from..to)))
     }
 }

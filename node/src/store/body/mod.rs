@@ -23,11 +23,11 @@ use starling_proto::ring::Hop;
 pub use reader::BodyReader;
 pub use writer::BodyWriter;
 
-pub(super) use extents::{Extents, Look};
+pub(super) use extents::{Extents, ReadState};
 
 use super::{
     object::{ALLOCATION, NewObject, Object},
-    record::{Place, SliceRecord},
+    record::{SliceLocation, SliceRecord},
     tiers::Tiers,
 };
 
@@ -132,9 +132,9 @@ impl Body {
         let (mut pieces, mut position) = (Vec::new(), 0);
         loop {
             let piece = match self.look(position, u64::MAX, (0, Hop::Origin)) {
-                Look::End => return Some(pieces),
-                Look::Bytes(bytes) => bytes,
-                Look::Stored { start, len, .. } if start == position => {
+                ReadState::End => return Some(pieces),
+                ReadState::Bytes(bytes) => bytes,
+                ReadState::Stored { start, len, .. } if start == position => {
                     Some(tiers.memory.slice(self.id(), start)?.bytes())
                         .filter(|slice| slice.len() == len as usize)?
                 }
@@ -242,7 +242,7 @@ impl Body {
         self.with_extents(|extents| extents.placed())
     }
 
-    pub(super) fn place(&self, start: u64, place: Place) {
+    pub(super) fn place(&self, start: u64, place: SliceLocation) {
         self.with_extents(|extents| extents.place(start, place));
     }
 
@@ -250,7 +250,7 @@ impl Body {
         self.with_extents(|extents| extents.release(start));
     }
 
-    pub(super) fn lose(&self, start: u64, place: Option<Place>) {
+    pub(super) fn lose(&self, start: u64, place: Option<SliceLocation>) {
         self.with_extents(|extents| extents.lose(start, place));
     }
 
@@ -281,13 +281,13 @@ impl Body {
         self.on(|_| None, |extents| Some(act(extents)))
     }
 
-    fn look(&self, position: u64, end: u64, (born, hop): (u64, Hop)) -> Look {
+    fn look(&self, position: u64, end: u64, (born, hop): (u64, Hop)) -> ReadState {
         let whole = |bytes: &Bytes| {
             let end = end.min(bytes.len() as u64);
             if position >= end {
-                return Look::End;
+                return ReadState::End;
             }
-            Look::Bytes(bytes.slice(position as usize..end as usize))
+            ReadState::Bytes(bytes.slice(position as usize..end as usize))
         };
         self.on(whole, |extents| extents.look(position, end, (born, hop)))
     }

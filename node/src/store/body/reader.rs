@@ -9,8 +9,8 @@ use bytes::Bytes;
 use starling_proto::ring::Hop;
 
 use super::{
-    super::{errors::ReadError, memory::SliceBuf, record::Place},
-    Body, Look,
+    super::{errors::ReadError, memory::SliceBuf, record::SliceLocation},
+    Body, ReadState,
 };
 
 /// Reads a range of a body. Dropping it harms no one.
@@ -38,12 +38,12 @@ impl BodyReader {
     pub async fn next(&mut self) -> Result<Option<Bytes>, ReadError> {
         loop {
             match self.look() {
-                Look::Bytes(bytes) => return Ok(Some(self.advance(bytes))),
-                Look::End => return Ok(None),
-                Look::Gap => return Err(ReadError::Gap { at: self.position }),
-                Look::Below => return Err(ReadError::Below { at: self.position }),
-                Look::Aborted(why) => return Err(ReadError::Aborted { at: self.position, why }),
-                Look::Stored { start, len, live, place } => {
+                ReadState::Bytes(bytes) => return Ok(Some(self.advance(bytes))),
+                ReadState::End => return Ok(None),
+                ReadState::Gap => return Err(ReadError::Gap { at: self.position }),
+                ReadState::Below => return Err(ReadError::Below { at: self.position }),
+                ReadState::Aborted(why) => return Err(ReadError::Aborted { at: self.position, why }),
+                ReadState::Stored { start, len, live, place } => {
                     if let Some(slice) = self.load(start, len, live, place).await {
                         let to = self.end.min(start + u64::from(len)) - start;
                         let bytes = slice.bytes().slice((self.position - start) as usize..to as usize);
@@ -51,12 +51,12 @@ impl BodyReader {
                     }
                     self.body.lose(start, place);
                 }
-                Look::Coming(changed) => {
+                ReadState::Coming(changed) => {
                     let notified = changed.notified();
                     tokio::pin!(notified);
                     notified.as_mut().enable();
                     // What came between the look and the registration wakes nobody: look again.
-                    if matches!(self.look(), Look::Coming(_)) {
+                    if matches!(self.look(), ReadState::Coming(_)) {
                         notified.await;
                     }
                 }
@@ -69,7 +69,7 @@ impl BodyReader {
         self.position
     }
 
-    fn look(&self) -> Look {
+    fn look(&self) -> ReadState {
         self.body.look(self.position, self.end, (self.born, self.hop))
     }
 
@@ -83,7 +83,7 @@ impl BodyReader {
         start: u64,
         len: u32,
         live: Weak<SliceBuf>,
-        place: Option<Place>,
+        place: Option<SliceLocation>,
     ) -> Option<Arc<SliceBuf>> {
         let tiers = self.body.0.tiers.upgrade()?;
         let slice = tiers.slice(self.body.id(), start, len, live, place).await?;

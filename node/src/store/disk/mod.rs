@@ -1,12 +1,12 @@
 //! The disk tier: what readers and fills see of it.
 //!
-//! Everything that changes the disk goes through one queue to one [`scribe`], so that a record is written after
+//! Everything that changes the disk goes through one queue to one [`writer`], so that a record is written after
 //! its slices and no two changes of one key meet. Readers go to the [`segments`] themselves.
 
 mod free_space;
-mod scribe;
 mod segments;
 mod sketch;
+mod writer;
 
 use std::{io, sync::Arc, time::Instant};
 
@@ -17,12 +17,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 pub(super) use segments::{Segments, SliceError};
 
 use super::{
-    body::Body, index::Index, memory::SliceBuf, object::Object, record::Place, settings::Settings,
+    body::Body, index::Index, memory::SliceBuf, object::Object, record::SliceLocation, settings::Settings,
     stall::DiskHealth,
 };
 use free_space::FreeSpace;
-pub(super) use scribe::Scribe;
 use sketch::Sketch;
+pub(super) use writer::DiskWriter;
 
 /// Work that may wait for the scribe.
 const JOBS_MAX: usize = 256;
@@ -115,7 +115,7 @@ impl Disk {
         body: u64,
         start: u64,
         len: u32,
-        place: Place,
+        place: SliceLocation,
     ) -> Result<Arc<SliceBuf>, SliceError> {
         let disk = self.clone();
         let read = move || disk.read_blocking(body, start, len, place).map(SliceBuf::new);
@@ -152,7 +152,7 @@ impl Disk {
         body: u64,
         start: u64,
         len: u32,
-        place: Place,
+        place: SliceLocation,
     ) -> Result<Vec<u8>, SliceError> {
         self.sketch.count(body, start);
         self.segments.read(body, start, len, place)

@@ -16,7 +16,7 @@ use std::{
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 
-use super::super::record::{Place, checksum};
+use super::super::record::{SliceLocation, checksum};
 
 /// Segment files that are kept open for reading.
 const OPEN_FILES_MAX: usize = 256;
@@ -72,7 +72,7 @@ impl Segments {
     }
 
     /// Reads a slice and proves it.
-    pub fn read(&self, body: u64, start: u64, len: u32, place: Place) -> Result<Vec<u8>, SliceError> {
+    pub fn read(&self, body: u64, start: u64, len: u32, place: SliceLocation) -> Result<Vec<u8>, SliceError> {
         let file = self
             .open
             .get_or_insert_with(&place.segment, || File::open(self.path(place.segment)).map(Arc::new))?;

@@ -39,7 +39,7 @@ use crate::{
 const PROBE: [u8; 4096] = [0; 4096];
 
 /// The database of an index, for one use of it.
-pub(super) type Reading<'a> = MappedRwLockReadGuard<'a, Opened>;
+pub(super) type DbGuard<'a> = MappedRwLockReadGuard<'a, Opened>;
 
 /// RocksDB with all families of the index.
 pub(super) struct Opened(DB);
@@ -105,12 +105,12 @@ impl Handle {
     }
 
     /// The database. Not to be asked for again while it is held: who waits to open it anew would wait for ever.
-    pub fn db(&self) -> Result<Reading<'_>, IndexError> {
+    pub fn db(&self) -> Result<DbGuard<'_>, IndexError> {
         RwLockReadGuard::try_map(self.db.read(), Option::as_ref).map_err(|_| self.failing())
     }
 
     /// The same, if that needs no waiting.
-    pub fn db_now(&self) -> Option<Reading<'_>> {
+    pub fn db_now(&self) -> Option<DbGuard<'_>> {
         RwLockReadGuard::try_map(self.db.try_read()?, Option::as_ref).ok()
     }
 

@@ -6,11 +6,11 @@
 //! | `applied` | [`Versions`]: how far each log is applied |
 //! | `floors` | [`Versions`]: up to where entries of a log were stepped over |
 //! | `own` | the epoch of the log that this node began itself, standing alone |
-//! | `remains`, `unmarked`, `mark/` | what is left of those that were dropped before their time: see [`marks`](super::marks) |
+//! | `pinned`, `unmarked`, `mark/` | what is left of those that were dropped before their time: see [`marks`](super::marks) |
 //! | `shields/` and a region | who shields it, and the entry that named them |
 //! | `service/` and a name | the last word on a service, or a record in that form |
 //! | `oldest_segment` | the first segment that may be named |
-//! | `tally` | what the index has to have: see [`recovery`](super::recovery) |
+//! | `tally` | what the index has to have: see [`recovery`](super::startup) |
 //!
 //! Entries and all that applying them changes are one synced batch: after a crash all of it is there, or nothing.
 //! A value that cannot be read is an error, not a miss: without it purged content could come back.
@@ -22,17 +22,17 @@ use starling_proto::{
 };
 
 use super::{
-    super::{codec, errors::IndexError, remains::Remains},
+    super::{codec, errors::IndexError, pinned::PinnedEntries},
     FAMILIES, Index, META, OLDEST_SEGMENT, Opened, PURGES, handle,
-    marks::{IsInTable, NewMarks, put_remains},
-    recovery::Tally,
+    marks::{IsInTable, NewMarks, put_pinned},
+    startup::Checkpoint,
 };
 
-pub(super) const LIFE: &[u8] = b"life";
+pub(super) const STARTS: &[u8] = b"life";
 pub(super) const APPLIED: &[u8] = b"applied";
 pub(super) const FLOORS: &[u8] = b"floors";
 pub(super) const OWN: &[u8] = b"own";
-pub(super) const TALLY: &[u8] = b"tally";
+pub(super) const CHECKPOINT: &[u8] = b"tally";
 const SHIELDS: &[u8] = b"shields/";
 const SERVICE: &[u8] = b"service/";
 
@@ -40,7 +40,7 @@ const SERVICE: &[u8] = b"service/";
 pub(super) const PAST_ALL: [u8; 64] = [0xff; 64];
 
 /// What the index says about the time before this start.
-pub(in super::super) struct Life {
+pub(in super::super) struct StartupState {
     /// Which start this is; no two of one data directory have the same.
     pub number: u64,
     pub applied: Versions,
@@ -49,7 +49,7 @@ pub(in super::super) struct Life {
     pub own: Option<u64>,
     pub catalog: Catalog,
     /// What is left of entries that were dropped before their time.
-    pub remains: Remains,
+    pub pinned: PinnedEntries,
     pub oldest_segment: u32,
 }
 
@@ -66,12 +66,12 @@ pub(in super::super) struct Advance<'a> {
 }
 
 /// What the logs came to, as it was acknowledged: what an index has to say that is opened anew.
-pub(in super::super) struct Known<'a> {
+pub(in super::super) struct AppliedState<'a> {
     pub applied: &'a Versions,
     pub floors: &'a Versions,
     pub own: Option<u64>,
     pub catalog: &'a Catalog,
-    pub remains: &'a Remains,
+    pub pinned: &'a PinnedEntries,
 }
 
 /// The beginning of a log that was dropped.
@@ -129,35 +129,36 @@ impl Index {
             put_catalog(db, &mut batch, before, after)?;
         }
         let added = advance.entries.len() as u64;
-        self.write_tallied(db, batch, true, |entries| entries + added)
+        self.write_with_checkpoint(db, batch, true, |entries| entries + added)
     }
 
     /// Makes a change of the catalog durable that no entry brought.
     pub fn replace_catalog(&self, before: &Catalog, after: &Catalog) -> Result<(), IndexError> {
         let (db, mut batch) = (&*self.db()?, WriteBatch::default());
         put_catalog(db, &mut batch, before, after)?;
-        self.write_tallied(db, batch, true, |entries| entries)
+        self.write_with_checkpoint(db, batch, true, |entries| entries)
     }
 
     /// Takes an index into use again that could not be written: opens it anew, and has it say what is applied, no
     /// more and no less. One whose files are damaged begins empty: entries are stepped over then. An error leaves it
     /// closed, or as it was: to be called again, until the disk is well.
-    pub fn reopen(&self, known: &Known<'_>) -> Result<(), IndexError> {
+    pub fn reopen(&self, known: &AppliedState<'_>) -> Result<(), IndexError> {
         self.handle.reopen(|db, is_empty| {
-            let mut tally = self.tally.lock();
+            let mut checkpoint = self.checkpoint.lock();
             // How many of them are taken back is not known: they are counted at the next start.
-            let next = Tally { entries: is_empty.then_some(0), ..tally.after(true, |entries| entries) };
+            let next =
+                Checkpoint { entries: is_empty.then_some(0), ..checkpoint.after(true, |entries| entries) };
             let mut batch = WriteBatch::default();
             if !is_empty {
                 take_back(db, &mut batch, known.applied)?;
                 put_known(db, &mut batch, known)?;
             } else {
-                put_known(db, &mut batch, &Known { floors: known.applied, ..*known })?;
-                batch.put_cf(db.family(META), LIFE, codec::encode(&next.life)?);
+                put_known(db, &mut batch, &AppliedState { floors: known.applied, ..*known })?;
+                batch.put_cf(db.family(META), STARTS, codec::encode(&next.startup)?);
             }
-            batch.put_cf(db.family(META), TALLY, codec::encode(&next)?);
+            batch.put_cf(db.family(META), CHECKPOINT, codec::encode(&next)?);
             handle::write(db, batch, true)?;
-            *tally = next;
+            *checkpoint = next;
             self.handle.synced.note(next.writes);
             Ok(())
         })
@@ -199,14 +200,14 @@ impl Index {
     }
 
     /// Drops the beginning of a region's log, so that what is left has no new gap: entries committed before
-    /// `oldest_ms`, and `excess` at least. An entry without a time (0) is old when a later one is. `remains` takes what has to be remembered of those that were not old
+    /// `oldest_ms`, and `excess` at least. An entry without a time (0) is old when a later one is. `pinned` takes what has to be remembered of those that were not old
     /// enough, and is written with it.
     pub fn drop_entries(
         &self,
         region: &Region,
         oldest_ms: UnixMs,
         excess: u64,
-        remains: &mut Remains,
+        pinned: &mut PinnedEntries,
         is_in_table: IsInTable<'_>,
     ) -> Result<Dropped, IndexError> {
         let (db, first) = (&*self.db()?, region_name(region));
@@ -230,7 +231,7 @@ impl Index {
                 }
             } else if entry.at_ms >= oldest_ms {
                 dropped.early += 1;
-                marks.add(&entry, remains, is_in_table)?;
+                marks.add(&entry, pinned, is_in_table)?;
             }
             dropped.entries += undated + 1;
             undated = 0;
@@ -242,8 +243,8 @@ impl Index {
             let mut batch = WriteBatch::default();
             batch.delete_range_cf(db.family(PURGES), first, end);
             marks.put(db, &mut batch);
-            put_remains(db, &mut batch, remains)?;
-            self.write_tallied(db, batch, false, |entries| entries.saturating_sub(dropped.entries))?;
+            put_pinned(db, &mut batch, pinned)?;
+            self.write_with_checkpoint(db, batch, false, |entries| entries.saturating_sub(dropped.entries))?;
         }
         Ok(dropped)
     }
@@ -251,18 +252,19 @@ impl Index {
     /// An index of the versions whose logs held nothing but purges: its entries cannot be read by this one, and no
     /// object may outlive the purges that name it, so both go, at once.
     pub(super) fn leave_former_schema(&self, db: &Opened) -> Result<(), IndexError> {
-        let Some(life) = db.get_cf(db.family(META), LIFE)?.filter(|life| codec::is_former(life)) else {
+        let Some(startup) = db.get_cf(db.family(META), STARTS)?.filter(|startup| codec::is_former(startup))
+        else {
             return Ok(());
         };
         tracing::warn!(path = %self.path().display(), "an index of an earlier version: the cache begins empty");
-        let number: u64 = codec::decode_former(&life)?;
+        let number: u64 = codec::decode_former(&startup)?;
         let oldest = db.get_cf(db.family(META), OLDEST_SEGMENT)?;
         let oldest: Option<u32> = oldest.map(|oldest| codec::decode_former(&oldest)).transpose()?;
         let mut batch = WriteBatch::default();
         for family in FAMILIES {
             batch.delete_range_cf(db.family(family), &[][..], &PAST_ALL[..]);
         }
-        batch.put_cf(db.family(META), LIFE, codec::encode(&number)?);
+        batch.put_cf(db.family(META), STARTS, codec::encode(&number)?);
         batch.put_cf(db.family(META), OLDEST_SEGMENT, codec::encode(&oldest.unwrap_or_default())?);
         self.handle.write(db, batch, true)
     }
@@ -298,7 +300,11 @@ fn take_back(db: &Opened, batch: &mut WriteBatch, applied: &Versions) -> Result<
 }
 
 /// Writes what the logs came to.
-pub(super) fn put_known(db: &Opened, batch: &mut WriteBatch, known: &Known<'_>) -> Result<(), IndexError> {
+pub(super) fn put_known(
+    db: &Opened,
+    batch: &mut WriteBatch,
+    known: &AppliedState<'_>,
+) -> Result<(), IndexError> {
     for service in known.catalog.encoded() {
         put_service(db, batch, &service)?;
     }
@@ -311,7 +317,7 @@ pub(super) fn put_known(db: &Opened, batch: &mut WriteBatch, known: &Known<'_>) 
     }
     batch.put_cf(db.family(META), APPLIED, codec::encode(known.applied)?);
     batch.put_cf(db.family(META), FLOORS, codec::encode(known.floors)?);
-    put_remains(db, batch, known.remains)
+    put_pinned(db, batch, known.pinned)
 }
 
 /// Writes what changed in the catalog.

@@ -1,10 +1,10 @@
-//! The marks of purges that were dropped from their log, and their [`Remains`], in `meta`.
+//! The marks of purges that were dropped from their log, and their [`PinnedEntries`], in `meta`.
 //!
 //! | name | value |
 //! | --- | --- |
 //! | `mark/` and a hash | the last dropped purge of one selector, region, epoch and mode, as an [`Entry`] |
-//! | `remains` | [`Remains::all`], which earlier releases read and write too |
-//! | `unmarked` | a copy of that, and [`Remains::unmarked`] |
+//! | `pinned` | [`PinnedEntries::all`], which earlier releases read and write too |
+//! | `unmarked` | a copy of that, and [`PinnedEntries::unmarked`] |
 
 use std::collections::HashMap;
 
@@ -18,14 +18,14 @@ use super::{
     super::{
         codec,
         errors::IndexError,
-        remains::{Remains, with_selector},
+        pinned::{PinnedEntries, with_selector},
     },
     Index, META, Opened,
     logs::meta,
 };
 
 const MARK: &[u8] = b"mark/";
-const REMAINS: &[u8] = b"remains";
+const PINNED: &[u8] = b"remains";
 const UNMARKED: &[u8] = b"unmarked";
 
 /// Whether the purge table has a selector of a service.
@@ -40,18 +40,18 @@ impl NewMarks {
     pub fn add(
         &mut self,
         entry: &Entry,
-        remains: &mut Remains,
+        pinned: &mut PinnedEntries,
         is_in_table: IsInTable<'_>,
     ) -> Result<(), IndexError> {
         let Some(purge) = entry.purge() else { return Ok(()) };
-        remains.all.remember(entry);
+        pinned.all.remember(entry);
         for selector in &purge.selectors {
             if is_in_table(&purge.service, selector) {
                 let mark = with_selector(entry, purge, selector.clone());
                 let hash = blake3::hash(&codec::encode(&(&mark.region, mark.version.epoch, &mark.change))?);
                 self.0.insert([MARK, hash.as_bytes()].concat(), codec::encode(&mark)?);
             } else {
-                remains.unmarked.remember(entry);
+                pinned.unmarked.remember(entry);
             }
         }
         Ok(())
@@ -68,11 +68,11 @@ impl Index {
         each(&*self.db()?, |_, mark| take(mark))
     }
 
-    /// Drops the marks that are too old, and those whose selectors the table has merged, which go into `remains`.
+    /// Drops the marks that are too old, and those whose selectors the table has merged, which go into `pinned`.
     pub fn drop_marks(
         &self,
         oldest_ms: UnixMs,
-        remains: &mut Remains,
+        pinned: &mut PinnedEntries,
         is_in_table: IsInTable<'_>,
     ) -> Result<(), IndexError> {
         let (db, mut batch) = (&*self.db()?, WriteBatch::default());
@@ -82,29 +82,33 @@ impl Index {
                 if purge.selectors.iter().all(|selector| is_in_table(&purge.service, selector)) {
                     return;
                 }
-                remains.unmarked.remember(&mark);
+                pinned.unmarked.remember(&mark);
             }
             batch.delete_cf(db.family(META), name);
         })?;
         if batch.is_empty() {
             return Ok(());
         }
-        put_remains(db, &mut batch, remains)?;
-        self.write_tallied(db, batch, false, |entries| entries)
+        put_pinned(db, &mut batch, pinned)?;
+        self.write_with_checkpoint(db, batch, false, |entries| entries)
     }
 }
 
-pub(super) fn put_remains(db: &Opened, batch: &mut WriteBatch, remains: &Remains) -> Result<(), IndexError> {
-    let all = remains.all.entries();
-    batch.put_cf(db.family(META), REMAINS, codec::encode(&all)?);
-    batch.put_cf(db.family(META), UNMARKED, codec::encode(&(all, remains.unmarked.entries()))?);
+pub(super) fn put_pinned(
+    db: &Opened,
+    batch: &mut WriteBatch,
+    pinned: &PinnedEntries,
+) -> Result<(), IndexError> {
+    let all = pinned.all.entries();
+    batch.put_cf(db.family(META), PINNED, codec::encode(&all)?);
+    batch.put_cf(db.family(META), UNMARKED, codec::encode(&(all, pinned.unmarked.entries()))?);
     Ok(())
 }
 
-pub(super) fn remains(db: &Opened) -> Result<Remains, IndexError> {
-    let all: Vec<Entry> = meta(db, REMAINS)?.unwrap_or_default();
+pub(super) fn pinned(db: &Opened) -> Result<PinnedEntries, IndexError> {
+    let all: Vec<Entry> = meta(db, PINNED)?.unwrap_or_default();
     let (noted, unmarked): (Vec<Entry>, Vec<Entry>) = meta(db, UNMARKED)?.unwrap_or_default();
-    Ok(Remains::restore(&all, &noted, &unmarked))
+    Ok(PinnedEntries::restore(&all, &noted, &unmarked))
 }
 
 fn each(db: &Opened, mut take: impl FnMut(&[u8], Entry)) -> Result<(), IndexError> {

@@ -2,7 +2,7 @@
 
 use super::{
     purges::SKEW_MAX_MS,
-    recent::{KEYS_MAX, Recent},
+    recent::{KEYS_MAX, RecentEntries},
     *,
 };
 
@@ -83,7 +83,7 @@ async fn what_an_earlier_release_dropped_purges_its_whole_service() {
     store.0.purges.sweep(&store.0.tiers.index, 0).expect("sweeps");
     let entry = store.write(purge_url("b"), 0, NOW).await.expect("purges");
     let whole =
-        crate::store::remains::with_selector(&entry, entry.purge().expect("a purge"), Selector::Service);
+        crate::store::pinned::with_selector(&entry, entry.purge().expect("a purge"), Selector::Service);
     store.0.tiers.index.put_meta_raw("remains", &codec::encode(&vec![whole]).expect("encodes"));
     assert!(find(&reopen(store, dir.path()).await, "unnamed").await.is_none());
 }
@@ -198,7 +198,7 @@ async fn purges_and_what_is_stored_share_one_budget_of_memory() {
 
 #[test]
 fn the_last_keys_of_a_log_are_remembered_and_no_more() {
-    let mut recent = Recent::default();
+    let mut recent = RecentEntries::default();
     let eu = region("eu");
     let all = KEYS_MAX as u64 + 3;
     (1..=all).for_each(|index| recent.push(&entry_of(&eu, 7, index, Change::Nothing)));

@@ -57,7 +57,7 @@ fn files(dir: &Path) -> Vec<std::path::PathBuf> {
 }
 
 /// No purged object is used as it is, and no purge gets the name of one before.
-async fn judge(past: &Past, dir: &Path, what: &str) -> usize {
+async fn evaluate(past: &Past, dir: &Path, what: &str) -> usize {
     let store = Store::open(settings(dir), NOW).await.unwrap_or_else(|error| panic!("{what}: {error}"));
     let mut kept = 0;
     for number in 0..30_u64 {
@@ -98,7 +98,7 @@ async fn a_bit_that_flips_in_the_index_brings_no_purged_object_back() {
         let bit = random(1) % (8 * bytes.len() as u64);
         bytes[(bit / 8) as usize] ^= 1 << (bit % 8);
         std::fs::write(&file, bytes).expect("writes");
-        judge(&past, dir.path(), &format!("bit {bit} of {}", name.display())).await;
+        evaluate(&past, dir.path(), &format!("bit {bit} of {}", name.display())).await;
     }
 }
 
@@ -106,7 +106,7 @@ async fn a_bit_that_flips_in_the_index_brings_no_purged_object_back() {
 #[tokio::test]
 async fn a_torn_end_of_the_log_costs_only_what_was_not_synced() {
     let past = past().await;
-    assert_eq!(judge(&past, past.dir.path(), "nothing is torn").await, 10);
+    assert_eq!(evaluate(&past, past.dir.path(), "nothing is torn").await, 10);
     let past = self::past().await;
     let log =
         files(past.dir.path()).into_iter().rfind(|file| file.extension().is_some_and(|log| log == "log"));
@@ -118,7 +118,7 @@ async fn a_torn_end_of_the_log_costs_only_what_was_not_synced() {
     assert!(find(&store, "last").await.is_none(), "its record was the end");
     store.close().await;
     drop(store);
-    assert_eq!(judge(&past, past.dir.path(), "the end is torn").await, 10);
+    assert_eq!(evaluate(&past, past.dir.path(), "the end is torn").await, 10);
 }
 
 /// RocksDB finds damage in its tables when it merges them, and takes no writes from then on.

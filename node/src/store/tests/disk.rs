@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use starling_proto::cache::key::{KeyRules, primary_key};
 
-use super::{super::memory::Held, *};
+use super::{super::memory::CachedHead, *};
 
 #[tokio::test]
 async fn objects_survive_a_restart() {
@@ -44,7 +44,7 @@ async fn a_small_object_lies_packed_until_it_is_asked_for() {
             let before = put_new(&store, new, &body).await;
             store.flush().await;
             let held = store.0.tiers.memory.peek_head(&named.key);
-            assert!(matches!(held, Some(Held::Packed(_))), "{held:?}");
+            assert!(matches!(held, Some(CachedHead::Packed(_))), "{held:?}");
             let found = store.peek(&named.key).expect("is stored");
             let after = &found.objects[0];
             assert!(!Arc::ptr_eq(after, &before) && after.is(&before));

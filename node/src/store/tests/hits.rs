@@ -13,7 +13,9 @@ async fn a_packed_object_is_hit_until_a_purge_names_it() {
         put(&store, "a", &content(1, 1_000)).await;
         store.write(purge_url("another"), 0, NOW).await.expect("writes");
         for _ in 0..2 {
-            let Some(Held::Packed(packed)) = store.held(&Key::of("a")) else { panic!("it stays packed") };
+            let Some(CachedHead::Packed(packed)) = store.held(&Key::of("a")) else {
+                panic!("it stays packed")
+            };
             assert_eq!(packed.body(), content(1, 1_000));
         }
         let purge = Purge { service: "default".to_owned(), selectors: vec![selector], mode };
@@ -30,7 +32,7 @@ async fn an_object_from_disk_is_packed_by_its_first_plain_hit() {
     let store = reopen(store, dir.path()).await;
     find(&store, "a").await.expect("is on disk");
     store.count_hit(&store.held(&Key::of("a")).expect("is in memory"));
-    assert!(matches!(store.held(&Key::of("a")), Some(Held::Packed(_))));
+    assert!(matches!(store.held(&Key::of("a")), Some(CachedHead::Packed(_))));
 }
 
 #[tokio::test]

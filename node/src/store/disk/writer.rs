@@ -38,7 +38,7 @@ use crate::store::{
     errors::IndexError,
     index::Tuning,
     object::Object,
-    record::{Place, Record, SliceRecord, checksum},
+    record::{Record, SliceLocation, SliceRecord, checksum},
     stall::Operation,
     tiers::Tiers,
 };
@@ -62,7 +62,7 @@ const FORGET_FOR: Duration = Duration::from_millis(100);
 const HOT_READS: u8 = 2;
 
 /// Owns the active segment and all changes of the index that concern objects.
-pub(in super::super) struct Scribe {
+pub(in super::super) struct DiskWriter {
     tiers: Arc<Tiers>,
     disk: Arc<Disk>,
     index: SharedIndex,
@@ -90,13 +90,13 @@ struct Active {
     saved_cost: u64,
 }
 
-impl Scribe {
+impl DiskWriter {
     pub fn new(tiers: Arc<Tiers>, disk: Arc<Disk>, index: SharedIndex, oldest: u32) -> Self {
         let cap = tiers.settings.disk_bytes_max;
         let disk_bytes_max = cap - Tuning::of(&tiers.settings).overhead_bytes().min(cap / 4);
         let segment_bytes = segment_bytes(disk_bytes_max);
         let kept_from = disk.segments.oldest().map_or(oldest, |(id, _)| id.max(oldest));
-        let scribe = Self {
+        let disk_writer = Self {
             tiers,
             disk,
             index,
@@ -110,8 +110,8 @@ impl Scribe {
             lacking_logged_at: None,
             failed_logged_at: None,
         };
-        scribe.count();
-        scribe
+        disk_writer.count();
+        disk_writer
     }
 
     /// Works until `stop`, then finishes what was queued before it.
@@ -128,17 +128,17 @@ impl Scribe {
             }
             let is_last = queue.is_closed();
             let work = move || {
-                jobs.into_iter().for_each(|job| self.carry_out(job));
+                jobs.into_iter().for_each(|job| self.execute(job));
                 if is_last {
                     self.save_cost();
                 }
-                self.look_after_space();
+                self.monitor_space();
                 self.forget_removed();
                 self.step = None;
                 self
             };
             match tokio::task::spawn_blocking(work).await {
-                Ok(scribe) => self = scribe,
+                Ok(disk_writer) => self = disk_writer,
                 Err(error) => {
                     tracing::error!(%error, "the disk writer stopped; bodies are kept in memory only");
                     return;
@@ -153,7 +153,7 @@ impl Scribe {
         self.step = Some(self.disk.health.writes.begin());
     }
 
-    fn carry_out(&mut self, job: Job) {
+    fn execute(&mut self, job: Job) {
         self.next_step();
         match job {
             Job::Slice { body, start, buf, keep, permit } => {
@@ -300,7 +300,7 @@ impl Scribe {
         self.active.as_ref().is_some_and(|active| active.size.total() + bytes <= self.segment_bytes)
     }
 
-    fn append(&mut self, body: u64, start: u64, bytes: &[u8]) -> io::Result<Place> {
+    fn append(&mut self, body: u64, start: u64, bytes: &[u8]) -> io::Result<SliceLocation> {
         self.next_step();
         let len = bytes.len() as u64;
         self.make_room(len)?;
@@ -319,7 +319,7 @@ impl Scribe {
             }
             return Err(error);
         }
-        Ok(Place { segment, offset: offset as u32, sum: checksum(body, start, bytes) })
+        Ok(SliceLocation { segment, offset: offset as u32, sum: checksum(body, start, bytes) })
     }
 
     /// Makes space for one more segment, on the disk and under the cap, then begins it.
@@ -337,10 +337,10 @@ impl Scribe {
         let (id, file) = self.disk.segments.create(self.kept_from)?;
         self.active = Some(Active { id, file, size: Size::default(), saved_cost: 0 });
         // The new segment counts as full, whatever was moved into it so far.
-        let unfilled = |scribe: &Self| {
-            scribe
+        let unfilled = |disk_writer: &Self| {
+            disk_writer
                 .segment_bytes
-                .saturating_sub(scribe.active.as_ref().map_or(0, |active| active.size.total()))
+                .saturating_sub(disk_writer.active.as_ref().map_or(0, |active| active.size.total()))
         };
         while self.disk.segments.cost() + unfilled(self) > usable {
             let Some((oldest, _)) = self.disk.segments.oldest().filter(|(oldest, _)| *oldest != id) else {
@@ -415,7 +415,7 @@ impl Scribe {
     }
 
     /// Looks after the free space, and takes deleted segments out of the index.
-    fn look_after_space(&mut self) {
+    fn monitor_space(&mut self) {
         let now = Instant::now();
         if self.looked_at.is_some_and(|at| now - at < LOOK_EVERY) {
             return;
@@ -473,7 +473,13 @@ impl Scribe {
         Ok(())
     }
 
-    fn keep_if_hot(&mut self, key: &Key, id: u64, slice: &SliceRecord, room: &mut u64) -> Option<Place> {
+    fn keep_if_hot(
+        &mut self,
+        key: &Key,
+        id: u64,
+        slice: &SliceRecord,
+        room: &mut u64,
+    ) -> Option<SliceLocation> {
         let len = u64::from(slice.len);
         let hot = self.disk.sketch.reads(id, slice.start) >= HOT_READS
             || self.tiers.memory.has_slice(id, slice.start)

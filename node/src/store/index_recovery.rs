@@ -17,12 +17,12 @@ const RETRY_MAX: Duration = Duration::from_secs(10);
 /// A disk that held for so long is a good one.
 const HEALED: Duration = Duration::from_secs(60);
 
-pub(super) struct Healer {
+pub(super) struct IndexRecovery {
     pub tiers: Arc<Tiers>,
     pub purges: Arc<Purges>,
 }
 
-impl Healer {
+impl IndexRecovery {
     /// Watches over the index until `stop`.
     pub async fn run(self, stop: CancellationToken) {
         let work = async {

@@ -15,7 +15,7 @@ use starling_proto::{
 
 /// Purges of whole services that stand for dropped entries.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Remains {
+pub(super) struct PinnedEntries {
     /// For selectors without a mark.
     pub unmarked: WholeServices,
     /// For all selectors.
@@ -26,7 +26,7 @@ pub(super) struct Remains {
 #[derive(Clone, Debug, Default)]
 pub(super) struct WholeServices(BTreeMap<(Region, u64, String, bool), Entry>);
 
-impl Remains {
+impl PinnedEntries {
     /// `noted` is what `all` was when `unmarked` was written. What differs was dropped by an earlier release, without marks.
     pub fn restore(all: &[Entry], noted: &[Entry], unmarked: &[Entry]) -> Self {
         let [all, noted, mut unmarked] = [all, noted, unmarked].map(|entries| {

@@ -1,7 +1,7 @@
 //! Whether all of the index is there, seen at each start, and what becomes of it when it is not.
 //!
 //! The index is a cache but for one thing: without the purges that it had, objects that it has would be purged content
-//! that came back. Each write to the logs carries a [`Tally`], which the start compares with what is there:
+//! that came back. Each write to the logs carries a [`Checkpoint`], which the start compares with what is there:
 //!
 //! | what the start finds | what it does |
 //! | --- | --- |
@@ -23,25 +23,25 @@ use super::{
         errors::{IndexError, OpenError},
         stats::Counter,
     },
-    Index, Known, Life, META, OBJECTS, OLDEST_SEGMENT, Opened, SEGMENTS, Tuning,
+    AppliedState, Index, META, OBJECTS, OLDEST_SEGMENT, Opened, SEGMENTS, StartupState, Tuning,
     handle::{self, Handle},
-    logs::{APPLIED, FLOORS, LIFE, OWN, PAST_ALL, TALLY, catalog, meta, put_known},
+    logs::{APPLIED, CHECKPOINT, FLOORS, OWN, PAST_ALL, STARTS, catalog, meta, put_known},
 };
 use crate::synced::{SyncedWrites, is_manifest_cut};
 
 /// What the index has to have.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Tally {
+pub(super) struct Checkpoint {
     /// Synced writes, this one among them.
     pub writes: u64,
     /// The start that wrote this. Releases that keep no tally count their starts: after one of theirs `entries` says
     /// nothing.
-    pub life: u64,
+    pub startup: u64,
     /// Entries of all logs; none before they were counted.
     pub entries: Option<u64>,
 }
 
-impl Tally {
+impl Checkpoint {
     pub fn after(&self, synced: bool, entries: impl FnOnce(u64) -> u64) -> Self {
         Self { writes: self.writes + u64::from(synced), entries: self.entries.map(entries), ..*self }
     }
@@ -53,10 +53,13 @@ impl Index {
     pub fn restore<T>(
         path: &Path,
         tuning: Tuning,
-        read: impl Fn(&Self, &Life) -> Result<T, IndexError>,
-    ) -> Result<(Self, Life, T), OpenError> {
-        let begin = |index: Self| match index.begin_life().and_then(|life| Ok((read(&index, &life)?, life))) {
-            Ok((made, life)) => Ok((index, life, made)),
+        read: impl Fn(&Self, &StartupState) -> Result<T, IndexError>,
+    ) -> Result<(Self, StartupState, T), OpenError> {
+        let begin = |index: Self| match index
+            .record_start()
+            .and_then(|startup| Ok((read(&index, &startup)?, startup)))
+        {
+            Ok((made, startup)) => Ok((index, startup, made)),
             Err(error) => Err(Box::new((error, index.left()))),
         };
         let (error, left) =
@@ -89,16 +92,20 @@ impl Index {
         if is_manifest_cut(path) {
             return Err(IndexError::Incomplete("RocksDB's MANIFEST is damaged".to_owned()));
         }
-        Ok(Self { handle: Handle::open(path, tuning)?, tally: Mutex::default(), damaged: Counter::default() })
+        Ok(Self {
+            handle: Handle::open(path, tuning)?,
+            checkpoint: Mutex::default(),
+            damaged: Counter::default(),
+        })
     }
 
     /// Begins a new life: counts it, and reads what the ones before left, but for the entries.
-    fn begin_life(&self) -> Result<Life, IndexError> {
+    fn record_start(&self) -> Result<StartupState, IndexError> {
         let db = &*self.db()?;
-        let said: Tally = meta(db, TALLY)?.unwrap_or_default();
+        let said: Checkpoint = meta(db, CHECKPOINT)?.unwrap_or_default();
         let has_lost = self.handle.synced.lacks_some(said.writes);
         self.leave_former_schema(db)?;
-        let mut life = life(db)?;
+        let mut startup = startup(db)?;
         let mut batch = WriteBatch::default();
         if has_lost {
             tracing::error!(
@@ -111,20 +118,20 @@ impl Index {
             }
             // Its last entries were told to others, under names that must not be given again.
             batch.delete_cf(db.family(META), OWN);
-            life.own = None;
+            startup.own = None;
         }
-        let entries = said.entries.filter(|_| said.life == life.number);
-        life.number += 1;
-        batch.put_cf(db.family(META), LIFE, codec::encode(&life.number)?);
-        *self.tally.lock() = Tally { writes: said.writes, life: life.number, entries };
-        self.write_tallied(db, batch, true, |entries| entries)?;
-        Ok(life)
+        let entries = said.entries.filter(|_| said.startup == startup.number);
+        startup.number += 1;
+        batch.put_cf(db.family(META), STARTS, codec::encode(&startup.number)?);
+        *self.checkpoint.lock() = Checkpoint { writes: said.writes, startup: startup.number, entries };
+        self.write_with_checkpoint(db, batch, true, |entries| entries)?;
+        Ok(startup)
     }
 
     /// So many entries were found.
     pub(super) fn has_entries(&self, count: u64) -> Result<(), IndexError> {
-        let mut tally = self.tally.lock();
-        match tally.entries.replace(count) {
+        let mut checkpoint = self.checkpoint.lock();
+        match checkpoint.entries.replace(count) {
             Some(written) if written != count => Err(IndexError::Incomplete(format!(
                 "{written} entries of the logs were written, {count} are there"
             ))),
@@ -133,18 +140,18 @@ impl Index {
     }
 
     /// Writes a change of the logs; `entries` says how many they have after it.
-    pub(super) fn write_tallied(
+    pub(super) fn write_with_checkpoint(
         &self,
         db: &Opened,
         mut batch: WriteBatch,
         synced: bool,
         entries: impl FnOnce(u64) -> u64,
     ) -> Result<(), IndexError> {
-        let mut tally = self.tally.lock();
-        let next = tally.after(synced, entries);
-        batch.put_cf(db.family(META), TALLY, codec::encode(&next)?);
+        let mut checkpoint = self.checkpoint.lock();
+        let next = checkpoint.after(synced, entries);
+        batch.put_cf(db.family(META), CHECKPOINT, codec::encode(&next)?);
         self.handle.write(db, batch, synced)?;
-        *tally = next;
+        *checkpoint = next;
         if synced {
             self.handle.synced.note(next.writes);
         }
@@ -152,32 +159,32 @@ impl Index {
     }
 
     /// What can still be read of a damaged index: what its logs came to, in whole.
-    fn left(&self) -> Option<Life> {
+    fn left(&self) -> Option<StartupState> {
         let db = &*self.db().ok()?;
-        let said: Tally = meta(db, TALLY).ok()?.unwrap_or_default();
-        let mut life = life(db).ok()?;
-        life.own = life.own.filter(|_| !self.handle.synced.lacks_some(said.writes));
-        Some(life)
+        let said: Checkpoint = meta(db, CHECKPOINT).ok()?.unwrap_or_default();
+        let mut startup = startup(db).ok()?;
+        startup.own = startup.own.filter(|_| !self.handle.synced.lacks_some(said.writes));
+        Some(startup)
     }
 
     /// Writes what is left into a new index. It has no entries: all of them count as stepped over.
-    fn take_over(&self, left: &Life) -> Result<(), IndexError> {
+    fn take_over(&self, left: &StartupState) -> Result<(), IndexError> {
         let (db, mut batch) = (&*self.db()?, WriteBatch::default());
-        let Life { number, applied, own, catalog, remains, .. } = left;
-        put_known(db, &mut batch, &Known { applied, floors: applied, own: *own, catalog, remains })?;
-        batch.put_cf(db.family(META), LIFE, codec::encode(number)?);
+        let StartupState { number, applied, own, catalog, pinned, .. } = left;
+        put_known(db, &mut batch, &AppliedState { applied, floors: applied, own: *own, catalog, pinned })?;
+        batch.put_cf(db.family(META), STARTS, codec::encode(number)?);
         self.handle.write(db, batch, true)
     }
 }
 
-fn life(db: &Opened) -> Result<Life, IndexError> {
-    Ok(Life {
-        number: meta(db, LIFE)?.unwrap_or_default(),
+fn startup(db: &Opened) -> Result<StartupState, IndexError> {
+    Ok(StartupState {
+        number: meta(db, STARTS)?.unwrap_or_default(),
         applied: meta(db, APPLIED)?.unwrap_or_default(),
         floors: meta(db, FLOORS)?.unwrap_or_default(),
         own: meta(db, OWN)?,
         catalog: catalog(db)?,
-        remains: super::marks::remains(db)?,
+        pinned: super::marks::pinned(db)?,
         oldest_segment: meta(db, OLDEST_SEGMENT)?.unwrap_or_default(),
     })
 }
