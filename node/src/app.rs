@@ -327,7 +327,7 @@ impl Running {
             clock,
             draining: draining.clone(),
             trust: trust.clone(),
-            farewell: front.farewell(),
+            graceful_close: front.graceful_close(),
             mesh: mesh.as_ref().map(|mesh| (mesh.gossip.clone(), mesh.group.clone())),
         };
         let routing = doors.run(&config.node, ground, &tasks);

@@ -116,7 +116,7 @@ struct Desk {
 
 impl admin::Certificates for Desk {
     fn list(&self) -> Vec<CertificateStatus> {
-        let status = |one: front::CertificateStanding| {
+        let status = |one: front::CertificateValidity| {
             let (source, name) = match self.acme.source_of(&one.file) {
                 Source::File => (CertificateSource::File, None),
                 Source::Ordered => (CertificateSource::Ordered, None),
@@ -130,7 +130,7 @@ impl admin::Certificates for Desk {
                 problem: one.warning.map(|warning| format!("it {warning}")),
             }
         };
-        self.shown.standing().into_iter().map(status).collect()
+        self.shown.validity().into_iter().map(status).collect()
     }
 
     fn set(&self, name: String, pem: Option<String>) -> BoxFuture<'static, Result<Vec<String>, ApiError>> {

@@ -64,10 +64,10 @@ pub fn register_certificates(
         metrics.register(move |out| managed(out, acme.counts()));
     }
     metrics.register(move |out| {
-        let all: Vec<_> = certificates.iter().flat_map(front::Certificates::standing).collect();
+        let all: Vec<_> = certificates.iter().flat_map(front::Certificates::validity).collect();
         let files: Vec<_> = all.iter().map(|one| one.file.display().to_string()).collect();
         let labels: Vec<_> = files.iter().map(|file| [("file", file.as_str())]).collect();
-        let times = |time: fn(&front::CertificateStanding) -> i64| -> Vec<_> {
+        let times = |time: fn(&front::CertificateValidity) -> i64| -> Vec<_> {
             labels.iter().zip(&all).map(|(label, one)| (&label[..], time(one) as f64)).collect()
         };
         let (begins, ends) = (times(|one| one.begins), times(|one| one.ends));

@@ -16,7 +16,7 @@ const HOSTS_MAX: usize = 3;
 /// Reads these rooms at each call.
 pub fn observer(edge: Edge, store: Store, purging: Purging, certificates: Vec<Certificates>) -> Observe {
     Box::new(move |watched| {
-        let certificates = certificates.iter().flat_map(Certificates::standing);
+        let certificates = certificates.iter().flat_map(Certificates::validity);
         let ending = certificates
             .filter_map(|one| Some((one.names[..one.names.len().min(HOSTS_MAX)].join(", "), one.warning?)));
         Observation {

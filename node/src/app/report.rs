@@ -161,7 +161,7 @@ impl Reporter {
             let region = &self.identity.region;
             Some(format!("this node is out of the group of region {region}, and tries again: {problem}"))
         });
-        let certificates = self.certificates.iter().flat_map(front::Certificates::standing);
+        let certificates = self.certificates.iter().flat_map(front::Certificates::validity);
         let of_certificates = certificates.filter_map(|one| {
             let warning = one.warning?;
             Some(format!("the certificate in {} {warning}", one.file.display()))

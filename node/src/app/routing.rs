@@ -33,7 +33,7 @@ use crate::{
     clock::Clock,
     config::NodeSettings,
     edge::Edge,
-    front::Farewell,
+    front::GracefulClose,
     gossip::{Gossip, Local},
     region::Group,
     trust::Trust,
@@ -74,7 +74,7 @@ pub struct Ground {
     /// How far the node trusts its store.
     pub trust: Trust,
     /// Sends clients elsewhere.
-    pub farewell: Farewell,
+    pub graceful_close: GracefulClose,
     /// What it has in a mesh; none when the node stands alone.
     pub mesh: Option<(Gossip, Group)>,
 }
@@ -89,7 +89,7 @@ pub struct Routing {
     pace: Arc<Mutex<Pace>>,
     names: Option<dns::Names>,
     pop: PopName,
-    farewell: Farewell,
+    graceful_close: GracefulClose,
     view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
     edge: Edge,
     stop: CancellationToken,
@@ -131,7 +131,7 @@ impl Doors {
         let pop = PopName::new(node.region.as_str(), node.pop.as_str());
         let pace = settings.as_ref().map(|settings| Pace::new(settings, &pop, self.ttl)).unwrap_or_default();
         let (edge, view, bgp) = (ground.edge.clone(), Arc::clone(&ground.view), self.bgp.clone());
-        let (farewell, speaker) = (ground.farewell.clone(), self.bgp.clone());
+        let (graceful_close, speaker) = (ground.graceful_close.clone(), self.bgp.clone());
         let meeting = Meeting {
             trust: ground.trust,
             clock: ground.clock,
@@ -158,7 +158,7 @@ impl Doors {
             let following = Following {
                 routes: routes.clone(),
                 draining: ground.draining,
-                farewell: ground.farewell,
+                graceful_close: ground.graceful_close,
                 bgp: speaker,
                 pause: pace.guard.max(LANDED),
                 mesh: ground.mesh,
@@ -178,7 +178,7 @@ impl Doors {
             pace: Arc::new(Mutex::new(pace)),
             names,
             pop,
-            farewell,
+            graceful_close,
             view,
             edge,
             stop,

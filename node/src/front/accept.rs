@@ -18,14 +18,13 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    alt_svc::{Offer, Offering},
+    alt_svc::{Offer, WithAltSvc},
     census::{Census, Full, Seat},
     client::{Client, Shared},
-    h1, h2, h3,
-    proxy_protocol::{self, Told},
+    forwarded, h1, h2, h3,
+    proxy_protocol::{self, ProxiedClient},
     settings::Limits,
     tls::Tls,
-    visitor,
 };
 use crate::{
     edge::types::{Handler, Scheme},
@@ -41,7 +40,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const UNSENT_BYTES_MAX: u32 = 512 << 10;
 /// Where somebody else serves who comes next, the clients of now have so long to send what is on its way, before idle
 /// connections close.
-const FAREWELL_TIME: Duration = Duration::from_millis(500);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Who came during a drain has so long to finish when that is over: later clients wait for the next node meanwhile.
 const LATE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -106,8 +105,8 @@ impl<H: Handler> Acceptor<H> {
     ) -> Drained {
         let listeners: Vec<_> = listeners.into_iter().map(Arc::new).collect();
         let mut loops = self.accept_all(&listeners);
-        if let Some(door) = self.door() {
-            quic.into_iter().for_each(|listener| drop(loops.spawn(Arc::clone(&door).run(listener))));
+        if let Some(quic_acceptor) = self.quic_acceptor() {
+            quic.into_iter().for_each(|listener| drop(loops.spawn(Arc::clone(&quic_acceptor).run(listener))));
         }
         shutdown.cancelled().await;
         if !is_outlived {
@@ -138,8 +137,8 @@ impl<H: Handler> Acceptor<H> {
     }
 
     /// Where clients of HTTP/3 come in.
-    fn door(&self) -> Option<Arc<h3::Door<H>>> {
-        Some(Arc::new(h3::Door {
+    fn quic_acceptor(&self) -> Option<Arc<h3::QuicAcceptor<H>>> {
+        Some(Arc::new(h3::QuicAcceptor {
             handler: self.handler.clone(),
             tls: self.tls.clone()?,
             shared: Arc::clone(&self.shared),
@@ -151,8 +150,8 @@ impl<H: Handler> Acceptor<H> {
     /// Ends in a way that fails no request: connections end with a response that says so, if one is to come.
     async fn start_gentle_drain(&self) {
         self.closing.cancel();
-        self.shared.say_farewell();
-        tokio::time::sleep(FAREWELL_TIME).await;
+        self.shared.close_gracefully();
+        tokio::time::sleep(CLOSE_TIMEOUT).await;
         self.shared.start_drain();
     }
 
@@ -219,8 +218,8 @@ impl<H: Handler> Acceptor<H> {
         let _ = stream.set_nodelay(true);
         let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
         let Ok(local) = stream.local_addr() else { return };
-        let mut told = Told::default();
-        if visitor::is_trusted(peer.ip(), &self.shared.trusted_proxies) {
+        let mut told = ProxiedClient::default();
+        if forwarded::is_trusted(peer.ip(), &self.shared.trusted_proxies) {
             let taken = tokio::select! {
                 taken = proxy_protocol::take(&mut stream, self.shared.limits.head_timeout) => taken,
                 () = self.shared.drain.cancelled() => return,
@@ -246,7 +245,7 @@ impl<H: Handler> Acceptor<H> {
     async fn serve_tls(&self, tls: &Tls, stream: TcpStream, peer: (SocketAddr, SocketAddr)) {
         let Some(accepted) = Box::pin(tls.accept(stream, &self.shared)).await else { return };
         let client = self.client(peer, (Scheme::Https, false), accepted.shown);
-        let handler = Offering::new(self.handler.clone(), Arc::clone(&client), self.offer);
+        let handler = WithAltSvc::new(self.handler.clone(), Arc::clone(&client), self.offer);
         if accepted.is_http2 {
             Box::pin(h2::serve(accepted.stream, Bytes::new(), client, &handler)).await;
         } else {
@@ -260,7 +259,7 @@ impl<H: Handler> Acceptor<H> {
         &self,
         peer: (SocketAddr, SocketAddr),
         scheme: (Scheme, bool),
-        shown: Option<super::tls::Shown>,
+        shown: Option<super::tls::Presented>,
     ) -> Arc<Client> {
         Arc::new(Client::new(self.shared.clone(), peer, scheme, shown))
     }

@@ -20,13 +20,13 @@ pub(super) enum Offer {
 
 /// A handler whose responses to one client say so.
 #[derive(Clone)]
-pub(super) struct Offering<H> {
+pub(super) struct WithAltSvc<H> {
     handler: H,
     client: Arc<Client>,
     offer: Offer,
 }
 
-impl<H> Offering<H> {
+impl<H> WithAltSvc<H> {
     pub(super) fn new(handler: H, client: Arc<Client>, offer: Offer) -> Self {
         Self { handler, client, offer }
     }
@@ -47,7 +47,7 @@ fn port(authority: &str) -> Option<u16> {
     authority.rsplit_once(':')?.1.parse().ok()
 }
 
-impl<H: Handler> Handler for Offering<H> {
+impl<H: Handler> Handler for WithAltSvc<H> {
     async fn handle(&self, request: ClientRequest) -> ClientResponse {
         let port = port(&request.head.authority);
         let mut response = self.handler.handle(request).await;

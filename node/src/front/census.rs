@@ -5,7 +5,7 @@ use std::{collections::HashMap, net::IpAddr, sync::Arc};
 use ipnet::IpNet;
 use parking_lot::Mutex;
 
-use super::{counters::Counters, settings::Limits, visitor};
+use super::{counters::Counters, forwarded, settings::Limits};
 use crate::listen;
 
 /// Counts connections against the limits.
@@ -51,7 +51,7 @@ impl Census {
 
     /// Takes a place for a connection from `address`.
     pub(crate) fn admit(&self, address: IpAddr) -> Result<Seat, Full> {
-        let is_trusted = visitor::is_trusted(address, &self.trusted_proxies);
+        let is_trusted = forwarded::is_trusted(address, &self.trusted_proxies);
         let address = listen::client(address);
         let mut people = self.people.lock();
         if people.total >= self.connections_max {

@@ -23,7 +23,7 @@ const LARGE_BUFFERS_MAX: u64 = 512;
 /// What all connections share.
 pub(crate) struct Shared {
     pub(crate) limits: Limits,
-    /// See [`super::visitor`].
+    /// See [`super::forwarded`].
     pub(crate) trusted_proxies: Vec<IpNet>,
     pub(crate) counters: Arc<Counters>,
     /// Wakes connections when the drain begins.
@@ -31,7 +31,7 @@ pub(crate) struct Shared {
     /// The same as a flag: asking the token takes a lock that all connections share.
     draining: AtomicBool,
     /// Wakes the HTTP/2 connections of now when they are to end; those that come later have another.
-    farewell: Mutex<CancellationToken>,
+    graceful_close: Mutex<CancellationToken>,
     /// How often connections were asked to end.
     farewells: AtomicU64,
 }
@@ -43,7 +43,7 @@ impl Shared {
             limits,
             trusted_proxies,
             counters,
-            farewell: Mutex::new(drain.child_token()),
+            graceful_close: Mutex::new(drain.child_token()),
             drain,
             draining: AtomicBool::new(false),
             farewells: AtomicU64::new(0),
@@ -51,10 +51,10 @@ impl Shared {
     }
 
     /// Asks the clients of now to go elsewhere; who comes later is served as ever.
-    pub(crate) fn say_farewell(&self) {
-        let mut farewell = self.farewell.lock();
+    pub(crate) fn close_gracefully(&self) {
+        let mut graceful_close = self.graceful_close.lock();
         self.farewells.fetch_add(1, Ordering::Release);
-        std::mem::replace(&mut *farewell, self.drain.child_token()).cancel();
+        std::mem::replace(&mut *graceful_close, self.drain.child_token()).cancel();
     }
 
     /// How many bytes a new connection may gather for one write, in TLS and again in HTTP/2. Large writes cost less for each
@@ -83,7 +83,7 @@ pub(crate) struct Client {
     /// Whether it may begin to speak HTTP/2 unasked: no handshake of this node has settled the version.
     pub(crate) is_cleartext: bool,
     /// Wakes an HTTP/2 connection when it is to end.
-    pub(crate) farewell: CancellationToken,
+    pub(crate) graceful_close: CancellationToken,
     /// How many farewells there had been when it came.
     farewells: u64,
     /// The name asked for in the TLS handshake, and the certificate shown for it.
@@ -98,10 +98,10 @@ impl Client {
         (scheme, is_cleartext): (Scheme, bool),
         shown: Option<(String, Arc<Certificate>)>,
     ) -> Self {
-        let current = shared.farewell.lock();
-        let (farewell, farewells) = (current.clone(), shared.farewells.load(Ordering::Acquire));
+        let current = shared.graceful_close.lock();
+        let (graceful_close, farewells) = (current.clone(), shared.farewells.load(Ordering::Acquire));
         drop(current);
-        Self { shared, peer, local, scheme, is_cleartext, farewell, farewells, shown }
+        Self { shared, peer, local, scheme, is_cleartext, graceful_close, farewells, shown }
     }
 
     /// Whether its connection is to end with the response under way.

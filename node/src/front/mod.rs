@@ -19,7 +19,7 @@
 //! | [`stream`] | what HTTP/2 and HTTP/3 have in common |
 //! | [`alt_svc`] | tells clients of HTTP/3 |
 //! | [`authority`], [`target`] | the host and the path of a request, the same for all |
-//! | [`visitor`], [`proxy_protocol`] | whose request it is, behind a proxy that is trusted |
+//! | [`forwarded`], [`proxy_protocol`] | whose request it is, behind a proxy that is trusted |
 //! | [`refusal`] | why a request is answered here |
 //! | [`counters`] | what is counted |
 
@@ -29,15 +29,16 @@ mod authority;
 mod census;
 mod client;
 pub mod counters;
+mod forwarded;
 mod h1;
 mod h2;
 mod h3;
-mod pace;
 mod plain;
 mod proxy_protocol;
 pub mod refusal;
 mod respond;
 pub mod settings;
+mod slow_reader;
 mod stream;
 mod target;
 #[cfg(test)]
@@ -46,7 +47,6 @@ mod tests;
 mod timer;
 pub mod tls;
 mod transport;
-mod visitor;
 
 use std::{io, net::SocketAddr, os::fd::BorrowedFd, sync::Arc};
 
@@ -59,7 +59,7 @@ pub use refusal::Refusal;
 pub use settings::{CertificateSettings, Http3, Limits, Settings};
 pub use tls::{
     Managed,
-    certificates::{CertificateError, Standing as CertificateStanding, check as check_certificate},
+    certificates::{CertificateError, Validity as CertificateValidity, check as check_certificate},
 };
 
 use self::{
@@ -167,8 +167,8 @@ impl Front {
     }
 
     /// A handle that sends clients elsewhere, also while [`Self::run`] runs.
-    pub fn farewell(&self) -> Farewell {
-        Farewell(self.shared.clone())
+    pub fn graceful_close(&self) -> GracefulClose {
+        GracefulClose(self.shared.clone())
     }
 
     /// A handle that loads the certificates again, also while [`Self::run`] runs.
@@ -219,14 +219,14 @@ fn listen_twice(
 
 /// Sends the clients of now elsewhere.
 #[derive(Clone)]
-pub struct Farewell(Arc<Shared>);
+pub struct GracefulClose(Arc<Shared>);
 
-impl Farewell {
+impl GracefulClose {
     /// Connections that are open end: over HTTP/2 by GOAWAY at once (RFC 9113 section 6.8), over HTTP/1.1 with the
     /// response under way or the next, which says `Connection: close`; an idle one might have a request on its way.
     /// Who connects again is served as ever.
-    pub fn say(&self) {
-        self.0.say_farewell();
+    pub fn begin(&self) {
+        self.0.close_gracefully();
     }
 }
 
@@ -245,13 +245,13 @@ pub struct Certificates(Option<tls::Tls>);
 
 impl Certificates {
     /// How long each is good.
-    pub fn standing(&self) -> Vec<CertificateStanding> {
-        self.0.as_ref().map(tls::Tls::standing).unwrap_or_default()
+    pub fn validity(&self) -> Vec<CertificateValidity> {
+        self.0.as_ref().map(tls::Tls::validity).unwrap_or_default()
     }
 
     /// Whether clients come who cannot be shown any.
     pub fn lack_any(&self) -> bool {
-        self.0.as_ref().is_some_and(|tls| tls.standing().is_empty())
+        self.0.as_ref().is_some_and(|tls| tls.validity().is_empty())
     }
 
     /// Whether clients of this host are shown a certificate that is for others, and none is to come.

@@ -39,7 +39,7 @@ impl<'a> Fields<'a> {
             Kind::UserAgent => Some(&mut self.user_agent),
             Kind::Referer => Some(&mut self.referer),
             Kind::Connection => Some(&mut self.connection),
-            Kind::OfNoMatter => None,
+            Kind::Irrelevant => None,
         };
         let is_text = value.iter().all(|byte| matches!(byte, b' '..=b'~' | b'\t'));
         let is_first = known.is_none_or(|known| known.replace(value).is_none());
@@ -74,7 +74,7 @@ enum Kind {
     UserAgent,
     Referer,
     /// It is looked at for variants, keys and rules alone; where there are such, no answer is at hand.
-    OfNoMatter,
+    Irrelevant,
 }
 
 fn kind(name: &[u8]) -> Option<Kind> {
@@ -85,18 +85,18 @@ fn kind(name: &[u8]) -> Option<Kind> {
         4 if is(b"host") => Kind::Host,
         15 if is(b"accept-encoding") => Kind::AcceptEncoding,
         10 if is(b"connection") => Kind::Connection,
-        3 if is(b"dnt") => Kind::OfNoMatter,
-        6 if is(b"accept") || is(b"cookie") => Kind::OfNoMatter,
+        3 if is(b"dnt") => Kind::Irrelevant,
+        6 if is(b"accept") || is(b"cookie") => Kind::Irrelevant,
         7 if is(b"referer") => Kind::Referer,
-        8 if is(b"priority") => Kind::OfNoMatter,
+        8 if is(b"priority") => Kind::Irrelevant,
         10 if is(b"user-agent") => Kind::UserAgent,
-        15 if is(b"accept-language") => Kind::OfNoMatter,
-        25 if is(b"upgrade-insecure-requests") => Kind::OfNoMatter,
+        15 if is(b"accept-language") => Kind::Irrelevant,
+        25 if is(b"upgrade-insecure-requests") => Kind::Irrelevant,
         // Client hints and what browsers say of a fetch. The rest is to be a token.
         _ if starts(b"sec-ch-ua") || starts(b"sec-fetch-") => name
             .iter()
             .all(|byte| byte.is_ascii_alphanumeric() || *byte == b'-')
-            .then_some(Kind::OfNoMatter)?,
+            .then_some(Kind::Irrelevant)?,
         _ => return None,
     })
 }

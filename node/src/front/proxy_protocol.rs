@@ -29,7 +29,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
 /// What a header says of the client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct ProxiedClient {
     /// Where it comes from; none when the proxy speaks for itself, as in health checks.
     pub(crate) from: Option<SocketAddr>,
     /// Whether the proxy ended TLS.
@@ -44,20 +44,20 @@ enum Read {
     /// No header.
     Other,
     /// A header of so many bytes.
-    Header(usize, Told),
+    Header(usize, ProxiedClient),
     /// What begins as a header and is none.
     Broken,
 }
 
 /// Takes a header from the start of a connection, if there is one. An error means that the connection is of no use.
-pub(crate) async fn take(stream: &mut TcpStream, patience: Duration) -> io::Result<Told> {
+pub(crate) async fn take(stream: &mut TcpStream, patience: Duration) -> io::Result<ProxiedClient> {
     let reading = async {
         let mut bytes = vec![0; 256];
         loop {
             let seen = stream.peek(&mut bytes).await?;
             match read(&bytes[..seen]) {
-                _ if seen == 0 => return Ok(Told::default()),
-                Read::Other => return Ok(Told::default()),
+                _ if seen == 0 => return Ok(ProxiedClient::default()),
+                Read::Other => return Ok(ProxiedClient::default()),
                 Read::Header(length, told) => {
                     stream.read_exact(&mut bytes[..length]).await?;
                     return Ok(told);
@@ -70,7 +70,7 @@ pub(crate) async fn take(stream: &mut TcpStream, patience: Duration) -> io::Resu
         }
     };
     // Who says nothing is the affair of those who wait for a request.
-    timeout(patience, reading).await.unwrap_or_else(|_| Ok(Told::default()))
+    timeout(patience, reading).await.unwrap_or_else(|_| Ok(ProxiedClient::default()))
 }
 
 fn read(bytes: &[u8]) -> Read {
@@ -110,7 +110,7 @@ fn version1(bytes: &[u8]) -> Read {
     };
     match (from, words[1]) {
         (None, "TCP4" | "TCP6") => Read::Broken,
-        _ => Read::Header(end + 2, Told { from, scheme: None }),
+        _ => Read::Header(end + 2, ProxiedClient { from, scheme: None }),
     }
 }
 
@@ -130,7 +130,7 @@ fn version2(bytes: &[u8]) -> Read {
     let Some(rest) = bytes.get(16..length) else { return Read::More };
     let (addresses, from) = match (command & 15, family) {
         // LOCAL: the proxy's own.
-        (0, _) => return Read::Header(length, Told::default()),
+        (0, _) => return Read::Header(length, ProxiedClient::default()),
         (1, 0x11) => (
             12,
             rest.first_chunk::<12>()
@@ -144,11 +144,13 @@ fn version2(bytes: &[u8]) -> Read {
             }),
         ),
         // Another family: whose it is cannot be told.
-        (1, _) => return Read::Header(length, Told::default()),
+        (1, _) => return Read::Header(length, ProxiedClient::default()),
         _ => return Read::Broken,
     };
     match from {
-        Some(from) => Read::Header(length, Told { from: Some(from), scheme: scheme(&rest[addresses..]) }),
+        Some(from) => {
+            Read::Header(length, ProxiedClient { from: Some(from), scheme: scheme(&rest[addresses..]) })
+        }
         None => Read::Broken,
     }
 }
@@ -174,8 +176,8 @@ fn scheme(mut extensions: &[u8]) -> Option<Scheme> {
 mod tests {
     use super::*;
 
-    fn from(text: &str) -> Told {
-        Told { from: Some(text.parse().expect("an address")), scheme: None }
+    fn from(text: &str) -> ProxiedClient {
+        ProxiedClient { from: Some(text.parse().expect("an address")), scheme: None }
     }
 
     fn header2(command: u8, family: u8, rest: &[u8]) -> Vec<u8> {
@@ -191,12 +193,15 @@ mod tests {
         for (header, told) in [
             (b"PROXY TCP4 192.0.2.7 198.51.100.1 4711 443\r\n".to_vec(), from("192.0.2.7:4711")),
             (b"PROXY TCP6 2001:db8::7 2001:db8::1 4711 443\r\n".to_vec(), from("[2001:db8::7]:4711")),
-            (b"PROXY UNKNOWN\r\n".to_vec(), Told::default()),
+            (b"PROXY UNKNOWN\r\n".to_vec(), ProxiedClient::default()),
             (header2(0x21, 0x11, &v4), from("192.0.2.7:4711")),
-            (header2(0x21, 0x11, &tls), Told { scheme: Some(Scheme::Https), ..from("192.0.2.7:4711") }),
+            (
+                header2(0x21, 0x11, &tls),
+                ProxiedClient { scheme: Some(Scheme::Https), ..from("192.0.2.7:4711") },
+            ),
             (header2(0x21, 0x21, &v6), from("[2001:db8::7]:4711")),
-            (header2(0x20, 0, &[]), Told::default()),
-            (header2(0x21, 0x31, &[0; 216]), Told::default()),
+            (header2(0x20, 0, &[]), ProxiedClient::default()),
+            (header2(0x21, 0x31, &[0; 216]), ProxiedClient::default()),
         ] {
             let text = String::from_utf8_lossy(&header).into_owned();
             let followed = [&header[..], b"GET / HTTP/1.1\r\n"].concat();

@@ -34,7 +34,7 @@ pub(crate) fn body_bytes(response: &ClientResponse) -> Option<u64> {
 
 /// How a response ended before its end, and whose fault that was.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cut {
+pub(crate) enum Abort {
     /// The client went away.
     ClientGone,
     /// The client took nothing for too long.

@@ -14,7 +14,7 @@ use crate::{
     anycast::{News, Routes, Whole, bgp::Bgp},
     app::mesh::Mesh,
     channels::seen,
-    front::Farewell,
+    front::GracefulClose,
     gossip::Gossip,
     region::Group,
 };
@@ -26,7 +26,7 @@ const AWAY_LIMIT: Duration = Duration::from_secs(2);
 pub(super) struct Following {
     pub(super) routes: Routes,
     pub(super) draining: watch::Sender<bool>,
-    pub(super) farewell: Farewell,
+    pub(super) graceful_close: GracefulClose,
     pub(super) bgp: Option<Bgp>,
     pub(super) pause: Duration,
     pub(super) mesh: Option<(Gossip, Group)>,
@@ -58,7 +58,7 @@ impl Following {
             if is_gone && !was_gone {
                 is_gone = !ends_before(self.routes.news(), self.landed()).await;
                 if is_gone {
-                    self.farewell.say();
+                    self.graceful_close.begin();
                 }
                 if let Some((_, group)) = self.mesh.as_ref().filter(|_| is_gone && is_node) {
                     Mesh::retire(group).await;

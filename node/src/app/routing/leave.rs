@@ -83,7 +83,7 @@ impl Routing {
             }
             // Who connects again would land here before.
             sleep(pace.guard.max(LANDED).max(cached.unwrap_or_default())).await;
-            self.farewell.say();
+            self.graceful_close.begin();
             // What is on its way to this node when the routers hear of it still comes.
             let mut before = None;
             loop {

@@ -11,7 +11,7 @@
 //!          closed               └────────────────────────────────┘
 //! ```
 
-mod at_hand;
+mod fast_path;
 
 use std::{
     future::{Future, poll_fn},
@@ -30,7 +30,7 @@ use super::{
     body::Piece,
     head::{self, HTTP2_PREFACE, Head, Length, Scanner},
     incoming::{self, Pump},
-    respond::{Asked, DISCARD_BYTES_MAX, Responder, poll_gone},
+    respond::{DISCARD_BYTES_MAX, RequestInfo, Responder, poll_gone},
     tunnel,
     wire::Wire,
     write,
@@ -41,12 +41,12 @@ use crate::{
     },
     front::{
         client::{Client, Shared},
-        pace::Pace,
+        forwarded,
         refusal::Refusal,
-        respond::Cut,
+        respond::Abort,
+        slow_reader::SlowReaderGuard,
         timer::Timer,
         transport::Transport,
-        visitor,
     },
 };
 
@@ -85,7 +85,7 @@ pub(crate) async fn serve<T: Transport, H: Handler>(io: T, client: Arc<Client>, 
     loop {
         let head = match connection.head(handler).await {
             Next::Head(head) => head,
-            Next::AtHand(body) => match connection.hand_over(body).await {
+            Next::FastPath(body) => match connection.hand_over(body).await {
                 After::Reset => {
                     connection.wire.io.reset_on_drop();
                     return Ended::Closed;
@@ -135,7 +135,7 @@ struct Connection<T> {
 enum Next {
     Head(Head),
     /// The head of the answer is written already.
-    AtHand(ClientBody),
+    FastPath(ClientBody),
     Http2,
     Closed,
     Refused(Refusal),
@@ -214,19 +214,19 @@ impl<T: Transport> Connection<T> {
         if let Some(body) = self.fast_path(bytes, handler) {
             self.wire.input.advance(bytes);
             self.served += 1;
-            return Ok(Some(Next::AtHand(body)));
+            return Ok(Some(Next::FastPath(body)));
         }
         let head = self.wire.input.split_to(bytes).freeze();
         head::parse(&head, &self.client).map(|head| Some(Next::Head(head)))
     }
 
-    fn count(&self, cut: Cut) {
+    fn count(&self, cut: Abort) {
         let counters = &self.client.shared.counters;
         match cut {
-            Cut::ClientGone => counters.client_aborts.increment(),
-            Cut::WriteIdle => counters.timeout_write.increment(),
-            Cut::WriteRate => counters.timeout_write_rate.increment(),
-            Cut::Source => counters.response_resets.increment(),
+            Abort::ClientGone => counters.client_aborts.increment(),
+            Abort::WriteIdle => counters.timeout_write.increment(),
+            Abort::WriteRate => counters.timeout_write_rate.increment(),
+            Abort::Source => counters.response_resets.increment(),
         }
     }
 
@@ -299,7 +299,7 @@ impl<T: Transport> Connection<T> {
             return After::Linger;
         }
         let limits = &self.client.shared.limits;
-        let asked = Asked {
+        let asked = RequestInfo {
             is_head: head.method == Method::HEAD,
             is_http11: head.is_http11,
             keep_alive: head.keep_alive && self.served < limits.requests_per_connection_max,
@@ -322,7 +322,7 @@ impl<T: Transport> Connection<T> {
         };
         let mut headers = head.headers;
         let Client { peer, scheme, shared, .. } = &*self.client;
-        let (peer, scheme) = visitor::of(*peer, *scheme, &mut headers, &shared.trusted_proxies);
+        let (peer, scheme) = forwarded::of(*peer, *scheme, &mut headers, &shared.trusted_proxies);
         let body_bytes = match head.length {
             Length::Known(bytes) => Some(bytes),
             Length::Chunked => None,
@@ -364,7 +364,7 @@ impl<T: Transport> Connection<T> {
             timer: &mut self.timer,
             pump: &mut pump,
             client: &self.client,
-            pace: Pace::default(),
+            rate_guard: SlowReaderGuard::default(),
             is_input_broken: false,
         };
         let responded = responder.run(&asked, response).await;
@@ -393,7 +393,7 @@ impl<T: Transport> Connection<T> {
         handling: impl Future<Output = ClientResponse>,
         pump: &mut Pump,
         interim: &mut mpsc::Receiver<Interim>,
-        asked: &Asked,
+        asked: &RequestInfo,
     ) -> Answer {
         let mut handling = pin!(handling);
         let shared = &self.client.shared;

@@ -27,7 +27,9 @@ use super::{
 };
 use crate::{
     edge::types::{BoxError, RequestBody},
-    front::{client::Shared, pace::Pace, refusal::Refusal, timer::Timer, transport::Transport},
+    front::{
+        client::Shared, refusal::Refusal, slow_reader::SlowReaderGuard, timer::Timer, transport::Transport,
+    },
 };
 
 /// The connection's end of a request body.
@@ -37,7 +39,7 @@ pub(super) struct Pump {
     sender: Option<mpsc::Sender<Result<Bytes, Refusal>>>,
     demand: Arc<Demand>,
     timer: Timer,
-    pace: Pace,
+    rate_guard: SlowReaderGuard,
     bytes: u64,
     is_complete: bool,
     owes_continue: bool,
@@ -68,7 +70,7 @@ pub(super) fn of(head: &Head) -> (Pump, RequestBody) {
         sender: None,
         demand,
         timer: Timer::default(),
-        pace: Pace::default(),
+        rate_guard: SlowReaderGuard::default(),
         bytes: 0,
         is_complete: head.length == Length::Known(0),
         owes_continue: head.expects_continue,
@@ -91,7 +93,7 @@ impl Pump {
             sender: None,
             demand: Arc::default(),
             timer: Timer::default(),
-            pace: Pace::default(),
+            rate_guard: SlowReaderGuard::default(),
             bytes: 0,
             is_complete: true,
             owes_continue: false,
@@ -152,13 +154,13 @@ impl Pump {
                     Poll::Ready(Ok(0) | Err(_)) => return Poll::Ready(self.fail(Refusal::BodyCut)),
                     Poll::Ready(Ok(bytes)) => {
                         self.timer.clear();
-                        self.pace.came(bytes);
-                        if self.pace.sends_too_slowly(&shared.limits) {
+                        self.rate_guard.came(bytes);
+                        if self.rate_guard.sends_too_slowly(&shared.limits) {
                             return Poll::Ready(self.fail(Refusal::BodyTimeout));
                         }
                     }
                     Poll::Pending => {
-                        self.pace.waits();
+                        self.rate_guard.waits();
                         self.timer.set_if_clear(shared.limits.body_idle_timeout);
                         return match self.timer.poll_expired(cx) {
                             Poll::Ready(()) => Poll::Ready(self.fail(Refusal::BodyTimeout)),

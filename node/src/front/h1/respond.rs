@@ -20,8 +20,8 @@ use crate::{
     edge::types::{BodyError, ClientBody, ClientResponse},
     front::{
         client::{Client, Shared},
-        pace::Pace,
-        respond::{Cut, body_bytes},
+        respond::{Abort, body_bytes},
+        slow_reader::SlowReaderGuard,
         timer::Timer,
         transport::Transport,
     },
@@ -38,7 +38,7 @@ pub(super) const DISCARD_BYTES_MAX: u64 = 64 << 10;
 const COPIED_BYTES_MAX: usize = 4 << 10;
 
 /// What of the request matters for the response.
-pub(super) struct Asked {
+pub(super) struct RequestInfo {
     pub(super) is_head: bool,
     pub(super) is_http11: bool,
     /// Whether the connection may go on as far as the client and the limits are concerned.
@@ -51,14 +51,18 @@ pub(super) struct Responder<'a, T> {
     pub(super) timer: &'a mut Timer,
     pub(super) pump: &'a mut Pump,
     pub(super) client: &'a Client,
-    pub(super) pace: Pace,
+    pub(super) rate_guard: SlowReaderGuard,
     /// Reading the request's body failed; the connection ends after this response.
     pub(super) is_input_broken: bool,
 }
 
 impl<T: Transport> Responder<'_, T> {
     /// Writes the response. Tells whether the connection may go on.
-    pub(super) async fn run(mut self, asked: &Asked, mut response: ClientResponse) -> Result<bool, Cut> {
+    pub(super) async fn run(
+        mut self,
+        asked: &RequestInfo,
+        mut response: ClientResponse,
+    ) -> Result<bool, Abort> {
         let bytes = body_bytes(&response);
         let status = response.status;
         let framing = Framing::of(asked.is_head, asked.is_http11, status, bytes);
@@ -84,25 +88,25 @@ impl<T: Transport> Responder<'_, T> {
         !self.pump.owes_continue() && self.pump.bytes_left().is_none_or(|left| left <= DISCARD_BYTES_MAX)
     }
 
-    async fn body(&mut self, framing: Framing, body: &mut ClientBody) -> Result<(), Cut> {
+    async fn body(&mut self, framing: Framing, body: &mut ClientBody) -> Result<(), Abort> {
         if framing == Framing::Bodyless {
             return self.send(Bytes::new(), b"").await;
         }
         let mut left = if let Framing::Length(bytes) = framing { Some(bytes) } else { None };
         if let (Some(bytes), Some(whole)) = (left, body.take_full()) {
             if whole.len() as u64 != bytes {
-                return Err(Cut::Source);
+                return Err(Abort::Source);
             }
             return self.whole(whole, body).await;
         }
         while let Some(piece) = self.next(body).await? {
-            let piece = piece.map_err(|_| Cut::Source)?;
+            let piece = piece.map_err(|_| Abort::Source)?;
             let length = piece.len();
             if length == 0 {
                 continue;
             }
             if let Some(left) = &mut left {
-                *left = left.checked_sub(length as u64).ok_or(Cut::Source)?;
+                *left = left.checked_sub(length as u64).ok_or(Abort::Source)?;
             }
             if framing == Framing::Chunked {
                 write::chunk_size(&mut self.wire.output, length);
@@ -113,7 +117,7 @@ impl<T: Transport> Responder<'_, T> {
             body.sent(length);
         }
         if left.is_some_and(|left| left > 0) {
-            return Err(Cut::Source);
+            return Err(Abort::Source);
         }
         if framing == Framing::Chunked {
             write::last_chunk(&mut self.wire.output, body.take_trailers().as_ref());
@@ -122,7 +126,7 @@ impl<T: Transport> Responder<'_, T> {
     }
 
     /// Writes all of a body that was at hand.
-    pub(super) async fn whole(&mut self, whole: Bytes, body: &mut ClientBody) -> Result<(), Cut> {
+    pub(super) async fn whole(&mut self, whole: Bytes, body: &mut ClientBody) -> Result<(), Abort> {
         let length = whole.len();
         let mut rest = whole;
         if length <= COPIED_BYTES_MAX {
@@ -135,7 +139,7 @@ impl<T: Transport> Responder<'_, T> {
     }
 
     /// Writes all of a body that is a file of so many bytes.
-    pub(super) async fn file(&mut self, file: &File, bytes: u64, body: &mut ClientBody) -> Result<(), Cut> {
+    pub(super) async fn file(&mut self, file: &File, bytes: u64, body: &mut ClientBody) -> Result<(), Abort> {
         let mut rest = 0..bytes;
         let sent = self.drive(|wire, cx, taken| wire.poll_send_file(cx, file, &mut rest, taken)).await;
         body.sent(rest.start as usize);
@@ -143,7 +147,7 @@ impl<T: Transport> Responder<'_, T> {
     }
 
     /// The next piece of the body. What is written already does not wait for it.
-    async fn next(&mut self, body: &mut ClientBody) -> Result<Option<Result<Bytes, BodyError>>, Cut> {
+    async fn next(&mut self, body: &mut ClientBody) -> Result<Option<Result<Bytes, BodyError>>, Abort> {
         let mut next = pin!(body.next());
         std::future::poll_fn(|cx| {
             if let Poll::Ready(piece) = next.as_mut().poll(cx) {
@@ -153,11 +157,11 @@ impl<T: Transport> Responder<'_, T> {
                 let mut taken = 0;
                 match self.wire.poll_send(cx, &mut Bytes::new(), &mut &b""[..], &mut taken) {
                     Poll::Ready(Ok(())) => self.timer.clear(),
-                    Poll::Ready(Err(_)) => return Poll::Ready(Err(Cut::ClientGone)),
+                    Poll::Ready(Err(_)) => return Poll::Ready(Err(Abort::ClientGone)),
                     Poll::Pending => {
                         self.timer.set_if_clear(self.client.shared.limits.write_idle_timeout);
                         if self.timer.poll_expired(cx).is_ready() {
-                            return Poll::Ready(Err(Cut::WriteIdle));
+                            return Poll::Ready(Err(Abort::WriteIdle));
                         }
                     }
                 }
@@ -169,7 +173,7 @@ impl<T: Transport> Responder<'_, T> {
     }
 
     /// Writes what is to be written, all of it.
-    async fn send(&mut self, mut piece: Bytes, mut tail: &'static [u8]) -> Result<(), Cut> {
+    async fn send(&mut self, mut piece: Bytes, mut tail: &'static [u8]) -> Result<(), Abort> {
         self.drive(|wire, cx, taken| wire.poll_send(cx, &mut piece, &mut tail, taken)).await
     }
 
@@ -177,30 +181,30 @@ impl<T: Transport> Responder<'_, T> {
     async fn drive(
         &mut self,
         mut write: impl FnMut(&mut Wire<T>, &mut Context<'_>, &mut usize) -> Poll<io::Result<()>>,
-    ) -> Result<(), Cut> {
+    ) -> Result<(), Abort> {
         let mut taken = 0;
         let mut waiting_since: Option<Instant> = None;
         let sent = std::future::poll_fn(|cx| {
             let before = taken;
             let sent = write(self.wire, cx, &mut taken);
-            self.pace.moved(taken - before);
+            self.rate_guard.moved(taken - before);
             if let Some(since) = waiting_since.take() {
-                self.pace.waited(since.elapsed());
+                self.rate_guard.waited(since.elapsed());
             }
             match sent {
                 Poll::Ready(Ok(())) => return Poll::Ready(Ok(())),
-                Poll::Ready(Err(_)) => return Poll::Ready(Err(Cut::ClientGone)),
+                Poll::Ready(Err(_)) => return Poll::Ready(Err(Abort::ClientGone)),
                 Poll::Pending => waiting_since = Some(Instant::now()),
             }
-            if self.pace.reads_too_slowly(&self.client.shared.limits) {
-                return Poll::Ready(Err(Cut::WriteRate));
+            if self.rate_guard.reads_too_slowly(&self.client.shared.limits) {
+                return Poll::Ready(Err(Abort::WriteRate));
             }
             if taken > before {
                 self.timer.clear();
             }
             self.timer.set_if_clear(self.client.shared.limits.write_idle_timeout);
             if self.timer.poll_expired(cx).is_ready() {
-                return Poll::Ready(Err(Cut::WriteIdle));
+                return Poll::Ready(Err(Abort::WriteIdle));
             }
             self.poll_input(cx)
         })
@@ -211,13 +215,13 @@ impl<T: Transport> Responder<'_, T> {
     }
 
     /// Moves the request's body, and notices a client that is gone. Never ready with `Ok`.
-    fn poll_input<R>(&mut self, cx: &mut Context<'_>) -> Poll<Result<R, Cut>> {
+    fn poll_input<R>(&mut self, cx: &mut Context<'_>) -> Poll<Result<R, Abort>> {
         if let Poll::Ready(refusal) = self.pump.poll(cx, self.wire, &self.client.shared, false) {
             self.client.shared.counters.refuse(refusal);
             self.is_input_broken = true;
         }
         match poll_gone(cx, self.wire, self.pump, &self.client.shared) {
-            Poll::Ready(()) => Poll::Ready(Err(Cut::ClientGone)),
+            Poll::Ready(()) => Poll::Ready(Err(Abort::ClientGone)),
             Poll::Pending => Poll::Pending,
         }
     }

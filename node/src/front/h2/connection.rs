@@ -11,7 +11,7 @@ use h2::Reason;
 use tokio::{task::JoinSet, time::Instant};
 
 use super::{
-    at_hand::{self, Answer},
+    fast_path::{self, Answer},
     stream,
 };
 use crate::{
@@ -92,7 +92,7 @@ impl<T: Transport> Connection<T> {
     async fn run<H: Handler>(mut self, handler: &H) {
         let shared = self.client.shared.clone();
         let mut streams = JoinSet::new();
-        let mut drain = std::pin::pin!(self.client.farewell.clone().cancelled_owned());
+        let mut drain = std::pin::pin!(self.client.graceful_close.clone().cancelled_owned());
         self.timer.set(LOOK_EVERY);
         // Streams that are still there when this returns end with the set.
         loop {
@@ -100,7 +100,7 @@ impl<T: Transport> Connection<T> {
                 accepted = poll_fn(|cx| self.view.together(|| self.inner.poll_accept(cx))) => match accepted {
                     Some(Ok((request, respond))) => {
                         self.served += 1;
-                        match at_hand::answer(request, respond, &self.client, handler) {
+                        match fast_path::answer(request, respond, &self.client, handler) {
                             Answer::Ended(end) => {
                                 self.note(end);
                                 self.idle_since = Instant::now();
@@ -114,7 +114,7 @@ impl<T: Transport> Connection<T> {
                             }
                         }
                         if self.served >= shared.limits.requests_per_connection_max {
-                            self.say_goodbye();
+                            self.send_goaway();
                         }
                     }
                     Some(Err(error)) => {
@@ -130,7 +130,7 @@ impl<T: Transport> Connection<T> {
                     self.note(ended.unwrap_or(End::Answered));
                     self.idle_since = Instant::now();
                 }
-                () = &mut drain, if self.goodbye.is_none() => self.say_goodbye(),
+                () = &mut drain, if self.goodbye.is_none() => self.send_goaway(),
                 () = poll_fn(|cx| self.timer.poll_expired(cx)) => {
                     if self.is_over(streams.is_empty()) {
                         return;
@@ -141,7 +141,7 @@ impl<T: Transport> Connection<T> {
         }
     }
 
-    fn say_goodbye(&mut self) {
+    fn send_goaway(&mut self) {
         if self.goodbye.is_none() {
             self.goodbye = Some(Instant::now());
             self.inner.graceful_shutdown();
@@ -175,7 +175,7 @@ impl<T: Transport> Connection<T> {
             Some(since) => since.max(self.idle_since).elapsed() >= GOODBYE_TIME,
             None if self.idle_since.elapsed() >= limits.idle_timeout => {
                 counters.timeout_idle.increment();
-                self.say_goodbye();
+                self.send_goaway();
                 false
             }
             None => false,

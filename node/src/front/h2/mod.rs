@@ -6,11 +6,11 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | [`connection`] | a connection: its limits, its streams, its end |
-//! | [`at_hand`] | answers that need no task of their own |
+//! | [`fast_path`] | answers that need no task of their own |
 //! | [`stream`] | one stream, in the words of the `h2` crate |
 
-mod at_hand;
 mod connection;
+mod fast_path;
 mod stream;
 
 pub(crate) use connection::serve;

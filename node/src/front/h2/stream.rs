@@ -15,11 +15,11 @@ use crate::{
     edge::types::{ClientBody, Handler},
     front::{
         client::{Client, Shared},
-        pace::Pace,
-        respond::Cut,
+        respond::Abort,
+        slow_reader::SlowReaderGuard,
         stream::{
             self, End, Wire,
-            body::{self, Pieces},
+            body::{self, ChunkSource},
             request::{self, Pseudo},
         },
         timer::Timer,
@@ -40,30 +40,30 @@ pub(super) async fn serve<H: Handler>(
     let is_head = parts.method == Method::HEAD;
     let pieces = (!stream.is_end_stream()).then_some(Body(stream));
     let head = request::read(parts.method, Pseudo::of(&parts.uri), parts.headers, pieces.is_some(), &client);
-    let mut way = Way::new(Stage::Waiting(respond), &client.shared);
-    stream::serve(head, is_head, pieces, (&mut way, Version::HTTP_2), &client, &handler).await
+    let mut sender = ResponseSender::new(Stage::Waiting(respond), &client.shared);
+    stream::serve(head, is_head, pieces, (&mut sender, Version::HTTP_2), &client, &handler).await
 }
 
 /// Sends a body whose head is sent.
 pub(super) async fn finish(stream: SendStream<Bytes>, body: ClientBody, client: Arc<Client>) -> End {
-    let mut way = Way::new(Stage::Sending(stream), &client.shared);
-    stream::finish(&mut way, body, &client.shared).await
+    let mut sender = ResponseSender::new(Stage::Sending(stream), &client.shared);
+    stream::finish(&mut sender, body, &client.shared).await
 }
 
 /// What comes of a request after its head.
 struct Body(RecvStream);
 
-impl Pieces for Body {
-    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, body::Cut>>> {
+impl ChunkSource for Body {
+    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, body::Truncated>>> {
         Poll::Ready(match ready!(self.0.poll_data(cx)) {
             Some(Ok(bytes)) => {
                 // Failing means that the stream is over, which its next piece will say.
                 let _ = self.0.flow_control().release_capacity(bytes.len());
                 Some(Ok(bytes))
             }
-            Some(Err(_)) => Some(Err(body::Cut)),
+            Some(Err(_)) => Some(Err(body::Truncated)),
             // Trailers go no further, but malformed ones make the whole request malformed.
-            None => ready!(self.0.poll_trailers(cx)).err().map(|_| Err(body::Cut)),
+            None => ready!(self.0.poll_trailers(cx)).err().map(|_| Err(body::Truncated)),
         })
     }
 
@@ -73,11 +73,11 @@ impl Pieces for Body {
 }
 
 /// The way back to the client.
-struct Way<'a> {
+struct ResponseSender<'a> {
     stage: Stage,
     shared: &'a Shared,
     timer: Timer,
-    pace: Pace,
+    rate_guard: SlowReaderGuard,
 }
 
 enum Stage {
@@ -86,53 +86,53 @@ enum Stage {
     Sending(SendStream<Bytes>),
 }
 
-impl<'a> Way<'a> {
+impl<'a> ResponseSender<'a> {
     fn new(stage: Stage, shared: &'a Shared) -> Self {
-        Self { stage, shared, timer: Timer::default(), pace: Pace::default() }
+        Self { stage, shared, timer: Timer::default(), rate_guard: SlowReaderGuard::default() }
     }
 
-    fn sending(&mut self) -> Result<&mut SendStream<Bytes>, Cut> {
+    fn sending(&mut self) -> Result<&mut SendStream<Bytes>, Abort> {
         match &mut self.stage {
             Stage::Sending(stream) => Ok(stream),
-            Stage::Waiting(_) => Err(Cut::ClientGone),
+            Stage::Waiting(_) => Err(Abort::ClientGone),
         }
     }
 
     /// Waits until the client takes more.
-    async fn capacity(&mut self) -> Result<usize, Cut> {
-        let Stage::Sending(stream) = &mut self.stage else { return Err(Cut::ClientGone) };
+    async fn capacity(&mut self) -> Result<usize, Abort> {
+        let Stage::Sending(stream) = &mut self.stage else { return Err(Abort::ClientGone) };
         self.timer.set(self.shared.limits.write_idle_timeout);
         let since = Instant::now();
         let capacity = poll_fn(|cx| match stream.poll_capacity(cx) {
             Poll::Ready(Some(Ok(bytes))) => Poll::Ready(Ok(bytes)),
-            Poll::Ready(Some(Err(_)) | None) => Poll::Ready(Err(Cut::ClientGone)),
-            Poll::Pending => self.timer.poll_expired(cx).map(|()| Err(Cut::WriteIdle)),
+            Poll::Ready(Some(Err(_)) | None) => Poll::Ready(Err(Abort::ClientGone)),
+            Poll::Pending => self.timer.poll_expired(cx).map(|()| Err(Abort::WriteIdle)),
         })
         .await?;
         self.timer.clear();
-        self.pace.waited(since.elapsed());
-        if self.pace.reads_too_slowly(&self.shared.limits) {
-            return Err(Cut::WriteRate);
+        self.rate_guard.waited(since.elapsed());
+        if self.rate_guard.reads_too_slowly(&self.shared.limits) {
+            return Err(Abort::WriteRate);
         }
         Ok(capacity)
     }
 }
 
-impl Wire for Way<'_> {
+impl Wire for ResponseSender<'_> {
     fn inform(&mut self, status: StatusCode, headers: HeaderMap) {
         if let Stage::Waiting(respond) = &mut self.stage {
             let _ = respond.send_informational(head(status, headers));
         }
     }
 
-    async fn head(&mut self, status: StatusCode, headers: HeaderMap, is_last: bool) -> Result<(), Cut> {
-        let Stage::Waiting(respond) = &mut self.stage else { return Err(Cut::ClientGone) };
-        let stream = respond.send_response(head(status, headers), is_last).map_err(|_| Cut::ClientGone)?;
+    async fn head(&mut self, status: StatusCode, headers: HeaderMap, is_last: bool) -> Result<(), Abort> {
+        let Stage::Waiting(respond) = &mut self.stage else { return Err(Abort::ClientGone) };
+        let stream = respond.send_response(head(status, headers), is_last).map_err(|_| Abort::ClientGone)?;
         self.stage = Stage::Sending(stream);
         Ok(())
     }
 
-    async fn piece(&mut self, mut piece: Bytes, is_last: bool) -> Result<(), Cut> {
+    async fn piece(&mut self, mut piece: Bytes, is_last: bool) -> Result<(), Abort> {
         while !piece.is_empty() {
             let stream = self.sending()?;
             stream.reserve_capacity(piece.len().min(ASK_BYTES_MAX));
@@ -141,20 +141,20 @@ impl Wire for Way<'_> {
                 capacity => capacity,
             };
             let part = piece.split_to(capacity.min(piece.len()));
-            self.pace.moved(part.len());
+            self.rate_guard.moved(part.len());
             let is_last = is_last && piece.is_empty();
-            self.sending()?.send_data(part, is_last).map_err(|_| Cut::ClientGone)?;
+            self.sending()?.send_data(part, is_last).map_err(|_| Abort::ClientGone)?;
         }
         Ok(())
     }
 
-    async fn end(&mut self, trailers: Option<HeaderMap>) -> Result<(), Cut> {
+    async fn end(&mut self, trailers: Option<HeaderMap>) -> Result<(), Abort> {
         let stream = self.sending()?;
         let ended = match trailers {
             Some(trailers) => stream.send_trailers(trailers),
             None => stream.send_data(Bytes::new(), true),
         };
-        ended.map_err(|_| Cut::ClientGone)
+        ended.map_err(|_| Abort::ClientGone)
     }
 
     fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()> {
@@ -164,11 +164,11 @@ impl Wire for Way<'_> {
         }
     }
 
-    fn reset(&mut self, cut: Cut) {
+    fn reset(&mut self, cut: Abort) {
         let reason = match cut {
-            Cut::ClientGone => return,
-            Cut::WriteIdle | Cut::WriteRate => Reason::CANCEL,
-            Cut::Source => Reason::INTERNAL_ERROR,
+            Abort::ClientGone => return,
+            Abort::WriteIdle | Abort::WriteRate => Reason::CANCEL,
+            Abort::Source => Reason::INTERNAL_ERROR,
         };
         if let Stage::Sending(stream) = &mut self.stage {
             stream.send_reset(reason);

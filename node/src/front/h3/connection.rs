@@ -15,10 +15,10 @@ use tokio::{
 
 use super::{
     Link,
-    arriving::Arriving,
-    hearing::{Heard, hear},
+    control::{ControlStreams, read_stream},
     number,
-    stream::{self, Answer, Way},
+    request_reader::RequestReader,
+    stream::{self, Answer, ResponseSender},
 };
 use crate::{
     edge::types::Handler,
@@ -87,8 +87,8 @@ impl Connection {
     async fn run<H: Handler>(mut self, first: Option<(SendStream, RecvStream)>, handler: &H) {
         let link = Arc::clone(&self.link);
         let mut streams = JoinSet::new();
-        let (heard, mut hearing) = (Arc::<Heard>::default(), JoinSet::new());
-        let mut farewell = std::pin::pin!(link.client.farewell.clone().cancelled_owned());
+        let (control_streams, mut hearing) = (Arc::<ControlStreams>::default(), JoinSet::new());
+        let mut graceful_close = std::pin::pin!(link.client.graceful_close.clone().cancelled_owned());
         self.timer.set(LOOK_EVERY);
         if let Some((send, receive)) = first {
             self.request(send, receive, handler, &mut streams).await;
@@ -101,7 +101,7 @@ impl Connection {
                     Err(error) => return self.note_end(&error),
                 },
                 accepted = link.quic.accept_uni() => match accepted {
-                    Ok(stream) => drop(hearing.spawn(hear(stream, Arc::clone(&heard), Arc::clone(&link)))),
+                    Ok(stream) => drop(hearing.spawn(read_stream(stream, Arc::clone(&control_streams), Arc::clone(&link)))),
                     Err(error) => return self.note_end(&error),
                 },
                 Some(ended) = streams.join_next() => {
@@ -109,7 +109,7 @@ impl Connection {
                     self.idle_since = Instant::now();
                 }
                 Some(_) = hearing.join_next() => {}
-                () = &mut farewell, if self.goodbye.is_none() => self.say_goodbye().await,
+                () = &mut graceful_close, if self.goodbye.is_none() => self.send_goaway().await,
                 () = std::future::poll_fn(|cx| self.timer.poll_expired(cx)) => {
                     if self.is_over(streams.is_empty()).await {
                         return link.quic.close(number(Code::NoError), b"");
@@ -131,19 +131,19 @@ impl Connection {
             return self.send_back(send, receive).await;
         }
         self.served += 1;
-        let way = Way::new(send, Arc::clone(&self.link));
-        match stream::answer_at_hand(way, Arriving::new(receive, Arc::clone(&self.link)), handler) {
+        let sender = ResponseSender::new(send, Arc::clone(&self.link));
+        match stream::answer_fast_path(sender, RequestReader::new(receive, Arc::clone(&self.link)), handler) {
             Answer::Ended(end) => {
                 self.note(end);
                 self.idle_since = Instant::now();
             }
-            Answer::Waits(way, pieces, body) => drop(streams.spawn(stream::finish(way, pieces, body))),
-            Answer::None(way, arriving, head) => {
-                streams.spawn(stream::serve(way, arriving, head, handler.clone()));
+            Answer::Waits(sender, pieces, body) => drop(streams.spawn(stream::finish(sender, pieces, body))),
+            Answer::None(sender, arriving, head) => {
+                streams.spawn(stream::serve(sender, arriving, head, handler.clone()));
             }
         }
         if self.served >= self.link.client.shared.limits.requests_per_connection_max {
-            self.say_goodbye().await;
+            self.send_goaway().await;
         }
     }
 
@@ -158,7 +158,7 @@ impl Connection {
     }
 
     /// What is on its way is served as well, so that no request fails.
-    async fn say_goodbye(&mut self) {
+    async fn send_goaway(&mut self) {
         if self.goodbye.is_none() {
             self.goodbye = Some(Instant::now());
             self.timer.set(LOOK_AGAIN);
@@ -203,7 +203,7 @@ impl Connection {
             Some(since) => since.max(self.idle_since).elapsed() >= LOOK_AGAIN,
             None if self.idle_since.elapsed() >= shared.limits.idle_timeout => {
                 shared.counters.timeout_idle.increment();
-                self.say_goodbye().await;
+                self.send_goaway().await;
                 false
             }
             None => false,

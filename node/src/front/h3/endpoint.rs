@@ -21,7 +21,7 @@ use crate::{
     edge::types::{Handler, Scheme},
     front::{
         accept::{Drained, log_panic},
-        alt_svc::{Offer, Offering},
+        alt_svc::{Offer, WithAltSvc},
         census::{Census, Full},
         client::{Client, Shared},
         settings::Limits,
@@ -40,7 +40,7 @@ const STREAM_WINDOW: u32 = 256 << 10;
 /// What a client may send of all bodies before they are read, in bytes: what a connection can hold of memory.
 const CONNECTION_WINDOW: u32 = 1 << 20;
 /// Streams by which a client may speak of the connection at a time. Three are in use.
-const HEARD_STREAMS_MAX: u32 = 8;
+const CONTROL_STREAMS_MAX: u32 = 8;
 /// A client that is silent for so long, while there is something to answer, is gone.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// Packets of handshakes that are yet to be accepted, in bytes; they are at once.
@@ -89,7 +89,7 @@ fn transport(limits: &Limits) -> TransportConfig {
     transport
         .max_idle_timeout(silence)
         .max_concurrent_bidi_streams(VarInt::from_u32(limits.streams_max))
-        .max_concurrent_uni_streams(VarInt::from_u32(HEARD_STREAMS_MAX))
+        .max_concurrent_uni_streams(VarInt::from_u32(CONTROL_STREAMS_MAX))
         .datagram_receive_buffer_size(None)
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(CONNECTION_WINDOW))
@@ -98,7 +98,7 @@ fn transport(limits: &Limits) -> TransportConfig {
 }
 
 /// Lets clients in and serves them.
-pub(in crate::front) struct Door<H> {
+pub(in crate::front) struct QuicAcceptor<H> {
     pub(in crate::front) handler: H,
     pub(in crate::front) tls: Tls,
     pub(in crate::front) shared: Arc<Shared>,
@@ -107,7 +107,7 @@ pub(in crate::front) struct Door<H> {
     pub(in crate::front) closing: CancellationToken,
 }
 
-impl<H: Handler> Door<H> {
+impl<H: Handler> QuicAcceptor<H> {
     /// Serves until `closing`, then until the clients of then are gone or the drain has taken too long.
     pub(in crate::front) async fn run(self: Arc<Self>, listener: Listener) -> Drained {
         let Listener { endpoint, address } = listener;
@@ -191,7 +191,7 @@ impl<H: Handler> Door<H> {
             tracing::debug!(%error, "a QUIC handshake failed");
             counters.handshake_failures.increment();
         };
-        let Begun { quic, handshake, first } = match timeout_at(deadline, begin(incoming)).await {
+        let Validated { quic, handshake, first } = match timeout_at(deadline, begin(incoming)).await {
             Ok(Ok(begun)) => begun,
             Ok(Err(error)) => return failed(error),
             Err(_) => return counters.timeout_handshake.increment(),
@@ -210,7 +210,7 @@ impl<H: Handler> Door<H> {
         let shown = data.and_then(|data| data.server_name).and_then(|name| self.tls.shown(&name));
         let client = Client::new(Arc::clone(&self.shared), (peer, local), (Scheme::Https, false), shown);
         let client = Arc::new(client);
-        let handler = Offering::new(self.handler.clone(), Arc::clone(&client), Offer::Made);
+        let handler = WithAltSvc::new(self.handler.clone(), Arc::clone(&client), Offer::Made);
         let whole = async {
             if timeout_at(deadline, handshake.clone()).await.is_err() {
                 counters.timeout_handshake.increment();
@@ -224,14 +224,14 @@ impl<H: Handler> Door<H> {
 }
 
 /// A connection whose client is known to be there.
-struct Begun {
+struct Validated {
     quic: quinn::Connection,
     handshake: Handshake,
     /// What it sent with its first packet, which a client can do that was here before. The handshake goes on meanwhile.
     first: Option<(SendStream, RecvStream)>,
 }
 
-async fn begin(incoming: Incoming) -> Result<Begun, ConnectionError> {
+async fn begin(incoming: Incoming) -> Result<Validated, ConnectionError> {
     let begun = incoming.accept()?.into_0rtt();
     let (quic, handshake) = begun.expect("it is clients that may have nothing to begin with");
     let handshake = handshake.boxed().shared();
@@ -242,6 +242,6 @@ async fn begin(incoming: Incoming) -> Result<Begun, ConnectionError> {
     };
     match quic.close_reason() {
         Some(error) => Err(error),
-        None => Ok(Begun { quic, handshake, first }),
+        None => Ok(Validated { quic, handshake, first }),
     }
 }

@@ -7,14 +7,14 @@
 //! | --- | --- |
 //! | [`endpoint`] | the UDP port: handshakes, and the end |
 //! | [`connection`] | a connection: its limits, its streams, its end |
-//! | [`hearing`] | what a client says of the connection |
-//! | [`arriving`] | a request, frame by frame |
+//! | [`control`] | what a client says of the connection |
+//! | [`request_reader`] | a request, frame by frame |
 //! | [`stream`] | one stream, in the words of `quinn` |
 
-mod arriving;
 mod connection;
+mod control;
 mod endpoint;
-mod hearing;
+mod request_reader;
 mod stream;
 
 use std::sync::{
@@ -26,7 +26,7 @@ use futures_util::future::{BoxFuture, Shared};
 use quinn::VarInt;
 use starling_proto::http3::Code;
 
-pub(super) use self::endpoint::{Door, ListenError, Listener};
+pub(super) use self::endpoint::{ListenError, Listener, QuicAcceptor};
 use super::client::Client;
 
 /// What may be written to a client and not be acknowledged yet, in bytes; more as the path bears more.

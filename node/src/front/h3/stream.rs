@@ -16,19 +16,18 @@ use starling_proto::http3::{Code, fields::Writer, priority, request::RequestHead
 use tokio::time::{Instant, timeout};
 
 use super::{
-    Link,
-    arriving::{Arriving, Fault},
-    number,
+    Link, number,
+    request_reader::{Fault, RequestReader},
 };
 use crate::{
     edge::types::{ClientBody, FieldSink, Handler},
     front::{
         client::Client,
-        pace::Pace,
         refusal::Refusal,
-        respond::Cut,
+        respond::Abort,
+        slow_reader::SlowReaderGuard,
         stream::{
-            self, End, Wire, at_hand,
+            self, End, Wire, fast_path,
             request::{self, Pseudo},
         },
         timer::Timer,
@@ -56,73 +55,77 @@ pub(super) enum Answer {
     /// The answer is handed over, or the client did not want it.
     Ended(End),
     /// A part of it is; the rest waits for the client.
-    Waits(Way, [Bytes; 2], ClientBody),
+    Waits(ResponseSender, [Bytes; 2], ClientBody),
     /// It was not at hand, or the request is not all there yet.
-    None(Way, Arriving, Option<Head>),
+    None(ResponseSender, RequestReader, Option<Head>),
 }
 
 /// Answers a request, if all of it has come and the answer is at hand.
-pub(super) fn answer_at_hand<H: Handler>(mut way: Way, mut arriving: Arriving, handler: &H) -> Answer {
+pub(super) fn answer_fast_path<H: Handler>(
+    mut sender: ResponseSender,
+    mut arriving: RequestReader,
+    handler: &H,
+) -> Answer {
     // Whoever goes on with it asks again, and is woken.
     let mut cx = Context::from_waker(Waker::noop());
     let head = match arriving.poll_head(&mut cx) {
         Poll::Ready(Ok(head)) => head,
-        Poll::Ready(fault) => return Answer::None(way, arriving, Some(fault)),
-        Poll::Pending => return Answer::None(way, arriving, None),
+        Poll::Ready(fault) => return Answer::None(sender, arriving, Some(fault)),
+        Poll::Pending => return Answer::None(sender, arriving, None),
     };
     if arriving.poll_is_over(&mut cx) != Poll::Ready(true) {
-        return Answer::None(way, arriving, Some(Ok(head)));
+        return Answer::None(sender, arriving, Some(Ok(head)));
     }
-    let link = Arc::clone(&way.link);
+    let link = Arc::clone(&sender.link);
     let mut writer = Writer::default();
     writer.begin();
     writer.field(b":status", b"200");
     let asked = (&head.method, Version::HTTP_3);
-    let found = at_hand::find(asked, pseudo(&head), &head.headers, &link.client, handler, &mut writer);
-    let Some(mut body) = found else { return Answer::None(way, arriving, Some(Ok(head))) };
+    let found = fast_path::find(asked, pseudo(&head), &head.headers, &link.client, handler, &mut writer);
+    let Some(mut body) = found else { return Answer::None(sender, arriving, Some(Ok(head))) };
     writer.end();
     let counters = &link.client.shared.counters;
     counters.count_request(Version::HTTP_3);
     if arriving.is_early() {
         counters.http3_early.increment();
     }
-    way.prefer(&head.headers);
+    sender.prefer(&head.headers);
     let bytes = body.take_full().unwrap_or_default();
     if !bytes.is_empty() {
         writer.begin_data(bytes.len());
     }
     let mut pieces = [writer.take(), bytes];
-    match way.poll_write(&mut cx, &mut pieces) {
+    match sender.poll_write(&mut cx, &mut pieces) {
         Poll::Ready(Ok(())) => {
-            way.finish(body);
+            sender.finish(body);
             Answer::Ended(End::Answered)
         }
         Poll::Ready(Err(_)) => {
             counters.client_aborts.increment();
             Answer::Ended(End::Cancelled)
         }
-        Poll::Pending => Answer::Waits(way, pieces, body),
+        Poll::Pending => Answer::Waits(sender, pieces, body),
     }
 }
 
 /// Sends the rest of an answer that was at hand.
-pub(super) async fn finish(mut way: Way, mut pieces: [Bytes; 2], body: ClientBody) -> End {
-    let sent = way.write(&mut pieces).await;
+pub(super) async fn finish(mut sender: ResponseSender, mut pieces: [Bytes; 2], body: ClientBody) -> End {
+    let sent = sender.write(&mut pieces).await;
     match sent {
-        Ok(()) => way.finish(body),
-        Err(cut) => way.reset(cut),
+        Ok(()) => sender.finish(body),
+        Err(cut) => sender.reset(cut),
     }
-    stream::ended(sent, &way.link.client.shared)
+    stream::ended(sent, &sender.link.client.shared)
 }
 
 /// Serves one stream, whose head may have been read.
 pub(super) async fn serve<H: Handler>(
-    mut way: Way,
-    mut arriving: Arriving,
+    mut sender: ResponseSender,
+    mut arriving: RequestReader,
     head: Option<Head>,
     handler: H,
 ) -> End {
-    let link = Arc::clone(&way.link);
+    let link = Arc::clone(&sender.link);
     let head_timeout = link.client.shared.limits.head_timeout;
     let head = match head {
         Some(head) => head,
@@ -136,7 +139,7 @@ pub(super) async fn serve<H: Handler>(
             if arriving.is_early() && !heed_early(&mut head, &link).await {
                 return End::Cancelled;
             }
-            way.prefer(&head.headers);
+            sender.prefer(&head.headers);
             let is_head = head.method == Method::HEAD;
             match has_body(&mut arriving, &head, head_timeout).await {
                 Ok(has_body) => (is_head, has_body, check(head, has_body, &link.client)),
@@ -145,13 +148,13 @@ pub(super) async fn serve<H: Handler>(
         }
         Err(Fault::Refused(refusal)) => (false, false, Err(refusal)),
         Err(Fault::Stream(code)) => {
-            way.end_with(code);
+            sender.end_with(code);
             return End::Cancelled;
         }
         Err(Fault::Gone) => return End::Cancelled,
     };
     let pieces = has_body.then_some(arriving);
-    stream::serve(read, is_head, pieces, (&mut way, version), &link.client, &handler).await
+    stream::serve(read, is_head, pieces, (&mut sender, version), &link.client, &handler).await
 }
 
 /// What came before the handshake was over may be a repetition by somebody who listened (RFC 8470). What does no harm goes on
@@ -170,7 +173,11 @@ async fn heed_early(head: &mut RequestHead, link: &Link) -> bool {
 
 /// Most clients end the stream with the head, and some a moment later: what has no body is not to be taken for a body of
 /// unknown length.
-async fn has_body(arriving: &mut Arriving, head: &RequestHead, patience: Duration) -> Result<bool, Refusal> {
+async fn has_body(
+    arriving: &mut RequestReader,
+    head: &RequestHead,
+    patience: Duration,
+) -> Result<bool, Refusal> {
     let is_over = poll_fn(|cx| arriving.poll_is_over(cx));
     if head.method.is_safe() && !head.headers.contains_key(CONTENT_LENGTH) {
         return timeout(patience, is_over).await.map(|is_over| !is_over).map_err(|_| Refusal::HeadTimeout);
@@ -192,23 +199,23 @@ fn pseudo(head: &RequestHead) -> Pseudo<'_> {
 }
 
 /// The way back to the client. Dropped before its end it is reset: a response that only stops would pass for a whole one.
-pub(super) struct Way {
+pub(super) struct ResponseSender {
     stream: SendStream,
     link: Arc<Link>,
     /// An interim response that the client did not take at once.
     unsent: Bytes,
     gone: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     timer: Timer,
-    pace: Pace,
+    rate_guard: SlowReaderGuard,
     /// What the client took, in bytes.
     taken: u64,
     is_over: bool,
 }
 
-impl Way {
+impl ResponseSender {
     pub(super) fn new(stream: SendStream, link: Arc<Link>) -> Self {
-        let (timer, pace) = (Timer::default(), Pace::default());
-        Self { stream, link, unsent: Bytes::new(), gone: None, timer, pace, taken: 0, is_over: false }
+        let (timer, rate_guard) = (Timer::default(), SlowReaderGuard::default());
+        Self { stream, link, unsent: Bytes::new(), gone: None, timer, rate_guard, taken: 0, is_over: false }
     }
 
     /// Sends the response before or after others, as the client prefers (RFC 9218).
@@ -221,22 +228,22 @@ impl Way {
     }
 
     /// Writes all pieces, as far as the client takes them at once; what it took is gone from them.
-    fn poll_write(&mut self, cx: &mut Context<'_>, pieces: &mut [Bytes]) -> Poll<Result<(), Cut>> {
+    fn poll_write(&mut self, cx: &mut Context<'_>, pieces: &mut [Bytes]) -> Poll<Result<(), Abort>> {
         while let Some(first) = pieces.iter().position(|piece| !piece.is_empty()) {
             match ready!(pin!(self.stream.write_chunks(&mut pieces[first..])).poll(cx)) {
                 Ok(written) => {
-                    self.pace.moved(written.bytes);
+                    self.rate_guard.moved(written.bytes);
                     self.taken += written.bytes as u64;
                     self.link.took(written.bytes);
                 }
-                Err(_) => return Poll::Ready(Err(Cut::ClientGone)),
+                Err(_) => return Poll::Ready(Err(Abort::ClientGone)),
             }
         }
         Poll::Ready(Ok(()))
     }
 
     /// Writes all pieces, as fast as the client takes them.
-    async fn write(&mut self, pieces: &mut [Bytes]) -> Result<(), Cut> {
+    async fn write(&mut self, pieces: &mut [Bytes]) -> Result<(), Abort> {
         let link = Arc::clone(&self.link);
         let limits = &link.client.shared.limits;
         loop {
@@ -244,7 +251,7 @@ impl Way {
             self.timer.set(limits.write_idle_timeout);
             let is_whole = poll_fn(|cx| match self.poll_write(cx, pieces) {
                 Poll::Pending if self.taken == taken => {
-                    self.timer.poll_expired(cx).map(|()| Err(Cut::WriteIdle))
+                    self.timer.poll_expired(cx).map(|()| Err(Abort::WriteIdle))
                 }
                 Poll::Pending => Poll::Ready(Ok(false)),
                 Poll::Ready(written) => Poll::Ready(written.map(|()| true)),
@@ -256,13 +263,13 @@ impl Way {
             let is_behind =
                 of_others > 0 && of_others * 1000 >= u128::from(limits.write_rate_min) * waited.as_millis();
             match is_whole {
-                Err(Cut::WriteIdle) if is_behind => continue,
+                Err(Abort::WriteIdle) if is_behind => continue,
                 Err(cut) => return Err(cut),
-                Ok(_) if !is_behind => self.pace.waited(waited),
+                Ok(_) if !is_behind => self.rate_guard.waited(waited),
                 Ok(_) => {}
             }
-            if self.pace.reads_too_slowly(limits) {
-                return Err(Cut::WriteRate);
+            if self.rate_guard.reads_too_slowly(limits) {
+                return Err(Abort::WriteRate);
             }
             if is_whole == Ok(true) {
                 return Ok(());
@@ -302,7 +309,7 @@ impl Way {
     }
 }
 
-impl Wire for Way {
+impl Wire for ResponseSender {
     fn inform(&mut self, status: StatusCode, headers: HeaderMap) {
         if self.unsent.is_empty() {
             let mut pieces = [Self::fields(Some(status), &headers)];
@@ -311,7 +318,7 @@ impl Wire for Way {
         }
     }
 
-    async fn head(&mut self, status: StatusCode, headers: HeaderMap, is_last: bool) -> Result<(), Cut> {
+    async fn head(&mut self, status: StatusCode, headers: HeaderMap, is_last: bool) -> Result<(), Abort> {
         let mut pieces = [std::mem::take(&mut self.unsent), Self::fields(Some(status), &headers)];
         self.write(&mut pieces).await?;
         if is_last {
@@ -320,7 +327,7 @@ impl Wire for Way {
         Ok(())
     }
 
-    async fn piece(&mut self, piece: Bytes, is_last: bool) -> Result<(), Cut> {
+    async fn piece(&mut self, piece: Bytes, is_last: bool) -> Result<(), Abort> {
         if !piece.is_empty() {
             let mut writer = Writer::default();
             writer.begin_data(piece.len());
@@ -332,7 +339,7 @@ impl Wire for Way {
         Ok(())
     }
 
-    async fn end(&mut self, trailers: Option<HeaderMap>) -> Result<(), Cut> {
+    async fn end(&mut self, trailers: Option<HeaderMap>) -> Result<(), Abort> {
         if let Some(trailers) = trailers {
             self.write(&mut [Self::fields(None, &trailers)]).await?;
         }
@@ -350,15 +357,15 @@ impl Wire for Way {
         Poll::Ready(())
     }
 
-    fn reset(&mut self, cut: Cut) {
+    fn reset(&mut self, cut: Abort) {
         match cut {
-            Cut::ClientGone | Cut::WriteIdle | Cut::WriteRate => self.end_with(Code::RequestCancelled),
-            Cut::Source => self.end_with(Code::Internal),
+            Abort::ClientGone | Abort::WriteIdle | Abort::WriteRate => self.end_with(Code::RequestCancelled),
+            Abort::Source => self.end_with(Code::Internal),
         }
     }
 }
 
-impl Drop for Way {
+impl Drop for ResponseSender {
     fn drop(&mut self) {
         if !self.is_over {
             self.end_with(Code::RequestCancelled);

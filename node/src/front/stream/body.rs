@@ -13,14 +13,14 @@ use tokio::sync::Notify;
 
 use crate::{
     edge::types::BoxError,
-    front::{client::Shared, pace::Pace, refusal::Refusal, timer::Timer},
+    front::{client::Shared, refusal::Refusal, slow_reader::SlowReaderGuard, timer::Timer},
 };
 
 /// Where the pieces of a body come from.
-pub(crate) trait Pieces: Send + Unpin + 'static {
+pub(crate) trait ChunkSource: Send + Unpin + 'static {
     /// The next piece, for which the client may send as much anew; none when the whole request has come. An error when it
     /// will not come to its end, or is not as it should be.
-    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Cut>>>;
+    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Truncated>>>;
 
     /// Whether it is known that nothing more comes.
     fn is_over(&self) -> bool {
@@ -29,11 +29,11 @@ pub(crate) trait Pieces: Send + Unpin + 'static {
 }
 
 /// The body does not come to its end.
-pub(crate) struct Cut;
+pub(crate) struct Truncated;
 
 /// What the reader of a body has to tell the stream it belongs to.
 #[derive(Default)]
-pub(crate) struct News {
+pub(crate) struct BodySignals {
     pub(super) changed: Notify,
     state: Mutex<State>,
 }
@@ -44,7 +44,7 @@ struct State {
     fault: Option<Refusal>,
 }
 
-impl News {
+impl BodySignals {
     /// Whether the body was asked for.
     pub(super) fn is_asked_for(&self) -> bool {
         self.state.lock().is_asked_for
@@ -64,10 +64,10 @@ impl News {
 /// The body of one request.
 pub(super) struct StreamBody<P> {
     pieces: P,
-    news: Arc<News>,
+    news: Arc<BodySignals>,
     shared: Arc<Shared>,
     timer: Timer,
-    pace: Pace,
+    rate_guard: SlowReaderGuard,
     bytes_left: Option<u64>,
     taken: u64,
     was_asked_for: bool,
@@ -75,13 +75,13 @@ pub(super) struct StreamBody<P> {
 }
 
 impl<P> StreamBody<P> {
-    pub(super) fn new(pieces: P, bytes: Option<u64>, news: Arc<News>, shared: Arc<Shared>) -> Self {
+    pub(super) fn new(pieces: P, bytes: Option<u64>, news: Arc<BodySignals>, shared: Arc<Shared>) -> Self {
         Self {
             pieces,
             news,
             shared,
             timer: Timer::default(),
-            pace: Pace::default(),
+            rate_guard: SlowReaderGuard::default(),
             bytes_left: bytes,
             taken: 0,
             was_asked_for: false,
@@ -96,7 +96,7 @@ impl<P> StreamBody<P> {
     }
 }
 
-impl<P: Pieces> Body for StreamBody<P> {
+impl<P: ChunkSource> Body for StreamBody<P> {
     type Data = Bytes;
     type Error = BoxError;
 
@@ -115,12 +115,12 @@ impl<P: Pieces> Body for StreamBody<P> {
             match body.pieces.poll_piece(cx) {
                 Poll::Ready(Some(Ok(bytes))) => {
                     body.timer.clear();
-                    body.pace.came(bytes.len());
+                    body.rate_guard.came(bytes.len());
                     body.taken += bytes.len() as u64;
                     if body.taken > body.shared.limits.body_bytes_max {
                         return body.fail(Refusal::BodyTooLarge);
                     }
-                    if body.pace.sends_too_slowly(&body.shared.limits) {
+                    if body.rate_guard.sends_too_slowly(&body.shared.limits) {
                         return body.fail(Refusal::BodyTimeout);
                     }
                     if bytes.is_empty() {
@@ -138,9 +138,9 @@ impl<P: Pieces> Body for StreamBody<P> {
                     body.is_over = true;
                     return Poll::Ready(None);
                 }
-                Poll::Ready(Some(Err(Cut)) | None) => return body.fail(Refusal::BodyCut),
+                Poll::Ready(Some(Err(Truncated)) | None) => return body.fail(Refusal::BodyCut),
                 Poll::Pending => {
-                    body.pace.waits();
+                    body.rate_guard.waits();
                     body.timer.set_if_clear(body.shared.limits.body_idle_timeout);
                     ready!(body.timer.poll_expired(cx));
                     return body.fail(Refusal::BodyTimeout);

@@ -7,10 +7,10 @@
 //! | --- | --- |
 //! | [`request`] | checks a request head |
 //! | [`body`] | a request body |
-//! | [`at_hand`] | answers that need no task of their own |
+//! | [`fast_path`] | answers that need no task of their own |
 
-pub(super) mod at_hand;
 pub(super) mod body;
+pub(super) mod fast_path;
 pub(super) mod request;
 
 use std::{
@@ -28,13 +28,13 @@ use http::{
 use http_body_util::{BodyExt, Empty};
 use tokio::sync::mpsc;
 
-use self::body::{News, Pieces, StreamBody};
+use self::body::{BodySignals, ChunkSource, StreamBody};
 use super::{
     client::{Client, Shared},
+    forwarded,
     h1::date_now,
     refusal::Refusal,
-    respond::{Cut, body_bytes, remove_connection_fields},
-    visitor,
+    respond::{Abort, body_bytes, remove_connection_fields},
 };
 use crate::edge::types::{
     BodyError, ClientBody, ClientHead, ClientRequest, ClientResponse, ConnectionOptions, Handler, Interim,
@@ -54,19 +54,19 @@ pub(super) trait Wire: Send {
         status: StatusCode,
         headers: HeaderMap,
         is_last: bool,
-    ) -> impl Future<Output = Result<(), Cut>> + Send;
+    ) -> impl Future<Output = Result<(), Abort>> + Send;
 
     /// Sends a piece of the body, as fast as the client takes it.
-    fn piece(&mut self, piece: Bytes, is_last: bool) -> impl Future<Output = Result<(), Cut>> + Send;
+    fn piece(&mut self, piece: Bytes, is_last: bool) -> impl Future<Output = Result<(), Abort>> + Send;
 
     /// Ends a response of which no piece was the last.
-    fn end(&mut self, trailers: Option<HeaderMap>) -> impl Future<Output = Result<(), Cut>> + Send;
+    fn end(&mut self, trailers: Option<HeaderMap>) -> impl Future<Output = Result<(), Abort>> + Send;
 
     /// Ready when the client does not want the response any more.
     fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()>;
 
     /// Makes it visible that the response did not come to its end.
-    fn reset(&mut self, cut: Cut);
+    fn reset(&mut self, cut: Abort);
 }
 
 /// How a stream ended, as far as the client's conduct is concerned.
@@ -78,7 +78,7 @@ pub(super) enum End {
 }
 
 /// Serves one stream, whose request has a body if `pieces` are there.
-pub(super) async fn serve<W: Wire, P: Pieces, H: Handler>(
+pub(super) async fn serve<W: Wire, P: ChunkSource, H: Handler>(
     head: Result<request::Head, Refusal>,
     is_head: bool,
     pieces: Option<P>,
@@ -109,30 +109,30 @@ pub(super) async fn finish<W: Wire>(wire: &mut W, body: ClientBody, shared: &Sha
     ended(send_body(wire, body.bytes(), body).await, shared)
 }
 
-pub(super) fn ended(sent: Result<(), Cut>, shared: &Shared) -> End {
+pub(super) fn ended(sent: Result<(), Abort>, shared: &Shared) -> End {
     let counters = &shared.counters;
     match sent {
         Ok(()) => {}
-        Err(Cut::ClientGone) => {
+        Err(Abort::ClientGone) => {
             counters.client_aborts.increment();
             return End::Cancelled;
         }
-        Err(Cut::WriteIdle) => counters.timeout_write.increment(),
-        Err(Cut::WriteRate) => counters.timeout_write_rate.increment(),
-        Err(Cut::Source) => counters.response_resets.increment(),
+        Err(Abort::WriteIdle) => counters.timeout_write.increment(),
+        Err(Abort::WriteRate) => counters.timeout_write_rate.increment(),
+        Err(Abort::Source) => counters.response_resets.increment(),
     }
     End::Answered
 }
 
 /// Has the handler answer. `Err(None)` when the client did not wait for it.
-async fn answer<W: Wire, P: Pieces, H: Handler>(
+async fn answer<W: Wire, P: ChunkSource, H: Handler>(
     head: request::Head,
     pieces: Option<P>,
     (wire, version): (&mut W, Version),
     client: &Client,
     handler: &H,
 ) -> Result<ClientResponse, Option<Refusal>> {
-    let news = Arc::new(News::default());
+    let news = Arc::new(BodySignals::default());
     let body = match pieces {
         Some(pieces) => {
             StreamBody::new(pieces, head.body_bytes, news.clone(), client.shared.clone()).boxed_unsync()
@@ -144,7 +144,7 @@ async fn answer<W: Wire, P: Pieces, H: Handler>(
     let mut owes_continue = head.expects_continue;
     let mut headers = head.headers;
     let (peer, scheme) =
-        visitor::of(client.peer, client.scheme, &mut headers, &client.shared.trusted_proxies);
+        forwarded::of(client.peer, client.scheme, &mut headers, &client.shared.trusted_proxies);
     let options = ConnectionOptions::of(&headers, version, head.body_bytes);
     let head = ClientHead {
         method: head.method,
@@ -205,7 +205,7 @@ async fn refuse(wire: &mut impl Wire, refusal: Refusal, shared: &Shared, is_head
     }
 }
 
-async fn send<W: Wire>(mut response: ClientResponse, wire: &mut W, is_head: bool) -> Result<(), Cut> {
+async fn send<W: Wire>(mut response: ClientResponse, wire: &mut W, is_head: bool) -> Result<(), Abort> {
     let bytes = body_bytes(&response);
     let status = response.status;
     let has_no_body = is_head || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
@@ -229,7 +229,7 @@ async fn send<W: Wire>(mut response: ClientResponse, wire: &mut W, is_head: bool
     send_body(wire, bytes, response.body).await
 }
 
-async fn send_body<W: Wire>(wire: &mut W, bytes: Option<u64>, mut body: ClientBody) -> Result<(), Cut> {
+async fn send_body<W: Wire>(wire: &mut W, bytes: Option<u64>, mut body: ClientBody) -> Result<(), Abort> {
     if let Err(cut) = send_pieces(wire, bytes, &mut body).await {
         wire.reset(cut);
         return Err(cut);
@@ -238,13 +238,13 @@ async fn send_body<W: Wire>(wire: &mut W, bytes: Option<u64>, mut body: ClientBo
     Ok(())
 }
 
-async fn send_pieces<W: Wire>(wire: &mut W, bytes: Option<u64>, body: &mut ClientBody) -> Result<(), Cut> {
+async fn send_pieces<W: Wire>(wire: &mut W, bytes: Option<u64>, body: &mut ClientBody) -> Result<(), Abort> {
     let mut left = bytes;
     while let Some(piece) = next(wire, body).await? {
-        let piece = piece.map_err(|_| Cut::Source)?;
+        let piece = piece.map_err(|_| Abort::Source)?;
         let length = piece.len();
         if let Some(left) = &mut left {
-            *left = left.checked_sub(length as u64).ok_or(Cut::Source)?;
+            *left = left.checked_sub(length as u64).ok_or(Abort::Source)?;
         }
         let is_last = left == Some(0) && !body.may_have_trailers();
         wire.piece(piece, is_last).await?;
@@ -254,17 +254,20 @@ async fn send_pieces<W: Wire>(wire: &mut W, bytes: Option<u64>, body: &mut Clien
         }
     }
     if left.is_some_and(|left| left > 0) {
-        return Err(Cut::Source);
+        return Err(Abort::Source);
     }
     wire.end(body.take_trailers()).await
 }
 
 /// The next piece of the body, unless the client resets the stream meanwhile.
-async fn next<W: Wire>(wire: &mut W, body: &mut ClientBody) -> Result<Option<Result<Bytes, BodyError>>, Cut> {
+async fn next<W: Wire>(
+    wire: &mut W,
+    body: &mut ClientBody,
+) -> Result<Option<Result<Bytes, BodyError>>, Abort> {
     let mut next = pin!(body.next());
     poll_fn(|cx| match next.as_mut().poll(cx) {
         Poll::Ready(piece) => Poll::Ready(Ok(piece)),
-        Poll::Pending => wire.poll_gone(cx).map(|()| Err(Cut::ClientGone)),
+        Poll::Pending => wire.poll_gone(cx).map(|()| Err(Abort::ClientGone)),
     })
     .await
 }

@@ -10,7 +10,7 @@ use http::{
     header::{CONTENT_LENGTH, COOKIE, EXPECT, HOST, TRANSFER_ENCODING},
 };
 
-use crate::front::{authority, client::Client, refusal::Refusal, target, visitor};
+use crate::front::{authority, client::Client, forwarded, refusal::Refusal, target};
 
 /// The pseudo-fields of a request, but for the method.
 #[derive(Clone, Copy, Debug)]
@@ -55,7 +55,7 @@ pub(crate) fn read(
         _ => {}
     }
     // A proxy that ended TLS may name the visitor's scheme.
-    let is_proxy = visitor::is_trusted(client.peer.ip(), &client.shared.trusted_proxies);
+    let is_proxy = forwarded::is_trusted(client.peer.ip(), &client.shared.trusted_proxies);
     let is_ours = |scheme: &[u8]| scheme.eq_ignore_ascii_case(client.scheme.as_str().as_bytes());
     if !pseudo.scheme.is_none_or(is_ours) && !is_proxy {
         return Err(Refusal::Target);

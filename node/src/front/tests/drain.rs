@@ -50,7 +50,7 @@ async fn a_farewell_ends_the_connections_of_now_with_their_responses_and_serves_
     let front = run(limits()).await;
     let (mut idle, mut busy) = idle_and_busy(&front).await;
 
-    front.farewell.say();
+    front.graceful_close.begin();
     front.seen.answer.notify_one();
     ends_with(&mut busy, "waited").await;
     idle.write_all(b"GET /2 HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();

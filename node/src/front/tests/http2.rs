@@ -213,7 +213,7 @@ async fn a_farewell_finishes_streams_and_serves_who_comes_after() {
     let connection = tokio::task::spawn(connection);
     let (response, _) = before.clone().ready().await.unwrap().send_request(get("/wait"), true).unwrap();
     front.seen.waiting.notified().await;
-    front.farewell.say();
+    front.graceful_close.begin();
     front.seen.answer.notify_one();
     assert_eq!(response.await.unwrap().status(), StatusCode::OK);
     // The client would go on: that it ends is by GOAWAY.

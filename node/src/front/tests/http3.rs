@@ -414,7 +414,7 @@ async fn a_farewell_says_goaway_and_serves_who_comes_after() {
     let (mut send, receive) = pair.send(&get("/wait")).await;
     send.finish().unwrap();
     pair.front.seen.waiting.notified().await;
-    pair.front.farewell.say();
+    pair.front.graceful_close.begin();
     let mut said = Vec::new();
     while !said.ends_with(&starling_proto::http3::control::goaway((1 << 62) - 4)) {
         said.extend_from_slice(&control.read_chunk(100, true).await.unwrap().unwrap().bytes);

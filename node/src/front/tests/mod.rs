@@ -28,7 +28,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Counters, Drained, Farewell, Front, Settings, settings::Limits};
+use super::{Counters, Drained, Front, GracefulClose, Settings, settings::Limits};
 use crate::edge::types::{
     BodyError, ClientBody, ClientRequest, ClientResponse, FieldSink, Handler, Interim, PlainGet,
 };
@@ -47,7 +47,7 @@ pub(super) struct Seen {
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Teller(pub(super) Arc<Seen>);
+pub(super) struct TestHandler(pub(super) Arc<Seen>);
 
 /// Notices a request that is dropped before it is answered.
 struct Pending(Arc<Seen>, bool);
@@ -68,7 +68,7 @@ fn pieces(pieces: Vec<Result<&'static str, &'static str>>, bytes: Option<u64>) -
     ClientBody::stream(stream::iter(pieces).boxed(), bytes)
 }
 
-impl Handler for Teller {
+impl Handler for TestHandler {
     async fn handle(&self, request: ClientRequest) -> ClientResponse {
         let ClientRequest { head: request, body } = request;
         self.0.requests.fetch_add(1, Ordering::SeqCst);
@@ -136,7 +136,7 @@ pub(super) struct Running {
     pub(super) address: SocketAddr,
     pub(super) seen: Arc<Seen>,
     pub(super) counters: Arc<Counters>,
-    pub(super) farewell: Farewell,
+    pub(super) graceful_close: GracefulClose,
     pub(super) stop: CancellationToken,
     pub(super) ended: JoinHandle<Drained>,
 }
@@ -166,12 +166,13 @@ pub(super) async fn run_with(settings: Settings) -> (Running, super::Certificate
 }
 
 fn begin(front: Front) -> (Running, super::Certificates) {
-    let teller = Teller::default();
+    let teller = TestHandler::default();
     let address = front.addresses()[0];
-    let (counters, certificates, farewell) = (front.counters(), front.certificates(), front.farewell());
+    let (counters, certificates, graceful_close) =
+        (front.counters(), front.certificates(), front.graceful_close());
     let (seen, stop) = (teller.0.clone(), CancellationToken::new());
     let ended = tokio::task::spawn(front.run(teller, stop.clone()));
-    (Running { address, seen, counters, farewell, stop, ended }, certificates)
+    (Running { address, seen, counters, graceful_close, stop, ended }, certificates)
 }
 
 impl Running {

@@ -193,7 +193,7 @@ async fn a_name_without_its_certificate_is_refused_until_that_is_there() {
     assert!(error.contains("not for b.example"), "{error}");
     managed.show("b.example", &path, &pem(&other)).unwrap();
     connect(&front, "b.example", &[&of_other], b"http/1.1").await.unwrap();
-    assert_eq!(certificates.standing()[0].file, path);
+    assert_eq!(certificates.validity()[0].file, path);
 
     // Those of files come first, and may come and go beside it.
     certificates.read(Some(vec![file])).unwrap()();

@@ -17,7 +17,7 @@ use rustls::{
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::managed::{self, Managed, Shown};
+use super::managed::{self, Managed, Slot};
 use crate::{
     front::settings::CertificateSettings,
     pem::{self, PemError},
@@ -202,7 +202,7 @@ pub fn check(settings: &CertificateSettings) -> Result<(), CertificateError> {
 
 /// How long a certificate in use is good.
 #[derive(Clone, Debug)]
-pub struct Standing {
+pub struct Validity {
     /// Its file.
     pub file: PathBuf,
     /// For whom, in lower case; `*.example.org` is a wildcard.
@@ -260,7 +260,7 @@ impl Loaded {
 }
 
 /// Chooses a certificate; the set can be loaded again while it is in use.
-pub(crate) struct Chooser {
+pub(crate) struct CertificateResolver {
     settings: Mutex<Vec<CertificateSettings>>,
     provider: Arc<CryptoProvider>,
     loaded: RwLock<Arc<Loaded>>,
@@ -274,7 +274,7 @@ fn now() -> i64 {
     i64::try_from(since.as_secs()).unwrap_or(i64::MAX)
 }
 
-impl Chooser {
+impl CertificateResolver {
     pub(crate) fn load(
         settings: Vec<CertificateSettings>,
         managed: Option<Arc<Managed>>,
@@ -302,9 +302,9 @@ impl Chooser {
     }
 
     /// How long each is good.
-    pub(crate) fn standing(&self) -> Vec<Standing> {
+    pub(crate) fn validity(&self) -> Vec<Validity> {
         let (loaded, now) = (Arc::clone(&self.loaded.read()), now());
-        let of = |(file, certificate): (PathBuf, Arc<Certificate>)| Standing {
+        let of = |(file, certificate): (PathBuf, Arc<Certificate>)| Validity {
             file,
             names: certificate.names.clone(),
             begins: certificate.valid.start,
@@ -347,8 +347,8 @@ impl Chooser {
             return Some(Arc::clone(certificate));
         }
         match name.and_then(|name| managed?.of(name)) {
-            Some(Shown::Certificate(certificate)) => Some(certificate),
-            Some(Shown::Awaited) => None,
+            Some(Slot::Certificate(certificate)) => Some(certificate),
+            Some(Slot::Awaited) => None,
             None => {
                 let of_uploaded = || uploaded.and_then(|uploaded| uploaded.default.clone());
                 loaded.default.clone().or_else(of_uploaded).or_else(|| managed?.any())
@@ -357,13 +357,13 @@ impl Chooser {
     }
 }
 
-impl fmt::Debug for Chooser {
+impl fmt::Debug for CertificateResolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Chooser").field("settings", &self.settings).finish_non_exhaustive()
     }
 }
 
-impl ResolvesServerCert for Chooser {
+impl ResolvesServerCert for CertificateResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         if let Some(managed) = &self.managed
             && managed::is_challenge(&hello)

@@ -30,19 +30,19 @@ pub struct Managed {
     uploaded: RwLock<Arc<Loaded>>,
     /// Held while another set is made.
     uploading: Mutex<()>,
-    certificates: RwLock<BTreeMap<String, Option<One>>>,
+    certificates: RwLock<BTreeMap<String, Option<ManagedCertificate>>>,
     answers: RwLock<HashMap<String, Arc<CertifiedKey>>>,
     /// Handshakes that were refused because no certificate was there for their name.
     pub(super) refused: Counter,
 }
 
-struct One {
+struct ManagedCertificate {
     file: PathBuf,
     certificate: Arc<Certificate>,
 }
 
 /// What there is for a name that is managed.
-pub(super) enum Shown {
+pub(super) enum Slot {
     Certificate(Arc<Certificate>),
     /// It is still to come.
     Awaited,
@@ -91,7 +91,7 @@ impl Managed {
             let reason = format!("it is not for {name}");
             return Err(CertificateError::Malformed { file: file.to_owned(), reason });
         }
-        let one = One { file: file.to_owned(), certificate: Arc::new(certificate) };
+        let one = ManagedCertificate { file: file.to_owned(), certificate: Arc::new(certificate) };
         if let Some(place) = self.certificates.write().get_mut(name) {
             *place = Some(one);
         }
@@ -142,7 +142,7 @@ impl Managed {
 
     /// Whether the certificate for this name is still to come.
     pub fn is_awaited(&self, name: &str) -> bool {
-        matches!(self.of(name), Some(Shown::Awaited))
+        matches!(self.of(name), Some(Slot::Awaited))
     }
 
     /// Handshakes that were refused because the certificate for their name is still to come.
@@ -161,12 +161,12 @@ impl Managed {
         Ok(Arc::new(CertifiedKey::new(vec![certificate.der().clone()], key)))
     }
 
-    pub(super) fn of(&self, name: &str) -> Option<Shown> {
+    pub(super) fn of(&self, name: &str) -> Option<Slot> {
         let certificates = self.certificates.read();
         let wildcard = || certificates.get(&format!("*.{}", name.split_once('.')?.1));
         match certificates.get(name).or_else(wildcard)? {
-            Some(one) => Some(Shown::Certificate(Arc::clone(&one.certificate))),
-            None => Some(Shown::Awaited),
+            Some(one) => Some(Slot::Certificate(Arc::clone(&one.certificate))),
+            None => Some(Slot::Awaited),
         }
     }
 

@@ -10,7 +10,7 @@ use rustls::{ServerConfig, crypto::aws_lc_rs, server::ServerSessionMemoryCache};
 use tokio::{net::TcpStream, sync::Semaphore, time::timeout};
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 
-use self::certificates::{Certificate, CertificateError, Chooser, Standing};
+use self::certificates::{Certificate, CertificateError, CertificateResolver, Validity};
 pub use self::managed::Managed;
 use self::tickets::Tickets;
 use super::{client::Shared, settings::CertificateSettings};
@@ -34,13 +34,13 @@ pub enum TlsError {
 }
 
 /// The name a client asked for, and what it was shown for it.
-pub(crate) type Shown = (String, Arc<Certificate>);
+pub(crate) type Presented = (String, Arc<Certificate>);
 
 /// Accepts TLS connections.
 #[derive(Clone)]
 pub(crate) struct Tls {
     acceptor: TlsAcceptor,
-    chooser: Arc<Chooser>,
+    chooser: Arc<CertificateResolver>,
     handshakes: Arc<Semaphore>,
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct Tls {
 pub(crate) struct Accepted {
     pub(crate) stream: TlsStream<TcpStream>,
     pub(crate) is_http2: bool,
-    pub(crate) shown: Option<Shown>,
+    pub(crate) shown: Option<Presented>,
 }
 
 impl Tls {
@@ -62,7 +62,7 @@ impl Tls {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let orders = managed.as_ref().is_some_and(|managed| managed.suffices());
         let challenge = orders.then(|| managed::CHALLENGE.to_vec());
-        let chooser = Arc::new(Chooser::load(certificates, managed, provider.clone())?);
+        let chooser = Arc::new(CertificateResolver::load(certificates, managed, provider.clone())?);
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
@@ -102,12 +102,12 @@ impl Tls {
     }
 
     /// What a client was shown that asked for this name.
-    pub(crate) fn shown(&self, name: &str) -> Option<Shown> {
+    pub(crate) fn shown(&self, name: &str) -> Option<Presented> {
         Some((name.to_owned(), self.chooser.choose(Some(name))?))
     }
 
-    pub(crate) fn standing(&self) -> Vec<Standing> {
-        self.chooser.standing()
+    pub(crate) fn validity(&self) -> Vec<Validity> {
+        self.chooser.validity()
     }
 
     pub(crate) fn is_managed(&self) -> bool {
@@ -122,7 +122,7 @@ impl Tls {
         self.chooser.is_given(host)
     }
 
-    /// See [`Chooser::read`].
+    /// See [`CertificateResolver::read`].
     pub(crate) fn read(
         &self,
         named: Option<Vec<CertificateSettings>>,

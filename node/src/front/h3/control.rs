@@ -19,19 +19,23 @@ const UNKNOWN_MAX: u32 = 64;
 
 /// Which streams a client has opened.
 #[derive(Default)]
-pub(super) struct Heard {
+pub(super) struct ControlStreams {
     kinds: AtomicU8,
     unknown: AtomicU32,
 }
 
 /// Listens to one stream until it or the connection ends.
-pub(super) async fn hear(mut stream: RecvStream, heard: Arc<Heard>, link: Arc<Link>) {
-    if let Err(code) = listen(&mut stream, &heard, &link).await {
+pub(super) async fn read_stream(
+    mut stream: RecvStream,
+    control_streams: Arc<ControlStreams>,
+    link: Arc<Link>,
+) {
+    if let Err(code) = listen(&mut stream, &control_streams, &link).await {
         link.fail(code);
     }
 }
 
-async fn listen(stream: &mut RecvStream, heard: &Heard, link: &Link) -> Result<(), Code> {
+async fn listen(stream: &mut RecvStream, control_streams: &ControlStreams, link: &Link) -> Result<(), Code> {
     let mut start = Vec::new();
     let (kind, rest) = loop {
         // A stream may end before it said what it is for.
@@ -53,14 +57,14 @@ async fn listen(stream: &mut RecvStream, heard: &Heard, link: &Link) -> Result<(
         StreamKind::Push => return Err(Code::StreamCreation),
         StreamKind::Unknown => {
             let _ = stream.stop(number(Code::StreamCreation));
-            return match heard.unknown.fetch_add(1, Ordering::Relaxed) {
+            return match control_streams.unknown.fetch_add(1, Ordering::Relaxed) {
                 ..UNKNOWN_MAX => Ok(()),
                 _ => Err(Code::ExcessiveLoad),
             };
         }
         known => {
             let bit = 1 << known as u8;
-            if heard.kinds.fetch_or(bit, Ordering::Relaxed) & bit > 0 {
+            if control_streams.kinds.fetch_or(bit, Ordering::Relaxed) & bit > 0 {
                 return Err(Code::StreamCreation);
             }
         }

@@ -9,14 +9,14 @@ use super::settings::Limits;
 /// The pace of one body. Only the time in which the client kept us waiting counts; the time that the origin took does
 /// not.
 #[derive(Debug, Default)]
-pub(crate) struct Pace {
+pub(crate) struct SlowReaderGuard {
     bytes: u64,
     waited: Duration,
     /// Since when we wait for the client.
     since: Option<Instant>,
 }
 
-impl Pace {
+impl SlowReaderGuard {
     /// The client took or sent `bytes`.
     pub(crate) fn moved(&mut self, bytes: usize) {
         self.bytes += bytes as u64;
@@ -64,27 +64,27 @@ mod tests {
     fn only_a_client_that_keeps_us_waiting_is_slow() {
         let limits =
             Limits { write_idle_timeout: Duration::from_secs(30), write_rate_min: 1000, ..Limits::default() };
-        let mut pace = Pace::default();
-        assert!(!pace.reads_too_slowly(&limits));
-        pace.waited(Duration::from_secs(30));
-        assert!(!pace.reads_too_slowly(&limits), "not behind for longer than the timeout yet");
-        pace.waited(Duration::from_secs(10));
-        assert!(pace.reads_too_slowly(&limits));
-        pace.moved(40_000);
-        assert!(!pace.reads_too_slowly(&limits));
+        let mut rate_guard = SlowReaderGuard::default();
+        assert!(!rate_guard.reads_too_slowly(&limits));
+        rate_guard.waited(Duration::from_secs(30));
+        assert!(!rate_guard.reads_too_slowly(&limits), "not behind for longer than the timeout yet");
+        rate_guard.waited(Duration::from_secs(10));
+        assert!(rate_guard.reads_too_slowly(&limits));
+        rate_guard.moved(40_000);
+        assert!(!rate_guard.reads_too_slowly(&limits));
     }
 
     #[test]
     fn a_byte_now_and_then_is_too_slow_for_a_body() {
         let limits = Limits::default();
-        let mut pace = Pace::default();
-        while !pace.sends_too_slowly(&limits) {
-            assert!(pace.waited <= limits.body_idle_timeout);
-            pace.waited(Duration::from_secs(5));
-            pace.moved(1);
+        let mut rate_guard = SlowReaderGuard::default();
+        while !rate_guard.sends_too_slowly(&limits) {
+            assert!(rate_guard.waited <= limits.body_idle_timeout);
+            rate_guard.waited(Duration::from_secs(5));
+            rate_guard.moved(1);
         }
-        assert!(pace.waited > limits.body_idle_timeout);
-        pace.moved(1 << 20);
-        assert!(!pace.sends_too_slowly(&limits));
+        assert!(rate_guard.waited > limits.body_idle_timeout);
+        rate_guard.moved(1 << 20);
+        assert!(!rate_guard.sends_too_slowly(&limits));
     }
 }

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     edge::types::{ClientBody, Handler, PlainGet},
-    front::{authority, pace::Pace, plain, target, transport::Transport},
+    front::{authority, plain, slow_reader::SlowReaderGuard, target, transport::Transport},
 };
 
 impl<T: Transport> Connection<T> {
@@ -53,7 +53,7 @@ impl<T: Transport> Connection<T> {
             timer: &mut self.timer,
             pump: &mut Pump::none(),
             client: &self.client,
-            pace: Pace::default(),
+            rate_guard: SlowReaderGuard::default(),
             is_input_broken: false,
         };
         let sent = match body.as_file() {

@@ -10,7 +10,7 @@ use crate::{
     edge::types::{ClientBody, Handler},
     front::{
         client::Client,
-        stream::{End, at_hand, request::Pseudo},
+        stream::{End, fast_path, request::Pseudo},
     },
 };
 
@@ -35,7 +35,7 @@ pub(super) fn answer<H: Handler>(
     let asked = (request.method(), Version::HTTP_2);
     let pseudo = Pseudo::of(request.uri());
     let found = match request.body().is_end_stream() {
-        true => at_hand::find(asked, pseudo, request.headers(), client, handler, &mut headers),
+        true => fast_path::find(asked, pseudo, request.headers(), client, handler, &mut headers),
         false => None,
     };
     let Some(mut body) = found else { return Answer::None(request, respond) };

@@ -18,11 +18,11 @@ use starling_proto::http3::{
 use super::{Link, number};
 use crate::front::{
     refusal::Refusal,
-    stream::body::{Cut, Pieces},
+    stream::body::{ChunkSource, Truncated},
 };
 
 /// The client's half of a stream.
-pub(super) struct Arriving {
+pub(super) struct RequestReader {
     stream: RecvStream,
     link: Arc<Link>,
     frames: Frames,
@@ -44,7 +44,7 @@ pub(super) enum Fault {
     Refused(Refusal),
 }
 
-impl Arriving {
+impl RequestReader {
     pub(super) fn new(stream: RecvStream, link: Arc<Link>) -> Self {
         let frames = Frames::of_message(link.client.shared.limits.head_bytes_max);
         Self { stream, link, frames, input: Bytes::new(), is_finished: false, ahead: None }
@@ -115,8 +115,8 @@ impl Arriving {
     }
 }
 
-impl Pieces for Arriving {
-    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Cut>>> {
+impl ChunkSource for RequestReader {
+    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Truncated>>> {
         Poll::Ready(match ready!(self.poll_frame(cx)) {
             Ok(Some(Frame::Data(piece))) => Some(Ok(piece)),
             // Trailers go no further, but malformed ones make the whole request malformed.
@@ -124,16 +124,16 @@ impl Pieces for Arriving {
                 let bytes_max = self.link.client.shared.limits.head_bytes_max;
                 match check_trailers(section, bytes_max).map_err(|error| self.fault(error)) {
                     Ok(()) => return self.poll_piece(cx),
-                    Err(_) => Some(Err(Cut)),
+                    Err(_) => Some(Err(Truncated)),
                 }
             }
             Ok(None) => None,
-            Ok(Some(_)) | Err(_) => Some(Err(Cut)),
+            Ok(Some(_)) | Err(_) => Some(Err(Truncated)),
         })
     }
 }
 
-impl Drop for Arriving {
+impl Drop for RequestReader {
     fn drop(&mut self) {
         if !self.is_finished {
             // RFC 9114 section 4.1: the response does not need the rest.
