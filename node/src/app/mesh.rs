@@ -164,7 +164,7 @@ impl Mesh {
         let (news_sender, link_news) = mpsc::channel(WAITING_MAX);
         let (errand_sender, errands) = mpsc::channel(WAITING_MAX);
         let wires =
-            gossip::Wires { greetings, link_news, errands: errand_sender, hello, local: Arc::clone(local) };
+            gossip::Channels { greetings, link_news, probes: errand_sender, hello, local: Arc::clone(local) };
         let (gossip_tasks, stop_gossip) = (TaskTracker::new(), CancellationToken::new());
         let to_gossip = gossip::Settings {
             listen,

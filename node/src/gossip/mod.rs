@@ -3,7 +3,7 @@
 //! One task owns the swarm and [`Members`](members::Members), and waits for one event at a time: something from
 //! the swarm, a greeting, word of the link, an errand carried out, a tick. Decisions are those of
 //! `proto::members`; here is only what carries them out. The task waits for nobody: what it needs of the link
-//! goes out as an [`Errand`] and comes back as an event.
+//! goes out as an [`Probe`] and comes back as an event.
 //!
 //! Edges: who is behind a greeting was checked by the link before it comes here; the swarm lets in only who
 //! greeted, or whose ticket was seen and checked. Nothing of a stranger is read.
@@ -12,26 +12,26 @@
 //! | --- | --- |
 //! | `task` | the task: one event, its handling, the outputs |
 //! | `swarm` | what the swarm is made of, and where it listens |
-//! | `hearing` | which gossip is believed |
-//! | `gate` | tickets, checked once |
+//! | `validation` | which gossip is believed |
+//! | `ticket_cache` | tickets, checked once |
 //! | `pace` | how fast others may speak |
 //! | `seeds` | the peers the operator named |
-//! | `ties` | whom to greet and dial, and when |
-//! | `errands` | what is asked of the link |
-//! | `say` | logs, in bounds |
+//! | `peer_manager` | whom to greet and dial, and when |
+//! | `probes` | what is asked of the link |
+//! | `log_throttle` | logs, in bounds |
 
-mod errands;
-mod gate;
-mod hearing;
+mod log_throttle;
 mod pace;
-mod say;
+mod peer_manager;
+mod probes;
 mod seeds;
 mod stats;
 mod swarm;
 mod task;
 #[cfg(test)]
 mod tests;
-mod ties;
+mod ticket_cache;
+mod validation;
 
 use std::{
     collections::BTreeSet,
@@ -104,7 +104,7 @@ pub struct Local {
 }
 
 /// What gossip needs of the link, carried out by who wires the two.
-pub enum Errand {
+pub enum Probe {
     /// Greet whoever is at this address.
     Greet {
         /// Where.
@@ -112,10 +112,10 @@ pub enum Errand {
         /// Who should be there.
         expected: Option<NodeId>,
         /// What it said, or why there was no greeting.
-        reply: oneshot::Sender<Result<Heard, String>>,
+        reply: oneshot::Sender<Result<VerifiedHello, String>>,
     },
     /// Ask a node whether it is there, by itself or through another.
-    Probe {
+    Ping {
         /// The node in question.
         target: NodeId,
         /// Whom to ask about it; itself when none.
@@ -129,7 +129,7 @@ pub enum Errand {
 
 /// A checked greeting.
 #[derive(Clone, Debug)]
-pub struct Heard {
+pub struct VerifiedHello {
     /// Who greeted.
     pub from: NodeId,
     /// What it said.
@@ -138,7 +138,7 @@ pub struct Heard {
 
 /// What the link learnt about a peer, in a word.
 #[derive(Clone, Copy, Debug)]
-pub struct LinkNews {
+pub struct LinkUpdate {
     /// The peer.
     pub peer: NodeId,
     /// The time until it took a question on; none when it failed.
@@ -146,13 +146,13 @@ pub struct LinkNews {
 }
 
 /// Everything that crosses between gossip and the rest of the node.
-pub struct Wires {
+pub struct Channels {
     /// Greetings that came in.
-    pub greetings: mpsc::Receiver<Heard>,
+    pub greetings: mpsc::Receiver<VerifiedHello>,
     /// What the link learns about peers.
-    pub link_news: mpsc::Receiver<LinkNews>,
+    pub link_news: mpsc::Receiver<LinkUpdate>,
     /// What gossip needs of the link.
-    pub errands: mpsc::Sender<Errand>,
+    pub probes: mpsc::Sender<Probe>,
     /// What this node says when it greets; kept up to date here.
     pub hello: watch::Sender<Arc<wire::Hello>>,
     /// What the node says of itself.
@@ -165,7 +165,7 @@ pub struct Gossip {
     view: watch::Receiver<Arc<View>>,
     counts: Arc<Counts>,
     listening: SocketAddr,
-    haste: Arc<AtomicBool>,
+    heartbeat_now: Arc<AtomicBool>,
     missed: Arc<Mutex<BTreeSet<NodeId>>>,
     renewed: Arc<Mutex<Option<Ticket>>>,
 }
@@ -195,21 +195,21 @@ impl Gossip {
     pub fn start(
         settings: Settings,
         identity: Arc<Identity>,
-        wires: Wires,
+        wires: Channels,
         tasks: &TaskTracker,
         stop: CancellationToken,
     ) -> Result<Self, GossipError> {
         let (task, view) = Task::new(settings, identity, wires)?;
-        let (counts, listening, haste) = (task.counts(), task.listening(), task.haste());
+        let (counts, listening, heartbeat_now) = (task.counts(), task.listening(), task.heartbeat_now());
         let (missed, renewed) = (task.missed(), task.renewed());
-        let gossip = Self { view, counts, listening, haste, missed, renewed };
+        let gossip = Self { view, counts, listening, heartbeat_now, missed, renewed };
         tasks.spawn(task.run(stop));
         Ok(gossip)
     }
 
     /// The next heartbeat is due at once: what the node says of itself is something that others act on.
-    pub fn hasten(&self) {
-        self.haste.store(true, Relaxed);
+    pub fn heartbeat_now(&self) {
+        self.heartbeat_now.store(true, Relaxed);
     }
 
     /// Shows this ticket from now on; one of the same node and place, that was checked.

@@ -16,7 +16,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::super::{certificates::Certificates, fence::Fencing, receipts::Witness, spread::Spread};
 use crate::{
-    gossip::{Errand, Heard, LinkNews},
+    gossip::{LinkUpdate, Probe, VerifiedHello},
     link::{AskErrorKind, Greeting, IncomingCall, Link, Peer, Report},
     region::Group,
     telemetry::Telemetry,
@@ -64,11 +64,11 @@ pub(super) struct Adapters {
 /// The ends of all channels.
 pub(super) struct Ends {
     pub greetings: mpsc::Receiver<Greeting>,
-    pub heard: mpsc::Sender<Heard>,
+    pub heard: mpsc::Sender<VerifiedHello>,
     pub reports: mpsc::Receiver<Report>,
-    pub news: mpsc::Sender<LinkNews>,
+    pub news: mpsc::Sender<LinkUpdate>,
     pub calls: mpsc::Receiver<IncomingCall>,
-    pub errands: mpsc::Receiver<Errand>,
+    pub errands: mpsc::Receiver<Probe>,
 }
 
 impl Adapters {
@@ -81,7 +81,7 @@ impl Adapters {
         tasks.spawn(until(&self.stop).run_until_cancelled_owned(self.clone().take_calls(ends.calls)));
     }
 
-    async fn run_errands(self, mut errands: mpsc::Receiver<Errand>) {
+    async fn run_errands(self, mut errands: mpsc::Receiver<Probe>) {
         let mut under_way = JoinSet::new();
         loop {
             tokio::select! {
@@ -96,22 +96,22 @@ impl Adapters {
     }
 
     /// Whoever sent the errand may have stopped waiting: its answer is news for nobody then.
-    async fn run_errand(self, errand: Errand) {
+    async fn run_errand(self, errand: Probe) {
         match errand {
-            Errand::Greet { address, expected, reply } => {
+            Probe::Greet { address, expected, reply } => {
                 let heard = match self.link.greet(address, expected).await {
-                    Ok(Greeting { from, hello, .. }) => Ok(Heard { from, hello }),
+                    Ok(Greeting { from, hello, .. }) => Ok(VerifiedHello { from, hello }),
                     Err(error) => Err(error.to_string()),
                 };
                 let _ = reply.send(heard);
             }
             // A probe that was not sent says nothing of its target: then the errand is dropped without an answer.
-            Errand::Probe { target, via: None, addresses, reply } => {
+            Probe::Ping { target, via: None, addresses, reply } => {
                 if let Ok(took) = self.ping(target, addresses).await {
                     let _ = reply.send(took);
                 }
             }
-            Errand::Probe { target, via: Some((through, at)), reply, .. } => {
+            Probe::Ping { target, via: Some((through, at)), reply, .. } => {
                 if let Ok(took) = self.ping_through(target, through, at).await {
                     let _ = reply.send(took);
                 }
@@ -252,14 +252,14 @@ enum Where {
     Unknown,
 }
 
-async fn pass_greetings(mut greetings: mpsc::Receiver<Greeting>, heard: mpsc::Sender<Heard>) {
+async fn pass_greetings(mut greetings: mpsc::Receiver<Greeting>, heard: mpsc::Sender<VerifiedHello>) {
     while let Some(Greeting { from, hello, .. }) = greetings.recv().await {
         // Gossip ends before the link: who greets a node that leaves is not told on.
-        let _ = heard.send(Heard { from, hello }).await;
+        let _ = heard.send(VerifiedHello { from, hello }).await;
     }
 }
 
-async fn pass_reports(mut reports: mpsc::Receiver<Report>, news: mpsc::Sender<LinkNews>) {
+async fn pass_reports(mut reports: mpsc::Receiver<Report>, news: mpsc::Sender<LinkUpdate>) {
     while let Some(report) = reports.recv().await {
         if let Some(said) = said_of(&report) {
             // The next report says the same: one that finds no place may be lost.
@@ -269,7 +269,7 @@ async fn pass_reports(mut reports: mpsc::Receiver<Report>, news: mpsc::Sender<Li
 }
 
 /// What a report says of its peer; nothing when this node asked too much at a time.
-fn said_of(report: &Report) -> Option<LinkNews> {
+fn said_of(report: &Report) -> Option<LinkUpdate> {
     let took = match &report.outcome {
         Ok(took) => Some(*took),
         // It answered, if only to say no.
@@ -277,5 +277,5 @@ fn said_of(report: &Report) -> Option<LinkNews> {
         Err(AskErrorKind::Full) => return None,
         Err(_) => None,
     };
-    Some(LinkNews { peer: report.peer, took })
+    Some(LinkUpdate { peer: report.peer, took })
 }

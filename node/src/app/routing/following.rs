@@ -46,7 +46,7 @@ impl Following {
                 let word =
                     (news.decision.stance.clone(), news.is_told, news.drain_pop, news.drain_node.is_some());
                 if let Some((gossip, _)) = self.mesh.as_ref().filter(|_| said.as_ref() != Some(&word)) {
-                    gossip.hasten();
+                    gossip.heartbeat_now();
                     said = Some(word);
                 }
                 let is_node = news.decision.drain == Stage::Withdrawn;

@@ -21,7 +21,7 @@ const OWN_TICKET_MS: u64 = 24 * 3_600_000;
 
 /// When what is due next.
 #[derive(Default)]
-pub(super) struct Beats {
+pub(super) struct Schedule {
     members_ms: UnixMs,
     heartbeat_ms: UnixMs,
     summary_ms: UnixMs,
@@ -47,7 +47,7 @@ impl Task {
             self.tell(Input::Tick);
         }
         self.renew_ticket(now);
-        if self.haste.swap(false, Relaxed) {
+        if self.heartbeat_now.swap(false, Relaxed) {
             self.beats.heartbeat_ms = now;
         }
         if is_due(&mut self.beats.heartbeat_ms, heartbeat_ms, now) {
@@ -65,7 +65,7 @@ impl Task {
             self.publish(self.topics.world.clone(), &wire::Gossip::Summary(Box::new(summary)));
         }
         if is_due(&mut self.beats.chores_ms, CHORES_MS, now) {
-            self.chores(now);
+            self.housekeeping(now);
         }
         if is_due(&mut self.beats.own_ticket_ms, OWN_TICKET_MS, now) {
             self.look_at_own_ticket(now);
@@ -104,26 +104,26 @@ impl Task {
             Err(PublishError::NoPeersSubscribedToTopic) => {}
             Err(error) => {
                 let (text, now) = (error.to_string(), self.clock.now_ms());
-                if self.said.is_news("publish", topic.hash().as_str(), &text, now) {
+                if self.throttle.should_log("publish", topic.hash().as_str(), &text, now) {
                     warn!(%topic, "gossip of this node was not sent: {text}");
                 }
             }
         }
     }
 
-    fn chores(&mut self, now: UnixMs) {
-        for (node, name) in self.gate.expired(now) {
+    fn housekeeping(&mut self, now: UnixMs) {
+        for (node, name) in self.tickets.expired(now) {
             if node == self.identity.id {
                 continue;
             }
             warn!(node = name, id = %node, "its ticket has expired: it is expelled");
-            self.shut_out(node);
+            self.disallow(node);
             self.tell(Input::Expelled(node));
         }
         for node in self.pace.pardoned(now) {
-            info!(node = self.gate.name(node), "is let in again after its flood");
-            if self.gate.claim(node).is_some() {
-                self.let_in(node);
+            info!(node = self.tickets.name(node), "is let in again after its flood");
+            if self.tickets.claim(node).is_some() {
+                self.allow(node);
             }
         }
         self.counts
@@ -149,7 +149,7 @@ impl Task {
         let Some(ticket) = self.renewed.lock().take() else { return };
         info!(expires_ms = ticket.claim.expires_ms, "this node has a new ticket");
         self.members.renew_ticket(ticket);
-        if let Err(error) = self.gate.check(self.members.profile(), self.identity.id, now) {
+        if let Err(error) = self.tickets.check(self.members.profile(), self.identity.id, now) {
             error!(%error, "the new ticket is no good");
         }
         (self.beats.heartbeat_ms, self.beats.summary_ms, self.beats.own_ticket_ms) = (now, now, now);

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 use futures_util::StreamExt;
 use tokio::time::{Instant, timeout_at};
 
-use super::{super::errands::Sake, Task};
+use super::{super::probes::DialReason, Task};
 
 /// For the good-bye to reach the neighbours.
 const GOOD_BYE: Duration = Duration::from_millis(150);
@@ -20,7 +20,7 @@ impl Task {
         self.good_bye();
         self.greet_with_good_bye();
         // What comes in meanwhile is of no use any more. The swarm does not tell when a message is out.
-        let _ = timeout_at(started + GOOD_BYE, self.until_all_was_said()).await;
+        let _ = timeout_at(started + GOOD_BYE, self.until_flushed()).await;
         let peers: Vec<_> = self.swarm.connected_peers().copied().collect();
         for peer in peers {
             // An error says that it is closed already.
@@ -35,17 +35,17 @@ impl Task {
         self.publish_hello();
         let neighbours = self.members.greet_candidates(&BTreeSet::new(), 0, self.clock.now_ms());
         for (node, address) in neighbours {
-            if !self.errands.greet(Sake::Tie(node), address) {
+            if !self.probes.greet(DialReason::Peer(node), address) {
                 return;
             }
         }
     }
 
-    async fn until_all_was_said(&mut self) {
+    async fn until_flushed(&mut self) {
         loop {
             tokio::select! {
                 _ = self.swarm.select_next_some() => {}
-                _ = self.errands.next() => {}
+                _ = self.probes.next() => {}
             }
         }
     }

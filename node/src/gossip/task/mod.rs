@@ -29,16 +29,16 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::{
-    GossipError, Heard, LinkNews, Local, Settings, Wires,
-    errands::{Done, Errands},
-    gate::Gate,
-    hearing::Ear,
+    Channels, GossipError, LinkUpdate, Local, Settings, VerifiedHello,
+    log_throttle::LogThrottle,
     pace::Pace,
-    say::Said,
+    peer_manager::PeerManager,
+    probes::{ProbeResult, Probes},
     seeds::Seeds,
     stats::Counts,
     swarm::{self, Behaviour, Topics},
-    ties::Ties,
+    ticket_cache::TicketCache,
+    validation::MessageValidator,
 };
 use crate::{clock::Clock, identity::Identity};
 
@@ -54,13 +54,13 @@ pub(super) struct Task {
     topics: Topics,
     swarm: Swarm<Behaviour>,
     members: Members,
-    ear: Ear,
-    gate: Gate,
+    validator: MessageValidator,
+    tickets: TicketCache,
     pace: Pace,
     seeds: Seeds,
-    ties: Ties,
-    errands: Errands,
-    said: Said,
+    peers: PeerManager,
+    probes: Probes,
+    throttle: LogThrottle,
     counts: Arc<Counts>,
     incoming: Incoming,
     hello: watch::Sender<Arc<wire::Hello>>,
@@ -72,9 +72,9 @@ pub(super) struct Task {
     has_newcomers: bool,
     /// The members or connections changed since neighbours were chosen.
     is_changed: bool,
-    beats: heartbeat::Beats,
+    beats: heartbeat::Schedule,
     /// What the node says of itself has changed so that others act on it: the next heartbeat is due.
-    haste: Arc<AtomicBool>,
+    heartbeat_now: Arc<AtomicBool>,
     /// Whom something waits for.
     missed: Arc<Mutex<BTreeSet<NodeId>>>,
     /// A ticket that takes the place of the one that is shown.
@@ -83,8 +83,8 @@ pub(super) struct Task {
 
 /// The queues that others fill.
 struct Incoming {
-    greetings: tokio::sync::mpsc::Receiver<Heard>,
-    link_news: tokio::sync::mpsc::Receiver<LinkNews>,
+    greetings: tokio::sync::mpsc::Receiver<VerifiedHello>,
+    link_news: tokio::sync::mpsc::Receiver<LinkUpdate>,
 }
 
 impl Task {
@@ -92,7 +92,7 @@ impl Task {
     pub fn new(
         settings: Settings,
         identity: Arc<Identity>,
-        wires: Wires,
+        wires: Channels,
     ) -> Result<(Self, watch::Receiver<Arc<View>>), GossipError> {
         let clock = Clock::start();
         let now = clock.now_ms();
@@ -109,23 +109,23 @@ impl Task {
             Profile { ticket: identity.ticket.clone(), incarnation: settings.incarnation, addresses, weight };
         let members = Members::new(profile, settings.members.clone(), now);
         let (view, watched) = watch::channel(Arc::new(members.view(now)));
-        let Wires { greetings, link_news, errands, hello, local } = wires;
+        let Channels { greetings, link_news, probes, hello, local } = wires;
         let members_max = settings.members.members_max;
         let mut task = Self {
-            ear: Ear { home, pop: topics.pop.hash(), world: topics.world.hash() },
-            gate: Gate::new(identity.clone(), members_max),
+            validator: MessageValidator { home, pop: topics.pop.hash(), world: topics.world.hash() },
+            tickets: TicketCache::new(identity.clone(), members_max),
             pace: Pace::new(settings.messages_per_s_max, members_max),
             seeds: Seeds::new(identity.id, &settings.peers),
-            ties: Ties::new(identity.id, (2 * settings.members.heartbeat_ms).clamp(100, 1_000)),
-            errands: Errands::new(errands),
-            said: Said::default(),
+            peers: PeerManager::new(identity.id, (2 * settings.members.heartbeat_ms).clamp(100, 1_000)),
+            probes: Probes::new(probes),
+            throttle: LogThrottle::default(),
             counts: Arc::default(),
             incoming: Incoming { greetings, link_news },
             roster: Vec::new(),
             has_newcomers: false,
             is_changed: true,
-            beats: heartbeat::Beats::default(),
-            haste: Arc::default(),
+            beats: heartbeat::Schedule::default(),
+            heartbeat_now: Arc::default(),
             missed: Arc::default(),
             renewed: Arc::default(),
             settings,
@@ -140,13 +140,13 @@ impl Task {
             view,
         };
         // Its own ticket is looked at as those of others are, so that a wrong one is found out here.
-        task.gate.check(task.members.profile(), task.identity.id, now)?;
+        task.tickets.check(task.members.profile(), task.identity.id, now)?;
         task.publish_hello();
         Ok((task, watched))
     }
 
-    pub fn haste(&self) -> Arc<AtomicBool> {
-        self.haste.clone()
+    pub fn heartbeat_now(&self) -> Arc<AtomicBool> {
+        self.heartbeat_now.clone()
     }
 
     pub fn missed(&self) -> Arc<Mutex<BTreeSet<NodeId>>> {
@@ -181,10 +181,10 @@ impl Task {
                     None => greetings_open = false,
                 },
                 news = self.incoming.link_news.recv(), if news_open => match news {
-                    Some(news) => self.on_link_news(news),
+                    Some(news) => self.on_link_update(news),
                     None => news_open = false,
                 },
-                done = self.errands.next() => self.on_done(done),
+                done = self.probes.next() => self.on_done(done),
                 _ = ticks.tick() => self.on_tick(),
             }
         }
@@ -201,7 +201,7 @@ impl Task {
                 Output::Probe { target, via } => self.probe(target, via),
                 Output::Greet { node, address } => self.greet(node, address),
                 Output::Turned { node, from, to } => self.on_turned(node, from, to),
-                Output::Forgotten(node) => self.shut_out(node),
+                Output::Forgotten(node) => self.disallow(node),
                 Output::Notice(notice) => self.on_notice(&notice, now),
             }
         }
@@ -219,14 +219,14 @@ impl Task {
             Some((via, Some(of_via))) => Some((via, of_via)),
             Some((_, None)) => return,
         };
-        if !self.errands.probe(target, of_target, through) {
+        if !self.probes.probe(target, of_target, through) {
             self.counts.errands_dropped.add(1);
         }
     }
 
     /// What an operator wants to read of the mesh.
     fn on_turned(&mut self, node: NodeId, from: Option<Status>, to: Status) {
-        let name = self.gate.name(node);
+        let name = self.tickets.name(node);
         match (from, to) {
             (None, Status::Alive) => info!(node = name, id = %node, "joined the mesh"),
             (_, Status::Alive) => info!(node = name, "is alive again"),
@@ -234,7 +234,7 @@ impl Task {
             (_, Status::Dead) => warn!(node = name, "is dead: silent on every path"),
             (_, Status::Left) => info!(node = name, "left the mesh"),
         }
-        if to == Status::Left && self.ties.is_connected(node) {
+        if to == Status::Left && self.peers.is_connected(node) {
             // An error says that there is no connection.
             let _ = self.swarm.disconnect_peer_id(node.peer_id());
         }
@@ -242,26 +242,26 @@ impl Task {
 
     fn on_notice(&mut self, notice: &Notice, now: UnixMs) {
         let text = notice.to_string();
-        if self.said.is_news("notice", &text, "", now) {
+        if self.throttle.should_log("notice", &text, "", now) {
             warn!("{text}");
         }
     }
 
-    fn on_link_news(&mut self, LinkNews { peer, took }: LinkNews) {
+    fn on_link_update(&mut self, LinkUpdate { peer, took }: LinkUpdate) {
         self.tell(match took {
             Some(took) => Input::LinkOk { node: peer, took_us: micros(took) },
             None => Input::LinkFailed { node: peer, refused: false },
         });
     }
 
-    fn on_done(&mut self, done: Done) {
+    fn on_done(&mut self, done: ProbeResult) {
         match done {
-            Done::Resolved { seed, found } => self.on_resolved(seed, found),
-            Done::Greeted { sake, address, heard } => self.on_greeted(sake, address, heard),
-            Done::Probed { target, via, took } => {
+            ProbeResult::Resolved { seed, found } => self.on_resolved(seed, found),
+            ProbeResult::Greeted { reason, address, heard } => self.on_greeted(reason, address, heard),
+            ProbeResult::Probed { target, via, took } => {
                 self.tell(Input::Probed { target, via, took_us: took.map(micros) });
             }
-            Done::Unsent => {}
+            ProbeResult::Unsent => {}
         }
     }
 
@@ -271,9 +271,9 @@ impl Task {
         let missed = std::mem::take(&mut *self.missed.lock());
         missed.into_iter().for_each(|node| self.tell(Input::Missed(node)));
         if std::mem::take(&mut self.is_changed) {
-            let connected = self.ties.all_connected();
+            let connected = self.peers.all_connected();
             let target = self.settings.connections_target;
-            self.ties.want(&self.members.greet_candidates(&connected, target, now), now);
+            self.peers.want(&self.members.greet_candidates(&connected, target, now), now);
             self.roster = self.members.roster(ROSTER_MAX, now);
             self.publish_hello();
         }
@@ -281,7 +281,7 @@ impl Task {
     }
 
     /// Lets `node` in from now on.
-    fn let_in(&mut self, node: NodeId) {
+    fn allow(&mut self, node: NodeId) {
         let now = self.clock.now_ms();
         if node != self.identity.id && !self.pace.is_barred(node, now) {
             self.swarm.behaviour_mut().allowed.allow_peer(node.peer_id());
@@ -289,9 +289,9 @@ impl Task {
     }
 
     /// Ends all connections with `node`, and takes no more of it until it greets again.
-    fn shut_out(&mut self, node: NodeId) {
+    fn disallow(&mut self, node: NodeId) {
         self.swarm.behaviour_mut().allowed.disallow_peer(node.peer_id());
-        self.gate.forget(node);
+        self.tickets.forget(node);
     }
 }
 

@@ -14,9 +14,9 @@ use tracing::{debug, error, info, warn};
 
 use super::{
     super::{
-        hearing::{Fault, Word},
         pace,
         swarm::BehaviourEvent,
+        validation::{Rejection, ValidMessage},
     },
     Task,
 };
@@ -30,10 +30,10 @@ impl Task {
             SwarmEvent::OutgoingConnectionError { peer_id: Some(peer), error, .. } => {
                 let Ok(node) = NodeId::of_peer(&peer) else { return };
                 let now = self.clock.now_ms();
-                self.ties.failed(node, now);
+                self.peers.failed(node, now);
                 let why = error.to_string();
-                if self.said.is_news("dial", &node.to_string(), &why, now) {
-                    info!(node = self.gate.name(node), "no swarm connection (UDP): {why}");
+                if self.throttle.should_log("dial", &node.to_string(), &why, now) {
+                    info!(node = self.tickets.name(node), "no swarm connection (UDP): {why}");
                 }
             }
             SwarmEvent::IncomingConnectionError { send_back_addr, error, peer_id, .. } => {
@@ -44,8 +44,8 @@ impl Task {
             }
             SwarmEvent::ListenerError { error, .. } => {
                 let (text, now) = (error.to_string(), self.clock.now_ms());
-                let is_news = self.said.is_news("listener", "", &text, now);
-                if is_news {
+                let should_log = self.throttle.should_log("listener", "", &text, now);
+                if should_log {
                     error!(address = %self.listening, "the swarm's listener: {text}");
                 }
             }
@@ -55,20 +55,20 @@ impl Task {
 
     fn on_connected(&mut self, peer: &PeerId) {
         let Ok(node) = NodeId::of_peer(peer) else { return };
-        self.said.over("dial", &node.to_string());
-        self.ties.connected(node, self.clock.now_ms());
+        self.throttle.over("dial", &node.to_string());
+        self.peers.connected(node, self.clock.now_ms());
         self.has_newcomers = true;
-        debug!(node = self.gate.name(node), "swarm connection");
+        debug!(node = self.tickets.name(node), "swarm connection");
     }
 
     fn on_closed(&mut self, peer: &PeerId) {
         let Ok(node) = NodeId::of_peer(peer) else { return };
         let now = self.clock.now_ms();
         self.is_changed = true;
-        if !self.ties.closed(node, now) {
-            debug!(node = self.gate.name(node), "swarm connection ended");
-        } else if self.said.is_news("refused", &node.to_string(), "", now) {
-            info!(node = self.gate.name(node), "ended a swarm connection at once; it is tried again");
+        if !self.peers.closed(node, now) {
+            debug!(node = self.tickets.name(node), "swarm connection ended");
+        } else if self.throttle.should_log("refused", &node.to_string(), "", now) {
+            info!(node = self.tickets.name(node), "ended a swarm connection at once; it is tried again");
         }
     }
 
@@ -81,7 +81,7 @@ impl Task {
         let is_stranger = cause.downcast_ref::<NotAllowed>().is_some();
         let why = if is_stranger { "it is not admitted (yet)".to_owned() } else { cause.to_string() };
         let ip = address.split("/udp/").next().unwrap_or(address);
-        if self.said.is_news("stranger", ip, &why, self.clock.now_ms()) {
+        if self.throttle.should_log("stranger", ip, &why, self.clock.now_ms()) {
             let peer = peer.map(|peer| peer.to_base58());
             info!(address, peer, "refused a swarm connection: {why}");
         }
@@ -108,8 +108,8 @@ impl Task {
     }
 
     fn complain(&mut self, peer: &PeerId, what: &str) {
-        let name = NodeId::of_peer(peer).map_or_else(|_| peer.to_base58(), |node| self.gate.name(node));
-        if self.said.is_news("neighbour", &name, what, self.clock.now_ms()) {
+        let name = NodeId::of_peer(peer).map_or_else(|_| peer.to_base58(), |node| self.tickets.name(node));
+        if self.throttle.should_log("neighbour", &name, what, self.clock.now_ms()) {
             warn!(node = name, "a neighbour in the swarm {what}");
         }
     }
@@ -118,33 +118,33 @@ impl Task {
         let now = self.clock.now_ms();
         self.counts.messages_in.add(1);
         self.counts.bytes_in.add(message.data.len() as u64);
-        let judged = self.ear.judge(message, &mut self.gate, &mut self.pace, now);
-        let acceptance = judged.as_ref().map_or_else(Fault::acceptance, |_| MessageAcceptance::Accept);
+        let judged = self.validator.validate(message, &mut self.tickets, &mut self.pace, now);
+        let acceptance = judged.as_ref().map_or_else(Rejection::acceptance, |_| MessageAcceptance::Accept);
         self.swarm.behaviour_mut().gossip.report_message_validation_result(id, &from, acceptance);
         match judged {
-            Ok(word) => {
+            Ok(valid) => {
                 // Of what is good a neighbour answers only for what it says itself: the rest it passes on.
                 if message.source == Some(from) {
                     self.count_against(&from);
                 }
-                self.believe(word);
+                self.accept_message(valid);
             }
             Err(fault) => self.on_fault(&from, message, &fault),
         }
     }
 
-    fn on_fault(&mut self, from: &PeerId, message: &gossipsub::Message, fault: &Fault) {
+    fn on_fault(&mut self, from: &PeerId, message: &gossipsub::Message, fault: &Rejection) {
         let name = |peer: &PeerId| match NodeId::of_peer(peer) {
-            Ok(node) => self.gate.name(node),
+            Ok(node) => self.tickets.name(node),
             Err(_) => peer.to_base58(),
         };
         let author = message.source.as_ref().map(name);
         let neighbour = name(from);
         match fault {
-            Fault::TooMany => self.counts.rate_limited.add(1),
+            Rejection::TooMany => self.counts.rate_limited.add(1),
             _ => self.counts.invalid.add(1),
         }
-        if self.said.is_news("fault", &neighbour, &fault.to_string(), self.clock.now_ms()) {
+        if self.throttle.should_log("fault", &neighbour, &fault.to_string(), self.clock.now_ms()) {
             warn!(author, neighbour, topic = %message.topic, "gossip is not believed: {fault}");
         }
         self.count_against(from);
@@ -154,7 +154,7 @@ impl Task {
     fn count_against(&mut self, from: &PeerId) {
         let Ok(node) = NodeId::of_peer(from) else { return };
         if self.pace.bars(node, self.clock.now_ms()) {
-            let name = self.gate.name(node);
+            let name = self.tickets.name(node);
             let minutes = pace::BARRED_MS / 60_000;
             warn!(node = name, id = %node, minutes, "floods this node with gossip: it is shut out for a while");
             self.counts.barred.add(1);
@@ -162,17 +162,17 @@ impl Task {
         }
     }
 
-    fn believe(&mut self, word: Word) {
-        match word {
-            Word::State(state) => {
+    fn accept_message(&mut self, valid: ValidMessage) {
+        match valid {
+            ValidMessage::State(state) => {
                 let node = state.profile.ticket.claim.node;
-                self.renew_when_reborn(node, state.profile.incarnation);
-                self.let_in(node);
+                self.reconnect_if_restarted(node, state.profile.incarnation);
+                self.allow(node);
                 self.tell(Input::Heard(state));
             }
-            Word::Summary(from, summary) => {
+            ValidMessage::Summary(from, summary) => {
                 for entry in &summary.roster {
-                    self.let_in(entry.profile.ticket.claim.node);
+                    self.allow(entry.profile.ticket.claim.node);
                 }
                 self.tell(Input::Summary { from, summary: Arc::new(*summary) });
             }

@@ -32,7 +32,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{Errand, Gossip, GossipError, Heard, Local, Settings, Wires};
+use super::{Channels, Gossip, GossipError, Local, Probe, Settings, VerifiedHello};
 use crate::{channels::seen, clock::Clock, identity::Identity};
 
 /// So long is waited for what must come; it fails a test, and is no measure.
@@ -59,7 +59,7 @@ struct Link {
 struct Port {
     identity: Arc<Identity>,
     hello: watch::Receiver<Arc<Hello>>,
-    greetings: mpsc::Sender<Heard>,
+    greetings: mpsc::Sender<VerifiedHello>,
 }
 
 /// A node that may be started, stopped, killed and started again.
@@ -77,7 +77,7 @@ struct Running {
     gossip: Gossip,
     tasks: TaskTracker,
     stop: CancellationToken,
-    greetings: mpsc::Sender<Heard>,
+    greetings: mpsc::Sender<VerifiedHello>,
 }
 
 impl Cluster {
@@ -188,7 +188,7 @@ impl Node {
         let _inside = runtime.enter();
         let (greetings, greetings_in) = mpsc::channel(64);
         let (_, link_news) = mpsc::channel(1);
-        let (errands, errands_in) = mpsc::channel(64);
+        let (probes, probes_in) = mpsc::channel(64);
         let (hello, hello_out) = watch::channel(Arc::new(self.hello()));
         let health = Health { ready: true, draining: false, origins_ok: true, disk_ok: true, fenced: true };
         let local = Arc::new(move || Local {
@@ -196,13 +196,13 @@ impl Node {
             health,
             ..Local::default()
         });
-        let wires = Wires { greetings: greetings_in, link_news, errands, hello, local };
+        let wires = Channels { greetings: greetings_in, link_news, probes, hello, local };
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         let settings = Settings { incarnation: Clock::start().now_ms(), ..self.settings.clone() };
         let gossip = Gossip::start(settings, self.identity.clone(), wires, &tasks, stop.clone())?;
         let port = Port { identity: self.identity.clone(), hello: hello_out, greetings: greetings.clone() };
         self.cluster.link.ports.lock().insert(gossip.listening(), port.clone());
-        tasks.spawn(self.cluster.link.clone().serve(port, errands_in));
+        tasks.spawn(self.cluster.link.clone().serve(port, probes_in));
         drop(_inside);
         self.running = Some(Running { runtime, gossip, tasks, stop, greetings });
         Ok(())
@@ -235,7 +235,7 @@ impl Node {
     /// Has the link hand it a greeting.
     fn is_greeted_with(&self, from: NodeId, hello: Hello) {
         let greetings = &self.running().greetings;
-        greetings.blocking_send(Heard { from, hello }).expect("gossip takes greetings");
+        greetings.blocking_send(VerifiedHello { from, hello }).expect("gossip takes greetings");
     }
 
     fn stats(&self) -> super::Stats {
@@ -326,14 +326,14 @@ impl Drop for Node {
 
 impl Link {
     /// Carries out what one node asks for, until its gossip ends.
-    async fn serve(self, from: Port, mut errands: mpsc::Receiver<Errand>) {
-        while let Some(errand) = errands.recv().await {
+    async fn serve(self, from: Port, mut probes: mpsc::Receiver<Probe>) {
+        while let Some(probe) = probes.recv().await {
             // An error says that nobody waits any more.
-            match errand {
-                Errand::Greet { address, expected, reply } => {
+            match probe {
+                Probe::Greet { address, expected, reply } => {
                     let _ = reply.send(self.greet(&from, address, expected));
                 }
-                Errand::Probe { target, addresses, reply, .. } => {
+                Probe::Ping { target, addresses, reply, .. } => {
                     let port = self.ports.lock().get(&addresses.mesh).cloned();
                     let answers = port.is_some_and(|port| port.identity.id == target);
                     let _ = reply.send(answers.then_some(Duration::from_millis(1)));
@@ -343,7 +343,12 @@ impl Link {
     }
 
     /// As the link does: the one who is greeted looks at the ticket before it says anything.
-    fn greet(&self, from: &Port, address: SocketAddr, expected: Option<NodeId>) -> Result<Heard, String> {
+    fn greet(
+        &self,
+        from: &Port,
+        address: SocketAddr,
+        expected: Option<NodeId>,
+    ) -> Result<VerifiedHello, String> {
         let Some(to) = self.ports.lock().get(&address).cloned() else {
             self.missed.fetch_add(1, Relaxed);
             return Err("nobody is there".to_owned());
@@ -359,7 +364,8 @@ impl Link {
         }
         lets_in(&to, from)?;
         lets_in(from, &to)?;
-        let heard = |port: &Port| Heard { from: port.identity.id, hello: (**port.hello.borrow()).clone() };
+        let heard =
+            |port: &Port| VerifiedHello { from: port.identity.id, hello: (**port.hello.borrow()).clone() };
         to.greetings.try_send(heard(from)).map_err(|_| "too busy".to_owned())?;
         Ok(heard(&to))
     }

@@ -6,7 +6,7 @@ use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnord
 use starling_proto::{NodeId, members::Addresses};
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Errand, Heard, seeds};
+use super::{Probe, VerifiedHello, seeds};
 
 /// Errands under way at most. Beyond, new ones are refused; who wants them tries again later.
 const UNDER_WAY_MAX: usize = 128;
@@ -16,23 +16,23 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// For whose sake an address is greeted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Sake {
+pub(super) enum DialReason {
     /// The peer that the operator named; its place in the list.
     Seed(usize),
     /// A node that is wanted as a neighbour.
-    Tie(NodeId),
+    Peer(NodeId),
 }
 
 /// An errand that was carried out.
-pub(super) enum Done {
+pub(super) enum ProbeResult {
     Resolved {
         seed: usize,
         found: Result<Vec<SocketAddr>, String>,
     },
     Greeted {
-        sake: Sake,
+        reason: DialReason,
         address: SocketAddr,
-        heard: Result<Box<Heard>, String>,
+        heard: Result<Box<VerifiedHello>, String>,
     },
     Probed {
         target: NodeId,
@@ -44,13 +44,13 @@ pub(super) enum Done {
 }
 
 /// The errands under way.
-pub(super) struct Errands {
-    to_link: mpsc::Sender<Errand>,
-    under_way: FuturesUnordered<BoxFuture<'static, Done>>,
+pub(super) struct Probes {
+    to_link: mpsc::Sender<Probe>,
+    under_way: FuturesUnordered<BoxFuture<'static, ProbeResult>>,
 }
 
-impl Errands {
-    pub fn new(to_link: mpsc::Sender<Errand>) -> Self {
+impl Probes {
+    pub fn new(to_link: mpsc::Sender<Probe>) -> Self {
         Self { to_link, under_way: FuturesUnordered::new() }
     }
 
@@ -64,27 +64,27 @@ impl Errands {
         let found = async move {
             let found = tokio::time::timeout(TIMEOUT, seeds::resolve(&name)).await;
             let found = found.unwrap_or_else(|_| Err("its name is not resolved in time".to_owned()));
-            Done::Resolved { seed, found }
+            ProbeResult::Resolved { seed, found }
         };
         self.under_way.push(found.boxed());
     }
 
     /// Has an address greeted; whether that could be begun.
-    pub fn greet(&mut self, sake: Sake, address: SocketAddr) -> bool {
-        let expected = match sake {
-            Sake::Tie(node) => Some(node),
-            Sake::Seed(_) => None,
+    pub fn greet(&mut self, reason: DialReason, address: SocketAddr) -> bool {
+        let expected = match reason {
+            DialReason::Peer(node) => Some(node),
+            DialReason::Seed(_) => None,
         };
-        let (reply, replied) = oneshot::channel::<Result<Heard, String>>();
+        let (reply, replied) = oneshot::channel::<Result<VerifiedHello, String>>();
         let done = async move {
             let heard = match tokio::time::timeout(TIMEOUT, replied).await {
                 Ok(Ok(heard)) => heard.map(Box::new),
                 Ok(Err(_)) => Err("the link is closed".to_owned()),
                 Err(_) => Err("no answer in time".to_owned()),
             };
-            Done::Greeted { sake, address, heard }
+            ProbeResult::Greeted { reason, address, heard }
         };
-        self.begin(Errand::Greet { address, expected, reply }, done.boxed())
+        self.begin(Probe::Greet { address, expected, reply }, done.boxed())
     }
 
     /// Has a node probed; whether that could be begun.
@@ -93,16 +93,16 @@ impl Errands {
         let through = via.map(|(node, _)| node);
         let done = async move {
             match tokio::time::timeout(TIMEOUT, replied).await {
-                Ok(Ok(took)) => Done::Probed { target, via: through, took },
-                Ok(Err(_)) => Done::Unsent,
-                Err(_) => Done::Probed { target, via: through, took: None },
+                Ok(Ok(took)) => ProbeResult::Probed { target, via: through, took },
+                Ok(Err(_)) => ProbeResult::Unsent,
+                Err(_) => ProbeResult::Probed { target, via: through, took: None },
             }
         };
-        self.begin(Errand::Probe { target, via, addresses, reply }, done.boxed())
+        self.begin(Probe::Ping { target, via, addresses, reply }, done.boxed())
     }
 
-    fn begin(&mut self, errand: Errand, done: BoxFuture<'static, Done>) -> bool {
-        let begun = self.room() > 0 && self.to_link.try_send(errand).is_ok();
+    fn begin(&mut self, probe: Probe, done: BoxFuture<'static, ProbeResult>) -> bool {
+        let begun = self.room() > 0 && self.to_link.try_send(probe).is_ok();
         if begun {
             self.under_way.push(done);
         }
@@ -110,7 +110,7 @@ impl Errands {
     }
 
     /// The next errand that was carried out; waits forever while none is under way.
-    pub async fn next(&mut self) -> Done {
+    pub async fn next(&mut self) -> ProbeResult {
         match self.under_way.next().await {
             Some(done) => done,
             None => std::future::pending().await,

@@ -11,11 +11,11 @@ use starling_proto::{
     wire::{self, WireError},
 };
 
-use super::{gate::Gate, pace::Pace};
+use super::{pace::Pace, ticket_cache::TicketCache};
 
 /// Why a message is not believed, or not passed on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Fault {
+pub(super) enum Rejection {
     /// Its author is no node.
     #[error("its author is no node")]
     NoNode,
@@ -42,7 +42,7 @@ pub(super) enum Fault {
     Unknown,
 }
 
-impl Fault {
+impl Rejection {
     /// What becomes of the message. Only what every honest node refuses counts against the one who passed it
     /// on: clocks, versions and knowledge differ between nodes.
     pub fn acceptance(&self) -> MessageAcceptance {
@@ -57,7 +57,7 @@ impl Fault {
 }
 
 /// What is believed.
-pub(super) enum Word {
+pub(super) enum ValidMessage {
     /// A heartbeat of a node of this PoP.
     State(Box<NodeState>),
     /// A summary by a node of the PoP it is about.
@@ -65,63 +65,69 @@ pub(super) enum Word {
 }
 
 /// Checks a message.
-pub(super) struct Ear {
+pub(super) struct MessageValidator {
     pub home: Claim,
     pub pop: TopicHash,
     pub world: TopicHash,
 }
 
-impl Ear {
+impl MessageValidator {
     /// Whether `message` is believed. Its author's rate is looked at before anything is read.
-    pub fn judge(
+    pub fn validate(
         &self,
         message: &gossipsub::Message,
-        gate: &mut Gate,
+        tickets: &mut TicketCache,
         pace: &mut Pace,
         now: UnixMs,
-    ) -> Result<Word, Fault> {
+    ) -> Result<ValidMessage, Rejection> {
         let author = message.source.as_ref().and_then(|author| NodeId::of_peer(author).ok());
-        let author = author.ok_or(Fault::NoNode)?;
+        let author = author.ok_or(Rejection::NoNode)?;
         if !pace.admits(author, now) {
-            return Err(Fault::TooMany);
+            return Err(Rejection::TooMany);
         }
         match wire::decode::<wire::Gossip>(&message.data)? {
             wire::Gossip::State(state) if message.topic == self.pop => {
-                self.state(&state, author, gate, now)?;
-                Ok(Word::State(state))
+                self.state(&state, author, tickets, now)?;
+                Ok(ValidMessage::State(state))
             }
             wire::Gossip::Summary(mut summary) if message.topic == self.world => {
                 if summary.roster.len() > members::ROSTER_MAX {
-                    return Err(Fault::Roster);
+                    return Err(Rejection::Roster);
                 }
                 // The author first: what a stranger lists is not looked at.
                 let is_of_author = |entry: &&RosterEntry| entry.profile.ticket.claim.node == author;
-                if gate.claim(author).is_none()
+                if tickets.claim(author).is_none()
                     && let Some(own) = summary.roster.iter().find(is_of_author)
                 {
-                    gate.check(&own.profile, author, now)?;
+                    tickets.check(&own.profile, author, now)?;
                 }
-                let speaker = gate.claim(author).ok_or(Fault::Unknown)?;
+                let speaker = tickets.claim(author).ok_or(Rejection::Unknown)?;
                 if !is_of(speaker, &summary.region, &summary.pop) {
-                    return Err(Fault::OtherPop);
+                    return Err(Rejection::OtherPop);
                 }
                 summary
                     .roster
                     .retain(|entry| is_of(&entry.profile.ticket.claim, &summary.region, &summary.pop));
-                summary.roster = gate.sift(summary.roster, now)?;
-                Ok(Word::Summary(author, summary))
+                summary.roster = tickets.sift(summary.roster, now)?;
+                Ok(ValidMessage::Summary(author, summary))
             }
-            _ => Err(Fault::WrongTopic),
+            _ => Err(Rejection::WrongTopic),
         }
     }
 
-    fn state(&self, state: &NodeState, author: NodeId, gate: &mut Gate, now: UnixMs) -> Result<(), Fault> {
+    fn state(
+        &self,
+        state: &NodeState,
+        author: NodeId,
+        tickets: &mut TicketCache,
+        now: UnixMs,
+    ) -> Result<(), Rejection> {
         let claim = &state.profile.ticket.claim;
         if !is_of(claim, &self.home.region, &self.home.pop) {
-            return Err(Fault::OtherPop);
+            return Err(Rejection::OtherPop);
         }
         // The ticket must be the author's own, so nobody speaks for another.
-        Ok(gate.check(&state.profile, author, now)?)
+        Ok(tickets.check(&state.profile, author, now)?)
     }
 }
 

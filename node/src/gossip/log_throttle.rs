@@ -12,16 +12,17 @@ const THINGS_MAX: usize = 1_024;
 
 /// What was said lately.
 #[derive(Default)]
-pub(super) struct Said(HashMap<(&'static str, String), (String, UnixMs)>);
+pub(super) struct LogThrottle(HashMap<(&'static str, String), (String, UnixMs)>);
 
-impl Said {
+impl LogThrottle {
     /// Whether `text` about `whom` is news: said for the first time, changed, or said long ago.
-    pub fn is_news(&mut self, about: &'static str, whom: &str, text: &str, now: UnixMs) -> bool {
+    pub fn should_log(&mut self, about: &'static str, whom: &str, text: &str, now: UnixMs) -> bool {
         if self.0.len() >= THINGS_MAX {
             self.0.clear();
         }
         let key = (about, whom.to_owned());
-        let is_old = |(said, at): &(String, UnixMs)| said == text && now.saturating_sub(*at) < AGAIN_MS;
+        let is_old =
+            |(throttle, at): &(String, UnixMs)| throttle == text && now.saturating_sub(*at) < AGAIN_MS;
         if self.0.get(&key).is_some_and(is_old) {
             return false;
         }
@@ -41,13 +42,13 @@ mod tests {
 
     #[test]
     fn the_same_is_said_twice_a_minute_and_news_at_once() {
-        let mut said = Said::default();
-        assert!(said.is_news("greet", "a:1", "refused", 0));
-        assert!(!said.is_news("greet", "a:1", "refused", 29_999));
-        assert!(said.is_news("greet", "a:2", "refused", 1));
-        assert!(said.is_news("greet", "a:1", "no route", 2));
-        assert!(said.is_news("greet", "a:1", "no route", 30_002));
-        assert!(said.over("greet", "a:1"));
-        assert!(said.is_news("greet", "a:1", "no route", 30_003));
+        let mut throttle = LogThrottle::default();
+        assert!(throttle.should_log("greet", "a:1", "refused", 0));
+        assert!(!throttle.should_log("greet", "a:1", "refused", 29_999));
+        assert!(throttle.should_log("greet", "a:2", "refused", 1));
+        assert!(throttle.should_log("greet", "a:1", "no route", 2));
+        assert!(throttle.should_log("greet", "a:1", "no route", 30_002));
+        assert!(throttle.over("greet", "a:1"));
+        assert!(throttle.should_log("greet", "a:1", "no route", 30_003));
     }
 }

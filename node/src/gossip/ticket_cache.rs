@@ -11,21 +11,21 @@ use starling_proto::{
 use crate::identity::Identity;
 
 /// Remembers the tickets that were found good.
-pub(super) struct Gate {
+pub(super) struct TicketCache {
     identity: Arc<Identity>,
     /// Tickets remembered at most.
     good_max: usize,
-    good: HashMap<NodeId, Good>,
+    good: HashMap<NodeId, VerifiedTicket>,
 }
 
 /// A ticket that was found good. Another ticket of the same node is checked anew.
-struct Good {
+struct VerifiedTicket {
     ticket: Ticket,
     /// An open mesh looks at it.
     ip: IpAddr,
 }
 
-impl Gate {
+impl TicketCache {
     pub fn new(identity: Arc<Identity>, good_max: usize) -> Self {
         Self { identity, good_max, good: HashMap::new() }
     }
@@ -51,7 +51,7 @@ impl Gate {
             return;
         }
         if self.good.len() < self.good_max || self.good.contains_key(&node) {
-            self.good.insert(node, Good { ticket: ticket.clone(), ip });
+            self.good.insert(node, VerifiedTicket { ticket: ticket.clone(), ip });
         }
     }
 
