@@ -11,7 +11,7 @@ use super::{
     settings::PoolSettings,
     stats::{Counters, count},
     stream::Stream,
-    target::Place,
+    target::OriginUrl,
     tls::{self, Tls},
 };
 use http::uri::Authority;
@@ -43,7 +43,7 @@ pub(super) type Name = Option<ServerName<'static>>;
 
 /// Where an origin's connections are kept and made. A connection serves requests for the name it was made for.
 pub(super) struct Connections {
-    pub(super) place: Place,
+    pub(super) place: OriginUrl,
     dialer: Dialer,
     tls: Option<Tls>,
     idle: Mutex<VecDeque<Http1>>,
@@ -66,7 +66,7 @@ pub(super) type ConnectError = (FetchErrorKind, Option<BoxError>);
 
 impl Connections {
     pub(super) fn new(
-        place: Place,
+        place: OriginUrl,
         tls: Option<Tls>,
         settings: &PoolSettings,
         tasks: TaskTracker,
@@ -182,7 +182,7 @@ impl Connections {
         if is_alone || self.is_http1() {
             return self.connect(name, is_alone).await;
         }
-        let making = Making::of(self, &name);
+        let making = ConnectLock::of(self, &name);
         let turn = making.lock.lock().await;
         if let Some(stream) = self.take_shared(&name, after) {
             return Ok(stream);
@@ -206,7 +206,7 @@ impl Connections {
             self.speaks_http1.store(!is_http2, Relaxed);
         }
         let failed = |error: BoxError| (FetchErrorKind::Connect, Some(error));
-        let new = New { io: stream, name, made, head_bytes_max: self.head_bytes_max };
+        let new = NewConnection { io: stream, name, made, head_bytes_max: self.head_bytes_max };
         if !is_http2 {
             let connection = Http1::open(new, &self.tasks).await.map_err(|e| failed(e.into()))?;
             return Ok(Connection::Http1(connection));
@@ -258,7 +258,7 @@ impl Connections {
 }
 
 /// A connection that has been opened, and what is to be known of it.
-pub(super) struct New {
+pub(super) struct NewConnection {
     pub(super) io: Stream,
     pub(super) name: Name,
     pub(super) made: Instant,
@@ -266,20 +266,20 @@ pub(super) struct New {
 }
 
 /// A turn at making a connection for one name, forgotten with the last who waits for it.
-struct Making<'a> {
+struct ConnectLock<'a> {
     connections: &'a Connections,
     name: &'a Name,
     lock: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl<'a> Making<'a> {
+impl<'a> ConnectLock<'a> {
     fn of(connections: &'a Connections, name: &'a Name) -> Self {
         let lock = connections.making.lock().entry(name.clone()).or_default().clone();
         Self { connections, name, lock }
     }
 }
 
-impl Drop for Making<'_> {
+impl Drop for ConnectLock<'_> {
     fn drop(&mut self) {
         let mut making = self.connections.making.lock();
         // One is held here, and one in the table.

@@ -3,8 +3,8 @@
 use super::{
     error::{BadResponse, BoxError, FetchErrorKind},
     http1::Http1,
-    http2::{Fate, Http2},
-    request::{DrawnBody, Interim, RequestBody},
+    http2::{FailureKind, Http2},
+    request::{Interim, RequestBody, TrackedBody},
     target::Outgoing,
     window::Reader,
 };
@@ -26,7 +26,7 @@ pub(super) enum Connection {
 
 /// How much of a failed request may have reached the origin, and what came of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reach {
+pub(super) enum SendState {
     /// No byte of it, or the origin ended the connection in good order before it looked at it.
     Unsent,
     /// The origin did nothing with it, and ended the connection in trouble.
@@ -40,19 +40,19 @@ pub(super) enum Reach {
 }
 
 /// A request that got no answer.
-pub(super) struct Lost {
+pub(super) struct ExchangeError {
     pub(super) kind: FetchErrorKind,
     pub(super) source: Option<BoxError>,
-    pub(super) reach: Reach,
+    pub(super) reach: SendState,
     /// The whole body, where it can be sent again.
     pub(super) body: Option<RequestBody>,
 }
 
-impl Lost {
+impl ExchangeError {
     pub(super) fn new(
         kind: FetchErrorKind,
         source: impl Into<BoxError>,
-        reach: Reach,
+        reach: SendState,
         body: Option<RequestBody>,
     ) -> Self {
         Self { kind, source: Some(source.into()), reach, body }
@@ -72,9 +72,9 @@ impl Connection {
     pub(super) async fn send(
         &mut self,
         outgoing: &Outgoing,
-        body: DrawnBody,
+        body: TrackedBody,
         interim: Option<mpsc::Sender<Interim>>,
-    ) -> Result<http::Response<Incoming>, Lost> {
+    ) -> Result<http::Response<Incoming>, ExchangeError> {
         let inform = move |status: StatusCode, headers: HeaderMap| {
             if let Some(interim) = &interim
                 && status != StatusCode::CONTINUE
@@ -98,21 +98,28 @@ impl Connection {
                     Err(lost) => lost,
                 };
                 if progress.failed() {
-                    return Err(Lost::new(FetchErrorKind::RequestBody, lost.error, Reach::Sent, None));
+                    return Err(ExchangeError::new(
+                        FetchErrorKind::RequestBody,
+                        lost.error,
+                        SendState::Sent,
+                        None,
+                    ));
                 }
                 let body = lost.body.into_whole();
                 let (kind, reach) = match lost.fate {
-                    Fate::Unprocessed if body.is_some() => (FetchErrorKind::Reset, Reach::Unsent),
-                    Fate::Dropped if body.is_some() => (FetchErrorKind::Reset, Reach::Dropped),
-                    Fate::Refused if body.is_some() => (FetchErrorKind::Reset, Reach::Refused),
+                    FailureKind::Unprocessed if body.is_some() => (FetchErrorKind::Reset, SendState::Unsent),
+                    FailureKind::Dropped if body.is_some() => (FetchErrorKind::Reset, SendState::Dropped),
+                    FailureKind::Refused if body.is_some() => (FetchErrorKind::Reset, SendState::Refused),
                     // What is too long to be kept cannot be sent again either way.
-                    Fate::Unprocessed | Fate::Dropped | Fate::Lost => {
-                        (FetchErrorKind::Reset, Reach::Unanswered)
+                    FailureKind::Unprocessed | FailureKind::Dropped | FailureKind::Lost => {
+                        (FetchErrorKind::Reset, SendState::Unanswered)
                     }
-                    Fate::Refused | Fate::Reset => (FetchErrorKind::Reset, Reach::Sent),
-                    Fate::Malformed => (FetchErrorKind::BadResponse(BadResponse::Malformed), Reach::Sent),
+                    FailureKind::Refused | FailureKind::Reset => (FetchErrorKind::Reset, SendState::Sent),
+                    FailureKind::Malformed => {
+                        (FetchErrorKind::BadResponse(BadResponse::Malformed), SendState::Sent)
+                    }
                 };
-                Err(Lost::new(kind, lost.error, reach, body))
+                Err(ExchangeError::new(kind, lost.error, reach, body))
             }
         }
     }
@@ -163,8 +170,8 @@ pub(super) fn kind(error: &hyper::Error) -> FetchErrorKind {
 }
 
 fn kind_of_stream(error: &h2::Error) -> FetchErrorKind {
-    match Fate::of(error) {
-        Fate::Malformed => FetchErrorKind::BadResponse(BadResponse::Malformed),
+    match FailureKind::of(error) {
+        FailureKind::Malformed => FetchErrorKind::BadResponse(BadResponse::Malformed),
         _ => FetchErrorKind::Reset,
     }
 }

@@ -1,12 +1,12 @@
 //! One HTTP/1.1 connection to an origin, in the hands of one request at a time.
 
 use super::{
-    connections::{Name, New},
+    connections::{Name, NewConnection},
     error::FetchErrorKind,
-    exchange::{Lost, Reach, kind},
+    exchange::{ExchangeError, SendState, kind},
     framing::FIELDS_MAX,
     http2::Driver,
-    request::DrawnBody,
+    request::TrackedBody,
 };
 
 use hyper::{Request, Response, body::Incoming, client::conn::http1};
@@ -29,7 +29,7 @@ const BUFFER_MIN: usize = 8 << 10;
 
 /// A connection. Dropped, it is closed.
 pub(super) struct Http1 {
-    sender: http1::SendRequest<DrawnBody>,
+    sender: http1::SendRequest<TrackedBody>,
     _driver: Driver,
     /// Bytes received, to tell whether anything of an answer came.
     heard: Arc<AtomicU64>,
@@ -41,8 +41,8 @@ pub(super) struct Http1 {
 
 impl Http1 {
     /// Makes a connection of these bytes.
-    pub(super) async fn open(new: New, tasks: &TaskTracker) -> hyper::Result<Self> {
-        let New { io, name, made, head_bytes_max } = new;
+    pub(super) async fn open(new: NewConnection, tasks: &TaskTracker) -> hyper::Result<Self> {
+        let NewConnection { io, name, made, head_bytes_max } = new;
         let heard = io.heard();
         let mut builder = http1::Builder::new();
         builder
@@ -62,7 +62,10 @@ impl Http1 {
     }
 
     /// Sends a request and waits for the head of its answer.
-    pub(super) async fn send(&mut self, request: Request<DrawnBody>) -> Result<Response<Incoming>, Lost> {
+    pub(super) async fn send(
+        &mut self,
+        request: Request<TrackedBody>,
+    ) -> Result<Response<Incoming>, ExchangeError> {
         let heard = self.heard.load(Relaxed);
         let progress = request.body().progress();
         let mut error = match self.sender.try_send_request(request).await {
@@ -71,17 +74,17 @@ impl Http1 {
         };
         if let Some(request) = error.take_message() {
             let body = request.into_body().into_whole();
-            let reach = if body.is_some() { Reach::Unsent } else { Reach::Sent };
-            return Err(Lost::new(FetchErrorKind::Reset, error.into_error(), reach, body));
+            let reach = if body.is_some() { SendState::Unsent } else { SendState::Sent };
+            return Err(ExchangeError::new(FetchErrorKind::Reset, error.into_error(), reach, body));
         }
         let error = error.into_error();
         if progress.failed() {
-            return Err(Lost::new(FetchErrorKind::RequestBody, error, Reach::Sent, None));
+            return Err(ExchangeError::new(FetchErrorKind::RequestBody, error, SendState::Sent, None));
         }
         let kind = kind(&error);
         let is_unanswered = kind == FetchErrorKind::Reset && self.heard.load(Relaxed) == heard;
-        let reach = if is_unanswered { Reach::Unanswered } else { Reach::Sent };
-        Err(Lost::new(kind, error, reach, None))
+        let reach = if is_unanswered { SendState::Unanswered } else { SendState::Sent };
+        Err(ExchangeError::new(kind, error, reach, None))
     }
 
     /// Lets it idle after a response; none when it is closed, or not to be used again.

@@ -5,9 +5,9 @@
 //! the request can be sent again whatever its method.
 
 use super::{
-    connections::{Name, New},
+    connections::{Name, NewConnection},
     error::BoxError,
-    request::DrawnBody,
+    request::TrackedBody,
     stream::Stream,
     window::{Reader, Readers, Windows},
 };
@@ -74,13 +74,13 @@ pub(super) struct Http2 {
 pub(super) struct Unanswered {
     pub(super) error: BoxError,
     /// What the origin did with the request.
-    pub(super) fate: Fate,
-    pub(super) body: DrawnBody,
+    pub(super) fate: FailureKind,
+    pub(super) body: TrackedBody,
 }
 
 /// What is known of a request that got no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum FailureKind {
     /// The origin has not looked at it: the connection ended before that.
     Unprocessed,
     /// The same, and the origin had trouble with the connection.
@@ -95,7 +95,7 @@ pub(super) enum Fate {
     Malformed,
 }
 
-impl Fate {
+impl FailureKind {
     /// What an error says of the request that it ended.
     pub(super) fn of(error: &h2::Error) -> Self {
         let is_orderly = error.reason() == Some(Reason::NO_ERROR);
@@ -116,8 +116,8 @@ impl Fate {
 
 impl Shared {
     /// Greets the origin.
-    pub(super) async fn open(new: New, tasks: &TaskTracker) -> Result<Arc<Self>, h2::Error> {
-        let New { io, name, made, head_bytes_max } = new;
+    pub(super) async fn open(new: NewConnection, tasks: &TaskTracker) -> Result<Arc<Self>, h2::Error> {
+        let NewConnection { io, name, made, head_bytes_max } = new;
         let heard = io.heard();
         let mut builder = client::Builder::new();
         builder
@@ -176,7 +176,7 @@ impl Http2 {
     /// Sends a request and waits for the head of its answer. Interim responses go to `inform`.
     pub(super) async fn send(
         &mut self,
-        request: Request<DrawnBody>,
+        request: Request<TrackedBody>,
         mut inform: impl FnMut(StatusCode, HeaderMap),
     ) -> Result<Response<Reader>, Unanswered> {
         let (head, body) = request.into_parts();
@@ -190,7 +190,9 @@ impl Http2 {
         let (mut response, mut stream) = match sent {
             Ok(sent) => sent,
             // Nothing of it was sent, however the connection ended.
-            Err(error) => return Err(Unanswered { fate: Fate::Unprocessed, error: error.into(), body }),
+            Err(error) => {
+                return Err(Unanswered { fate: FailureKind::Unprocessed, error: error.into(), body });
+            }
         };
         let answered = {
             let mut upload =
@@ -202,12 +204,12 @@ impl Http2 {
                     inform(head.status, head.headers);
                 }
                 if let Poll::Ready(answer) = Pin::new(&mut response).poll(cx) {
-                    return Poll::Ready(answer.map(|response| (response, uploaded)).map_err(Trouble::Http));
+                    return Poll::Ready(answer.map(|response| (response, uploaded)).map_err(SendError::Http));
                 }
                 if !uploaded && let Poll::Ready(ended) = upload.as_mut().poll(cx) {
                     uploaded = true;
                     if let Err(error) = ended {
-                        return Poll::Ready(Err(Trouble::Body(error)));
+                        return Poll::Ready(Err(SendError::Body(error)));
                     }
                 }
                 Poll::Pending
@@ -225,24 +227,24 @@ impl Http2 {
                 }
                 Ok(response.map(|stream| self.shared.readers.read(stream)))
             }
-            Err(Trouble::Http(error)) => {
-                Err(Unanswered { fate: Fate::of(&error), error: error.into(), body })
+            Err(SendError::Http(error)) => {
+                Err(Unanswered { fate: FailureKind::of(&error), error: error.into(), body })
             }
-            Err(Trouble::Body(error)) => {
+            Err(SendError::Body(error)) => {
                 stream.send_reset(Reason::CANCEL);
-                Err(Unanswered { fate: Fate::Malformed, error, body })
+                Err(Unanswered { fate: FailureKind::Malformed, error, body })
             }
         }
     }
 }
 
-enum Trouble {
+enum SendError {
     Http(h2::Error),
     Body(BoxError),
 }
 
 /// Sends a body as fast as the origin takes it. May be dropped and called again without loss.
-async fn upload(body: &mut DrawnBody, stream: &mut SendStream<Bytes>) -> Result<(), BoxError> {
+async fn upload(body: &mut TrackedBody, stream: &mut SendStream<Bytes>) -> Result<(), BoxError> {
     loop {
         // Drawn only when some of it can leave, so that the body's progress is the origin's.
         stream.reserve_capacity(1);

@@ -3,18 +3,18 @@
 use super::{
     breaker::{Admission, Breaker},
     budget::Budget,
-    check::Vitals,
     connections::Connections,
     error::{BadResponse, FetchError, FetchErrorKind},
-    exchange::{Connection, Incoming, Lost, Reach},
+    exchange::{Connection, ExchangeError, Incoming, SendState},
     framing::{self, Framing},
-    gate::{Gate, Place},
+    health_check::HealthState,
     http1::Http1,
-    request::{DrawnBody, Interim, Progress, RequestBody, empty},
+    last_error::LastError,
+    queue::{FairQueue, Permit},
+    request::{Interim, Progress, RequestBody, TrackedBody, empty},
     response::{Open, Response, ResponseBody},
     stats::{Counters, count},
     target::Outgoing,
-    trouble::Trouble,
     tunnel::Tunnel,
 };
 use http::{StatusCode, header};
@@ -33,10 +33,10 @@ pub(super) struct Member {
     pub(super) url: Arc<str>,
     pub(super) priority: u32,
     pub(super) weight: u32,
-    pub(super) gate: Gate,
+    pub(super) queue: FairQueue,
     pub(super) breaker: Mutex<Breaker>,
-    pub(super) vitals: Mutex<Vitals>,
-    pub(super) trouble: Trouble,
+    pub(super) health_state: Mutex<HealthState>,
+    pub(super) last_error: LastError,
     pub(super) connections: Connections,
     pub(super) counters: Arc<Counters>,
     pub(super) head_timeout: Duration,
@@ -45,7 +45,7 @@ pub(super) struct Member {
 }
 
 /// What is sent, over however many attempts.
-pub(super) struct Errand<'a> {
+pub(super) struct Attempt<'a> {
     pub(super) outgoing: &'a Outgoing,
     /// Taken when the request is sent; put back when the origin did nothing with it, and all of it is still there.
     pub(super) body: Option<RequestBody>,
@@ -59,18 +59,18 @@ pub(super) struct Errand<'a> {
 pub(super) struct Failed {
     pub(super) error: FetchError,
     /// How much of the request may have reached the origin.
-    pub(super) reach: Reach,
+    pub(super) reach: SendState,
 }
 
 /// A request's stay at an origin: holds the place, and reports to the circuit how it ended.
-pub(super) struct Visit {
+pub(super) struct ActiveRequest {
     member: Arc<Member>,
     admission: Admission,
     reported: bool,
-    _place: Place,
+    _place: Permit,
 }
 
-impl Visit {
+impl ActiveRequest {
     /// The origin's URL.
     pub(super) fn origin(&self) -> &Arc<str> {
         &self.member.url
@@ -103,13 +103,13 @@ impl Visit {
     /// A head came: the origin is alive, whatever it says. A probe is no probe any more.
     fn answered(&mut self, after: Duration) {
         self.member.counters.answered(after);
-        self.member.trouble.over();
+        self.member.last_error.over();
         self.member.breaker.lock().succeeded(self.admission);
         self.admission = Admission::Pass;
     }
 }
 
-impl Drop for Visit {
+impl Drop for ActiveRequest {
     fn drop(&mut self) {
         if !self.reported {
             self.member.breaker.lock().abandoned(self.admission, Instant::now());
@@ -120,21 +120,21 @@ impl Drop for Visit {
 impl Member {
     /// Requests here now, waiting ones included.
     pub(super) fn load(&self) -> usize {
-        self.gate.inside() + self.gate.waiting()
+        self.queue.inside() + self.queue.waiting()
     }
 
     /// Brings the request here, and comes back with the response head.
-    pub(super) async fn visit(self: &Arc<Self>, errand: &mut Errand<'_>) -> Result<Response, Failed> {
-        let mut visit = self.enter(errand.client).await.map_err(|kind| {
+    pub(super) async fn visit(self: &Arc<Self>, attempt: &mut Attempt<'_>) -> Result<Response, Failed> {
+        let mut visit = self.enter(attempt.client).await.map_err(|kind| {
             let error = FetchError::new(kind, &self.url);
             self.failed(&error);
-            Failed { error, reach: Reach::Unsent }
+            Failed { error, reach: SendState::Unsent }
         })?;
         self.counters.asked();
         let place = &self.connections.place;
-        let outgoing = errand.outgoing.below(&place.base).map_err(|kind| {
+        let outgoing = attempt.outgoing.below(&place.base).map_err(|kind| {
             let error = FetchError::new(kind, &self.url);
-            Failed { error, reach: Reach::Sent }
+            Failed { error, reach: SendState::Sent }
         })?;
         let mut unsent = 0;
         // Once set, only a connection made after that will do.
@@ -151,11 +151,11 @@ impl Member {
                     } else {
                         visit.failed(&error);
                     }
-                    return Err(Failed { error, reach: Reach::Unsent });
+                    return Err(Failed { error, reach: SendState::Unsent });
                 }
             };
             let started = Instant::now();
-            let lost = match self.ask(&mut connection, &outgoing, errand).await {
+            let lost = match self.ask(&mut connection, &outgoing, attempt).await {
                 Ok((response, _)) if is_alone && response.status() == StatusCode::SWITCHING_PROTOCOLS => {
                     visit.answered(started.elapsed());
                     return self.switch(response, connection, visit).await;
@@ -168,31 +168,33 @@ impl Member {
             };
             let is_reused = connection.is_reused();
             drop(connection);
-            errand.body = lost.body;
+            attempt.body = lost.body;
             let again = match lost.reach {
-                Reach::Unsent => unsent < UNSENT_MAX,
+                SendState::Unsent => unsent < UNSENT_MAX,
                 // A restart of the origin meets many requests at once, more than a budget has for them.
-                Reach::Dropped => after.is_none() && (is_reused || errand.budget.lock().spend()),
-                Reach::Refused => after.is_none() && errand.budget.lock().spend(),
-                Reach::Unanswered => after.is_none() && is_reused && errand.outgoing.is_safe_and_bodyless(),
-                Reach::Sent => false,
+                SendState::Dropped => after.is_none() && (is_reused || attempt.budget.lock().spend()),
+                SendState::Refused => after.is_none() && attempt.budget.lock().spend(),
+                SendState::Unanswered => {
+                    after.is_none() && is_reused && attempt.outgoing.is_safe_and_bodyless()
+                }
+                SendState::Sent => false,
             };
             if !again {
                 let error = FetchError { kind: lost.kind, origin: self.url.clone(), source: lost.source };
                 // An origin may end a connection that it has served at any time (RFC 9112 section 9.3.1).
-                if lost.reach == Reach::Unsent || (lost.reach == Reach::Unanswered && is_reused) {
+                if lost.reach == SendState::Unsent || (lost.reach == SendState::Unanswered && is_reused) {
                     visit.missed(&error);
                 } else {
                     visit.failed(&error);
                 }
                 return Err(Failed { error, reach: lost.reach });
             }
-            if lost.reach == Reach::Unsent {
+            if lost.reach == SendState::Unsent {
                 unsent += 1;
             } else {
                 count(&self.counters.retries);
             }
-            if lost.reach != Reach::Unsent || unsent == UNSENT_MAX {
+            if lost.reach != SendState::Unsent || unsent == UNSENT_MAX {
                 after = Some(Instant::now());
             }
         }
@@ -200,14 +202,16 @@ impl Member {
 
     fn failed(&self, error: &FetchError) {
         self.counters.failed(error.kind);
-        self.trouble.note(error, Instant::now());
+        self.last_error.note(error, Instant::now());
     }
 
-    async fn enter(self: &Arc<Self>, client: IpAddr) -> Result<Visit, FetchErrorKind> {
-        let place = self.gate.enter(client).await?;
+    async fn enter(self: &Arc<Self>, client: IpAddr) -> Result<ActiveRequest, FetchErrorKind> {
+        let place = self.queue.enter(client).await?;
         match self.breaker.lock().admit(Instant::now()) {
             Admission::Refused => Err(FetchErrorKind::CircuitOpen),
-            admission => Ok(Visit { member: self.clone(), admission, reported: false, _place: place }),
+            admission => {
+                Ok(ActiveRequest { member: self.clone(), admission, reported: false, _place: place })
+            }
         }
     }
 
@@ -216,15 +220,15 @@ impl Member {
         &self,
         connection: &mut Connection,
         outgoing: &Outgoing,
-        errand: &mut Errand<'_>,
-    ) -> Result<(http::Response<Incoming>, Arc<Progress>), Lost> {
-        let body = DrawnBody::new(errand.body.take().unwrap_or_else(empty), errand.body_bytes);
+        attempt: &mut Attempt<'_>,
+    ) -> Result<(http::Response<Incoming>, Arc<Progress>), ExchangeError> {
+        let body = TrackedBody::new(attempt.body.take().unwrap_or_else(empty), attempt.body_bytes);
         let progress = body.progress();
-        let sent = connection.send(outgoing, body, errand.interim.clone());
+        let sent = connection.send(outgoing, body, attempt.interim.clone());
         match head_in_time(sent, &progress, self.head_timeout).await {
             Ok(Ok(response)) => Ok((response, progress)),
             Ok(Err(lost)) => Err(lost),
-            Err(kind) => Err(Lost { kind, source: None, reach: Reach::Sent, body: None }),
+            Err(kind) => Err(ExchangeError { kind, source: None, reach: SendState::Sent, body: None }),
         }
     }
 
@@ -233,7 +237,7 @@ impl Member {
         &self,
         mut response: http::Response<Incoming>,
         connection: Connection,
-        visit: Visit,
+        visit: ActiveRequest,
     ) -> Result<Response, Failed> {
         let upgraded = hyper::upgrade::on(&mut response).await;
         drop(connection);
@@ -251,7 +255,7 @@ impl Member {
             _ => {
                 let error = FetchError::new(FetchErrorKind::BadResponse(BadResponse::Upgrade), &self.url);
                 visit.failed(&error);
-                Err(Failed { error, reach: Reach::Sent })
+                Err(Failed { error, reach: SendState::Sent })
             }
         }
     }
@@ -263,7 +267,7 @@ impl Member {
         outgoing: &Outgoing,
         connection: Connection,
         request: Arc<Progress>,
-        visit: Visit,
+        visit: ActiveRequest,
     ) -> Result<Response, Failed> {
         let (mut head, incoming) = response.into_parts();
         let framing = match framing::check(&outgoing.method, head.status, head.version, &head.headers) {
@@ -272,7 +276,7 @@ impl Member {
                 drop(connection);
                 let error = FetchError::new(FetchErrorKind::BadResponse(bad), &self.url);
                 visit.failed(&error);
-                return Err(Failed { error, reach: Reach::Sent });
+                return Err(Failed { error, reach: SendState::Sent });
             }
         };
         self.connections.place.relocate(&mut head.headers);

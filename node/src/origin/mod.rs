@@ -5,7 +5,7 @@
 //!
 //! 1. [`Pool::fetch`] picks an origin: the lowest priority with a healthy member, by weight and load
 //!    (`selection`), among those whose circuit lets it through (`breaker`).
-//! 2. The request takes a place at that origin (`gate`): a bounded number run, a bounded number wait.
+//! 2. The request takes a place at that origin (`queue`): a bounded number run, a bounded number wait.
 //! 3. It is sent on a connection that is there and provably usable, or on a new one (`connections`, `dial`, `tls`),
 //!    as HTTP/1.1 or HTTP/2 (`exchange`, `http1`, `http2`).
 //! 4. The head is believed only when its framing has one reading (`framing`); the body is handed on chunk
@@ -40,17 +40,18 @@
 
 mod breaker;
 mod budget;
-mod check;
 mod connections;
 mod dial;
 mod error;
 mod exchange;
 mod framing;
-mod gate;
+mod health_check;
 mod http1;
 mod http2;
+mod last_error;
 mod member;
 mod pool;
+mod queue;
 mod request;
 mod response;
 mod selection;
@@ -61,7 +62,6 @@ mod target;
 #[cfg(test)]
 mod tests;
 mod tls;
-mod trouble;
 mod tunnel;
 mod window;
 

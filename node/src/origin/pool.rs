@@ -3,20 +3,20 @@
 use super::{
     breaker::Breaker,
     budget::Budget,
-    check::{self, Vitals},
     connections::Connections,
     error::{FetchError, FetchErrorKind, PoolError},
-    exchange::Reach,
-    gate::Gate,
-    member::{Errand, Failed, Member},
+    exchange::SendState,
+    health_check::{self, HealthState},
+    last_error::LastError,
+    member::{Attempt, Failed, Member},
+    queue::FairQueue,
     request::{Request, empty, take_in},
     response::Response,
     selection::{self, Candidate},
     settings::{HealthSettings, PoolSettings},
     stats::{Counters, OriginStats, count},
-    target::{self, Outgoing, Place},
+    target::{self, OriginUrl, Outgoing},
     tls::{Tls, Trust},
-    trouble::Trouble,
 };
 use crate::listen;
 use http::{HeaderMap, HeaderValue, Method, header, uri::Authority};
@@ -80,7 +80,7 @@ impl Pool {
         let tasks = TaskTracker::new();
         let mut members = Vec::with_capacity(settings.origins.len());
         for origin in &settings.origins {
-            let place = Place::parse(&origin.url)?;
+            let place = OriginUrl::parse(&origin.url)?;
             let tls = match &trust {
                 Some(trust) if place.tls => Some(Tls::new(&place, host_header.as_ref(), &settings, trust)?),
                 _ => None,
@@ -90,10 +90,10 @@ impl Pool {
                 url: origin.url.as_str().into(),
                 priority: origin.priority,
                 weight: origin.weight,
-                gate: Gate::new(settings.concurrency_max, settings.queue_max, settings.queue_timeout),
+                queue: FairQueue::new(settings.concurrency_max, settings.queue_max, settings.queue_timeout),
                 breaker: Mutex::new(Breaker::new(settings.breaker_failures, settings.breaker_open)),
-                vitals: Mutex::new(Vitals::default()),
-                trouble: Trouble::default(),
+                health_state: Mutex::new(HealthState::default()),
+                last_error: LastError::default(),
                 connections: Connections::new(place, tls, &settings, tasks.clone(), counters.clone()),
                 counters,
                 head_timeout: settings.head_timeout,
@@ -116,7 +116,7 @@ impl Pool {
             let kind = FetchErrorKind::RequestBody;
             FetchError { kind, origin: nobody.clone(), source: Some(source) }
         })?;
-        let mut errand = Errand {
+        let mut attempt = Attempt {
             outgoing: &outgoing,
             body: Some(body),
             body_bytes: request.body_bytes,
@@ -129,16 +129,16 @@ impl Pool {
         let mut failed: Option<Failed> = None;
         while let Some(chosen) = inner.choose(&tried) {
             if let Some(failed) = &failed {
-                if !may_go_on(failed, &errand) {
+                if !may_go_on(failed, &attempt) {
                     break;
                 }
-                if errand.body.is_none() {
-                    errand.body = Some(empty());
+                if attempt.body.is_none() {
+                    attempt.body = Some(empty());
                 }
                 count(&inner.members[chosen].counters.retries);
             }
             tried[chosen] = true;
-            match inner.members[chosen].visit(&mut errand).await {
+            match inner.members[chosen].visit(&mut attempt).await {
                 Ok(response) => return Ok(response),
                 Err(lost) => failed = Some(lost),
             }
@@ -166,8 +166,8 @@ impl Pool {
     pub fn health(&self) -> Vec<OriginHealth> {
         let of = |member: &Arc<Member>| {
             let (healthy, found) = {
-                let vitals = member.vitals.lock();
-                (vitals.healthy(), vitals.problem())
+                let health_state = member.health_state.lock();
+                (health_state.healthy(), health_state.problem())
             };
             OriginHealth {
                 url: member.url.clone(),
@@ -175,9 +175,9 @@ impl Pool {
                 weight: member.weight,
                 healthy,
                 circuit: member.breaker.lock().circuit().as_str(),
-                problem: found.or_else(|| member.trouble.cause()),
-                in_flight: member.gate.inside(),
-                waiting: member.gate.waiting(),
+                problem: found.or_else(|| member.last_error.cause()),
+                in_flight: member.queue.inside(),
+                waiting: member.queue.waiting(),
                 idle_connections: member.connections.idle(),
             }
         };
@@ -207,7 +207,7 @@ impl Inner {
         let candidate = |(member, tried): (&Arc<Member>, &bool)| Candidate {
             priority: member.priority,
             weight: member.weight,
-            healthy: member.vitals.lock().healthy(),
+            healthy: member.health_state.lock().healthy(),
             usable: !tried && member.breaker.lock().would_admit(now),
             load: member.load(),
         };
@@ -217,13 +217,13 @@ impl Inner {
 }
 
 /// Whether a request that failed at one origin may be brought to another.
-fn may_go_on(failed: &Failed, errand: &Errand<'_>) -> bool {
-    let another_time = || errand.budget.lock().spend();
+fn may_go_on(failed: &Failed, attempt: &Attempt<'_>) -> bool {
+    let another_time = || attempt.budget.lock().spend();
     match failed.reach {
-        Reach::Unsent => failed.error.kind != FetchErrorKind::QueueTimeout,
-        Reach::Refused | Reach::Dropped => another_time(),
-        Reach::Unanswered => errand.outgoing.is_safe_and_bodyless() && another_time(),
-        Reach::Sent => false,
+        SendState::Unsent => failed.error.kind != FetchErrorKind::QueueTimeout,
+        SendState::Refused | SendState::Dropped => another_time(),
+        SendState::Unanswered => attempt.outgoing.is_safe_and_bodyless() && another_time(),
+        SendState::Sent => false,
     }
 }
 
@@ -244,9 +244,9 @@ async fn watch(member: Arc<Member>, host: Option<String>, settings: HealthSettin
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let found = check::check(&member, &outgoing, &settings).await;
+        let found = health_check::check(&member, &outgoing, &settings).await;
         let cause = found.as_ref().err().cloned();
-        if member.vitals.lock().record(found, &settings) {
+        if member.health_state.lock().record(found, &settings) {
             match cause {
                 None => info!(origin = %member.url, "origin is healthy again"),
                 Some(cause) => warn!(origin = %member.url, cause, "origin is unhealthy"),

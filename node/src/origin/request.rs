@@ -73,7 +73,7 @@ pub(super) async fn take_in(mut body: RequestBody, bytes: Option<u64>) -> Result
             drawn.push_back(data);
         }
     }
-    Ok(if drawn.is_empty() { body } else { Again { drawn, rest: Some(body) }.boxed_unsync() })
+    Ok(if drawn.is_empty() { body } else { ReplayBody { drawn, rest: Some(body) }.boxed_unsync() })
 }
 
 /// How far a request body has come; written by the connection that draws it, read by who waits for the head.
@@ -112,7 +112,7 @@ const KEPT_BYTES_MAX: usize = 64 << 10;
 const KEPT_PIECES_MAX: usize = 16;
 
 /// A request body that keeps its word about its length and reports its progress.
-pub(super) struct DrawnBody {
+pub(super) struct TrackedBody {
     inner: RequestBody,
     left: Option<u64>,
     progress: Arc<Progress>,
@@ -127,7 +127,7 @@ pub(super) struct DrawnBody {
 #[error("the request body is {0} than announced")]
 struct WrongLength(&'static str);
 
-impl DrawnBody {
+impl TrackedBody {
     pub(super) fn new(inner: RequestBody, bytes: Option<u64>) -> Self {
         let progress = Progress {
             moved: Mutex::new(Instant::now()),
@@ -143,7 +143,7 @@ impl DrawnBody {
         self.progress.clone()
     }
 
-    /// Keeps the beginning of what is drawn, for [`DrawnBody::into_whole`].
+    /// Keeps the beginning of what is drawn, for [`TrackedBody::into_whole`].
     pub(super) fn kept(self) -> Self {
         Self { pieces_max: KEPT_PIECES_MAX, ..self }
     }
@@ -155,7 +155,7 @@ impl DrawnBody {
             return Some(self.inner);
         }
         let rest = (!self.is_over).then_some(self.inner);
-        Some(Again { drawn: drawn.into(), rest }.boxed_unsync())
+        Some(ReplayBody { drawn: drawn.into(), rest }.boxed_unsync())
     }
 
     fn keep(&mut self, data: Option<&Bytes>) {
@@ -175,7 +175,7 @@ impl DrawnBody {
     }
 }
 
-impl Body for DrawnBody {
+impl Body for TrackedBody {
     type Data = Bytes;
     type Error = BoxError;
 
@@ -219,12 +219,12 @@ impl Body for DrawnBody {
 }
 
 /// A body of which some was drawn before.
-struct Again {
+struct ReplayBody {
     drawn: VecDeque<Bytes>,
     rest: Option<RequestBody>,
 }
 
-impl Body for Again {
+impl Body for ReplayBody {
     type Data = Bytes;
     type Error = BoxError;
 

@@ -3,7 +3,7 @@
 use super::{
     error::{BoxError, FetchError, FetchErrorKind},
     exchange::{Connection, Incoming},
-    member::Visit,
+    member::ActiveRequest,
     request::Progress,
     tunnel::Tunnel,
 };
@@ -55,7 +55,7 @@ pub(super) struct Open {
     pub(super) connection: Connection,
     pub(super) idle_max: Duration,
     pub(super) request: Arc<Progress>,
-    pub(super) visit: Visit,
+    pub(super) visit: ActiveRequest,
 }
 
 impl fmt::Debug for ResponseBody {

@@ -12,7 +12,7 @@ use std::borrow::Cow;
 
 /// An origin's address, parsed from `scheme://host[:port][/path]`.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(super) struct OriginUrl {
     pub(super) tls: bool,
     /// Whether it speaks HTTP/2 in cleartext, unasked (RFC 9113 section 3.3).
     pub(super) is_h2c: bool,
@@ -23,7 +23,7 @@ pub(super) struct Place {
     pub(super) base: String,
 }
 
-impl Place {
+impl OriginUrl {
     pub(super) fn parse(url: &str) -> Result<Self, PoolError> {
         let refused = || PoolError::Url(url.to_owned());
         let uri: Uri = url.parse().map_err(|_| refused())?;
@@ -249,20 +249,20 @@ mod tests {
 
     #[test]
     fn an_origin_is_a_scheme_a_host_and_perhaps_a_port_and_a_path() {
-        let place = Place::parse("https://[::1]:8443").expect("parses");
+        let place = OriginUrl::parse("https://[::1]:8443").expect("parses");
         assert_eq!((place.tls, place.host.as_str(), place.port), (true, "::1", 8443));
-        assert_eq!(Place::parse("http://example.com/").expect("parses").port, 80);
-        assert_eq!(Place::parse("http://h/a/b/").expect("parses").base, "/a/b");
+        assert_eq!(OriginUrl::parse("http://example.com/").expect("parses").port, 80);
+        assert_eq!(OriginUrl::parse("http://h/a/b/").expect("parses").base, "/a/b");
         for bad in
             ["example.com", "ftp://h", "http://h/a?q", "http://u@h", "http://", "http://h:x", "http://h?q"]
         {
-            assert!(Place::parse(bad).is_err(), "{bad}");
+            assert!(OriginUrl::parse(bad).is_err(), "{bad}");
         }
     }
 
     #[test]
     fn the_origins_own_path_does_not_show_in_redirects() {
-        let place = Place::parse("http://s3.example/bucket/").expect("parses");
+        let place = OriginUrl::parse("http://s3.example/bucket/").expect("parses");
         for (location, seen) in [
             ("/bucket/a/", "/a/"),
             ("http://S3.example:80/bucket/a?b=/bucket/", "/a?b=/bucket/"),

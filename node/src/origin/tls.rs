@@ -6,7 +6,7 @@
 use super::{
     error::{BoxError, PoolError},
     settings::{PoolSettings, Sni},
-    target::{self, Place},
+    target::{self, OriginUrl},
 };
 use crate::pem;
 use http::uri::Authority;
@@ -83,7 +83,7 @@ impl Trust {
 impl Tls {
     /// TLS with the origin at `place`.
     pub(super) fn new(
-        place: &Place,
+        place: &OriginUrl,
         host_header: Option<&Authority>,
         settings: &PoolSettings,
         trust: &Trust,

@@ -2,12 +2,12 @@
 
 use super::{
     super::error::{BadResponse, FetchErrorKind},
-    script::{Say, Scripted, get, last, pool_of, request, say, text},
+    script::{Action, Scripted, get, last, pool_of, request, say, text},
 };
 use http::Method;
 use std::time::Duration;
 
-async fn asked(answer: Say) -> Result<String, FetchErrorKind> {
+async fn asked(answer: Action) -> Result<String, FetchErrorKind> {
     let origin = Scripted::start(vec![answer]).await;
     let pool = pool_of(&[&origin.url], |_| ());
     let response = pool.fetch(get("/")).await.map_err(|e| e.kind)?;

@@ -26,7 +26,7 @@ use tokio::{
 
 /// What an origin does after it has read a request head.
 #[derive(Clone, Debug)]
-pub(super) enum Say {
+pub(super) enum Action {
     /// Sends these bytes and reads on.
     Bytes(String),
     /// Sends these bytes and closes.
@@ -36,17 +36,17 @@ pub(super) enum Say {
 }
 
 /// Bytes, then the connection stays open.
-pub(super) fn say(bytes: impl Into<String>) -> Say {
-    Say::Bytes(bytes.into())
+pub(super) fn say(bytes: impl Into<String>) -> Action {
+    Action::Bytes(bytes.into())
 }
 
 /// Bytes, then the end.
-pub(super) fn last(bytes: impl Into<String>) -> Say {
-    Say::Last(bytes.into())
+pub(super) fn last(bytes: impl Into<String>) -> Action {
+    Action::Last(bytes.into())
 }
 
 /// A whole small response.
-pub(super) fn ok(body: &str) -> Say {
+pub(super) fn ok(body: &str) -> Action {
     say(format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()))
 }
 
@@ -61,7 +61,7 @@ pub(super) struct Scripted {
 }
 
 impl Scripted {
-    pub(super) async fn start(script: Vec<Say>) -> Self {
+    pub(super) async fn start(script: Vec<Action>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let url = format!("http://{}", listener.local_addr().expect("bound"));
         let requests = Arc::new(AtomicUsize::new(0));
@@ -88,7 +88,7 @@ impl Scripted {
 
 async fn talk(
     mut stream: TcpStream,
-    script: &[Say],
+    script: &[Action],
     count: &AtomicUsize,
     head_to: &mpsc::Sender<String>,
     end_to: &mpsc::Sender<()>,
@@ -97,12 +97,12 @@ async fn talk(
         let nth = count.fetch_add(1, SeqCst);
         drop(head_to.try_send(head));
         match &script[nth.min(script.len() - 1)] {
-            Say::Bytes(bytes) => stream.write_all(bytes.as_bytes()).await.expect("written"),
-            Say::Last(bytes) => {
+            Action::Bytes(bytes) => stream.write_all(bytes.as_bytes()).await.expect("written"),
+            Action::Last(bytes) => {
                 stream.write_all(bytes.as_bytes()).await.expect("written");
                 return;
             }
-            Say::Silence => {}
+            Action::Silence => {}
         }
     }
     end_to.try_send(()).unwrap_or_default();

@@ -2,7 +2,7 @@
 
 use super::{
     super::{error::FetchErrorKind, request::Request},
-    script::{Say, Scripted, get, last, ok, pool_of, post, request, say, text},
+    script::{Action, Scripted, get, last, ok, pool_of, post, request, say, text},
     secure::{Secure, http2},
 };
 use http::{HeaderValue, Method};
@@ -138,7 +138,7 @@ async fn interim_responses_are_handed_on_except_100() {
 
 #[tokio::test]
 async fn a_body_that_breaks_its_word_is_the_clients_fault() {
-    let origin = Scripted::start(vec![Say::Silence]).await;
+    let origin = Scripted::start(vec![Action::Silence]).await;
     let pool = pool_of(&[&origin.url], |_| ());
     for bytes in [2, 9] {
         let error = pool.fetch(post("abc", Some(bytes))).await.expect_err("wrong length");
@@ -149,7 +149,7 @@ async fn a_body_that_breaks_its_word_is_the_clients_fault() {
 
 #[tokio::test]
 async fn a_silent_origin_is_left_after_the_head_timeout_and_not_asked_again() {
-    let mut origin = Scripted::start(vec![Say::Silence]).await;
+    let mut origin = Scripted::start(vec![Action::Silence]).await;
     let pool = pool_of(&[&origin.url], |s| s.head_timeout = Duration::from_millis(20));
     let error = pool.fetch(get("/")).await.expect_err("silent");
     assert_eq!(error.kind, FetchErrorKind::HeadTimeout);
@@ -160,7 +160,7 @@ async fn a_silent_origin_is_left_after_the_head_timeout_and_not_asked_again() {
 
 #[tokio::test]
 async fn who_leaves_before_the_head_frees_the_place_and_the_connection() {
-    let mut origin = Scripted::start(vec![Say::Silence]).await;
+    let mut origin = Scripted::start(vec![Action::Silence]).await;
     let pool = pool_of(&[&origin.url], |s| s.concurrency_max = 1);
     let mut tasks = tokio::task::JoinSet::new();
     let asking = pool.clone();

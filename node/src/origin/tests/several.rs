@@ -6,7 +6,7 @@ use super::{
         request::Request,
         settings::HealthSettings,
     },
-    script::{Say, Scripted, get, last, ok, pool_of, post, text},
+    script::{Action, Scripted, get, last, ok, pool_of, post, text},
 };
 use bytes::Bytes;
 use http_body::Frame;
@@ -80,7 +80,7 @@ async fn failures_in_a_row_open_the_circuit_and_a_probe_closes_it() {
 
 #[tokio::test]
 async fn beyond_its_places_an_origin_queues_and_beyond_the_queue_it_refuses() {
-    let mut origin = Scripted::start(vec![Say::Silence]).await;
+    let mut origin = Scripted::start(vec![Action::Silence]).await;
     let pool = pool_of(&[&origin.url], |s| {
         s.concurrency_max = 1;
         s.queue_max = 1;
@@ -141,7 +141,7 @@ async fn a_pool_without_origins_says_so() {
 
 #[tokio::test]
 async fn one_client_cannot_take_the_origin_from_the_others() {
-    let mut origin = Scripted::start(vec![Say::Silence]).await;
+    let mut origin = Scripted::start(vec![Action::Silence]).await;
     let pool = pool_of(&[&origin.url], |s| {
         s.concurrency_max = 16;
         s.queue_max = 16;

@@ -19,7 +19,7 @@ const SHARE: usize = 8;
 
 /// Bounds the requests at one origin.
 #[derive(Debug)]
-pub(super) struct Gate {
+pub(super) struct FairQueue {
     state: Arc<Mutex<State>>,
     places_max: usize,
     wait_max: Duration,
@@ -39,24 +39,24 @@ struct State {
 #[derive(Debug, Default)]
 struct Client {
     inside: usize,
-    waiting: VecDeque<(u64, oneshot::Sender<Place>)>,
+    waiting: VecDeque<(u64, oneshot::Sender<Permit>)>,
 }
 
 /// A place at an origin; dropping it lets the next in.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct Permit {
     state: Arc<Mutex<State>>,
     client: IpAddr,
 }
 
 /// One who waits; leaves the queue however the wait ends.
 struct Waiting<'a> {
-    gate: &'a Gate,
+    queue: &'a FairQueue,
     client: IpAddr,
     turn: u64,
 }
 
-impl Gate {
+impl FairQueue {
     pub(super) fn new(places_max: usize, waiting_max: usize, wait_max: Duration) -> Self {
         let places_max = places_max.max(1);
         let state = State { free: places_max, waiting: 0, waiting_max, turns: 0, clients: HashMap::new() };
@@ -64,16 +64,16 @@ impl Gate {
     }
 
     /// Takes a place for a request of `client`. A caller that gives up by dropping the future loses its turn.
-    pub(super) async fn enter(&self, client: IpAddr) -> Result<Place, FetchErrorKind> {
+    pub(super) async fn enter(&self, client: IpAddr) -> Result<Permit, FetchErrorKind> {
         let (turn, admitted) = {
             let mut state = self.state.lock();
             if state.may_enter(client) {
                 state.enter(client);
-                return Ok(Place { state: self.state.clone(), client });
+                return Ok(Permit { state: self.state.clone(), client });
             }
             state.wait(client).ok_or(FetchErrorKind::QueueFull)?
         };
-        let _waiting = Waiting { gate: self, client, turn };
+        let _waiting = Waiting { queue: self, client, turn };
         match timeout(self.wait_max, admitted).await {
             Ok(place) => Ok(place.expect("who waits is let in, or leaves by itself")),
             Err(_) => Err(FetchErrorKind::QueueTimeout),
@@ -103,7 +103,7 @@ impl State {
     }
 
     /// A turn in the queue, unless that is full or has too many of this client.
-    fn wait(&mut self, client: IpAddr) -> Option<(u64, oneshot::Receiver<Place>)> {
+    fn wait(&mut self, client: IpAddr) -> Option<(u64, oneshot::Receiver<Permit>)> {
         let left = self.waiting_max.saturating_sub(self.waiting);
         let here = self.clients.get(&client).map_or(0, |client| client.waiting.len());
         if here >= left.saturating_mul(SHARE) {
@@ -117,7 +117,7 @@ impl State {
     }
 
     /// Lets the next in, if there is a place for anybody who waits.
-    fn admit(&mut self) -> Option<(IpAddr, oneshot::Sender<Place>)> {
+    fn admit(&mut self) -> Option<(IpAddr, oneshot::Sender<Permit>)> {
         if self.waiting == 0 {
             return None;
         }
@@ -141,7 +141,7 @@ impl State {
     }
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
         let mut state = self.state.lock();
         state.free += 1;
@@ -152,7 +152,7 @@ impl Drop for Place {
         while let Some((client, admit)) = state.admit() {
             drop(state);
             // Who has just given up gives the place back at once.
-            drop(admit.send(Place { state: self.state.clone(), client }));
+            drop(admit.send(Permit { state: self.state.clone(), client }));
             state = self.state.lock();
         }
     }
@@ -160,7 +160,7 @@ impl Drop for Place {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        let mut state = self.gate.state.lock();
+        let mut state = self.queue.state.lock();
         let Some(client) = state.clients.get_mut(&self.client) else { return };
         if let Some(at) = client.waiting.iter().position(|(turn, _)| *turn == self.turn) {
             client.waiting.remove(at);
@@ -183,13 +183,13 @@ mod tests {
     }
 
     /// A request that waits.
-    async fn waits(gate: &Arc<Gate>, nth: u8) -> JoinHandle<Result<Place, FetchErrorKind>> {
-        let (gate, before) = (gate.clone(), gate.waiting());
+    async fn waits(queue: &Arc<FairQueue>, nth: u8) -> JoinHandle<Result<Permit, FetchErrorKind>> {
+        let (queue, before) = (queue.clone(), queue.waiting());
         let waits = tokio::spawn({
-            let gate = gate.clone();
-            async move { gate.enter(client(nth)).await }
+            let queue = queue.clone();
+            async move { queue.enter(client(nth)).await }
         });
-        while gate.waiting() == before {
+        while queue.waiting() == before {
             yield_now().await;
         }
         waits
@@ -197,57 +197,57 @@ mod tests {
 
     #[tokio::test]
     async fn one_inside_one_waiting_the_third_refused() {
-        let gate = Arc::new(Gate::new(1, 1, LONG));
-        let place = gate.enter(client(1)).await.expect("free");
-        let second = waits(&gate, 1).await;
-        assert_eq!((gate.inside(), gate.waiting()), (1, 1));
-        assert_eq!(gate.enter(client(1)).await.map(drop), Err(FetchErrorKind::QueueFull));
+        let queue = Arc::new(FairQueue::new(1, 1, LONG));
+        let place = queue.enter(client(1)).await.expect("free");
+        let second = waits(&queue, 1).await;
+        assert_eq!((queue.inside(), queue.waiting()), (1, 1));
+        assert_eq!(queue.enter(client(1)).await.map(drop), Err(FetchErrorKind::QueueFull));
         drop(place);
         assert!(second.await.expect("joined").is_ok());
-        assert_eq!((gate.inside(), gate.waiting()), (0, 0));
-        assert!(gate.state.lock().clients.is_empty(), "nothing is left of who is gone");
+        assert_eq!((queue.inside(), queue.waiting()), (0, 0));
+        assert!(queue.state.lock().clients.is_empty(), "nothing is left of who is gone");
     }
 
     #[tokio::test]
     async fn a_wait_ends_in_time() {
-        let gate = Gate::new(1, 1, Duration::from_millis(1));
-        let _place = gate.enter(client(1)).await.expect("free");
-        assert_eq!(gate.enter(client(1)).await.map(drop), Err(FetchErrorKind::QueueTimeout));
-        assert_eq!(gate.waiting(), 0);
+        let queue = FairQueue::new(1, 1, Duration::from_millis(1));
+        let _place = queue.enter(client(1)).await.expect("free");
+        assert_eq!(queue.enter(client(1)).await.map(drop), Err(FetchErrorKind::QueueTimeout));
+        assert_eq!(queue.waiting(), 0);
     }
 
     #[tokio::test]
     async fn who_gives_up_frees_its_seat() {
-        let gate = Arc::new(Gate::new(1, 1, LONG));
-        let place = gate.enter(client(1)).await.expect("free");
-        let waits = waits(&gate, 1).await;
+        let queue = Arc::new(FairQueue::new(1, 1, LONG));
+        let place = queue.enter(client(1)).await.expect("free");
+        let waits = waits(&queue, 1).await;
         waits.abort();
         assert!(waits.await.is_err());
-        assert_eq!(gate.waiting(), 0);
+        assert_eq!(queue.waiting(), 0);
         drop(place);
-        assert!(gate.enter(client(1)).await.is_ok());
+        assert!(queue.enter(client(1)).await.is_ok());
     }
 
     #[tokio::test]
     async fn a_client_that_takes_all_it_can_get_leaves_room_for_others() {
-        let gate = Arc::new(Gate::new(90, 90, Duration::ZERO));
+        let queue = Arc::new(FairQueue::new(90, 90, Duration::ZERO));
         let mut places = Vec::new();
-        while let Ok(place) = gate.enter(client(1)).await {
+        while let Ok(place) = queue.enter(client(1)).await {
             places.push(place);
         }
         assert_eq!(places.len(), 80, "eight times what is left");
         for nth in 2..5 {
-            places.push(gate.enter(client(nth)).await.expect("room"));
+            places.push(queue.enter(client(nth)).await.expect("room"));
         }
     }
 
     #[tokio::test]
     async fn who_has_the_fewest_places_is_let_in_first() {
-        let gate = Arc::new(Gate::new(2, 9, LONG));
-        let first = gate.enter(client(1)).await.expect("free");
-        let _second = gate.enter(client(1)).await.expect("free");
-        let greedy = waits(&gate, 1).await;
-        let modest = waits(&gate, 2).await;
+        let queue = Arc::new(FairQueue::new(2, 9, LONG));
+        let first = queue.enter(client(1)).await.expect("free");
+        let _second = queue.enter(client(1)).await.expect("free");
+        let greedy = waits(&queue, 1).await;
+        let modest = waits(&queue, 2).await;
         drop(first);
         let place = modest.await.expect("joined").expect("let in");
         assert!(!greedy.is_finished());

@@ -11,7 +11,7 @@ const TELL_EVERY: Duration = Duration::from_secs(10);
 
 /// The last failure, until a request is answered.
 #[derive(Default)]
-pub(super) struct Trouble(Mutex<State>);
+pub(super) struct LastError(Mutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -19,7 +19,7 @@ struct State {
     told: Option<Instant>,
 }
 
-impl Trouble {
+impl LastError {
     /// A request failed. What the client did wrong, and what only follows from earlier failures, is left out.
     pub(super) fn note(&self, error: &FetchError, now: Instant) {
         if error.is_clients_fault() || error.kind == super::FetchErrorKind::CircuitOpen {

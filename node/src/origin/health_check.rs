@@ -3,7 +3,7 @@
 use super::{
     error::FetchError,
     member::Member,
-    request::{DrawnBody, empty},
+    request::{TrackedBody, empty},
     settings::HealthSettings,
     target::Outgoing,
 };
@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 
 /// What the checks have found of one origin. Healthy until they say otherwise.
 #[derive(Debug, Default)]
-pub(super) struct Vitals {
+pub(super) struct HealthState {
     unhealthy: bool,
     /// Checks in a row that contradict the verdict.
     against: u32,
@@ -20,7 +20,7 @@ pub(super) struct Vitals {
     problem: Option<Arc<str>>,
 }
 
-impl Vitals {
+impl HealthState {
     /// The verdict.
     pub(super) fn healthy(&self) -> bool {
         !self.unhealthy
@@ -64,7 +64,7 @@ pub(super) async fn check(
             .take(&outgoing.authority, after, false)
             .await
             .map_err(|(kind, source)| failed(kind, source))?;
-        let body = DrawnBody::new(empty(), Some(0));
+        let body = TrackedBody::new(empty(), Some(0));
         let answered = connection.send(outgoing, body, None).await;
         answered.map(|response| response.status()).map_err(|lost| failed(lost.kind, lost.source))
     };
@@ -84,19 +84,19 @@ mod tests {
     #[test]
     fn only_checks_in_a_row_turn_the_verdict() {
         let settings = HealthSettings { healthy_after: 2, unhealthy_after: 3, ..HealthSettings::default() };
-        let mut vitals = Vitals::default();
+        let mut health_state = HealthState::default();
         let (good, bad) = (|| Ok(()), || Err("status 500".to_owned()));
         for found in [bad(), bad(), good(), bad(), bad()] {
-            assert!(!vitals.record(found, &settings));
-            assert!(vitals.healthy());
+            assert!(!health_state.record(found, &settings));
+            assert!(health_state.healthy());
         }
-        assert!(vitals.record(bad(), &settings));
-        assert!(!vitals.healthy());
-        assert_eq!(vitals.problem().as_deref(), Some("status 500"));
-        assert!(!vitals.record(good(), &settings));
-        assert!(!vitals.record(bad(), &settings));
-        assert!(!vitals.record(good(), &settings));
-        assert!(vitals.record(good(), &settings));
-        assert!(vitals.healthy());
+        assert!(health_state.record(bad(), &settings));
+        assert!(!health_state.healthy());
+        assert_eq!(health_state.problem().as_deref(), Some("status 500"));
+        assert!(!health_state.record(good(), &settings));
+        assert!(!health_state.record(bad(), &settings));
+        assert!(!health_state.record(good(), &settings));
+        assert!(health_state.record(good(), &settings));
+        assert!(health_state.healthy());
     }
 }
