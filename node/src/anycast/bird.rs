@@ -8,8 +8,8 @@
 //! would then announce again at the next `configure` of anyone. Either way BIRD is asked again soon.
 //!
 //! **A file has no heartbeat.** It stays when its writer dies, and BIRD announces what it says until someone changes
-//! it. So this door belongs into a process beside the node that asks it ([`super::ask`]): a node that is dead or
-//! frozen loses its routes within [`super::ask::Settings::silence_ms`] and some 10 ms for BIRD. What is left is the
+//! it. So this door belongs into a process beside the node that asks it ([`super::sidecar`]): a node that is dead or
+//! frozen loses its routes within [`super::sidecar::Settings::silence_ms`] and some 10 ms for BIRD. What is left is the
 //! death of that process itself, which the service manager has to mend by restarting it: it begins with an empty
 //! list. Where BIRD runs on another machine than the node (or in another network namespace), [`Settings::bfd`] does
 //! better: BIRD then drops a route by itself when the node's BFD falls silent. On one machine the two would want the

@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 use self::rate::Rate;
 use super::{
     Settings,
-    here::{Here, Verdict},
+    local_address::{LocalAddresses, PrefixAction},
 };
 use crate::clock::Clock;
 
@@ -41,7 +41,7 @@ const STALE_MS: u64 = 5_000;
 /// Asks that may wait.
 const ASKS_MAX: usize = 64;
 /// PoPs that take over when none are named.
-const TAKERS: usize = 4;
+const FAILOVER_POPS: usize = 4;
 
 /// What the driver works with.
 pub struct Parts {
@@ -80,7 +80,7 @@ pub struct Clients {
 
 /// What was decided, for people and neighbours.
 #[derive(Clone, Debug, Default)]
-pub struct News {
+pub struct Snapshot {
     /// When, by the node's monotonic clock.
     pub decided_up_ms: u64,
     /// What.
@@ -103,56 +103,59 @@ pub struct News {
 
 /// What is to be emptied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Whole {
+pub enum DrainScope {
     /// This node.
     Node,
     /// All of its PoP.
     Pop,
 }
 
-enum Ask {
-    Drain { what: Whole, wanted: Option<Drain>, reply: oneshot::Sender<Arc<News>> },
-    Leave { reply: oneshot::Sender<Arc<News>> },
-    Renew { settings: Box<Settings>, reply: oneshot::Sender<Arc<News>> },
+enum Command {
+    Drain { what: DrainScope, wanted: Option<Drain>, reply: oneshot::Sender<Arc<Snapshot>> },
+    Leave { reply: oneshot::Sender<Arc<Snapshot>> },
+    Renew { settings: Box<Settings>, reply: oneshot::Sender<Arc<Snapshot>> },
 }
 
 /// The driver's handle.
 #[derive(Clone)]
 pub struct Routes {
-    asks: mpsc::Sender<Ask>,
-    news: watch::Receiver<Arc<News>>,
+    asks: mpsc::Sender<Command>,
+    news: watch::Receiver<Arc<Snapshot>>,
     clock: Clock,
 }
 
 impl Routes {
     /// What was decided last; none when that is too long ago to be so still.
-    pub fn now(&self) -> Option<Arc<News>> {
+    pub fn now(&self) -> Option<Arc<Snapshot>> {
         let news = Arc::clone(&self.news.borrow());
         let age_ms = self.clock.up_ms().saturating_sub(news.decided_up_ms);
         (news.decided_up_ms > 0 && age_ms < STALE_MS).then_some(news)
     }
 
     /// What was decided last, as it changes.
-    pub fn news(&self) -> watch::Receiver<Arc<News>> {
+    pub fn news(&self) -> watch::Receiver<Arc<Snapshot>> {
         self.news.clone()
     }
 
     /// Empties the node or its PoP, or ends that; what was decided upon it, or none when the driver has ended.
-    pub async fn drain(&self, what: Whole, wanted: Option<Drain>) -> Option<Arc<News>> {
-        self.ask(|reply| Ask::Drain { what, wanted, reply }).await
+    pub async fn drain(&self, what: DrainScope, wanted: Option<Drain>) -> Option<Arc<Snapshot>> {
+        self.ask(|reply| Command::Drain { what, wanted, reply }).await
     }
 
     /// Withdraws everything for good. What serves goes on.
-    pub async fn leave(&self) -> Option<Arc<News>> {
-        self.ask(|reply| Ask::Leave { reply }).await
+    pub async fn leave(&self) -> Option<Arc<Snapshot>> {
+        self.ask(|reply| Command::Leave { reply }).await
     }
 
     /// From now on these settings decide. Routes that they have too are not touched.
-    pub async fn renew(&self, settings: Settings) -> Option<Arc<News>> {
-        self.ask(|reply| Ask::Renew { settings: Box::new(settings), reply }).await
+    pub async fn renew(&self, settings: Settings) -> Option<Arc<Snapshot>> {
+        self.ask(|reply| Command::Renew { settings: Box::new(settings), reply }).await
     }
 
-    async fn ask(&self, ask: impl FnOnce(oneshot::Sender<Arc<News>>) -> Ask) -> Option<Arc<News>> {
+    async fn ask(
+        &self,
+        ask: impl FnOnce(oneshot::Sender<Arc<Snapshot>>) -> Command,
+    ) -> Option<Arc<Snapshot>> {
         let (reply, answer) = oneshot::channel();
         self.asks.send(ask(reply)).await.ok()?;
         answer.await.ok()
@@ -163,14 +166,14 @@ impl Routes {
 pub struct Driver {
     parts: Parts,
     rib: Rib,
-    asks: mpsc::Receiver<Ask>,
-    news: watch::Sender<Arc<News>>,
+    asks: mpsc::Receiver<Command>,
+    news: watch::Sender<Arc<Snapshot>>,
     rate: Rate,
     drain_node: Option<Drain>,
     drain_pop: PopDrain,
     is_leaving: bool,
     is_met: bool,
-    here: Here,
+    here: LocalAddresses,
 }
 
 impl Driver {
@@ -190,7 +193,7 @@ impl Driver {
             drain_pop: PopDrain::default(),
             is_leaving: false,
             is_met: false,
-            here: Here::default(),
+            here: LocalAddresses::default(),
         };
         (driver, routes)
     }
@@ -205,7 +208,7 @@ impl Driver {
             tokio::select! {
                 () = stop.cancelled() => return,
                 Some(ask) = self.asks.recv() => {
-                    if let Ask::Renew { settings, .. } = &ask {
+                    if let Command::Renew { settings, .. } = &ask {
                         self.here.look(&settings.routes.prefixes).await;
                     }
                     self.answer(ask);
@@ -224,21 +227,21 @@ impl Driver {
         }
     }
 
-    fn answer(&mut self, ask: Ask) {
+    fn answer(&mut self, ask: Command) {
         let reply = match ask {
-            Ask::Drain { what: Whole::Node, wanted, reply } => {
+            Command::Drain { what: DrainScope::Node, wanted, reply } => {
                 self.drain_node = wanted;
                 reply
             }
-            Ask::Drain { what: Whole::Pop, wanted, reply } => {
+            Command::Drain { what: DrainScope::Pop, wanted, reply } => {
                 self.drain_pop.say(wanted, self.parts.clock.now_ms());
                 reply
             }
-            Ask::Leave { reply } => {
+            Command::Leave { reply } => {
                 self.is_leaving = true;
                 reply
             }
-            Ask::Renew { settings, reply } => {
+            Command::Renew { settings, reply } => {
                 self.rib.renew(settings.routes.clone());
                 self.parts.settings = *settings;
                 reply
@@ -248,12 +251,12 @@ impl Driver {
         let _ = reply.send(self.decide());
     }
 
-    fn decide(&mut self) -> Arc<News> {
+    fn decide(&mut self) -> Arc<Snapshot> {
         let view = (self.parts.view)();
         let now = self.parts.clock.up_ms().max(1);
         let nodes = nodes(&view);
         for member in nodes.values() {
-            self.drain_pop.hear(member.routes.drain_pop, self.parts.clock.now_ms());
+            self.drain_pop.on_message(member.routes.drain_pop, self.parts.clock.now_ms());
         }
         let reports: BTreeMap<NodeId, NodeReport> =
             nodes.iter().map(|(id, member)| (*id, report(member))).collect();
@@ -299,7 +302,7 @@ impl Driver {
             }
             is_other
         });
-        let news = Arc::new(News {
+        let news = Arc::new(Snapshot {
             decided_up_ms: now,
             takers: self.takers(&view),
             is_told: decision.is_announced && (self.parts.is_told)(),
@@ -318,10 +321,12 @@ impl Driver {
     fn withhold(&self, decision: &mut Decision) -> Vec<String> {
         let mut problems = Vec::new();
         for advert in decision.adverts.iter_mut().filter(|advert| advert.attributes.is_some()) {
-            match self.here.judge(&advert.prefix, &self.parts.settings) {
-                Verdict::Announce => {}
-                Verdict::Doubt(why) => problems.push(format!("{} is announced, but {why}", advert.prefix)),
-                Verdict::Withhold(why) => {
+            match self.here.evaluate(&advert.prefix, &self.parts.settings) {
+                PrefixAction::Announce => {}
+                PrefixAction::Doubt(why) => {
+                    problems.push(format!("{} is announced, but {why}", advert.prefix))
+                }
+                PrefixAction::Withhold(why) => {
                     problems.push(format!("{} is not announced: {why}", advert.prefix));
                     (advert.attributes, advert.reason) = (None, format!("withheld: {why}"));
                 }
@@ -347,7 +352,7 @@ impl Driver {
                 rtts.entry(pop).and_modify(|least| *least = rtt_us.min(*least)).or_insert(rtt_us);
             }
         }
-        takers_by_rtt(&rtts, TAKERS)
+        takers_by_rtt(&rtts, FAILOVER_POPS)
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ExaBGP reads the standard output of the processes in its configuration and announces what they say. It keeps a
 //! route when the process dies or freezes, and the session too. So the process is not the node but
-//! `starling routes --exabgp`, which asks the node ([`super::ask`]) and withdraws everything after its silence. When
+//! `starling routes --exabgp`, which asks the node ([`super::sidecar`]) and withdraws everything after its silence. When
 //! this process ends, ExaBGP starts it again (`respawn`, which is the default). Its predecessor may have left routes
 //! behind, which ExaBGP keeps: so each of [`Settings::prefixes`] that is not wanted at the start is withdrawn.
 //!
@@ -90,13 +90,13 @@ pub async fn run(
     mut wanted: watch::Receiver<Arc<Vec<Advert>>>,
     stop: CancellationToken,
 ) -> Result<(), ExaBgpError> {
-    let (mut told, mut answers) = (left_behind(settings), Answers::default());
+    let (mut advertised, mut answers) = (left_behind(settings), Answers::default());
     let (mut heard, mut has_wanted) = ([0; 1024], true);
     let (mut wait, mut retry_at) = (RETRY_MIN, None);
     loop {
         let is_over = stop.is_cancelled();
         let adverts = if is_over { Arc::default() } else { wanted.borrow_and_update().clone() };
-        let commands = turn_to(settings, &mut told, &adverts);
+        let commands = turn_to(settings, &mut advertised, &adverts);
         if !commands.is_empty() {
             info!(commands = commands.len(), "ExaBGP is told the routes of this node");
             let mut text = String::new();
@@ -122,10 +122,10 @@ pub async fn run(
                 read = from_exabgp.read(&mut heard) => match read? {
                     0 => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
                     length => {
-                        for prefix in answers.hear(&heard[..length]) {
-                            told.insert(prefix, None);
+                        for prefix in answers.on_message(&heard[..length]) {
+                            advertised.insert(prefix, None);
                         }
-                        if told.values().any(Option::is_none) {
+                        if advertised.values().any(Option::is_none) {
                             retry_at.get_or_insert_with(|| Instant::now() + wait);
                         } else if answers.unanswered.is_empty() {
                             wait = RETRY_MIN;
@@ -143,25 +143,25 @@ pub async fn run(
 }
 
 /// What ExaBGP was told of each prefix; none where that is not known, and it may have a route.
-type Told = BTreeMap<Prefix, Option<Attributes>>;
+type Advertised = BTreeMap<Prefix, Option<Attributes>>;
 
 /// What a predecessor may have told.
-fn left_behind(settings: &Settings) -> Told {
+fn left_behind(settings: &Settings) -> Advertised {
     settings.prefixes.iter().map(|prefix| (prefix.trunc(), None)).collect()
 }
 
 /// Commands after which ExaBGP has the routes of `wanted`, and only those.
-fn turn_to(settings: &Settings, told: &mut Told, wanted: &[Advert]) -> Vec<(Prefix, String)> {
-    let wanted: Told = (wanted.iter())
+fn turn_to(settings: &Settings, advertised: &mut Advertised, wanted: &[Advert]) -> Vec<(Prefix, String)> {
+    let wanted: Advertised = (wanted.iter())
         .filter_map(|advert| Some((advert.prefix.trunc(), Some(advert.attributes.clone()?))))
         .collect();
     let mut commands: Vec<(Prefix, String)> = (wanted.iter())
-        .filter(|(prefix, attributes)| told.get(prefix) != Some(attributes))
+        .filter(|(prefix, attributes)| advertised.get(prefix) != Some(attributes))
         .filter_map(|(prefix, attributes)| Some((*prefix, announce(settings, prefix, attributes.as_ref()?))))
         .collect();
-    let gone = told.keys().filter(|prefix| !wanted.contains_key(prefix));
+    let gone = advertised.keys().filter(|prefix| !wanted.contains_key(prefix));
     commands.extend(gone.map(|prefix| (*prefix, withdraw(settings, prefix))));
-    *told = wanted;
+    *advertised = wanted;
     commands
 }
 
@@ -220,7 +220,7 @@ impl Answers {
     }
 
     /// The prefixes of commands that were refused.
-    fn hear(&mut self, bytes: &[u8]) -> Vec<Prefix> {
+    fn on_message(&mut self, bytes: &[u8]) -> Vec<Prefix> {
         let mut refused = Vec::new();
         for byte in bytes {
             match byte {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use starling_proto::rib::{self, Limits, Manual, Taker};
 
-use super::{WithoutAddress, ask, bgp, bird, exabgp};
+use super::{WithoutAddress, bgp, bird, exabgp, sidecar};
 
 /// The routes of a node, and the doors by which they leave it.
 #[derive(Clone, Debug)]
@@ -26,12 +26,12 @@ pub struct Settings {
     /// For `starling routes --exabgp`.
     pub exabgp: Option<exabgp::Settings>,
     /// For both of these.
-    pub ask: ask::Settings,
+    pub ask: sidecar::Settings,
 }
 
 /// Who is told the routes by a process beside the node.
 #[derive(Clone, Debug)]
-pub enum Guard {
+pub enum Sidecar {
     /// BIRD, by a file.
     Bird(bird::Settings),
     /// ExaBGP, by commands.
@@ -72,7 +72,7 @@ impl Default for Settings {
             bgp: None,
             bird: None,
             exabgp: None,
-            ask: ask::Settings::default(),
+            ask: sidecar::Settings::default(),
         }
     }
 }

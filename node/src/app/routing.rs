@@ -51,7 +51,7 @@ pub struct Doors {
     adverts: watch::Sender<Arc<Vec<Advert>>>,
     weights: watch::Sender<Arc<Weights>>,
     bgp: Option<Bgp>,
-    dns: Option<dns::Door>,
+    dns: Option<dns::Server>,
     dns_addresses: Vec<SocketAddr>,
     counters: Option<Arc<dns::Counters>>,
     stop: DropGuard,
@@ -106,21 +106,21 @@ impl Doors {
         let ttl = ttl(dns);
         let (adverts, wanted) = watch::channel(Arc::default());
         let (weights, weighed) = watch::channel(Arc::default());
-        let dns = dns.map(|settings| dns::Door::bind(settings, weighed)).transpose()?;
+        let dns = dns.map(|settings| dns::Server::bind(settings, weighed)).transpose()?;
         let speaker = settings.as_ref().and_then(|settings| settings.bgp.as_ref());
         let bgp = speaker
             .map(|speaker| Bgp::start(speaker, &wanted, tasks, &stop))
             .transpose()
             .context("anycast.bgp")?;
-        let dns_addresses = dns.as_ref().map(dns::Door::addresses).unwrap_or_default();
-        let counters = dns.as_ref().map(dns::Door::counters);
+        let dns_addresses = dns.as_ref().map(dns::Server::addresses).unwrap_or_default();
+        let counters = dns.as_ref().map(dns::Server::counters);
         let stop = stop.drop_guard();
         Ok(Self { settings, ttl, adverts, weights, bgp, dns, dns_addresses, counters, stop })
     }
 
     /// What DNS answers, if it is spoken.
     pub fn names(&self) -> Option<dns::Names> {
-        self.dns.as_ref().map(dns::Door::names)
+        self.dns.as_ref().map(dns::Server::names)
     }
 
     /// Has the driver decide from now on. Without prefixes and DNS there is nothing to decide.

@@ -23,9 +23,8 @@ use super::{
 use crate::{
     admin::{DrainState, DrainStatus},
     anycast::{
-        Guard,
-        ask::{self, NoAnswer},
-        bird, exabgp,
+        Sidecar, bird, exabgp,
+        sidecar::{self, NoAnswer},
     },
     config::{self, ConfigError, Door, GuardSettings, Sources, parse_duration},
     output::complain,
@@ -160,17 +159,17 @@ pub(super) async fn run(mut options: RoutesOptions) -> Result<u8, ClientError> {
                 .map_err(|error| NoAnswer::Missing(error.to_string()))
         }
     };
-    tasks.spawn(ask::watch(question, ask, adverts, stop.clone()));
+    tasks.spawn(sidecar::watch(question, ask, adverts, stop.clone()));
     tasks.spawn(ended(stop.clone()));
     tasks.close();
     // The first answer, or the first silence: no flap when this process is started again.
     let _ = wanted.changed().await;
     let is_done = match guard {
-        Guard::Bird(settings) => {
+        Sidecar::Bird(settings) => {
             let (state, _) = watch::channel(bird::BirdState::default());
             bird::run(settings, wanted, state, stop.clone()).await
         }
-        Guard::ExaBgp(settings) => speak(&settings, wanted, &stop).await,
+        Sidecar::ExaBgp(settings) => speak(&settings, wanted, &stop).await,
     };
     stop.cancel();
     Ok(if is_done { DONE } else { FAILED })
@@ -238,7 +237,7 @@ mod tests {
     use crate::cli::{Cli, Command};
 
     /// The guard of a configuration as the command line has it, and where it asks.
-    fn guard_of(text: &str, line: &str) -> Result<(Guard, String), String> {
+    fn guard_of(text: &str, line: &str) -> Result<(Sidecar, String), String> {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("node.toml");
         std::fs::write(&file, text).unwrap();
@@ -273,7 +272,7 @@ mod tests {
         let others = "[node]\ncert = \"/no/such/file\"\nticket = \"/nor/this\"\n[store]\nbytes = 1\n\
                       [log]\naccess = \"no\"\n[[services]]\nhosts = 1\n[anycast]\nprefixes = [\"192.0.2.0/24\"]\n\
                       capacity = \"much\"\n";
-        assert!(matches!(guard_of(&format!("{others}{BIRD}"), "--bird").unwrap().0, Guard::Bird(_)));
+        assert!(matches!(guard_of(&format!("{others}{BIRD}"), "--bird").unwrap().0, Sidecar::Bird(_)));
         let bird = BIRD.replace("64512", "0");
         assert!(guard_of(&format!("{others}{bird}{EXABGP}"), "--exabgp --set store.byte=1").is_ok());
     }
@@ -281,8 +280,8 @@ mod tests {
     #[test]
     fn a_guard_heeds_the_flags_of_its_node() {
         let prefixes = |line: &str| match guard_of(EXABGP, line).unwrap().0 {
-            Guard::ExaBgp(settings) => settings.prefixes,
-            Guard::Bird(_) => panic!("ExaBGP"),
+            Sidecar::ExaBgp(settings) => settings.prefixes,
+            Sidecar::Bird(_) => panic!("ExaBGP"),
         };
         assert!(prefixes("--exabgp").is_empty());
         let given = prefixes("--exabgp --set anycast.prefixes=192.0.2.0/24,198.51.100.0/24");

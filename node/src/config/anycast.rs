@@ -1,6 +1,6 @@
 //! The node's routes: `[anycast]`.
 //!
-//! The parts that are the doors' own (`bgp`, `bird`, `exabgp`, `ask`) are read as those define them.
+//! The parts that are the doors' own (`bgp`, `bird`, `exabgp`, `sidecar`) are read as those define them.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -15,7 +15,7 @@ use super::{
     reader::{Found, Section},
 };
 use crate::{
-    anycast::{Capacity, Guard, Settings, WithoutAddress, ask, bgp, bird, exabgp},
+    anycast::{Capacity, Settings, Sidecar, WithoutAddress, bgp, bird, exabgp, sidecar},
     front, text,
 };
 
@@ -80,7 +80,7 @@ pub(super) fn anycast(root: &Section<'_, '_>, node: &NodeSettings) -> (Option<Se
         section.problem(key, format!("missing beside the other: BIRD would drop what comes for {prefix}"));
     }
     settings.exabgp = exabgp_door(&section, &known);
-    settings.ask = door(&section, "ask", ask::Settings::problem).unwrap_or_default();
+    settings.ask = door(&section, "ask", sidecar::Settings::problem).unwrap_or_default();
     let has_door = settings.bgp.is_some() || settings.bird.is_some() || settings.exabgp.is_some();
     if has_door && settings.routes.prefixes.is_empty() {
         section.problem("prefixes", "there is a door for routes, but no prefix to announce");
@@ -90,19 +90,19 @@ pub(super) fn anycast(root: &Section<'_, '_>, node: &NodeSettings) -> (Option<Se
 }
 
 /// Reads what a guard needs, and looks at nothing else; none without its door, which is a problem.
-pub(super) fn guard(root: &Section<'_, '_>, which: Door) -> Option<(Guard, ask::Settings)> {
+pub(super) fn guard(root: &Section<'_, '_>, which: Door) -> Option<(Sidecar, sidecar::Settings)> {
     let section = root.table("anycast");
     let (key, guard) = match which {
-        Door::Bird => ("bird", door(&section, "bird", bird::Settings::problem).map(Guard::Bird)),
+        Door::Bird => ("bird", door(&section, "bird", bird::Settings::problem).map(Sidecar::Bird)),
         Door::ExaBgp => {
             let known = prefixes(&section, "prefixes");
-            ("exabgp", exabgp_door(&section, &known).map(Guard::ExaBgp))
+            ("exabgp", exabgp_door(&section, &known).map(Sidecar::ExaBgp))
         }
     };
     if !section.is_set(key) {
         section.problem(key, "missing: the guard has nobody to tell");
     }
-    Some((guard?, door(&section, "ask", ask::Settings::problem).unwrap_or_default()))
+    Some((guard?, door(&section, "ask", sidecar::Settings::problem).unwrap_or_default()))
 }
 
 /// What is no mistake, and sends clients to a node that does not hear them.

@@ -112,9 +112,9 @@ pub enum LogFormat {
 #[derive(Clone, Debug)]
 pub struct GuardSettings {
     /// Whom it tells.
-    pub guard: routes::Guard,
+    pub guard: routes::Sidecar,
     /// How it asks the node.
-    pub ask: routes::ask::Settings,
+    pub ask: routes::sidecar::Settings,
     /// How it writes events.
     pub log: LogSettings,
 }

@@ -32,9 +32,9 @@ use rustbgpd_wire::{EncodeError, NotificationCode};
 use starling_proto::rib::{Advert, Prefix};
 
 use super::{
-    message::{self, Family, Fault, Hello, Manner, Said},
+    adj_rib_out::AdjRibOut,
+    message::{self, Family, Fault, Hello, PeerMessage, UpdateOptions},
     settings::PeerSettings,
-    told::Told,
 };
 
 /// Time for the router's OPEN and its first KEEPALIVE, in milliseconds; RFC 4271 suggests minutes, but then a
@@ -74,9 +74,9 @@ pub enum Input {
     /// There is none, or none any more; why.
     Ended(String),
     /// The router said something.
-    Heard(Said),
+    Received(PeerMessage),
     /// The router said something that cannot be read.
-    Garbled(Fault),
+    Malformed(Fault),
     /// BFD hears the router from now on, or does not.
     Watched(bool),
     /// BFD says that the router is gone.
@@ -103,20 +103,20 @@ pub enum Output {
 }
 
 /// One event: when it happens, a chance of its own, and what is to be done.
-struct Turn {
+struct Step {
     now_ms: u64,
-    chance: f64,
+    random: f64,
     out: Vec<Output>,
 }
 
-impl Turn {
+impl Step {
     fn is_past(&self, at_ms: Option<u64>) -> bool {
         at_ms.is_some_and(|at_ms| self.now_ms >= at_ms)
     }
 
     /// So much later, or up to a quarter less (RFC 4271 section 10).
     fn soon_after(&self, wait_ms: u64) -> u64 {
-        let less_ms = (wait_ms as f64 * 0.25 * self.chance) as u64;
+        let less_ms = (wait_ms as f64 * 0.25 * self.random) as u64;
         self.now_ms.saturating_add(wait_ms - less_ms)
     }
 }
@@ -128,10 +128,10 @@ pub struct Machine {
     peer: PeerSettings,
     phase: Phase,
     wanted: Arc<Vec<Advert>>,
-    told: Told,
+    advertised: AdjRibOut,
     /// Families that the router wants to hear again, however often it said so meanwhile.
     asked_again: BTreeSet<Family>,
-    manner: Option<Manner>,
+    options: Option<UpdateOptions>,
     local: Option<IpAddr>,
     /// The end of the wait, of the time to connect, or of the hold time.
     deadline_ms: Option<u64>,
@@ -155,9 +155,9 @@ impl Machine {
             peer,
             phase: Phase::Idle,
             wanted,
-            told: Told::default(),
+            advertised: AdjRibOut::default(),
             asked_again: BTreeSet::new(),
-            manner: None,
+            options: None,
             local: None,
             deadline_ms: Some(0),
             keepalive_ms: None,
@@ -172,8 +172,8 @@ impl Machine {
     }
 
     /// Takes one event; `chance` is from 0 to 1, anew each time.
-    pub fn handle(&mut self, input: Input, now_ms: u64, chance: f64) -> Vec<Output> {
-        let mut turn = Turn { now_ms, chance, out: Vec::new() };
+    pub fn handle(&mut self, input: Input, now_ms: u64, random: f64) -> Vec<Output> {
+        let mut turn = Step { now_ms, random, out: Vec::new() };
         match (self.phase, input) {
             (Phase::Stopped, _) => {}
             (_, Input::Wanted(wanted)) => {
@@ -188,8 +188,9 @@ impl Machine {
             }
             (_, Input::Flushed) => {
                 for family in std::mem::take(&mut self.asked_again) {
-                    let manner = self.manner.as_ref();
-                    let again = manner.map(|manner| self.told.again(family, manner)).unwrap_or_default();
+                    let options = self.options.as_ref();
+                    let again =
+                        options.map(|options| self.advertised.again(family, options)).unwrap_or_default();
                     turn.out.extend(again.into_iter().map(Output::Send));
                 }
             }
@@ -219,8 +220,8 @@ impl Machine {
                 let fault = Fault::new(NotificationCode::Cease, 10, "BFD does not hear the router any more");
                 self.fail(fault, &mut turn);
             }
-            (_, Input::Garbled(fault)) => self.fail(fault, &mut turn),
-            (_, Input::Heard(said)) => self.heard(said, &mut turn),
+            (_, Input::Malformed(fault)) => self.fail(fault, &mut turn),
+            (_, Input::Received(said)) => self.heard(said, &mut turn),
             (_, Input::Connected(_)) => {}
         }
         turn.out
@@ -242,14 +243,14 @@ impl Machine {
     }
 
     /// The prefixes that the router has once all is sent.
-    pub fn told(&self) -> Vec<Prefix> {
-        self.told.prefixes()
+    pub fn advertised(&self) -> Vec<Prefix> {
+        self.advertised.prefixes()
     }
 
     /// Families that are told in this session.
     pub fn families(&self) -> Vec<Family> {
-        let manner = self.manner.as_ref();
-        [Family::V4, Family::V6].into_iter().filter(|f| manner.is_some_and(|m| m.tells(*f))).collect()
+        let options = self.options.as_ref();
+        [Family::V4, Family::V6].into_iter().filter(|f| options.is_some_and(|m| m.tells(*f))).collect()
     }
 
     /// The hold time of this session, in milliseconds; 0 when there is none.
@@ -295,7 +296,7 @@ impl Machine {
         (self.peer.next_hop_v4.or(local_v4), self.peer.next_hop_v6.or(local_v6))
     }
 
-    fn greet(&mut self, local: IpAddr, turn: &mut Turn) {
+    fn greet(&mut self, local: IpAddr, turn: &mut Step) {
         self.phase = Phase::OpenSent;
         self.local = Some(local.to_canonical());
         self.deadline_ms = Some(turn.now_ms.saturating_add(OPEN_WAIT_MS));
@@ -305,16 +306,16 @@ impl Machine {
         }
     }
 
-    fn heard(&mut self, said: Said, turn: &mut Turn) {
+    fn heard(&mut self, said: PeerMessage, turn: &mut Step) {
         match (self.phase, said) {
-            (_, Said::Notification(fault)) => {
+            (_, PeerMessage::Notification(fault)) => {
                 let why = format!(
                     "the router ended the session: {} ({}/{})",
                     fault.text, fault.code, fault.subcode
                 );
                 self.end(why, turn);
             }
-            (Phase::OpenSent, Said::Open(hello)) => match self.agree(&hello) {
+            (Phase::OpenSent, PeerMessage::Open(hello)) => match self.agree(&hello) {
                 Ok(()) => {
                     self.phase = Phase::OpenConfirm;
                     self.deadline_ms = Some(turn.now_ms.saturating_add(OPEN_WAIT_MS));
@@ -322,7 +323,7 @@ impl Machine {
                 }
                 Err(fault) => self.fail(fault, turn),
             },
-            (Phase::OpenConfirm, Said::Keepalive) => {
+            (Phase::OpenConfirm, PeerMessage::Keepalive) => {
                 self.phase = Phase::Established;
                 self.sessions += 1;
                 self.established_at_ms = turn.now_ms;
@@ -331,12 +332,12 @@ impl Machine {
                 self.keepalive_ms = self.next_keepalive(turn);
                 self.tell(turn);
             }
-            (Phase::Established, Said::Keepalive | Said::RefreshOther) => self.hold(turn),
-            (Phase::Established, Said::Update) => {
+            (Phase::Established, PeerMessage::Keepalive | PeerMessage::RefreshOther) => self.hold(turn),
+            (Phase::Established, PeerMessage::Update) => {
                 self.updates_ignored += 1;
                 self.hold(turn);
             }
-            (Phase::Established, Said::Refresh(family)) => {
+            (Phase::Established, PeerMessage::Refresh(family)) => {
                 self.hold(turn);
                 self.asked_again.insert(family);
             }
@@ -369,7 +370,7 @@ impl Machine {
         }
         let (v4, v6) = self.next_hops();
         self.hold_ms = 1_000 * u64::from(self.peer.hold_s.min(hello.hold_s));
-        self.manner = Some(Manner {
+        self.options = Some(UpdateOptions {
             asn: self.asn,
             is_internal,
             is_four_octet: hello.is_four_octet,
@@ -379,7 +380,7 @@ impl Machine {
         Ok(())
     }
 
-    fn tick(&mut self, turn: &mut Turn) {
+    fn tick(&mut self, turn: &mut Step) {
         if turn.is_past(self.deadline_ms) {
             return match self.phase {
                 Phase::Connect => {
@@ -409,20 +410,20 @@ impl Machine {
         }
     }
 
-    fn tell(&mut self, turn: &mut Turn) {
-        if let (Phase::Established, Some(manner)) = (self.phase, &self.manner) {
-            turn.out.extend(self.told.turn_to(&self.wanted, manner).into_iter().map(Output::Send));
+    fn tell(&mut self, turn: &mut Step) {
+        if let (Phase::Established, Some(options)) = (self.phase, &self.options) {
+            turn.out.extend(self.advertised.turn_to(&self.wanted, options).into_iter().map(Output::Send));
         }
     }
 
     /// Ends the session for a fault that the router is told.
-    fn fail(&mut self, fault: Fault, turn: &mut Turn) {
+    fn fail(&mut self, fault: Fault, turn: &mut Step) {
         self.send(message::notify(&fault), turn);
         self.end(fault.text, turn);
     }
 
     /// Ends the session, and waits for the next.
-    fn end(&mut self, why: String, turn: &mut Turn) {
+    fn end(&mut self, why: String, turn: &mut Step) {
         let held = self.phase == Phase::Established
             && turn.now_ms.saturating_sub(self.established_at_ms) >= self.peer.retry_max_ms;
         self.failures = if held { 0 } else { self.failures };
@@ -435,18 +436,18 @@ impl Machine {
         self.deadline_ms = Some(turn.soon_after(wait_ms));
     }
 
-    fn leave(&mut self, turn: &mut Turn) {
+    fn leave(&mut self, turn: &mut Step) {
         turn.out.push(Output::Close);
         self.phase = Phase::Idle;
-        self.told.forget();
+        self.advertised.forget();
         self.asked_again.clear();
-        self.manner = None;
+        self.options = None;
         self.local = None;
         self.keepalive_ms = None;
         self.hold_ms = 0;
     }
 
-    fn hold(&mut self, turn: &Turn) {
+    fn hold(&mut self, turn: &Step) {
         let limit_ms = match self.hold_ms {
             0 if self.is_watched => None,
             0 => Some(WATCH_WAIT_MS),
@@ -455,12 +456,12 @@ impl Machine {
         self.deadline_ms = limit_ms.map(|limit_ms| turn.now_ms.saturating_add(limit_ms));
     }
 
-    fn next_keepalive(&self, turn: &Turn) -> Option<u64> {
+    fn next_keepalive(&self, turn: &Step) -> Option<u64> {
         let every_ms = self.hold_ms / KEEPALIVES_PER_HOLD;
         (every_ms > 0).then(|| turn.soon_after(every_ms))
     }
 
-    fn send(&self, message: Result<Bytes, EncodeError>, turn: &mut Turn) {
+    fn send(&self, message: Result<Bytes, EncodeError>, turn: &mut Step) {
         match message {
             Ok(message) => turn.out.push(Output::Send(message)),
             Err(error) => tracing::error!(router = %self.peer.address, %error, "cannot encode a message"),

@@ -41,7 +41,7 @@ const NOTIFICATION: u8 = 3;
 
 /// What a peer says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum PeerMessage {
     /// Who it is and what it can do.
     Open(Hello),
     /// It is there.
@@ -150,19 +150,19 @@ impl Fault {
 ///
 /// After a fault the stream is of no use any more. A NOTIFICATION that cannot be read is one all the same: a fault would
 /// be answered with another, which may not be (RFC 4271 section 6.4).
-pub fn take(input: &mut BytesMut) -> Result<Option<Said>, Fault> {
+pub fn take(input: &mut BytesMut) -> Result<Option<PeerMessage>, Fault> {
     let is_notification = input.get(KIND_AT) == Some(&NOTIFICATION) && input.starts_with(&MARKER);
     read(input).or_else(|fault| match is_notification {
         true => {
             input.clear();
             let text = format!("its words cannot be read: {}", fault.text);
-            Ok(Some(Said::Notification(Fault { code: 0, subcode: 0, data: Bytes::new(), text })))
+            Ok(Some(PeerMessage::Notification(Fault { code: 0, subcode: 0, data: Bytes::new(), text })))
         }
         false => Err(fault),
     })
 }
 
-fn read(input: &mut BytesMut) -> Result<Option<Said>, Fault> {
+fn read(input: &mut BytesMut) -> Result<Option<PeerMessage>, Fault> {
     let fault = |error: rustbgpd_wire::DecodeError| {
         let (code, subcode, data) = error.to_notification();
         Fault { code: code.as_u8(), subcode, data, text: error.to_string() }
@@ -177,14 +177,14 @@ fn read(input: &mut BytesMut) -> Result<Option<Said>, Fault> {
     }
     let mut message = input.split_to(length).freeze();
     Ok(Some(match decode_message(&mut message, MAX_MESSAGE_LEN).map_err(fault)? {
-        Message::Open(open) => Said::Open(hello(&open)),
-        Message::Keepalive => Said::Keepalive,
-        Message::Update(_) => Said::Update,
-        Message::Notification(heard) => Said::Notification(Fault::heard(&heard)),
+        Message::Open(open) => PeerMessage::Open(hello(&open)),
+        Message::Keepalive => PeerMessage::Keepalive,
+        Message::Update(_) => PeerMessage::Update,
+        Message::Notification(heard) => PeerMessage::Notification(Fault::heard(&heard)),
         Message::RouteRefresh(refresh) => match (refresh.subtype_raw, refresh.afi(), refresh.safi()) {
-            (0, Some(Afi::Ipv4), Some(Safi::Unicast)) => Said::Refresh(Family::V4),
-            (0, Some(Afi::Ipv6), Some(Safi::Unicast)) => Said::Refresh(Family::V6),
-            _ => Said::RefreshOther,
+            (0, Some(Afi::Ipv4), Some(Safi::Unicast)) => PeerMessage::Refresh(Family::V4),
+            (0, Some(Afi::Ipv6), Some(Safi::Unicast)) => PeerMessage::Refresh(Family::V6),
+            _ => PeerMessage::RefreshOther,
         },
         other => {
             let text = format!("a message that has no meaning here: {other}");
@@ -243,7 +243,7 @@ pub fn notify(fault: &Fault) -> Result<Bytes, EncodeError> {
 
 /// How routes are told to one peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Manner {
+pub struct UpdateOptions {
     /// The node's AS number.
     pub asn: u32,
     /// The peer is of the same AS.
@@ -256,7 +256,7 @@ pub struct Manner {
     pub next_hop_v6: Option<Ipv6Addr>,
 }
 
-impl Manner {
+impl UpdateOptions {
     /// Whether prefixes of the family are told at all.
     pub fn tells(&self, family: Family) -> bool {
         match family {

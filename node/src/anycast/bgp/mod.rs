@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | `settings` | what the operator says |
 //! | `message` | messages on the wire |
-//! | `told` | what a router was told, and what is to follow |
+//! | `adj_rib_out` | what a router was told, and what is to follow |
 //! | `machine` | a session as a state machine |
 //! | `session` | the connection, and what the machine wants done |
 //! | `password` | what both sides sign with |
@@ -20,6 +20,7 @@
 //! (RFC 2918), shutdown communication (RFC 9003), passwords (TCP MD5, RFC 2385). Not spoken, on purpose: graceful
 //! restart (RFC 4724), which keeps the routes of a dead node.
 
+mod adj_rib_out;
 pub mod bfd;
 mod machine;
 mod message;
@@ -27,7 +28,6 @@ mod password;
 mod session;
 mod settings;
 mod speaker;
-mod told;
 
 use std::{io, net::SocketAddr};
 

@@ -35,7 +35,7 @@ use super::{
 const UNSENT_BYTES_MAX: usize = 256 * 1024;
 
 /// Time for the last words, and for the router to close its side.
-const FAREWELL: Duration = Duration::from_secs(1);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The send hold time is never shorter.
 const SEND_HOLD_MIN: Duration = Duration::from_secs(10);
@@ -141,7 +141,7 @@ impl Session {
                 Event::Stuck => self.lost("the router takes nothing any more".to_owned()).await,
             }
             self.read().await;
-            self.hear().await;
+            self.on_message().await;
             if self.machine.due_ms().is_some_and(|due_ms| due_ms <= self.now_ms()) {
                 self.handle(Input::Tick).await;
             }
@@ -228,12 +228,12 @@ impl Session {
     }
 
     /// Takes whole messages from what was read, as long as there is room for answers.
-    async fn hear(&mut self) {
+    async fn on_message(&mut self) {
         while self.stream.is_some() && self.unsent.len() < UNSENT_BYTES_MAX {
             match message::take(&mut self.heard) {
-                Ok(Some(said)) => self.handle(Input::Heard(said)).await,
+                Ok(Some(said)) => self.handle(Input::Received(said)).await,
                 Ok(None) => return,
-                Err(fault) => self.handle(Input::Garbled(fault)).await,
+                Err(fault) => self.handle(Input::Malformed(fault)).await,
             }
         }
     }
@@ -254,7 +254,7 @@ impl Session {
                     self.stuck_since.get_or_insert_with(Instant::now);
                     self.unsent.extend_from_slice(&message);
                 }
-                Output::Close => self.farewell().await,
+                Output::Close => self.close_gracefully().await,
             }
         }
         self.log(before);
@@ -262,7 +262,7 @@ impl Session {
 
     /// Sends what is left and waits for the router to have read it: a connection closed with words unread on this
     /// side would be reset, and the last words with it.
-    async fn farewell(&mut self) {
+    async fn close_gracefully(&mut self) {
         self.connecting = None;
         if let Some(mut stream) = self.stream.take() {
             let unsent = self.unsent.split();
@@ -273,7 +273,7 @@ impl Session {
                 while stream.read(&mut unread).await? > 0 {}
                 io::Result::Ok(())
             };
-            let ended = timeout(FAREWELL, last_words).await;
+            let ended = timeout(CLOSE_TIMEOUT, last_words).await;
             debug!(router = %self.peer.address, ?ended, "closed");
         }
         self.drop_stream();
@@ -300,7 +300,7 @@ impl Session {
             (Phase::Established, Phase::Stopped) => info!(%router, "was told that the node leaves"),
             (Phase::Established, _) => warn!(%router, "does not have the routes any more: {why}"),
             (_, Phase::Established) => {
-                let (routes, hold_ms) = (machine.told().len(), machine.hold_ms());
+                let (routes, hold_ms) = (machine.advertised().len(), machine.hold_ms());
                 info!(%router, routes, hold_ms, "has the routes of this node");
             }
             // The same over and over is said once.
@@ -318,7 +318,7 @@ impl Session {
         self.report.send_modify(|state| {
             // While something waits to be sent, the router has what it had.
             if self.unsent.is_empty() || self.machine.phase() != Phase::Established {
-                state.told = self.machine.told();
+                state.told = self.machine.advertised();
             }
             state.phase = self.machine.phase();
             state.families = self.machine.families();

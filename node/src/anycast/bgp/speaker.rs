@@ -19,7 +19,7 @@ pub struct Bgp(Arc<Mutex<Speaker>>);
 
 struct Speaker {
     settings: Settings,
-    sessions: Vec<Live>,
+    sessions: Vec<RunningSession>,
     wanted: watch::Receiver<Arc<Vec<Advert>>>,
     bfd: bfd::Watch,
     /// Held by every session, and by nobody else: BFD ends after the last one.
@@ -29,7 +29,7 @@ struct Speaker {
 }
 
 /// A session at work.
-struct Live {
+struct RunningSession {
     peer: PeerSettings,
     state: watch::Receiver<PeerState>,
     stop: CancellationToken,
@@ -109,16 +109,17 @@ impl Speaker {
         });
         self.bfd.renew(paths.collect())?;
         let is_other = (settings.asn, settings.router_id) != (self.settings.asn, self.settings.router_id);
-        let stays = |live: &Live| !is_other && settings.peers.contains(&live.peer);
-        let (mut same, gone): (Vec<Live>, Vec<Live>) =
+        let stays = |live: &RunningSession| !is_other && settings.peers.contains(&live.peer);
+        let (mut same, gone): (Vec<RunningSession>, Vec<RunningSession>) =
             std::mem::take(&mut self.sessions).into_iter().partition(stays);
         gone.iter().for_each(|live| live.stop.cancel());
         for peer in &settings.peers {
             let live = match same.iter().position(|live| live.peer == *peer) {
                 Some(at) => same.swap_remove(at),
                 None => {
-                    let is_router =
-                        |live: &&Live| (live.peer.address, live.peer.port) == (peer.address, peer.port);
+                    let is_router = |live: &&RunningSession| {
+                        (live.peer.address, live.peer.port) == (peer.address, peer.port)
+                    };
                     let earlier = gone.iter().find(is_router).map(|live| live.ended.clone());
                     self.begin(settings, peer, earlier, Arc::clone(&last_session))
                 }
@@ -136,7 +137,7 @@ impl Speaker {
         peer: &PeerSettings,
         earlier: Option<CancellationToken>,
         last_session: Arc<DropGuard>,
-    ) -> Live {
+    ) -> RunningSession {
         let bfd = self.bfd.report(peer.address).filter(|_| peer.bfd.is_some());
         let (session, state) = Session::new(settings, peer.clone(), self.wanted.clone(), bfd);
         let (stop, ended) = (self.stop.child_token(), CancellationToken::new());
@@ -148,6 +149,6 @@ impl Speaker {
             session.run(stopped).await;
             drop((ending, last_session));
         });
-        Live { peer: peer.clone(), state, stop, ended }
+        RunningSession { peer: peer.clone(), state, stop, ended }
     }
 }

@@ -18,7 +18,7 @@ const TOKEN: u64 = 1000;
 
 /// What to do with a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum Action {
     Send,
     /// Send it empty, with TC set.
     Slip,
@@ -53,12 +53,12 @@ impl Limiter {
     }
 
     /// Takes a token for a reply to `address`. `now_ms` never goes back.
-    pub(super) fn check(&self, address: IpAddr, now_ms: u64) -> Verdict {
+    pub(super) fn check(&self, address: IpAddr, now_ms: u64) -> Action {
         let settings = &self.settings;
         let is_exempt =
             address.is_loopback() || settings.exempt.iter().any(|prefix| prefix.contains(&address));
         if self.shards.is_empty() || is_exempt {
-            return Verdict::Send;
+            return Action::Send;
         }
         let bits = if address.is_ipv4() { settings.block_bits_v4 } else { settings.block_bits_v6 };
         let block = Client::new(address, bits).hash(self.seed).max(1);
@@ -80,13 +80,13 @@ impl Limiter {
         bucket.seen_ms = bucket.seen_ms.max(now_ms);
         if bucket.tokens >= TOKEN {
             bucket.tokens -= TOKEN;
-            return Verdict::Send;
+            return Action::Send;
         }
         bucket.above = bucket.above.wrapping_add(1);
         match settings.slip {
-            0 => Verdict::Drop,
-            slip if bucket.above.is_multiple_of(slip) => Verdict::Slip,
-            _ => Verdict::Drop,
+            0 => Action::Drop,
+            slip if bucket.above.is_multiple_of(slip) => Action::Slip,
+            _ => Action::Drop,
         }
     }
 }
@@ -101,9 +101,9 @@ mod tests {
 
     fn sent(limiter: &Limiter, address: &str, tries: usize, now_ms: u64) -> [usize; 3] {
         let address = address.parse().unwrap();
-        let verdicts: Vec<Verdict> = (0..tries).map(|_| limiter.check(address, now_ms)).collect();
-        [Verdict::Send, Verdict::Slip, Verdict::Drop]
-            .map(|wanted| verdicts.iter().filter(|&&verdict| verdict == wanted).count())
+        let verdicts: Vec<Action> = (0..tries).map(|_| limiter.check(address, now_ms)).collect();
+        [Action::Send, Action::Slip, Action::Drop]
+            .map(|wanted| verdicts.iter().filter(|&&action| action == wanted).count())
     }
 
     #[test]

@@ -16,7 +16,7 @@
 //! | [`settings`] | what the door is told |
 //! | [`zone`] | names: what is there and what is not |
 //! | [`records`] | ordinary records beside the names that lead to PoPs |
-//! | [`proofs`] | texts that show to an authority whose a name is |
+//! | [`challenges`] | texts that show to an authority whose a name is |
 //! | [`steer`], [`family`] | which PoP a client is sent to |
 //! | [`query`], [`edns`] | a message as a query, or why it is none |
 //! | [`responder`], [`reply`] | from a query to its reply |
@@ -24,13 +24,13 @@
 //! | [`listen`], [`udp`], [`tcp`] | sockets and loops |
 //! | [`counters`] | what is counted |
 
+mod challenges;
 mod cookie;
 pub mod counters;
 mod edns;
 mod family;
 mod limit;
 mod listen;
-mod proofs;
 mod query;
 mod records;
 mod reply;
@@ -69,7 +69,7 @@ use self::{
 use crate::output::low_port;
 
 /// The door, bound and not yet answering.
-pub struct Door {
+pub struct Server {
     sockets: Vec<Sockets>,
     answerer: Arc<Answerer>,
     weights: watch::Receiver<Arc<Weights>>,
@@ -129,7 +129,7 @@ impl Settings {
     }
 }
 
-impl Door {
+impl Server {
     /// Checks the settings and binds all addresses; on failure nothing is left bound. It is to be called inside a
     /// runtime. Until weights are decided, names that lead to the PoPs are SERVFAIL.
     pub fn bind(settings: &Settings, mut weights: watch::Receiver<Arc<Weights>>) -> Result<Self, BindError> {

@@ -27,7 +27,7 @@ pub(super) struct Head {
 
 /// What is asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Question {
+pub(super) struct QuestionSection {
     /// In the case that the client chose.
     pub(super) name: Name,
     pub(super) kind: RecordType,
@@ -39,10 +39,10 @@ pub(super) struct Question {
 pub(super) struct Query {
     pub(super) head: Head,
     /// None if it could not be read.
-    pub(super) question: Option<Question>,
+    pub(super) question: Option<QuestionSection>,
     pub(super) edns: Option<Edns>,
     /// `NoError` if the question can be looked up, or there is none and a cookie.
-    pub(super) verdict: ResponseCode,
+    pub(super) action: ResponseCode,
 }
 
 impl Query {
@@ -56,8 +56,8 @@ impl Query {
         }
         let head =
             Head { id: header.id, op_code: header.op_code, is_recursion_desired: header.recursion_desired };
-        let mut query = Self { head, question: None, edns: None, verdict: ResponseCode::NoError };
-        query.verdict = match header.op_code {
+        let mut query = Self { head, question: None, edns: None, action: ResponseCode::NoError };
+        query.action = match header.op_code {
             OpCode::Query => {
                 query.read_sections(&header, &mut decoder).err().unwrap_or(ResponseCode::NoError)
             }
@@ -73,7 +73,7 @@ impl Query {
 
     /// Whether it is for a cookie alone (RFC 7873 section 5.4).
     pub(super) fn is_for_cookie(&self) -> bool {
-        self.verdict == ResponseCode::NoError && self.question.is_none()
+        self.action == ResponseCode::NoError && self.question.is_none()
     }
 
     fn read_sections(&mut self, header: &Header, decoder: &mut BinDecoder<'_>) -> Result<(), ResponseCode> {
@@ -122,7 +122,7 @@ impl Query {
             }
         }
         match asked {
-            Some((kind, class)) => judge(kind, class),
+            Some((kind, class)) => evaluate(kind, class),
             None if self.edns.as_ref().is_some_and(|edns| edns.cookie.is_some()) => Ok(()),
             None => Err(ResponseCode::FormErr),
         }
@@ -130,7 +130,7 @@ impl Query {
 }
 
 /// Types and classes that are not looked up.
-fn judge(kind: RecordType, class: u16) -> Result<(), ResponseCode> {
+fn evaluate(kind: RecordType, class: u16) -> Result<(), ResponseCode> {
     match u16::from(kind) {
         // OPT is no type of data (RFC 6891 section 6.1.1); nor is NXNAME (RFC 9824 section 3.5).
         41 | 128 => return Err(ResponseCode::FormErr),
@@ -144,7 +144,7 @@ fn judge(kind: RecordType, class: u16) -> Result<(), ResponseCode> {
     if matches!(class, CLASS_IN | CLASS_CH) { Ok(()) } else { Err(ResponseCode::Refused) }
 }
 
-fn read_question(decoder: &mut BinDecoder<'_>) -> Result<Question, DecodeError> {
+fn read_question(decoder: &mut BinDecoder<'_>) -> Result<QuestionSection, DecodeError> {
     let start = decoder.index();
     let name = Name::read(decoder)?;
     // The name stands whole before what could point to it: one that is shorter pointed into the header.
@@ -154,7 +154,7 @@ fn read_question(decoder: &mut BinDecoder<'_>) -> Result<Question, DecodeError> 
     }
     let kind = RecordType::from(decoder.read_u16()?.unverified());
     let class = decoder.read_u16()?.unverified();
-    Ok(Question { name, kind, class })
+    Ok(QuestionSection { name, kind, class })
 }
 
 /// A record whose data is not looked into.

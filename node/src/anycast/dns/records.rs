@@ -12,7 +12,7 @@ use hickory_proto::{
 
 use super::{
     settings::ZoneSettings,
-    zone::{Kept, Node, Nodes, SettingsError, TTL_MAX_S, bad_name, relative},
+    zone::{Node, Nodes, RecordData, SettingsError, TTL_MAX_S, bad_name, relative},
 };
 
 /// Records of a zone at most: they are kept in memory, and read anew with the configuration.
@@ -73,7 +73,7 @@ pub(super) fn add(
             return Err(SettingsError::new(key("type"), message));
         }
         if !node.records.iter().any(|kept| kept.data == data) {
-            node.records.push(Kept { ttl_s, data });
+            node.records.push(RecordData { ttl_s, data });
         }
         places.push((index, name, kind));
     }

@@ -7,7 +7,7 @@ use hickory_proto::{
     serialize::binary::{BinEncodable, BinEncoder},
 };
 
-use super::query::{Head, Question};
+use super::query::{Head, QuestionSection};
 
 /// Octets of an OPT record without options.
 const OPT_BYTES: usize = 11;
@@ -16,7 +16,7 @@ const OPT_BYTES: usize = 11;
 #[derive(Clone, Debug)]
 pub(super) struct Reply {
     pub(super) head: Head,
-    pub(super) question: Option<Question>,
+    pub(super) question: Option<QuestionSection>,
     pub(super) code: ResponseCode,
     pub(super) is_authoritative: bool,
     pub(super) is_truncated: bool,
@@ -37,7 +37,7 @@ pub(super) struct ReplyEdns {
 }
 
 impl Reply {
-    pub(super) fn new(head: Head, question: Option<Question>, code: ResponseCode) -> Self {
+    pub(super) fn new(head: Head, question: Option<QuestionSection>, code: ResponseCode) -> Self {
         Self {
             head,
             question,

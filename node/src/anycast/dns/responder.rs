@@ -17,13 +17,13 @@ use parking_lot::RwLock;
 use starling_proto::rib::Weights;
 
 use super::{
+    challenges::Challenges,
     cookie::Cookies,
     counters::{Counters, Reason},
     edns::{COOKIE, Edns, NSID, SUBNET},
     family::Family,
-    limit::{Limiter, Verdict},
-    proofs::Proofs,
-    query::{CLASS_CH, Query, Question},
+    limit::{Action, Limiter},
+    query::{CLASS_CH, Query, QuestionSection},
     reply::{Reply, ReplyEdns},
     settings::Settings,
     steer::{Client, Table},
@@ -52,7 +52,7 @@ pub(super) struct Responder {
     limiter: Limiter,
     cookies: Option<Cookies>,
     pub(super) counters: Arc<Counters>,
-    pub(super) proofs: Proofs,
+    pub(super) proofs: Challenges,
     udp_bytes_max: u16,
     client_bits_v4: u8,
     client_bits_v6: u8,
@@ -93,7 +93,7 @@ impl Responder {
             limiter: Limiter::new(settings.rate.clone(), secrets.limiter_seed),
             cookies,
             counters,
-            proofs: Proofs::default(),
+            proofs: Challenges::default(),
             udp_bytes_max: settings.udp_bytes_max,
             client_bits_v4: settings.client_bits_v4,
             client_bits_v6: settings.client_bits_v6,
@@ -134,20 +134,20 @@ impl Responder {
             return false;
         };
         let (is_known, cookie) = self.check_cookie(&query, peer, now_ms);
-        let verdict = match transport {
+        let action = match transport {
             Transport::Udp if !is_known => self.limiter.check(peer, now_ms),
-            _ => Verdict::Send,
+            _ => Action::Send,
         };
-        let (mut reply, scope) = match verdict {
-            Verdict::Send if query.is_for_cookie() => (self.cookie_reply(&query, is_known), 0),
-            Verdict::Send => self.reply(&query, peer, now_ms),
-            Verdict::Slip if query.question.is_some() => {
+        let (mut reply, scope) = match action {
+            Action::Send if query.is_for_cookie() => (self.cookie_reply(&query, is_known), 0),
+            Action::Send => self.reply(&query, peer, now_ms),
+            Action::Slip if query.question.is_some() => {
                 counters.rate_slipped.increment();
-                let mut reply = Reply::new(query.head, query.question.clone(), query.verdict);
+                let mut reply = Reply::new(query.head, query.question.clone(), query.action);
                 reply.is_truncated = true;
                 (reply, 0)
             }
-            Verdict::Slip | Verdict::Drop => {
+            Action::Slip | Action::Drop => {
                 counters.rate_dropped.increment();
                 return false;
             }
@@ -216,7 +216,7 @@ impl Responder {
     /// The reply, and how many bits of the client subnet it is for.
     fn reply(&self, query: &Query, peer: IpAddr, now_ms: u64) -> (Reply, u8) {
         let names = self.names.read().clone();
-        let found = match (&query.verdict, &query.question) {
+        let found = match (&query.action, &query.question) {
             (ResponseCode::NoError, Some(question)) if question.class == CLASS_CH => {
                 return (who(query, question, names.node.as_deref()), 0);
             }
@@ -297,7 +297,7 @@ impl Responder {
 }
 
 /// Which node answers, for whoever looks for wrong answers behind an address that many nodes share.
-fn who(query: &Query, question: &Question, node: Option<&str>) -> Reply {
+fn who(query: &Query, question: &QuestionSection, node: Option<&str>) -> Reply {
     let is_asked = WHO.iter().any(|name| question.name.to_string().eq_ignore_ascii_case(name));
     let node = node.filter(|_| is_asked);
     let code = if node.is_some() { ResponseCode::NoError } else { ResponseCode::Refused };
@@ -316,7 +316,7 @@ fn who(query: &Query, question: &Question, node: Option<&str>) -> Reply {
 struct Lookup<'a> {
     responder: &'a Responder,
     zone: &'a Zone,
-    question: &'a Question,
+    question: &'a QuestionSection,
     edns: Option<&'a Edns>,
     peer: IpAddr,
 }

@@ -72,19 +72,19 @@ pub(super) struct Node {
     /// Leads to the PoPs.
     pub(super) is_service: bool,
     /// What else is told of it; of a name server its addresses.
-    pub(super) records: Vec<Kept>,
+    pub(super) records: Vec<RecordData>,
 }
 
 /// A record without its name.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Kept {
+pub(super) struct RecordData {
     pub(super) ttl_s: u32,
     pub(super) data: RData,
 }
 
 impl Node {
     /// Its records of one type.
-    pub(super) fn of_type(&self, kind: RecordType) -> impl Iterator<Item = &Kept> {
+    pub(super) fn of_type(&self, kind: RecordType) -> impl Iterator<Item = &RecordData> {
         self.records.iter().filter(move |kept| kept.data.record_type() == kind)
     }
 }
@@ -295,7 +295,7 @@ fn nameservers(
         let host: Vec<RData> = addresses.iter().copied().map(address).collect();
         let of = |data: &RData| Record::from_rdata(name.clone(), settings.zone_ttl_s, data.clone());
         glue.extend(host.iter().map(of));
-        let kept = host.into_iter().map(|data| Kept { ttl_s: settings.zone_ttl_s, data });
+        let kept = host.into_iter().map(|data| RecordData { ttl_s: settings.zone_ttl_s, data });
         let node = nodes.insert(name).map_err(|message| SettingsError::new(key("name"), message))?;
         node.records = kept.collect();
     }

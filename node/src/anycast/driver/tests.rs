@@ -79,7 +79,7 @@ fn a_node_that_is_well_announces_and_one_that_leaves_withdraws_everything() {
     driver.decide();
     assert!(is_announced(&told) && routes.now().is_some());
     let (reply, _answer) = oneshot::channel();
-    driver.answer(Ask::Leave { reply });
+    driver.answer(Command::Leave { reply });
     assert!(!is_announced(&told));
     driver.decide();
     assert!(!is_announced(&told), "it stays so");
@@ -124,7 +124,7 @@ fn a_drain_of_the_pop_is_heard_of_any_of_its_nodes_and_of_no_other() {
     let (mut driver, ..) = self::driver(vec![member(1, "lon", WELL), drained(2, "lon")]);
     assert_eq!(driver.decide().drain_pop.wanted, Some(Drain { force: true }));
     let (reply, mut answer) = oneshot::channel();
-    driver.answer(Ask::Drain { what: Whole::Pop, wanted: None, reply });
+    driver.answer(Command::Drain { what: DrainScope::Pop, wanted: None, reply });
     assert_eq!(answer.try_recv().unwrap().drain_pop.wanted, None, "the last word counts");
 }
 

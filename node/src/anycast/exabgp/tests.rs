@@ -33,7 +33,7 @@ fn a_route_is_said_with_all_its_attributes() {
 }
 
 /// The commands that make ExaBGP's routes those of `wanted`.
-fn said(told: &mut Told, wanted: &[Advert]) -> Vec<String> {
+fn said(told: &mut Advertised, wanted: &[Advert]) -> Vec<String> {
     turn_to(&settings(), told, wanted).into_iter().map(|(_, command)| command).collect()
 }
 
@@ -66,14 +66,14 @@ fn an_as_number_that_is_nobodys_is_refused() {
 }
 
 /// ExaBGP, played by a test.
-struct Played {
+struct FakeExaBgp {
     lines: Lines<BufReader<ReadHalf<DuplexStream>>>,
     to_us: WriteHalf<DuplexStream>,
     adverts: watch::Sender<Arc<Vec<Advert>>>,
     stop: CancellationToken,
 }
 
-impl Played {
+impl FakeExaBgp {
     async fn hears(&mut self) -> String {
         self.lines.next_line().await.unwrap().unwrap()
     }
@@ -84,12 +84,13 @@ impl Played {
 }
 
 /// What `plays` makes of the commands, of which there are two at first: until it stops them, and they end well.
-async fn played<T>(plays: impl AsyncFnOnce(&mut Played) -> T) -> T {
+async fn played<T>(plays: impl AsyncFnOnce(&mut FakeExaBgp) -> T) -> T {
     let (ours, theirs) = duplex(1 << 16);
     let ((from, to), (from_us, to_us)) = (split(ours), split(theirs));
     let (adverts, wanted) = watch::channel(Arc::new(vec![advert("192.0.2.0/24", 1)]));
     let (settings, stop) = (settings(), CancellationToken::new());
-    let mut exabgp = Played { lines: BufReader::new(from_us).lines(), to_us, adverts, stop: stop.clone() };
+    let mut exabgp =
+        FakeExaBgp { lines: BufReader::new(from_us).lines(), to_us, adverts, stop: stop.clone() };
     let both = async { tokio::join!(plays(&mut exabgp), run(&settings, from, to, wanted, stop)) };
     let (heard, ended) = timeout(Duration::from_secs(30), both).await.expect("all commands come");
     ended.unwrap();
@@ -159,7 +160,7 @@ async fn an_exabgp_that_is_stuck_is_left() {
 fn answers_without_end_take_no_memory() {
     let mut answers = Answers::default();
     for _ in 0..100 {
-        answers.hear(&[b'x'; 1024]);
+        answers.on_message(&[b'x'; 1024]);
     }
     assert_eq!(answers.line.len(), LINE_BYTES_MAX);
     let prefix = "192.0.2.0/24".parse().unwrap();

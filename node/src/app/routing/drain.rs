@@ -7,7 +7,7 @@ use tokio::{sync::watch, time::timeout};
 
 use crate::{
     admin::{CommandError, DrainBody, DrainState, DrainStatus},
-    anycast::{News, Routes, Whole},
+    anycast::{DrainScope, Routes, Snapshot},
     channels::seen,
 };
 
@@ -32,7 +32,7 @@ pub async fn set_draining(
         return Ok(DrainStatus { draining, state, notes: Vec::new() });
     };
     let wanted = draining.then_some(Drain { force: body.force });
-    let what = if body.pop { Whole::Pop } else { Whole::Node };
+    let what = if body.pop { DrainScope::Pop } else { DrainScope::Node };
     match routes.drain(what, wanted).await {
         Some(news) if draining => {
             let news = taken_up(&routes, news, what, body.force).await;
@@ -44,11 +44,11 @@ pub async fn set_draining(
 }
 
 /// What is decided once the drain is told to the others, which takes some heartbeats; or what is known by then.
-async fn taken_up(routes: &Routes, news: Arc<News>, what: Whole, is_forced: bool) -> Arc<News> {
+async fn taken_up(routes: &Routes, news: Arc<Snapshot>, what: DrainScope, is_forced: bool) -> Arc<Snapshot> {
     let mut changes = routes.news();
     // A drain that waits for room has its answer; one by force does not wait, but may have until now.
     let least = if is_forced { Stage::Asked } else { Stage::Waiting };
-    let is_taken_up = |news: &Arc<News>| {
+    let is_taken_up = |news: &Arc<Snapshot>| {
         let stages = stages(news, what);
         !stages.is_empty() && stages.iter().all(|stage| *stage >= least)
     };
@@ -59,10 +59,10 @@ async fn taken_up(routes: &Routes, news: Arc<News>, what: Whole, is_forced: bool
 }
 
 /// How far it is with a drain.
-pub(super) fn status(news: &News, what: Whole) -> DrainStatus {
+pub(super) fn status(news: &Snapshot, what: DrainScope) -> DrainStatus {
     let is_wanted = match what {
-        Whole::Node => news.drain_node.is_some(),
-        Whole::Pop => news.drain_pop.wanted.is_some(),
+        DrainScope::Node => news.drain_node.is_some(),
+        DrainScope::Pop => news.drain_pop.wanted.is_some(),
     };
     let state = state_of(is_wanted, stages(news, what));
     let notes = if state == DrainState::Off { Vec::new() } else { news.decision.notes.clone() };
@@ -70,10 +70,10 @@ pub(super) fn status(news: &News, what: Whole) -> DrainStatus {
 }
 
 /// How far the drain of the node is, or that of each prefix of its PoP.
-fn stages(news: &News, what: Whole) -> &[Stage] {
+fn stages(news: &Snapshot, what: DrainScope) -> &[Stage] {
     match what {
-        Whole::Node => std::slice::from_ref(&news.decision.drain),
-        Whole::Pop => news.decision.stance.as_ref().map_or(&[], |stance| &stance.drains),
+        DrainScope::Node => std::slice::from_ref(&news.decision.drain),
+        DrainScope::Pop => news.decision.stance.as_ref().map_or(&[], |stance| &stance.drains),
     }
 }
 

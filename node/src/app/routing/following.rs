@@ -11,7 +11,7 @@ use tokio::{
 use super::drain::status;
 use crate::{
     admin::DrainState,
-    anycast::{News, Routes, Whole, bgp::Bgp},
+    anycast::{DrainScope, Routes, Snapshot, bgp::Bgp},
     app::mesh::Mesh,
     channels::seen,
     front::GracefulClose,
@@ -82,13 +82,13 @@ impl Following {
 }
 
 /// Whether a drain of the node or its PoP has withdrawn all its routes.
-fn is_gone(news: &News) -> bool {
+fn is_gone(news: &Snapshot) -> bool {
     let is_drained = |what| status(news, what).state == DrainState::Drained;
-    !news.is_leaving && (is_drained(Whole::Node) || is_drained(Whole::Pop))
+    !news.is_leaving && (is_drained(DrainScope::Node) || is_drained(DrainScope::Pop))
 }
 
 /// Whether the drain is ended before this is: then it was not for long enough to send anybody away.
-async fn ends_before(mut news: watch::Receiver<Arc<News>>, done: impl Future<Output = ()>) -> bool {
+async fn ends_before(mut news: watch::Receiver<Arc<Snapshot>>, done: impl Future<Output = ()>) -> bool {
     tokio::select! {
         _ = seen(&mut news, |news| !is_gone(news)) => true,
         () = done => false,
@@ -106,10 +106,10 @@ mod tests {
     /// Clients were sent away and the region's leadership given up by a node that was to stay.
     #[tokio::test]
     async fn who_is_drained_no_longer_sends_nobody_away() {
-        let drained = News {
+        let drained = Snapshot {
             drain_node: Some(Drain::default()),
             decision: Decision { drain: Stage::Withdrawn, ..Decision::default() },
-            ..News::default()
+            ..Snapshot::default()
         };
         let (say, news) = watch::channel(Arc::new(drained));
         assert!(!ends_before(news.clone(), ready(())).await);

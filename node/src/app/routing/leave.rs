@@ -9,7 +9,7 @@ use starling_proto::{
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::{LANDED, Routing, clients, is_near};
-use crate::anycast::{self, Whole};
+use crate::anycast::{self, DrainScope};
 
 /// How long a node waits at its end until its traffic is gone, where DNS sends none to it.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
@@ -65,7 +65,7 @@ impl Routing {
         let limit = Instant::now() + pace.stop_limit;
         let was_announced = routes.now().is_some_and(|news| news.decision.is_announced);
         if was_announced {
-            let asked = routes.drain(Whole::Node, Some(Drain { force: true }));
+            let asked = routes.drain(DrainScope::Node, Some(Drain { force: true }));
             if timeout_at(limit, asked).await.is_ok() {
                 sleep_until(limit.min(Instant::now() + pace.asking)).await;
             }

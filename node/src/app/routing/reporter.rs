@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use super::drain::status;
 use crate::{
     admin::{PopStatus, RoutesReport},
-    anycast::{Routes, Whole, bgp::Bgp},
+    anycast::{DrainScope, Routes, bgp::Bgp},
     clock::Clock,
     config::NodeSettings,
 };
@@ -57,8 +57,8 @@ impl RoutesReporter {
             decided_ago_ms: self.clock.up_ms().saturating_sub(news.decided_up_ms),
             adverts: news.decision.adverts.clone(),
             notes: news.decision.notes.clone(),
-            drain_node: status(&news, Whole::Node),
-            drain_pop: status(&news, Whole::Pop),
+            drain_node: status(&news, DrainScope::Node),
+            drain_pop: status(&news, DrainScope::Pop),
             pops: std::iter::once(pop(&own, &view.pops.own)).chain(others).collect(),
             weights: Weights::clone(&self.weights.borrow()),
             routers: Some(sessions),

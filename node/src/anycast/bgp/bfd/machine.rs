@@ -77,7 +77,7 @@ impl Machine {
     }
 
     /// Takes a packet of the router; what to answer, if anything.
-    pub fn hear(&mut self, packet: &Packet, now_us: u64, chance: f64) -> Option<Packet> {
+    pub fn on_message(&mut self, packet: &Packet, now_us: u64, random: f64) -> Option<Packet> {
         if packet.your != 0 && packet.your != self.my || self.state == State::AdminDown {
             return None;
         }
@@ -109,13 +109,13 @@ impl Machine {
         let wait_us = u64::from(self.min_tx_us().max(self.remote_min_rx_us));
         let is_faster = self.send_at_us.is_some_and(|at| at > now_us.saturating_add(wait_us));
         if is_changed || is_faster || self.send_at_us.is_none() {
-            self.schedule(now_us, chance);
+            self.schedule(now_us, random);
         }
         (packet.poll || is_changed).then(|| self.packet(packet.poll))
     }
 
     /// Does what is due; what to send, if anything.
-    pub fn tick(&mut self, now_us: u64, chance: f64) -> Option<Packet> {
+    pub fn tick(&mut self, now_us: u64, random: f64) -> Option<Packet> {
         let is_due = |at: Option<u64>| at.is_some_and(|at| now_us >= at);
         let mut is_changed = false;
         if is_due(self.expire_at_us) {
@@ -131,7 +131,7 @@ impl Machine {
         if !is_changed && !is_due(self.send_at_us) {
             return None;
         }
-        self.schedule(now_us, chance);
+        self.schedule(now_us, random);
         Some(self.packet(false))
     }
 
@@ -166,7 +166,7 @@ impl Machine {
         if self.state == State::Up { self.interval_us } else { self.interval_us.max(SLOW_US) }
     }
 
-    fn schedule(&mut self, now_us: u64, chance: f64) {
+    fn schedule(&mut self, now_us: u64, random: f64) {
         let is_quiet = self.remote_demands && self.state == State::Up && self.remote_state == State::Up;
         if self.remote_min_rx_us == 0 || is_quiet && !self.is_polling {
             self.send_at_us = None;
@@ -175,7 +175,7 @@ impl Machine {
         let rhythm_us = u64::from(self.min_tx_us().max(self.remote_min_rx_us));
         // Up to a quarter less, and at least a tenth where a single packet missing counts (section 6.8.7).
         let least = if self.multiplier == 1 { 0.1 } else { 0.0 };
-        let less_us = (rhythm_us as f64 * (least + (0.25 - least) * chance)) as u64;
+        let less_us = (rhythm_us as f64 * (least + (0.25 - least) * random)) as u64;
         self.send_at_us = Some(now_us.saturating_add(rhythm_us - less_us));
     }
 

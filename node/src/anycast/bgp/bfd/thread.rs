@@ -62,12 +62,12 @@ struct Session {
 }
 
 /// Shows that a runtime moves.
-struct Beat {
+struct RuntimeHeartbeat {
     started: Instant,
     last_ms: AtomicU64,
 }
 
-impl Beat {
+impl RuntimeHeartbeat {
     fn now_ms(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
@@ -78,7 +78,7 @@ impl Beat {
 }
 
 /// What the thread is told.
-enum Order {
+enum Command {
     /// Hear what comes here, too.
     Hear(std::net::UdpSocket),
     Begin(Path, std::net::UdpSocket, watch::Sender<Report>),
@@ -87,7 +87,7 @@ enum Order {
 
 /// The thread, from outside.
 pub(super) struct Thread {
-    orders: mpsc::Sender<Order>,
+    orders: mpsc::Sender<Command>,
     listening: Vec<(SocketAddr, Socket)>,
 }
 
@@ -95,7 +95,7 @@ impl Thread {
     /// One without sessions.
     pub fn start(tasks: &TaskTracker, stop: &CancellationToken) -> Result<Self, BgpError> {
         let (orders, heard) = mpsc::channel(ORDERS_MAX);
-        let beat = Arc::new(Beat { started: Instant::now(), last_ms: AtomicU64::new(0) });
+        let beat = Arc::new(RuntimeHeartbeat { started: Instant::now(), last_ms: AtomicU64::new(0) });
         let (done, is_done) = oneshot::channel::<()>();
         tasks.spawn(show_movement(beat.clone(), stop.clone(), is_done));
         let stop = stop.clone();
@@ -136,7 +136,7 @@ impl Thread {
         listen.retain(|a| !self.listening.iter().any(|(address, _)| a == address));
         listen.sort_unstable();
         listen.dedup();
-        let mut orders: Vec<Order> = gone.iter().copied().map(Order::End).collect();
+        let mut orders: Vec<Command> = gone.iter().copied().map(Command::End).collect();
         let mut listening = Vec::new();
         for address in listen {
             // What comes to one address goes on to the socket that has it alone.
@@ -147,14 +147,14 @@ impl Thread {
             let within: Vec<&Socket> = within.map(|(_, socket)| socket).collect();
             let bound = listener(address, &within).and_then(|bound| Ok((bound.try_clone()?, bound)));
             let (bound, kept) = bound.map_err(|error| BgpError::Bfd { address, error })?;
-            orders.push(Order::Hear(bound.into()));
+            orders.push(Command::Hear(bound.into()));
             listening.push((address, kept));
         }
         let mut begun = Vec::new();
         for path in new {
             let sender = sender(&path).map_err(|error| BgpError::Bfd { address: path.router(), error })?;
             let (report, receiver) = watch::channel(Report::default());
-            orders.push(Order::Begin(path.clone(), sender, report));
+            orders.push(Command::Begin(path.clone(), sender, report));
             begun.push((path, receiver));
         }
         let address = SocketAddr::new(IpAddr::from([0, 0, 0, 0]), PORT);
@@ -167,7 +167,11 @@ impl Thread {
 }
 
 /// Runs in the runtime that is watched, until the thread has ended.
-async fn show_movement(beat: Arc<Beat>, stop: CancellationToken, mut is_done: oneshot::Receiver<()>) {
+async fn show_movement(
+    beat: Arc<RuntimeHeartbeat>,
+    stop: CancellationToken,
+    mut is_done: oneshot::Receiver<()>,
+) {
     let mut ticks = interval(BEAT);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
@@ -179,7 +183,11 @@ async fn show_movement(beat: Arc<Beat>, stop: CancellationToken, mut is_done: on
     debug!(on_purpose = stop.is_cancelled(), "BFD ended");
 }
 
-async fn run(mut orders: mpsc::Receiver<Order>, beat: &Beat, stop: &CancellationToken) -> io::Result<()> {
+async fn run(
+    mut orders: mpsc::Receiver<Command>,
+    beat: &RuntimeHeartbeat,
+    stop: &CancellationToken,
+) -> io::Result<()> {
     let started = Instant::now();
     let (mut listeners, mut sessions) = (Vec::new(), Vec::<Session>::new());
     let mut looks = interval(BEAT);
@@ -191,12 +199,12 @@ async fn run(mut orders: mpsc::Receiver<Order>, beat: &Beat, stop: &Cancellation
             biased;
             () = stop.cancelled() => break,
             Some(order) = orders.recv() => match order {
-                Order::Hear(listener) => listeners.push(UdpSocket::from_std(listener)?),
-                Order::Begin(path, sender, report) => {
+                Command::Hear(listener) => listeners.push(UdpSocket::from_std(listener)?),
+                Command::Begin(path, sender, report) => {
                     let session = Session::begin(&path, sender, report, &sessions);
                     sessions.push(session);
                 }
-                Order::End(peer) => {
+                Command::End(peer) => {
                     for session in sessions.extract_if(.., |session| session.router.ip() == peer) {
                         session.end();
                     }
@@ -211,7 +219,7 @@ async fn run(mut orders: mpsc::Receiver<Order>, beat: &Beat, stop: &Cancellation
             () = sleep_until(due) => {}
         }
         // What was heard counts before what was not: after a stall, packets may be waiting.
-        listeners.iter().for_each(|listener| hear(listener, &mut sessions, started));
+        listeners.iter().for_each(|listener| on_message(listener, &mut sessions, started));
         let now_us = micros(started);
         for session in &mut sessions {
             let said = session.machine.tick(now_us, rand::random());
@@ -283,7 +291,7 @@ impl Session {
     }
 }
 
-fn hear(listener: &UdpSocket, sessions: &mut [Session], started: Instant) {
+fn on_message(listener: &UdpSocket, sessions: &mut [Session], started: Instant) {
     let mut bytes = [0; PACKET_BYTES_MAX];
     let Ok(at) = listener.local_addr() else { return };
     for _ in 0..PACKETS_PER_TURN {
@@ -293,7 +301,7 @@ fn hear(listener: &UdpSocket, sessions: &mut [Session], started: Instant) {
         // number.
         let router = SocketAddr::new(from.ip().to_canonical(), at.port());
         if let Some(session) = sessions.iter_mut().find(|session| session.router == router) {
-            let said = session.machine.hear(&packet, micros(started), rand::random());
+            let said = session.machine.on_message(&packet, micros(started), rand::random());
             session.say(said);
         }
     }
@@ -443,7 +451,7 @@ mod tests {
         let hello = Machine::new(&path(false).settings, 9).tick(0, 0.0).unwrap();
         router.send_to(&hello.encode(), &to.into()).unwrap();
         listener.readable().await.unwrap();
-        hear(&listener, &mut sessions, Instant::now());
+        on_message(&listener, &mut sessions, Instant::now());
         assert_eq!(sessions.map(|session| session.report.borrow().state), [State::Down, State::Init]);
     }
 

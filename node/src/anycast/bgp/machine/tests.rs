@@ -50,8 +50,8 @@ fn established() -> Machine {
     let mut machine = machine();
     step(&mut machine, Input::Tick, 0);
     step(&mut machine, Input::Connected(LOCAL), 10);
-    step(&mut machine, Input::Heard(Said::Open(hello())), 20);
-    step(&mut machine, Input::Heard(Said::Keepalive), 30);
+    step(&mut machine, Input::Received(PeerMessage::Open(hello())), 20);
+    step(&mut machine, Input::Received(PeerMessage::Keepalive), 30);
     assert_eq!(machine.phase(), Phase::Established);
     machine
 }
@@ -61,11 +61,11 @@ fn a_session_comes_up_and_the_routes_are_told() {
     let mut machine = machine();
     assert_eq!(step(&mut machine, Input::Tick, 0), ["connect"]);
     assert_eq!(step(&mut machine, Input::Connected(LOCAL), 10), ["open"]);
-    assert_eq!(step(&mut machine, Input::Heard(Said::Open(hello())), 20), ["keepalive"]);
-    assert!(machine.told().is_empty(), "not before the router agreed");
-    assert_eq!(step(&mut machine, Input::Heard(Said::Keepalive), 30), ["announce"]);
+    assert_eq!(step(&mut machine, Input::Received(PeerMessage::Open(hello())), 20), ["keepalive"]);
+    assert!(machine.advertised().is_empty(), "not before the router agreed");
+    assert_eq!(step(&mut machine, Input::Received(PeerMessage::Keepalive), 30), ["announce"]);
     assert_eq!(machine.hold_ms(), 9_000, "the shorter of the two");
-    assert_eq!(machine.told().len(), 1);
+    assert_eq!(machine.advertised().len(), 1);
     assert_eq!(step(&mut machine, Input::Wanted(adverts(2)), 40), ["announce"]);
     assert!(step(&mut machine, Input::Wanted(adverts(2)), 50).is_empty());
     assert_eq!(step(&mut machine, Input::Wanted(Arc::default()), 60), ["withdraw"]);
@@ -85,7 +85,7 @@ fn an_open_that_does_not_fit_is_refused() {
         let mut machine = machine();
         step(&mut machine, Input::Tick, 0);
         step(&mut machine, Input::Connected(LOCAL), 10);
-        assert_eq!(step(&mut machine, Input::Heard(Said::Open(hello)), 20), [expected, "close"]);
+        assert_eq!(step(&mut machine, Input::Received(PeerMessage::Open(hello)), 20), [expected, "close"]);
         assert_eq!(machine.phase(), Phase::Idle);
         assert!(machine.fault().is_some_and(|fault| fault.contains("the router")));
     }
@@ -94,10 +94,10 @@ fn an_open_that_does_not_fit_is_refused() {
 #[test]
 fn the_hold_time_counts_from_the_last_word() {
     let mut machine = established();
-    step(&mut machine, Input::Heard(Said::Update), 5_000);
+    step(&mut machine, Input::Received(PeerMessage::Update), 5_000);
     assert_eq!(step(&mut machine, Input::Tick, 13_999), ["keepalive"]);
     assert_eq!(step(&mut machine, Input::Tick, 14_000), ["notify 4/0", "close"]);
-    assert!(machine.told().is_empty());
+    assert!(machine.advertised().is_empty());
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn keepalives_go_out_three_times_in_a_hold_time() {
     let mut machine = established();
     let mut sent = 0;
     for now_ms in (0..9_000).step_by(100) {
-        step(&mut machine, Input::Heard(Said::Keepalive), now_ms);
+        step(&mut machine, Input::Received(PeerMessage::Keepalive), now_ms);
         sent += step(&mut machine, Input::Tick, now_ms).len();
     }
     assert!((2..=4).contains(&sent), "{sent}");
@@ -116,8 +116,8 @@ fn without_hold_time() -> Machine {
     let mut machine = watched_by_bfd();
     step(&mut machine, Input::Tick, 0);
     step(&mut machine, Input::Connected(LOCAL), 10);
-    step(&mut machine, Input::Heard(Said::Open(Hello { hold_s: 0, ..hello() })), 20);
-    step(&mut machine, Input::Heard(Said::Keepalive), 30);
+    step(&mut machine, Input::Received(PeerMessage::Open(Hello { hold_s: 0, ..hello() })), 20);
+    step(&mut machine, Input::Received(PeerMessage::Keepalive), 30);
     assert_eq!(machine.phase(), Phase::Established, "BFD tells when it is gone");
     machine
 }
@@ -142,8 +142,8 @@ fn a_session_that_bfd_does_not_watch_is_known_for_it() {
     let mut machine = watched_by_bfd();
     step(&mut machine, Input::Tick, 0);
     step(&mut machine, Input::Connected(LOCAL), 10);
-    step(&mut machine, Input::Heard(Said::Open(hello())), 20);
-    step(&mut machine, Input::Heard(Said::Keepalive), 30);
+    step(&mut machine, Input::Received(PeerMessage::Open(hello())), 20);
+    step(&mut machine, Input::Received(PeerMessage::Keepalive), 30);
     assert!(!machine.is_unwatched(10_029) && machine.is_unwatched(10_030));
     step(&mut machine, Input::Watched(true), 10_040);
     assert!(!machine.is_unwatched(20_000));
@@ -155,16 +155,16 @@ fn what_is_out_of_place_ends_the_session() {
     let mut machine = machine();
     step(&mut machine, Input::Tick, 0);
     step(&mut machine, Input::Connected(LOCAL), 10);
-    assert_eq!(step(&mut machine, Input::Heard(Said::Keepalive), 20), ["notify 5/1", "close"]);
+    assert_eq!(step(&mut machine, Input::Received(PeerMessage::Keepalive), 20), ["notify 5/1", "close"]);
     let mut machine = established();
-    assert_eq!(step(&mut machine, Input::Heard(Said::Open(hello())), 40), ["notify 5/3", "close"]);
+    assert_eq!(step(&mut machine, Input::Received(PeerMessage::Open(hello())), 40), ["notify 5/3", "close"]);
 }
 
 #[test]
 fn a_notification_is_not_answered() {
     let mut machine = established();
     let fault = Fault::shutdown("maintenance");
-    assert_eq!(step(&mut machine, Input::Heard(Said::Notification(fault)), 40), ["close"]);
+    assert_eq!(step(&mut machine, Input::Received(PeerMessage::Notification(fault)), 40), ["close"]);
     assert!(machine.fault().is_some_and(|fault| fault.contains("maintenance") && fault.contains("6/2")));
 }
 
@@ -193,8 +193,8 @@ fn waits_double_until_a_session_held() {
     let up = |machine: &mut Machine, now_ms| {
         step(machine, Input::Tick, now_ms);
         step(machine, Input::Connected(LOCAL), now_ms);
-        step(machine, Input::Heard(Said::Open(hello())), now_ms);
-        step(machine, Input::Heard(Said::Keepalive), now_ms);
+        step(machine, Input::Received(PeerMessage::Open(hello())), now_ms);
+        step(machine, Input::Received(PeerMessage::Keepalive), now_ms);
     };
     up(&mut machine, now_ms);
     step(&mut machine, Input::Ended("flap".to_owned()), now_ms + 9_999);
@@ -221,7 +221,7 @@ fn ipv6_is_offered_only_with_a_next_hop() {
     let said = machine.handle(Input::Connected(LOCAL), 10, 0.0);
     let [Output::Send(open)] = said.as_slice() else { panic!() };
     assert!(!open.windows(6).any(|part| part == [1, 4, 0, 2, 0, 1]));
-    machine.handle(Input::Heard(Said::Open(hello())), 20, 0.0);
+    machine.handle(Input::Received(PeerMessage::Open(hello())), 20, 0.0);
     assert_eq!(machine.families(), [Family::V4]);
 }
 
@@ -229,13 +229,13 @@ fn ipv6_is_offered_only_with_a_next_hop() {
 fn a_refresh_is_answered_with_all_of_the_family() {
     let mut machine = established();
     for _ in 0..1_000 {
-        assert!(step(&mut machine, Input::Heard(Said::Refresh(Family::V4)), 40).is_empty());
+        assert!(step(&mut machine, Input::Received(PeerMessage::Refresh(Family::V4)), 40).is_empty());
     }
     assert!(machine.is_asked());
     assert_eq!(step(&mut machine, Input::Flushed, 50), ["announce"], "once, however often it asked");
     assert!(!machine.is_asked());
-    step(&mut machine, Input::Heard(Said::Refresh(Family::V6)), 50);
-    step(&mut machine, Input::Heard(Said::RefreshOther), 60);
+    step(&mut machine, Input::Received(PeerMessage::Refresh(Family::V6)), 50);
+    step(&mut machine, Input::Received(PeerMessage::RefreshOther), 60);
     assert!(step(&mut machine, Input::Flushed, 60).is_empty());
 }
 
@@ -247,20 +247,20 @@ fn input(kind: u8) -> Input {
     match kind {
         0 => Input::Connected(LOCAL),
         1 => Input::Ended("gone".to_owned()),
-        2 => Input::Heard(Said::Open(hello())),
-        3 | 4 => Input::Heard(Said::Keepalive),
-        5 => Input::Heard(Said::Update),
-        6 => Input::Heard(Said::Refresh(Family::V4)),
-        7 => Input::Heard(Said::Notification(Fault::shutdown(""))),
-        8 => Input::Garbled(Fault::shutdown("")),
+        2 => Input::Received(PeerMessage::Open(hello())),
+        3 | 4 => Input::Received(PeerMessage::Keepalive),
+        5 => Input::Received(PeerMessage::Update),
+        6 => Input::Received(PeerMessage::Refresh(Family::V4)),
+        7 => Input::Received(PeerMessage::Notification(Fault::shutdown(""))),
+        8 => Input::Malformed(Fault::shutdown("")),
         9 => Input::PathDown,
         10 => Input::Wanted(adverts(7)),
         11 => Input::Wanted(Arc::default()),
         12 => Input::Flushed,
-        13 => Input::Heard(Said::Open(Hello { asn: 64501, ..hello() })),
-        14 => Input::Heard(Said::Open(Hello { hold_s: 0, ..hello() })),
-        15 => Input::Heard(Said::Open(Hello { v4: false, is_four_octet: false, ..hello() })),
-        16 => Input::Heard(Said::RefreshOther),
+        13 => Input::Received(PeerMessage::Open(Hello { asn: 64501, ..hello() })),
+        14 => Input::Received(PeerMessage::Open(Hello { hold_s: 0, ..hello() })),
+        15 => Input::Received(PeerMessage::Open(Hello { v4: false, is_four_octet: false, ..hello() })),
+        16 => Input::Received(PeerMessage::RefreshOther),
         17 => Input::Stop,
         18 => Input::Watched(true),
         19 => Input::Watched(false),
@@ -275,14 +275,14 @@ proptest! {
     fn in_any_order_the_session_stays_sane(events in prop::collection::vec((any_input(), 0_u64..15_000, 0.0..1.0_f64), 0..200)) {
         let mut machine = machine();
         let (mut is_connected, mut is_connecting, mut now_ms) = (false, false, 0);
-        for (kind, later, chance) in events {
+        for (kind, later, random) in events {
             now_ms += later;
             let input = input(kind);
             // The connection's events come from a connection.
             let is_possible = match &input {
                 Input::Connected(_) => is_connecting,
                 Input::Ended(_) => is_connected || is_connecting,
-                Input::Heard(_) | Input::Garbled(_) => is_connected,
+                Input::Received(_) | Input::Malformed(_) => is_connected,
                 _ => true,
             };
             if !is_possible {
@@ -291,7 +291,7 @@ proptest! {
             if matches!(input, Input::Connected(_)) {
                 (is_connected, is_connecting) = (true, false);
             }
-            for output in machine.handle(input, now_ms, chance) {
+            for output in machine.handle(input, now_ms, random) {
                 match output {
                     Output::Connect => {
                         prop_assert!(!is_connected && !is_connecting);
@@ -308,7 +308,7 @@ proptest! {
             let is_without = matches!(machine.phase(), Phase::Idle | Phase::Connect | Phase::Stopped);
             prop_assert_eq!(is_connected, !is_without);
             prop_assert_eq!(machine.due_ms().is_some(), machine.phase() != Phase::Stopped);
-            prop_assert!(machine.told().is_empty() || machine.phase() == Phase::Established);
+            prop_assert!(machine.advertised().is_empty() || machine.phase() == Phase::Established);
         }
     }
 }

@@ -3,8 +3,8 @@ use starling_proto::rib::{Community, LargeCommunity};
 
 use super::*;
 
-fn manner() -> Manner {
-    Manner {
+fn options() -> UpdateOptions {
+    UpdateOptions {
         asn: 4_200_000_001,
         is_internal: false,
         is_four_octet: true,
@@ -29,7 +29,7 @@ fn v4(text: &str) -> Vec<Prefix> {
 }
 
 /// What `take` makes of `bytes`, which hold one message.
-fn taken(bytes: &[u8]) -> Result<Option<Said>, Fault> {
+fn taken(bytes: &[u8]) -> Result<Option<PeerMessage>, Fault> {
     take(&mut BytesMut::from(bytes))
 }
 
@@ -41,7 +41,7 @@ fn framed(kind: u8, body: &[u8]) -> Vec<u8> {
 
 #[test]
 fn an_announcement_is_as_the_rfcs_draw_it() {
-    let said = manner().announce(&v4("192.0.2.0/24"), &attributes()).unwrap();
+    let said = options().announce(&v4("192.0.2.0/24"), &attributes()).unwrap();
     let path: &[&[u8]] = &[
         &[0x40, 1, 1, 0],
         // AS_PATH: one sequence of two, each of four octets.
@@ -59,8 +59,8 @@ fn an_announcement_is_as_the_rfcs_draw_it() {
 
 #[test]
 fn inside_an_as_there_is_a_preference_and_no_path() {
-    let manner = Manner { is_internal: true, ..manner() };
-    let said = manner.announce(&v4("192.0.2.0/24"), &attributes()).unwrap();
+    let options = UpdateOptions { is_internal: true, ..options() };
+    let said = options.announce(&v4("192.0.2.0/24"), &attributes()).unwrap();
     let has = |wanted: &[u8]| said[0].windows(wanted.len()).any(|part| part == wanted);
     assert!(has(&[0x40, 2, 0, 0x80]), "an empty path, though there are prepends");
     assert!(has(&[0x40, 5, 4, 0, 0, 0, 200]));
@@ -68,8 +68,8 @@ fn inside_an_as_there_is_a_preference_and_no_path() {
 
 #[test]
 fn an_old_router_gets_a_path_that_it_understands() {
-    let manner = Manner { is_four_octet: false, ..manner() };
-    let said = manner.announce(&v4("192.0.2.0/24"), &Attributes::default()).unwrap();
+    let options = UpdateOptions { is_four_octet: false, ..options() };
+    let said = options.announce(&v4("192.0.2.0/24"), &Attributes::default()).unwrap();
     let has = |wanted: &[u8]| said[0].windows(wanted.len()).any(|part| part == wanted);
     assert!(has(&[0x40, 2, 4, 2, 1, 0x5b, 0xa0]), "AS_TRANS");
     assert!(has(&[0xc0, 17, 6, 2, 1, 0xfa, 0x56, 0xea, 0x01]), "and AS4_PATH (RFC 6793)");
@@ -80,16 +80,16 @@ fn ipv6_goes_in_mp_reach_and_mp_unreach() {
     let next_hop = "2001:db8::2".parse::<Ipv6Addr>().unwrap().octets();
     let nlri = [48, 0x20, 0x01, 0x0d, 0xb8, 0, 5];
     let reach = [&[0x80, 14, 28, 0, 2, 1, 16], &next_hop[..], &[0], &nlri].concat();
-    let said = manner().announce(&v4("2001:db8:5::/48"), &attributes()).unwrap();
+    let said = options().announce(&v4("2001:db8:5::/48"), &attributes()).unwrap();
     assert!(said[0].windows(reach.len()).any(|part| part == reach), "{said:x?}");
-    let said = manner().withdraw(&v4("2001:db8:5::/48")).unwrap();
+    let said = options().withdraw(&v4("2001:db8:5::/48")).unwrap();
     let unreach = [&[0x80, 15, 10, 0, 2, 1][..], &nlri].concat();
     assert_eq!(said, [framed(2, &[&[0, 0, 0, 13][..], &unreach].concat())]);
 }
 
 #[test]
 fn a_withdrawal_is_as_the_rfc_draws_it() {
-    let said = manner().withdraw(&v4("192.0.2.0/24")).unwrap();
+    let said = options().withdraw(&v4("192.0.2.0/24")).unwrap();
     assert_eq!(said, [framed(2, &[0, 4, 24, 192, 0, 2, 0, 0])]);
 }
 
@@ -111,12 +111,13 @@ fn an_open_says_who_and_what_and_not_graceful_restart() {
         v4: true,
         v6: true,
     };
-    assert_eq!(taken(&said), Ok(Some(Said::Open(expected))));
+    assert_eq!(taken(&said), Ok(Some(PeerMessage::Open(expected))));
 }
 
 #[test]
 fn an_open_without_capabilities_is_of_ipv4_and_two_octets() {
-    let Ok(Some(Said::Open(hello))) = taken(&framed(1, &[4, 0xfb, 0xf4, 0, 90, 10, 0, 0, 1, 0])) else {
+    let Ok(Some(PeerMessage::Open(hello))) = taken(&framed(1, &[4, 0xfb, 0xf4, 0, 90, 10, 0, 0, 1, 0]))
+    else {
         panic!()
     };
     assert_eq!((hello.asn, hello.is_four_octet, hello.v4, hello.v6), (64500, false, true, false));
@@ -126,7 +127,7 @@ fn an_open_without_capabilities_is_of_ipv4_and_two_octets() {
 fn a_shutdown_carries_its_words() {
     let said = notify(&Fault::shutdown("the node leaves")).unwrap();
     assert_eq!(said, framed(3, &[&[6, 2, 15][..], b"the node leaves"].concat()));
-    let Ok(Some(Said::Notification(fault))) = taken(&said) else { panic!() };
+    let Ok(Some(PeerMessage::Notification(fault))) = taken(&said) else { panic!() };
     assert_eq!((fault.code, fault.subcode), (6, 2));
     assert!(fault.text.contains("the node leaves"), "{}", fault.text);
 }
@@ -134,7 +135,7 @@ fn a_shutdown_carries_its_words() {
 #[test]
 fn the_words_of_a_router_do_no_harm_to_the_log() {
     let said = framed(3, &[&[6, 2, 9][..], b"a\n\x1b[2Jb\r\0"].concat());
-    let Ok(Some(Said::Notification(fault))) = taken(&said) else { panic!() };
+    let Ok(Some(PeerMessage::Notification(fault))) = taken(&said) else { panic!() };
     assert!(!fault.text.chars().any(char::is_control), "{:?}", fault.text);
 }
 
@@ -148,7 +149,7 @@ fn a_message_in_pieces_is_taken_when_it_is_whole() {
         input.extend_from_slice(&[byte]);
         said.extend(take(&mut input).unwrap());
     }
-    assert_eq!(said, [Said::Keepalive, Said::Refresh(Family::V6)]);
+    assert_eq!(said, [PeerMessage::Keepalive, PeerMessage::Refresh(Family::V6)]);
 }
 
 #[test]
@@ -163,7 +164,7 @@ fn a_giant_is_refused_by_its_header() {
 #[test]
 fn what_is_announced_to_a_node_is_not_looked_at() {
     // Attributes that no one can read.
-    assert_eq!(taken(&framed(2, &[0, 0, 0, 3, 0xff, 0xff, 0xff, 99])), Ok(Some(Said::Update)));
+    assert_eq!(taken(&framed(2, &[0, 0, 0, 3, 0xff, 0xff, 0xff, 99])), Ok(Some(PeerMessage::Update)));
 }
 
 #[test]
@@ -186,7 +187,7 @@ fn the_longest_attributes_leave_room_for_prefixes() {
             })
             .map(|text| text.parse().unwrap())
             .collect();
-        let said = manner().announce(&prefixes, &attributes).unwrap();
+        let said = options().announce(&prefixes, &attributes).unwrap();
         assert_eq!(said.len(), 200_usize.div_ceil(PREFIXES_PER_MESSAGE));
         assert!(said.iter().all(|message| message.len() <= MESSAGE_BYTES_MAX));
     }
@@ -210,7 +211,7 @@ fn any_attributes() -> impl Strategy<Value = Attributes> {
 #[test]
 fn a_notification_that_cannot_be_read_is_one_all_the_same() {
     for broken in [framed(3, &[]), framed(3, &[6]), [&[0xff; 16][..], &[0xff, 0xff, 3]].concat()] {
-        let Ok(Some(Said::Notification(fault))) = taken(&broken) else { panic!("{broken:x?}") };
+        let Ok(Some(PeerMessage::Notification(fault))) = taken(&broken) else { panic!("{broken:x?}") };
         assert_eq!((fault.code, fault.subcode), (0, 0));
     }
     let unmarked = [&[0xfe; 16][..], &[0, 19, 3]].concat();
@@ -222,8 +223,8 @@ proptest! {
     #[test]
     fn what_is_said_can_be_read(attributes in any_attributes(), bits in any::<u32>(), length in 0_u8..33, is_internal: bool) {
         let prefix = Prefix::new(Ipv4Addr::from(bits).into(), length).unwrap().trunc();
-        let manner = Manner { is_internal, ..manner() };
-        for message in manner.announce(&[prefix], &attributes).unwrap() {
+        let options = UpdateOptions { is_internal, ..options() };
+        for message in options.announce(&[prefix], &attributes).unwrap() {
             prop_assert!(message.len() <= MESSAGE_BYTES_MAX);
             let mut bytes = message.clone();
             let Ok(Message::Update(update)) = decode_message(&mut bytes, MAX_MESSAGE_LEN) else { panic!() };

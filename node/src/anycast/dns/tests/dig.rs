@@ -26,7 +26,7 @@ async fn dig_gets_weighted_and_health_aware_answers() {
         println!("skipped: dig (bind9-dnsutils) is not here");
         return;
     }
-    let open = Open::door(&loopback());
+    let open = Open::server(&loopback());
     let address = open.addresses[0];
     let short = async |args: &[&str]| dig(address, &[&["+short"], args].concat()).await;
     for (subnet, expected) in [("10.1.2.0/24", "198.51.100.1\n"), ("10.2.0.0/16", "198.51.100.2\n")] {

@@ -12,7 +12,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::anycast::dns::{BindError, Counters, Door};
+use crate::anycast::dns::{BindError, Counters, Server};
 
 /// Only fails a test that hangs.
 pub(super) const PATIENCE: Duration = Duration::from_secs(20);
@@ -26,17 +26,17 @@ pub(super) struct Open {
 }
 
 impl Open {
-    pub(super) fn door(settings: &Settings) -> Self {
+    pub(super) fn server(settings: &Settings) -> Self {
         Self::with(settings, three())
     }
 
     /// With these weights before anyone has said some.
     fn with(settings: &Settings, weights: Weights) -> Self {
         let (weights, receiver) = watch::channel(Arc::new(weights));
-        let door = Door::bind(settings, receiver).unwrap();
-        let (addresses, counters) = (door.addresses(), door.counters());
+        let server = Server::bind(settings, receiver).unwrap();
+        let (addresses, counters) = (server.addresses(), server.counters());
         let shutdown = CancellationToken::new();
-        let task = tokio::spawn(door.run(shutdown.clone()));
+        let task = tokio::spawn(server.run(shutdown.clone()));
         Self { addresses, counters, weights, shutdown, task }
     }
 
@@ -91,7 +91,7 @@ async fn every_address_answers_over_udp_and_tcp() {
     let mut settings = loopback();
     settings.listen.push("[::1]:0".parse().unwrap());
     settings.listen.push("127.0.0.2:0".parse().unwrap());
-    let open = Open::door(&settings);
+    let open = Open::server(&settings);
     assert_eq!(open.addresses.len(), 3);
     for &address in &open.addresses {
         for id in 0..20 {
@@ -110,7 +110,7 @@ async fn every_address_answers_over_udp_and_tcp() {
 #[tokio::test]
 async fn on_all_addresses_a_reply_leaves_from_the_one_that_was_asked() {
     let listen = ["0.0.0.0:0", "[::]:0"].map(|address| address.parse().unwrap()).to_vec();
-    let open = Open::door(&Settings { listen, ..loopback() });
+    let open = Open::server(&Settings { listen, ..loopback() });
     let [v4, v6] = [open.addresses[0].port(), open.addresses[1].port()];
     for address in [([127, 0, 0, 1], v4).into(), ([127, 0, 0, 2], v4).into(), ([127, 9, 9, 9], v4).into()] {
         assert_eq!(ask_udp(address, &numbered(1)).await.answers.len(), 1, "{address}");
@@ -123,7 +123,7 @@ async fn on_all_addresses_a_reply_leaves_from_the_one_that_was_asked() {
 /// The system may hand over several datagrams of one client as one.
 #[tokio::test]
 async fn queries_that_come_joined_are_answered_each() {
-    let open = Open::door(&loopback());
+    let open = Open::server(&loopback());
     let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let state = quinn_udp::UdpSocketState::new((&client).into()).unwrap();
     let query_bytes = numbered(0).bytes().len();
@@ -151,7 +151,7 @@ async fn queries_that_come_joined_are_answered_each() {
 
 #[tokio::test]
 async fn octets_that_are_no_query_leave_the_door_open() {
-    let open = Open::door(&loopback());
+    let open = Open::server(&loopback());
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     socket.connect(open.addresses[0]).await.unwrap();
     for octets in [&[][..], &[0; 11], &[0xff; 100], &[0; 5000]] {
@@ -164,7 +164,7 @@ async fn octets_that_are_no_query_leave_the_door_open() {
 
 #[tokio::test]
 async fn new_weights_hold_from_the_next_query_on() {
-    let open = Open::door(&loopback());
+    let open = Open::server(&loopback());
     for last in [1, 2, 3, 1] {
         open.weights.send_replace(Arc::new(weights([pop("only", last, 1, &[])])));
         let expected = [format!("198.51.100.{last}")];
@@ -206,7 +206,7 @@ async fn until_the_first_weights_there_is_no_answer_and_then_there_is() {
 /// Such a client kept its connection, and with it the door, open.
 #[tokio::test]
 async fn the_door_closes_on_a_client_that_never_pauses() {
-    let open = Open::door(&loopback());
+    let open = Open::server(&loopback());
     let (mut read, mut write) = open.tcp().await.into_split();
     let queries = framed(&numbered(1)).repeat(2_000);
     let asking = tokio::spawn(async move { while write.write_all(&queries).await.is_ok() {} });
@@ -227,7 +227,7 @@ async fn the_door_closes_on_a_client_that_never_pauses() {
 
 #[tokio::test]
 async fn queries_on_one_connection_are_answered_all_however_they_are_cut() {
-    let open = Open::door(&loopback());
+    let open = Open::server(&loopback());
     let all: Vec<u8> = (0..500).flat_map(|id| framed(&numbered(id))).collect();
     for size in [all.len(), 11] {
         let mut stream = open.tcp().await;
@@ -257,7 +257,7 @@ async fn queries_on_one_connection_are_answered_all_however_they_are_cut() {
 /// The reply to the query before shows that the door has seen the first part.
 #[tokio::test]
 async fn a_query_cut_anywhere_waits_for_its_rest() {
-    let open = Open::door(&loopback());
+    let open = Open::server(&loopback());
     let mut stream = open.tcp().await;
     let (first, second) = (framed(&numbered(1)), framed(&numbered(2)));
     for cut in 0..=second.len() {
@@ -274,7 +274,7 @@ async fn a_query_cut_anywhere_waits_for_its_rest() {
 #[tokio::test]
 async fn a_connection_has_as_many_queries_as_it_likes() {
     const QUERIES: usize = 100_100;
-    let open = Open::door(&loopback());
+    let open = Open::server(&loopback());
     let mut stream = open.tcp().await;
     stream.write_all(&framed(&numbered(1))).await.unwrap();
     let reply_bytes = usize::from(stream.read_u16().await.unwrap());
@@ -292,7 +292,7 @@ async fn a_connection_has_as_many_queries_as_it_likes() {
 async fn a_silent_or_slow_connection_is_closed() {
     let mut settings = loopback();
     settings.tcp.idle_timeout_ms = 50;
-    let open = Open::door(&settings);
+    let open = Open::server(&settings);
     let mut silent = open.tcp().await;
     let mut half = open.tcp().await;
     half.write_all(&framed(&numbered(1))[..9]).await.unwrap();
@@ -306,7 +306,7 @@ async fn a_client_that_takes_no_replies_is_closed_and_others_are_served() {
     let mut settings = loopback();
     settings.tcp.write_timeout_ms = 100;
     settings.zones[0].addresses_max = 32;
-    let open = Open::door(&settings);
+    let open = Open::server(&settings);
     let mut many = pop("ams", 1, 1, &[]);
     many.ipv4 = (0..32).map(|last| [192, 0, 2, last].into()).collect();
     open.weights.send_replace(Arc::new(weights([many])));
@@ -325,7 +325,7 @@ async fn more_connections_than_may_be_are_closed_at_once() {
     for (all, each) in [(2, 100), (100, 2)] {
         let mut settings = loopback();
         (settings.tcp.connections_max, settings.tcp.connections_per_address_max) = (all, each);
-        let open = Open::door(&settings);
+        let open = Open::server(&settings);
         let mut streams = Vec::new();
         for id in 0..2 {
             let mut stream = open.tcp().await;
@@ -351,7 +351,7 @@ async fn more_connections_than_may_be_are_closed_at_once() {
 
 #[tokio::test]
 async fn what_is_no_query_ends_a_connection_after_the_replies_before_it() {
-    let open = Open::door(&loopback());
+    let open = Open::server(&loopback());
     let mut stream = open.tcp().await;
     stream.write_all(&[&framed(&numbered(1))[..], &[0, 3, 1, 2, 3]].concat()).await.unwrap();
     assert_eq!(read_reply(&mut stream).await.metadata.id, 1);
@@ -361,7 +361,7 @@ async fn what_is_no_query_ends_a_connection_after_the_replies_before_it() {
 
 #[tokio::test]
 async fn the_door_closes_with_connections_open_and_its_addresses_are_free() {
-    let open = Open::door(&loopback());
+    let open = Open::server(&loopback());
     let address = open.addresses[0];
     let mut stream = open.tcp().await;
     stream.write_all(&framed(&numbered(1))).await.unwrap();
@@ -370,15 +370,15 @@ async fn the_door_closes_with_connections_open_and_its_addresses_are_free() {
     open.close().await;
     assert!(is_closed(&mut stream).await);
     assert_eq!(counters.tcp_open.get(), 0);
-    Open::door(&Settings { listen: vec![address], ..loopback() }).close().await;
+    Open::server(&Settings { listen: vec![address], ..loopback() }).close().await;
 }
 
 #[tokio::test]
 async fn an_address_that_another_has_is_named() {
-    let open = Open::door(&loopback());
+    let open = Open::server(&loopback());
     let address = open.addresses[0];
     let (_weights, receiver) = watch::channel(Arc::default());
-    let refused = Door::bind(&Settings { listen: vec![address], ..loopback() }, receiver);
+    let refused = Server::bind(&Settings { listen: vec![address], ..loopback() }, receiver);
     let Err(BindError::Listen { address: named, .. }) = refused else { panic!("bound twice") };
     assert_eq!(named, address);
     open.close().await;

@@ -23,7 +23,8 @@ impl Pair {
         while let Some((from, p)) = packet.take() {
             self.sent[from] += 1;
             if self.open[from] {
-                packet = self.sides[1 - from].hear(&p, self.now_us, 0.5).map(|answer| (1 - from, answer));
+                packet =
+                    self.sides[1 - from].on_message(&p, self.now_us, 0.5).map(|answer| (1 - from, answer));
             }
         }
     }
@@ -124,7 +125,7 @@ fn packets_of_another_session_do_nothing() {
     let mut packet = pair.sides[1].packet(false);
     packet.your = 8;
     packet.state = State::Down;
-    assert_eq!(pair.sides[0].hear(&packet, pair.now_us, 0.5), None);
+    assert_eq!(pair.sides[0].on_message(&packet, pair.now_us, 0.5), None);
     assert_eq!(pair.states()[0], State::Up);
 }
 
@@ -134,7 +135,7 @@ fn a_router_that_wants_no_packets_gets_none() {
     pair.pass(2_000_000);
     let mut packet = pair.sides[1].packet(false);
     packet.min_rx_us = 0;
-    pair.sides[0].hear(&packet, pair.now_us, 0.5);
+    pair.sides[0].on_message(&packet, pair.now_us, 0.5);
     pair.sides[0].tick(pair.sides[0].send_at_us.unwrap_or(0), 0.5);
     assert_eq!(pair.sides[0].send_at_us, None);
 }
@@ -155,7 +156,7 @@ proptest! {
             };
             now_us += later;
             machine.tick(now_us, 0.5);
-            let answer = machine.hear(&packet, now_us, 0.5);
+            let answer = machine.on_message(&packet, now_us, 0.5);
             if poll && your < 2 {
                 prop_assert!(answer.is_some_and(|a| a.is_final && !a.poll));
             }
@@ -229,7 +230,7 @@ impl Router {
         self.packet(false)
     }
 
-    fn hear(&mut self, packet: &Packet, now_us: u64) -> Vec<Packet> {
+    fn on_message(&mut self, packet: &Packet, now_us: u64) -> Vec<Packet> {
         let mut said = Vec::new();
         (self.remote_min_tx_us, self.remote_min_rx_us) = (packet.min_tx_us, packet.min_rx_us);
         self.your = packet.my;
@@ -271,7 +272,7 @@ impl Router {
 }
 
 /// How often each side lost the other in 30 s, the node's first; and how they stand.
-fn downs(interval_ms: u32, chance: f64) -> (u64, u64, [State; 2]) {
+fn downs(interval_ms: u32, random: f64) -> (u64, u64, [State; 2]) {
     let mut node = Machine::new(&Settings { interval_ms, ..Settings::default() }, 7);
     let mut router = Router::new(interval_ms * 1_000);
     loop {
@@ -279,12 +280,13 @@ fn downs(interval_ms: u32, chance: f64) -> (u64, u64, [State; 2]) {
         if now_us > 30_000_000 {
             return (node.report().downs, router.downs, [node.state, router.state]);
         }
-        let mut to_router: Vec<Packet> = node.tick(now_us, chance).into_iter().collect();
+        let mut to_router: Vec<Packet> = node.tick(now_us, random).into_iter().collect();
         let mut to_node = router.tick(now_us);
         while !(to_router.is_empty() && to_node.is_empty()) {
-            to_node.extend(std::mem::take(&mut to_router).iter().flat_map(|p| router.hear(p, now_us)));
-            to_router
-                .extend(std::mem::take(&mut to_node).iter().filter_map(|p| node.hear(p, now_us, chance)));
+            to_node.extend(std::mem::take(&mut to_router).iter().flat_map(|p| router.on_message(p, now_us)));
+            to_router.extend(
+                std::mem::take(&mut to_node).iter().filter_map(|p| node.on_message(p, now_us, random)),
+            );
         }
     }
 }
@@ -292,9 +294,9 @@ fn downs(interval_ms: u32, chance: f64) -> (u64, u64, [State; 2]) {
 #[test]
 fn a_router_that_is_slow_until_its_poll_is_never_lost() {
     for interval_ms in [50, 100, 200, 300] {
-        for chance in [0.0, 0.3, 0.7, 1.0] {
+        for random in [0.0, 0.3, 0.7, 1.0] {
             let up = [State::Up, State::Up];
-            assert_eq!(downs(interval_ms, chance), (0, 0, up), "{interval_ms} ms, chance {chance}");
+            assert_eq!(downs(interval_ms, random), (0, 0, up), "{interval_ms} ms, chance {random}");
         }
     }
 }

@@ -14,12 +14,16 @@ fn settings(router: &str) -> Settings {
 }
 
 /// A machine with one address, and nothing of the prefix.
-fn absent() -> Here {
-    Here { addresses: ["10.0.1.2".parse().unwrap()].into(), absent: [prefix()].into(), ..Here::default() }
+fn absent() -> LocalAddresses {
+    LocalAddresses {
+        addresses: ["10.0.1.2".parse().unwrap()].into(),
+        absent: [prefix()].into(),
+        ..LocalAddresses::default()
+    }
 }
 
-fn is_withheld(here: &Here, settings: &Settings) -> bool {
-    matches!(here.judge(&prefix(), settings), Verdict::Withhold(why) if why.contains("ip address add 192.0.2.1/32 dev lo"))
+fn is_withheld(here: &LocalAddresses, settings: &Settings) -> bool {
+    matches!(here.evaluate(&prefix(), settings), PrefixAction::Withhold(why) if why.contains("ip address add 192.0.2.1/32 dev lo"))
 }
 
 /// Routers had a prefix of a node that had none of its addresses, and clients timed out.
@@ -27,29 +31,33 @@ fn is_withheld(here: &Here, settings: &Settings) -> bool {
 fn a_prefix_that_nobody_answers_is_withheld() {
     assert!(is_withheld(&absent(), &settings("10.0.1.1")));
     assert_eq!(
-        Here::default().judge(&prefix(), &settings("10.0.1.1")),
-        Verdict::Announce,
+        LocalAddresses::default().evaluate(&prefix(), &settings("10.0.1.1")),
+        PrefixAction::Announce,
         "nothing is known"
     );
     let said = Settings { without_address: WithoutAddress::Announce, ..settings("10.0.1.1") };
-    assert_eq!(absent().judge(&prefix(), &said), Verdict::Announce);
+    assert_eq!(absent().evaluate(&prefix(), &said), PrefixAction::Announce);
 }
 
 /// Such configurations worked in the first release.
 #[test]
 fn a_prefix_that_others_may_answer_is_announced() {
     let here = absent();
-    assert_eq!(here.judge(&prefix(), &settings("127.0.0.1")), Verdict::Announce, "a router on this machine");
+    assert_eq!(
+        here.evaluate(&prefix(), &settings("127.0.0.1")),
+        PrefixAction::Announce,
+        "a router on this machine"
+    );
     let mut balancer = settings("10.0.1.1");
     balancer.bgp.as_mut().unwrap().peers[0].next_hop_v4 = Some([10, 0, 1, 9].into());
-    assert_eq!(here.judge(&prefix(), &balancer), Verdict::Announce, "a load balancer");
+    assert_eq!(here.evaluate(&prefix(), &balancer), PrefixAction::Announce, "a load balancer");
     balancer.bgp.as_mut().unwrap().peers[0].next_hop_v4 = Some([10, 0, 1, 2].into());
     assert!(is_withheld(&here, &balancer), "the next hop is this machine");
     balancer.without_address = WithoutAddress::Withhold;
     assert!(is_withheld(&here, &Settings { bgp: None, ..balancer }), "as the operator says");
-    let nat = Here { has_nat: true, ..here };
-    assert!(matches!(nat.judge(&prefix(), &settings("10.0.1.1")), Verdict::Doubt(_)));
-    let lost = Here { had: [prefix()].into(), ..nat };
+    let nat = LocalAddresses { has_nat: true, ..here };
+    assert!(matches!(nat.evaluate(&prefix(), &settings("10.0.1.1")), PrefixAction::Doubt(_)));
+    let lost = LocalAddresses { had: [prefix()].into(), ..nat };
     assert!(is_withheld(&lost, &settings("10.0.1.1")), "it was here");
 }
 
@@ -68,7 +76,7 @@ fn the_address_that_is_named_is_one_that_clients_are_sent_to() {
 async fn the_kernel_tells_what_is_here() {
     let prefixes =
         ["127.0.0.0/8", "127.9.0.0/16", "::1/128", "198.51.100.0/24"].map(|text| text.parse().unwrap());
-    let mut here = Here::default();
+    let mut here = LocalAddresses::default();
     here.look(&prefixes).await;
     // The second has no address on any interface: the route of the first covers it.
     assert_eq!(here.absent, BTreeSet::from([prefixes[3]]));

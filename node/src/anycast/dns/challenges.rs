@@ -10,9 +10,9 @@ const LIFETIME_MS: u64 = 10 * 60_000;
 
 /// Texts by the name at which they stand (lower case, without the dot at its end), and until when.
 #[derive(Default)]
-pub(super) struct Proofs(RwLock<HashMap<String, (u64, Vec<String>)>>);
+pub(super) struct Challenges(RwLock<HashMap<String, (u64, Vec<String>)>>);
 
-impl Proofs {
+impl Challenges {
     pub(super) fn set(&self, name: &str, texts: Vec<String>, now_ms: u64) {
         let mut all = self.0.write();
         all.retain(|_, (until, _)| *until > now_ms);

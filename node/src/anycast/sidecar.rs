@@ -66,7 +66,7 @@ pub enum NoAnswer {
     Missing(String),
 }
 
-/// Asks with `ask` until `stop`, and says what the node wants, each time that changes, and that it wants nothing after
+/// Asks with `sidecar` until `stop`, and says what the node wants, each time that changes, and that it wants nothing after
 /// its silence. A late answer is no answer. Nothing is said before the first answer or the first silence: who tells a
 /// daemon waits for that (`adverts.changed()`), and does not take routes back only because it has just begun.
 pub async fn watch<F, A>(
@@ -80,17 +80,17 @@ pub async fn watch<F, A>(
 {
     let every = Duration::from_millis(settings.every_ms.max(1));
     let silence = Duration::from_millis(settings.silence_ms);
-    let mut ear = Ear::new(silence, Instant::now());
+    let mut detector = SilenceDetector::new(silence, Instant::now());
     loop {
         let asked = Instant::now();
         let answer = tokio::select! {
-            answer = ear.listen(asked, ask()) => answer,
+            answer = detector.listen(asked, ask()) => answer,
             () = stop.cancelled() => return,
             () = adverts.closed() => return,
         };
-        match ear.hear(answer, Instant::now()) {
-            Some(Said::First(wanted)) => drop(adverts.send_replace(Arc::new(wanted))),
-            Some(Said::Next(wanted)) => {
+        match detector.on_message(answer, Instant::now()) {
+            Some(PollResult::First(wanted)) => drop(adverts.send_replace(Arc::new(wanted))),
+            Some(PollResult::Next(wanted)) => {
                 adverts.send_if_modified(|now| {
                     let is_news = now.as_slice() != wanted.as_slice();
                     if is_news {
@@ -99,7 +99,7 @@ pub async fn watch<F, A>(
                     is_news
                 });
             }
-            Some(Said::Silence(why)) => {
+            Some(PollResult::Silence(why)) => {
                 warn!("the node is silent, its routes are withdrawn: {why}");
                 adverts.send_replace(Arc::default());
             }
@@ -107,7 +107,7 @@ pub async fn watch<F, A>(
         }
         let next = Instant::now().max(asked + every);
         tokio::select! {
-            () = sleep_until(next) => ear.slept(next.elapsed()),
+            () = sleep_until(next) => detector.slept(next.elapsed()),
             () = stop.cancelled() => return,
         }
     }
@@ -115,7 +115,7 @@ pub async fn watch<F, A>(
 
 /// What is made of an answer, or of its absence.
 #[derive(Debug, PartialEq, Eq)]
-enum Said {
+enum PollResult {
     /// The first word of all: to be said even if it is that nothing is wanted.
     First(Vec<Advert>),
     /// A good answer.
@@ -125,14 +125,14 @@ enum Said {
 }
 
 /// Tells a missing answer from silence.
-struct Ear {
+struct SilenceDetector {
     silence: Duration,
     last_good: Instant,
     is_silent: bool,
     is_first: bool,
 }
 
-impl Ear {
+impl SilenceDetector {
     fn new(silence: Duration, now: Instant) -> Self {
         Self { silence, last_good: now, is_silent: false, is_first: true }
     }
@@ -169,7 +169,7 @@ impl Ear {
         self.last_good += late;
     }
 
-    fn hear(&mut self, answer: Result<Vec<Advert>, NoAnswer>, now: Instant) -> Option<Said> {
+    fn on_message(&mut self, answer: Result<Vec<Advert>, NoAnswer>, now: Instant) -> Option<PollResult> {
         match answer {
             Ok(wanted) => {
                 self.last_good = now;
@@ -177,11 +177,11 @@ impl Ear {
                     info!("the node answers again");
                 }
                 let is_first = std::mem::take(&mut self.is_first);
-                Some(if is_first { Said::First(wanted) } else { Said::Next(wanted) })
+                Some(if is_first { PollResult::First(wanted) } else { PollResult::Next(wanted) })
             }
             Err(why) if !self.is_silent && self.is_over(&why, now) => {
                 (self.is_silent, self.is_first) = (true, false);
-                Some(Said::Silence(why))
+                Some(PollResult::Silence(why))
             }
             Err(_) => None,
         }
@@ -224,25 +224,25 @@ mod tests {
         ms: u64,
     ) -> Vec<(u64, usize)> {
         let start = Instant::now();
-        let mut ear = Ear::new(Duration::from_millis(300), start);
+        let mut detector = SilenceDetector::new(Duration::from_millis(300), start);
         let (mut now, mut said, mut log) = (start, Vec::new(), Vec::new());
         for n in 0.. {
             let asked = now;
             let answer = answers(n).unwrap_or_else(|| {
-                now = ear.until(asked).max(asked);
+                now = detector.until(asked).max(asked);
                 Err(missing())
             });
             let before = said.clone();
-            let is_news = match ear.hear(answer, now) {
-                Some(Said::First(wanted)) => {
+            let is_news = match detector.on_message(answer, now) {
+                Some(PollResult::First(wanted)) => {
                     said = wanted;
                     true
                 }
-                Some(Said::Next(wanted)) => {
+                Some(PollResult::Next(wanted)) => {
                     said = wanted;
                     said != before
                 }
-                Some(Said::Silence(_)) => {
+                Some(PollResult::Silence(_)) => {
                     said.clear();
                     true
                 }

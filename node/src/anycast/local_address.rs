@@ -49,7 +49,7 @@ pub enum WithoutAddress {
 
 /// What this machine has of the prefixes, as it was seen last.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Here {
+pub(super) struct LocalAddresses {
     addresses: BTreeSet<IpAddr>,
     absent: BTreeSet<Prefix>,
     /// Those that were here at some time.
@@ -59,13 +59,13 @@ pub(super) struct Here {
 
 /// What is to be done with a prefix that is not here, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum PrefixAction {
     Announce,
     Doubt(String),
     Withhold(String),
 }
 
-impl Here {
+impl LocalAddresses {
     /// Looks again. What the kernel does not tell stays as it was; a prefix that was never seen counts as here.
     pub async fn look(&mut self, prefixes: &[Prefix]) {
         self.has_nat = has_nat(Path::new("/sys/module"));
@@ -82,25 +82,25 @@ impl Here {
     }
 
     /// What to do with a prefix that the node would announce.
-    pub fn judge(&self, prefix: &Prefix, settings: &Settings) -> Verdict {
+    pub fn evaluate(&self, prefix: &Prefix, settings: &Settings) -> PrefixAction {
         if !self.absent.contains(prefix) || settings.without_address == WithoutAddress::Announce {
-            return Verdict::Announce;
+            return PrefixAction::Announce;
         }
         let why = format!(
             "no address of {prefix} is on this machine, so nobody would answer: `ip address add {}/{} dev lo`",
             host(prefix, settings),
             prefix.max_prefix_len(),
         );
-        let has_guard = settings.bird.is_some() || settings.exabgp.is_some();
+        let has_sidecar = settings.bird.is_some() || settings.exabgp.is_some();
         match settings.without_address {
-            WithoutAddress::Withhold => Verdict::Withhold(why),
-            _ if self.leads_elsewhere(prefix, settings) => Verdict::Announce,
-            _ if self.had.contains(prefix) => Verdict::Withhold(why),
-            _ if !has_guard && settings.bgp.is_none() => Verdict::Announce,
-            _ if self.has_nat || has_guard => Verdict::Doubt(format!(
+            WithoutAddress::Withhold => PrefixAction::Withhold(why),
+            _ if self.leads_elsewhere(prefix, settings) => PrefixAction::Announce,
+            _ if self.had.contains(prefix) => PrefixAction::Withhold(why),
+            _ if !has_sidecar && settings.bgp.is_none() => PrefixAction::Announce,
+            _ if self.has_nat || has_sidecar => PrefixAction::Doubt(format!(
                 "{why}, or `anycast.without_address = \"announce\"` where something else does"
             )),
-            _ => Verdict::Withhold(why),
+            _ => PrefixAction::Withhold(why),
         }
     }
 

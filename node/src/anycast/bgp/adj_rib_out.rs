@@ -6,31 +6,31 @@ use bytes::Bytes;
 use starling_proto::rib::{Advert, Attributes, Prefix};
 use tracing::error;
 
-use super::message::{Family, Manner};
+use super::message::{Family, UpdateOptions};
 
 /// The routes that one peer has from this node, as far as they were sent.
 #[derive(Debug, Default)]
-pub struct Told(BTreeMap<Prefix, Attributes>);
+pub struct AdjRibOut(BTreeMap<Prefix, Attributes>);
 
-impl Told {
+impl AdjRibOut {
     /// What to send so that the peer has the routes of `wanted`, and only those; it is taken for sent. What cannot be
     /// said is not, and stays as it was.
     ///
     /// Announcements come before withdrawals: where one prefix takes over from another there is no gap.
-    pub fn turn_to(&mut self, wanted: &[Advert], manner: &Manner) -> Vec<Bytes> {
+    pub fn turn_to(&mut self, wanted: &[Advert], options: &UpdateOptions) -> Vec<Bytes> {
         let wanted: BTreeMap<Prefix, &Attributes> = (wanted.iter())
             .filter_map(|advert| Some((advert.prefix.trunc(), advert.attributes.as_ref()?)))
-            .filter(|(prefix, _)| manner.tells(Family::of(prefix)))
+            .filter(|(prefix, _)| options.tells(Family::of(prefix)))
             .collect();
         let news: BTreeMap<Prefix, Attributes> = (wanted.iter())
             .filter(|(prefix, attributes)| self.0.get(prefix) != Some(attributes))
             .map(|(prefix, attributes)| (*prefix, (*attributes).clone()))
             .collect();
         let gone: BTreeSet<Prefix> = self.0.keys().filter(|p| !wanted.contains_key(p)).copied().collect();
-        let (mut said, unsaid) = announce(&news, manner);
+        let (mut said, unsaid) = announce(&news, options);
         for family in [Family::V4, Family::V6] {
             let gone: Vec<Prefix> = gone.iter().filter(|p| Family::of(p) == family).copied().collect();
-            match manner.withdraw(&gone) {
+            match options.withdraw(&gone) {
                 Ok(messages) => {
                     said.extend(messages);
                     self.0.retain(|prefix, _| !gone.contains(prefix));
@@ -43,9 +43,9 @@ impl Told {
     }
 
     /// All routes of a family again (RFC 2918).
-    pub fn again(&self, family: Family, manner: &Manner) -> Vec<Bytes> {
+    pub fn again(&self, family: Family, options: &UpdateOptions) -> Vec<Bytes> {
         let of_family = self.0.iter().filter(|(prefix, _)| Family::of(prefix) == family);
-        announce(&of_family.map(|(p, a)| (*p, a.clone())).collect(), manner).0
+        announce(&of_family.map(|(p, a)| (*p, a.clone())).collect(), options).0
     }
 
     /// The session is over: the peer has forgotten all.
@@ -60,14 +60,17 @@ impl Told {
 }
 
 /// Messages for these routes, and the prefixes of those that cannot be said.
-fn announce(routes: &BTreeMap<Prefix, Attributes>, manner: &Manner) -> (Vec<Bytes>, BTreeSet<Prefix>) {
+fn announce(
+    routes: &BTreeMap<Prefix, Attributes>,
+    options: &UpdateOptions,
+) -> (Vec<Bytes>, BTreeSet<Prefix>) {
     let mut alike: BTreeMap<(Family, &Attributes), Vec<Prefix>> = BTreeMap::new();
     for (prefix, attributes) in routes {
         alike.entry((Family::of(prefix), attributes)).or_default().push(*prefix);
     }
     let (mut said, mut unsaid) = (Vec::new(), BTreeSet::new());
     for ((_, attributes), prefixes) in alike {
-        match manner.announce(&prefixes, attributes) {
+        match options.announce(&prefixes, attributes) {
             Ok(messages) => said.extend(messages),
             Err(error) => {
                 error!(%error, ?prefixes, "cannot say a route");
@@ -82,8 +85,8 @@ fn announce(routes: &BTreeMap<Prefix, Attributes>, manner: &Manner) -> (Vec<Byte
 mod tests {
     use super::*;
 
-    fn manner() -> Manner {
-        Manner {
+    fn options() -> UpdateOptions {
+        UpdateOptions {
             asn: 64512,
             is_internal: false,
             is_four_octet: true,
@@ -104,41 +107,42 @@ mod tests {
 
     #[test]
     fn only_what_changed_is_said_and_a_change_is_no_withdrawal() {
-        let mut told = Told::default();
+        let mut advertised = AdjRibOut::default();
         let first = [advert("192.0.2.0/24", Some(1)), advert("198.51.100.0/24", Some(1))];
-        assert_eq!(told.turn_to(&first, &manner()).len(), 1, "routes alike share a message");
-        assert!(told.turn_to(&first, &manner()).is_empty());
-        let said = told.turn_to(&[advert("192.0.2.7/24", Some(2)), first[1].clone()], &manner());
+        assert_eq!(advertised.turn_to(&first, &options()).len(), 1, "routes alike share a message");
+        assert!(advertised.turn_to(&first, &options()).is_empty());
+        let said = advertised.turn_to(&[advert("192.0.2.7/24", Some(2)), first[1].clone()], &options());
         assert_eq!(said.len(), 1);
         assert!(!is_withdrawal(&said[0]) && said[0].ends_with(&[24, 192, 0, 2]));
-        assert_eq!(told.prefixes().len(), 2, "a prefix is the same whatever its host bits");
+        assert_eq!(advertised.prefixes().len(), 2, "a prefix is the same whatever its host bits");
     }
 
     #[test]
     fn what_is_not_wanted_any_more_is_withdrawn_once() {
-        let mut told = Told::default();
-        told.turn_to(&[advert("192.0.2.0/24", Some(1)), advert("198.51.100.0/24", Some(1))], &manner());
-        let said = told.turn_to(&[advert("192.0.2.0/24", None)], &manner());
+        let mut advertised = AdjRibOut::default();
+        advertised
+            .turn_to(&[advert("192.0.2.0/24", Some(1)), advert("198.51.100.0/24", Some(1))], &options());
+        let said = advertised.turn_to(&[advert("192.0.2.0/24", None)], &options());
         assert_eq!(said.iter().filter(|m| is_withdrawal(m)).count(), 1);
-        assert!(told.prefixes().is_empty());
-        assert!(told.turn_to(&[], &manner()).is_empty());
+        assert!(advertised.prefixes().is_empty());
+        assert!(advertised.turn_to(&[], &options()).is_empty());
     }
 
     #[test]
     fn a_family_without_a_next_hop_is_not_told() {
-        let mut told = Told::default();
-        assert!(told.turn_to(&[advert("2001:db8::/48", Some(1))], &manner()).is_empty());
-        assert!(told.prefixes().is_empty());
+        let mut advertised = AdjRibOut::default();
+        assert!(advertised.turn_to(&[advert("2001:db8::/48", Some(1))], &options()).is_empty());
+        assert!(advertised.prefixes().is_empty());
     }
 
     #[test]
     fn a_refresh_says_all_of_one_family_again() {
-        let mut told = Told::default();
-        let manner = Manner { next_hop_v6: Some("2001:db8::2".parse().unwrap()), ..manner() };
-        told.turn_to(&[advert("192.0.2.0/24", Some(1)), advert("2001:db8::/48", Some(1))], &manner);
-        assert_eq!(told.again(Family::V4, &manner).len(), 1);
-        assert!(told.again(Family::V4, &manner)[0].ends_with(&[24, 192, 0, 2]));
-        told.forget();
-        assert!(told.again(Family::V6, &manner).is_empty());
+        let mut advertised = AdjRibOut::default();
+        let options = UpdateOptions { next_hop_v6: Some("2001:db8::2".parse().unwrap()), ..options() };
+        advertised.turn_to(&[advert("192.0.2.0/24", Some(1)), advert("2001:db8::/48", Some(1))], &options);
+        assert_eq!(advertised.again(Family::V4, &options).len(), 1);
+        assert!(advertised.again(Family::V4, &options)[0].ends_with(&[24, 192, 0, 2]));
+        advertised.forget();
+        assert!(advertised.again(Family::V6, &options).is_empty());
     }
 }
