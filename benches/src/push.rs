@@ -19,7 +19,7 @@ use starling_proto::{
     members::{Addresses, Member, Profile, Status, View},
     purge::{Input, Output, Region, Replica, ReplicaSettings, Version, Versions},
     ring::Ring,
-    sim::{Chance, Spread},
+    sim::{Distribution, Rng},
     ticket::{Claim, Ticket},
 };
 
@@ -111,8 +111,8 @@ pub fn run(plan: &Plan) {
     for (name, faults) in cases {
         let Figures { each, all, farthest, messages } = simulate(plan, faults);
         let copies = messages as f64 / each.len().max(1) as f64;
-        let farthest = Spread::of(farthest).max;
-        let (each, all) = (Spread::of(each), Spread::of(all));
+        let farthest = Distribution::of(farthest).max;
+        let (each, all) = (Distribution::of(each), Distribution::of(all));
         let ms = |us: u64| format!("{:.1}", us as f64 / 1_000.0);
         let line =
             [farthest, farthest * 3 / 2 + 20_000, each.p50, each.p99, each.max, all.p50, all.p99, all.max];
@@ -125,11 +125,11 @@ pub fn simulate(plan: &Plan, faults: Faults) -> Figures {
     let world = World::new(plan);
     let leaders: Vec<u16> = (0..plan.nodes).step_by(usize::from(plan.pop_size)).take(6).collect();
     let mut figures = Figures::default();
-    let mut chance = Chance::new(plan.seed);
+    let mut rng = Rng::new(plan.seed);
     for purge in 0..plan.purges {
         let leader = leaders[purge as usize % leaders.len()];
         // One that has learned nothing of the purges before, such as that a relay is dead.
-        let done = Leader::new(leader, &world).purge(&world, faults, &mut chance);
+        let done = Leader::new(leader, &world).purge(&world, faults, &mut rng);
         let lives = |node: &u16| *node != leader && !(faults.dead_relays && world.is_doomed(*node));
         let times: Vec<u64> = (0..plan.nodes).filter(lives).map(|node| done.applied[&node]).collect();
         figures.all.extend(times.iter().max());
@@ -184,11 +184,11 @@ impl World {
         node % self.pop_size == 1
     }
 
-    fn delay(&self, from: u16, to: u16, faults: Faults, chance: &mut Chance) -> u64 {
+    fn delay(&self, from: u16, to: u16, faults: Faults, rng: &mut Rng) -> u64 {
         let usual = self.one_way(from, to);
-        let mut late = chance.below(usual / 10 + 1);
+        let mut late = rng.below(usual / 10 + 1);
         let mut again = (usual * 5 / 2).clamp(10_000, 1_000_000);
-        while chance.happens(faults.loss_ppm) {
+        while rng.happens(faults.loss_ppm) {
             late += again;
             again *= 2;
         }
@@ -244,7 +244,7 @@ impl Leader {
         Self { node, region, replica }
     }
 
-    fn purge(mut self, world: &World, faults: Faults, chance: &mut Chance) -> Done {
+    fn purge(mut self, world: &World, faults: Faults, rng: &mut Rng) -> Done {
         let mut queue: BinaryHeap<Reverse<(u64, u64, Event)>> = BinaryHeap::new();
         let mut done = Done { applied: BTreeMap::new(), messages: 0 };
         let mut waits: BTreeMap<u16, u64> = BTreeMap::new();
@@ -267,7 +267,7 @@ impl Leader {
                         done.messages += 1;
                         waits.insert(to, now);
                         post(&mut queue, now + CALL_US, Event::Fails { to });
-                        let at = now + world.delay(self.node, to, faults, chance);
+                        let at = now + world.delay(self.node, to, faults, rng);
                         post(&mut queue, at, Event::Arrives { to, relay });
                     }
                     Output::Compare { .. } => {}
@@ -284,9 +284,9 @@ impl Leader {
                     let mut reached = vec![to];
                     for other in relay {
                         done.messages += 1;
-                        let arrives = now + world.delay(to, other, faults, chance);
+                        let arrives = now + world.delay(to, other, faults, rng);
                         post(&mut queue, arrives, Event::Arrives { to: other, relay: Vec::new() });
-                        let answers = arrives + APPLY_US + world.delay(other, to, faults, chance);
+                        let answers = arrives + APPLY_US + world.delay(other, to, faults, rng);
                         if is_dead(other) || answers > now + RELAYED_US {
                             told = now + RELAYED_US;
                         } else {
@@ -295,7 +295,7 @@ impl Leader {
                         }
                     }
                     if waits.contains_key(&to) {
-                        let at = told + world.delay(to, self.node, faults, chance);
+                        let at = told + world.delay(to, self.node, faults, rng);
                         post(&mut queue, at, Event::Answers { from: to, reached });
                     }
                 }

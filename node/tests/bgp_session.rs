@@ -5,7 +5,7 @@
 use std::{net::Ipv4Addr, sync::Arc, time::Duration};
 
 use starling::anycast::bgp::{Bgp, PeerSettings, PeerState, Phase, Settings};
-use starling_proto::rib::{Advert, Attributes, Community, LargeCommunity};
+use starling_proto::traffic::{Advert, Attributes, Community, LargeCommunity};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},

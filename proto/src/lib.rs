@@ -10,10 +10,10 @@
 //! | [`purge`] | entries, versions, stamps, the purge table, and whom to tell |
 //! | [`fence`] | for how long a node may trust its cache |
 //! | [`group`] | who is in a region's group, who votes in it |
-//! | [`heat`] | what is asked for most, in fixed memory |
+//! | [`popularity`] | what is asked for most, in fixed memory |
 //! | [`http3`] | what a client of HTTP/3 says, and how it is answered |
 //! | [`members`] | who is in the mesh, who is alive, how loaded they are |
-//! | [`rib`] | which routes a node announces, and how much DNS sends to each PoP |
+//! | [`traffic`] | which routes a node announces, and how much DNS sends to each PoP |
 //! | [`ring`] | which node owns an object, and whom to ask next |
 //! | [`sim`] | a mesh in one thread of one process: thousands of nodes, faults, a seed |
 //! | [`ticket`] | who may join a mesh |
@@ -23,16 +23,16 @@ pub mod cache;
 mod cow_map;
 pub mod fence;
 pub mod group;
-pub mod heat;
 pub mod http3;
 mod key;
 pub mod members;
 mod node;
+pub mod popularity;
 pub mod purge;
-pub mod rib;
 pub mod ring;
 pub mod sim;
 pub mod ticket;
+pub mod traffic;
 pub mod wire;
 
 pub use cow_map::CowMap;

@@ -7,7 +7,7 @@ use starling_proto::{
     members::Status,
     sim::{
         Micros, Node,
-        membership::{Errors, SECOND, Town, TownSettings},
+        membership::{ClusterSettings, Errors, SECOND, SimCluster},
     },
 };
 
@@ -33,8 +33,8 @@ impl Drop for Repro {
     }
 }
 
-fn town(seed: u64) -> Town {
-    Town::settled(seed, &TownSettings::default(), &[])
+fn cluster(seed: u64) -> SimCluster {
+    SimCluster::settled(seed, &ClusterSettings::default(), &[])
 }
 
 fn ms(ms: u64) -> Micros {
@@ -50,91 +50,98 @@ const DEAD_WITHIN: Micros = 6_000_000 + 2 * 500_000;
 #[test]
 fn all_know_all_a_few_seconds_after_the_start() {
     on_every_seed(|seed| {
-        let town = town(seed);
-        assert!(town.up().into_iter().all(|node| town.sees_the_truth(node)));
-        assert_eq!(town.errors(0), NONE);
+        let cluster = cluster(seed);
+        assert!(cluster.up().into_iter().all(|node| cluster.sees_the_truth(node)));
+        assert_eq!(cluster.errors(0), NONE);
     });
 }
 
 #[test]
 fn no_healthy_node_is_declared_dead_or_suspected_where_five_percent_is_lost() {
     on_every_seed(|seed| {
-        let mut town = town(seed);
-        let since = town.sim.now();
-        town.network().lose(50_000);
-        town.run(20);
-        assert_eq!(town.errors(since), NONE);
-        assert!(town.up().into_iter().all(|node| town.sees_its_pop(node)));
+        let mut cluster = cluster(seed);
+        let since = cluster.sim.now();
+        cluster.network().lose(50_000);
+        cluster.run(20);
+        assert_eq!(cluster.errors(since), NONE);
+        assert!(cluster.up().into_iter().all(|node| cluster.sees_its_pop(node)));
     });
 }
 
 #[test]
 fn a_node_that_loses_a_third_of_all_is_not_declared_dead() {
     on_every_seed(|seed| {
-        let mut town = town(seed);
-        let since = town.sim.now();
-        town.network().lose_at(4, 330_000);
-        town.run(20);
-        assert_eq!(town.errors(since).dead, 0);
-        town.network().lose_at(4, 0);
-        let all_well = |town: &Town| town.up().into_iter().all(|node| town.sees_its_pop(node));
-        assert!(town.time_until(SECOND, 10, all_well).is_some());
+        let mut cluster = cluster(seed);
+        let since = cluster.sim.now();
+        cluster.network().lose_at(4, 330_000);
+        cluster.run(20);
+        assert_eq!(cluster.errors(since).dead, 0);
+        cluster.network().lose_at(4, 0);
+        let all_well = |cluster: &SimCluster| cluster.up().into_iter().all(|node| cluster.sees_its_pop(node));
+        assert!(cluster.time_until(SECOND, 10, all_well).is_some());
     });
 }
 
 #[test]
 fn two_nodes_that_cannot_reach_each_other_pass_each_other_over_and_nobody_dies() {
     on_every_seed(|seed| {
-        let mut town = town(seed);
-        let since = town.sim.now();
-        let cuts = town.network().cut(&[0], &[1]);
-        town.run(20);
-        assert_eq!(town.status(0, 1), Some(Status::Suspect));
-        assert_eq!(town.status(1, 0), Some(Status::Suspect));
-        let others = |of: Node| town.neighbours(of).into_iter().filter(move |by| *by > 1);
-        assert!(others(0).all(|by| town.status(by, 0) == Some(Status::Alive)));
-        assert!(others(1).all(|by| town.status(by, 1) == Some(Status::Alive)));
-        assert_eq!(town.errors(since).dead, 0);
-        cuts.into_iter().for_each(|cut| town.network().heal(cut));
-        town.run(6);
-        assert_eq!((town.status(0, 1), town.status(1, 0)), (Some(Status::Alive), Some(Status::Alive)));
+        let mut cluster = cluster(seed);
+        let since = cluster.sim.now();
+        let cuts = cluster.network().cut(&[0], &[1]);
+        cluster.run(20);
+        assert_eq!(cluster.status(0, 1), Some(Status::Suspect));
+        assert_eq!(cluster.status(1, 0), Some(Status::Suspect));
+        let others = |of: Node| cluster.neighbours(of).into_iter().filter(move |by| *by > 1);
+        assert!(others(0).all(|by| cluster.status(by, 0) == Some(Status::Alive)));
+        assert!(others(1).all(|by| cluster.status(by, 1) == Some(Status::Alive)));
+        assert_eq!(cluster.errors(since).dead, 0);
+        cuts.into_iter().for_each(|cut| cluster.network().heal(cut));
+        cluster.run(6);
+        assert_eq!((cluster.status(0, 1), cluster.status(1, 0)), (Some(Status::Alive), Some(Status::Alive)));
     });
 }
 
 #[test]
 fn a_path_cut_one_way_kills_nobody() {
     on_every_seed(|seed| {
-        let mut town = town(seed);
-        let since = town.sim.now();
-        let cut = town.network().cut_one_way(&[0, 1, 2], &[3]);
-        town.run(20);
-        assert_eq!(town.errors(since).dead, 0);
-        town.network().heal(cut);
-        town.run(6);
-        assert!(town.up().into_iter().all(|node| town.sees_its_pop(node)));
+        let mut cluster = cluster(seed);
+        let since = cluster.sim.now();
+        let cut = cluster.network().cut_one_way(&[0, 1, 2], &[3]);
+        cluster.run(20);
+        assert_eq!(cluster.errors(since).dead, 0);
+        cluster.network().heal(cut);
+        cluster.run(6);
+        assert!(cluster.up().into_iter().all(|node| cluster.sees_its_pop(node)));
     });
 }
 
 #[test]
 fn the_dead_are_passed_over_and_dead_to_their_whole_pop_within_the_bounds() {
     on_every_seed(|seed| {
-        for (node, dies) in [(3, Town::kill as fn(&mut Town, Node)), (23, Town::unplug), (43, Town::pause)] {
-            let mut town = town(seed);
-            let since = town.sim.now();
-            dies(&mut town, node);
-            town.run(8);
+        for (node, dies) in [
+            (3, SimCluster::kill as fn(&mut SimCluster, Node)),
+            (23, SimCluster::unplug),
+            (43, SimCluster::pause),
+        ] {
+            let mut cluster = cluster(seed);
+            let since = cluster.sim.now();
+            dies(&mut cluster, node);
+            cluster.run(8);
             let within = |status, bound: Micros| {
-                town.times_to(status, node, since).iter().all(|took| took.is_some_and(|took| took <= bound))
+                cluster
+                    .times_to(status, node, since)
+                    .iter()
+                    .all(|took| took.is_some_and(|took| took <= bound))
             };
             assert!(
                 within(Status::Suspect, PASSED_OVER_WITHIN),
                 "{:?}",
-                town.times_to(Status::Suspect, node, since)
+                cluster.times_to(Status::Suspect, node, since)
             );
-            assert!(within(Status::Dead, DEAD_WITHIN), "{:?}", town.times_to(Status::Dead, node, since));
+            assert!(within(Status::Dead, DEAD_WITHIN), "{:?}", cluster.times_to(Status::Dead, node, since));
             let too_soon = |took: &Option<Micros>| took.is_some_and(|took| took < ms(6_000 - 500));
-            assert!(!town.times_to(Status::Dead, node, since).iter().any(too_soon));
-            assert_eq!(town.errors(since), NONE, "and nobody else is");
+            assert!(!cluster.times_to(Status::Dead, node, since).iter().any(too_soon));
+            assert_eq!(cluster.errors(since), NONE, "and nobody else is");
         }
     });
 }
@@ -142,24 +149,24 @@ fn the_dead_are_passed_over_and_dead_to_their_whole_pop_within_the_bounds() {
 #[test]
 fn a_node_that_says_good_bye_is_out_at_once() {
     on_every_seed(|seed| {
-        let mut town = town(seed);
-        town.stop(7);
-        town.run(1);
-        assert!(town.neighbours(7).into_iter().all(|by| town.status(by, 7) == Some(Status::Left)));
+        let mut cluster = cluster(seed);
+        cluster.stop(7);
+        cluster.run(1);
+        assert!(cluster.neighbours(7).into_iter().all(|by| cluster.status(by, 7) == Some(Status::Left)));
     });
 }
 
 #[test]
 fn a_paused_node_is_taken_back_at_once_and_blames_nobody_for_its_pause() {
     on_every_seed(|seed| {
-        let mut town = town(seed);
-        town.pause(5);
-        town.run(15);
-        town.resume(5);
-        let resumed_at = town.sim.now();
-        town.run(2);
-        assert!(town.neighbours(5).into_iter().all(|by| town.status(by, 5) == Some(Status::Alive)));
-        let turns = town.sim.machine(5).expect("it runs").turns();
+        let mut cluster = cluster(seed);
+        cluster.pause(5);
+        cluster.run(15);
+        cluster.resume(5);
+        let resumed_at = cluster.sim.now();
+        cluster.run(2);
+        assert!(cluster.neighbours(5).into_iter().all(|by| cluster.status(by, 5) == Some(Status::Alive)));
+        let turns = cluster.sim.machine(5).expect("it runs").turns();
         let blamed = turns.iter().filter(|turn| turn.at >= resumed_at && turn.to == Status::Dead).count();
         assert_eq!(blamed, 0);
     });
@@ -168,83 +175,91 @@ fn a_paused_node_is_taken_back_at_once_and_blames_nobody_for_its_pause() {
 #[test]
 fn a_region_that_was_parted_is_seen_by_all_again() {
     on_every_seed(|seed| {
-        let mut town = town(seed);
-        let since = town.sim.now();
-        let region = town.world().region(1);
-        let cuts = town.network().part(&region);
-        town.run(40);
-        assert_eq!(town.errors(since), NONE, "no PoP was parted");
+        let mut cluster = cluster(seed);
+        let since = cluster.sim.now();
+        let region = cluster.world().region(1);
+        let cuts = cluster.network().part(&region);
+        cluster.run(40);
+        assert_eq!(cluster.errors(since), NONE, "no PoP was parted");
         assert!(
-            !town.sees_the_truth(0) && !town.sees_the_truth(region[0]),
+            !cluster.sees_the_truth(0) && !cluster.sees_the_truth(region[0]),
             "the region is gone to the others"
         );
-        cuts.into_iter().for_each(|cut| town.network().heal(cut));
-        let all_see_all = |town: &Town| town.up().into_iter().all(|node| town.sees_the_truth(node));
-        assert!(town.time_until(SECOND, 60, all_see_all).is_some());
+        cuts.into_iter().for_each(|cut| cluster.network().heal(cut));
+        let all_see_all =
+            |cluster: &SimCluster| cluster.up().into_iter().all(|node| cluster.sees_the_truth(node));
+        assert!(cluster.time_until(SECOND, 60, all_see_all).is_some());
     });
 }
 
 #[test]
 fn two_halves_of_a_pop_become_one_again() {
     on_every_seed(|seed| {
-        let mut town = town(seed);
+        let mut cluster = cluster(seed);
         let cuts =
-            town.network().cut(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9], &[10, 11, 12, 13, 14, 15, 16, 17, 18, 19]);
+            cluster.network().cut(&[0, 1, 2, 3, 4, 5, 6, 7, 8, 9], &[10, 11, 12, 13, 14, 15, 16, 17, 18, 19]);
         // The rest of the world carries no heartbeats of this PoP: to each other, the halves are dead.
-        town.run(12);
-        assert_eq!((town.status(0, 10), town.status(10, 0)), (Some(Status::Dead), Some(Status::Dead)));
-        assert_eq!((town.status(0, 9), town.status(10, 19)), (Some(Status::Alive), Some(Status::Alive)));
-        cuts.into_iter().for_each(|cut| town.network().heal(cut));
-        let all_see_all = |town: &Town| town.up().into_iter().all(|node| town.sees_the_truth(node));
-        assert!(town.time_until(SECOND, 60, all_see_all).is_some());
+        cluster.run(12);
+        assert_eq!((cluster.status(0, 10), cluster.status(10, 0)), (Some(Status::Dead), Some(Status::Dead)));
+        assert_eq!(
+            (cluster.status(0, 9), cluster.status(10, 19)),
+            (Some(Status::Alive), Some(Status::Alive))
+        );
+        cuts.into_iter().for_each(|cut| cluster.network().heal(cut));
+        let all_see_all =
+            |cluster: &SimCluster| cluster.up().into_iter().all(|node| cluster.sees_the_truth(node));
+        assert!(cluster.time_until(SECOND, 60, all_see_all).is_some());
     });
 }
 
 #[test]
 fn a_pop_that_restarts_as_a_whole_knows_itself_again() {
     on_every_seed(|seed| {
-        let mut town = town(seed);
-        let pop = town.world().pop(2);
-        pop.iter().for_each(|node| town.kill(*node));
-        town.run(3);
-        pop.iter().for_each(|node| town.start(*node));
-        let all_see_all = |town: &Town| town.up().into_iter().all(|node| town.sees_the_truth(node));
-        assert!(town.time_until(SECOND / 2, 15, all_see_all).is_some());
+        let mut cluster = cluster(seed);
+        let pop = cluster.world().pop(2);
+        pop.iter().for_each(|node| cluster.kill(*node));
+        cluster.run(3);
+        pop.iter().for_each(|node| cluster.start(*node));
+        let all_see_all =
+            |cluster: &SimCluster| cluster.up().into_iter().all(|node| cluster.sees_the_truth(node));
+        assert!(cluster.time_until(SECOND / 2, 15, all_see_all).is_some());
     });
 }
 
 #[test]
 fn a_newcomer_is_known_to_its_pop_in_a_second_and_to_the_world_in_a_few() {
     on_every_seed(|seed| {
-        let settings = TownSettings::default();
+        let settings = ClusterSettings::default();
         // One with a high id: it will not speak for its PoP, so others must bring word of it to the world.
-        let unborn = Town::new(seed, &settings);
+        let unborn = SimCluster::new(seed, &settings);
         let pop = unborn.world().pop(0);
-        let joiner = pop.into_iter().max_by_key(|node| unborn.book().id(*node)).expect("a PoP has nodes");
-        let mut town = Town::settled(seed, &settings, &[joiner]);
-        town.start(joiner);
-        let neighbours = town.neighbours(joiner);
-        let pop_knows =
-            |town: &Town| neighbours.iter().all(|by| town.status(*by, joiner) == Some(Status::Alive));
-        assert!(town.time_until(SECOND / 10, 1, pop_knows).is_some());
-        let others: Vec<Node> = town.up().into_iter().filter(|by| *by != joiner).collect();
-        let world_knows = |town: &Town| others.iter().all(|by| town.knows(*by, joiner));
-        assert!(town.time_until(SECOND / 2, 5, world_knows).is_some());
-        assert!(town.time_until(SECOND / 2, 5, |town| town.sees_the_truth(joiner)).is_some());
+        let joiner =
+            pop.into_iter().max_by_key(|node| unborn.directory().id(*node)).expect("a PoP has nodes");
+        let mut cluster = SimCluster::settled(seed, &settings, &[joiner]);
+        cluster.start(joiner);
+        let neighbours = cluster.neighbours(joiner);
+        let pop_knows = |cluster: &SimCluster| {
+            neighbours.iter().all(|by| cluster.status(*by, joiner) == Some(Status::Alive))
+        };
+        assert!(cluster.time_until(SECOND / 10, 1, pop_knows).is_some());
+        let others: Vec<Node> = cluster.up().into_iter().filter(|by| *by != joiner).collect();
+        let world_knows = |cluster: &SimCluster| others.iter().all(|by| cluster.knows(*by, joiner));
+        assert!(cluster.time_until(SECOND / 2, 5, world_knows).is_some());
+        assert!(cluster.time_until(SECOND / 2, 5, |cluster| cluster.sees_the_truth(joiner)).is_some());
     });
 }
 
 #[test]
 fn the_dead_are_forgotten_everywhere() {
     on_every_seed(|seed| {
-        let mut settings = TownSettings::default();
+        let mut settings = ClusterSettings::default();
         settings.peer.members.forget_after_ms = 5_000;
-        let mut town = Town::settled(seed, &settings, &[]);
-        town.unplug(3);
-        town.run(7);
-        assert!(town.neighbours(3).into_iter().all(|by| town.status(by, 3) == Some(Status::Dead)));
-        let is_forgotten = |town: &Town| town.up().into_iter().all(|by| !town.knows(by, 3));
-        let took = town.time_until(SECOND, 60, is_forgotten);
+        let mut cluster = SimCluster::settled(seed, &settings, &[]);
+        cluster.unplug(3);
+        cluster.run(7);
+        assert!(cluster.neighbours(3).into_iter().all(|by| cluster.status(by, 3) == Some(Status::Dead)));
+        let is_forgotten = |cluster: &SimCluster| cluster.up().into_iter().all(|by| !cluster.knows(by, 3));
+        let took = cluster.time_until(SECOND, 60, is_forgotten);
         assert!(took.is_some_and(|took| took <= 20 * SECOND), "forgotten after {took:?}");
     });
 }
@@ -252,11 +267,11 @@ fn the_dead_are_forgotten_everywhere() {
 #[test]
 fn one_seed_is_one_run() {
     let run = || {
-        let mut town = town(9);
-        town.network().lose(20_000);
-        town.kill(3);
-        town.run(5);
-        (town.sim.trace(), town.sim.events())
+        let mut cluster = cluster(9);
+        cluster.network().lose(20_000);
+        cluster.kill(3);
+        cluster.run(5);
+        (cluster.sim.trace(), cluster.sim.events())
     };
     assert_eq!(run(), run());
 }

@@ -2,7 +2,7 @@
 
 use clap::Parser;
 use starling_benches::mesh::{self, PHASES, Plan};
-use starling_proto::sim::membership::TownSettings;
+use starling_proto::sim::membership::ClusterSettings;
 
 /// Simulates the membership of a mesh, by a seed: the same seed prints the same figures.
 ///
@@ -36,12 +36,12 @@ struct Arguments {
 fn main() {
     let Arguments { nodes, pop_size, regions, seed, seconds, listening_pops, phases } = Arguments::parse();
     let pop_size = pop_size.clamp(4, 640);
-    let town = TownSettings {
+    let cluster = ClusterSettings {
         nodes: nodes.max(2 * pop_size),
         pop_size,
         regions,
         pops_that_listen: listening_pops,
-        ..TownSettings::default()
+        ..ClusterSettings::default()
     };
-    mesh::run(&Plan { town, seed, seconds: seconds.max(1), phases });
+    mesh::run(&Plan { cluster, seed, seconds: seconds.max(1), phases });
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::Parser;
-use starling_proto::rib::sim::{Plan, run};
+use starling_proto::traffic::sim::{Plan, run};
 
 /// Simulates load, faults and routes of many PoPs, by a seed: the same seed prints the same figures.
 ///

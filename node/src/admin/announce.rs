@@ -3,7 +3,7 @@
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use starling_proto::rib::{Advert, PopReport, Weights};
+use starling_proto::traffic::{Advert, PopReport, Weights};
 
 use super::{Answer, Api, ApiError, extract::JsonBody};
 use crate::anycast::bgp;

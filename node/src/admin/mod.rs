@@ -40,7 +40,7 @@ use std::{
     time::Duration,
 };
 
-use starling_proto::{Key, cache::key::KeyRules, members::View, rib::Advert};
+use starling_proto::{Key, cache::key::KeyRules, members::View, traffic::Advert};
 use tokio::{
     net::TcpListener,
     sync::{mpsc, watch},

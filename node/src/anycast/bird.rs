@@ -38,7 +38,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use starling_proto::rib::{Advert, Attributes, Origin, Prefix};
+use starling_proto::traffic::{Advert, Attributes, Origin, Prefix};
 use tokio::{
     fs,
     io::{AsyncReadExt, AsyncWriteExt},

@@ -16,9 +16,9 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use starling_proto::{
     NodeId,
     members::{Member, Status, View},
-    rib::{
-        Advert, Decision, Drain, Fitness, Intents, NodeReport, PopDrain, PopName, Rib, Scene, Stage, Taker,
-        Weights, takers_by_rtt,
+    traffic::{
+        Advert, Decision, Drain, DrainStep, FailoverTarget, Fitness, Inputs, Intents, NodeReport, PopDrain,
+        PopName, TrafficPolicy, Weights, failover_pops_by_rtt,
     },
 };
 use tokio::{
@@ -94,7 +94,7 @@ pub struct Snapshot {
     /// The operator's word on this node.
     pub drain_node: Option<Drain>,
     /// Who takes over clients of the PoP.
-    pub takers: Vec<Taker>,
+    pub failover_pops: Vec<FailoverTarget>,
     /// The node is about to end, and announces nothing.
     pub is_leaving: bool,
     /// Prefixes at which nobody may answer, and what mends that.
@@ -165,7 +165,7 @@ impl Routes {
 /// The task and its state.
 pub struct Driver {
     parts: Parts,
-    rib: Rib,
+    policy: TrafficPolicy,
     asks: mpsc::Receiver<Command>,
     news: watch::Sender<Arc<Snapshot>>,
     rate: Rate,
@@ -182,10 +182,10 @@ impl Driver {
         let (asks_in, asks) = mpsc::channel(ASKS_MAX);
         let (news, heard) = watch::channel(Arc::default());
         let routes = Routes { asks: asks_in, news: heard, clock: parts.clock };
-        let rib = Rib::new(parts.me, parts.pop.clone(), parts.settings.routes.clone());
+        let policy = TrafficPolicy::new(parts.me, parts.pop.clone(), parts.settings.routes.clone());
         let driver = Self {
             parts,
-            rib,
+            policy,
             asks,
             news,
             rate: Rate::default(),
@@ -242,7 +242,7 @@ impl Driver {
                 reply
             }
             Command::Renew { settings, reply } => {
-                self.rib.renew(settings.routes.clone());
+                self.policy.renew(settings.routes.clone());
                 self.parts.settings = *settings;
                 reply
             }
@@ -268,10 +268,10 @@ impl Driver {
         let intents = Intents {
             drain_pop: self.drain_pop.wanted,
             drain_node: self.drain_node,
-            manual: self.parts.settings.by_hand.clone(),
+            manual: self.parts.settings.overrides.clone(),
         };
         self.is_met = self.is_met || (self.parts.is_met)();
-        let scene = Scene {
+        let inputs = Inputs {
             me: &me,
             nodes: &reports,
             pop: &pop,
@@ -279,8 +279,8 @@ impl Driver {
             intents: &intents,
             is_met: self.is_met,
         };
-        let mut decision = self.rib.decide(&scene, now);
-        let weights = self.rib.weights(&scene, now);
+        let mut decision = self.policy.decide(&inputs, now);
+        let weights = self.policy.weights(&inputs, now);
         let problems = self.withhold(&mut decision);
         if self.is_leaving {
             withdraw(&mut decision);
@@ -304,7 +304,7 @@ impl Driver {
         });
         let news = Arc::new(Snapshot {
             decided_up_ms: now,
-            takers: self.takers(&view),
+            failover_pops: self.failover_pops(&view),
             is_told: decision.is_announced && (self.parts.is_told)(),
             decision,
             requests_per_s: me.requests_per_s,
@@ -340,9 +340,9 @@ impl Driver {
         problems
     }
 
-    fn takers(&self, view: &View) -> Vec<Taker> {
-        if !self.parts.settings.takers.is_empty() {
-            return self.parts.settings.takers.clone();
+    fn failover_pops(&self, view: &View) -> Vec<FailoverTarget> {
+        if !self.parts.settings.failover_pops.is_empty() {
+            return self.parts.settings.failover_pops.clone();
         }
         let mut rtts: BTreeMap<PopName, u32> = BTreeMap::new();
         for member in view.members.values().filter(|member| member.status == Status::Alive) {
@@ -352,7 +352,7 @@ impl Driver {
                 rtts.entry(pop).and_modify(|least| *least = rtt_us.min(*least)).or_insert(rtt_us);
             }
         }
-        takers_by_rtt(&rtts, FAILOVER_POPS)
+        failover_pops_by_rtt(&rtts, FAILOVER_POPS)
     }
 }
 
@@ -380,7 +380,7 @@ fn report(member: &Member) -> NodeReport {
         is_announced: member.routes.is_announced,
         wants_drain: member.routes.wants_drain,
         capacity: member.routes.capacity,
-        stance: member.routes.stance.clone(),
+        pop_decision: member.routes.pop_decision.clone(),
         notes: member.routes.notes.clone(),
         requests_per_s: u64::from(member.routes.requests_per_s),
         in_flight: u64::from(member.load.in_flight),
@@ -396,7 +396,7 @@ fn withdraw(decision: &mut Decision) {
         };
     }
     decision.is_announced = false;
-    decision.drain = Stage::Withdrawn;
+    decision.drain = DrainStep::Withdrawn;
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use std::{
 };
 
 use serde::{Deserialize, Serialize};
-use starling_proto::rib::{Advert, Attributes, Origin, Prefix};
+use starling_proto::traffic::{Advert, Attributes, Origin, Prefix};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     sync::watch,

@@ -20,7 +20,7 @@ use rtnetlink::{
     Handle, RouteMessageBuilder, new_connection,
     packet_route::{address::AddressAttribute, route::RouteType},
 };
-use starling_proto::rib::Prefix;
+use starling_proto::traffic::Prefix;
 use tokio::time::timeout;
 
 use super::{Settings, bgp};

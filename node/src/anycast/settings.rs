@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use starling_proto::rib::{self, Limits, Manual, Taker};
+use starling_proto::traffic::{self, FailoverTarget, Limits, Override};
 
 use super::{WithoutAddress, bgp, bird, exabgp, sidecar};
 
@@ -10,11 +10,11 @@ use super::{WithoutAddress, bgp, bird, exabgp, sidecar};
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Prefixes, levels, bounds and steps; and where DNS sends clients.
-    pub routes: rib::Settings,
+    pub routes: traffic::Settings,
     /// Set by hand, on top of what load makes of it.
-    pub by_hand: Vec<Manual>,
+    pub overrides: Vec<Override>,
     /// Who takes over clients that are shed; when empty the nearest PoPs do.
-    pub takers: Vec<Taker>,
+    pub failover_pops: Vec<FailoverTarget>,
     /// What becomes of a prefix of which this machine has no address.
     pub without_address: WithoutAddress,
     /// How long the node waits at its end until its traffic is gone; none: as long as it may take.
@@ -64,9 +64,9 @@ impl Default for Capacity {
 impl Default for Settings {
     fn default() -> Self {
         Self {
-            routes: rib::Settings::new(Vec::new()),
-            by_hand: Vec::new(),
-            takers: Vec::new(),
+            routes: traffic::Settings::new(Vec::new()),
+            overrides: Vec::new(),
+            failover_pops: Vec::new(),
             without_address: WithoutAddress::Auto,
             stop_limit: None,
             bgp: None,

@@ -12,7 +12,7 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
-use starling_proto::rib::Advert;
+use starling_proto::traffic::Advert;
 use tokio::{
     sync::watch,
     time::{Instant, sleep_until, timeout_at},

@@ -26,9 +26,9 @@ use starling_proto::{
     NodeId, UnixMs,
     members::{Addresses, Member, NodeState, Profile, Status, View},
     purge::{Region, Version},
-    rib::{PopReport, Pops},
     ring::{Ring, ShieldRings},
     ticket::Claim,
+    traffic::{PopReport, Pops},
     wire::{Call, Hello, Lease, Reply},
 };
 use tokio::sync::{mpsc, watch};
@@ -517,7 +517,7 @@ pub fn alone(identity: &Identity, local: Local, now: UnixMs) -> Arc<View> {
         addresses: Addresses { mesh: nowhere, link_quic: nowhere },
         weight: WEIGHT,
     };
-    let own = PopReport::of([(&local.health, &local.routes)].into_iter(), &local.takers);
+    let own = PopReport::of([(&local.health, &local.routes)].into_iter(), &local.failover_pops);
     let me = Member {
         heard_ms: now,
         load: local.load,

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use starling_proto::{
     NodeId,
     members::{Member, View},
-    rib::{Advert, PopName, RouteWord, Weights},
+    traffic::{Advert, PopName, RouteStatus, Weights},
 };
 use tokio::sync::watch;
 use tokio_util::{
@@ -246,14 +246,14 @@ fn clients(edge: &Edge) -> Clients {
 }
 
 /// Adds to what the node says of itself what was decided last.
-pub fn tell(local: &mut Local, word: RouteWord, routes: Option<&Routes>) {
+pub fn tell(local: &mut Local, word: RouteStatus, routes: Option<&Routes>) {
     local.routes = word;
     let Some(news) = routes.and_then(Routes::now) else { return };
     local.routes.is_announced = news.is_told;
-    local.routes.stance.clone_from(&news.decision.stance);
+    local.routes.pop_decision.clone_from(&news.decision.pop_decision);
     local.routes.notes.clone_from(&news.decision.told_notes);
     local.routes.requests_per_s = u32::try_from(news.requests_per_s).unwrap_or(u32::MAX);
     local.routes.wants_drain = news.drain_node.is_some();
     local.routes.drain_pop = news.drain_pop;
-    local.takers.clone_from(&news.takers);
+    local.failover_pops.clone_from(&news.failover_pops);
 }

@@ -8,7 +8,7 @@ use std::{
 use parking_lot::Mutex;
 use starling_proto::{
     members::{HOT_KEYS_MAX, Health, Load},
-    rib::{Pressure, RouteWord},
+    traffic::{Pressure, RouteStatus},
 };
 use tokio::sync::watch;
 
@@ -118,10 +118,10 @@ impl Vitals {
             hot: self.edge.hottest(HOT_KEYS_MAX),
             ..Local::default()
         };
-        let word = RouteWord {
+        let word = RouteStatus {
             capacity: self.capacity.units,
             pressure: Pressure::of(&local.load, &self.capacity.limits),
-            ..RouteWord::default()
+            ..RouteStatus::default()
         };
         routing::tell(&mut local, word, self.routes.get());
         local

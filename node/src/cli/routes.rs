@@ -11,7 +11,7 @@ use std::{
 
 use clap::Args;
 use serde_json::{Value, json};
-use starling_proto::rib::Advert;
+use starling_proto::traffic::Advert;
 use tokio::{fs::File, sync::watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 

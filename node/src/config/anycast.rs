@@ -5,9 +5,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use serde::de::DeserializeOwned;
-use starling_proto::rib::{
-    self, Attributes, Community, LargeCommunity, Manual, NODE_CAPACITY_MAX, PREFIXES_MAX, PROVIDERS_MAX,
-    Places, PopName, Prefix, Provider, TAKERS_MAX, Taker,
+use starling_proto::traffic::{
+    self, Attributes, Community, FAILOVER_POPS_MAX, FailoverTarget, LargeCommunity, NODE_CAPACITY_MAX,
+    Override, PREFIXES_MAX, PROVIDERS_MAX, Places, PopName, Prefix, Provider,
 };
 
 use super::{
@@ -48,8 +48,8 @@ pub(super) fn anycast(root: &Section<'_, '_>, node: &NodeSettings) -> (Option<Se
         section.problem(problem.key, problem.message);
     }
     let known = routes.prefixes.clone();
-    settings.by_hand = by_hand(&section, &known);
-    settings.takers = takers(&section, node, &settings.routes.providers);
+    settings.overrides = overrides(&section, &known);
+    settings.failover_pops = failover_pops(&section, node, &settings.routes.providers);
     let without_address = [
         ("auto", WithoutAddress::Auto),
         ("withhold", WithoutAddress::Withhold),
@@ -214,14 +214,14 @@ fn usual(section: &Section<'_, '_>, default: &Attributes) -> Attributes {
     }
 }
 
-fn levels(section: &Section<'_, '_>, levels: &mut rib::Levels) {
+fn levels(section: &Section<'_, '_>, levels: &mut traffic::Levels) {
     levels.med_step = section.number("med_step", NUMBER, levels.med_step);
     levels.prepends_max = section.number("prepends_max", 0..11, levels.prepends_max);
     levels.communities = communities(section, "level_communities");
     levels.attributes = section.flag("level_attributes", levels.attributes);
 }
 
-fn load(section: &Section<'_, '_>, load: &mut rib::LoadSettings) {
+fn load(section: &Section<'_, '_>, load: &mut traffic::LoadSettings) {
     let percent = |key, permille: u64| section.number(key, 1..1_001, permille / 10) * 10;
     load.high_permille = percent("high_percent", load.high_permille);
     load.target_permille = percent("target_percent", load.target_permille);
@@ -235,7 +235,7 @@ fn load(section: &Section<'_, '_>, load: &mut rib::LoadSettings) {
     section.close();
 }
 
-fn damping(section: &Section<'_, '_>, damping: &mut rib::Damping) {
+fn damping(section: &Section<'_, '_>, damping: &mut traffic::Damping) {
     damping.suppress = section.number("suppress", NUMBER, damping.suppress);
     damping.reuse = section.number("reuse", NUMBER, damping.reuse);
     damping.half_life_ms = section.millis("half_life_ms", damping.half_life_ms);
@@ -249,7 +249,7 @@ fn damping(section: &Section<'_, '_>, damping: &mut rib::Damping) {
     section.close();
 }
 
-fn drain(section: &Section<'_, '_>, drain: &mut rib::DrainSettings) {
+fn drain(section: &Section<'_, '_>, drain: &mut traffic::DrainSettings) {
     drain.community = section.parsed::<Community>("community", COMMUNITY).map(|found| found.value);
     drain.step_ms = section.millis("step_ms", drain.step_ms);
     drain.limit_ms = section.millis("limit_ms", drain.limit_ms);
@@ -343,7 +343,7 @@ fn places(section: &Section<'_, '_>, node: &NodeSettings) -> BTreeMap<PopName, P
     places
 }
 
-fn by_hand(section: &Section<'_, '_>, prefixes: &[Prefix]) -> Vec<Manual> {
+fn overrides(section: &Section<'_, '_>, prefixes: &[Prefix]) -> Vec<Override> {
     let mut all = Vec::new();
     for table in section.tables("by_hand", |_| false) {
         let prefix = table.parsed::<Prefix>("prefix", PREFIX);
@@ -352,7 +352,7 @@ fn by_hand(section: &Section<'_, '_>, prefixes: &[Prefix]) -> Vec<Manual> {
         {
             table.wrong(found, format!("{} is none of `anycast.prefixes`", found.value));
         }
-        all.push(Manual {
+        all.push(Override {
             prefix: prefix.map(|found| found.value),
             prepends: table.number("prepends", 0..11, 0),
             med: table.number("med", NUMBER, 0),
@@ -363,8 +363,12 @@ fn by_hand(section: &Section<'_, '_>, prefixes: &[Prefix]) -> Vec<Manual> {
     all
 }
 
-fn takers(section: &Section<'_, '_>, node: &NodeSettings, providers: &[Provider]) -> Vec<Taker> {
-    let mut takers = Vec::new();
+fn failover_pops(
+    section: &Section<'_, '_>,
+    node: &NodeSettings,
+    providers: &[Provider],
+) -> Vec<FailoverTarget> {
+    let mut failover_pops = Vec::new();
     for table in section.tables("takers", |_| false) {
         let name = pop(&table, node);
         let provider = table.string("provider");
@@ -375,11 +379,12 @@ fn takers(section: &Section<'_, '_>, node: &NodeSettings, providers: &[Provider]
         }
         let share = table.number("share", 1..(1 << 32), 1);
         let provider = provider.map(|found| found.value);
-        takers.extend(name.map(|pop| Taker { pop, provider, share }));
+        failover_pops.extend(name.map(|pop| FailoverTarget { pop, provider, share }));
         table.close();
     }
-    if takers.len() > TAKERS_MAX {
-        section.problem("takers", format!("{} are too many: at most {TAKERS_MAX}", takers.len()));
+    if failover_pops.len() > FAILOVER_POPS_MAX {
+        section
+            .problem("takers", format!("{} are too many: at most {FAILOVER_POPS_MAX}", failover_pops.len()));
     }
-    takers
+    failover_pops
 }

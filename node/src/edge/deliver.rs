@@ -380,22 +380,22 @@ fn debug(ctx: &RequestContext, object: &Object, headers: &mut HeaderMap) {
         places.join(" ")
     };
     let node = &ctx.shared.node;
-    let (owner, shield, hop, ways) = match &ctx.shared.mesh {
+    let (owner, shield, hop, candidates) = match &ctx.shared.mesh {
         Some(mesh) => {
             let view = mesh.view();
             let plan = mesh.plan(&view, &ctx.service, ctx.key.key, Hop::Client);
-            let ways: Vec<String> =
-                plan.ways.iter().map(|candidate| Mesh::describe(&view, *candidate)).collect();
+            let candidates: Vec<String> =
+                plan.candidates.iter().map(|candidate| Mesh::describe(&view, *candidate)).collect();
             let owner = view.ring.owner(&ctx.key.key).unwrap_or(view.me);
             // Without a shield it is the owner who speaks to the origin.
             let shield_region = ctx.service.settings.shield_region.as_ref();
             let shield = mesh.shields().shield(shield_region, &ctx.key.key).unwrap_or(owner);
-            (view.name_of(&owner), view.name_of(&shield), plan.hop, ways.join(" "))
+            (view.name_of(&owner), view.name_of(&shield), plan.hop, candidates.join(" "))
         }
         None => (node.clone(), node.clone(), Hop::Shield, "origin".to_owned()),
     };
     let text = format!(
-        "key={}; stamp=\"{}\"; versions=\"{}\"; trust={}; owner=\"{owner}\"; shield=\"{shield}\"; hop={}; ways=\"{ways}\"",
+        "key={}; stamp=\"{}\"; versions=\"{}\"; trust={}; owner=\"{owner}\"; shield=\"{shield}\"; hop={}; ways=\"{candidates}\"",
         ctx.key.key,
         place(&object.stamp),
         place(&ctx.shared.store.stamp()),

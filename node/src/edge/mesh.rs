@@ -14,9 +14,9 @@ use std::{
 use quick_cache::sync::Cache;
 use starling_proto::{
     Key, UnixMs,
-    heat::Heat,
     members::View,
-    ring::{self, Hop, Plan, ShieldRings, Way, shard_key},
+    popularity::Popularity,
+    ring::{self, Candidate, Hop, Plan, ShieldRings, shard_key},
 };
 use tokio::sync::watch;
 
@@ -94,7 +94,7 @@ pub struct Mesh {
     /// How the edge goes about it.
     pub settings: MeshSettings,
     /// What clients of this node ask for, and how often.
-    heat: Heat,
+    popularity: Popularity,
     aged_ms: AtomicU64,
     /// How the ways upward went.
     pub tallies: WayTallies,
@@ -112,7 +112,7 @@ impl Mesh {
             shields,
             peers,
             settings,
-            heat: Heat::default(),
+            popularity: Popularity::default(),
             aged_ms: AtomicU64::new(0),
             tallies: WayTallies::default(),
             changed,
@@ -137,26 +137,26 @@ impl Mesh {
     /// Counts a client's request.
     pub fn count_request(&self, key: &Key, now: UnixMs) {
         self.age(now);
-        self.heat.touch(key);
+        self.popularity.touch(key);
     }
 
     /// What clients ask for most lately, the hottest first.
     pub fn hottest(&self, count: usize, now: UnixMs) -> Vec<Key> {
         self.age(now);
-        self.heat.hottest(count, HOTTEST_FROM_REQUESTS).into_iter().map(|hot| hot.key).collect()
+        self.popularity.hottest(count, HOTTEST_FROM_REQUESTS).into_iter().map(|hot| hot.key).collect()
     }
 
     fn age(&self, now: UnixMs) {
         let aged_ms = self.aged_ms.load(Relaxed);
         let is_due = now >= aged_ms.saturating_add(WINDOW_MS);
         if is_due && self.aged_ms.compare_exchange(aged_ms, now, AcqRel, Relaxed).is_ok() {
-            self.heat.age();
+            self.popularity.age();
         }
     }
 
     /// Whether a node that does not own this key keeps a copy: the viral object is served from everywhere.
     pub fn is_hot(&self, key: &Key) -> bool {
-        self.heat.estimate(key) >= KEPT_FROM_REQUESTS || self.view.borrow().hot.contains(key)
+        self.popularity.estimate(key) >= KEPT_FROM_REQUESTS || self.view.borrow().hot.contains(key)
     }
 
     /// Whether this node owns or shields a shard of an object of this length: what it brings of it must be found by
@@ -183,12 +183,12 @@ impl Mesh {
     }
 
     /// A way, as `Starling-Debug` says it.
-    pub fn describe(view: &View, candidate: Way) -> String {
+    pub fn describe(view: &View, candidate: Candidate) -> String {
         match candidate {
-            Way::Owner(node) => view.name_of(&node),
-            Way::Previous(node) => format!("previous:{}", view.name_of(&node)),
-            Way::Shield(node) => format!("shield:{}", view.name_of(&node)),
-            Way::Origin => "origin".to_owned(),
+            Candidate::Owner(node) => view.name_of(&node),
+            Candidate::Previous(node) => format!("previous:{}", view.name_of(&node)),
+            Candidate::Shield(node) => format!("shield:{}", view.name_of(&node)),
+            Candidate::Origin => "origin".to_owned(),
         }
     }
 }

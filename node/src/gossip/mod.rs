@@ -48,8 +48,8 @@ use starling_proto::{
     Key, NodeId,
     members::{self, Addresses, Health, Load, Status, View},
     purge::Versions,
-    rib::{RouteWord, Taker},
     ticket::{Ticket, TicketError},
+    traffic::{FailoverTarget, RouteStatus},
     wire,
 };
 use tokio::sync::{mpsc, oneshot, watch};
@@ -98,9 +98,9 @@ pub struct Local {
     /// What its clients ask for most.
     pub hot: Vec<Key>,
     /// How its routes stand.
-    pub routes: RouteWord,
+    pub routes: RouteStatus,
     /// Where clients of the PoP go when it sheds them.
-    pub takers: Vec<Taker>,
+    pub failover_pops: Vec<FailoverTarget>,
 }
 
 /// What gossip needs of the link, carried out by who wires the two.

@@ -3,7 +3,7 @@
 use core::net::SocketAddr;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Members, Profile, Status, profile::Place, verdict::mix};
+use super::{Members, Profile, Status, failure_detector::mix, profile::Place};
 use crate::{NodeId, UnixMs};
 
 /// Nodes of the own PoP that this one connects to: all of a PoP of usual size.
@@ -30,12 +30,12 @@ impl Members {
         let wanted = near.into_iter().take(NEAR_MAX).filter(|(node, _)| !connected.contains(*node));
         let mut candidates: Vec<(NodeId, SocketAddr)> =
             wanted.map(|(node, profile)| (*node, profile.addresses.mesh)).collect();
-        candidates.extend(self.far_candidates(connected, target, now));
+        candidates.extend(self.remote_candidates(connected, target, now));
         candidates
     }
 
     /// In rounds: each takes one more node of every PoP, until there are enough.
-    fn far_candidates(
+    fn remote_candidates(
         &self,
         connected: &BTreeSet<NodeId>,
         target: usize,
@@ -43,7 +43,7 @@ impl Members {
     ) -> Vec<(NodeId, SocketAddr)> {
         let mut wanted: Vec<(Rank, NodeId, SocketAddr)> = Vec::new();
         let mut connections = 0;
-        for (place, nodes) in self.far_by_pop(now) {
+        for (place, nodes) in self.remote_by_pop(now) {
             let is_elsewhere = place.region != self.place.region;
             let (here, mut missing): (Vec<_>, Vec<_>) =
                 nodes.into_iter().partition(|(node, _)| connected.contains(node));
@@ -59,12 +59,12 @@ impl Members {
     }
 
     /// The nodes of other PoPs that live, as far as is known.
-    fn far_by_pop(&self, now: UnixMs) -> BTreeMap<Place, BTreeMap<NodeId, SocketAddr>> {
+    fn remote_by_pop(&self, now: UnixMs) -> BTreeMap<Place, BTreeMap<NodeId, SocketAddr>> {
         let mut pops: BTreeMap<Place, BTreeMap<NodeId, SocketAddr>> = BTreeMap::new();
         let mut add = |node: NodeId, profile: &Profile| {
             pops.entry(profile.place()).or_default().insert(node, profile.addresses.mesh);
         };
-        self.far.each(&self.settings, now, |node, listed| {
+        self.remote_pops.each(&self.settings, now, |node, listed| {
             let is_met = self.met.contains_key(&node) || self.near.contains_key(&node) || node == self.me();
             if !is_met && listed.status.is_in_ring() {
                 add(node, listed.profile);

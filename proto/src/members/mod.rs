@@ -28,19 +28,19 @@
 //! - Equal inputs at equal times make equal machines: whom to ask for a probe follows from the node ids.
 
 mod event;
-mod far;
+mod failure_detector;
 mod greet;
-mod hear;
 mod hot;
 mod path;
 mod profile;
+mod receive;
 mod record;
+mod remote_pops;
 mod rings;
 mod seek;
 mod settings;
-mod speak;
+mod summarise;
 mod summary;
-mod verdict;
 mod view;
 
 pub use event::{Input, Notice, Output};
@@ -57,9 +57,9 @@ use std::{
 
 use crate::{
     NodeId, UnixMs,
-    members::{far::Far, hot::Hot, profile::Place, record::Record, rings::Rings},
-    rib::{Pops, Taker},
+    members::{hot::Hot, profile::Place, record::Record, remote_pops::RemotePops, rings::Rings},
     ticket::Ticket,
+    traffic::{FailoverTarget, Pops},
 };
 
 /// Nodes of other PoPs with a record of their own, at most.
@@ -81,13 +81,13 @@ pub struct Members {
     near: BTreeMap<NodeId, Record>,
     /// Nodes of other PoPs that were met, or looked for.
     met: BTreeMap<NodeId, Record>,
-    far: Far,
+    remote_pops: RemotePops,
     rings: Rings,
     hot: Hot,
-    said: speak::Said,
+    last_sent: summarise::LastSent,
     /// Who takes over clients of this PoP, as this node would say.
-    takers: Vec<Taker>,
-    notices: hear::Notices,
+    failover_pops: Vec<FailoverTarget>,
+    notices: receive::Notices,
     /// The view is another, and this is to be said at once.
     has_changed: bool,
     /// Loads or versions are other, which can wait for the next tick.
@@ -110,12 +110,12 @@ impl Members {
             joining_until_ms: None,
             near: BTreeMap::new(),
             met: BTreeMap::new(),
-            far: Far::default(),
+            remote_pops: RemotePops::default(),
             rings: Rings::default(),
             hot: Hot::default(),
-            said: speak::Said::default(),
-            takers: Vec::new(),
-            notices: hear::Notices::default(),
+            last_sent: summarise::LastSent::default(),
+            failover_pops: Vec::new(),
+            notices: receive::Notices::default(),
             has_changed: false,
             is_stale: false,
             is_ring_stale: true,
@@ -133,10 +133,10 @@ impl Members {
         let now = self.clock(now);
         let mut outputs = Vec::new();
         match input {
-            Input::Heard(state) => self.hear(*state, false, now, &mut outputs),
-            Input::Greeted(state) => self.hear(*state, true, now, &mut outputs),
-            Input::Summary { from, summary } => self.hear_summary(from, &summary, now, &mut outputs),
-            Input::Roster(entries) => self.hear_roster(&entries, now, &mut outputs),
+            Input::Heard(state) => self.on_message(*state, false, now, &mut outputs),
+            Input::Greeted(state) => self.on_message(*state, true, now, &mut outputs),
+            Input::Summary { from, summary } => self.on_summary(from, &summary, now, &mut outputs),
+            Input::Roster(entries) => self.on_roster(&entries, now, &mut outputs),
             Input::LinkOk { node, took_us } => self.answered(node, Some(took_us), now, &mut outputs),
             Input::LinkFailed { node, refused } => self.failed(node, refused, now, &mut outputs),
             Input::Probed { target, via: None, took_us: None } => {
@@ -200,14 +200,14 @@ impl Members {
             return record.profile().ticket == *ticket;
         }
         let place = Place { region: claim.region.clone(), pop: claim.pop.clone() };
-        self.far.profile(&claim.node, Some(&place)).is_some_and(|profile| profile.ticket == *ticket)
+        self.remote_pops.profile(&claim.node, Some(&place)).is_some_and(|profile| profile.ticket == *ticket)
     }
 
     /// The mesh at `now`. Every node is cloned, so take it when [`Output::Changed`] says so and share it.
     pub fn view(&self, now: UnixMs) -> View {
         let mut members: BTreeMap<NodeId, Member> = BTreeMap::new();
-        self.far.each(&self.settings, now, |node, listed| {
-            let mut record = Record::told(listed.profile.clone(), listed.heard_ms);
+        self.remote_pops.each(&self.settings, now, |node, listed| {
+            let mut record = Record::advertised(listed.profile.clone(), listed.heard_ms);
             record.shown = listed.status;
             members.insert(node, record.member());
         });
@@ -220,7 +220,7 @@ impl Members {
             ring: self.rings.ring(),
             previous: self.rings.previous(),
             hot: self.hot.set(),
-            pops: Arc::new(Pops { own: self.own_pop(), others: self.far.reports(&self.settings) }),
+            pops: Arc::new(Pops { own: self.own_pop(), others: self.remote_pops.reports(&self.settings) }),
         }
     }
 
@@ -252,11 +252,11 @@ impl Members {
 
     /// Nodes known, this one included; some may count twice.
     fn count(&self) -> usize {
-        1 + self.near.len() + self.met.len() + self.far.len()
+        1 + self.near.len() + self.met.len() + self.remote_pops.len()
     }
 
     /// How many nodes of other PoPs may be known beside the rest.
-    fn far_max(&self) -> usize {
+    fn remote_max(&self) -> usize {
         self.settings.members_max.saturating_sub(1 + self.near.len() + self.met.len())
     }
 
@@ -269,7 +269,7 @@ impl Members {
                 let later = |at_ms: UnixMs| at_ms.saturating_add(slept_ms).min(now);
                 (record.heard_ms, record.missed_ms) = (later(record.heard_ms), record.missed_ms.map(later));
             }
-            self.far.slept(slept_ms, now);
+            self.remote_pops.slept(slept_ms, now);
         }
         now
     }

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::{
     Key, NodeId,
     purge::Versions,
-    rib::{RouteWord, Taker},
     ticket::Ticket,
+    traffic::{FailoverTarget, RouteStatus},
 };
 
 /// The weights that a node may have in the ring; what lies outside is taken for the nearer end.
@@ -114,7 +114,7 @@ pub struct NodeState {
     /// What its clients ask for most, hottest first; bounded by [`HOT_KEYS_MAX`].
     pub hot: Vec<Key>,
     /// How its routes stand.
-    pub routes: RouteWord,
+    pub routes: RouteStatus,
     /// It says good-bye: take it out of the ring at once.
     pub leaving: bool,
 }
@@ -134,7 +134,7 @@ pub struct Own {
     /// What its clients ask for most, hottest first; what exceeds [`HOT_KEYS_MAX`] is left out.
     pub hot: Vec<Key>,
     /// How its routes stand.
-    pub routes: RouteWord,
+    pub routes: RouteStatus,
     /// Where clients of the PoP go when it sheds them; said when this node speaks for the PoP.
-    pub takers: Vec<Taker>,
+    pub failover_pops: Vec<FailoverTarget>,
 }

@@ -4,7 +4,7 @@ use super::{
     Health, Load, Member, NodeState, Profile, Settings, Status,
     path::{Attempts, Path},
 };
-use crate::{UnixMs, purge::Versions, rib::RouteWord};
+use crate::{UnixMs, purge::Versions, traffic::RouteStatus};
 
 /// A node, its last word, and the path to it.
 #[derive(Clone, Debug)]
@@ -57,7 +57,7 @@ impl Record {
     }
 
     /// Of a node that somebody else told of.
-    pub(super) fn told(profile: Profile, now: UnixMs) -> Self {
+    pub(super) fn advertised(profile: Profile, now: UnixMs) -> Self {
         Self::new(Self::state_of(profile), false, now)
     }
 
@@ -70,7 +70,7 @@ impl Record {
             health: Health::default(),
             versions: Versions::default(),
             hot: Vec::new(),
-            routes: RouteWord::default(),
+            routes: RouteStatus::default(),
             leaving: false,
         }
     }
@@ -80,7 +80,7 @@ impl Record {
     }
 
     /// Applies the bounds of silence; whether it stands differently now.
-    pub(super) fn judge(&mut self, suspect_after_ms: u64, dead_after_ms: u64, now: UnixMs) -> bool {
+    pub(super) fn evaluate(&mut self, suspect_after_ms: u64, dead_after_ms: u64, now: UnixMs) -> bool {
         let silent_ms = now.saturating_sub(self.heard_ms);
         let status = match () {
             () if self.is_expelled || self.profile().ticket.has_expired(now) => Status::Dead,

@@ -24,10 +24,10 @@ impl Members {
     /// Whether neither a node elsewhere nor its PoP was heard of lately.
     pub(super) fn is_late(&self, node: NodeId, now: UnixMs) -> bool {
         let record = self.met.get(&node);
-        let profile = record.map(Record::profile).or_else(|| self.far.profile(&node, None));
-        let listed = profile.and_then(|profile| self.far.standing(&node, &profile.place()));
+        let profile = record.map(Record::profile).or_else(|| self.remote_pops.profile(&node, None));
+        let listed = profile.and_then(|profile| self.remote_pops.standing(&node, &profile.place()));
         let heard_ms = record.map(|record| record.heard_ms).max(listed.map(|listed| listed.heard_ms));
-        heard_ms.is_some_and(|heard_ms| now.saturating_sub(heard_ms) > self.settings.far_late_after_ms())
+        heard_ms.is_some_and(|heard_ms| now.saturating_sub(heard_ms) > self.settings.remote_late_after_ms())
     }
 }
 

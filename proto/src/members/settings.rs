@@ -38,17 +38,17 @@ impl Default for Settings {
 
 impl Settings {
     /// Silence of one who speaks for a PoP elsewhere, after which another's word counts.
-    pub fn far_late_after_ms(&self) -> u64 {
+    pub fn remote_late_after_ms(&self) -> u64 {
         self.summary_ms.saturating_mul(3) / 2
     }
 
     /// Silence of a node or PoP elsewhere, after which it is suspected.
-    pub fn far_suspect_after_ms(&self) -> u64 {
+    pub fn remote_suspect_after_ms(&self) -> u64 {
         self.summary_ms.saturating_mul(5)
     }
 
     /// Silence of a node or PoP elsewhere, after which it is dead.
-    pub fn far_dead_after_ms(&self) -> u64 {
+    pub fn remote_dead_after_ms(&self) -> u64 {
         self.summary_ms.saturating_mul(15)
     }
 
@@ -56,6 +56,6 @@ impl Settings {
     /// and what waited for it is told that it does no harm.
     pub fn missed_dead_after_ms(&self) -> u64 {
         let words_ms = self.summary_ms.saturating_mul(3);
-        self.dead_after_ms.max(words_ms).max(self.fence_ms).min(self.far_dead_after_ms())
+        self.dead_after_ms.max(words_ms).max(self.fence_ms).min(self.remote_dead_after_ms())
     }
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Load, Profile, Status};
-use crate::rib::PopReport;
+use crate::traffic::PopReport;
 
 /// Entries of one roster that are looked at: what fits in one gossip message. A PoP should have no more nodes.
 pub const ROSTER_MAX: usize = 640;

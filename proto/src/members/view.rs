@@ -11,8 +11,8 @@ use super::{Health, Load, Profile};
 use crate::{
     Key, NodeId, UnixMs,
     purge::Versions,
-    rib::{Pops, RouteWord},
     ring::Ring,
+    traffic::{Pops, RouteStatus},
 };
 
 /// How a node stands with this one.
@@ -46,7 +46,7 @@ pub struct Member {
     /// How far it has applied each log, as far as it is known.
     pub versions: Versions,
     /// How its routes stand; of nodes outside the PoP unknown.
-    pub routes: RouteWord,
+    pub routes: RouteStatus,
     /// The last measured time there and back over the link, in microseconds.
     pub rtt_us: Option<u32>,
 }
@@ -86,7 +86,7 @@ impl Member {
             load: Load::default(),
             health: Health::default(),
             versions: Versions::default(),
-            routes: RouteWord::default(),
+            routes: RouteStatus::default(),
             rtt_us: None,
         }
     }

@@ -13,7 +13,7 @@ use std::{cmp::Reverse, fmt, hash::BuildHasher, ops::RangeInclusive};
 
 use hashring::HashRing;
 
-use super::hash::{RingHash, Spot, VNode};
+use super::hash::{KeyPoint, RingHash, VNode};
 use crate::{Key, NodeId};
 
 /// Points of a node of weight 100. With these, the shares of equal nodes differ by about 9 percent (one
@@ -82,18 +82,18 @@ impl Ring {
 
     /// The node that owns the key; none in an empty ring.
     pub fn owner(&self, key: &Key) -> Option<NodeId> {
-        self.walk(key).next()
+        self.successors(key).next()
     }
 
     /// The distinct nodes that come up for a key, the owner first, at most `count`.
     pub fn replicas(&self, key: &Key, count: usize) -> Vec<NodeId> {
-        self.walk(key).take(count).collect()
+        self.successors(key).take(count).collect()
     }
 
     /// All nodes in the order in which they come up for a key, each once.
-    pub fn walk(&self, key: &Key) -> Walk<'_> {
-        let hash = RingHash.hash_one(Spot(key));
-        Walk { ring: self, next: self.hashes.partition_point(|point| *point < hash), seen: Vec::new() }
+    pub fn successors(&self, key: &Key) -> Successors<'_> {
+        let hash = RingHash.hash_one(KeyPoint(key));
+        Successors { ring: self, next: self.hashes.partition_point(|point| *point < hash), seen: Vec::new() }
     }
 
     fn index(&self, node: NodeId) -> Option<usize> {
@@ -116,16 +116,16 @@ impl fmt::Debug for Ring {
     }
 }
 
-/// The nodes of a ring in the order in which they come up for a key: [`Ring::walk`].
+/// The nodes of a ring in the order in which they come up for a key: [`Ring::successors`].
 #[derive(Clone, Debug)]
-pub struct Walk<'a> {
+pub struct Successors<'a> {
     ring: &'a Ring,
     next: usize,
     /// Who came up already. Nearly always one to three are asked for, so a list beats a set.
     seen: Vec<u32>,
 }
 
-impl Iterator for Walk<'_> {
+impl Iterator for Successors<'_> {
     type Item = NodeId;
 
     fn next(&mut self) -> Option<NodeId> {

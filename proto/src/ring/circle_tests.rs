@@ -92,7 +92,7 @@ proptest! {
         let theirs = placed(&nodes);
         prop_assert_eq!(ring.hashes.len(), theirs.len());
         for key in keys.into_iter().map(Key::from_bytes) {
-            prop_assert_eq!(ring.owner(&key), theirs.get(&Spot(&key)).map(|vnode| vnode.id));
+            prop_assert_eq!(ring.owner(&key), theirs.get(&KeyPoint(&key)).map(|vnode| vnode.id));
         }
     }
 
@@ -144,8 +144,8 @@ proptest! {
                 moved += 1;
             }
             // The replicas of those that stay keep their order, too.
-            let stay: Vec<NodeId> = full.walk(&key).filter(|id| *id != gone).collect();
-            prop_assert_eq!(stay, rest.walk(&key).collect::<Vec<_>>());
+            let stay: Vec<NodeId> = full.successors(&key).filter(|id| *id != gone).collect();
+            prop_assert_eq!(stay, rest.successors(&key).collect::<Vec<_>>());
         }
         prop_assert!(moved <= 2_000 * 3 / 2 / u32::from(count) + 30, "{moved} of 2,000 keys left one of {count}");
     }

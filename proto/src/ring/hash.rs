@@ -41,9 +41,9 @@ impl Hash for VNode {
 
 /// A key, as it is placed on the circle.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Spot<'a>(pub(super) &'a Key);
+pub(super) struct KeyPoint<'a>(pub(super) &'a Key);
 
-impl Hash for Spot<'_> {
+impl Hash for KeyPoint<'_> {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let mut bytes = [b'k'; 17];
         bytes[1..].copy_from_slice(self.0.as_bytes());
@@ -107,7 +107,7 @@ mod tests {
     /// owners. They were computed once and are the same on every platform.
     #[test]
     fn keys_and_nodes_stand_where_they_always_stood() {
-        let spots = ["", "a", "http://example.com/"].map(|text| RingHash.hash_one(Spot(&Key::of(text))));
+        let spots = ["", "a", "http://example.com/"].map(|text| RingHash.hash_one(KeyPoint(&Key::of(text))));
         assert_eq!(spots, [5484898941292954687, 437916188866290899, 14444685924499343554]);
         const POINTS: [u64; 4] =
             [14877651266290177055, 14176694702379552566, 13516087550793274667, 105495875262139075];

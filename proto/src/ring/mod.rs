@@ -17,7 +17,7 @@ mod hash;
 mod plan;
 mod shields;
 
-pub use circle::{Ring, Walk, vnodes};
+pub use circle::{Ring, Successors, vnodes};
 pub use hash::shard_key;
-pub use plan::{BUSY_REQUESTS, Hop, OWNERS_ASKED, Plan, REPLICAS, SHIELDS_ASKED, Way, plan};
+pub use plan::{BUSY_REQUESTS, Candidate, Hop, OWNERS_ASKED, Plan, REPLICAS, SHIELDS_ASKED, plan};
 pub use shields::{ShieldRing, ShieldRings};

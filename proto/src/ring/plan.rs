@@ -66,7 +66,7 @@ pub enum Hop {
 
 /// One who can be asked for an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum Candidate {
     /// The node that owns it, or stands in for who does: asked at [`Hop::Owner`].
     Owner(NodeId),
     /// The node that owned it before the ring changed: asked only for what it has stored.
@@ -83,8 +83,8 @@ pub struct Plan {
     /// The hop the asker has reached, and so the hop of its flight: [`Hop::Owner`] when this node owns the
     /// object itself, or has no owner to ask; [`Hop::Shield`] when it shields it.
     pub hop: Hop,
-    /// Ends with [`Way::Origin`]; names no node twice.
-    pub ways: Vec<Way>,
+    /// Ends with [`Candidate::Origin`]; names no node twice.
+    pub candidates: Vec<Candidate>,
 }
 
 /// Whom to ask for `key` when the request stands at `hop`. The service is shielded by the shields of
@@ -94,27 +94,28 @@ pub struct Plan {
 /// matters that the others still meet at one.
 pub fn plan(view: &View, shields: &ShieldRings, shield_region: Option<&Region>, key: Key, hop: Hop) -> Plan {
     if hop >= Hop::Shield {
-        return Plan { hop, ways: vec![Way::Origin] };
+        return Plan { hop, candidates: vec![Candidate::Origin] };
     }
     let owners = if hop == Hop::Client { owners(view, &key) } else { Vec::new() };
     let previous = || previous_owner(view, &key);
-    let mut ways: Vec<Way> = owners.iter().copied().map(Way::Owner).collect();
+    let mut candidates: Vec<Candidate> = owners.iter().copied().map(Candidate::Owner).collect();
     let hop = match shielding(view, shields, shield_region, &key) {
         Shielding::Me => {
             // What it brings comes from the origin in any case: not by way of the owner, and back.
-            ways = previous().filter(|_| owners.is_empty()).map(Way::Previous).into_iter().collect();
+            candidates =
+                previous().filter(|_| owners.is_empty()).map(Candidate::Previous).into_iter().collect();
             Hop::Shield
         }
         Shielding::Others(shields) => {
             let others: Vec<NodeId> = shields.into_iter().filter(|node| !owners.contains(node)).collect();
             let previous = previous().filter(|node| owners.is_empty() && !others.contains(node));
-            ways.extend(previous.map(Way::Previous));
-            ways.extend(others.into_iter().map(Way::Shield));
+            candidates.extend(previous.map(Candidate::Previous));
+            candidates.extend(others.into_iter().map(Candidate::Shield));
             if owners.is_empty() { Hop::Owner } else { hop }
         }
     };
-    ways.push(Way::Origin);
-    Plan { hop, ways }
+    candidates.push(Candidate::Origin);
+    Plan { hop, candidates }
 }
 
 /// Who shields a key, as far as anybody can be asked.
@@ -144,7 +145,7 @@ fn shielding(view: &View, rings: &ShieldRings, shield_region: Option<&Region>, k
 /// The usable shields of a ring; none when there is none. Those behind this node in the ring are not asked: after
 /// itself it would ask the origin.
 fn shields_of(view: &View, ring: &Ring, key: &Key) -> Option<Shielding> {
-    let usable = ring.walk(key).filter(|node| *node == view.me || is_usable(view, *node));
+    let usable = ring.successors(key).filter(|node| *node == view.me || is_usable(view, *node));
     let mut chain: Vec<NodeId> = usable.take(SHIELDS_ASKED).collect();
     match chain.iter().position(|node| *node == view.me) {
         Some(0) => return Some(Shielding::Me),
@@ -169,7 +170,7 @@ fn nearest<'a>(view: &View, rings: &'a ShieldRings) -> Option<&'a Region> {
 /// The nodes to ask as owners, the best first; none when this node comes up first, or none can be asked.
 fn owners(view: &View, key: &Key) -> Vec<NodeId> {
     // Those behind this node in the ring are not asked: after itself it would ask the origin.
-    let usable = view.ring.walk(key).filter(|node| *node == view.me || is_usable(view, *node));
+    let usable = view.ring.successors(key).filter(|node| *node == view.me || is_usable(view, *node));
     let chain: Vec<NodeId> = usable.take(REPLICAS).collect();
     let mine = chain.iter().position(|node| *node == view.me);
     let before_me = &chain[..mine.unwrap_or(chain.len())];

@@ -3,10 +3,10 @@
 use std::rc::Rc;
 
 use super::{
-    Chance, Effect, Input, Machine, Micros, Network, NetworkSettings, Node, Overlay, OverlaySettings, Topic,
+    Effect, Input, Machine, Micros, Network, NetworkSettings, Node, Overlay, OverlaySettings, Rng, Topic,
     Traffic, World,
+    messages::{MessageId, Messages},
     overlay::Control,
-    parcels::{ParcelId, Parcels},
     queue::{Queue, Timed},
 };
 
@@ -32,10 +32,10 @@ pub struct Sim<M: Machine> {
     /// What came for paused nodes.
     held: Vec<Vec<Event>>,
     queue: Queue<Event>,
-    parcels: Parcels<M::Message>,
+    messages: Messages<M::Message>,
     network: Network,
     overlay: Overlay,
-    chance: Chance,
+    rng: Rng,
     traffic: Traffic,
     trace: u64,
     events: u64,
@@ -82,17 +82,17 @@ enum Kind {
     Timer,
     Gossip,
     Want,
-    Breath,
+    Heartbeat,
     Control(Control),
 }
 
 impl Kind {
-    fn names_a_parcel(self) -> bool {
+    fn names_a_message(self) -> bool {
         matches!(self, Self::Direct | Self::Gossip | Self::Want)
     }
 
     fn is_its_own(self) -> bool {
-        matches!(self, Self::Start | Self::Timer | Self::Breath)
+        matches!(self, Self::Start | Self::Timer | Self::Heartbeat)
     }
 }
 
@@ -105,8 +105,8 @@ impl Timed for Event {
 impl<M: Machine> Sim<M> {
     /// A world in which nothing runs yet.
     pub fn new(seed: u64, world: World, settings: Settings) -> Self {
-        let mut chance = Chance::new(seed);
-        let connections = world.connections(settings.overlay.others, &mut chance);
+        let mut rng = Rng::new(seed);
+        let connections = world.connections(settings.overlay.others, &mut rng);
         let nodes = world.sites().len();
         Self {
             now: 0,
@@ -114,11 +114,11 @@ impl<M: Machine> Sim<M> {
             machines: (0..nodes).map(|_| None).collect(),
             held: vec![Vec::new(); nodes],
             queue: Queue::new(),
-            parcels: Parcels::new(),
+            messages: Messages::new(),
             traffic: Traffic::new(nodes),
             network: Network::new(world, settings.network),
             overlay: Overlay::new(settings.overlay, connections),
-            chance,
+            rng,
             trace: seed,
             events: 0,
             effects: Vec::new(),
@@ -134,18 +134,18 @@ impl<M: Machine> Sim<M> {
     pub fn start(&mut self, node: Node, machine: M) {
         self.stop(node, Power::Up);
         self.overlay.reset(node);
-        for seat in 0..self.overlay.seats(node).len() {
-            let topic = self.overlay.seats(node)[seat].topic;
+        for subscription in 0..self.overlay.subscriptions(node).len() {
+            let topic = self.overlay.subscriptions(node)[subscription].topic;
             let number = self.overlay.number(node, topic);
-            for parcel in self.overlay.known(topic) {
-                number.into_iter().for_each(|number| self.parcels.forget(parcel, number));
+            for envelope in self.overlay.known(topic) {
+                number.into_iter().for_each(|number| self.messages.forget(envelope, number));
             }
         }
         self.machines[node as usize] = Some(machine);
         self.nodes[node as usize].life += 1;
         self.post(Event { at: self.now, from: node, to: node, what: 0, life: 0, kind: Kind::Start });
-        let breath = self.now + 1_000 + self.chance.below(200_000);
-        self.post(Event { at: breath, from: node, to: node, what: 0, life: 0, kind: Kind::Breath });
+        let heartbeat = self.now + 1_000 + self.rng.below(200_000);
+        self.post(Event { at: heartbeat, from: node, to: node, what: 0, life: 0, kind: Kind::Heartbeat });
     }
 
     /// The process dies; its host still refuses connections to it.
@@ -256,7 +256,7 @@ impl<M: Machine> Sim<M> {
     fn stop(&mut self, node: Node, power: Power) {
         self.set_power(node, power);
         for event in std::mem::take(&mut self.held[node as usize]) {
-            self.drop_parcel(event);
+            self.drop_message(event);
         }
     }
 
@@ -285,12 +285,12 @@ impl<M: Machine> Sim<M> {
             if held.len() < HELD_MAX || event.kind.is_its_own() {
                 held.push(event);
             } else {
-                self.drop_parcel(event);
+                self.drop_message(event);
             }
             return;
         }
         if slot.power != Power::Up || is_past {
-            self.drop_parcel(event);
+            self.drop_message(event);
             if event.kind == Kind::Direct && slot.power != Power::Dark {
                 self.refuse(event.to, event.from);
             }
@@ -301,78 +301,78 @@ impl<M: Machine> Sim<M> {
             Kind::Timer => self.input(event.to, Input::Timer { token: event.what }),
             Kind::Refused => self.input(event.to, Input::Refused { by: event.from }),
             Kind::Direct => {
-                let parcel = self.parcels.get(event.what);
-                self.traffic.received(event.to, parcel.bytes + LINK_FRAME_BYTES);
-                let message = parcel.body();
-                self.parcels.arrived(event.what);
+                let envelope = self.messages.get(event.what);
+                self.traffic.received(event.to, envelope.bytes + LINK_FRAME_BYTES);
+                let message = envelope.body();
+                self.messages.arrived(event.what);
                 self.input(event.to, Input::Direct { from: event.from, message });
             }
             Kind::Gossip => self.gossip(event),
             Kind::Want => {
                 self.traffic.received(event.to, self.overlay.settings().control_bytes);
-                let number = self.overlay.number(event.to, self.parcels.get(event.what).topic());
-                if number.is_some_and(|number| self.parcels.has_seen(event.what, number)) {
+                let number = self.overlay.number(event.to, self.messages.get(event.what).topic());
+                if number.is_some_and(|number| self.messages.has_seen(event.what, number)) {
                     self.packet(event.to, event.from, event.what, Kind::Gossip);
                 }
-                self.parcels.arrived(event.what);
+                self.messages.arrived(event.what);
             }
-            Kind::Breath => self.breathe(event.to),
+            Kind::Heartbeat => self.on_heartbeat(event.to),
             Kind::Control(word) => self.control(event, word),
         }
     }
 
     /// A copy of a message arrives: the first one is passed on and handed to the machine.
     fn gossip(&mut self, event: Event) {
-        let parcel = self.parcels.get(event.what);
-        let topic = parcel.topic();
-        self.traffic.received(event.to, parcel.bytes + self.overlay.settings().frame_bytes);
+        let envelope = self.messages.get(event.what);
+        let topic = envelope.topic();
+        self.traffic.received(event.to, envelope.bytes + self.overlay.settings().frame_bytes);
         self.traffic.gossip_all += 1;
         let number = self.overlay.number(event.to, topic).expect("gossip goes to subscribers only");
-        if self.parcels.see(event.what, number) {
+        if self.messages.see(event.what, number) {
             self.traffic.gossip_first += 1;
-            let message = self.parcels.get(event.what).body();
+            let message = self.messages.get(event.what).body();
             self.spread(event.to, Some(event.from), topic, event.what);
             self.input(event.to, Input::Gossip { topic, message });
         }
-        self.parcels.arrived(event.what);
+        self.messages.arrived(event.what);
     }
 
-    fn spread(&mut self, node: Node, came_from: Option<Node>, topic: Topic, parcel: ParcelId) {
+    fn spread(&mut self, node: Node, came_from: Option<Node>, topic: Topic, envelope: MessageId) {
         for at in 0..self.overlay.neighbours(node, topic).len() {
             let neighbour = self.overlay.neighbours(node, topic)[at];
             if Some(neighbour) != came_from {
-                self.packet(node, neighbour, parcel, Kind::Gossip);
+                self.packet(node, neighbour, envelope, Kind::Gossip);
             }
         }
     }
 
-    fn flood(&mut self, node: Node, topic: Topic, parcel: ParcelId) {
+    fn flood(&mut self, node: Node, topic: Topic, envelope: MessageId) {
         let idle = self.overlay.settings().idle;
         for other in self.overlay.audience(node, topic) {
             if Self::seems_connected(&self.nodes, other, self.now, idle) {
-                self.packet(node, other, parcel, Kind::Gossip);
+                self.packet(node, other, envelope, Kind::Gossip);
             }
         }
     }
 
-    fn breathe(&mut self, node: Node) {
-        let OverlaySettings { breath, idle, .. } = *self.overlay.settings();
+    fn on_heartbeat(&mut self, node: Node) {
+        let OverlaySettings { heartbeat, idle, .. } = *self.overlay.settings();
         let (nodes, now) = (&self.nodes, self.now);
         let connected = |other| Self::seems_connected(nodes, other, now, idle);
-        let said = self.overlay.breathe(node, now, &mut self.chance, connected);
-        for (to, topic, word) in said {
+        let payload = self.overlay.on_heartbeat(node, now, &mut self.rng, connected);
+        for (to, topic, word) in payload {
             self.packet(node, to, u32::from(topic), Kind::Control(word));
         }
         if node.is_multiple_of(64) {
             self.forget_old();
         }
         self.post(Event {
-            at: self.now + breath,
+            at: self.now + heartbeat,
             from: node,
             to: node,
             what: 0,
             life: 0,
-            kind: Kind::Breath,
+            kind: Kind::Heartbeat,
         });
     }
 
@@ -380,11 +380,11 @@ impl<M: Machine> Sim<M> {
     fn forget_old(&mut self) {
         let before = self.now.saturating_sub(self.overlay.settings().history);
         for topic in 0..self.overlay.topics() {
-            let (recent, lingering) = self.overlay.parcels_of(topic);
-            while recent.front().is_some_and(|oldest| self.parcels.get(*oldest).at <= before) {
+            let (recent, lingering) = self.overlay.messages_of(topic);
+            while recent.front().is_some_and(|oldest| self.messages.get(*oldest).at <= before) {
                 lingering.extend(recent.pop_front());
             }
-            lingering.retain(|parcel| !self.parcels.let_go(*parcel));
+            lingering.retain(|envelope| !self.messages.let_go(*envelope));
         }
     }
 
@@ -396,12 +396,13 @@ impl<M: Machine> Sim<M> {
             let numbers = (self.overlay.number(event.to, topic), self.overlay.number(event.from, topic));
             let (Some(mine), Some(its)) = numbers else { return };
             let missing =
-                |id: &&ParcelId| !self.parcels.has_seen(**id, mine) && self.parcels.has_seen(**id, its);
-            let missing: Vec<ParcelId> = self.overlay.recent(topic).iter().filter(missing).copied().collect();
-            for parcel in missing {
-                self.packet(event.to, event.from, parcel, Kind::Want);
+                |id: &&MessageId| !self.messages.has_seen(**id, mine) && self.messages.has_seen(**id, its);
+            let missing: Vec<MessageId> =
+                self.overlay.recent(topic).iter().filter(missing).copied().collect();
+            for envelope in missing {
+                self.packet(event.to, event.from, envelope, Kind::Want);
             }
-        } else if let Some(answer) = self.overlay.hear(event.to, event.from, topic, word, self.now) {
+        } else if let Some(answer) = self.overlay.on_message(event.to, event.from, topic, word, self.now) {
             self.packet(event.to, event.from, event.what, Kind::Control(answer));
         }
     }
@@ -430,26 +431,26 @@ impl<M: Machine> Sim<M> {
     fn carry_out(&mut self, node: Node, effect: Effect<M::Message>) {
         match effect {
             Effect::Send { to, message, bytes } => {
-                let parcel = self.parcels.put(message, bytes, self.now, None);
+                let envelope = self.messages.put(message, bytes, self.now, None);
                 self.traffic.sent(node, bytes + LINK_FRAME_BYTES);
-                if let Some(delay) = self.network.stream(node, to, &mut self.chance) {
-                    self.parcels.sent(parcel);
+                if let Some(delay) = self.network.stream(node, to, &mut self.rng) {
+                    self.messages.sent(envelope);
                     let at = self.now + delay;
-                    self.post(Event { at, from: node, to, what: parcel, life: 0, kind: Kind::Direct });
+                    self.post(Event { at, from: node, to, what: envelope, life: 0, kind: Kind::Direct });
                 }
-                self.parcels.free_if_unused(parcel);
+                self.messages.free_if_unused(envelope);
             }
             Effect::Publish { topic, message, bytes } => {
                 let number =
                     self.overlay.number(node, topic).expect("a machine publishes to its own topics only");
                 let subscribers = self.overlay.subscribers(topic);
-                let parcel = self.parcels.put(message, bytes, self.now, Some((topic, subscribers)));
-                self.parcels.see(parcel, number);
-                self.overlay.parcels_of(topic).0.push_back(parcel);
+                let envelope = self.messages.put(message, bytes, self.now, Some((topic, subscribers)));
+                self.messages.see(envelope, number);
+                self.overlay.messages_of(topic).0.push_back(envelope);
                 if self.overlay.settings().flood {
-                    self.flood(node, topic, parcel);
+                    self.flood(node, topic, envelope);
                 } else {
-                    self.spread(node, None, topic, parcel);
+                    self.spread(node, None, topic, envelope);
                 }
             }
             Effect::Timer { after, token } => {
@@ -461,24 +462,24 @@ impl<M: Machine> Sim<M> {
 
     fn packet(&mut self, from: Node, to: Node, what: u32, kind: Kind) {
         let bytes = match kind {
-            Kind::Gossip => self.parcels.get(what).bytes + self.overlay.settings().frame_bytes,
+            Kind::Gossip => self.messages.get(what).bytes + self.overlay.settings().frame_bytes,
             Kind::Control(word) => self.control_bytes(what as Topic, word),
             _ => self.overlay.settings().control_bytes,
         };
         self.traffic.sent(from, bytes);
-        for delay in self.network.packet(from, to, &mut self.chance).into_iter().flatten() {
-            if kind.names_a_parcel() {
-                self.parcels.sent(what);
+        for delay in self.network.packet(from, to, &mut self.rng).into_iter().flatten() {
+            if kind.names_a_message() {
+                self.messages.sent(what);
             }
             self.post(Event { at: self.now + delay, from, to, what, life: 0, kind });
         }
     }
 
     /// The answer of a host on which nobody listens.
-    fn refuse(&mut self, by: Node, asker: Node) {
-        if let Some(delay) = self.network.stream(by, asker, &mut self.chance) {
+    fn refuse(&mut self, by: Node, requester: Node) {
+        if let Some(delay) = self.network.stream(by, requester, &mut self.rng) {
             let at = self.now + delay;
-            self.post(Event { at, from: by, to: asker, what: 0, life: 0, kind: Kind::Refused });
+            self.post(Event { at, from: by, to: requester, what: 0, life: 0, kind: Kind::Refused });
         }
     }
 
@@ -488,9 +489,9 @@ impl<M: Machine> Sim<M> {
         self.queue.push(Event { life, ..event });
     }
 
-    fn drop_parcel(&mut self, event: Event) {
-        if event.kind.names_a_parcel() {
-            self.parcels.arrived(event.what);
+    fn drop_message(&mut self, event: Event) {
+        if event.kind.names_a_message() {
+            self.messages.arrived(event.what);
         }
     }
 }

@@ -14,15 +14,15 @@
 //!
 //! What is absent on purpose: bandwidth and CPU. A message costs bytes in [`Traffic`], not time.
 
-mod chance;
 mod engine;
 pub mod membership;
+mod messages;
 mod network;
 mod overlay;
-mod parcels;
 #[cfg(test)]
 mod purge;
 mod queue;
+mod rng;
 #[cfg(test)]
 mod tests;
 mod traffic;
@@ -30,11 +30,11 @@ mod world;
 
 use std::rc::Rc;
 
-pub use chance::Chance;
 pub use engine::{Settings, Sim};
 pub use network::{CutId, Network, NetworkSettings};
 pub use overlay::{Overlay, OverlaySettings};
-pub use traffic::{PerSecond, Spread, Traffic};
+pub use rng::Rng;
+pub use traffic::{Distribution, PerSecond, Traffic};
 pub use world::{REGIONS, Site, World};
 
 /// Simulated time since the simulation began, in microseconds.

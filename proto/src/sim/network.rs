@@ -1,6 +1,6 @@
 //! What becomes of a message on its way: how long it takes, whether it is lost, doubled, or cut off.
 
-use super::{Chance, Micros, Node, World};
+use super::{Micros, Node, Rng, World};
 
 /// How bad the network is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,24 +106,24 @@ impl Network {
     }
 
     /// What becomes of one packet.
-    pub(super) fn packet(&self, from: Node, to: Node, chance: &mut Chance) -> Arrivals {
-        if self.is_cut(from, to) || self.is_lost(from, to, chance) {
+    pub(super) fn packet(&self, from: Node, to: Node, rng: &mut Rng) -> Arrivals {
+        if self.is_cut(from, to) || self.is_lost(from, to, rng) {
             return [None, None];
         }
-        let first = Some(self.delay(from, to, chance));
-        let again = chance.happens(self.settings.double_ppm).then(|| self.delay(from, to, chance));
+        let first = Some(self.delay(from, to, rng));
+        let again = rng.happens(self.settings.double_ppm).then(|| self.delay(from, to, rng));
         [first, again]
     }
 
     /// When something said over the link arrives: what is lost is sent again, later and later.
-    pub(super) fn stream(&self, from: Node, to: Node, chance: &mut Chance) -> Option<Micros> {
+    pub(super) fn stream(&self, from: Node, to: Node, rng: &mut Rng) -> Option<Micros> {
         if self.is_cut(from, to) {
             return None;
         }
         let mut waited = 0;
         for attempt in 0..ATTEMPTS_MAX {
-            if !self.is_lost(from, to, chance) {
-                return Some(waited + self.delay(from, to, chance));
+            if !self.is_lost(from, to, rng) {
+                return Some(waited + self.delay(from, to, rng));
             }
             waited += self.settings.retransmit << attempt;
         }
@@ -134,18 +134,18 @@ impl Network {
         self.cuts.iter().any(|cut| cut.from[from as usize] && cut.to[to as usize])
     }
 
-    fn is_lost(&self, from: Node, to: Node, chance: &mut Chance) -> bool {
-        let mut lost = chance.happens(self.settings.loss_ppm);
+    fn is_lost(&self, from: Node, to: Node, rng: &mut Rng) -> bool {
+        let mut lost = rng.happens(self.settings.loss_ppm);
         if self.any_lossy {
-            lost |= chance.happens(self.lossy_ppm[from as usize]);
-            lost |= chance.happens(self.lossy_ppm[to as usize]);
+            lost |= rng.happens(self.lossy_ppm[from as usize]);
+            lost |= rng.happens(self.lossy_ppm[to as usize]);
         }
         lost
     }
 
-    fn delay(&self, from: Node, to: Node, chance: &mut Chance) -> Micros {
+    fn delay(&self, from: Node, to: Node, rng: &mut Rng) -> Micros {
         let usual = self.world.one_way(from, to);
-        let bits = chance.bits();
+        let bits = rng.bits();
         let late = usual * Micros::from(self.settings.jitter_percent) * (bits & 0xffff) / (100 << 16);
         let queued = (bits >> 16) % 1_000_000 < u64::from(self.settings.queued_ppm);
         let queued_for = ((usual + 5_000) * ((bits >> 48) & 0xffff)) >> 16;

@@ -11,7 +11,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Chance, Micros, Node, Topic, parcels::ParcelId};
+use super::{Micros, Node, Rng, Topic, messages::MessageId};
 
 /// How the meshes are kept; the defaults are those of gossipsub, as the node sets it up.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct OverlaySettings {
     /// Non-neighbours that are told at each breath what a node has.
     pub lazy: usize,
     /// Between two breaths.
-    pub breath: Micros,
+    pub heartbeat: Micros,
     /// A neighbour that is silent for so long is given up: QUIC's idle timeout in libp2p.
     pub idle: Micros,
     /// For so long what was seen is told to others, and remembered.
@@ -49,7 +49,7 @@ impl Default for OverlaySettings {
             degree_min: 5,
             degree_max: 12,
             lazy: 6,
-            breath: 500_000,
+            heartbeat: 500_000,
             idle: 6_000_000,
             history: 1_500_000,
             others: 16,
@@ -75,7 +75,7 @@ pub struct Overlay {
     settings: OverlaySettings,
     connections: Vec<Vec<Node>>,
     topics: Vec<Subscribers>,
-    seats: Vec<Vec<Seat>>,
+    subscriptions: Vec<Vec<Subscription>>,
 }
 
 struct Subscribers {
@@ -84,16 +84,16 @@ struct Subscribers {
     numbers: Vec<u32>,
     first: Node,
     /// What was published lately, oldest first.
-    recent: VecDeque<ParcelId>,
+    recent: VecDeque<MessageId>,
     /// What is no longer told of, but still under way.
-    lingering: Vec<ParcelId>,
+    lingering: Vec<MessageId>,
 }
 
 /// The number of a node that is no subscriber.
 const NONE: u32 = u32::MAX;
 
 /// A node in the mesh of one topic.
-pub(super) struct Seat {
+pub(super) struct Subscription {
     pub topic: Topic,
     mesh: Neighbours,
     /// Whom it gave up, and until when it does not try them again.
@@ -113,15 +113,15 @@ const DEGREE_MAX: usize = 16;
 
 impl Overlay {
     pub(super) fn new(settings: OverlaySettings, connections: Vec<Vec<Node>>) -> Self {
-        let seats = connections.iter().map(|_| Vec::new()).collect();
-        Self { settings, connections, topics: Vec::new(), seats }
+        let subscriptions = connections.iter().map(|_| Vec::new()).collect();
+        Self { settings, connections, topics: Vec::new(), subscriptions }
     }
 
     pub(super) fn subscribe(&mut self, nodes: &[Node]) -> Topic {
         let topic = self.topics.len() as Topic;
         for node in nodes {
-            let seat = Seat { topic, mesh: Neighbours::default(), silent: Vec::new() };
-            self.seats[*node as usize].push(seat);
+            let subscription = Subscription { topic, mesh: Neighbours::default(), silent: Vec::new() };
+            self.subscriptions[*node as usize].push(subscription);
         }
         let (first, last) = (nodes.iter().min().copied(), nodes.iter().max().copied());
         let (first, last) = (first.unwrap_or_default(), last.unwrap_or_default());
@@ -146,7 +146,7 @@ impl Overlay {
 
     /// The neighbours of a node in a topic.
     pub fn neighbours(&self, node: Node, topic: Topic) -> &[Node] {
-        self.seat(node, topic).map_or(&[], |seat| seat.mesh.nodes())
+        self.subscription(node, topic).map_or(&[], |subscription| subscription.mesh.nodes())
     }
 
     /// The number of a node among the subscribers of a topic, if it is one.
@@ -166,18 +166,18 @@ impl Overlay {
         self.topics[topic as usize].count
     }
 
-    pub(super) fn recent(&self, topic: Topic) -> &VecDeque<ParcelId> {
+    pub(super) fn recent(&self, topic: Topic) -> &VecDeque<MessageId> {
         &self.topics[topic as usize].recent
     }
 
     /// Every message of a topic that is still kept.
-    pub(super) fn known(&self, topic: Topic) -> impl Iterator<Item = ParcelId> {
+    pub(super) fn known(&self, topic: Topic) -> impl Iterator<Item = MessageId> {
         let topic = &self.topics[topic as usize];
         topic.recent.iter().chain(&topic.lingering).copied()
     }
 
     /// What was published lately, and what is older but still under way.
-    pub(super) fn parcels_of(&mut self, topic: Topic) -> (&mut VecDeque<ParcelId>, &mut Vec<ParcelId>) {
+    pub(super) fn messages_of(&mut self, topic: Topic) -> (&mut VecDeque<MessageId>, &mut Vec<MessageId>) {
         let topic = &mut self.topics[topic as usize];
         (&mut topic.recent, &mut topic.lingering)
     }
@@ -186,66 +186,66 @@ impl Overlay {
         self.topics.len() as Topic
     }
 
-    pub(super) fn seats(&self, node: Node) -> &[Seat] {
-        &self.seats[node as usize]
+    pub(super) fn subscriptions(&self, node: Node) -> &[Subscription] {
+        &self.subscriptions[node as usize]
     }
 
-    fn seat(&self, node: Node, topic: Topic) -> Option<&Seat> {
-        self.seats[node as usize].iter().find(|seat| seat.topic == topic)
+    fn subscription(&self, node: Node, topic: Topic) -> Option<&Subscription> {
+        self.subscriptions[node as usize].iter().find(|subscription| subscription.topic == topic)
     }
 
     /// A node begins anew, without neighbours.
     pub(super) fn reset(&mut self, node: Node) {
-        for seat in &mut self.seats[node as usize] {
-            seat.mesh.count = 0;
-            seat.silent.clear();
+        for subscription in &mut self.subscriptions[node as usize] {
+            subscription.mesh.count = 0;
+            subscription.silent.clear();
         }
     }
 
     /// What a node says to others at each breath. Others are asked only while they seem `connected`.
-    pub(super) fn breathe(
+    pub(super) fn on_heartbeat(
         &mut self,
         node: Node,
         now: Micros,
-        chance: &mut Chance,
+        rng: &mut Rng,
         connected: impl Fn(Node) -> bool,
     ) -> Vec<(Node, Topic, Control)> {
-        let mut said = Vec::new();
-        for at in 0..self.seats[node as usize].len() {
-            let topic = self.seats[node as usize][at].topic;
-            let seat = &mut self.seats[node as usize][at];
+        let mut payload = Vec::new();
+        for at in 0..self.subscriptions[node as usize].len() {
+            let topic = self.subscriptions[node as usize][at].topic;
+            let subscription = &mut self.subscriptions[node as usize][at];
             let idle = self.settings.idle;
-            seat.silent.retain(|(_, until)| *until > now);
-            for gone in seat.mesh.take_silent(now.saturating_sub(idle)) {
-                seat.silent.push((gone, now + 3 * idle));
-                said.push((gone, topic, Control::Prune));
+            subscription.silent.retain(|(_, until)| *until > now);
+            for gone in subscription.mesh.take_silent(now.saturating_sub(idle)) {
+                subscription.silent.push((gone, now + 3 * idle));
+                payload.push((gone, topic, Control::Prune));
             }
 
-            let seat = &self.seats[node as usize][at];
+            let subscription = &self.subscriptions[node as usize][at];
             let candidates: Vec<Node> = self.connections[node as usize]
                 .iter()
                 .copied()
                 .filter(|other| connected(*other) && self.number(*other, topic).is_some())
-                .filter(|other| !seat.mesh.nodes().contains(other))
-                .filter(|other| seat.silent.iter().all(|(one, _)| one != other))
+                .filter(|other| !subscription.mesh.nodes().contains(other))
+                .filter(|other| subscription.silent.iter().all(|(one, _)| one != other))
                 .collect();
-            let missing = match seat.mesh.count {
+            let missing = match subscription.mesh.count {
                 few if few < self.settings.degree_min => self.settings.degree.min(DEGREE_MAX) - few,
                 _ => 0,
             };
-            let chosen = chance.choose(&candidates, missing + self.settings.lazy);
+            let chosen = rng.choose(&candidates, missing + self.settings.lazy);
             let (grafted, told) = chosen.split_at(missing.min(chosen.len()));
-            said.extend(seat.mesh.nodes().iter().map(|one| (*one, topic, Control::Here)));
-            said.extend(grafted.iter().map(|other| (*other, topic, Control::Graft)));
-            said.extend(told.iter().map(|other| (*other, topic, Control::Have)));
-            let mesh = &mut self.seats[node as usize][at].mesh;
+            payload.extend(subscription.mesh.nodes().iter().map(|one| (*one, topic, Control::Here)));
+            payload.extend(grafted.iter().map(|other| (*other, topic, Control::Graft)));
+            payload.extend(told.iter().map(|other| (*other, topic, Control::Have)));
+            let mesh = &mut self.subscriptions[node as usize][at].mesh;
             grafted.iter().for_each(|other| mesh.add(*other, now));
         }
-        said
+        payload
     }
 
     /// A node hears a control message; the answer, if there is one.
-    pub(super) fn hear(
+    pub(super) fn on_message(
         &mut self,
         to: Node,
         from: Node,
@@ -254,20 +254,21 @@ impl Overlay {
         now: Micros,
     ) -> Option<Control> {
         let degree_max = self.settings.degree_max.min(DEGREE_MAX);
-        let seat = self.seats[to as usize].iter_mut().find(|seat| seat.topic == topic)?;
-        let known = seat.mesh.nodes().iter().position(|one| *one == from);
+        let subscription =
+            self.subscriptions[to as usize].iter_mut().find(|subscription| subscription.topic == topic)?;
+        let known = subscription.mesh.nodes().iter().position(|one| *one == from);
         if let Some(known) = known {
-            seat.mesh.heard[known] = now;
+            subscription.mesh.heard[known] = now;
         }
         match (word, known) {
-            (Control::Graft, None) if seat.mesh.count < degree_max => {
-                seat.silent.retain(|(one, _)| *one != from);
-                seat.mesh.add(from, now);
+            (Control::Graft, None) if subscription.mesh.count < degree_max => {
+                subscription.silent.retain(|(one, _)| *one != from);
+                subscription.mesh.add(from, now);
                 None
             }
             (Control::Graft | Control::Here, None) => Some(Control::Prune),
             (Control::Prune, Some(known)) => {
-                seat.mesh.remove(known);
+                subscription.mesh.remove(known);
                 None
             }
             _ => None,

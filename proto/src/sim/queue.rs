@@ -26,14 +26,14 @@ pub(super) struct Queue<E> {
     done: usize,
     /// Its number since time began.
     day: u64,
-    far: BinaryHeap<Reverse<Far<E>>>,
+    far: BinaryHeap<Reverse<Overflow<E>>>,
     far_seq: u64,
     /// Emptied buckets, to be used again: the wheel's memory follows what is in flight, not its size.
     spare: Vec<Vec<E>>,
     len: usize,
 }
 
-struct Far<E> {
+struct Overflow<E> {
     at: Micros,
     seq: u64,
     event: E,
@@ -63,7 +63,7 @@ impl<E: Timed> Queue<E> {
         } else if day < self.day + BUCKETS {
             self.bucket(day).push(event);
         } else {
-            self.far.push(Reverse(Far { at: event.at(), seq: self.far_seq, event }));
+            self.far.push(Reverse(Overflow { at: event.at(), seq: self.far_seq, event }));
             self.far_seq += 1;
         }
     }
@@ -132,21 +132,21 @@ impl<E: Timed> Queue<E> {
     }
 }
 
-impl<E> PartialEq for Far<E> {
+impl<E> PartialEq for Overflow<E> {
     fn eq(&self, other: &Self) -> bool {
         (self.at, self.seq) == (other.at, other.seq)
     }
 }
 
-impl<E> Eq for Far<E> {}
+impl<E> Eq for Overflow<E> {}
 
-impl<E> PartialOrd for Far<E> {
+impl<E> PartialOrd for Overflow<E> {
     fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl<E> Ord for Far<E> {
+impl<E> Ord for Overflow<E> {
     fn cmp(&self, other: &Self) -> std::cmp::Ordering {
         (self.at, self.seq).cmp(&(other.at, other.seq))
     }
@@ -154,7 +154,7 @@ impl<E> Ord for Far<E> {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::Chance, *};
+    use super::{super::Rng, *};
 
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     struct Planned(Micros, u32);
@@ -169,14 +169,14 @@ mod tests {
     #[test]
     fn it_gives_out_by_time_and_then_by_order_of_arrival() {
         for seed in 0..20 {
-            let mut chance = Chance::new(seed);
+            let mut rng = Rng::new(seed);
             let (mut queue, mut plain, mut now) = (Queue::new(), Vec::new(), 0);
             for seq in 0..3_000 {
-                let span = [1, 100, 5_000, 400_000, 9_000_000][chance.below(5) as usize];
-                let event = Planned(now + chance.below(span) / 50 * 50, seq);
+                let span = [1, 100, 5_000, 400_000, 9_000_000][rng.below(5) as usize];
+                let event = Planned(now + rng.below(span) / 50 * 50, seq);
                 queue.push(event);
                 plain.push(event);
-                while chance.below(3) == 0 && !plain.is_empty() {
+                while rng.below(3) == 0 && !plain.is_empty() {
                     let least = (0..plain.len()).min_by_key(|at| (plain[*at].0, plain[*at].1)).expect("some");
                     let expected = plain.remove(least);
                     assert_eq!(queue.pop_before(expected.0), None);

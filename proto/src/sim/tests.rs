@@ -12,15 +12,15 @@ struct Notes {
 }
 
 #[derive(Debug)]
-enum Word {
+enum TestMessage {
     Ask(u32),
     Told(u32),
 }
 
 impl Machine for Notes {
-    type Message = Word;
+    type Message = TestMessage;
 
-    fn handle(&mut self, input: Input<Word>, now: Micros, out: &mut Vec<Effect<Word>>) {
+    fn handle(&mut self, input: Input<TestMessage>, now: Micros, out: &mut Vec<Effect<TestMessage>>) {
         match input {
             Input::Start => out.push(Effect::Timer { after: 100_000, token: 0 }),
             Input::Timer { token } => {
@@ -28,18 +28,18 @@ impl Machine for Notes {
                 out.push(Effect::Timer { after: 100_000, token });
             }
             Input::Direct { from, message } => match *message {
-                Word::Ask(what) => out.push(tell(from, Word::Told(what))),
-                Word::Told(what) => self.told.push((now, from, what)),
+                TestMessage::Ask(what) => out.push(tell(from, TestMessage::Told(what))),
+                TestMessage::Told(what) => self.told.push((now, from, what)),
             },
             Input::Gossip { message, .. } => match *message {
-                Word::Ask(what) | Word::Told(what) => self.heard.push((now, what)),
+                TestMessage::Ask(what) | TestMessage::Told(what) => self.heard.push((now, what)),
             },
             Input::Refused { by } => self.refused.push((now, by)),
         }
     }
 }
 
-fn tell(to: Node, word: Word) -> Effect<Word> {
+fn tell(to: Node, word: TestMessage) -> Effect<TestMessage> {
     Effect::Send { to, message: Rc::new(word), bytes: 10 }
 }
 
@@ -53,11 +53,11 @@ fn mesh(seed: u64, nodes: u32, settings: Settings) -> (Sim<Notes>, Topic) {
 }
 
 fn ask(sim: &mut Sim<Notes>, from: Node, to: Node, what: u32) {
-    sim.act(from, |_, _, out| out.push(tell(to, Word::Ask(what))));
+    sim.act(from, |_, _, out| out.push(tell(to, TestMessage::Ask(what))));
 }
 
 fn say(sim: &mut Sim<Notes>, node: Node, topic: Topic, what: u32) {
-    sim.publish(node, topic, Rc::new(Word::Told(what)), 100);
+    sim.publish(node, topic, Rc::new(TestMessage::Told(what)), 100);
 }
 
 /// How many nodes heard it, once each.
@@ -133,7 +133,7 @@ fn a_cut_one_way_lets_answers_through_but_no_questions() {
     let (mut sim, _) = mesh(1, 20, Settings::default());
     let cut = sim.network_mut().cut_one_way(&[0], &[1]);
     ask(&mut sim, 0, 1, 10);
-    sim.act(1, |_, _, out| out.push(tell(0, Word::Told(11))));
+    sim.act(1, |_, _, out| out.push(tell(0, TestMessage::Told(11))));
     ask(&mut sim, 0, 2, 12);
     sim.run_for(20_000_000);
     assert_eq!(told(&sim, 0), [11, 12]);
@@ -227,7 +227,7 @@ fn every_message_is_in_the_account_of_who_sent_it_and_who_got_it() {
     sim.run_for(1_000_000 - sim.now() % 1_000_000 + 1_000);
     sim.traffic_mut().clear();
     for _ in 0..100 {
-        sim.act(0, |_, _, out| out.push(tell(1, Word::Told(1))));
+        sim.act(0, |_, _, out| out.push(tell(1, TestMessage::Told(1))));
     }
     sim.run_for(1_000_000);
     let (sent, got) = (sim.traffic().spread(|of| of.bytes_out), sim.traffic().spread(|of| of.bytes_in));

@@ -19,7 +19,7 @@ pub struct PerSecond {
 
 /// The mean and the tail of some figures.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub struct Spread {
+pub struct Distribution {
     /// How many figures.
     pub count: usize,
     /// Their mean.
@@ -32,7 +32,7 @@ pub struct Spread {
     pub max: u64,
 }
 
-impl Spread {
+impl Distribution {
     /// Of these figures.
     pub fn of(mut figures: Vec<u64>) -> Self {
         figures.sort_unstable();
@@ -93,8 +93,8 @@ impl Traffic {
     }
 
     /// One figure of every node in every full second since the last [`Traffic::clear`].
-    pub fn spread(&self, figure: impl Fn(&PerSecond) -> u32) -> Spread {
-        Spread::of(self.samples.iter().map(|sample| u64::from(figure(sample))).collect())
+    pub fn spread(&self, figure: impl Fn(&PerSecond) -> u32) -> Distribution {
+        Distribution::of(self.samples.iter().map(|sample| u64::from(figure(sample))).collect())
     }
 
     /// How often a node is told by gossip what it knows already, for each time it is told something new.

@@ -1,6 +1,6 @@
 //! Where nodes stand, and how far apart that is.
 
-use super::{Chance, Micros, Node};
+use super::{Micros, Node, Rng};
 
 /// Ten regions of the world, by the usual three letters of their city.
 pub const REGIONS: [&str; 10] = ["iad", "pdx", "gru", "lhr", "fra", "cpt", "bom", "sin", "nrt", "syd"];
@@ -91,7 +91,7 @@ impl World {
 
     /// Who is connected to whom: each node to its whole PoP, and to `others` nodes elsewhere, half of them in its
     /// own region where there are such. Connections go both ways, so that a node may have more than it asked for.
-    pub(super) fn connections(&self, others: usize, chance: &mut Chance) -> Vec<Vec<Node>> {
+    pub(super) fn connections(&self, others: usize, rng: &mut Rng) -> Vec<Vec<Node>> {
         let pops: Vec<Vec<Node>> = (0..self.pops()).map(|pop| self.pop(pop)).collect();
         let regions: Vec<Vec<Node>> = (0..REGIONS.len() as u8).map(|region| self.region(region)).collect();
         let all: Vec<Node> = (0..self.sites.len() as Node).collect();
@@ -104,7 +104,7 @@ impl World {
             let site = self.sites[node as usize];
             for at in 0..others {
                 let from = if at % 2 == 0 { &regions[site.region as usize] } else { &all };
-                let other = from[chance.below(from.len() as u64) as usize];
+                let other = from[rng.below(from.len() as u64) as usize];
                 let elsewhere = self.sites[other as usize].pop != site.pop;
                 if elsewhere && !connections[node as usize].contains(&other) {
                     connections[node as usize].push(other);

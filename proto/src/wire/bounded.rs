@@ -11,8 +11,8 @@ use super::WireError;
 use crate::{
     members::{HOT_KEYS_MAX, NodeState, PopSummary},
     purge::Versions,
-    rib::{PREFIXES_MAX, PROVIDERS_MAX, TAKERS_MAX},
     ticket::NAME_BYTES_MAX,
+    traffic::{FAILOVER_POPS_MAX, PREFIXES_MAX, PROVIDERS_MAX},
 };
 
 /// Logs that a message may tell of. In a mesh each region has one, and each node that takes purges without a
@@ -60,16 +60,16 @@ pub(super) fn check_versions(versions: &Versions) -> Result<(), WireError> {
 pub(super) fn check_state(state: &NodeState) -> Result<(), WireError> {
     check("hot keys", state.hot.len(), HOT_KEYS_MAX)?;
     check_versions(&state.versions)?;
-    let Some(stance) = &state.routes.stance else { return Ok(()) };
-    check("levels of slices", stance.levels.len(), PREFIXES_MAX * PROVIDERS_MAX)?;
-    check("drains of prefixes", stance.drains.len(), PREFIXES_MAX)?;
-    check("prefixes set by hand", stance.by_hand.len(), PREFIXES_MAX)
+    let Some(pop_decision) = &state.routes.pop_decision else { return Ok(()) };
+    check("levels of slices", pop_decision.levels.len(), PREFIXES_MAX * PROVIDERS_MAX)?;
+    check("drains of prefixes", pop_decision.drains.len(), PREFIXES_MAX)?;
+    check("prefixes set by hand", pop_decision.overrides.len(), PREFIXES_MAX)
 }
 
 pub(super) fn check_summary(summary: &PopSummary) -> Result<(), WireError> {
-    let takers = &summary.report.takers;
-    check("takers", takers.len(), TAKERS_MAX)?;
-    let names = takers.iter().flat_map(|taker| {
+    let failover_pops = &summary.report.failover_pops;
+    check("takers", failover_pops.len(), FAILOVER_POPS_MAX)?;
+    let names = failover_pops.iter().flat_map(|taker| {
         [Some(&taker.pop.region), Some(&taker.pop.pop), taker.provider.as_ref()].into_iter().flatten()
     });
     check("bytes of a taker's name", names.map(String::len).max().unwrap_or(0), NAME_BYTES_MAX)

@@ -17,9 +17,12 @@ use crate::{
         Base, Batch, Change, Entry, EntryId, Hlc, Mode, Purge, Region, Selector, ServiceChange, Shield,
         Shields, Version, Versions,
     },
-    rib::{Drain, Fitness, PopDrain, PopName, PopReport, Pressure, RouteWord, Stage, Stance, Taker},
     ring::Hop,
     ticket::{Claim, Ticket},
+    traffic::{
+        Drain, DrainStep, FailoverTarget, Fitness, PopDecision, PopDrain, PopName, PopReport, Pressure,
+        RouteStatus,
+    },
 };
 
 pub(super) fn profile() -> Profile {
@@ -73,14 +76,14 @@ pub(super) fn state() -> NodeState {
     }
 }
 
-pub(super) fn routes() -> RouteWord {
-    RouteWord {
+pub(super) fn routes() -> RouteStatus {
+    RouteStatus {
         is_announced: true,
-        stance: Some(Stance {
+        pop_decision: Some(PopDecision {
             settings_hash: 77,
             levels: vec![0, 2],
-            drains: vec![Stage::Off, Stage::Pressed(3)],
-            by_hand: vec![(1, 100), (0, 0)],
+            drains: vec![DrainStep::Off, DrainStep::Pressed(3)],
+            overrides: vec![(1, 100), (0, 0)],
         }),
         notes: vec!["eu/par has room for 5 of 7".into()],
         requests_per_s: 3_000,
@@ -103,7 +106,11 @@ fn report() -> PopReport {
         nodes: 3,
         capacity: 15_000,
         pressure: pressure(),
-        takers: vec![Taker { pop: PopName::new("eu", "par"), provider: Some("transit".into()), share: 70 }],
+        failover_pops: vec![FailoverTarget {
+            pop: PopName::new("eu", "par"),
+            provider: Some("transit".into()),
+            share: 70,
+        }],
     }
 }
 
@@ -303,27 +310,27 @@ fn any_pressure() -> impl Strategy<Value = Pressure> {
     })
 }
 
-fn any_stance() -> impl Strategy<Value = Stance> {
+fn any_pop_decision() -> impl Strategy<Value = PopDecision> {
     let stage = prop_oneof![
-        Just(Stage::Off),
-        Just(Stage::Told),
-        Just(Stage::Waiting),
-        Just(Stage::Asked),
-        any::<u8>().prop_map(Stage::Pressed),
-        Just(Stage::Withdrawn),
+        Just(DrainStep::Off),
+        Just(DrainStep::Told),
+        Just(DrainStep::Waiting),
+        Just(DrainStep::Asked),
+        any::<u8>().prop_map(DrainStep::Pressed),
+        Just(DrainStep::Withdrawn),
     ];
     (any_number(), vec(any::<u8>(), 0..8), vec(stage, 0..4), vec(any::<(u8, u32)>(), 0..4)).prop_map(
-        |(settings_hash, levels, drains, by_hand)| Stance { settings_hash, levels, drains, by_hand },
+        |(settings_hash, levels, drains, overrides)| PopDecision { settings_hash, levels, drains, overrides },
     )
 }
 
-fn any_routes() -> impl Strategy<Value = RouteWord> {
+fn any_routes() -> impl Strategy<Value = RouteStatus> {
     let drain = (any_number(), option::of(any::<bool>().prop_map(|force| Drain { force })));
-    let told = (option::of(any_stance()), vec(any_text(), 0..4), any::<u32>());
+    let told = (option::of(any_pop_decision()), vec(any_text(), 0..4), any::<u32>());
     (any::<[bool; 2]>(), told, any_number(), any_pressure(), drain).prop_map(
-        |([is_announced, wants_drain], told, capacity, pressure, (set_ms, wanted))| RouteWord {
+        |([is_announced, wants_drain], told, capacity, pressure, (set_ms, wanted))| RouteStatus {
             is_announced,
-            stance: told.0,
+            pop_decision: told.0,
             notes: told.1,
             requests_per_s: told.2,
             wants_drain,
@@ -337,21 +344,22 @@ fn any_routes() -> impl Strategy<Value = RouteWord> {
 fn any_report() -> impl Strategy<Value = PopReport> {
     let fitness = prop_oneof![
         Just(Fitness::Failed),
-        Just(Fitness::Ailing),
+        Just(Fitness::Degraded),
         Just(Fitness::Draining),
-        Just(Fitness::Well)
+        Just(Fitness::Healthy)
     ];
-    let taker = (any_text(), any_text(), option::of(any_text()), any::<u32>())
-        .prop_map(|(region, pop, provider, share)| Taker { pop: PopName { region, pop }, provider, share });
+    let taker = (any_text(), any_text(), option::of(any_text()), any::<u32>()).prop_map(
+        |(region, pop, provider, share)| FailoverTarget { pop: PopName { region, pop }, provider, share },
+    );
     (fitness, any::<[bool; 2]>(), any::<u32>(), any_number(), any_pressure(), vec(taker, 0..4)).prop_map(
-        |(fitness, [wants_drain, is_announced], nodes, capacity, pressure, takers)| PopReport {
+        |(fitness, [wants_drain, is_announced], nodes, capacity, pressure, failover_pops)| PopReport {
             fitness,
             wants_drain,
             is_announced,
             nodes,
             capacity,
             pressure,
-            takers,
+            failover_pops,
         },
     )
 }

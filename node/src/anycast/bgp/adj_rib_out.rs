@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use starling_proto::rib::{Advert, Attributes, Prefix};
+use starling_proto::traffic::{Advert, Attributes, Prefix};
 use tracing::error;
 
 use super::message::{Family, UpdateOptions};

@@ -29,7 +29,7 @@ use std::{
 
 use bytes::Bytes;
 use rustbgpd_wire::{EncodeError, NotificationCode};
-use starling_proto::rib::{Advert, Prefix};
+use starling_proto::traffic::{Advert, Prefix};
 
 use super::{
     adj_rib_out::AdjRibOut,

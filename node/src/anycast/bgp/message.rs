@@ -21,7 +21,7 @@ use rustbgpd_wire::{
     NotificationCode, NotificationMessage, OpenMessage, PathAttribute, Prefix as WirePrefix, Safi,
     UpdateMessage, decode_message, encode_message, notification, peek_message_length,
 };
-use starling_proto::rib::{Attributes, Origin, PREPENDS_MAX, Prefix};
+use starling_proto::traffic::{Attributes, Origin, PREPENDS_MAX, Prefix};
 
 use super::settings::AS_TRANS;
 

@@ -31,7 +31,7 @@ mod speaker;
 
 use std::{io, net::SocketAddr};
 
-use starling_proto::rib::Prefix;
+use starling_proto::traffic::Prefix;
 
 pub(super) use self::settings::as_number;
 pub use self::{

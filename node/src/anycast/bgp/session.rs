@@ -11,7 +11,7 @@ use std::{io, net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
 
 use bytes::{Buf, BytesMut};
 use socket2::SockRef;
-use starling_proto::rib::Advert;
+use starling_proto::traffic::Advert;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpSocket, TcpStream},

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use starling_proto::rib::Advert;
+use starling_proto::traffic::Advert;
 use tokio::sync::watch;
 use tokio_util::{
     sync::{CancellationToken, DropGuard},

@@ -1,4 +1,4 @@
-use starling_proto::rib::{Community, LargeCommunity};
+use starling_proto::traffic::{Community, LargeCommunity};
 use tokio::net::UnixListener;
 
 use super::*;

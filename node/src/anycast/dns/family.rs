@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use starling_proto::rib::PopWeight;
+use starling_proto::traffic::PopWeight;
 
 /// The kind of address that is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

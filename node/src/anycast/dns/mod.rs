@@ -53,7 +53,7 @@ use std::{
     time::Instant,
 };
 
-use starling_proto::rib::{Prefix, Weights};
+use starling_proto::traffic::{Prefix, Weights};
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 

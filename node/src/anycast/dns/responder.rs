@@ -14,7 +14,7 @@ use hickory_proto::{
 };
 use parking_lot::RwLock;
 
-use starling_proto::rib::Weights;
+use starling_proto::traffic::Weights;
 
 use super::{
     challenges::Challenges,

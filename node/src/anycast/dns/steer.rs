@@ -15,7 +15,7 @@
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
-use starling_proto::rib::{PopWeight, Weights};
+use starling_proto::traffic::{PopWeight, Weights};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{

@@ -1,13 +1,14 @@
 use starling_proto::{
     members::{Addresses, Health, Profile},
-    rib::{PopReport, Pops},
     ring::Ring,
     ticket::{Claim, Ticket},
+    traffic::{PopReport, Pops},
 };
 
 use super::*;
 
-const WELL: Health = Health { ready: true, draining: false, origins_ok: true, disk_ok: true, fenced: true };
+const HEALTHY: Health =
+    Health { ready: true, draining: false, origins_ok: true, disk_ok: true, fenced: true };
 
 fn id(number: u8) -> NodeId {
     NodeId::from_bytes([number; 32])
@@ -37,7 +38,7 @@ fn member(number: u8, pop: &str, health: Health) -> Member {
 /// A driver of node 1 in `eu/lon`, which sees these nodes.
 fn driver(members: Vec<Member>) -> (Driver, Routes, watch::Receiver<Arc<Vec<Advert>>>) {
     let pops = Pops {
-        own: PopReport { nodes: 1, fitness: Fitness::Well, ..PopReport::default() },
+        own: PopReport { nodes: 1, fitness: Fitness::Healthy, ..PopReport::default() },
         ..Pops::default()
     };
     let view = Arc::new(View {
@@ -74,7 +75,7 @@ fn is_announced(told: &watch::Receiver<Arc<Vec<Advert>>>) -> bool {
 
 #[test]
 fn a_node_that_is_well_announces_and_one_that_leaves_withdraws_everything() {
-    let (mut driver, routes, told) = driver(vec![member(1, "lon", WELL)]);
+    let (mut driver, routes, told) = driver(vec![member(1, "lon", HEALTHY)]);
     assert!(routes.now().is_none(), "nothing is told before it is decided");
     driver.decide();
     assert!(is_announced(&told) && routes.now().is_some());
@@ -88,7 +89,7 @@ fn a_node_that_is_well_announces_and_one_that_leaves_withdraws_everything() {
 
 #[test]
 fn a_node_announces_nothing_before_it_knows_the_mesh() {
-    let (mut driver, _routes, told) = driver(vec![member(1, "lon", WELL)]);
+    let (mut driver, _routes, told) = driver(vec![member(1, "lon", HEALTHY)]);
     driver.parts.is_met = Arc::new(|| false);
     driver.decide();
     assert!(!is_announced(&told) && !driver.parts.weights.borrow().is_decided());
@@ -99,7 +100,7 @@ fn a_node_announces_nothing_before_it_knows_the_mesh() {
 
 #[test]
 fn what_no_router_has_is_not_said_to_be_announced() {
-    let (mut driver, _routes, told) = driver(vec![member(1, "lon", WELL)]);
+    let (mut driver, _routes, told) = driver(vec![member(1, "lon", HEALTHY)]);
     assert!(driver.decide().is_told);
     driver.parts.is_told = Arc::new(|| false);
     assert!(!driver.decide().is_told && is_announced(&told), "the others do not rely on it");
@@ -115,13 +116,13 @@ fn a_node_that_is_not_there_yet_announces_nothing() {
 #[test]
 fn a_drain_of_the_pop_is_heard_of_any_of_its_nodes_and_of_no_other() {
     let drained = |number, pop| {
-        let mut other = member(number, pop, WELL);
+        let mut other = member(number, pop, HEALTHY);
         other.routes.drain_pop = PopDrain { set_ms: 5, wanted: Some(Drain { force: true }) };
         other
     };
-    let (mut driver, ..) = self::driver(vec![member(1, "lon", WELL), drained(2, "par")]);
+    let (mut driver, ..) = self::driver(vec![member(1, "lon", HEALTHY), drained(2, "par")]);
     assert_eq!(driver.decide().drain_pop.wanted, None);
-    let (mut driver, ..) = self::driver(vec![member(1, "lon", WELL), drained(2, "lon")]);
+    let (mut driver, ..) = self::driver(vec![member(1, "lon", HEALTHY), drained(2, "lon")]);
     assert_eq!(driver.decide().drain_pop.wanted, Some(Drain { force: true }));
     let (reply, mut answer) = oneshot::channel();
     driver.answer(Command::Drain { what: DrainScope::Pop, wanted: None, reply });

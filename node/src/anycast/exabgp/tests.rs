@@ -1,4 +1,4 @@
-use starling_proto::rib::{Community, LargeCommunity};
+use starling_proto::traffic::{Community, LargeCommunity};
 use tokio::io::{AsyncBufReadExt, BufReader, DuplexStream, Lines, ReadHalf, WriteHalf, duplex, split};
 
 use super::*;

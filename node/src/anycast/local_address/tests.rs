@@ -65,8 +65,8 @@ fn a_prefix_that_others_may_answer_is_announced() {
 fn the_address_that_is_named_is_one_that_clients_are_sent_to() {
     let mut settings = settings("10.0.1.1");
     assert_eq!(host(&prefix(), &settings), IpAddr::from([192, 0, 2, 1]));
-    let places = starling_proto::rib::Places { ipv4: vec![[192, 0, 2, 7].into()], ..Default::default() };
-    settings.routes.places.insert(starling_proto::rib::PopName::new("eu", "lon"), places);
+    let places = starling_proto::traffic::Places { ipv4: vec![[192, 0, 2, 7].into()], ..Default::default() };
+    settings.routes.places.insert(starling_proto::traffic::PopName::new("eu", "lon"), places);
     assert_eq!(host(&prefix(), &settings), IpAddr::from([192, 0, 2, 7]));
     let one: Prefix = "2001:db8::1/128".parse().unwrap();
     assert_eq!(host(&one, &settings), one.addr());

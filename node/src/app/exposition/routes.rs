@@ -1,6 +1,6 @@
 //! What `/metrics` tells of the routes and of DNS.
 
-use starling_proto::rib::Stance;
+use starling_proto::traffic::PopDecision;
 
 use crate::{
     anycast::{
@@ -23,10 +23,10 @@ pub(super) fn routes(out: &mut Exposition<'_>, routes: &Routes, bgp: Option<&Bgp
         (&[("state", "withdrawn")][..], (news.decision.adverts.len() - announced) as f64),
     ];
     out.gauges("route_prefixes", "Service prefixes by whether they are announced from here.", None, &states);
-    let stance = news.decision.stance.as_ref();
-    let level = stance.and_then(|stance| stance.levels.iter().copied().max()).unwrap_or(0);
+    let pop_decision = news.decision.pop_decision.as_ref();
+    let level = pop_decision.and_then(|pop_decision| pop_decision.levels.iter().copied().max()).unwrap_or(0);
     out.gauge("route_level_max", "How hard the slice is shed that is shed most.", None, f64::from(level));
-    let is_draining = news.decision.drain.is_on() || stance.is_some_and(Stance::is_draining);
+    let is_draining = news.decision.drain.is_on() || pop_decision.is_some_and(PopDecision::is_draining);
     out.gauge(
         "route_draining",
         "Whether a drain sends traffic away.",

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use starling_proto::rib::{Drain, Stage};
+use starling_proto::traffic::{Drain, DrainStep};
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
@@ -47,7 +47,7 @@ pub async fn set_draining(
 async fn taken_up(routes: &Routes, news: Arc<Snapshot>, what: DrainScope, is_forced: bool) -> Arc<Snapshot> {
     let mut changes = routes.news();
     // A drain that waits for room has its answer; one by force does not wait, but may have until now.
-    let least = if is_forced { Stage::Asked } else { Stage::Waiting };
+    let least = if is_forced { DrainStep::Asked } else { DrainStep::Waiting };
     let is_taken_up = |news: &Arc<Snapshot>| {
         let stages = stages(news, what);
         !stages.is_empty() && stages.iter().all(|stage| *stage >= least)
@@ -70,18 +70,20 @@ pub(super) fn status(news: &Snapshot, what: DrainScope) -> DrainStatus {
 }
 
 /// How far the drain of the node is, or that of each prefix of its PoP.
-fn stages(news: &Snapshot, what: DrainScope) -> &[Stage] {
+fn stages(news: &Snapshot, what: DrainScope) -> &[DrainStep] {
     match what {
         DrainScope::Node => std::slice::from_ref(&news.decision.drain),
-        DrainScope::Pop => news.decision.stance.as_ref().map_or(&[], |stance| &stance.drains),
+        DrainScope::Pop => {
+            news.decision.pop_decision.as_ref().map_or(&[], |pop_decision| &pop_decision.drains)
+        }
     }
 }
 
-fn state_of(is_wanted: bool, stages: &[Stage]) -> DrainState {
+fn state_of(is_wanted: bool, stages: &[DrainStep]) -> DrainState {
     match () {
         () if !is_wanted => DrainState::Off,
         () if !stages.iter().any(|stage| stage.is_on()) => DrainState::Staged,
-        () if stages.iter().all(|stage| *stage == Stage::Withdrawn) => DrainState::Drained,
+        () if stages.iter().all(|stage| *stage == DrainStep::Withdrawn) => DrainState::Drained,
         () => DrainState::Draining,
     }
 }
@@ -92,12 +94,12 @@ mod tests {
 
     #[test]
     fn a_drain_is_over_when_every_prefix_is_withdrawn_and_has_begun_with_the_first() {
-        let (off, waiting) = (Stage::Off, Stage::Waiting);
-        assert_eq!(state_of(false, &[Stage::Withdrawn]), DrainState::Off);
+        let (off, waiting) = (DrainStep::Off, DrainStep::Waiting);
+        assert_eq!(state_of(false, &[DrainStep::Withdrawn]), DrainState::Off);
         assert_eq!(state_of(true, &[waiting, off]), DrainState::Staged);
         assert_eq!(state_of(true, &[]), DrainState::Staged, "nothing is decided yet");
-        assert_eq!(state_of(true, &[Stage::Asked, waiting]), DrainState::Draining);
-        assert_eq!(state_of(true, &[Stage::Withdrawn, Stage::Pressed(1)]), DrainState::Draining);
-        assert_eq!(state_of(true, &[Stage::Withdrawn; 2]), DrainState::Drained);
+        assert_eq!(state_of(true, &[DrainStep::Asked, waiting]), DrainState::Draining);
+        assert_eq!(state_of(true, &[DrainStep::Withdrawn, DrainStep::Pressed(1)]), DrainState::Draining);
+        assert_eq!(state_of(true, &[DrainStep::Withdrawn; 2]), DrainState::Drained);
     }
 }

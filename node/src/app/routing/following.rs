@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use starling_proto::rib::Stage;
+use starling_proto::traffic::DrainStep;
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -43,13 +43,17 @@ impl Following {
         loop {
             let (is_on, mut is_gone, is_node) = {
                 let news = news.borrow_and_update();
-                let word =
-                    (news.decision.stance.clone(), news.is_told, news.drain_pop, news.drain_node.is_some());
+                let word = (
+                    news.decision.pop_decision.clone(),
+                    news.is_told,
+                    news.drain_pop,
+                    news.drain_node.is_some(),
+                );
                 if let Some((gossip, _)) = self.mesh.as_ref().filter(|_| said.as_ref() != Some(&word)) {
                     gossip.heartbeat_now();
                     said = Some(word);
                 }
-                let is_node = news.decision.drain == Stage::Withdrawn;
+                let is_node = news.decision.drain == DrainStep::Withdrawn;
                 (news.decision.drain.is_on(), is_gone(&news), is_node)
             };
             if is_on != was_on {
@@ -99,7 +103,7 @@ async fn ends_before(mut news: watch::Receiver<Arc<Snapshot>>, done: impl Future
 mod tests {
     use std::future::{pending, ready};
 
-    use starling_proto::rib::{Decision, Drain};
+    use starling_proto::traffic::{Decision, Drain};
 
     use super::*;
 
@@ -108,7 +112,7 @@ mod tests {
     async fn who_is_drained_no_longer_sends_nobody_away() {
         let drained = Snapshot {
             drain_node: Some(Drain::default()),
-            decision: Decision { drain: Stage::Withdrawn, ..Decision::default() },
+            decision: Decision { drain: DrainStep::Withdrawn, ..Decision::default() },
             ..Snapshot::default()
         };
         let (say, news) = watch::channel(Arc::new(drained));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use starling_proto::{
     members::{Member, Status},
-    rib::{Drain, PopName},
+    traffic::{Drain, PopName},
 };
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 

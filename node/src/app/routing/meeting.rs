@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use starling_proto::{
     members::{Status, View},
-    rib::PopName,
+    traffic::PopName,
 };
 
 use super::is_near;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use starling_proto::rib::PopName;
+use starling_proto::traffic::PopName;
 use tokio::runtime::Handle;
 
 use super::{leave::Pace, ttl};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use starling_proto::{
     members::View,
-    rib::{Advert, PopName, PopReport, Weights},
+    traffic::{Advert, PopName, PopReport, Weights},
 };
 use tokio::sync::watch;
 

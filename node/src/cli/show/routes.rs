@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use serde_json::Value;
-use starling_proto::rib::{Advert, Attributes, Fitness};
+use starling_proto::traffic::{Advert, Attributes, Fitness};
 
 use super::read;
 use crate::admin::{DrainState, DrainStatus, RoutesReport};
@@ -53,9 +53,9 @@ pub(in crate::cli) fn routes(answer: &Value) -> String {
 fn fitness(fitness: Fitness) -> &'static str {
     match fitness {
         Fitness::Failed => "failed",
-        Fitness::Ailing => "ailing",
+        Fitness::Degraded => "ailing",
         Fitness::Draining => "draining",
-        Fitness::Well => "well",
+        Fitness::Healthy => "well",
     }
 }
 

@@ -26,7 +26,7 @@ use starling_proto::{
     cache::tags,
     members::View,
     purge::{Purged, Stamp, Subject, Versions},
-    ring::{self, Hop, Way},
+    ring::{self, Candidate, Hop},
     wire::{self, Refusal},
 };
 
@@ -61,7 +61,7 @@ pub struct Upstream {
     view: Option<Arc<View>>,
     hop: Hop,
     /// The best first; without any, the origin is asked.
-    ways: Vec<Way>,
+    candidates: Vec<Candidate>,
     /// The end of the shard that is asked for; `u64::MAX` where objects are not cut.
     shard_end: u64,
     failed: bool,
@@ -108,7 +108,7 @@ impl Upstream {
             key,
             view: None,
             hop: requester.hop.max(Hop::Owner),
-            ways: Vec::new(),
+            candidates: Vec::new(),
             shard_end: u64::MAX,
             failed: false,
         };
@@ -118,13 +118,13 @@ impl Upstream {
             let shard = at.checked_div(shard_bytes).unwrap_or_default();
             let mut plan = mesh.plan(&view, service, ring::shard_key(key, shard), requester.hop);
             // It would not ask for what it has.
-            plan.ways.retain(
-                |candidate| !matches!(candidate, Way::Previous(node) if requester.node == Some(*node)),
+            plan.candidates.retain(
+                |candidate| !matches!(candidate, Candidate::Previous(node) if requester.node == Some(*node)),
             );
             if shard_bytes > 0 {
                 upstream.shard_end = (shard + 1).saturating_mul(shard_bytes);
             }
-            (upstream.hop, upstream.ways, upstream.view) = (plan.hop, plan.ways, Some(view));
+            (upstream.hop, upstream.candidates, upstream.view) = (plan.hop, plan.candidates, Some(view));
         }
         upstream
     }
@@ -146,18 +146,18 @@ impl Upstream {
 
     /// The lowest hop that may come to give the bytes.
     pub fn fed_by(&self) -> Hop {
-        self.ways.iter().map(|candidate| hop_of(*candidate)).min().unwrap_or(Hop::Origin)
+        self.candidates.iter().map(|candidate| hop_of(*candidate)).min().unwrap_or(Hop::Origin)
     }
 
     /// Leaves the ways of the lowest hop.
     pub fn escalate(&mut self) {
         let lowest = self.fed_by();
-        self.ways.retain(|candidate| hop_of(*candidate) > lowest);
+        self.candidates.retain(|candidate| hop_of(*candidate) > lowest);
     }
 
     /// Leaves all ways but the origin.
     pub fn go_to_origin(&mut self) {
-        self.ways.clear();
+        self.candidates.clear();
     }
 
     /// The same, and has the origin asked for all that is wanted, whosever shard it is.
@@ -168,8 +168,8 @@ impl Upstream {
 
     /// The last answer was of no use: the next question goes the next way.
     pub fn skip(&mut self) {
-        if !self.ways.is_empty() {
-            self.ways.remove(0);
+        if !self.candidates.is_empty() {
+            self.candidates.remove(0);
         }
         self.failed = true;
     }
@@ -181,7 +181,7 @@ impl Upstream {
         if let Some(mesh) = &shared.mesh {
             let mut pauses = PURGE_SPREADS.into_iter();
             while let Some(candidate) =
-                self.ways.first().copied().filter(|candidate| *candidate != Way::Origin)
+                self.candidates.first().copied().filter(|candidate| *candidate != Candidate::Origin)
             {
                 self.count_failover(mesh);
                 match self.ask_peer(mesh, candidate, upstream_request).await {
@@ -195,8 +195,8 @@ impl Upstream {
                         self.skip();
                         match candidate {
                             // The shield may be there though the owner cannot reach it.
-                            Way::Owner(_) if failure.is_of_origin() => {
-                                self.ways.retain(|candidate| !matches!(candidate, Way::Owner(_)));
+                            Candidate::Owner(_) if failure.is_of_origin() => {
+                                self.candidates.retain(|candidate| !matches!(candidate, Candidate::Owner(_)));
                             }
                             // Another one would ask the same origin.
                             _ if failure.is_of_origin() => self.go_to_origin(),
@@ -239,14 +239,16 @@ impl Upstream {
     async fn ask_peer(
         &self,
         mesh: &Mesh,
-        candidate: Way,
+        candidate: Candidate,
         upstream_request: &UpstreamRequest<'_>,
     ) -> Result<Reply, UpstreamError> {
         match candidate {
-            Way::Owner(node) => self.ask_first(mesh, WayKind::Owner, node, upstream_request).await,
-            Way::Shield(node) => self.ask_first(mesh, WayKind::Shield, node, upstream_request).await,
-            Way::Previous(node) => self.ask_stored(mesh, WayKind::Previous, node, upstream_request).await,
-            Way::Origin => Err(UpstreamError::Unknown),
+            Candidate::Owner(node) => self.ask_first(mesh, WayKind::Owner, node, upstream_request).await,
+            Candidate::Shield(node) => self.ask_first(mesh, WayKind::Shield, node, upstream_request).await,
+            Candidate::Previous(node) => {
+                self.ask_stored(mesh, WayKind::Previous, node, upstream_request).await
+            }
+            Candidate::Origin => Err(UpstreamError::Unknown),
         }
     }
 
@@ -267,8 +269,8 @@ impl Upstream {
             Ok::<Accepted, UpstreamError>(outcome?)
         };
         let mut asked = pin!(asked);
-        let taken = match self.ways.get(1) {
-            Some(Way::Owner(other) | Way::Shield(other)) => tokio::select! {
+        let taken = match self.candidates.get(1) {
+            Some(Candidate::Owner(other) | Candidate::Shield(other)) => tokio::select! {
                 biased;
                 taken = &mut asked => taken,
                 () = tokio::time::sleep(self.patience(mesh, node)) => {
@@ -423,11 +425,11 @@ impl Upstream {
 }
 
 /// The hop at which what is asked on this way may wait for others; [`Hop::Origin`] where it waits for no node.
-fn hop_of(candidate: Way) -> Hop {
+fn hop_of(candidate: Candidate) -> Hop {
     match candidate {
-        Way::Owner(_) => Hop::Owner,
-        Way::Shield(_) => Hop::Shield,
-        Way::Previous(_) | Way::Origin => Hop::Origin,
+        Candidate::Owner(_) => Hop::Owner,
+        Candidate::Shield(_) => Hop::Shield,
+        Candidate::Previous(_) | Candidate::Origin => Hop::Origin,
     }
 }
 

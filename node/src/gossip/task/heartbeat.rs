@@ -73,8 +73,8 @@ impl Task {
     }
 
     fn own(&self) -> Own {
-        let Local { load, health, versions, hot, routes, takers } = (self.local)();
-        Own { load, health, versions, hot, routes, takers }
+        let Local { load, health, versions, hot, routes, failover_pops } = (self.local)();
+        Own { load, health, versions, hot, routes, failover_pops }
     }
 
     /// Says good-bye to the PoP.

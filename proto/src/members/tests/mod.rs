@@ -72,15 +72,15 @@ fn par(number: u16) -> Profile {
 }
 
 /// The node under test and its time.
-struct Story {
+struct Fixture {
     members: Members,
     now: UnixMs,
     seq: u64,
-    /// What was asked for since [`Story::asked`] was called last.
+    /// What was asked for since [`Fixture::asked`] was called last.
     outputs: Vec<Output>,
 }
 
-impl Story {
+impl Fixture {
     fn begins() -> Self {
         Self::with(Settings::default())
     }
@@ -92,10 +92,10 @@ impl Story {
 
     /// In a PoP with these neighbours, which it has all heard.
     fn among(numbers: &[u16]) -> Self {
-        let mut story = Self::begins();
-        numbers.iter().for_each(|number| story.hears(*number));
-        story.outputs.clear();
-        story
+        let mut fixture = Self::begins();
+        numbers.iter().for_each(|number| fixture.hears(*number));
+        fixture.outputs.clear();
+        fixture
     }
 
     fn tell(&mut self, input: Input) {

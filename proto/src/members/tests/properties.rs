@@ -84,15 +84,15 @@ proptest! {
             1..30,
         ),
     ) {
-        let mut story = Story::among(&[1]);
+        let mut fixture = Fixture::among(&[1]);
         for (events, life) in spans {
             for event in events.into_iter().chain([life]) {
-                story.now += 500;
-                story.tell(Input::Tick);
-                prop_assert_ne!(story.members.status(&id(1)), Some(Status::Dead));
-                story.seq += 1;
-                story.tell(input(event, 1, story.seq));
-                prop_assert!(story.ring().contains(&id(1)));
+                fixture.now += 500;
+                fixture.tell(Input::Tick);
+                prop_assert_ne!(fixture.members.status(&id(1)), Some(Status::Dead));
+                fixture.seq += 1;
+                fixture.tell(input(event, 1, fixture.seq));
+                prop_assert!(fixture.ring().contains(&id(1)));
             }
         }
     }
@@ -102,18 +102,18 @@ proptest! {
         before in prop::collection::vec(any_event(), 0..20),
         after in prop::collection::vec(lifeless(), 300),
     ) {
-        let mut story = Story::among(&[1]);
+        let mut fixture = Fixture::among(&[1]);
         for event in before {
-            story.now += 500;
-            story.seq += 1;
-            story.tell(input(event, 1, story.seq));
-            story.tell(Input::Tick);
+            fixture.now += 500;
+            fixture.seq += 1;
+            fixture.tell(input(event, 1, fixture.seq));
+            fixture.tell(Input::Tick);
         }
         for (tick, event) in after.into_iter().enumerate() {
-            story.tell(input(event, 1, 1));
-            story.now += 500;
-            story.tell(Input::Tick);
-            let status = story.members.status(&id(1));
+            fixture.tell(input(event, 1, 1));
+            fixture.now += 500;
+            fixture.tell(Input::Tick);
+            let status = fixture.members.status(&id(1));
             if status.is_none() {
                 // From here on a heartbeat, however old, is one of a node that is not known.
                 break;
@@ -128,32 +128,32 @@ proptest! {
     fn failing_links_alone_kill_nobody(
         failures in prop::collection::vec(prop::collection::vec((1_u16..6, any::<bool>(), any::<bool>()), 0..20), 1..60),
     ) {
-        let mut story = Story::among(&[1, 2, 3, 4, 5]);
+        let mut fixture = Fixture::among(&[1, 2, 3, 4, 5]);
         for tick in failures {
             for (number, is_probe, flag) in tick {
                 let event = if is_probe { Event::ProbeUnanswered(flag) } else { Event::LinkFailed(flag) };
-                story.tell(input(event, number, 0));
+                fixture.tell(input(event, number, 0));
             }
-            story.passes(500, &[1, 2, 3, 4, 5]);
-            prop_assert_eq!(story.ring(), ids(&[1, 2, 3, 4, 5, ME]));
+            fixture.passes(500, &[1, 2, 3, 4, 5]);
+            prop_assert_eq!(fixture.ring(), ids(&[1, 2, 3, 4, 5, ME]));
         }
     }
 
     #[test]
     fn two_machines_that_are_told_the_same_agree(
-        told in prop::collection::vec((1_u16..6, any_event_at_all(), 0_u64..900), 1..200),
+        advertised in prop::collection::vec((1_u16..6, any_event_at_all(), 0_u64..900), 1..200),
     ) {
-        let mut machines = [Story::begins(), Story::begins()];
-        for (at, (number, event, ms)) in told.into_iter().enumerate() {
-            let said = machines.each_mut().map(|story| {
-                story.now += ms;
-                story.tell(input(event, number, at as u64 + 2));
-                story.tell(Input::Tick);
-                story.asked()
+        let mut machines = [Fixture::begins(), Fixture::begins()];
+        for (at, (number, event, ms)) in advertised.into_iter().enumerate() {
+            let said = machines.each_mut().map(|fixture| {
+                fixture.now += ms;
+                fixture.tell(input(event, number, at as u64 + 2));
+                fixture.tell(Input::Tick);
+                fixture.asked()
             });
             prop_assert_eq!(&said[0], &said[1]);
         }
-        let views = machines.each_ref().map(|story| format!("{:?}", story.view()));
+        let views = machines.each_ref().map(|fixture| format!("{:?}", fixture.view()));
         prop_assert_eq!(&views[0], &views[1]);
     }
 
@@ -161,15 +161,15 @@ proptest! {
     fn the_latest_word_of_the_latest_life_stands_in_whatever_order_words_come(
         words in prop::collection::vec((0_u64..4, 0_u64..8), 1..40),
     ) {
-        let mut story = Story::begins();
+        let mut fixture = Fixture::begins();
         for (incarnation, seq) in &words {
             let profile = Profile { incarnation: START + incarnation, ..profile(1) };
             let mut said = state(profile, *seq);
             said.load.requests_per_s = (*incarnation * 100 + *seq) as u32;
-            story.hears_state(said);
+            fixture.hears_state(said);
         }
         let (incarnation, seq) = words.iter().max().expect("there is one");
-        let member = &story.view().members[&id(1)];
+        let member = &fixture.view().members[&id(1)];
         prop_assert_eq!(member.profile.incarnation, START + incarnation);
         prop_assert_eq!(u64::from(member.load.requests_per_s), incarnation * 100 + seq);
     }
@@ -178,8 +178,8 @@ proptest! {
     fn bounds_hold_and_neighbours_stay_whatever_is_made_up(
         flood in prop::collection::vec((0_u8..5, 100_u16..2_000, 1_usize..40), 1..80),
     ) {
-        let mut story = Story::with(Settings { members_max: 60, ..Settings::default() });
-        [1, 2, 3].iter().for_each(|number| story.hears(*number));
+        let mut fixture = Fixture::with(Settings { members_max: 60, ..Settings::default() });
+        [1, 2, 3].iter().for_each(|number| fixture.hears(*number));
         for (at, (kind, first, count)) in flood.into_iter().enumerate() {
             let numbers = first..first + count as u16;
             let pop = format!("p{}", first % 7);
@@ -187,19 +187,19 @@ proptest! {
                 numbers.clone().map(|number| entry(profile_in(number, region, pop), Status::Alive)).collect()
             };
             match kind {
-                0 => story.tell(Input::Roster(entries("eu", "lon"))),
-                1 => story.tell(Input::Roster(entries("us", &pop))),
-                2 => story.par_says(first, at as u64, &entries("eu", "par")),
-                3 => numbers.clone().for_each(|number| story.hears(number)),
+                0 => fixture.tell(Input::Roster(entries("eu", "lon"))),
+                1 => fixture.tell(Input::Roster(entries("us", &pop))),
+                2 => fixture.par_says(first, at as u64, &entries("eu", "par")),
+                3 => numbers.clone().for_each(|number| fixture.hears(number)),
                 _ => numbers.clone().for_each(|number| {
-                    story.tell(Input::Greeted(Box::new(state(profile_in(number, "us", &pop), at as u64))));
+                    fixture.tell(Input::Greeted(Box::new(state(profile_in(number, "us", &pop), at as u64))));
                 }),
             }
-            prop_assert!(story.view().members.len() <= 60);
-            story.passes(500, &[1, 2, 3]);
-            prop_assert!(story.view().members.len() <= 60);
+            prop_assert!(fixture.view().members.len() <= 60);
+            fixture.passes(500, &[1, 2, 3]);
+            prop_assert!(fixture.view().members.len() <= 60);
             for number in [1, 2, 3] {
-                prop_assert_eq!(story.members.status(&id(number)), Some(Status::Alive));
+                prop_assert_eq!(fixture.members.status(&id(number)), Some(Status::Alive));
             }
         }
     }

@@ -5,56 +5,56 @@ use super::*;
 #[test]
 fn a_joiner_knows_the_ring_it_joined() {
     // What it owns now the others owned before it came: without them it would fill all of it from the origin.
-    let mut story = Story::begins();
-    [1, 2, 3].iter().for_each(|number| story.hears(*number));
-    assert_eq!(story.ring(), ids(&[1, 2, 3, ME]));
-    assert_eq!(story.previous(), Some(ids(&[1, 2, 3])));
-    story.passes(10_000, &[1, 2, 3]);
+    let mut fixture = Fixture::begins();
+    [1, 2, 3].iter().for_each(|number| fixture.hears(*number));
+    assert_eq!(fixture.ring(), ids(&[1, 2, 3, ME]));
+    assert_eq!(fixture.previous(), Some(ids(&[1, 2, 3])));
+    fixture.passes(10_000, &[1, 2, 3]);
     let newcomer = Profile { incarnation: START + 10_000, ..profile(4) };
-    story.hears_state(state(newcomer, 1));
-    assert_eq!(story.previous(), Some(ids(&[1, 2, 3])), "newcomers have nothing that could be asked for");
+    fixture.hears_state(state(newcomer, 1));
+    assert_eq!(fixture.previous(), Some(ids(&[1, 2, 3])), "newcomers have nothing that could be asked for");
 }
 
 #[test]
 fn those_that_start_together_ask_nobody() {
-    let mut story = Story::begins();
+    let mut fixture = Fixture::begins();
     for number in [1, 2] {
-        story.hears_state(state(Profile { incarnation: START + 100, ..profile(number) }, 1));
+        fixture.hears_state(state(Profile { incarnation: START + 100, ..profile(number) }, 1));
     }
-    assert_eq!(story.previous(), None);
+    assert_eq!(fixture.previous(), None);
 }
 
 #[test]
 fn the_previous_ring_is_that_before_the_last_change_and_ends() {
-    let mut story = Story::among(&[1, 2]);
-    story.passes(301_000, &[1, 2]);
-    assert_eq!(story.previous(), None);
-    story.hears_state(state(Profile { weight: 200, ..profile(1) }, 10_000_000));
-    assert_eq!(story.members.previous_ring_nodes(), Some(&[(id(1), 100), (id(2), 100), (id(ME), 100)][..]));
-    story.hears_state(NodeState { leaving: true, ..state(profile(2), 10_000_000) });
-    assert_eq!(story.members.previous_ring_nodes(), Some(&[(id(1), 200), (id(2), 100), (id(ME), 100)][..]));
-    story.seq = 20_000_000;
+    let mut fixture = Fixture::among(&[1, 2]);
+    fixture.passes(301_000, &[1, 2]);
+    assert_eq!(fixture.previous(), None);
+    fixture.hears_state(state(Profile { weight: 200, ..profile(1) }, 10_000_000));
+    assert_eq!(fixture.members.previous_ring_nodes(), Some(&[(id(1), 100), (id(2), 100), (id(ME), 100)][..]));
+    fixture.hears_state(NodeState { leaving: true, ..state(profile(2), 10_000_000) });
+    assert_eq!(fixture.members.previous_ring_nodes(), Some(&[(id(1), 200), (id(2), 100), (id(ME), 100)][..]));
+    fixture.seq = 20_000_000;
     // Node 1 goes on with its new weight.
     for _ in 0..600 {
-        story.now += 500;
-        story.seq += 1;
-        story.hears_state(state(Profile { weight: 200, ..profile(1) }, story.seq));
-        story.tell(Input::Tick);
+        fixture.now += 500;
+        fixture.seq += 1;
+        fixture.hears_state(state(Profile { weight: 200, ..profile(1) }, fixture.seq));
+        fixture.tell(Input::Tick);
     }
-    assert!(story.previous().is_some());
-    story.asked();
-    story.passes(1_000, &[]);
-    assert_eq!(story.previous(), None);
-    assert!(story.asked().contains(&Output::Changed));
+    assert!(fixture.previous().is_some());
+    fixture.asked();
+    fixture.passes(1_000, &[]);
+    assert_eq!(fixture.previous(), None);
+    assert!(fixture.asked().contains(&Output::Changed));
 }
 
 #[test]
 fn a_weight_outside_the_bounds_is_taken_for_the_nearer_end() {
-    let mut story = Story::begins();
-    story.hears_state(state(Profile { weight: 0, ..profile(1) }, 1));
-    story.hears_state(state(Profile { weight: u16::MAX, ..profile(2) }, 1));
-    assert_eq!(story.members.ring_nodes(), [(id(1), 1), (id(2), 1_000), (id(ME), 100)]);
-    story.members.set_weight(5_000);
-    story.tell(Input::Tick);
-    assert_eq!(story.members.ring_nodes()[2], (id(ME), 1_000));
+    let mut fixture = Fixture::begins();
+    fixture.hears_state(state(Profile { weight: 0, ..profile(1) }, 1));
+    fixture.hears_state(state(Profile { weight: u16::MAX, ..profile(2) }, 1));
+    assert_eq!(fixture.members.ring_nodes(), [(id(1), 1), (id(2), 1_000), (id(ME), 100)]);
+    fixture.members.set_weight(5_000);
+    fixture.tell(Input::Tick);
+    assert_eq!(fixture.members.ring_nodes()[2], (id(ME), 1_000));
 }

@@ -3,13 +3,13 @@
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 use super::{
-    Book, Greeting, Said,
-    said::{bytes_of, state_bytes, summary_bytes},
+    Directory, Greeting, PeerMessage,
+    message::{bytes_of, state_bytes, summary_bytes},
 };
 use crate::{
     NodeId, UnixMs,
     members::{self, Health, Load, Members, NodeState, Output, Own, Status},
-    sim::{Chance, Effect, Input, Machine, Micros, Node},
+    sim::{Effect, Input, Machine, Micros, Node, Rng},
     wire::{Call, Hello, Reply},
 };
 
@@ -39,7 +39,7 @@ impl Default for PeerSettings {
 
 /// A change of mind of one node about another of its PoP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Turn {
+pub struct StatusChange {
     /// When.
     pub at: Micros,
     /// About whom.
@@ -51,10 +51,10 @@ pub struct Turn {
 /// A simulated node.
 pub struct Peer {
     me: Node,
-    book: Rc<Book>,
+    directory: Rc<Directory>,
     settings: Rc<PeerSettings>,
     members: Members,
-    chance: Chance,
+    rng: Rng,
     state_bytes: u32,
     /// Encoded length of summaries with as many roster entries.
     summary_bytes: BTreeMap<usize, u32>,
@@ -63,28 +63,28 @@ pub struct Peer {
     seed: Option<Node>,
     /// The nodes of its PoP, as it sees them.
     shown: BTreeMap<Node, Status>,
-    turns: Vec<Turn>,
-    asked: BTreeMap<u32, Asked>,
+    turns: Vec<StatusChange>,
+    asked: BTreeMap<u32, PendingCall>,
     next_number: u32,
     is_leaving: bool,
 }
 
 /// A question under way.
 #[derive(Clone, Copy)]
-struct Asked {
+struct PendingCall {
     to: Node,
     at: Micros,
-    why: Why,
+    why: Purpose,
 }
 
 #[derive(Clone, Copy)]
-enum Why {
+enum Purpose {
     /// In place of a request.
     Request,
     /// For `Members`.
     Probe { target: NodeId, via: Option<NodeId> },
     /// For another node, which asked with this number.
-    Errand { asker: Node, number: u32, target: NodeId },
+    IndirectProbe { requester: Node, number: u32, target: NodeId },
 }
 
 /// Nodes that a greeting tells of.
@@ -94,23 +94,24 @@ const REQUEST: u32 = 1;
 /// Tokens from here on are the timeouts of questions.
 const QUESTIONS: u32 = 16;
 
-type Effects = Vec<Effect<Said>>;
+type Effects = Vec<Effect<PeerMessage>>;
 
 impl Peer {
     /// A node that starts now, and greets `seed` if it is named one.
     pub fn new(
         me: Node,
-        book: Rc<Book>,
+        directory: Rc<Directory>,
         settings: Rc<PeerSettings>,
         seed: Option<Node>,
         now: Micros,
     ) -> Self {
-        let members = Members::new(book.profile(me, now), settings.members.clone(), Book::unix_ms(now));
+        let members =
+            Members::new(directory.profile(me, now), settings.members.clone(), Directory::unix_ms(now));
         Self {
             me,
             members,
-            chance: Chance::new(u64::from(me) << 32 | now),
-            book,
+            rng: Rng::new(u64::from(me) << 32 | now),
+            directory,
             settings,
             state_bytes: 0,
             summary_bytes: BTreeMap::new(),
@@ -135,7 +136,7 @@ impl Peer {
     }
 
     /// All changes of its mind about nodes of its PoP, in order.
-    pub fn turns(&self) -> &[Turn] {
+    pub fn turns(&self) -> &[StatusChange] {
         &self.turns
     }
 
@@ -147,7 +148,7 @@ impl Peer {
     }
 
     fn beat(&mut self, now: Micros, out: &mut Effects) {
-        let now_ms = Book::unix_ms(now);
+        let now_ms = Directory::unix_ms(now);
         self.tell(members::Input::Tick, now, out);
         if !self.is_leaving {
             let load =
@@ -162,8 +163,8 @@ impl Peer {
             let summary = Arc::new(self.members.summary(false));
             let bytes =
                 *self.summary_bytes.entry(summary.roster.len()).or_insert_with(|| summary_bytes(&summary));
-            let message = Rc::new(Said::Summary(self.book.id(self.me), summary));
-            out.push(Effect::Publish { topic: self.book.world_topic, message, bytes });
+            let message = Rc::new(PeerMessage::Summary(self.directory.id(self.me), summary));
+            out.push(Effect::Publish { topic: self.directory.world_topic, message, bytes });
         }
         out.push(Effect::Timer { after: self.settings.members.heartbeat_ms * 1_000, token: BEAT });
     }
@@ -172,10 +173,10 @@ impl Peer {
         if self.state_bytes == 0 {
             self.state_bytes = state_bytes(&state);
         }
-        let topic = self.book.pop_topic(self.me);
+        let topic = self.directory.pop_topic(self.me);
         out.push(Effect::Publish {
             topic,
-            message: Rc::new(Said::State(Box::new(state))),
+            message: Rc::new(PeerMessage::State(Box::new(state))),
             bytes: self.state_bytes,
         });
     }
@@ -188,26 +189,26 @@ impl Peer {
             .map(|(node, _)| *node)
             .collect();
         if !there.is_empty() {
-            let to = there[self.chance.below(there.len() as u64) as usize];
-            self.ask(to, Call::Ping, Why::Request, now, out);
+            let to = there[self.rng.below(there.len() as u64) as usize];
+            self.ask(to, Call::Ping, Purpose::Request, now, out);
         }
         let after = 1_000_000 / Micros::from(self.settings.requests_per_s.max(1));
-        out.push(Effect::Timer { after: after / 2 + self.chance.below(after), token: REQUEST });
+        out.push(Effect::Timer { after: after / 2 + self.rng.below(after), token: REQUEST });
     }
 
     /// Greets a node. Whom it knows it tells only who asks for that.
     fn greet(&self, to: Node, why: Greeting, tells_roster: bool, now: Micros, out: &mut Effects) {
         let roster = match tells_roster {
-            true => self.members.roster(ROSTER_MAX, Book::unix_ms(now)),
+            true => self.members.roster(ROSTER_MAX, Directory::unix_ms(now)),
             false => Vec::new(),
         };
         let hello = Hello { state: self.members.state().clone(), roster };
         let bytes = bytes_of(&hello);
-        out.push(Effect::Send { to, message: Rc::new(Said::Hello(Box::new(hello), why)), bytes });
+        out.push(Effect::Send { to, message: Rc::new(PeerMessage::Hello(Box::new(hello), why)), bytes });
     }
 
     fn tell(&mut self, input: members::Input, now: Micros, out: &mut Effects) {
-        for output in self.members.handle(input, Book::unix_ms(now)) {
+        for output in self.members.handle(input, Directory::unix_ms(now)) {
             self.carry_out(output, now, out);
         }
     }
@@ -215,74 +216,75 @@ impl Peer {
     fn carry_out(&mut self, output: Output, now: Micros, out: &mut Effects) {
         match output {
             Output::Probe { target, via: None } => {
-                if let Some(to) = self.book.node(&target) {
-                    self.ask(to, Call::Ping, Why::Probe { target, via: None }, now, out);
+                if let Some(to) = self.directory.node(&target) {
+                    self.ask(to, Call::Ping, Purpose::Probe { target, via: None }, now, out);
                 }
             }
             Output::Probe { target, via: Some(via) } => {
-                if let Some(to) = self.book.node(&via) {
-                    self.ask(to, Call::PingFor(target), Why::Probe { target, via: Some(via) }, now, out);
+                if let Some(to) = self.directory.node(&via) {
+                    self.ask(to, Call::PingFor(target), Purpose::Probe { target, via: Some(via) }, now, out);
                 }
             }
             Output::Greet { node, .. } => {
-                if let Some(to) = self.book.node(&node) {
+                if let Some(to) = self.directory.node(&node) {
                     self.greet(to, Greeting::Meeting, false, now, out);
                 }
             }
             Output::Turned { node, to, .. } => {
-                let about = self.book.node(&node).filter(|about| self.book.are_neighbours(self.me, *about));
+                let about =
+                    self.directory.node(&node).filter(|about| self.directory.are_neighbours(self.me, *about));
                 if let Some(about) = about {
                     self.shown.insert(about, to);
-                    self.turns.push(Turn { at: now, about, to });
+                    self.turns.push(StatusChange { at: now, about, to });
                 }
             }
             Output::Forgotten(node) => {
-                self.book.node(&node).map(|node| self.shown.remove(&node));
+                self.directory.node(&node).map(|node| self.shown.remove(&node));
             }
             Output::Changed | Output::Notice(_) => {}
         }
     }
 
-    fn ask(&mut self, to: Node, call: Call, why: Why, now: Micros, out: &mut Effects) {
+    fn ask(&mut self, to: Node, call: Call, why: Purpose, now: Micros, out: &mut Effects) {
         let number = self.next_number;
         self.next_number = self.next_number.checked_add(1).unwrap_or(QUESTIONS);
-        self.asked.insert(number, Asked { to, at: now, why });
+        self.asked.insert(number, PendingCall { to, at: now, why });
         // Who asks through another waits for two answers.
         let waits = if matches!(call, Call::PingFor(_)) { 2 } else { 1 };
         let bytes = bytes_of(&call);
-        out.push(Effect::Send { to, message: Rc::new(Said::Call(number, call)), bytes });
+        out.push(Effect::Send { to, message: Rc::new(PeerMessage::Call(number, call)), bytes });
         out.push(Effect::Timer { after: waits * self.settings.ack_timeout_ms * 1_000, token: number });
     }
 
     /// A question is over: answered (by the one who was asked), refused, or out of time.
     fn asked(&mut self, number: u32, answer: Option<&Reply>, refused: bool, now: Micros, out: &mut Effects) {
-        let Some(Asked { to, at, why }) = self.asked.remove(&number) else { return };
+        let Some(PendingCall { to, at, why }) = self.asked.remove(&number) else { return };
         let took_us = answer.map(|_| (now - at) as u32);
         let input = match why {
-            Why::Request => match took_us {
-                Some(took_us) => members::Input::LinkOk { node: self.book.id(to), took_us },
-                None => members::Input::LinkFailed { node: self.book.id(to), refused },
+            Purpose::Request => match took_us {
+                Some(took_us) => members::Input::LinkOk { node: self.directory.id(to), took_us },
+                None => members::Input::LinkFailed { node: self.directory.id(to), refused },
             },
-            Why::Probe { target, via } => {
+            Purpose::Probe { target, via } => {
                 let was_there = via.is_none() || matches!(answer, Some(Reply::PongOf(_, true)));
                 members::Input::Probed { target, via, took_us: took_us.filter(|_| was_there) }
             }
-            Why::Errand { asker, number, target } => {
-                return reply(asker, number, Reply::PongOf(target, answer.is_some()), out);
+            Purpose::IndirectProbe { requester, number, target } => {
+                return reply(requester, number, Reply::PongOf(target, answer.is_some()), out);
             }
         };
         self.tell(input, now, out);
     }
 
-    fn hear(&mut self, from: Node, said: &Said, now: Micros, out: &mut Effects) {
-        match said {
-            Said::State(state) => self.tell(members::Input::Heard(state.clone()), now, out),
-            Said::Summary(by, summary) => {
+    fn on_message(&mut self, from: Node, payload: &PeerMessage, now: Micros, out: &mut Effects) {
+        match payload {
+            PeerMessage::State(state) => self.tell(members::Input::Heard(state.clone()), now, out),
+            PeerMessage::Summary(by, summary) => {
                 if self.settings.hears_world {
                     self.tell(members::Input::Summary { from: *by, summary: summary.clone() }, now, out);
                 }
             }
-            Said::Hello(hello, why) => {
+            PeerMessage::Hello(hello, why) => {
                 self.tell(members::Input::Greeted(Box::new(hello.state.clone())), now, out);
                 if !hello.roster.is_empty() {
                     self.tell(members::Input::Roster(hello.roster.clone()), now, out);
@@ -291,31 +293,31 @@ impl Peer {
                     self.greet(from, Greeting::Answer, *why == Greeting::Joining, now, out);
                 }
             }
-            Said::Call(number, Call::PingFor(target)) => {
-                if let Some(to) = self.book.node(target) {
-                    let why = Why::Errand { asker: from, number: *number, target: *target };
+            PeerMessage::Call(number, Call::PingFor(target)) => {
+                if let Some(to) = self.directory.node(target) {
+                    let why = Purpose::IndirectProbe { requester: from, number: *number, target: *target };
                     self.ask(to, Call::Ping, why, now, out);
                 }
             }
-            Said::Call(number, _) => reply(from, *number, Reply::Pong, out),
-            Said::Reply(number, answer) => self.asked(*number, Some(answer), false, now, out),
+            PeerMessage::Call(number, _) => reply(from, *number, Reply::Pong, out),
+            PeerMessage::Reply(number, answer) => self.asked(*number, Some(answer), false, now, out),
         }
     }
 }
 
 fn reply(to: Node, number: u32, reply: Reply, out: &mut Effects) {
     let bytes = bytes_of(&reply);
-    out.push(Effect::Send { to, message: Rc::new(Said::Reply(number, reply)), bytes });
+    out.push(Effect::Send { to, message: Rc::new(PeerMessage::Reply(number, reply)), bytes });
 }
 
 impl Machine for Peer {
-    type Message = Said;
+    type Message = PeerMessage;
 
-    fn handle(&mut self, input: Input<Said>, now: Micros, out: &mut Effects) {
+    fn handle(&mut self, input: Input<PeerMessage>, now: Micros, out: &mut Effects) {
         match input {
             Input::Start => {
                 let heartbeat = self.settings.members.heartbeat_ms * 1_000;
-                out.push(Effect::Timer { after: self.chance.below(heartbeat), token: BEAT });
+                out.push(Effect::Timer { after: self.rng.below(heartbeat), token: BEAT });
                 if self.settings.requests_per_s > 0 {
                     out.push(Effect::Timer { after: heartbeat, token: REQUEST });
                 }
@@ -335,8 +337,8 @@ impl Machine for Peer {
                     .collect();
                 refused.into_iter().for_each(|number| self.asked(number, None, true, now, out));
             }
-            Input::Direct { from, message } => self.hear(from, &message, now, out),
-            Input::Gossip { message, .. } => self.hear(self.me, &message, now, out),
+            Input::Direct { from, message } => self.on_message(from, &message, now, out),
+            Input::Gossip { message, .. } => self.on_message(self.me, &message, now, out),
         }
     }
 }

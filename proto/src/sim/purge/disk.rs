@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Body, Flaw, Object, truth::Truth, truth::tag, truth::url};
+use super::{Body, InjectedBug, Object, oracle::Oracle, oracle::tag, oracle::url};
 use crate::{
     purge::{Base, Batch, Entry, PurgeTable, Purged, Region, Subject, Version, Versions},
     sim::Node,
@@ -19,7 +19,7 @@ pub(super) struct Disk {
     /// What others can be sent.
     logs: BTreeMap<Region, Vec<Entry>>,
     pub objects: BTreeMap<Object, Body>,
-    /// How far each life of each log was applied or stepped over. Only [`Truth`] looks at it.
+    /// How far each life of each log was applied or stepped over. Only [`Oracle`] looks at it.
     lives: BTreeMap<(Region, u64), u64>,
 }
 
@@ -39,8 +39,8 @@ impl Disk {
     }
 
     /// As it is read after a restart.
-    pub fn reopened(mut self, flaw: Option<Flaw>) -> Self {
-        if flaw == Some(Flaw::RestartForgetsPurges) {
+    pub fn reopened(mut self, flaw: Option<InjectedBug>) -> Self {
+        if flaw == Some(InjectedBug::RestartForgetsPurges) {
             self.kept.clear();
         }
         let applied = self.applied().clone();
@@ -48,9 +48,9 @@ impl Disk {
         self
     }
 
-    pub fn check(&self, object: Object, stamp: &Versions, flaw: Option<Flaw>) -> Purged {
+    pub fn check(&self, object: Object, stamp: &Versions, flaw: Option<InjectedBug>) -> Purged {
         let mut stamp = stamp.clone();
-        if flaw == Some(Flaw::RebirthIsNotNoticed) {
+        if flaw == Some(InjectedBug::RebirthIsNotNoticed) {
             let lives: Vec<_> =
                 self.applied().iter().map(|(region, at)| (region.clone(), at.epoch)).collect();
             for (region, epoch) in lives {
@@ -70,11 +70,17 @@ impl Disk {
     }
 
     /// Applies what is new in a batch; answers whether anything was.
-    pub fn apply(&mut self, node: Node, batch: &Batch, flaw: Option<Flaw>, truth: &mut Truth) -> bool {
+    pub fn apply(
+        &mut self,
+        node: Node,
+        batch: &Batch,
+        flaw: Option<InjectedBug>,
+        oracle: &mut Oracle,
+    ) -> bool {
         let Batch { region, after, base, entries, .. } = batch;
         let here = self.applied().get(region);
         let is_older = match flaw {
-            Some(Flaw::EpochsAreNotCompared) => {
+            Some(InjectedBug::EpochsAreNotCompared) => {
                 here.is_some_and(|here| here.index > after.index + entries.len() as u64)
             }
             _ => here.is_some_and(|here| here.epoch > after.epoch),
@@ -83,20 +89,20 @@ impl Disk {
             return false;
         }
         let known = here.filter(|here| here.epoch == after.epoch).map_or(0, |here| here.index);
-        let known = if flaw == Some(Flaw::BatchesAreAppliedTwice) { after.index } else { known };
+        let known = if flaw == Some(InjectedBug::BatchesAreAppliedTwice) { after.index } else { known };
         let last = after.index + entries.len() as u64;
         if last <= known && here.is_some_and(|here| here.epoch == after.epoch) {
             return false;
         }
         if after.index > known {
             match (base, flaw) {
-                (_, Some(Flaw::GapsAreAppliedOver)) => {}
+                (_, Some(InjectedBug::GapsAreAppliedOver)) => {}
                 (Some(_), _) => self.step_over(region, *after, flaw),
                 (None, _) => return false,
             }
         }
         for entry in entries.iter().filter(|entry| entry.version.index > known) {
-            truth.applies(node, self.applied().get(region), entry);
+            oracle.applies(node, self.applied().get(region), entry);
             self.write(entry);
         }
         true
@@ -121,8 +127,8 @@ impl Disk {
         self.live(region, *version);
     }
 
-    fn step_over(&mut self, region: &Region, to: Version, flaw: Option<Flaw>) {
-        if flaw == Some(Flaw::FloorIsNotSet) {
+    fn step_over(&mut self, region: &Region, to: Version, flaw: Option<InjectedBug>) {
+        if flaw == Some(InjectedBug::FloorIsNotSet) {
             let mut applied = self.applied().clone();
             applied.set(region.clone(), to);
             self.rebuild(applied, self.table.floors().clone());

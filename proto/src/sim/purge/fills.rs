@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{
-    Body, Flaw, MS, Object, Said,
-    peer::{Effects, Peer, Why, send},
+    Body, InjectedBug, MS, Object, PeerMessage,
+    peer::{Effects, Peer, Purpose, send},
 };
 use crate::{
     purge::{Purged, Stamp, Versions},
@@ -34,7 +34,7 @@ impl Peer {
         if let Some(fill) = self.fills.get_mut(&object) {
             fill.clients += 1;
         } else if let Some(body) = self.stored(object) {
-            self.truth.borrow_mut().serves(self.me, object, &body, &self.disk, true);
+            self.oracle.borrow_mut().serves(self.me, object, &body, &self.disk, true);
         } else {
             self.fill(object, CLIENT, out);
             self.fills.get_mut(&object).into_iter().for_each(|fill| fill.clients += 1);
@@ -44,10 +44,10 @@ impl Peer {
     /// A peer fetches: it is answered once this node has applied what it has (promise P2).
     pub fn fetched_by(&mut self, fetch: (Node, u32, Object, u8, Versions), out: &mut Effects) {
         let is_behind = !self.disk.applied().covers(&fetch.4);
-        if is_behind && self.flaw != Some(Flaw::PeersAnswerWithoutCatchingUp) {
+        if is_behind && self.flaw != Some(InjectedBug::PeersAnswerWithoutCatchingUp) {
             let from = fetch.0;
             self.waiting.push(fetch);
-            return self.compare(from, Why::Level, out);
+            return self.compare(from, Purpose::Level, out);
         }
         let (from, number, object, hop, versions) = fetch;
         if let Some(fill) = self.fills.get_mut(&object) {
@@ -75,7 +75,8 @@ impl Peer {
     /// What is stored, if it may be used as it is.
     fn stored(&self, object: Object) -> Option<Body> {
         let body = self.disk.objects.get(&object)?;
-        let is_trusted = self.replica.is_caught_up() || self.flaw == Some(Flaw::ServesBeforeItCaughtUp);
+        let is_trusted =
+            self.replica.is_caught_up() || self.flaw == Some(InjectedBug::ServesBeforeItCaughtUp);
         let is_purged = self.disk.check(object, &body.stamp, self.flaw) != Purged::No;
         (is_trusted && !is_purged).then(|| body.clone())
     }
@@ -83,10 +84,10 @@ impl Peer {
     fn fill(&mut self, object: Object, hop: u8, out: &mut Effects) {
         let stamp = Arc::new(self.disk.applied().clone());
         self.fills.insert(object, Fill { stamp, clients: 0, peers: Vec::new() });
-        let sites = self.book.world().sites();
+        let sites = self.directory.world().sites();
         let site = sites[self.me as usize];
-        let owners = self.book.world().pop(site.pop);
-        let shields = self.book.world().region(site.region);
+        let owners = self.directory.world().pop(site.pop);
+        let shields = self.directory.world().region(site.region);
         let owner = owners[object as usize % owners.len()];
         let shield = shields[object as usize % shields.len()];
         // What is stored and cannot be trusted is revalidated with the origin.
@@ -97,8 +98,8 @@ impl Peer {
         match next.filter(|_| !revalidates) {
             Some((node, hop)) => {
                 let versions = self.disk.applied().clone();
-                let fetch = |number| Said::Fetch { number, object, hop, versions };
-                self.ask(node, Why::Fetch(object), PATIENCE, out, fetch);
+                let fetch = |number| PeerMessage::Fetch { number, object, hop, versions };
+                self.ask(node, Purpose::Fetch(object), PATIENCE, out, fetch);
             }
             None => self.ask_origin(object, out),
         }
@@ -108,25 +109,25 @@ impl Peer {
     pub fn ask_origin(&mut self, object: Object, out: &mut Effects) {
         let Some(fill) = self.fills.get_mut(&object) else { return };
         fill.stamp = Arc::new(self.disk.applied().clone());
-        let after = 5 * MS + self.chance.below(300 * MS);
-        self.timer(self.me, Why::Origin(object), after, out);
+        let after = 5 * MS + self.rng.below(300 * MS);
+        self.timer(self.me, Purpose::Origin(object), after, out);
     }
 
     /// The origin looks at what it has; its answer takes a while to come.
     pub fn origin_answers(&mut self, object: Object, out: &mut Effects) {
         let (content, given) = {
-            let mut truth = self.truth.borrow_mut();
-            (truth.contents[object as usize], truth.next())
+            let mut oracle = self.oracle.borrow_mut();
+            (oracle.contents[object as usize], oracle.next())
         };
-        let after = 5 * MS + self.chance.below(500 * MS);
-        self.timer(self.me, Why::Given(object, content, given), after, out);
+        let after = 5 * MS + self.rng.below(500 * MS);
+        self.timer(self.me, Purpose::Given(object, content, given), after, out);
     }
 
     /// The origin's answer is here.
     pub fn given(&mut self, object: Object, content: u64, given: u64, out: &mut Effects) {
         let Some(fill) = self.fills.get(&object) else { return };
         let stamp = match self.flaw {
-            Some(Flaw::StampTakenAfterAsking) => Arc::new(self.disk.applied().clone()),
+            Some(InjectedBug::StampTakenAfterAsking) => Arc::new(self.disk.applied().clone()),
             _ => fill.stamp.clone(),
         };
         self.filled(object, Body { content, stamp, given }, out);
@@ -134,10 +135,10 @@ impl Peer {
 
     /// A peer's answer is here; it carries the stamp of who asked the origin.
     pub fn fetched(&mut self, object: Object, mut body: Body, out: &mut Effects) {
-        if self.flaw == Some(Flaw::StampedByWhoStores) {
+        if self.flaw == Some(InjectedBug::StampedByWhoStores) {
             body.stamp = Arc::new(self.disk.applied().clone());
         }
-        if self.flaw == Some(Flaw::BodiesOfPeersAreNotChecked) {
+        if self.flaw == Some(InjectedBug::BodiesOfPeersAreNotChecked) {
             return self.deliver(object, body, out);
         }
         self.filled(object, body, out);
@@ -146,7 +147,7 @@ impl Peer {
     /// The bytes are here: they are used if no purge came meanwhile.
     fn filled(&mut self, object: Object, body: Body, out: &mut Effects) {
         let is_purged = self.disk.check(object, &body.stamp, self.flaw) != Purged::No;
-        if is_purged && self.flaw != Some(Flaw::FollowersAreNotChecked) {
+        if is_purged && self.flaw != Some(InjectedBug::FollowersAreNotChecked) {
             return self.ask_origin(object, out);
         }
         self.deliver(object, body, out);
@@ -155,7 +156,7 @@ impl Peer {
     fn deliver(&mut self, object: Object, body: Body, out: &mut Effects) {
         let Some(fill) = self.fills.remove(&object) else { return };
         for _ in 0..fill.clients {
-            self.truth.borrow_mut().serves(self.me, object, &body, &self.disk, false);
+            self.oracle.borrow_mut().serves(self.me, object, &body, &self.disk, false);
         }
         for (to, number, versions) in fill.peers {
             self.answer(to, number, object, &versions, body.clone(), out);
@@ -168,11 +169,11 @@ impl Peer {
         to: Node,
         number: u32,
         object: Object,
-        asker: &Versions,
+        requester: &Versions,
         body: Body,
         out: &mut Effects,
     ) {
-        self.truth.borrow_mut().answers(self.me, object, &body, asker);
-        send(to, Said::Fetched { number, body }, out);
+        self.oracle.borrow_mut().answers(self.me, object, &body, requester);
+        send(to, PeerMessage::Fetched { number, body }, out);
     }
 }

@@ -4,20 +4,20 @@
 //!
 //! | file | what lives there |
 //! | --- | --- |
-//! | `truth` | what nobody in the mesh knows: the committed logs, the origin, and the promises |
+//! | `oracle` | what nobody in the mesh knows: the committed logs, the origin, and the promises |
 //! | `disk` | what a node keeps over a restart, and how batches change it |
 //! | `peer` | a node: its replica, and what it does for it |
 //! | `fills` | a node: its cache, its fills, and what it answers |
-//! | `town` | a mesh of them, the writers of the logs, and the faults of a seed |
+//! | `cluster` | a mesh of them, the writers of the logs, and the faults of a seed |
 //!
-//! A [`Flaw`] is a bug that can be planted: the tests see that each is caught.
+//! A [`InjectedBug`] is a bug that can be planted: the tests see that each is caught.
 
+mod cluster;
 mod disk;
 mod fills;
+mod oracle;
 mod peer;
 mod tests;
-mod town;
-mod truth;
 
 use crate::{
     purge::{Batch, Stamp, Version, Versions},
@@ -29,7 +29,7 @@ type Object = u32;
 
 /// A bug in every node of a town.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Flaw {
+enum InjectedBug {
     StampTakenAfterAsking,
     FollowersAreNotChecked,
     GapsAreAppliedOver,
@@ -56,7 +56,7 @@ struct Body {
 
 /// What nodes say to each other; numbers are the asker's.
 #[derive(Debug)]
-enum Said {
+enum PeerMessage {
     State { node: Node, incarnation: u64, versions: Versions },
     Push { number: u32, batch: Batch, relay: Vec<Node> },
     Reached { number: u32, nodes: Vec<(Node, Option<Version>)> },

@@ -1,6 +1,6 @@
 //! Thousands of seeds in which nothing may break, and planted bugs each of which must.
 
-use super::{Flaw, town::run};
+use super::{InjectedBug, cluster::run};
 
 /// Seeds to run: `STARLING_SIM_SEEDS`, or a number that takes some seconds; `STARLING_SEED` names one alone. They are
 /// read when the test is built, since nothing here reads its surroundings.
@@ -36,7 +36,7 @@ fn one_seed_is_one_run() {
 }
 
 /// Runs seeds until one breaks, and sees that it breaks what was expected.
-fn is_caught(flaw: Flaw, promise: &[&str]) {
+fn is_caught(flaw: InjectedBug, promise: &[&str]) {
     let caught = (0..2_000).find_map(|seed| run(seed, Some(flaw)).broken.map(|broken| (seed, broken)));
     let Some((seed, broken)) = caught else { panic!("{flaw:?} was not caught") };
     println!("{flaw:?}: seed {seed}: {broken}");
@@ -45,7 +45,7 @@ fn is_caught(flaw: Flaw, promise: &[&str]) {
 
 macro_rules! caught {
     ($($name:ident: $flaw:ident breaks $($promise:literal)or+,)*) => {
-        $(#[test] fn $name() { is_caught(Flaw::$flaw, &[$($promise),+]); })*
+        $(#[test] fn $name() { is_caught(InjectedBug::$flaw, &[$($promise),+]); })*
     };
 }
 

@@ -1,5 +1,5 @@
 use proptest::prelude::*;
-use starling_proto::rib::Attributes;
+use starling_proto::traffic::Attributes;
 
 use super::*;
 

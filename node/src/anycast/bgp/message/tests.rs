@@ -1,5 +1,5 @@
 use proptest::prelude::*;
-use starling_proto::rib::{Community, LargeCommunity};
+use starling_proto::traffic::{Community, LargeCommunity};
 
 use super::*;
 

@@ -16,7 +16,7 @@ use hickory_proto::{
     rr::{RData, RecordType},
 };
 use ipnet::IpNet;
-use starling_proto::rib::{PopName, PopWeight, Weights};
+use starling_proto::traffic::{PopName, PopWeight, Weights};
 
 use super::{
     NameserverSettings, RateSettings, Settings, ZoneSettings,

@@ -1,0 +1,199 @@
+//! A drain: first told, then asked for, then pressed, then done.
+//!
+//! ```text
+//!       TOLD_MS       room         step_ms, traffic left       quiet, or the limit is over
+//!   Off ► Told ► Waiting ──► Asked ──────────► Pressed(1..=max) ─────────────────► Withdrawn
+//!     └─────────────────────►┘ by force          │     somebody fitter announces    │
+//!                                                └◄──────────────────────────────────┘ nobody as fit does any more
+//! ```
+//!
+//! It waits until the others were told that it is wanted: those that want the same room at the same time see it, and
+//! all but one of them wait.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Drain, DrainSettings, Fitness, NodeReport, Round, Settings};
+
+/// By then all have heard what was told: a summary goes out every second, and gossip takes the rest.
+pub(super) const TOLD_MS: u64 = 3_000;
+
+/// How far a drain has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DrainStep {
+    /// None is wanted.
+    #[default]
+    Off,
+    /// The others are told first.
+    Told,
+    /// The neighbours have no room yet.
+    Waiting,
+    /// The graceful shutdown community (RFC 8326) is set, and the local preference is 0.
+    Asked,
+    /// And so often it is prepended.
+    Pressed(u8),
+    /// The route is gone.
+    Withdrawn,
+}
+
+/// One drain: of a prefix of the PoP, or of a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct DrainState {
+    pub stage: DrainStep,
+    /// What holds it up; empty when nothing does.
+    pub held: String,
+    since_ms: u64,
+    began_ms: u64,
+}
+
+/// What a step of a drain depends on.
+#[derive(Clone, Copy)]
+pub(super) struct DrainInputs<'a> {
+    pub settings: &'a Settings,
+    /// No traffic is left.
+    pub is_quiet: bool,
+    /// Somebody fitter announces the prefix, or why it may not be withdrawn.
+    pub may_go: Result<(), &'static str>,
+    /// Somebody as fit announces it, or why it must not stay withdrawn.
+    pub may_stay_away: Result<(), &'static str>,
+    pub now: u64,
+}
+
+impl DrainStep {
+    /// Whether traffic is being sent away.
+    pub fn is_on(self) -> bool {
+        self >= Self::Asked
+    }
+}
+
+impl<'a> DrainInputs<'a> {
+    /// For who is this fit, and has traffic left; `fitter` says whether somebody fitter than that announces.
+    pub fn new(
+        turn: Round<'a>,
+        fitness: Fitness,
+        fitter: impl Fn(Fitness) -> Result<&'static str, &'static str>,
+    ) -> Self {
+        // Where DNS alone sends clients nothing is withdrawn: it answers with somebody in any case.
+        let may = |than| if turn.settings.prefixes().is_empty() { Ok(()) } else { fitter(than).map(drop) };
+        Self {
+            settings: turn.settings,
+            is_quiet: false,
+            may_go: may(fitness.min(Fitness::Draining)),
+            may_stay_away: may(fitness.min(Fitness::Degraded)),
+            now: turn.now,
+        }
+    }
+}
+
+/// Whether no more clients ask these nodes, all together, than where traffic counts as gone.
+pub(super) fn is_quiet<'a>(
+    nodes: impl IntoIterator<Item = &'a NodeReport>,
+    settings: &DrainSettings,
+) -> bool {
+    let (mut requests_per_s, mut in_flight) = (0_u64, 0_u64);
+    for node in nodes {
+        requests_per_s = requests_per_s.saturating_add(node.requests_per_s);
+        in_flight = in_flight.saturating_add(node.in_flight);
+    }
+    requests_per_s <= settings.quiet_requests_per_s && in_flight <= settings.quiet_in_flight
+}
+
+impl DrainState {
+    /// One step, if it is time. `room` is asked before traffic is pushed, and only then.
+    pub fn step(
+        &mut self,
+        wanted: Option<Drain>,
+        conditions: DrainInputs<'_>,
+        room: impl FnOnce() -> Result<(), String>,
+    ) {
+        let Some(drain) = wanted else {
+            *self = Self::default();
+            return;
+        };
+        let (settings, now) = (&conditions.settings.drain, conditions.now);
+        let room = || if drain.force { Ok(()) } else { room() };
+        let has_rested = now.saturating_sub(self.since_ms) >= settings.step_ms;
+        let is_over = now.saturating_sub(self.began_ms) >= settings.limit_ms;
+        self.held.clear();
+        match self.stage {
+            DrainStep::Off if !drain.force => {
+                self.go(DrainStep::Told, now);
+                "it is told to the others first".clone_into(&mut self.held);
+            }
+            DrainStep::Told if !drain.force && now.saturating_sub(self.since_ms) < TOLD_MS => {
+                "it is told to the others first".clone_into(&mut self.held);
+            }
+            DrainStep::Off | DrainStep::Told | DrainStep::Waiting => match room() {
+                Ok(()) => {
+                    self.go(DrainStep::Asked, now);
+                    self.began_ms = now;
+                }
+                Err(why) => self.hold(DrainStep::Waiting, why),
+            },
+            DrainStep::Withdrawn => {
+                if let Err(why) = conditions.may_stay_away {
+                    self.go(conditions.settings.pressed_most(), now);
+                    why.clone_into(&mut self.held);
+                }
+            }
+            _ if !has_rested => {}
+            stage if conditions.is_quiet || is_over => {
+                let room = if conditions.is_quiet { Ok(()) } else { room() };
+                match conditions.may_go.map_err(str::to_owned).and(room) {
+                    Ok(()) => self.go(DrainStep::Withdrawn, now),
+                    Err(why) => self.hold(stage, why),
+                }
+            }
+            stage => {
+                let pressed = if let DrainStep::Pressed(times) = stage { times } else { 0 };
+                let next = DrainStep::Pressed(pressed.saturating_add(1));
+                if next <= conditions.settings.pressed_most() {
+                    match room() {
+                        Ok(()) => self.go(next, now),
+                        Err(why) => self.hold(stage, why),
+                    }
+                }
+            }
+        }
+    }
+
+    /// Takes over what another node of the PoP decided, but for what its own eyes or settings speak against. What
+    /// holds the other up, the other tells.
+    pub fn adopt(&mut self, stage: DrainStep, conditions: DrainInputs<'_>) {
+        let (most, now) = (conditions.settings.pressed_most(), conditions.now);
+        let may_go =
+            if self.stage == DrainStep::Withdrawn { conditions.may_stay_away } else { conditions.may_go };
+        let (stage, held) = match (stage, may_go) {
+            (DrainStep::Withdrawn, Err(why)) => (most, why),
+            (DrainStep::Pressed(_), _) => (stage.min(most), ""),
+            _ => (stage, ""),
+        };
+        if stage != self.stage {
+            if !self.stage.is_on() {
+                self.began_ms = now;
+            }
+            self.go(stage, now);
+        }
+        held.clone_into(&mut self.held);
+    }
+
+    /// In words; empty when none is wanted.
+    pub fn describe(&self) -> String {
+        let stage = match self.stage {
+            DrainStep::Off => return String::new(),
+            DrainStep::Told | DrainStep::Waiting => "drain staged".to_owned(),
+            DrainStep::Asked => "draining: graceful shutdown".to_owned(),
+            DrainStep::Pressed(times) => format!("draining: graceful shutdown, prepended {times} times"),
+            DrainStep::Withdrawn => "drained".to_owned(),
+        };
+        if self.held.is_empty() { stage } else { format!("{stage}; {}", self.held) }
+    }
+
+    fn go(&mut self, stage: DrainStep, now: u64) {
+        *self = Self { stage, held: String::new(), since_ms: now, began_ms: self.began_ms };
+    }
+
+    fn hold(&mut self, stage: DrainStep, why: String) {
+        (self.stage, self.held) = (stage, why);
+    }
+}
