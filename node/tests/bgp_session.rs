@@ -181,7 +181,7 @@ async fn a_silent_router_is_left_after_the_hold_time() {
     router.hears_route(&PREFIX, 1).await;
     assert_eq!(router.hear_news().await, (NOTIFICATION, vec![4, 0]));
     let state = stage.state(|state| state.fault.is_some()).await;
-    assert!(state.fault.unwrap().contains("silent too long"));
+    assert!(state.fault.unwrap().contains("hold timer expired"));
     assert!(state.told.is_empty());
     stage.end().await;
 }

@@ -11,7 +11,7 @@ pub struct NodeId([u8; 32]);
 
 /// Why a text or a key names no node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is no node id: it is the peer id of an ed25519 key, and begins with 12D3KooW")]
+#[error("{0:?} is not a node id, which is the peer id of an ed25519 key and begins with 12D3KooW")]
 pub struct NodeIdError(String);
 
 impl NodeId {

@@ -111,13 +111,16 @@ pub enum TicketError {
         shown_by: NodeId,
     },
     /// An open mesh does not reach beyond the machine.
-    #[error("{from} is not a loopback address, and without a cluster key only those are let in")]
+    #[error("{from} is not a loopback address, and a mesh without a cluster key admits no others")]
     NotLoopback {
         /// Where it came from.
         from: IpAddr,
     },
     /// A name in the claim is none.
-    #[error("the {part} {text:?} is no name: 1 to 64 letters, digits, dots, hyphens and underscores")]
+    #[error(
+        "the {part} {text:?} is not a valid name: use 1 to 64 letters, digits, dots, hyphens and \
+     underscores"
+    )]
     Name {
         /// `name`, `region` or `pop`.
         part: &'static str,
@@ -128,7 +131,7 @@ pub enum TicketError {
     #[error("a cluster key is an ed25519 key")]
     Key,
     /// A text is not a ticket's.
-    #[error("this is no ticket: it begins with {TICKET_WORD} and goes on in hexadecimal")]
+    #[error("this is not a ticket, which is {TICKET_WORD} followed by hexadecimal digits")]
     Text,
     /// A text is not that of a cluster's public key.
     #[error("this is no public key of a cluster: it begins with {CLUSTER_WORD} and goes on with a peer id")]

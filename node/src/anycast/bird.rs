@@ -113,16 +113,16 @@ impl Settings {
         let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
         let begins = self.protocol.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
         if !begins || self.protocol.len() > 48 || !self.protocol.chars().all(is_word) {
-            return Some(("protocol", format!("`{}` is no name of a BIRD protocol", self.protocol)));
+            return Some(("protocol", format!("`{}` is not a valid BIRD protocol name", self.protocol)));
         }
         if self.bfd && self.via_v4.is_none() && self.via_v6.is_none() {
-            return Some(("bfd", "has nothing to watch without `via_v4` or `via_v6`".to_owned()));
+            return Some(("bfd", "BFD needs `via_v4` or `via_v6`".to_owned()));
         }
         if let Err(message) = as_number(self.asn) {
             return Some(("asn", message));
         }
         if self.file.file_name().is_none() {
-            return Some(("file", format!("{} is no file", self.file.display())));
+            return Some(("file", format!("{} is not a file", self.file.display())));
         }
         None
     }
@@ -187,7 +187,7 @@ pub async fn run(
             match (&fault, state.borrow().fault.as_deref()) {
                 (None, _) => info!(routes, "BIRD has the routes of this node"),
                 (Some(fault), said) if said != Some(fault.as_str()) => {
-                    warn!("BIRD was not told the routes: {fault}")
+                    warn!("the routes could not be sent to BIRD: {fault}")
                 }
                 _ => {}
             }
@@ -315,9 +315,10 @@ fn announced(file: &[u8]) -> BTreeSet<&[u8]> {
 
 async fn content(file: &Path) -> io::Result<Option<Vec<u8>>> {
     match fs::metadata(file).await {
-        Ok(about) if about.len() > FILE_BYTES_MAX => {
-            Err(io::Error::new(io::ErrorKind::InvalidData, "is too long to be what was written here before"))
-        }
+        Ok(about) if about.len() > FILE_BYTES_MAX => Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "the file is too long to be a routes file of this node",
+        )),
         Ok(_) => fs::read(file).await.map(Some),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error),
@@ -360,7 +361,7 @@ async fn answer(stream: &mut UnixStream, heard: &mut Vec<u8>) -> io::Result<(u16
             }
         }
         if bytes > ANSWER_BYTES_MAX {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "BIRD's answer has no end"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "BIRD's reply is incomplete"));
         }
         let mut more = [0; 1024];
         let length = stream.read(&mut more).await?;

@@ -392,7 +392,7 @@ fn withdraw(decision: &mut Decision) {
         *advert = Advert {
             prefix: advert.prefix,
             attributes: None,
-            reason: "withdrawn: this node is about to end".to_owned(),
+            reason: "withdrawn: this node is shutting down".to_owned(),
         };
     }
     decision.is_announced = false;

@@ -77,7 +77,7 @@ pub enum ExaBgpError {
     #[error("ExaBGP is gone: {0}")]
     Gone(#[from] io::Error),
     /// It does not read what it is told.
-    #[error("ExaBGP takes no commands for {} s", TAKEN_WITHIN.as_secs())]
+    #[error("ExaBGP has read no commands for {} s", TAKEN_WITHIN.as_secs())]
     Stuck,
 }
 
@@ -98,7 +98,7 @@ pub async fn run(
         let adverts = if is_over { Arc::default() } else { wanted.borrow_and_update().clone() };
         let commands = turn_to(settings, &mut advertised, &adverts);
         if !commands.is_empty() {
-            info!(commands = commands.len(), "ExaBGP is told the routes of this node");
+            info!(commands = commands.len(), "the routes of this node were sent to ExaBGP");
             let mut text = String::new();
             for (prefix, command) in commands {
                 let _ = writeln!(text, "{command}");
@@ -240,7 +240,7 @@ impl Answers {
             "done" => drop(self.unanswered.pop_front()),
             "error" => {
                 let (prefix, command) = self.unanswered.pop_front()?;
-                warn!(command, "ExaBGP refuses a command, which is tried again");
+                warn!(command, "ExaBGP rejected a command, which will be retried");
                 return Some(prefix);
             }
             // It ends, and its processes with it: the end of its words says so too.

@@ -75,9 +75,9 @@ impl LocalAddresses {
                 (self.addresses, self.had) = (addresses, self.had.union(&here).copied().collect());
             }
             Ok(Err(error)) => {
-                tracing::debug!(%error, "the kernel does not tell the addresses of this machine")
+                tracing::debug!(%error, "the addresses of this machine cannot be listed")
             }
-            Err(_) => tracing::debug!("the kernel was not asked for the addresses of this machine in time"),
+            Err(_) => tracing::debug!("listing the addresses of this machine timed out"),
         }
     }
 

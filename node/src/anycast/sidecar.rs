@@ -45,7 +45,7 @@ impl Settings {
     /// What is wrong with it, with the key.
     pub fn problem(&self) -> Option<(&'static str, String)> {
         if self.every_ms == 0 {
-            return Some(("every_ms", "0 would ask without a pause".to_owned()));
+            return Some(("every_ms", "the interval must be greater than 0".to_owned()));
         }
         if self.silence_ms <= self.every_ms {
             let message = format!("{} is not longer than `every_ms` ({})", self.silence_ms, self.every_ms);
@@ -59,7 +59,7 @@ impl Settings {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoAnswer {
     /// Nobody listens where the node does: its process has ended.
-    #[error("nobody listens there: {0}")]
+    #[error("the node is not listening: {0}")]
     Gone(String),
     /// Anything else: it may be there, and well by the next question.
     #[error("{0}")]
@@ -157,7 +157,7 @@ impl SilenceDetector {
             match heard {
                 Ok(answer) => return answer,
                 Err(_) if Instant::now() >= self.until(asked) => {
-                    return Err(NoAnswer::Missing("no answer in time".to_owned()));
+                    return Err(NoAnswer::Missing("the request timed out".to_owned()));
                 }
                 Err(_) => {}
             }

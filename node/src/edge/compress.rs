@@ -164,7 +164,7 @@ async fn fill(mut encoded: Stream, mut writer: BodyWriter) {
         }
     }
     if let Err(error) = writer.finish().await {
-        tracing::debug!(%error, "an encoded body was given up at its end");
+        tracing::debug!(%error, "an encoded body could not be completed");
     }
 }
 

@@ -228,7 +228,7 @@ impl Fill {
             && let Some(object) = stored
             && let Ok(reason) = reuse::serve_stale_on(failure, &self.reuse(object))
         {
-            tracing::debug!(%error, url = %self.key.url, request_id = self.upstream.request_id(), "serving stale: {}", reason.as_str());
+            tracing::debug!(%error, url = %self.key.url, request_id = self.upstream.request_id(), "a stale response is served: {}", reason.as_str());
             return FetchOutcome::Stale(Arc::clone(object), reason, None);
         }
         FetchOutcome::Failed(Arc::new(error))
@@ -510,12 +510,12 @@ pub async fn pump(mut body: ReplyBody, mut writer: BodyWriter, is_cut: bool) {
             }
         };
         if let Err(error) = pushed {
-            tracing::debug!(%error, "a fill was given up");
+            tracing::debug!(%error, "a fill was aborted");
             return;
         }
     }
     if let Err(error) = writer.finish().await {
-        tracing::debug!(%error, "a fill was given up at its end");
+        tracing::debug!(%error, "a fill could not be completed");
     }
 }
 

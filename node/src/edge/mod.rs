@@ -278,7 +278,7 @@ impl Edge {
         self.refuse_peers();
         self.0.tasks.close();
         if tokio::time::timeout(limit, self.0.tasks.wait()).await.is_err() {
-            tracing::warn!(fills = self.0.tasks.len(), "fills were cut off at the end");
+            tracing::warn!(fills = self.0.tasks.len(), "the shutdown cancelled running fills");
             self.0.stop.cancel();
             self.0.tasks.wait().await;
         }

@@ -175,7 +175,7 @@ async fn invalidate_groups(ctx: &RequestContext, reply: &Reply) {
             mode: Mode::Hard,
         };
         if let Err(error) = ctx.shared.purger.purge(order).await {
-            tracing::error!(%error, url = %ctx.key.url, request_id = ctx.requester.request_id, "groups that the origin invalidated were not");
+            tracing::error!(%error, url = %ctx.key.url, request_id = ctx.requester.request_id, "the cache groups that the origin named could not be invalidated");
         }
     }
 }

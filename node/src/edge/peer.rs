@@ -131,7 +131,7 @@ pub async fn serve(shared: &Arc<Shared>, from: NodeId, fetch: Fetch) -> Result<P
             Ok(served) => served,
             Err(_) => {
                 record.answered(504, Some("head-timeout"));
-                Err(Refusal::Failed("no head in time".to_owned()))
+                Err(Refusal::Failed("the response head timed out".to_owned()))
             }
         },
         Err(refusal) => Err(refusal.clone()),

@@ -186,14 +186,16 @@ impl Redirect {
         let is_printable = to.bytes().all(|byte| byte.is_ascii_graphic());
         match is_somewhere && is_printable {
             true => Ok(()),
-            false => Err("it is a URL, or a path that begins with `/`, without spaces".to_owned()),
+            false => {
+                Err("the target must be a URL or a path that begins with `/`, without spaces".to_owned())
+            }
         }
     }
 
     /// The answer to a request.
     pub fn answer(&self, request: &ClientHead) -> Synthetic {
         let location = self.location(request);
-        let mut answer = Synthetic::new(self.status, "redirect", format!("it is at {location}"));
+        let mut answer = Synthetic::new(self.status, "redirect", format!("the resource is at {location}"));
         if let Ok(location) = HeaderValue::from_str(&location) {
             answer.headers.insert(header::LOCATION, location);
         }

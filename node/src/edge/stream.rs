@@ -78,7 +78,7 @@ impl Refill {
         range: &Range<u64>,
     ) -> Result<Reply, &'static str> {
         let (Some(etag), total) = (object.head.strong_etag(), object.body.total()) else {
-            return Err("without a strong validator it cannot be resumed");
+            return Err("the body cannot be resumed without a strong validator");
         };
         let forward = Forward::of(&self.shared, &self.service, &self.request);
         let mut forward = forward.storable(&self.service.settings.key);
@@ -162,7 +162,9 @@ impl FillingReader {
     /// Has somebody asked for what is missing at the reader's position.
     async fn fill(&mut self, error: &ReadError) -> Result<(), BodyError> {
         let failed = |why: &str| BodyError(format!("{error}: {why}").into());
-        let Some(refill) = &self.refill else { return Err(failed("nobody is asked for it")) };
+        let Some(refill) = &self.refill else {
+            return Err(failed("the body has no upstream to resume from"));
+        };
         let at = self.reader.position();
         let slice = refill.shared.store.slice_bytes();
         match self.last_at.replace(at) {
@@ -170,10 +172,10 @@ impl FillingReader {
             _ => self.barren = 0,
         }
         if self.barren == REFILLS_MAX {
-            return Err(failed("too many gaps"));
+            return Err(failed("the body has too many gaps"));
         }
         let (Some(_), Some(total)) = (self.object.head.strong_etag(), self.object.body.total()) else {
-            return Err(failed("without a strong validator and a length it cannot be resumed"));
+            return Err(failed("the body cannot be resumed without a strong validator and a length"));
         };
         let mut upstream = refill.upstream(&self.object, at);
         // Up to the end of a slice, so that many small ranges leave few gaps; not beyond what its owner owns.

@@ -122,7 +122,7 @@ impl<H: Handler> Acceptor<H> {
         let drained = sum(loops.join_all().await);
         late.start_gentle_drain().await;
         let ended = sum(late_loops.join_all().await);
-        tracing::debug!(?ended, "who came during the drain is gone, too");
+        tracing::debug!(?ended, "the connections accepted during the drain have closed");
         drained
     }
 
@@ -209,7 +209,7 @@ impl<H: Handler> Acceptor<H> {
             return;
         }
         self.shared.counters.accept_errors.increment();
-        tracing::warn!(%address, %error, "cannot accept connections for a moment");
+        tracing::warn!(%address, %error, "the listener temporarily cannot accept connections");
         tokio::time::sleep(ACCEPT_PAUSE).await;
     }
 
@@ -226,7 +226,9 @@ impl<H: Handler> Acceptor<H> {
             };
             match taken {
                 Ok(found) => told = found,
-                Err(error) => return tracing::debug!(%peer, %error, "no header of the PROXY protocol"),
+                Err(error) => {
+                    return tracing::debug!(%peer, %error, "the connection has no valid PROXY protocol header");
+                }
             }
         }
         let peer = (told.from.unwrap_or(peer), local);
@@ -276,6 +278,6 @@ pub(super) fn log_panic(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended
         && error.is_panic()
     {
-        tracing::error!(%error, "a connection ended by a panic");
+        tracing::error!(%error, "a connection task panicked");
     }
 }

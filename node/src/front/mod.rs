@@ -83,7 +83,7 @@ pub struct Front {
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
     /// An address cannot be listened on.
-    #[error("cannot listen on {address}: {source}{}", crate::output::low_port(*address, source))]
+    #[error("the node cannot listen on {address}: {source}{}", crate::output::low_port(*address, source))]
     Listen {
         /// Which.
         address: SocketAddr,
@@ -92,7 +92,8 @@ pub enum BindError {
     },
     /// The UDP port beside a TLS listener cannot be listened at.
     #[error(
-        "cannot listen on UDP {address} for HTTP/3: {source}{}; `http3 = false` in [node] goes without",
+        "the node cannot listen on UDP {address} for HTTP/3: {source}{}; `http3 = false` in [node] \
+         disables it",
         crate::output::low_port(*address, source)
     )]
     Http3 {

@@ -16,7 +16,7 @@ pub enum Refusal {
     #[error("the request line is not `method SP target SP version`")]
     RequestLine,
     /// A version other than 1.0 and 1.1.
-    #[error("this version of HTTP is not spoken here")]
+    #[error("this version of HTTP is not supported")]
     Version,
     /// A field line that is not `name ":" value`, a folded line, or a control character.
     #[error("a field line is malformed")]
@@ -43,10 +43,10 @@ pub enum Refusal {
     #[error("the body ended early")]
     BodyCut,
     /// `CONNECT`.
-    #[error("CONNECT is not offered")]
+    #[error("CONNECT is not supported")]
     Connect,
     /// `TRACE`.
-    #[error("TRACE is not offered")]
+    #[error("TRACE is not supported")]
     Trace,
     /// An `Expect` that is not `100-continue`.
     #[error("the expectation cannot be met")]

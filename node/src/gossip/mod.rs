@@ -174,7 +174,7 @@ pub struct Gossip {
 #[derive(Debug, thiserror::Error)]
 pub enum GossipError {
     /// The swarm cannot listen.
-    #[error("cannot listen for the mesh on {address}: {detail}")]
+    #[error("the node cannot listen for the mesh on {address}: {detail}")]
     Listen {
         /// Where.
         address: SocketAddr,
@@ -182,10 +182,10 @@ pub enum GossipError {
         detail: String,
     },
     /// No node would let this one in.
-    #[error("this node's own ticket is no good: {0}")]
+    #[error("this node's own ticket is invalid: {0}")]
     Ticket(#[from] TicketError),
     /// The swarm cannot be made.
-    #[error("the swarm cannot be made: {0}")]
+    #[error("the libp2p swarm cannot start: {0}")]
     Swarm(String),
 }
 

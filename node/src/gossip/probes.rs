@@ -63,7 +63,7 @@ impl Probes {
     pub fn resolve(&mut self, seed: usize, name: String) {
         let found = async move {
             let found = tokio::time::timeout(TIMEOUT, seeds::resolve(&name)).await;
-            let found = found.unwrap_or_else(|_| Err("its name is not resolved in time".to_owned()));
+            let found = found.unwrap_or_else(|_| Err("the name lookup timed out".to_owned()));
             ProbeResult::Resolved { seed, found }
         };
         self.under_way.push(found.boxed());
@@ -80,7 +80,7 @@ impl Probes {
             let heard = match tokio::time::timeout(TIMEOUT, replied).await {
                 Ok(Ok(heard)) => heard.map(Box::new),
                 Ok(Err(_)) => Err("the link is closed".to_owned()),
-                Err(_) => Err("no answer in time".to_owned()),
+                Err(_) => Err("the request timed out".to_owned()),
             };
             ProbeResult::Greeted { reason, address, heard }
         };

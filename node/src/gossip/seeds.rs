@@ -95,10 +95,11 @@ impl Seeds {
 
 /// The addresses behind a name, at most [`ADDRESSES_MAX`].
 pub(super) async fn resolve(name: &str) -> Result<Vec<SocketAddr>, String> {
-    let found =
-        tokio::net::lookup_host(name).await.map_err(|error| format!("cannot be resolved: {error}"))?;
+    let found = tokio::net::lookup_host(name)
+        .await
+        .map_err(|error| format!("the name cannot be resolved: {error}"))?;
     let found: Vec<_> = found.take(ADDRESSES_MAX).collect();
-    if found.is_empty() { Err("has no address".to_owned()) } else { Ok(found) }
+    if found.is_empty() { Err("the name has no address".to_owned()) } else { Ok(found) }
 }
 
 /// Addresses of one name that are tried.

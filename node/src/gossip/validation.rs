@@ -17,10 +17,10 @@ use super::{pace::Pace, ticket_cache::TicketCache};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Rejection {
     /// Its author is no node.
-    #[error("its author is no node")]
+    #[error("its author is not a node")]
     NoNode,
     /// Its author sends more than it may.
-    #[error("its author sends too many")]
+    #[error("its author exceeds the rate limit")]
     TooMany,
     /// It cannot be read.
     #[error("{0}")]
@@ -29,7 +29,7 @@ pub(super) enum Rejection {
     #[error("it is on the wrong topic")]
     WrongTopic,
     /// A heartbeat or summary from outside of the PoP it is about.
-    #[error("its author is not of that PoP")]
+    #[error("its author is not in that PoP")]
     OtherPop,
     /// Its author does not belong here.
     #[error("its author is not admitted: {0}")]

@@ -22,31 +22,31 @@ pub struct FetchError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum FetchErrorKind {
     /// The pool has no origins.
-    #[error("no origin to ask")]
+    #[error("no origin is available")]
     NoHealthyOrigin,
     /// The circuit of every origin is open.
-    #[error("circuit open")]
+    #[error("the circuit is open")]
     CircuitOpen,
     /// Too many requests wait for this origin.
     #[error("too many requests are waiting")]
     QueueFull,
     /// No place became free in time.
-    #[error("no place became free in time")]
+    #[error("the request timed out in the queue")]
     QueueTimeout,
     /// The name was not resolved, or no address accepted the connection.
-    #[error("could not connect")]
+    #[error("the node could not connect")]
     Connect,
     /// The TLS handshake failed, or the certificate is not valid for the origin.
     #[error("TLS failed")]
     Tls,
     /// No connection in time.
-    #[error("no connection in time")]
+    #[error("the connection attempt timed out")]
     ConnectTimeout,
     /// No response head in time.
-    #[error("no response head in time")]
+    #[error("the response head timed out")]
     HeadTimeout,
     /// The response body was silent too long.
-    #[error("the response body was silent too long")]
+    #[error("the response body timed out")]
     BodyIdleTimeout,
     /// The connection ended before the response did.
     #[error("the connection ended early")]
@@ -58,7 +58,7 @@ pub enum FetchErrorKind {
     #[error("the request body failed")]
     RequestBody,
     /// The request cannot be sent as it is.
-    #[error("the request cannot be sent as it is")]
+    #[error("the request is invalid")]
     BadRequest,
 }
 
@@ -66,25 +66,25 @@ pub enum FetchErrorKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum BadResponse {
     /// The message does not parse.
-    #[error("malformed message")]
+    #[error("the message is malformed")]
     Malformed,
     /// More fields or bytes than are accepted.
-    #[error("head too large")]
+    #[error("the head is too large")]
     HeadTooLarge,
     /// A transfer coding other than exactly `chunked`.
-    #[error("transfer coding not understood")]
+    #[error("the transfer coding is not supported")]
     TransferCoding,
     /// A Content-Length that is malformed or disagrees with itself.
     #[error("invalid Content-Length")]
     ContentLength,
     /// Both Transfer-Encoding and Content-Length.
-    #[error("both Transfer-Encoding and Content-Length")]
+    #[error("the head has both Transfer-Encoding and Content-Length")]
     TwoFramings,
     /// A 304 to a request that set no condition.
-    #[error("304 to an unconditional request")]
+    #[error("the origin sent 304 to an unconditional request")]
     NotModified,
     /// A protocol switch that nobody asked for.
-    #[error("unexpected protocol switch")]
+    #[error("the origin switched protocols unexpectedly")]
     Upgrade,
 }
 
@@ -190,7 +190,7 @@ impl FetchError {
 #[derive(Debug, thiserror::Error)]
 pub enum PoolError {
     /// An origin's URL is not one.
-    #[error("origin `{0}` is not http://host[:port][/path], with https:// or h2c:// in its place")]
+    #[error("origin `{0}` is not http://host[:port][/path] (or https://, or h2c://)")]
     Url(String),
     /// The Host to send is not a host.
     #[error("host_header `{0}` is not a host")]

@@ -73,7 +73,7 @@ pub(super) async fn check(
         Ok(Ok(status)) if (low..=high).contains(&status.as_u16()) => Ok(()),
         Ok(Ok(status)) => Err(format!("health check: status {}", status.as_u16())),
         Ok(Err(cause)) => Err(format!("health check: {cause}")),
-        Err(_) => Err("health check: no answer in time".to_owned()),
+        Err(_) => Err("health check: the request timed out".to_owned()),
     }
 }
 

@@ -161,7 +161,7 @@ pub(super) fn explain(error: io::Error) -> BoxError {
     let Some(Error::InvalidCertificate(wrong)) = found else { return error.into() };
     match wrong {
         CertificateError::UnknownIssuer => {
-            "neither the system nor `ca_file` trusts who signed the origin's certificate".into()
+            "neither the system nor `ca_file` trusts the issuer of the origin's certificate".into()
         }
         CertificateError::NotValidForNameContext { expected, presented } => {
             // They come as `DnsName("localhost")`.

@@ -56,7 +56,7 @@ pub enum StoreError {
     #[error("a purge needs at least one selector")]
     NoSelectors,
     /// It could not be made durable.
-    #[error("it could not be written to disk and was not applied: {0}")]
+    #[error("the change could not be written to disk and was not applied: {0}")]
     NotDurable(#[source] IndexError),
     /// Entries do not follow each other.
     #[error("the batch of log {region} is torn at entry {at}")]
@@ -80,7 +80,7 @@ pub enum StoreError {
     #[error("the purge log could not be read: {0}")]
     Unreadable(#[source] IndexError),
     /// The disk does not answer. What was begun may be applied when it does.
-    #[error("the disk does not answer; whether it will be written is not known")]
+    #[error("the disk does not answer, so the outcome of the write is not known")]
     Stalled,
     /// The store has been closed.
     #[error("the store is closed")]
@@ -135,7 +135,7 @@ impl IndexError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// Nobody is bringing these bytes: fetch them by range.
-    #[error("bytes from {at} on are not stored, and nobody is bringing them")]
+    #[error("bytes from {at} on are neither stored nor being fetched")]
     Gap {
         /// The first byte that is missing.
         at: u64,
@@ -180,6 +180,6 @@ pub enum WriteError {
         limit: u64,
     },
     /// An earlier push failed, or was dropped before it was done.
-    #[error("the fill was given up before")]
+    #[error("the fill was already aborted")]
     Broken,
 }

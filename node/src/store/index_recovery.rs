@@ -53,11 +53,12 @@ impl IndexRecovery {
 /// Why the index cannot be written, and what that means, for people; none when it can.
 pub(super) fn problem(index: &Index) -> Option<String> {
     let failure = index.failure().borrow().clone()?;
-    let reopening = failure.reopening.map(|why| format!(", the last time: {why}")).unwrap_or_default();
+    let reopening =
+        failure.reopening.map(|why| format!("; the last attempt failed: {why}")).unwrap_or_default();
     Some(format!(
-        "the index {} cannot be written: {}; no purge is applied here until it can: what others purge meanwhile is \
-         revalidated by services whose freshness is strict, and still served by the others; what is fetched is kept \
-         in memory only; it is opened anew when the disk is well{reopening}",
+        "the index {} cannot be written: {}; no purge is applied here until it can: strict services \
+         revalidate their objects, and other services may serve purged ones; new objects are kept in \
+         memory only; the index is reopened when the disk recovers{reopening}",
         index.path().display(),
         failure.error
     ))

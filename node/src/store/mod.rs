@@ -455,7 +455,7 @@ impl Store {
         let close = health.logs.unless_stalled(health.writes.unless_stalled(close));
         if !matches!(tokio::time::timeout(CLOSE_TIMEOUT, close).await, Ok(Some(Some(())))) {
             let dir = tiers.settings.dir.display();
-            tracing::error!(%dir, "the disk does not answer: what was to be written last is given up");
+            tracing::error!(%dir, "the disk does not answer, so pending writes are dropped");
             // RocksDB would wait for the disk when it is closed: it never is.
             std::mem::forget(tiers.clone());
         }

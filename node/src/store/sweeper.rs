@@ -48,7 +48,7 @@ impl Sweeper {
                 }
                 (seen, walked_at) = (seq, Instant::now());
                 if let Err(error) = self.walk(now_ms(), PAUSE).await {
-                    tracing::warn!(%error, "sweeping stopped early; the next walk begins anew");
+                    tracing::warn!(%error, "a sweep stopped early; the next one starts from the beginning");
                 }
             }
         };

@@ -139,8 +139,8 @@ impl Tiers {
             let loaded = disk.look_up(move || tiers.load(&wanted)).await?;
             let loaded = loaded.inspect_err(|error| match error {
                 // It was said once, and is in the node's status.
-                IndexError::Failing(_) => tracing::debug!(%error, %key, "lookup failed"),
-                _ => tracing::warn!(%error, %key, "lookup failed"),
+                IndexError::Failing(_) => tracing::debug!(%error, %key, "an index lookup failed"),
+                _ => tracing::warn!(%error, %key, "an index lookup failed"),
             });
             let loaded = loaded.ok()?;
             let stripe = self.stripe(key).lock();
@@ -189,7 +189,7 @@ impl Tiers {
                     Err(error) => {
                         self.damaged(id, 0, &error);
                         if let Err(error) = self.index.delete(&key, id) {
-                            tracing::warn!(%error, %key, "a record whose body is damaged stays for now");
+                            tracing::warn!(%error, %key, "the record of a damaged body could not be removed");
                         }
                         return None;
                     }

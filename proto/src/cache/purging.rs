@@ -87,7 +87,7 @@ pub fn asked(
         None => located(request, rules)?,
     };
     if selectors.len() > Purge::SELECTORS_MAX {
-        return Err(format!("it names more than {} tags or URLs", Purge::SELECTORS_MAX));
+        return Err(format!("the request names more than {} tags or URLs", Purge::SELECTORS_MAX));
     }
     Ok((selectors, if soft { Mode::Soft } else { Mode::Hard }))
 }
@@ -210,7 +210,7 @@ fn located(request: &Request<'_>, rules: &KeyRules) -> Result<Vec<Selector>, Str
         headers.get("x-purge-method").is_some_and(|method| method.as_bytes().starts_with(b"regex"));
     let target = if is_regex { path_and_query.trim_end_matches('$') } else { path_and_query };
     if is_regex && target.strip_suffix(".*").unwrap_or(target).contains(SPECIAL) {
-        return Err("of regular expressions only a path with `.*` at its end is understood".to_owned());
+        return Err("the only supported regular expression is a path that ends with `.*`".to_owned());
     }
     let mut selectors = url(authority, target, rules);
     if host != authority {

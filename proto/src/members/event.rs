@@ -111,7 +111,7 @@ pub enum Notice {
         incarnation: u64,
     },
     /// No more nodes are taken in.
-    #[error("{members_max} nodes are known, and no more are taken in")]
+    #[error("the member limit of {members_max} nodes is reached")]
     Full {
         /// The bound.
         members_max: usize,

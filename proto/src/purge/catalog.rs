@@ -298,7 +298,8 @@ impl Catalog {
         let whole = text_bytes - before.unwrap_or(0) + after;
         if whole > text_bytes.max(text_bytes_max) {
             return Err(format!(
-                "with it the {kind}s of the mesh would be {whole} bytes of names and definitions, and {text_bytes_max} are the most"
+                "the {kind}s of the mesh would take {whole} bytes of names and definitions; the limit \
+                 is {text_bytes_max}"
             ));
         }
         Ok(())

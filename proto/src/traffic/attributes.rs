@@ -18,7 +18,7 @@ pub struct LargeCommunity(pub u32, pub u32, pub u32);
 
 /// A text that is no community.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{0}` is no community: numbers with a colon between them are, like 65535:0")]
+#[error("`{0}` is not a community: write numbers separated by colons, such as 65535:0")]
 pub struct CommunityError(String);
 
 /// Where a prefix comes from (RFC 4271 section 5.1.1); the lesser is preferred.

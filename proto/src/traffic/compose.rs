@@ -62,7 +62,7 @@ impl TrafficPolicy {
         if (overrides.prepends, overrides.med) != (0, 0) {
             attributes.prepends = attributes.prepends.saturating_add(overrides.prepends);
             attributes.med = attributes.med.saturating_add(overrides.med);
-            words.push(format!("by hand: {} prepends, MED {}", overrides.prepends, overrides.med));
+            words.push(format!("override: {} prepends, MED {}", overrides.prepends, overrides.med));
         }
         let stage = self.drains[at].stage.max(self.node_drain.stage);
         if stage.is_on() {

@@ -118,10 +118,10 @@ impl DrainState {
         match self.stage {
             DrainStep::Off if !drain.force => {
                 self.go(DrainStep::Told, now);
-                "it is told to the others first".clone_into(&mut self.held);
+                "the other nodes are notified first".clone_into(&mut self.held);
             }
             DrainStep::Told if !drain.force && now.saturating_sub(self.since_ms) < TOLD_MS => {
-                "it is told to the others first".clone_into(&mut self.held);
+                "the other nodes are notified first".clone_into(&mut self.held);
             }
             DrainStep::Off | DrainStep::Told | DrainStep::Waiting => match room() {
                 Ok(()) => {

@@ -66,13 +66,13 @@ impl NodeHealth {
         let is_needed = self.strained.has_lasted(settings.load.hot_ms, now);
         match self.state {
             State::Starting if !is_ready => {
-                "the mesh is not known yet, or what the PoP decided".clone_into(&mut self.reason);
+                "the mesh or the PoP's decision is not known yet".clone_into(&mut self.reason);
             }
             State::Starting if fitness == Fitness::Failed => {
                 "it does not serve yet".clone_into(&mut self.reason)
             }
             State::Starting if !is_healthy && fitter(inputs, pop, fitness).is_ok() => {
-                "it starts, and is not well yet".clone_into(&mut self.reason);
+                "it is starting and not healthy yet".clone_into(&mut self.reason);
             }
             State::Starting => self.open(String::new()),
             State::Open if is_healthy => self.reason.clear(),
@@ -95,11 +95,11 @@ impl NodeHealth {
             State::Closed if is_needed => {
                 self.needed_ms = Some(now);
                 self.damping.flap(&settings.damping, now);
-                self.open("those who took over are overloaded".to_owned());
+                self.open("the nodes that took over are overloaded".to_owned());
             }
             State::Closed if is_healthy => {
                 if fitter(inputs, pop, Fitness::Degraded).is_err() {
-                    self.open("nobody else is well".to_owned());
+                    self.open("no other node is healthy".to_owned());
                 } else if self.damping.is_suppressed(&settings.damping, now) {
                     "it failed too often lately".clone_into(&mut self.reason);
                 } else if self.healthy.has_lasted(settings.well_after_ms, now) {
@@ -218,5 +218,5 @@ fn load_of<'a>(pop: &PopReport, nodes: impl Iterator<Item = &'a NodeReport>) -> 
 }
 
 fn health_problem(fitness: Fitness) -> &'static str {
-    if fitness == Fitness::Failed { "it does not serve" } else { "it is not well" }
+    if fitness == Fitness::Failed { "it does not serve" } else { "it is degraded" }
 }

@@ -229,7 +229,7 @@ impl Pressure {
     pub fn tightest(&self) -> (u32, &'static str) {
         let all = [
             (self.cpu_permille, "CPU"),
-            (self.in_flight_permille, "requests under way"),
+            (self.in_flight_permille, "requests in flight"),
             (self.queue_permille, "queueing"),
             (self.bandwidth_permille, "bandwidth"),
         ];
@@ -303,7 +303,7 @@ mod tests {
         let load =
             Load { cpu_permille: 400, in_flight: 75, bytes_per_s: 250, queue_us: 2_000, ..Load::default() };
         let pressure = Pressure::of(&load, &limits);
-        assert_eq!(pressure.tightest(), (750, "requests under way"));
+        assert_eq!(pressure.tightest(), (750, "requests in flight"));
         assert_eq!(Pressure::of(&Load { queue_us: 30_000, ..load }, &limits).tightest(), (3_000, "queueing"));
     }
 

@@ -295,7 +295,7 @@ impl TrafficPolicy {
             };
             match room {
                 Ok(()) => *overrides = OverrideState { prepends, med, held: String::new() },
-                Err(why) => overrides.held = format!("set by hand, staged: {why}"),
+                Err(why) => overrides.held = format!("the override is staged: {why}"),
             }
             has_moved |= !is_less && overrides.held.is_empty();
         }
@@ -305,5 +305,9 @@ impl TrafficPolicy {
 
 /// Books these parts, but not before what was moved last is felt (`may_move`).
 fn take_next(headroom: &mut Headroom<'_>, parts: &[Part<'_>], may_move: bool) -> Result<(), String> {
-    if may_move { headroom.take(parts) } else { Err("what was moved before is not felt yet".to_owned()) }
+    if may_move {
+        headroom.take(parts)
+    } else {
+        Err("the previous change has not taken effect yet".to_owned())
+    }
 }

@@ -90,7 +90,10 @@ impl TrafficPolicy {
             }
         }
         self.unlike = (!unlike.is_empty()).then(|| {
-            format!("other settings of routes, so neither follows the other: {}", unlike.join(", "))
+            format!(
+                "these nodes have different route settings and decide independently: {}",
+                unlike.join(", ")
+            )
         });
         match lowest {
             Some((node, report, pop_decision)) if !self.is_decided || node < self.me => {

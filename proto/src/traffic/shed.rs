@@ -148,7 +148,7 @@ impl Shedding {
         if has_moved {
             self.turn(Direction::Up, settings, now);
         } else if refused.is_none() && excess > 0 {
-            refused = Some("overloaded, and all that can be shed is shed".to_owned());
+            refused = Some("the PoP is overloaded and has nothing left to shed".to_owned());
         }
         (has_moved, refused.filter(|_| excess > 0))
     }

@@ -119,7 +119,7 @@ impl Balance {
                         ),
                     };
                     if report.fitness < fittest {
-                        reason.push_str("; it is less fit than others, which have no room for all");
+                        reason.push_str("; healthier PoPs lack the capacity for all traffic");
                     }
                     (u32::try_from(weight).unwrap_or(u32::MAX).max(1), left as u32, reason)
                 }

@@ -49,7 +49,7 @@ async fn every_route_weight_and_pop_is_told_with_its_reason() {
     let advert = &all["adverts"][0];
     assert_eq!(advert["prefix"], PREFIX);
     assert_eq!((&advert["attributes"]["med"], &advert["attributes"]["prepends"]), (&7.into(), &0.into()));
-    assert_eq!(reason(&all, PREFIX), "announced; by hand: 0 prepends, MED 7");
+    assert_eq!(reason(&all, PREFIX), "announced; override: 0 prepends, MED 7");
     assert_eq!(reason(&all, PREFIX_V6), "announced");
     let names: Vec<&str> =
         all["pops"].as_array().expect("pops").iter().filter_map(|pop| pop["name"].as_str()).collect();
@@ -79,7 +79,7 @@ async fn every_route_weight_and_pop_is_told_with_its_reason() {
     assert_eq!(text.code, DONE, "{text:?}");
     for line in [
         "192.0.2.0/24  med 7 prepends 0 pref 100 64512:1 64512:1:2",
-        "    announced; by hand: 0 prepends, MED 7",
+        "    announced; override: 0 prepends, MED 7",
         "2001:db8:100::/48  med 0 prepends 0 pref 100 64512:1 64512:1:2",
         "decided by lon-1 for the PoP,",
         "established, told 2",

@@ -35,7 +35,7 @@ impl AdjRibOut {
                     said.extend(messages);
                     self.0.retain(|prefix, _| !gone.contains(prefix));
                 }
-                Err(error) => error!(%error, "cannot say a withdrawal"),
+                Err(error) => error!(%error, "a BGP withdrawal cannot be encoded"),
             }
         }
         self.0.extend(news.into_iter().filter(|(prefix, _)| !unsaid.contains(prefix)));
@@ -73,7 +73,7 @@ fn announce(
         match options.announce(&prefixes, attributes) {
             Ok(messages) => said.extend(messages),
             Err(error) => {
-                error!(%error, ?prefixes, "cannot say a route");
+                error!(%error, ?prefixes, "a BGP route cannot be encoded");
                 unsaid.extend(prefixes);
             }
         }

@@ -217,7 +217,7 @@ impl Machine {
             (Phase::Connect, Input::PathDown) => {}
             (_, Input::PathDown) => {
                 // RFC 9384.
-                let fault = Fault::new(NotificationCode::Cease, 10, "BFD does not hear the router any more");
+                let fault = Fault::new(NotificationCode::Cease, 10, "the BFD session is down");
                 self.fail(fault, &mut turn);
             }
             (_, Input::Malformed(fault)) => self.fail(fault, &mut turn),
@@ -302,7 +302,7 @@ impl Machine {
         self.deadline_ms = Some(turn.now_ms.saturating_add(OPEN_WAIT_MS));
         match message::open(self.asn, self.router_id, self.peer.hold_s, &self.offered()) {
             Ok(open) => turn.out.push(Output::Send(open)),
-            Err(error) => self.end(format!("cannot say OPEN: {error}"), turn),
+            Err(error) => self.end(format!("OPEN cannot be encoded: {error}"), turn),
         }
     }
 
@@ -348,7 +348,7 @@ impl Machine {
                     Phase::OpenConfirm => 2,
                     _ => 3,
                 };
-                let text = format!("{said:?} is out of place in {phase:?}");
+                let text = format!("{said:?} is unexpected in state {phase:?}");
                 self.fail(Fault::new(NotificationCode::FsmError, subcode, text), turn);
             }
         }
@@ -358,11 +358,11 @@ impl Machine {
     fn agree(&mut self, hello: &Hello) -> Result<(), Fault> {
         let refuse = |subcode, text| Err(Fault::new(NotificationCode::OpenMessage, subcode, text));
         if hello.asn != self.peer.asn {
-            return refuse(2, format!("the router is of AS {}, not {}", hello.asn, self.peer.asn));
+            return refuse(2, format!("the router is in AS {}, not {}", hello.asn, self.peer.asn));
         }
         let is_internal = self.peer.asn == self.asn;
         if hello.router_id.is_unspecified() || is_internal && hello.router_id == self.router_id {
-            return refuse(3, format!("the router calls itself {}", hello.router_id));
+            return refuse(3, format!("the router's identifier {} is not acceptable", hello.router_id));
         }
         // 0 is for ever: without BFD nothing would tell that such a router is gone. It may be refused (section 4.2).
         if matches!(hello.hold_s, 1 | 2) || hello.hold_s == 0 && self.peer.bfd.is_none() {
@@ -389,16 +389,18 @@ impl Machine {
                         Some(_) => "has the router the same password?",
                         None => "does the router want a password?",
                     };
-                    let why =
-                        format!("no connection within {} ms ({password})", self.peer.connect_timeout_ms);
+                    let why = format!(
+                        "the router did not accept a connection within {} ms ({password})",
+                        self.peer.connect_timeout_ms
+                    );
                     self.end(why, turn);
                 }
                 phase => {
                     let text = match self.hold_ms {
                         0 if phase == Phase::Established => {
-                            "the router offers no hold time, and BFD does not hear it"
+                            "the router offers no hold time, and its BFD session is not up"
                         }
-                        _ => "the router was silent too long",
+                        _ => "the hold timer expired",
                     };
                     self.fail(Fault::new(NotificationCode::HoldTimerExpired, 0, text), turn);
                 }
@@ -464,7 +466,9 @@ impl Machine {
     fn send(&self, message: Result<Bytes, EncodeError>, turn: &mut Step) {
         match message {
             Ok(message) => turn.out.push(Output::Send(message)),
-            Err(error) => tracing::error!(router = %self.peer.address, %error, "cannot encode a message"),
+            Err(error) => {
+                tracing::error!(router = %self.peer.address, %error, "a BGP message cannot be encoded")
+            }
         }
     }
 }

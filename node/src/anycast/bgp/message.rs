@@ -155,7 +155,7 @@ pub fn take(input: &mut BytesMut) -> Result<Option<PeerMessage>, Fault> {
     read(input).or_else(|fault| match is_notification {
         true => {
             input.clear();
-            let text = format!("its words cannot be read: {}", fault.text);
+            let text = format!("the router's message is malformed: {}", fault.text);
             Ok(Some(PeerMessage::Notification(Fault { code: 0, subcode: 0, data: Bytes::new(), text })))
         }
         false => Err(fault),
@@ -187,7 +187,7 @@ fn read(input: &mut BytesMut) -> Result<Option<PeerMessage>, Fault> {
             _ => PeerMessage::RefreshOther,
         },
         other => {
-            let text = format!("a message that has no meaning here: {other}");
+            let text = format!("the message type is not supported: {other}");
             return Err(Fault::new(NotificationCode::MessageHeader, 3, text));
         }
     }))

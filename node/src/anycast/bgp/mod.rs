@@ -111,7 +111,7 @@ fn mark(socket: &socket2::Socket, is_ipv4: bool) {
     let marked =
         if is_ipv4 { socket.set_tos_v4(NETWORK_CONTROL) } else { socket.set_tclass_v6(NETWORK_CONTROL) };
     if let Err(error) = marked {
-        tracing::debug!(%error, "packets to a router go unmarked");
+        tracing::debug!(%error, "packets to a router cannot be marked with a DSCP");
     }
 }
 

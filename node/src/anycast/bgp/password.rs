@@ -20,13 +20,13 @@ impl Password {
     /// What is wrong with it.
     pub(super) fn problem(&self) -> Option<String> {
         (!(1..=BYTES_MAX).contains(&self.0.len()))
-            .then(|| format!("it has {} bytes, and may have 1 to {BYTES_MAX}", self.0.len()))
+            .then(|| format!("the password has {} bytes, but must have 1 to {BYTES_MAX}", self.0.len()))
     }
 
     /// From now on this socket speaks with this router by this password, and not without.
     pub(super) fn sign(&self, socket: &impl AsFd, router: IpAddr) -> io::Result<()> {
         let signed = Signature.set(socket, &signature(router, self.0.as_bytes()));
-        signed.map_err(|error| io::Error::other(format!("the kernel takes no password: {error}")))
+        signed.map_err(|error| io::Error::other(format!("the kernel rejected the TCP MD5 password: {error}")))
     }
 }
 

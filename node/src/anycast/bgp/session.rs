@@ -115,7 +115,7 @@ impl Session {
                 Event::Connected(Ok(stream)) => self.connected(stream).await,
                 Event::Connected(Err(error)) => {
                     self.connecting = None;
-                    self.handle(Input::Ended(format!("cannot connect: {error}"))).await;
+                    self.handle(Input::Ended(format!("the node cannot connect: {error}"))).await;
                 }
                 Event::Readable(Err(error)) | Event::Written(Err(error)) => {
                     self.lost(format!("the connection broke: {error}")).await;
@@ -138,7 +138,7 @@ impl Session {
                 }
                 Event::Stop => self.handle(Input::Stop).await,
                 Event::Due => {}
-                Event::Stuck => self.lost("the router takes nothing any more".to_owned()).await,
+                Event::Stuck => self.lost("the router has stopped reading".to_owned()).await,
             }
             self.read().await;
             self.on_message().await;
@@ -157,7 +157,8 @@ impl Session {
             if self.machine.is_unwatched(self.now_ms()) && self.unwatched_in < self.machine.sessions() {
                 self.unwatched_in = self.machine.sessions();
                 let router = self.peer.address;
-                warn!(%router, "has the routes, but BFD does not hear it: is it on there, and is `multihop` the same?");
+                warn!(%router, "the router has the routes, but BFD is down: check that the router enables it, with the \
+                 same `multihop`");
             }
             self.publish();
         }
@@ -294,20 +295,20 @@ impl Session {
                 if machine.updates_ignored() >= UPDATES_WARN && self.warned_in < machine.sessions() =>
             {
                 self.warned_in = machine.sessions();
-                warn!(%router, "announces many routes, which are ignored: give it an export filter");
+                warn!(%router, "the router announces many routes, which are ignored: give it an export filter");
             }
             (Phase::Established, Phase::Established) => {}
-            (Phase::Established, Phase::Stopped) => info!(%router, "was told that the node leaves"),
-            (Phase::Established, _) => warn!(%router, "does not have the routes any more: {why}"),
+            (Phase::Established, Phase::Stopped) => info!(%router, "the router was notified of the shutdown"),
+            (Phase::Established, _) => warn!(%router, "the router does not have the routes any more: {why}"),
             (_, Phase::Established) => {
                 let (routes, hold_ms) = (machine.advertised().len(), machine.hold_ms());
-                info!(%router, routes, hold_ms, "has the routes of this node");
+                info!(%router, routes, hold_ms, "the router has the routes of this node");
             }
             // The same over and over is said once.
             (before, Phase::Idle)
                 if before != Phase::Idle && self.report.borrow().fault.as_deref() != Some(why) =>
             {
-                warn!(%router, "no session, which is tried again: {why}");
+                warn!(%router, "the BGP session failed and will be retried: {why}");
             }
             _ => {}
         }

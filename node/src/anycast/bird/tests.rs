@@ -197,7 +197,7 @@ async fn a_bird_that_is_away_or_never_ends_is_told_of_in_words() {
         }
     };
     let error = endless("0001-more and more\n").await;
-    assert!(error.contains("no end"), "{error}");
+    assert!(error.contains("incomplete"), "{error}");
     let error = endless("no line end").await;
-    assert!(error.contains("no end"), "{error}");
+    assert!(error.contains("incomplete"), "{error}");
 }

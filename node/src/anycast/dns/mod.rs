@@ -96,7 +96,7 @@ impl Names {
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
     /// An address cannot be listened on.
-    #[error("cannot listen for DNS on {address}: {source}{}", low_port(*address, source))]
+    #[error("the node cannot listen for DNS on {address}: {source}{}", low_port(*address, source))]
     Listen {
         /// Which.
         address: SocketAddr,
@@ -188,7 +188,7 @@ impl Server {
             if let Err(error) = ended
                 && error.is_panic()
             {
-                tracing::error!(%error, "a task of the DNS door ended by a panic");
+                tracing::error!(%error, "a task of the DNS server panicked");
             }
         }
     }
@@ -231,7 +231,7 @@ impl Answerer {
             catch_unwind(AssertUnwindSafe(|| self.responder.respond(message, peer, transport, now_ms, out)));
         answered.unwrap_or_else(|_| {
             self.responder.counters.panics.increment();
-            tracing::error!(%peer, "a DNS query made the door panic");
+            tracing::error!(%peer, "the DNS server panicked on a query");
             false
         })
     }

@@ -58,13 +58,15 @@ pub(super) fn add(
         let data = data(kind, &record.value).map_err(|message| SettingsError::new(key("value"), message))?;
         let ttl_s = record.ttl_s.unwrap_or(settings.zone_ttl_s);
         if ttl_s > TTL_MAX_S {
-            return Err(SettingsError::new(key("ttl_s"), format!("is at most {TTL_MAX_S}")));
+            return Err(SettingsError::new(key("ttl_s"), format!("the TTL must be at most {TTL_MAX_S}")));
         }
         let sum = bytes.entry((name.clone(), kind)).or_default();
         *sum += record.value.len() + usize::from(u8::MAX);
         if *sum > SET_BYTES_MAX {
-            let message =
-                format!("too much for one answer: {SET_BYTES_MAX} bytes at most of one type at one name");
+            let message = format!(
+                "the records do not fit in one answer: one name may have {SET_BYTES_MAX} bytes at most \
+                 of one type"
+            );
             return Err(SettingsError::new(key("value"), message));
         }
         let is_apex = name == nodes.apex;
@@ -81,7 +83,7 @@ pub(super) fn add(
     for (index, name, kind) in places {
         let is_glue = matches!(kind, RecordType::A | RecordType::AAAA);
         if let Some(cut) = nodes.cut(&name).filter(|cut| *cut != name && !is_glue) {
-            let message = format!("{cut} is handed on by its NS records: {name} is theirs");
+            let message = format!("{name} is inside {cut}, which its NS records delegate");
             return Err(SettingsError::new(key(&format!("records[{index}].name")), message));
         }
     }
@@ -93,22 +95,22 @@ fn conflict(node: &Node, is_apex: bool, kind: RecordType) -> Option<&'static str
     let has = |kind| node.records.iter().any(|kept| kept.data.record_type() == kind);
     let is_steered = matches!(kind, RecordType::A | RecordType::AAAA | RecordType::HTTPS);
     match kind {
-        RecordType::NS if is_apex => Some("the name servers of the zone itself are `nameservers`"),
-        RecordType::CNAME if is_apex => {
-            Some("the zone itself has other records, beside which no CNAME may be")
-        }
+        RecordType::NS if is_apex => Some("the name servers of the zone apex belong in `nameservers`"),
+        RecordType::CNAME if is_apex => Some("the zone apex cannot have a CNAME"),
         RecordType::CNAME | RecordType::NS if node.is_service => {
             Some("the name is in `names`, which lead to the PoPs")
         }
         _ if node.is_service && is_steered => Some("the name is in `names`: the PoPs are its addresses"),
         // RFC 1034 section 3.6.2.
-        RecordType::CNAME if !node.records.is_empty() => Some("a CNAME is alone at its name"),
-        _ if has(RecordType::CNAME) => Some("a CNAME is alone at its name"),
+        RecordType::CNAME if !node.records.is_empty() => {
+            Some("a name with a CNAME cannot have other records")
+        }
+        _ if has(RecordType::CNAME) => Some("a name with a CNAME cannot have other records"),
         RecordType::NS if !node.records.is_empty() && !has(RecordType::NS) => {
-            Some("a name that is handed on to other servers has no other records here")
+            Some("a delegated name cannot have other records")
         }
         _ if has(RecordType::NS) && kind != RecordType::NS => {
-            Some("a name that is handed on to other servers has no other records here")
+            Some("a delegated name cannot have other records")
         }
         _ => None,
     }
@@ -117,7 +119,7 @@ fn conflict(node: &Node, is_apex: bool, kind: RecordType) -> Option<&'static str
 fn kind(text: &str) -> Result<RecordType, String> {
     TYPES.into_iter().find(|kind| kind.to_string().eq_ignore_ascii_case(text)).ok_or_else(|| {
         let types = TYPES.map(|kind| kind.to_string()).join(", ");
-        format!("found {text:?}, but it is one of {types}")
+        format!("{text:?} is not one of {types}")
     })
 }
 
@@ -132,13 +134,13 @@ fn data(kind: RecordType, value: &str) -> Result<RData, String> {
         return Ok(RData::TXT(TXT::from_bytes(strings)));
     }
     let data = RData::try_from_str(kind, value)
-        .map_err(|error| format!("found {value:?}, which is no {kind} record: {error}"))?;
+        .map_err(|error| format!("{value:?} is not a valid {kind} record: {error}"))?;
     // A string that is too long is not noticed before it is to be sent.
-    data.to_bytes().map_err(|error| format!("found {value:?}, which no answer can hold: {error}"))?;
+    data.to_bytes().map_err(|error| format!("{value:?} does not fit in an answer: {error}"))?;
     match target(&data) {
         // In a zone file it would be relative to the zone, and nearly always by mistake.
         Some(name) if !name.is_fqdn() => {
-            Err(format!("{name} is written whole, with a dot at its end: `{name}.`"))
+            Err(format!("{name} must be fully qualified, with a trailing dot: `{name}.`"))
         }
         _ => Ok(data),
     }

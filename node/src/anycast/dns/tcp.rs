@@ -104,7 +104,7 @@ async fn pause(answerer: &Answerer, error: &io::Error) {
         return;
     }
     answerer.responder.counters.receive_errors.increment();
-    tracing::warn!(%error, "cannot accept DNS connections for a moment");
+    tracing::warn!(%error, "the DNS server temporarily cannot accept connections");
     tokio::time::sleep(ACCEPT_PAUSE).await;
 }
 

@@ -115,6 +115,6 @@ async fn pause(answerer: &Answerer, error: &io::Error) {
         return;
     }
     answerer.responder.counters.receive_errors.increment();
-    tracing::warn!(%error, "cannot receive DNS queries for a moment");
+    tracing::warn!(%error, "the DNS server temporarily cannot receive queries");
     tokio::time::sleep(RECEIVE_PAUSE).await;
 }

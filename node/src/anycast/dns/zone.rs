@@ -98,14 +98,17 @@ impl Zones {
             let key = |key: &str| format!("zones[{index}].{key}");
             let zone = Zone::new(zone, &key)?;
             if zones.iter().any(|other| other.apex == zone.apex) {
-                return Err(SettingsError::new(key("name"), format!("{} is there twice", zone.apex)));
+                return Err(SettingsError::new(key("name"), format!("{} is listed twice", zone.apex)));
             }
             zones.push(zone);
         }
         for (index, zone) in zones.iter().enumerate() {
             let inside = |name: &&Name| zones.iter().any(|zone| zone.apex.zone_of(name));
             if let Some(fallback) = zone.fallback.as_ref().filter(inside) {
-                let message = format!("{fallback} lies in a zone of ours, which has no answer then");
+                let message = format!(
+                    "{fallback} is in a zone of this server, which has no answer when the fallback is \
+                 needed"
+                );
                 // `zones` is still in the order of the settings.
                 return Err(SettingsError::new(format!("zones[{index}].fallback"), message));
             }
@@ -129,7 +132,7 @@ impl Zone {
     fn new(settings: &ZoneSettings, key: &dyn Fn(&str) -> String) -> Result<Self, SettingsError> {
         let apex = absolute(&settings.name).map_err(|error| bad_name(key("name"), &settings.name, &error))?;
         if apex.is_root() || apex.is_wildcard() {
-            return Err(SettingsError::new(key("name"), format!("{apex} cannot be a zone of ours")));
+            return Err(SettingsError::new(key("name"), format!("{apex} cannot be served as a zone")));
         }
         for (name, ttl_s) in [
             ("ttl_s", settings.ttl_s),
@@ -137,12 +140,12 @@ impl Zone {
             ("negative_ttl_s", settings.negative_ttl_s),
         ] {
             if ttl_s > TTL_MAX_S {
-                return Err(SettingsError::new(key(name), format!("is at most {TTL_MAX_S}")));
+                return Err(SettingsError::new(key(name), format!("the TTL must be at most {TTL_MAX_S}")));
             }
         }
         for (name, count) in [("pops_max", settings.pops_max), ("addresses_max", settings.addresses_max)] {
             if !(1..=32).contains(&count) {
-                return Err(SettingsError::new(key(name), format!("found {count}, but it is 1 to 32")));
+                return Err(SettingsError::new(key(name), format!("{count} is not between 1 and 32")));
             }
         }
         let mut nodes = Nodes { apex: apex.clone(), nodes: HashMap::from([(apex.clone(), Node::default())]) };
@@ -266,7 +269,7 @@ fn nameservers(
     key: &dyn Fn(&str) -> String,
 ) -> Result<(Vec<Record>, Vec<Record>), SettingsError> {
     if settings.nameservers.is_empty() {
-        return Err(SettingsError::new(key("nameservers"), "missing: a zone has at least one"));
+        return Err(SettingsError::new(key("nameservers"), "a zone needs at least one name server"));
     }
     let (mut records, mut glue) = (Vec::new(), Vec::new());
     for (index, NameserverSettings { name: text, addresses }) in settings.nameservers.iter().enumerate() {
@@ -281,7 +284,8 @@ fn nameservers(
             // As `names` are written, `ns1` would be a server that is nowhere.
             if labels(&name) < 2 || !addresses.is_empty() {
                 let message = format!(
-                    "{name} is not in {}, so its addresses are not told here; one that is in it is written whole: ns1.{0}",
+                    "{name} is not in {}, so it cannot have addresses here; write a name in the zone in \
+                     full: ns1.{0}",
                     nodes.apex
                 );
                 return Err(SettingsError::new(key("name"), message));
@@ -289,7 +293,7 @@ fn nameservers(
             continue;
         }
         if addresses.is_empty() {
-            let message = format!("{name} lies in the zone: nobody else knows its addresses");
+            let message = format!("{name} is inside the zone, so it needs addresses");
             return Err(SettingsError::new(key("addresses"), message));
         }
         let host: Vec<RData> = addresses.iter().copied().map(address).collect();
@@ -345,13 +349,13 @@ pub(super) fn relative(text: &str, apex: &Name) -> Result<Name, ProtoError> {
 }
 
 pub(super) fn bad_name(key: String, text: &str, error: &ProtoError) -> SettingsError {
-    SettingsError::new(key, format!("found {text:?}, which is not a name: {error}"))
+    SettingsError::new(key, format!("{text:?} is not a name: {error}"))
 }
 
 fn check(settings: &Settings) -> Result<(), SettingsError> {
     let number = |key: &str, found: u64, range: std::ops::RangeInclusive<u64>| {
         let (least, most) = (*range.start(), *range.end());
-        let message = || format!("found {found}, but it is {least} to {most}");
+        let message = || format!("{found} is not between {least} and {most}");
         if range.contains(&found) { Ok(()) } else { Err(SettingsError::new(key, message())) }
     };
     let rate = &settings.rate;

@@ -213,7 +213,7 @@ impl RequestContext {
             }
             FetchOutcome::Failed(error) => Step::Synthetic(Synthetic::of_failure(&error)),
             _ => {
-                let text = "the content is purged faster than the origin gives it";
+                let text = "the content is purged faster than it can be fetched";
                 Step::Synthetic(Synthetic::new(StatusCode::SERVICE_UNAVAILABLE, "purged", text))
             }
         }

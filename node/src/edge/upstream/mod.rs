@@ -72,15 +72,15 @@ pub struct Upstream {
 enum UpstreamError {
     #[error(transparent)]
     Ask(#[from] AskError),
-    #[error("no head in time")]
+    #[error("the response head timed out")]
     TooSlow,
     #[error("the node is not known any more")]
     Unknown,
-    #[error("its answer is older than a purge or a change known here")]
+    #[error("the peer's response predates a purge or a service change")]
     Outdated,
-    #[error("its answer may be of a release that this node has not applied")]
+    #[error("the peer's response may belong to a release that this node has not applied")]
     Ahead,
-    #[error("its answer makes no sense: {0}")]
+    #[error("the peer's response is invalid: {0}")]
     Invalid(&'static str),
 }
 
@@ -191,7 +191,7 @@ impl Upstream {
                         tokio::time::sleep(pauses.next().unwrap_or_default()).await;
                     }
                     Err(failure) => {
-                        tracing::debug!(%failure, ?candidate, url = %self.url, request_id = self.request_id(), "a way led nowhere");
+                        tracing::debug!(%failure, ?candidate, url = %self.url, request_id = self.request_id(), "an upstream request failed");
                         self.skip();
                         match candidate {
                             // The shield may be there though the owner cannot reach it.
@@ -298,7 +298,7 @@ impl Upstream {
         upstream_request: &UpstreamRequest<'_>,
         first: impl Future<Output = Result<Reply, UpstreamError>>,
     ) -> Result<Reply, UpstreamError> {
-        tracing::debug!(?node, ?other, url = %self.url, request_id = self.request_id(), "a node is slow to take a question on");
+        tracing::debug!(?node, ?other, url = %self.url, request_id = self.request_id(), "a peer is slow to accept a request");
         let mut first = pin!(first);
         let mut second = pin!(self.ask_stored(mesh, WayKind::Hedge, other, upstream_request));
         tokio::select! {

@@ -119,14 +119,15 @@ impl Reply {
         (sent_ms, received_ms): (UnixMs, UnixMs),
     ) -> Result<Self, &'static str> {
         let PeerAnswer { head, body } = answer;
-        let status = StatusCode::from_u16(head.status).map_err(|_| "no status")?;
+        let status = StatusCode::from_u16(head.status).map_err(|_| "the status is invalid")?;
         if status.is_informational() || head.range.0 > head.range.1 {
-            return Err("no final status, or no range");
+            return Err("the status is not final, or the range is missing");
         }
         let mut headers = HeaderMap::with_capacity(head.headers.len());
         for (name, value) in head.headers {
-            let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| "no field name")?;
-            headers.append(name, HeaderValue::from_maybe_shared(value).map_err(|_| "no field value")?);
+            let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| "a field name is invalid")?;
+            headers
+                .append(name, HeaderValue::from_maybe_shared(value).map_err(|_| "a field value is invalid")?);
         }
         fields::strip_hop_by_hop(&mut headers);
         let (mut stamp, mut response_ms, mut delay_ms, mut shared) = (Stamp::default(), received_ms, 0, None);

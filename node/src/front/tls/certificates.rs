@@ -157,8 +157,8 @@ impl Certificate {
     /// Why it is of no use to any client.
     pub(super) fn unfitness(&self) -> Option<String> {
         match () {
-            () if now() >= self.valid.end => Some("it has expired".to_owned()),
-            () if self.names.is_empty() => Some("it is for no host".to_owned()),
+            () if now() >= self.valid.end => Some("the certificate has expired".to_owned()),
+            () if self.names.is_empty() => Some("the certificate names no host".to_owned()),
             () => None,
         }
     }

@@ -88,7 +88,7 @@ impl Managed {
     pub fn show(&self, name: &str, file: &Path, text: &str) -> Result<(), CertificateError> {
         let certificate = Certificate::read(file, text, &self.provider)?;
         if !certificate.covers(name) {
-            let reason = format!("it is not for {name}");
+            let reason = format!("the certificate is not for {name}");
             return Err(CertificateError::Malformed { file: file.to_owned(), reason });
         }
         let one = ManagedCertificate { file: file.to_owned(), certificate: Arc::new(certificate) };

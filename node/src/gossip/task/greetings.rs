@@ -30,7 +30,7 @@ impl Task {
             Ok(found) => {
                 let address = self.seeds.pick(seed, &found);
                 if !self.probes.greet(DialReason::Seed(seed), address) {
-                    self.seed_failed(seed, "too much is under way".to_owned());
+                    self.seed_failed(seed, "too many probes are in flight".to_owned());
                 }
             }
             Err(why) => self.seed_failed(seed, why),
@@ -52,7 +52,7 @@ impl Task {
                     info!(peer = self.seeds.name(seed), "this peer is the node itself");
                 } else if self.take_in(*heard) {
                     let (peer, name) = (self.seeds.name(seed), self.tickets.name(node));
-                    info!(peer, node = name, id = %node, "found a node of the mesh");
+                    info!(peer, node = name, id = %node, "a seed peer answered");
                     self.peers.greeted(node, now);
                 }
             }
@@ -77,7 +77,7 @@ impl Task {
         self.seeds.failed(seed, is_alone, now);
         let peer = self.seeds.name(seed);
         if self.throttle.should_log("seed", peer, &why, now) {
-            warn!(peer, is_alone, "a peer that was named does not answer, and is tried again: {why}");
+            warn!(peer, is_alone, "a seed peer does not answer and will be retried: {why}");
         }
     }
 
@@ -98,7 +98,7 @@ impl Task {
         }
         if let Err(error) = self.tickets.check(&state.profile, from, now) {
             if self.throttle.should_log("ticket", &from.to_string(), &error.to_string(), now) {
-                warn!(id = %from, address = %state.profile.addresses.mesh, "is not let in: {error}");
+                warn!(id = %from, address = %state.profile.addresses.mesh, "a peer is not admitted: {error}");
             }
             return false;
         }
@@ -109,7 +109,7 @@ impl Task {
         self.tell(Input::Greeted(Box::new(state)));
         roster.truncate(ROSTER_MAX);
         let roster = self.tickets.sift(roster, now).unwrap_or_else(|error| {
-            tracing::debug!(%error, node = %from, "a greeting's roster is not believed");
+            tracing::debug!(%error, node = %from, "the roster in a peer's hello was rejected");
             Vec::new()
         });
         self.learn(roster);
@@ -131,7 +131,7 @@ impl Task {
         let has_restarted = (self.view.borrow().members.get(&node))
             .is_some_and(|member| member.profile.incarnation < incarnation);
         if has_restarted && self.peers.is_connected(node) {
-            debug!(node = self.tickets.name(node), "has started anew: its old connections are closed");
+            debug!(node = self.tickets.name(node), "a peer has restarted, so its old connections are closed");
             // An error says that there is none.
             let _ = self.swarm.disconnect_peer_id(node.peer_id());
         }
@@ -177,9 +177,9 @@ impl Task {
         let dial = DialOpts::peer_id(node.peer_id()).addresses(vec![multiaddr(address)]).build();
         match self.swarm.dial(dial) {
             Ok(()) => {}
-            Err(DialError::DialPeerConditionFalse(_)) => debug!(%address, "a dial is under way already"),
+            Err(DialError::DialPeerConditionFalse(_)) => debug!(%address, "a dial is already in progress"),
             Err(error) => {
-                debug!(%address, %error, "cannot dial");
+                debug!(%address, %error, "a peer cannot be dialled");
                 self.peers.failed(node, now);
             }
         }

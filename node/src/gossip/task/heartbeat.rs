@@ -116,12 +116,12 @@ impl Task {
             if node == self.identity.id {
                 continue;
             }
-            warn!(node = name, id = %node, "its ticket has expired: it is expelled");
+            warn!(node = name, id = %node, "a peer is expelled because its ticket has expired");
             self.disallow(node);
             self.tell(Input::Expelled(node));
         }
         for node in self.pace.pardoned(now) {
-            info!(node = self.tickets.name(node), "is let in again after its flood");
+            info!(node = self.tickets.name(node), "the ban of a peer has expired");
             if self.tickets.claim(node).is_some() {
                 self.allow(node);
             }
@@ -150,7 +150,7 @@ impl Task {
         info!(expires_ms = ticket.claim.expires_ms, "this node has a new ticket");
         self.members.renew_ticket(ticket);
         if let Err(error) = self.tickets.check(self.members.profile(), self.identity.id, now) {
-            error!(%error, "the new ticket is no good");
+            error!(%error, "the new ticket is invalid");
         }
         (self.beats.heartbeat_ms, self.beats.summary_ms, self.beats.own_ticket_ms) = (now, now, now);
         self.tell(Input::Tick);

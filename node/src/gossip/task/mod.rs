@@ -228,11 +228,13 @@ impl Task {
     fn on_turned(&mut self, node: NodeId, from: Option<Status>, to: Status) {
         let name = self.tickets.name(node);
         match (from, to) {
-            (None, Status::Alive) => info!(node = name, id = %node, "joined the mesh"),
-            (_, Status::Alive) => info!(node = name, "is alive again"),
-            (_, Status::Suspect) => info!(node = name, "is suspected: silent, or not reached from here"),
-            (_, Status::Dead) => warn!(node = name, "is dead: silent on every path"),
-            (_, Status::Left) => info!(node = name, "left the mesh"),
+            (None, Status::Alive) => info!(node = name, id = %node, "a peer joined the mesh"),
+            (_, Status::Alive) => info!(node = name, "a peer is alive again"),
+            (_, Status::Suspect) => {
+                info!(node = name, "a peer is suspected: it is silent, or unreachable from this node")
+            }
+            (_, Status::Dead) => warn!(node = name, "a peer is dead: it is silent on every path"),
+            (_, Status::Left) => info!(node = name, "a peer left the mesh"),
         }
         if to == Status::Left && self.peers.is_connected(node) {
             // An error says that there is no connection.

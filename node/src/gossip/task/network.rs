@@ -33,20 +33,20 @@ impl Task {
                 self.peers.failed(node, now);
                 let why = error.to_string();
                 if self.throttle.should_log("dial", &node.to_string(), &why, now) {
-                    info!(node = self.tickets.name(node), "no swarm connection (UDP): {why}");
+                    info!(node = self.tickets.name(node), "the gossip connection (UDP) failed: {why}");
                 }
             }
             SwarmEvent::IncomingConnectionError { send_back_addr, error, peer_id, .. } => {
                 self.on_refused(&send_back_addr.to_string(), &error, peer_id);
             }
             SwarmEvent::ListenerClosed { reason, .. } => {
-                error!(address = %self.listening, ?reason, "the swarm listens no longer");
+                error!(address = %self.listening, ?reason, "the gossip listener has closed");
             }
             SwarmEvent::ListenerError { error, .. } => {
                 let (text, now) = (error.to_string(), self.clock.now_ms());
                 let should_log = self.throttle.should_log("listener", "", &text, now);
                 if should_log {
-                    error!(address = %self.listening, "the swarm's listener: {text}");
+                    error!(address = %self.listening, "the gossip listener failed: {text}");
                 }
             }
             _ => {}
@@ -58,7 +58,7 @@ impl Task {
         self.throttle.over("dial", &node.to_string());
         self.peers.connected(node, self.clock.now_ms());
         self.has_newcomers = true;
-        debug!(node = self.tickets.name(node), "swarm connection");
+        debug!(node = self.tickets.name(node), "a gossip connection opened");
     }
 
     fn on_closed(&mut self, peer: &PeerId) {
@@ -66,9 +66,12 @@ impl Task {
         let now = self.clock.now_ms();
         self.is_changed = true;
         if !self.peers.closed(node, now) {
-            debug!(node = self.tickets.name(node), "swarm connection ended");
+            debug!(node = self.tickets.name(node), "a gossip connection closed");
         } else if self.throttle.should_log("refused", &node.to_string(), "", now) {
-            info!(node = self.tickets.name(node), "ended a swarm connection at once; it is tried again");
+            info!(
+                node = self.tickets.name(node),
+                "a peer closed a new gossip connection, which will be retried"
+            );
         }
     }
 
@@ -76,14 +79,14 @@ impl Task {
     fn on_refused(&mut self, address: &str, error: &ListenError, peer: Option<PeerId>) {
         self.counts.connections_refused.add(1);
         let ListenError::Denied { cause } = error else {
-            return debug!(address, %error, "a connection did not come about");
+            return debug!(address, %error, "an incoming gossip connection failed");
         };
         let is_stranger = cause.downcast_ref::<NotAllowed>().is_some();
-        let why = if is_stranger { "it is not admitted (yet)".to_owned() } else { cause.to_string() };
+        let why = if is_stranger { "the peer is not admitted (yet)".to_owned() } else { cause.to_string() };
         let ip = address.split("/udp/").next().unwrap_or(address);
         if self.throttle.should_log("stranger", ip, &why, self.clock.now_ms()) {
             let peer = peer.map(|peer| peer.to_base58());
-            info!(address, peer, "refused a swarm connection: {why}");
+            info!(address, peer, "a gossip connection was refused: {why}");
         }
     }
 
@@ -93,10 +96,10 @@ impl Task {
                 self.on_message(propagation_source, &message_id, &message);
             }
             BehaviourEvent::Gossip(gossipsub::Event::GossipsubNotSupported { peer_id }) => {
-                self.complain(&peer_id, "does not speak gossipsub");
+                self.complain(&peer_id, "does not support gossipsub");
             }
             BehaviourEvent::Gossip(gossipsub::Event::SlowPeer { peer_id, .. }) => {
-                self.complain(&peer_id, "does not take gossip as fast as it comes");
+                self.complain(&peer_id, "reads gossip too slowly");
             }
             BehaviourEvent::Identify(identify::Event::Received { peer_id, info, .. })
                 if info.protocol_version != "/starling/1" =>
@@ -110,7 +113,7 @@ impl Task {
     fn complain(&mut self, peer: &PeerId, what: &str) {
         let name = NodeId::of_peer(peer).map_or_else(|_| peer.to_base58(), |node| self.tickets.name(node));
         if self.throttle.should_log("neighbour", &name, what, self.clock.now_ms()) {
-            warn!(node = name, "a neighbour in the swarm {what}");
+            warn!(node = name, "a peer {what}");
         }
     }
 
@@ -145,7 +148,7 @@ impl Task {
             _ => self.counts.invalid.add(1),
         }
         if self.throttle.should_log("fault", &neighbour, &fault.to_string(), self.clock.now_ms()) {
-            warn!(author, neighbour, topic = %message.topic, "gossip is not believed: {fault}");
+            warn!(author, neighbour, topic = %message.topic, "a gossip message was rejected: {fault}");
         }
         self.count_against(from);
     }
@@ -156,7 +159,7 @@ impl Task {
         if self.pace.bars(node, self.clock.now_ms()) {
             let name = self.tickets.name(node);
             let minutes = pace::BARRED_MS / 60_000;
-            warn!(node = name, id = %node, minutes, "floods this node with gossip: it is shut out for a while");
+            warn!(node = name, id = %node, minutes, "a peer is temporarily banned for flooding this node with gossip");
             self.counts.barred.add(1);
             self.swarm.behaviour_mut().allowed.disallow_peer(*from);
         }

@@ -28,7 +28,7 @@ pub enum SliceError {
     #[error(transparent)]
     Io(#[from] io::Error),
     /// The bytes are not those that were written.
-    #[error("checksum differs")]
+    #[error("the checksum differs")]
     Damaged,
 }
 

@@ -304,7 +304,7 @@ impl DiskWriter {
         self.next_step();
         let len = bytes.len() as u64;
         self.make_room(len)?;
-        let active = self.active.as_mut().ok_or_else(|| io::Error::other("no active segment"))?;
+        let active = self.active.as_mut().ok_or_else(|| io::Error::other("no segment is active"))?;
         let offset = active.size.file;
         let written = active.file.write_all_at(bytes, offset);
         // What a failed write left behind counts against the cap, too.
@@ -410,7 +410,7 @@ impl DiskWriter {
         let reserve = RESERVE_BYTES.min(held / 4);
         self.disk_bytes_max = self.disk_bytes_max.min(held - reserve);
         let dir = self.tiers.settings.dir.display();
-        tracing::warn!(%dir, disk_bytes_max = self.disk_bytes_max, "a quota is narrower than `disk_bytes_max`, and holds");
+        tracing::warn!(%dir, disk_bytes_max = self.disk_bytes_max, "a disk quota is smaller than `disk_bytes_max` and limits the cache");
         self.delete_oldest(reserve).map(drop)
     }
 
@@ -430,7 +430,7 @@ impl DiskWriter {
         self.tiers.counters.disk_objects.set(self.index.objects_estimate());
         while self.oldest < self.kept_from && now.elapsed() < FORGET_FOR {
             if let Err(error) = self.reclaim(self.oldest) {
-                tracing::debug!(%error, "the index names deleted segments for now");
+                tracing::debug!(%error, "the index still refers to deleted segments");
                 break;
             }
         }
@@ -512,7 +512,7 @@ impl DiskWriter {
 }
 
 fn no_space() -> io::Error {
-    io::Error::new(io::ErrorKind::StorageFull, "the space that is left is for the purge log")
+    io::Error::new(io::ErrorKind::StorageFull, "the remaining space is reserved for the purge log")
 }
 
 /// Whether something is to be logged again, and if so, that it was.

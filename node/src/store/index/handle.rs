@@ -158,7 +158,7 @@ impl Handle {
         match &reopened {
             Ok(()) => {
                 self.reopened.add(1);
-                tracing::warn!(path = %self.path.display(), "the index was opened anew; it is written again");
+                tracing::warn!(path = %self.path.display(), "the index was reopened and is writable again");
                 self.failure.send_replace(None);
             }
             Err(error) => {
@@ -168,7 +168,7 @@ impl Handle {
                     failure.is_damage |= error.is_damage();
                     if failure.reopening.as_ref() != Some(&why) {
                         let path = self.path.display();
-                        tracing::warn!(%path, %error, "the index cannot be opened anew; it is tried again");
+                        tracing::warn!(%path, %error, "the index cannot be reopened; the node will retry");
                         failure.reopening = Some(why);
                     }
                     false
@@ -187,7 +187,7 @@ impl Handle {
             match is_damage {
                 true => tracing::error!(%path, %error, "the index is damaged; what is cached on disk is dropped"),
                 false => {
-                    tracing::error!(%path, %error, "the index cannot be written; it is opened anew when the disk is well");
+                    tracing::error!(%path, %error, "the index cannot be written; it will be reopened when the disk recovers");
                 }
             }
             *failure = Some(Failure { error: error.to_string(), is_damage, reopening: None });
@@ -203,7 +203,7 @@ impl Handle {
     /// As if a write had failed, in that files are damaged, or otherwise.
     #[cfg(test)]
     pub fn fail(&self, is_damage: bool) {
-        let error = "a test has it fail".to_owned();
+        let error = "a test injected this failure".to_owned();
         self.failure.send_replace(Some(Failure { error, is_damage, reopening: None }));
     }
 }

@@ -256,7 +256,7 @@ impl Index {
         else {
             return Ok(());
         };
-        tracing::warn!(path = %self.path().display(), "an index of an earlier version: the cache begins empty");
+        tracing::warn!(path = %self.path().display(), "the index has an earlier format, so the cache begins empty");
         let number: u64 = codec::decode_former(&startup)?;
         let oldest = db.get_cf(db.family(META), OLDEST_SEGMENT)?;
         let oldest: Option<u32> = oldest.map(|oldest| codec::decode_former(&oldest)).transpose()?;

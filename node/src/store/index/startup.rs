@@ -133,7 +133,7 @@ impl Index {
         let mut checkpoint = self.checkpoint.lock();
         match checkpoint.entries.replace(count) {
             Some(written) if written != count => Err(IndexError::Incomplete(format!(
-                "{written} entries of the logs were written, {count} are there"
+                "{written} log entries were written, but {count} were found"
             ))),
             _ => Ok(()),
         }

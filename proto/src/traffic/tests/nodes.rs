@@ -331,6 +331,6 @@ fn what_was_decided_by_other_settings_is_not_followed_and_told() {
     house.ribs[0] = TrafficPolicy::new(node(1), name(0), other);
     house.run(5);
     assert_eq!(house.last[&node(2)].decider, node(2));
-    let note = "other settings of routes, so neither follows the other: lon-1";
+    let note = "these nodes have different route settings and decide independently: lon-1";
     assert_eq!(house.last[&node(2)].notes, [note]);
 }

@@ -78,7 +78,7 @@ fn when_all_ail_nobody_goes_and_when_one_does_its_load_must_fit() {
     mesh.load(1, 800);
     mesh.run(10);
     assert!(mesh.is_announced(0));
-    assert_eq!(mesh.last[0].notes, ["this node: it is not well, but eu/pop1 has room for 50 of 200"]);
+    assert_eq!(mesh.last[0].notes, ["this node: it is degraded, but eu/pop1 has room for 50 of 200"]);
     mesh.load(1, 400);
     mesh.run(2);
     assert!(!mesh.is_announced(0));
@@ -90,7 +90,7 @@ fn a_drain_asks_first_then_presses_then_withdraws_when_traffic_is_gone() {
     mesh.requests_per_s[0] = 100;
     mesh.drain(0, Some(Drain::default()));
     mesh.run(3);
-    assert_eq!(mesh.attributes(0), vec![Some(Attributes::default())], "it is told to the others first");
+    assert_eq!(mesh.attributes(0), vec![Some(Attributes::default())], "the other nodes are notified first");
     mesh.run(1);
     let asked = mesh.attributes(0)[0].clone().expect("it is announced");
     assert_eq!(asked.communities, [Community::GRACEFUL_SHUTDOWN]);

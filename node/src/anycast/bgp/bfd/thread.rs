@@ -103,15 +103,15 @@ impl Thread {
             let _done = done;
             // Of this thread alone, as Linux has it. It needs CAP_SYS_NICE or a limit that allows it.
             if let Err(error) = setpriority_process(None, NICENESS) {
-                debug!(%error, "BFD has no priority over other threads");
+                debug!(%error, "the priority of the BFD thread cannot be raised");
             }
             match tokio::runtime::Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => {
                     if let Err(error) = runtime.block_on(run(heard, &beat, &stop)) {
-                        error!(%error, "BFD ended: the routers will take the node for dead");
+                        error!(%error, "the BFD thread ended, so the routers will consider this node down");
                     }
                 }
-                Err(error) => error!(%error, "BFD has no runtime"),
+                Err(error) => error!(%error, "the BFD runtime cannot start"),
             }
         });
         let address = SocketAddr::new(IpAddr::from([0, 0, 0, 0]), PORT);
@@ -272,7 +272,7 @@ impl Session {
         }
         match now.downs > before.downs {
             true => {
-                warn!(router = %self.router.ip(), "BFD: the router and this node do not hear each other any more")
+                warn!(router = %self.router.ip(), "the BFD session with the router is down")
             }
             false => info!(router = %self.router.ip(), state = ?now.state, "BFD"),
         }
@@ -284,7 +284,7 @@ impl Session {
         if is_stalled != self.is_stalled {
             self.is_stalled = is_stalled;
             let router = self.router.ip();
-            warn!(%router, is_stalled, still_ms, "BFD: the node's runtime stands still, or moves again");
+            warn!(%router, is_stalled, still_ms, "BFD: the node's runtime stalled or resumed");
             let said = self.machine.stall(is_stalled);
             self.say(said);
         }
