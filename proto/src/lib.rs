@@ -19,6 +19,7 @@
 //! | [`ticket`] | who may join a mesh |
 //! | [`wire`] | what nodes say to each other, and how it is written |
 
+mod authority;
 pub mod cache;
 mod cow_map;
 pub mod fence;
@@ -35,6 +36,7 @@ pub mod ticket;
 pub mod traffic;
 pub mod wire;
 
+pub use authority::Authority;
 pub use cow_map::CowMap;
 pub use key::Key;
 pub use node::{NodeId, NodeIdError};

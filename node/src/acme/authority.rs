@@ -47,7 +47,7 @@ pub struct Failure {
 }
 
 /// The authority that the settings name.
-pub struct Authority {
+pub struct AcmeClient {
     /// Which one, and how it is asked.
     pub settings: Settings,
     tls: ClientConfig,
@@ -61,7 +61,7 @@ pub struct Issued {
     pub key: String,
 }
 
-impl Authority {
+impl AcmeClient {
     pub fn new(settings: Settings) -> Result<Self, PemError> {
         let roots = pem::roots(settings.ca_file.as_deref())?;
         let tls = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     Acme, Challenge, Exchange, Name, Settings, State,
     answers::Answer,
-    authority::{Authority, Failure},
+    authority::{AcmeClient, Failure},
     plan,
     records::{ACCOUNT, Kept},
 };
@@ -52,7 +52,7 @@ pub struct Wires {
 pub struct Orderer {
     acme: Acme,
     /// None where nothing is ordered: then it only gets what others have.
-    authority: Option<Arc<Authority>>,
+    authority: Option<Arc<AcmeClient>>,
     /// Once it was made or found. Whoever makes it lets the others wait.
     account: Arc<Mutex<Option<Account>>>,
     /// The other nodes; none when this one stands alone.
@@ -62,7 +62,7 @@ pub struct Orderer {
 impl Orderer {
     /// For the authority of the settings, if there is one.
     pub fn new(acme: Acme, settings: Option<Settings>) -> Result<Self, PemError> {
-        let authority = settings.map(Authority::new).transpose()?.map(Arc::new);
+        let authority = settings.map(AcmeClient::new).transpose()?.map(Arc::new);
         Ok(Self { acme, authority, account: Arc::default(), exchange: None })
     }
 
@@ -152,7 +152,7 @@ impl Orderer {
         }
     }
 
-    async fn order_if_due(&self, name: &str, authority: &Authority) -> Result<(), Failure> {
+    async fn order_if_due(&self, name: &str, authority: &AcmeClient) -> Result<(), Failure> {
         let now = self.acme.0.clock.now_ms();
         let known = {
             let state = self.acme.0.state.lock();
@@ -199,7 +199,7 @@ impl Orderer {
     }
 
     /// Keeps a new secret, here and at all nodes.
-    async fn keep(&self, name: &str, authority: &Authority, secret: String) {
+    async fn keep(&self, name: &str, authority: &AcmeClient, secret: String) {
         let record = self.acme.next_record(name, authority.settings.directory.clone(), secret);
         self.acme.take_in(name, record).await;
         if let Some(exchange) = &self.exchange {
@@ -208,7 +208,7 @@ impl Orderer {
     }
 
     /// The account: as it was kept, else a new one.
-    async fn account(&self, authority: &Authority) -> Result<Account, Failure> {
+    async fn account(&self, authority: &AcmeClient) -> Result<Account, Failure> {
         let mut known = self.account.lock().await;
         if let Some(account) = &*known {
             return Ok(account.clone());

@@ -8,6 +8,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use http::{HeaderMap, StatusCode, header};
+use starling_proto::Authority;
 
 use super::{ApiError, ServiceView, ServiceViews, Settings};
 use crate::tokens::{PREFIX, Refusal, Scope, Token, Tokens};
@@ -118,11 +119,7 @@ impl Guard {
     }
 
     fn named_well(&self, host: &str) -> bool {
-        let name = match host.rsplit_once(':') {
-            Some((name, port)) if port.chars().all(|c| c.is_ascii_digit()) && !name.ends_with(':') => name,
-            _ => host,
-        };
-        let name = name.trim_start_matches('[').trim_end_matches(']').to_ascii_lowercase();
+        let name = Authority::split(host).unbracketed_host().to_ascii_lowercase();
         name == "localhost" || name.parse::<std::net::IpAddr>().is_ok() || self.hosts.contains(&name)
     }
 }

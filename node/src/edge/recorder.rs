@@ -6,12 +6,12 @@ use std::{
 };
 
 use http::{HeaderName, HeaderValue, Version, header};
-use starling_proto::ring::Hop;
+use starling_proto::{Authority, ring::Hop};
 
 use super::{
     cache_result::{CacheResult, Outcome},
     request_log::Labels,
-    service::{Service, host_of},
+    service::Service,
     types::{ClientHead, PlainGet},
     upstream::Requester,
 };
@@ -222,7 +222,7 @@ fn server_span(context: SpanContext, record: &Record) -> Span {
         texts: vec![
             ("url.scheme", record.scheme.to_owned()),
             ("url.path", path_of(&text(&record.path))),
-            ("server.address", host_of(&text(&record.host)).to_owned()),
+            ("server.address", Authority::split(&text(&record.host)).name().to_owned()),
             ("client.address", record.peer.map(|peer| peer.ip().to_string()).unwrap_or_default()),
             ("network.protocol.version", version.to_owned()),
             ("user_agent.original", text(&record.user_agent)),

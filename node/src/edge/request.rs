@@ -22,6 +22,7 @@ use std::{
 
 use http::{HeaderMap, Method, StatusCode, header};
 use starling_proto::{
+    Authority,
     cache::{
         Decision,
         encoding::{self, Coding},
@@ -44,7 +45,7 @@ use super::{
     pass, purge,
     request_log::Labels,
     routes::Redirect,
-    service::{Service, host_of},
+    service::Service,
     stream::Refill,
     synthetic::Synthetic,
     types::{CHALLENGES, ClientHead, ClientRequest, ClientResponse, RequestBody},
@@ -188,7 +189,7 @@ async fn receive(shared: &Arc<Shared>, request: &ClientHead, is_loop: bool) -> R
         return Received::Answered(Some(service), answer);
     }
     let to_https = if service.settings.https_only { Redirect::to_https(request) } else { None };
-    let host = host_of(&request.authority);
+    let host = Authority::split(&request.authority).name();
     if to_https.is_some() && (shared.awaits_certificate)(host) {
         return Received::Answered(Some(service), Synthetic::of_awaited_certificate(host));
     }

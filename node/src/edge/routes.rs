@@ -8,10 +8,12 @@ use std::fmt::{self, Write};
 use http::{HeaderValue, Method, StatusCode, header};
 use percent_encoding::{AsciiSet, percent_decode_str, utf8_percent_encode};
 use regex::Regex;
-use starling_proto::cache::{key::NO_URI, policy::TtlOverride};
+use starling_proto::{
+    Authority,
+    cache::{key::NO_URI, policy::TtlOverride},
+};
 
 use super::{
-    service::without_port,
     settings::{BypassRule, HeaderEdit, ServiceSettings},
     synthetic::Synthetic,
     types::{CHALLENGES, ClientHead, Scheme},
@@ -216,7 +218,7 @@ impl Redirect {
             let (word, after) = after.split_once('}').unwrap_or((after, ""));
             rest = after;
             match word {
-                "host" => location.push_str(without_port(&request.authority)),
+                "host" => location.push_str(Authority::split(&request.authority).host()),
                 "path" => location.push_str(path),
                 "query" => location.push_str(query.unwrap_or_default()),
                 "uri" => location.push_str(&request.path_and_query),

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use starling_proto::CowMap;
+use starling_proto::{Authority, CowMap};
 
 use super::{
     routes::{Matcher, path_of},
@@ -244,7 +244,7 @@ impl Services {
     /// The service for an authority (`host` or `host:port`, lower case): the exact host, then the longest
     /// wildcard, then the catch-all.
     pub fn for_authority(&self, authority: &str) -> Option<&Arc<Service>> {
-        let host = host_of(authority);
+        let host = Authority::split(authority).name();
         self.exact.get(host).or_else(|| self.by_wildcard(host)).or(self.catch_all.as_ref())
     }
 
@@ -282,20 +282,6 @@ impl Default for Services {
             catch_all: None,
             others: Counted { is_shared: true, ..Counted::default() },
         }
-    }
-}
-
-/// The host of an authority: no port, no brackets lost, no trailing dot.
-pub(super) fn host_of(authority: &str) -> &str {
-    let host = without_port(authority);
-    host.strip_suffix('.').unwrap_or(host)
-}
-
-/// An authority's host as it was sent.
-pub(super) fn without_port(authority: &str) -> &str {
-    match authority.rfind(':') {
-        Some(at) if !authority[at..].contains(']') => &authority[..at],
-        _ => authority,
     }
 }
 

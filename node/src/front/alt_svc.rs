@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use http::{HeaderValue, header::ALT_SVC};
+use starling_proto::Authority;
 
 use super::client::Client;
 use crate::edge::types::{ClientBody, ClientRequest, ClientResponse, FieldSink, Handler, PlainGet};
@@ -43,13 +44,9 @@ impl<H> WithAltSvc<H> {
     }
 }
 
-fn port(authority: &str) -> Option<u16> {
-    authority.rsplit_once(':')?.1.parse().ok()
-}
-
 impl<H: Handler> Handler for WithAltSvc<H> {
     async fn handle(&self, request: ClientRequest) -> ClientResponse {
-        let port = port(&request.head.authority);
+        let port = Authority::split(&request.head.authority).port();
         let mut response = self.handler.handle(request).await;
         // What an origin says of itself is nothing to a client of this node.
         if let Some(value) = self.value(port) {
@@ -59,23 +56,11 @@ impl<H: Handler> Handler for WithAltSvc<H> {
     }
 
     fn fast_path(&self, request: &PlainGet<'_>, fields: &mut impl FieldSink) -> Option<ClientBody> {
-        let value = self.value(port(request.authority));
+        let value = self.value(Authority::split(request.authority).port());
         let body = self.handler.fast_path(request, fields)?;
         if let Some(value) = value {
             fields.put(ALT_SVC.as_str().as_bytes(), value.as_bytes());
         }
         Some(body)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_port_is_what_follows_the_host() {
-        assert_eq!(port("a.test:8443"), Some(8443));
-        assert_eq!((port("a.test"), port("[::1]"), port("[2001:db8::443]")), (None, None, None));
-        assert_eq!(port("[::1]:8443"), Some(8443));
     }
 }

@@ -10,11 +10,10 @@ use std::{
 
 use ipnet::IpNet;
 use parking_lot::Mutex;
+use starling_proto::Authority;
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    authority, counters::Counters, refusal::Refusal, settings::Limits, tls::certificates::Certificate,
-};
+use super::{counters::Counters, refusal::Refusal, settings::Limits, tls::certificates::Certificate};
 use crate::edge::types::Scheme;
 
 /// Connections that get large write buffers.
@@ -122,7 +121,7 @@ impl Client {
     /// reused its connection for a host it may not (RFC 9110 section 7.4).
     pub(crate) fn check_directed(&self, authority: &str) -> Result<(), Refusal> {
         let Some((name, certificate)) = &self.shown else { return Ok(()) };
-        let host = authority::host(authority);
+        let host = Authority::split(authority).host();
         let host = host.strip_suffix('.').unwrap_or(host);
         if host == name || certificate.covers(host) { Ok(()) } else { Err(Refusal::Misdirected) }
     }

@@ -25,7 +25,6 @@
 
 mod accept;
 mod alt_svc;
-mod authority;
 mod census;
 mod client;
 pub mod counters;

@@ -4,6 +4,8 @@
 //! `%` that encodes nothing, as in `?q=20%`) and scripts do (`"`), and less than a lenient parser takes: no fragment,
 //! nothing outside visible ASCII, and no backslash in the path, which some servers take for a slash.
 
+use starling_proto::Authority;
+
 use super::refusal::Refusal;
 
 /// Checks an origin-form target: a path with an optional query.
@@ -22,6 +24,11 @@ pub(crate) fn check(target: &[u8]) -> Result<(), Refusal> {
         }
     }
     Ok(())
+}
+
+/// Validates the authority of a request, and returns it in lower case.
+pub(crate) fn authority(bytes: &[u8]) -> Result<String, Refusal> {
+    str::from_utf8(bytes).ok().and_then(Authority::parse).map(Authority::to_lowercase).ok_or(Refusal::Host)
 }
 
 #[cfg(test)]

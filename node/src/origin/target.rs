@@ -6,8 +6,9 @@ use super::{
 };
 use http::{
     HeaderMap, HeaderValue, Method, Uri, header,
-    uri::{Authority, PathAndQuery, Scheme},
+    uri::{self, PathAndQuery, Scheme},
 };
+use starling_proto::Authority;
 use std::borrow::Cow;
 
 /// An origin's address, parsed from `scheme://host[:port][/path]`.
@@ -42,7 +43,13 @@ impl OriginUrl {
         }
         let port = authority.port_u16().unwrap_or(if tls { 443 } else { 80 });
         let is_h2c = uri.scheme_str() == Some("h2c");
-        Ok(Self { tls, is_h2c, host: bare(authority.host()).to_owned(), port, base })
+        Ok(Self {
+            tls,
+            is_h2c,
+            host: Authority::split(authority.host()).unbracketed_host().to_owned(),
+            port,
+            base,
+        })
     }
 
     /// Takes the origin's own path out of where a response sends its reader, who does not know of it.
@@ -69,7 +76,7 @@ impl OriginUrl {
                 let port = authority.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
                 let is_here = is_tls == self.tls
                     && port == self.port
-                    && bare(authority.host()).eq_ignore_ascii_case(&self.host);
+                    && Authority::split(authority.host()).unbracketed_host().eq_ignore_ascii_case(&self.host);
                 location.split_once("://").filter(|_| is_here)?.1.strip_prefix(authority.as_str())?
             }
         };
@@ -78,19 +85,14 @@ impl OriginUrl {
 }
 
 /// A host with an optional port, and nothing else that an authority might hold.
-pub(super) fn host(text: &str) -> Option<Authority> {
-    text.parse::<Authority>().ok().filter(is_host)
+pub(super) fn host(text: &str) -> Option<uri::Authority> {
+    text.parse::<uri::Authority>().ok().filter(is_host)
 }
 
-fn is_host(authority: &Authority) -> bool {
+fn is_host(authority: &uri::Authority) -> bool {
     let text = authority.as_str();
     let port_parses = text.len() == authority.host().len() || authority.port_u16().is_some();
     !authority.host().is_empty() && !text.contains('@') && port_parses
-}
-
-/// A host without the brackets of an IPv6 literal.
-pub(super) fn bare(host: &str) -> &str {
-    host.strip_prefix('[').and_then(|h| h.strip_suffix(']')).unwrap_or(host)
 }
 
 /// What goes to an origin, before it is known over which version of HTTP.
@@ -98,7 +100,7 @@ pub(super) fn bare(host: &str) -> &str {
 pub(super) struct Outgoing {
     pub(super) method: Method,
     target: PathAndQuery,
-    pub(super) authority: Authority,
+    pub(super) authority: uri::Authority,
     headers: HeaderMap,
     body_bytes: Option<u64>,
     /// Another protocol that is asked for.
@@ -110,7 +112,7 @@ impl Outgoing {
     /// with would be another resource than the one that was looked up.
     pub(super) fn new(
         request: &mut Request,
-        host_header: Option<&Authority>,
+        host_header: Option<&uri::Authority>,
     ) -> Result<Self, FetchErrorKind> {
         let target = target(&request.method, &request.path_and_query).ok_or(FetchErrorKind::BadRequest)?;
         let authority = match host_header {

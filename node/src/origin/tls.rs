@@ -9,7 +9,7 @@ use super::{
     target::{self, OriginUrl},
 };
 use crate::pem;
-use http::uri::Authority;
+use http::uri;
 use rustls::{
     CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, RootCertStore,
     SignatureScheme,
@@ -22,6 +22,7 @@ use rustls::{
     server::ParsedCertificate,
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use starling_proto::Authority;
 use std::{
     io,
     net::IpAddr,
@@ -84,7 +85,7 @@ impl Tls {
     /// TLS with the origin at `place`.
     pub(super) fn new(
         place: &OriginUrl,
-        host_header: Option<&Authority>,
+        host_header: Option<&uri::Authority>,
         settings: &PoolSettings,
         trust: &Trust,
     ) -> Result<Self, PoolError> {
@@ -93,7 +94,7 @@ impl Tls {
             (Sni::Name(text), _) => Some(name(text).ok_or_else(|| PoolError::Sni(text.clone()))?),
             (Sni::Origin, _) => Some(own.clone()),
             (Sni::Host, Some(host)) => {
-                let text = target::bare(host.host());
+                let text = Authority::split(host.host()).unbracketed_host();
                 Some(name(text).ok_or_else(|| PoolError::HostHeader(text.to_owned()))?)
             }
             (Sni::Host, None) => None,
@@ -126,12 +127,12 @@ impl Tls {
     }
 
     /// The name to ask for where `host` is sent as `Host`.
-    pub(super) fn name(&self, host: &Authority) -> ServerName<'static> {
+    pub(super) fn name(&self, host: &uri::Authority) -> ServerName<'static> {
         if let Some(fixed) = &self.fixed {
             return fixed.clone();
         }
         // An address is no name to ask for (RFC 6066 section 3).
-        let host = target::bare(host.host());
+        let host = Authority::split(host.host()).unbracketed_host();
         let named = if host.parse::<IpAddr>().is_ok() { None } else { name(host) };
         named.unwrap_or_else(|| self.own.clone())
     }

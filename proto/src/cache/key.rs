@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use http::{HeaderMap, HeaderName, header::COOKIE};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
-use crate::Key;
+use crate::{Authority, Key};
 
 /// What stands in no URI but for being encoded (RFC 3986 section 2), beside all that is not ASCII. Square brackets
 /// are left out: everybody sends them as they are.
@@ -212,17 +212,11 @@ pub fn normalise_host(host: &str) -> String {
 }
 
 fn normal_host(host: &str) -> Cow<'_, str> {
-    let host = host.strip_suffix(":80").or_else(|| host.strip_suffix(":443")).unwrap_or(host);
-    let host = host.strip_suffix(':').unwrap_or(host);
-    let (name, port) = match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => (name, Some(port)),
-        _ => (host, None),
-    };
-    if !name.ends_with('.') && !name.bytes().any(|byte| byte.is_ascii_uppercase()) {
-        return Cow::Borrowed(host);
+    let authority = Authority::split(host).without_default_port();
+    if !authority.host().ends_with('.') && !host.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        return Cow::Borrowed(authority.as_str());
     }
-    let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
-    Cow::Owned(port.map_or_else(|| name.clone(), |port| format!("{name}:{port}")))
+    Cow::Owned(authority.name().to_ascii_lowercase() + authority.port_suffix())
 }
 
 /// The target as the key sees it: [`origin_target`] with the query rules applied. What may be stored is asked

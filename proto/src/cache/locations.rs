@@ -3,6 +3,8 @@
 //! A response speaks for its own origin alone (RFC 9111 section 4.4): a reference to another host, another
 //! kind of URI, or one with user information resolves to nothing.
 
+use crate::Authority;
+
 /// The path and query that `reference` means on `host`, seen from the base `path_and_query`.
 pub(super) fn resolve(host: &str, path_and_query: &str, reference: &[u8]) -> Option<String> {
     let reference = std::str::from_utf8(reference).ok()?.trim_ascii();
@@ -63,9 +65,7 @@ fn after_authority(reference: &str) -> Result<Option<(&str, &str)>, NotHttp> {
 /// Whether the authority is our host. Cache keys know no scheme, so either default port is none.
 fn is_host(authority: &str, host: &str) -> bool {
     fn bare(authority: &str) -> &str {
-        let authority =
-            authority.strip_suffix(":443").or_else(|| authority.strip_suffix(":80")).unwrap_or(authority);
-        let authority = authority.strip_suffix(':').unwrap_or(authority);
+        let authority = Authority::split(authority).without_default_port().as_str();
         authority.strip_suffix('.').unwrap_or(authority)
     }
     !authority.contains('@') && !authority.is_empty() && bare(authority).eq_ignore_ascii_case(bare(host))

@@ -22,7 +22,10 @@ use super::{
     key::{self, KeyRules},
     tags,
 };
-use crate::purge::{Mode, Purge, Selector};
+use crate::{
+    Authority,
+    purge::{Mode, Purge, Selector},
+};
 
 /// Fields with tags beside those in which the service's origin sends them.
 const TAG_FIELDS: [&str; 11] = [
@@ -158,7 +161,10 @@ fn banned(request: &Request<'_>, rules: &KeyRules) -> Result<Vec<Selector>, Stri
         (None, None) => return Ok(vec![Selector::Service]),
         (None, Some(_)) => {
             let listed = request.hosts.iter().map(String::as_str).filter(|host| !host.starts_with('*'));
-            listed.chain([request.authority, host_of(request.authority)]).map(str::to_owned).collect()
+            listed
+                .chain([request.authority, Authority::split(request.authority).host()])
+                .map(str::to_owned)
+                .collect()
         }
         (Some(pattern), _) => hosts_of_service(pattern, request.hosts)?,
     };
@@ -181,7 +187,7 @@ fn hosts_of_service(pattern: &str, served: &[String]) -> Result<Vec<String>, Str
     let is_served = |host: &str| {
         served.iter().any(|ours| ours.strip_prefix('*').map_or(ours == host, |suffix| host.ends_with(suffix)))
     };
-    match hosts.iter().find(|host| !is_served(host_of(host))) {
+    match hosts.iter().find(|host| !is_served(Authority::split(host).host())) {
         Some(other) => Err(format!("{other:?} in `X-Host` is not a host of the service in `Host`")),
         None => Ok(hosts),
     }
@@ -193,7 +199,7 @@ fn located(request: &Request<'_>, rules: &KeyRules) -> Result<Vec<Selector>, Str
     if matches!(method, "PURGEKEYS" | "PURGETAGS") {
         return Err(format!("{method} needs tags, such as in `xkey-purge` or `X-Cache-Tags`"));
     }
-    let host = host_of(authority);
+    let host = Authority::split(authority).host();
     if let Some(name) = PATTERN_FIELDS.iter().find(|name| headers.contains_key(**name)) {
         return Err(format!("`{name}` is not understood"));
     }
@@ -220,13 +226,6 @@ fn located(request: &Request<'_>, rules: &KeyRules) -> Result<Vec<Selector>, Str
         );
     }
     Ok(selectors)
-}
-
-fn host_of(authority: &str) -> &str {
-    match authority.rsplit_once(':') {
-        Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => host,
-        _ => authority,
-    }
 }
 
 #[cfg(test)]

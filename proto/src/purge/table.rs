@@ -15,7 +15,7 @@ use std::{
 };
 
 use super::{Entry, Mode, Purge, Region, Selector, Version, Versions};
-use crate::{UnixMs, cache::key::encode};
+use crate::{Authority, UnixMs, cache::key::encode};
 
 /// What a selector takes beside its name and its marks: a place in a map that may be half full, and two allocations.
 const SELECTOR_BYTES: usize = 128;
@@ -76,11 +76,7 @@ impl<'a> Subject<'a> {
 
     /// The host without its port.
     pub fn host(&self) -> &'a str {
-        let authority = self.authority();
-        match authority.rsplit_once(':') {
-            Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => host,
-            _ => authority,
-        }
+        Authority::split(self.authority()).host()
     }
 
     /// What prefixes are compared with: the URL without its query.

@@ -6,8 +6,7 @@
 
 use std::borrow::Cow;
 
-use http::uri::Authority;
-use starling_proto::cache::key;
+use starling_proto::{Authority, cache::key};
 
 use super::super::TargetUrl;
 
@@ -52,7 +51,7 @@ pub(super) fn split(url: &str) -> Result<(String, String), String> {
         false => in_dns(authority).map(Cow::Owned),
     };
     let authority = in_dns
-        .filter(|authority| !authority.contains('@') && authority.parse::<Authority>().is_ok())
+        .filter(|authority| !authority.contains('@') && authority.parse::<http::uri::Authority>().is_ok())
         .ok_or_else(|| format!("{url:?} is not a URL: write https://host/path or host/path"))?;
     let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
     Ok((authority.to_ascii_lowercase(), key::encode(&path).into_owned()))
@@ -60,19 +59,13 @@ pub(super) fn split(url: &str) -> Result<(String, String), String> {
 
 /// The host of an authority, as it stands in keys.
 pub(super) fn host_name(authority: &str) -> String {
-    let name = match authority.rsplit_once(':') {
-        Some((name, port)) if port.chars().all(|c| c.is_ascii_digit()) => name,
-        _ => authority,
-    };
-    name.trim_end_matches('.').to_ascii_lowercase()
+    Authority::split(authority).host().trim_end_matches('.').to_ascii_lowercase()
 }
 
 /// A host with letters beyond ASCII as DNS knows it (UTS #46), with its port.
 fn in_dns(authority: &str) -> Option<String> {
-    match authority.rsplit_once(':') {
-        Some((name, port)) => Some(format!("{}:{port}", idna::domain_to_ascii(name).ok()?)),
-        None => idna::domain_to_ascii(authority).ok(),
-    }
+    let authority = Authority::split(authority);
+    Some(idna::domain_to_ascii(authority.host()).ok()? + authority.port_suffix())
 }
 
 #[cfg(test)]

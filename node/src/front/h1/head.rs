@@ -15,7 +15,7 @@ use http::{
 
 use crate::{
     edge::types::Scheme,
-    front::{authority, client::Client, refusal::Refusal, settings::Limits, target},
+    front::{client::Client, refusal::Refusal, settings::Limits, target},
 };
 
 /// What a client with prior knowledge of HTTP/2 sends first (RFC 9113 section 3.4).
@@ -92,7 +92,7 @@ pub(super) fn parse(head: &Bytes, client: &Client) -> Result<Head, Refusal> {
     let mut headers = fields(head, line_end + 2)?;
 
     let authority = match single(&headers, HOST, Refusal::Host)? {
-        Some(host) => authority::parse(host.as_bytes())?,
+        Some(host) => target::authority(host.as_bytes())?,
         // RFC 9112 section 3.2 demands it of HTTP/1.1.
         None if !is_http11 => client.default_authority(),
         None => return Err(Refusal::Host),
@@ -201,7 +201,7 @@ fn origin_form(method: &Method, target: &[u8], host: &str, scheme: Scheme) -> Re
             let ends = |byte: &u8| matches!(byte, b'/' | b'?');
             let (named, path) = rest.split_at(rest.iter().position(ends).unwrap_or(rest.len()));
             // RFC 9112 section 3.2.2 lets the target win over Host; another server may let Host win.
-            if authority::parse(named)? != host {
+            if target::authority(named)? != host {
                 return Err(Refusal::Host);
             }
             path

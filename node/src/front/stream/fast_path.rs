@@ -5,7 +5,7 @@ use http::{HeaderMap, Method, Version};
 use super::request::Pseudo;
 use crate::{
     edge::types::{ClientBody, FieldSink, Handler, PlainGet},
-    front::{authority, client::Client, plain, target},
+    front::{client::Client, plain, target},
 };
 
 /// Has the edge answer a request without a body, if it is plain and the answer is at hand.
@@ -25,7 +25,7 @@ pub(crate) fn find<H: Handler>(
         return None;
     }
     let fields = plain::Fields::of(headers)?;
-    let authority = authority::parse(pseudo.authority?).ok()?;
+    let authority = target::authority(pseudo.authority?).ok()?;
     client.check_directed(&authority).ok()?;
     target::check(pseudo.path).ok().filter(|()| pseudo.path.len() <= limits.request_line_bytes_max)?;
     let plain = PlainGet {

@@ -10,7 +10,7 @@ use http::{
     header::{CONTENT_LENGTH, COOKIE, EXPECT, HOST, TRANSFER_ENCODING},
 };
 
-use crate::front::{authority, client::Client, forwarded, refusal::Refusal, target};
+use crate::front::{client::Client, forwarded, refusal::Refusal, target};
 
 /// The pseudo-fields of a request, but for the method.
 #[derive(Clone, Copy, Debug)]
@@ -107,10 +107,10 @@ pub(crate) fn read(
 fn authority_of(pseudo: Option<&[u8]>, headers: &HeaderMap) -> Result<String, Refusal> {
     let mut hosts = headers.get_all(HOST).iter();
     let host = match (hosts.next(), hosts.next()) {
-        (host, None) => host.map(|host| authority::parse(host.as_bytes())).transpose()?,
+        (host, None) => host.map(|host| target::authority(host.as_bytes())).transpose()?,
         _ => return Err(Refusal::Host),
     };
-    let pseudo = pseudo.map(authority::parse).transpose()?;
+    let pseudo = pseudo.map(target::authority).transpose()?;
     match (pseudo, host) {
         (Some(pseudo), Some(host)) if pseudo != host => Err(Refusal::Host),
         (Some(authority), _) | (None, Some(authority)) => Ok(authority),

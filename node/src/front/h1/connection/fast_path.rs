@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     edge::types::{ClientBody, Handler, PlainGet},
-    front::{authority, plain, slow_reader::SlowReaderGuard, target, transport::Transport},
+    front::{plain, slow_reader::SlowReaderGuard, target, transport::Transport},
 };
 
 impl<T: Transport> Connection<T> {
@@ -19,7 +19,7 @@ impl<T: Transport> Connection<T> {
             return None;
         }
         let (target, fields) = plain::read(&self.wire.input[..head_bytes])?;
-        let authority = authority::parse(fields.host?).ok()?;
+        let authority = target::authority(fields.host?).ok()?;
         target::check(target.as_bytes()).ok()?;
         client.check_directed(&authority).ok()?;
         let request = PlainGet {
