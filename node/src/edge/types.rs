@@ -192,7 +192,6 @@ pub struct ClientBody {
     bytes: Option<u64>,
     sent: u64,
     on_end: Option<Box<dyn OnResponseEnd>>,
-    close_connection: bool,
     trailers: Option<oneshot::Receiver<HeaderMap>>,
 }
 
@@ -240,7 +239,7 @@ impl ClientBody {
     }
 
     fn of(source: Source, bytes: Option<u64>) -> Self {
-        Self { source, bytes, sent: 0, on_end: None, close_connection: false, trailers: None }
+        Self { source, bytes, sent: 0, on_end: None, trailers: None }
     }
 
     /// Fields may follow the body. They are there when it has ended, or there are none.
@@ -312,16 +311,6 @@ impl ClientBody {
         if let Some(mut on_end) = self.on_end.take() {
             on_end.close(true, self.sent);
         }
-    }
-
-    /// Asks the front to close the connection after this response.
-    pub fn request_close(&mut self) {
-        self.close_connection = true;
-    }
-
-    /// Whether the connection is to be closed after this response.
-    pub fn wants_close(&self) -> bool {
-        self.close_connection
     }
 }
 

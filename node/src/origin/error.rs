@@ -163,12 +163,6 @@ impl FetchError {
         text
     }
 
-    /// Whether the cache is disconnected from the origin in the sense of RFC 9111 section 4.2.4.
-    pub fn is_disconnected(&self) -> bool {
-        use FetchErrorKind::{CircuitOpen, Connect, NoHealthyOrigin, QueueFull, Reset, Tls};
-        matches!(self.kind, NoHealthyOrigin | CircuitOpen | QueueFull | Connect | Tls | Reset)
-    }
-
     /// Whether time ran out.
     pub fn is_timeout(&self) -> bool {
         use FetchErrorKind::{BodyIdleTimeout, ConnectTimeout, HeadTimeout, QueueTimeout};
@@ -178,11 +172,6 @@ impl FetchError {
     /// Whether the client, not the origin, is at fault.
     pub fn is_clients_fault(&self) -> bool {
         matches!(self.kind, FetchErrorKind::RequestBody | FetchErrorKind::BadRequest)
-    }
-
-    /// Whether the origin answered something that cannot be passed on.
-    pub fn is_bad_response(&self) -> bool {
-        matches!(self.kind, FetchErrorKind::BadResponse(_))
     }
 }
 

@@ -6,7 +6,7 @@
 use super::{
     error::{BoxError, PoolError},
     settings::{PoolSettings, Sni},
-    target::{self, OriginUrl},
+    target::OriginUrl,
 };
 use crate::pem;
 use http::uri;

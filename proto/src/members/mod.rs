@@ -170,19 +170,6 @@ impl Members {
         &self.own.profile
     }
 
-    /// Others reach this node here from now on. They learn of it with the next heartbeat.
-    pub fn set_addresses(&mut self, addresses: Addresses) {
-        self.own.profile.addresses = addresses;
-        self.has_changed = true;
-    }
-
-    /// This node's share of the ring from now on; the ring changes with the next input.
-    pub fn set_weight(&mut self, weight: u16) {
-        self.own.profile.weight = weight.clamp(*WEIGHTS.start(), *WEIGHTS.end());
-        self.is_ring_stale = true;
-        self.has_changed = true;
-    }
-
     /// Shows this ticket from now on, in place of one that is about to expire; it names the same node and place.
     pub fn renew_ticket(&mut self, ticket: Ticket) {
         let new = Profile { ticket, ..self.own.profile.clone() };

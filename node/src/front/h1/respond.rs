@@ -68,7 +68,6 @@ impl<T: Transport> Responder<'_, T> {
         let framing = Framing::of(asked.is_head, asked.is_http11, status, bytes);
         let keep_alive = asked.keep_alive
             && framing != Framing::UntilClose
-            && !response.body.wants_close()
             && !self.client.is_leaving()
             && self.can_discard();
         let persistence = match keep_alive {

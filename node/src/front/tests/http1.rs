@@ -163,8 +163,6 @@ async fn a_connection_ends_when_it_should() {
     let get = |path: &str| format!("GET {path} HTTP/1.1\r\n{HOST}\r\n");
     let answer = front.exchange(format!("{}{}{}", get("/1"), get("/2"), get("/3"))).await;
     assert!(answer.contains("/2\n") && !answer.contains("/3\n"), "{answer:?}");
-    let answer = front.exchange(format!("{}{}", get("/close"), get("/2"))).await;
-    assert!(answer.ends_with("bye"), "{answer:?}");
     let answer = front.exchange(format!("GET /1 HTTP/1.0\r\n{HOST}\r\n{}", get("/2"))).await;
     assert!(answer.contains("/1\n") && !answer.contains("/2\n"), "{answer:?}");
 }

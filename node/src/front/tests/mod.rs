@@ -107,11 +107,6 @@ impl Handler for TestHandler {
                 self.0.answer.notified().await;
                 ClientBody::full("waited".into())
             }
-            "/close" => {
-                let mut body = ClientBody::full("bye".into());
-                body.request_close();
-                body
-            }
             path => {
                 let mut text = format!("{} {} {path}\n", request.method, request.authority);
                 for (name, value) in &request.headers {

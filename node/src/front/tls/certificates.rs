@@ -359,7 +359,7 @@ impl CertificateResolver {
 
 impl fmt::Debug for CertificateResolver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Chooser").field("settings", &self.settings).finish_non_exhaustive()
+        f.debug_struct("CertificateResolver").field("settings", &self.settings).finish_non_exhaustive()
     }
 }
 

@@ -89,7 +89,6 @@ async fn an_origin_that_closes_on_a_request_is_asked_once_on_a_new_connection() 
         }
         let error = pool.fetch(request(method, "/")).await.expect_err("closed");
         assert_eq!(error.kind, FetchErrorKind::Reset);
-        assert!(error.is_disconnected());
         assert_eq!(origin.count(), asked);
     }
 }
@@ -153,7 +152,7 @@ async fn a_silent_origin_is_left_after_the_head_timeout_and_not_asked_again() {
     let pool = pool_of(&[&origin.url], |s| s.head_timeout = Duration::from_millis(20));
     let error = pool.fetch(get("/")).await.expect_err("silent");
     assert_eq!(error.kind, FetchErrorKind::HeadTimeout);
-    assert!(error.is_timeout() && !error.is_disconnected());
+    assert!(error.is_timeout());
     origin.ended.recv().await.expect("the connection is closed");
     assert_eq!((origin.count(), pool.health()[0].in_flight), (1, 0));
 }

@@ -54,7 +54,4 @@ fn a_weight_outside_the_bounds_is_taken_for_the_nearer_end() {
     fixture.hears_state(state(Profile { weight: 0, ..profile(1) }, 1));
     fixture.hears_state(state(Profile { weight: u16::MAX, ..profile(2) }, 1));
     assert_eq!(fixture.members.ring_nodes(), [(id(1), 1), (id(2), 1_000), (id(ME), 100)]);
-    fixture.members.set_weight(5_000);
-    fixture.tell(Input::Tick);
-    assert_eq!(fixture.members.ring_nodes()[2], (id(ME), 1_000));
 }

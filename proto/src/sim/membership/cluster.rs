@@ -246,11 +246,6 @@ impl SimCluster {
         Some(self.sim.now() - begin)
     }
 
-    /// How a test that failed is run again.
-    pub fn repro(&self) -> String {
-        format!("STARLING_SEED={}", self.seed)
-    }
-
     fn falls_ill(&mut self, node: Node) {
         self.ill.push((node, self.sim.now(), Micros::MAX));
     }
@@ -278,6 +273,9 @@ pub fn spread_ms(times: &[Option<Micros>]) -> (Distribution, usize) {
 
 impl std::fmt::Debug for SimCluster {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Town").field("seed", &self.seed).field("now", &self.sim.now()).finish_non_exhaustive()
+        f.debug_struct("SimCluster")
+            .field("seed", &self.seed)
+            .field("now", &self.sim.now())
+            .finish_non_exhaustive()
     }
 }
