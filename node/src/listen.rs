@@ -1,4 +1,8 @@
-//! How sockets are made, for clients, other nodes and routers.
+//! What all listeners share: sockets, the accept loop, and limits on connections and rates.
+
+mod accept;
+mod connection_limiter;
+mod rate_limiter;
 
 use std::{
     io,
@@ -9,6 +13,12 @@ use listenfd::ListenFd;
 use parking_lot::Mutex;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::TcpListener;
+
+pub use self::{
+    accept::{Drained, accept, log_panic},
+    connection_limiter::{ConnectionLimiter, ConnectionLimits, ConnectionPermit, Full},
+    rate_limiter::{Rate, RateLimiter},
+};
 
 /// Buffers of a UDP socket for QUIC, where the system allows.
 const QUIC_BYTES: usize = 4 << 20;

@@ -6,6 +6,7 @@
 
 use std::{
     collections::BTreeMap,
+    net::IpAddr,
     sync::{Arc, Weak},
     time::Duration,
 };
@@ -29,12 +30,12 @@ use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
     sync::{Semaphore, SemaphorePermit},
-    task::JoinSet,
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::sync::CancellationToken;
 
 use super::ApiError;
+use crate::listen::{self, ConnectionLimiter, ConnectionLimits, ConnectionPermit};
 
 /// What is answered at once, however much else is under way.
 const ALWAYS_ANSWERED: [&str; 5] = ["/healthz", "/readyz", "/metrics", "/v1/status", "/v1/routes/adverts"];
@@ -53,24 +54,25 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The places of all listeners; a cheap handle.
 #[derive(Clone)]
-pub(super) struct Places {
+pub(super) struct Admission {
+    limiter: ConnectionLimiter,
     connections: Arc<Mutex<Connections>>,
     requests: Requests,
 }
 
 /// What a listener answers with.
 #[derive(Clone)]
-pub(super) struct Answering {
+pub(super) struct Server {
     pub router: Router,
     /// With what it answers those on other machines who speak cleartext all the same. Without it, all do.
     pub tls: Option<(TlsAcceptor, Router)>,
-    pub places: Places,
+    pub admission: Admission,
 }
 
 /// Who may ask for what takes long.
 #[derive(Clone)]
 struct Requests {
-    under_way: Arc<Semaphore>,
+    in_flight: Arc<Semaphore>,
     waiting: Arc<Semaphore>,
 }
 
@@ -85,54 +87,62 @@ struct Open {
     /// When it was opened, or its last request began or ended.
     used: u64,
     is_busy: bool,
-    leave: CancellationToken,
+    _permit: ConnectionPermit,
+    evicted: CancellationToken,
 }
 
 /// A connection's place; given back when dropped.
-struct Place {
+struct Tracked {
     number: u64,
-    leave: CancellationToken,
+    evicted: CancellationToken,
     connections: Weak<Mutex<Connections>>,
 }
 
-impl Default for Places {
+impl Default for Admission {
     fn default() -> Self {
-        let places = |max| Arc::new(Semaphore::new(max));
-        let requests = Requests { under_way: places(REQUESTS_MAX), waiting: places(WAITING_MAX) };
-        Self { connections: Arc::default(), requests }
+        let permits = |max| Arc::new(Semaphore::new(max));
+        let requests = Requests { in_flight: permits(REQUESTS_MAX), waiting: permits(WAITING_MAX) };
+        Self {
+            limiter: ConnectionLimiter::new(ConnectionLimits::total(CONNECTIONS_MAX)),
+            connections: Arc::default(),
+            requests,
+        }
     }
 }
 
 impl Requests {
     /// A place for one more, if there is one soon.
-    async fn take_on(&self) -> Option<SemaphorePermit<'_>> {
-        if let Ok(place) = self.under_way.try_acquire() {
-            return Some(place);
+    async fn acquire(&self) -> Option<SemaphorePermit<'_>> {
+        if let Ok(permit) = self.in_flight.try_acquire() {
+            return Some(permit);
         }
         let _waiting = self.waiting.try_acquire().ok()?;
-        tokio::time::timeout(WAIT_TIMEOUT, self.under_way.acquire()).await.ok()?.ok()
+        tokio::time::timeout(WAIT_TIMEOUT, self.in_flight.acquire()).await.ok()?.ok()
     }
 }
 
-impl Places {
+impl Admission {
     /// A place for a new connection. Where there is none the one that was idle for longest gives way; none gives way
     /// whose request is under way.
-    fn enter(&self) -> Option<Place> {
+    fn admit(&self, address: IpAddr) -> Option<Tracked> {
         let mut connections = self.connections.lock();
-        if connections.open.len() >= CONNECTIONS_MAX {
+        let permit = self.limiter.admit(address).ok().or_else(|| {
             let idle = connections.open.iter().filter(|(_, open)| !open.is_busy);
             let (number, _) = idle.min_by_key(|(_, open)| open.used)?;
             let number = *number;
-            connections.open.remove(&number)?.leave.cancel();
-        }
+            connections.open.remove(&number)?.evicted.cancel();
+            self.limiter.admit(address).ok()
+        })?;
         connections.clock += 1;
-        let (number, leave) = (connections.clock, CancellationToken::new());
-        connections.open.insert(number, Open { used: number, is_busy: false, leave: leave.clone() });
-        Some(Place { number, leave, connections: Arc::downgrade(&self.connections) })
+        let (number, evicted) = (connections.clock, CancellationToken::new());
+        connections
+            .open
+            .insert(number, Open { used: number, is_busy: false, _permit: permit, evicted: evicted.clone() });
+        Some(Tracked { number, evicted, connections: Arc::downgrade(&self.connections) })
     }
 }
 
-impl Place {
+impl Tracked {
     fn set_busy(&self, is_busy: bool) {
         let Some(connections) = self.connections.upgrade() else { return };
         let mut connections = connections.lock();
@@ -144,7 +154,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Tracked {
     fn drop(&mut self) {
         if let Some(connections) = self.connections.upgrade() {
             connections.lock().open.remove(&self.number);
@@ -153,12 +163,12 @@ impl Drop for Place {
 }
 
 /// Marks a connection as busy while a request on it is under way.
-struct Busy(Arc<Place>);
+struct Busy(Arc<Tracked>);
 
 impl Busy {
-    fn on(place: &Arc<Place>) -> Self {
-        place.set_busy(true);
-        Self(Arc::clone(place))
+    fn on(tracked: &Arc<Tracked>) -> Self {
+        tracked.set_busy(true);
+        Self(Arc::clone(tracked))
     }
 }
 
@@ -169,30 +179,14 @@ impl Drop for Busy {
 }
 
 /// Answers at one listener until `stop`, then finishes what is under way, within bounds.
-pub(super) async fn serve(listener: TcpListener, answering: Answering, stop: CancellationToken) {
-    let mut connections = JoinSet::new();
-    loop {
-        let accepted = tokio::select! {
-            () = stop.cancelled() => break,
-            Some(_) = connections.join_next() => continue,
-            accepted = listener.accept() => accepted,
-        };
-        match accepted {
-            Ok((stream, _)) => {
-                if let Some(place) = answering.places.enter() {
-                    connections.spawn(receive(stream, answering.clone(), place, stop.clone()));
-                }
-            }
-            // Out of file descriptors, or the client is gone already: the listener itself is fine.
-            Err(error) => {
-                tracing::warn!(%error, "an admin connection was not accepted");
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
-        }
-    }
+pub(super) async fn serve(listener: TcpListener, server: Server, stop: CancellationToken) {
+    let connections = listen::accept(&listener, &stop, None, |(stream, peer)| {
+        let tracked = server.admission.admit(peer.ip())?;
+        Some(receive(stream, server.clone(), tracked, stop.clone()))
+    })
+    .await;
     drop(listener);
-    let finish = async { while connections.join_next().await.is_some() {} };
-    if tokio::time::timeout(STOP_TIMEOUT, finish).await.is_err() {
+    if connections.drain(STOP_TIMEOUT).await.aborted > 0 {
         tracing::warn!("admin requests were cut off at the end");
     }
 }
@@ -201,12 +195,12 @@ pub(super) async fn serve(listener: TcpListener, answering: Answering, stop: Can
 const HANDSHAKE: u8 = 22;
 
 /// Finds out whether the client speaks TLS. Load balancers, Prometheus and announcers of routes on this machine need none.
-async fn receive(stream: TcpStream, answering: Answering, place: Place, stop: CancellationToken) {
-    let Answering { router, tls, places } = answering;
-    let Some((tls, in_clear)) = tls else {
-        return converse(stream, router, place, places.requests, stop).await;
+async fn receive(stream: TcpStream, server: Server, tracked: Tracked, stop: CancellationToken) {
+    let Server { router, tls, admission } = server;
+    let Some((tls, cleartext)) = tls else {
+        return serve_http(stream, router, tracked, admission.requests, stop).await;
     };
-    let leave = place.leave.clone();
+    let evicted = tracked.evicted.clone();
     let begin = async {
         let mut first = [0];
         stream.peek(&mut first).await?;
@@ -217,15 +211,15 @@ async fn receive(stream: TcpStream, answering: Answering, place: Place, stop: Ca
     };
     let begun = tokio::select! {
         begun = tokio::time::timeout(HEAD_TIMEOUT, begin) => begun,
-        () = leave.cancelled() => return,
+        () = evicted.cancelled() => return,
         () = stop.cancelled() => return,
     };
     match begun {
-        Ok(Ok(Begun::Tls(stream))) => converse(stream, router, place, places.requests, stop).await,
+        Ok(Ok(Begun::Tls(stream))) => serve_http(stream, router, tracked, admission.requests, stop).await,
         Ok(Ok(Begun::Clear(stream))) => {
             let is_near = stream.peer_addr().is_ok_and(|peer| peer.ip().to_canonical().is_loopback());
-            let router = if is_near { router } else { in_clear };
-            converse(stream, router, place, places.requests, stop).await;
+            let router = if is_near { router } else { cleartext };
+            serve_http(stream, router, tracked, admission.requests, stop).await;
         }
         Ok(Err(error)) => tracing::debug!(%error, "an admin connection did not begin"),
         Err(_) => tracing::debug!("an admin connection did not begin in time"),
@@ -237,15 +231,16 @@ enum Begun {
     Clear(TcpStream),
 }
 
-async fn converse(
+async fn serve_http(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     router: Router,
-    place: Place,
+    tracked: Tracked,
     requests: Requests,
     stop: CancellationToken,
 ) {
-    let (leave, place) = (place.leave.clone(), Arc::new(place));
-    let service = service_fn(|request| answer(router.clone(), request, Arc::clone(&place), requests.clone()));
+    let (evicted, tracked) = (tracked.evicted.clone(), Arc::new(tracked));
+    let service =
+        service_fn(|request| answer(router.clone(), request, Arc::clone(&tracked), requests.clone()));
     let connection = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
@@ -256,7 +251,7 @@ async fn converse(
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
         // Nothing is under way on it.
-        () = leave.cancelled() => return,
+        () = evicted.cancelled() => return,
         () = stop.cancelled() => {
             connection.as_mut().graceful_shutdown();
             connection.await
@@ -270,13 +265,13 @@ async fn converse(
 async fn answer(
     router: Router,
     request: Request<Incoming>,
-    place: Arc<Place>,
+    tracked: Arc<Tracked>,
     requests: Requests,
 ) -> Result<Response, std::convert::Infallible> {
-    let _busy = Busy::on(&place);
+    let _busy = Busy::on(&tracked);
     let _permit = match ALWAYS_ANSWERED.contains(&request.uri().path()) {
         true => None,
-        false => match requests.take_on().await {
+        false => match requests.acquire().await {
             Some(permit) => Some(permit),
             None => return Ok(refused().into_response()),
         },

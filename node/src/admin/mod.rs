@@ -49,7 +49,7 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-use self::connections::{Answering, Places};
+use self::connections::{Admission, Server};
 pub use announce::{DrainBody, DrainState, DrainStatus, PopStatus, RoutesReport};
 pub use api::{Applied, PurgeBody, PurgeReceipt, PurgesReport, Wait, WarmBody, WarmResult};
 pub use certificates::{CertificateSet, CertificateSource, CertificateStatus, Certificates};
@@ -224,13 +224,13 @@ impl Admin {
     /// Answers until `stop`, then finishes what is under way, within bounds.
     pub async fn run(self, state: AdminState, stop: CancellationToken) {
         let api = Api { state, guard: Arc::new(guard::Guard::new(&self.settings, self.tokens)) };
-        let (in_clear, router) = (router::health_only(api.clone()), router::router(api));
-        let places = Places::default();
+        let (cleartext, router) = (router::health_only(api.clone()), router::router(api));
+        let admission = Admission::default();
         let mut listeners = JoinSet::new();
         for listener in self.listeners {
-            let tls = self.tls.clone().map(|tls| (tls, in_clear.clone()));
-            let answering = Answering { router: router.clone(), tls, places: places.clone() };
-            listeners.spawn(connections::serve(listener, answering, stop.clone()));
+            let tls = self.tls.clone().map(|tls| (tls, cleartext.clone()));
+            let server = Server { router: router.clone(), tls, admission: admission.clone() };
+            listeners.spawn(connections::serve(listener, server, stop.clone()));
         }
         while listeners.join_next().await.is_some() {}
     }

@@ -13,14 +13,13 @@ use socket2::SockRef;
 use tokio::{
     net::{TcpListener, TcpStream},
     task::JoinSet,
-    time::timeout,
 };
 use tokio_util::sync::CancellationToken;
 
 use super::{
     alt_svc::{Offer, WithAltSvc},
-    census::{Census, Full, Seat},
     client::{Client, Shared},
+    counters::Counters,
     forwarded, h1, h2, h3,
     proxy_protocol::{self, ProxiedClient},
     settings::Limits,
@@ -28,13 +27,11 @@ use super::{
 };
 use crate::{
     edge::types::{Handler, Scheme},
-    listen,
+    listen::{self, ConnectionLimiter, ConnectionLimits, ConnectionPermit, Drained, Full},
 };
 
 /// Connections that the system holds until they are accepted.
 const BACKLOG: i32 = 4096;
-/// How long accepting pauses when the system has no more files or memory for connections.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The kernel asks for more to send when less than half of this is unsent. It bounds what a slow client
 /// holds in the kernel, and makes its progress visible while it drains a large buffer.
 const UNSENT_BYTES_MAX: u32 = 512 << 10;
@@ -67,21 +64,12 @@ impl Listener {
     }
 }
 
-/// How a drain went.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Drained {
-    /// Connections that there were when the drain began and that ended in time.
-    pub finished: usize,
-    /// Connections that were cut when the time was over.
-    pub aborted: usize,
-}
-
 /// Accepts connections and serves them.
 pub(super) struct Acceptor<H> {
     handler: H,
     tls: Option<Tls>,
     shared: Arc<Shared>,
-    census: Census,
+    limiter: ConnectionLimiter,
     /// Nobody is accepted any more; a drain implies it.
     closing: CancellationToken,
     /// What clients over TLS are told of HTTP/3.
@@ -90,9 +78,16 @@ pub(super) struct Acceptor<H> {
 
 impl<H: Handler> Acceptor<H> {
     pub(super) fn new(handler: H, tls: Option<Tls>, shared: Arc<Shared>, offer: Offer) -> Arc<Self> {
-        let census = Census::new(&shared.limits, shared.trusted_proxies.clone(), shared.counters.clone());
+        let limits = ConnectionLimits {
+            total: shared.limits.connections_max,
+            per_address: shared.limits.connections_per_address_max,
+            // Many clients come through one proxy.
+            exempt: shared.trusted_proxies.clone(),
+        };
+        let counters = Arc::clone(&shared.counters);
+        let limiter = ConnectionLimiter::with_gauge(limits, move |open| counters.connections_open.set(open));
         let closing = shared.drain.child_token();
-        Arc::new(Self { handler, tls, closing, shared, census, offer })
+        Arc::new(Self { handler, tls, closing, shared, limiter, offer })
     }
 
     /// When the listeners outlive this node (`is_outlived`), who comes during the drain is served, too, but over TCP alone.
@@ -131,9 +126,9 @@ impl<H: Handler> Acceptor<H> {
         let Shared { limits, trusted_proxies, counters, .. } = &*self.shared;
         let limits = Limits { drain_timeout: limits.drain_timeout.min(LATE_TIMEOUT), ..limits.clone() };
         let shared = Arc::new(Shared::new(limits, trusted_proxies.clone(), counters.clone()));
-        let (handler, tls, census) = (self.handler.clone(), self.tls.clone(), self.census.clone());
+        let (handler, tls, limiter) = (self.handler.clone(), self.tls.clone(), self.limiter.clone());
         let offer = if self.offer == Offer::None { Offer::None } else { Offer::Withdrawn };
-        Arc::new(Self { handler, tls, closing: shared.drain.child_token(), shared, census, offer })
+        Arc::new(Self { handler, tls, closing: shared.drain.child_token(), shared, limiter, offer })
     }
 
     /// Where clients of HTTP/3 come in.
@@ -142,7 +137,7 @@ impl<H: Handler> Acceptor<H> {
             handler: self.handler.clone(),
             tls: self.tls.clone()?,
             shared: Arc::clone(&self.shared),
-            census: self.census.clone(),
+            limiter: self.limiter.clone(),
             closing: self.closing.clone(),
         }))
     }
@@ -160,60 +155,25 @@ impl<H: Handler> Acceptor<H> {
     }
 
     async fn accept(self: Arc<Self>, listener: Arc<Listener>) -> Drained {
-        let mut connections = JoinSet::new();
-        loop {
-            tokio::select! {
-                // Who comes now would be sent away, and somebody else may serve them.
-                biased;
-                () = self.closing.cancelled() => break,
-                Some(ended) = connections.join_next() => log_panic(ended),
-                accepted = listener.inner.accept() => match accepted {
-                    Ok((stream, peer)) => {
-                        if let Some(seat) = self.admit(peer) {
-                            connections.spawn(self.clone().serve(stream, peer, listener.is_tls, seat));
-                        }
-                    }
-                    Err(error) => self.pause(listener.address, &error).await,
-                },
-            }
-        }
-        drop(listener);
-        let before = connections.len();
-        let ended = async {
-            while let Some(ended) = connections.join_next().await {
-                log_panic(ended);
-            }
-        };
-        // Running out of time shows in who is left.
-        let _ = timeout(self.shared.limits.drain_timeout, ended).await;
-        let aborted = connections.len();
-        connections.shutdown().await;
-        Drained { finished: before - aborted, aborted }
-    }
-
-    fn admit(&self, peer: SocketAddr) -> Option<Seat> {
         let counters = &self.shared.counters;
-        counters.connections_accepted.increment();
-        match self.census.admit(peer.ip()) {
-            Ok(seat) => return Some(seat),
-            Err(Full::Total) => counters.refused_total.increment(),
-            Err(Full::Address) => counters.refused_address.increment(),
-        }
-        None
+        let serve = |(stream, peer)| {
+            counters.connections_accepted.increment();
+            let permit = admit(&self.limiter, counters, peer)?;
+            Some(self.clone().serve(stream, peer, listener.is_tls, permit))
+        };
+        let connections =
+            listen::accept(&listener.inner, &self.closing, Some(&counters.accept_errors), serve).await;
+        drop(listener);
+        connections.drain(self.shared.limits.drain_timeout).await
     }
 
-    /// A client that left before it was accepted is no trouble; everything else is the system's, and would
-    /// fail again at once.
-    async fn pause(&self, address: SocketAddr, error: &io::Error) {
-        if matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset) {
-            return;
-        }
-        self.shared.counters.accept_errors.increment();
-        tracing::warn!(%address, %error, "the listener temporarily cannot accept connections");
-        tokio::time::sleep(ACCEPT_PAUSE).await;
-    }
-
-    async fn serve(self: Arc<Self>, mut stream: TcpStream, peer: SocketAddr, is_tls: bool, _seat: Seat) {
+    async fn serve(
+        self: Arc<Self>,
+        mut stream: TcpStream,
+        peer: SocketAddr,
+        is_tls: bool,
+        _permit: ConnectionPermit,
+    ) {
         // Failing means that the client is gone, which shows at once.
         let _ = stream.set_nodelay(true);
         let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
@@ -274,10 +234,16 @@ fn sum(all: Vec<Drained>) -> Drained {
     })
 }
 
-pub(super) fn log_panic(ended: Result<(), tokio::task::JoinError>) {
-    if let Err(error) = ended
-        && error.is_panic()
-    {
-        tracing::error!(%error, "a connection task panicked");
+/// Takes a permit for a client, or counts the refusal.
+pub(super) fn admit(
+    limiter: &ConnectionLimiter,
+    counters: &Counters,
+    peer: SocketAddr,
+) -> Option<ConnectionPermit> {
+    match limiter.admit(peer.ip()) {
+        Ok(permit) => return Some(permit),
+        Err(Full::Total) => counters.refused_total.increment(),
+        Err(Full::Address) => counters.refused_address.increment(),
     }
+    None
 }

@@ -11,7 +11,6 @@
 //! | --- | --- |
 //! | [`settings`] | what an operator may set |
 //! | [`accept`] | listeners, connections and their end |
-//! | [`census`] | how many connections there may be |
 //! | [`tls`] | handshakes, certificates by name |
 //! | [`h1`] | HTTP/1.1; says why it is our own |
 //! | [`h2`] | HTTP/2, on the `h2` crate |
@@ -25,7 +24,6 @@
 
 mod accept;
 mod alt_svc;
-mod census;
 mod client;
 pub mod counters;
 mod forwarded;
@@ -52,7 +50,7 @@ use std::{io, net::SocketAddr, os::fd::BorrowedFd, sync::Arc};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-pub use accept::Drained;
+pub use crate::listen::Drained;
 pub use counters::Counters;
 pub use refusal::Refusal;
 pub use settings::{CertificateSettings, Http3, Limits, Settings};

@@ -14,14 +14,14 @@
 //! | `swarm` | what the swarm is made of, and where it listens |
 //! | `validation` | which gossip is believed |
 //! | `ticket_cache` | tickets, checked once |
-//! | `pace` | how fast others may speak |
+//! | `flood` | how fast others may speak |
 //! | `seeds` | the peers the operator named |
 //! | `peer_manager` | whom to greet and dial, and when |
 //! | `probes` | what is asked of the link |
 //! | `log_throttle` | logs, in bounds |
 
+mod flood;
 mod log_throttle;
-mod pace;
 mod peer_manager;
 mod probes;
 mod seeds;

@@ -11,7 +11,7 @@ use starling_proto::{
     wire::{self, WireError},
 };
 
-use super::{pace::Pace, ticket_cache::TicketCache};
+use super::{flood::FloodControl, ticket_cache::TicketCache};
 
 /// Why a message is not believed, or not passed on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -77,12 +77,12 @@ impl MessageValidator {
         &self,
         message: &gossipsub::Message,
         tickets: &mut TicketCache,
-        pace: &mut Pace,
+        flood: &mut FloodControl,
         now: UnixMs,
     ) -> Result<ValidMessage, Rejection> {
         let author = message.source.as_ref().and_then(|author| NodeId::of_peer(author).ok());
         let author = author.ok_or(Rejection::NoNode)?;
-        if !pace.admits(author, now) {
+        if !flood.admits(author, now) {
             return Err(Rejection::TooMany);
         }
         match wire::decode::<wire::Gossip>(&message.data)? {

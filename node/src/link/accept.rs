@@ -1,10 +1,9 @@
 //! Connections that peers make: listeners, greetings, questions, and the end.
 
 use std::{
-    io,
     net::SocketAddr,
     sync::{Arc, atomic::Ordering::Relaxed},
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use quinn::Connection;
@@ -12,13 +11,12 @@ use starling_proto::UnixMs;
 use tokio::{
     io::BufReader,
     net::{TcpListener, TcpStream},
-    sync::OwnedSemaphorePermit,
-    task::{JoinError, JoinSet},
+    task::JoinSet,
     time::{MissedTickBehavior, interval, timeout},
 };
 use tokio_rustls::{TlsAcceptor, TlsStream};
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, error, info, warn};
+use tracing::{debug, info, warn};
 
 use super::{
     Inner,
@@ -26,18 +24,16 @@ use super::{
     dial,
     events::Greeting,
     frame::{Expect, Frame, FrameError, Framed},
-    lobby::Place,
     peers::PeerEntry,
     quic,
     reception::Unwelcome,
     stats::ConnectionIn,
     tls,
 };
+use crate::listen::{self, ConnectionLimiter, ConnectionPermit, log_panic};
 
 /// How often idle connections and forgotten peers are looked for.
 const PRUNE_EVERY: Duration = Duration::from_secs(1);
-/// How long accepting pauses when the system has no more files or memory for connections.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// What is read from the socket of the answering side in one go: questions.
 const READ_BYTES: usize = 4 << 10;
 /// The accepting side closes an idle connection so much later than the dialling side, which thereby seldom finds
@@ -55,66 +51,54 @@ impl Inner {
     /// Accepts until `stop`; then ends all connections, once what is being asked on them has been answered, or has
     /// taken too long.
     pub(super) async fn accept(self: &Arc<Self>, listener: TcpListener, stop: CancellationToken) {
-        let mut connections = JoinSet::new();
-        let mut prune = interval(PRUNE_EVERY);
-        prune.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            tokio::select! {
-                () = stop.cancelled() => break,
-                Some(ended) = connections.join_next() => log_panic(ended),
-                _ = prune.tick() => self.peers.prune(self.settings.idle_timeout),
-                accepted = listener.accept() => match accepted {
-                    Ok((stream, address)) => match self.lobby.enter(address.ip()) {
-                        Some(place) => { connections.spawn(self.clone().serve_tcp(stream, address, place)); }
-                        None => self.totals.connections_refused.add(1),
-                    },
-                    Err(error) => pause(&error).await,
-                },
-                incoming = self.endpoint.accept() => {
-                    let Some(incoming) = incoming else { break };
-                    if self.lobby.is_crowded() && !incoming.remote_address_validated() && incoming.may_retry() {
-                        // Whoever is not at the address it claims takes no place.
-                        if incoming.retry().is_err() {
-                            self.totals.connections_refused.add(1);
-                        }
-                        continue;
-                    }
-                    match self.lobby.enter(incoming.remote_address().ip()) {
-                        Some(place) => { connections.spawn(self.clone().serve_quic(incoming, place)); }
-                        None => {
-                            self.totals.connections_refused.add(1);
-                            incoming.refuse();
-                        }
-                    }
-                },
-            }
-        }
+        let tcp = listen::accept(&listener, &stop, None, |(stream, address)| {
+            let handshake = self.permit(&self.handshakes, address)?;
+            Some(self.clone().serve_tcp(stream, address, handshake))
+        });
+        let quic = listen::accept(&self.endpoint, &stop, None, |incoming| {
+            let (incoming, handshake) = self.admit_quic(incoming)?;
+            Some(self.clone().serve_quic(incoming, handshake))
+        });
+        let (tcp, quic, _) = tokio::join!(tcp, quic, stop.run_until_cancelled(self.prune()));
         drop(listener);
         self.stopping.cancel();
-        let ended = async {
-            while let Some(ended) = connections.join_next().await {
-                log_panic(ended);
-            }
-        };
-        // Who is still there after that is cut.
-        let _ = timeout(self.settings.silence_timeout, ended).await;
-        connections.shutdown().await;
+        tokio::join!(tcp.drain(self.settings.silence_timeout), quic.drain(self.settings.silence_timeout));
         self.peers.close();
         self.endpoint.close(0u8.into(), b"");
         // Peers that do not hear of it find out by themselves.
         let _ = timeout(self.settings.ack_timeout, self.endpoint.wait_idle()).await;
     }
 
-    /// A seat for a peer that was let in.
-    fn seat(&self) -> Option<OwnedSemaphorePermit> {
-        let seat = self.seats.clone().try_acquire_owned().ok();
-        if seat.is_none() {
-            self.totals.connections_refused.add(1);
+    async fn prune(&self) {
+        let mut ticks = interval(PRUNE_EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            self.peers.prune(self.settings.idle_timeout);
         }
-        seat
     }
 
-    async fn serve_tcp(self: Arc<Self>, stream: TcpStream, address: SocketAddr, place: Place) {
+    fn permit(&self, limiter: &ConnectionLimiter, address: SocketAddr) -> Option<ConnectionPermit> {
+        limiter.admit(address.ip()).inspect_err(|_| self.totals.connections_refused.add(1)).ok()
+    }
+
+    fn admit_quic(&self, incoming: quinn::Incoming) -> Option<(quinn::Incoming, ConnectionPermit)> {
+        if self.handshakes.is_over_half_full() && !incoming.remote_address_validated() && incoming.may_retry()
+        {
+            // A spoofed address never answers the retry, so it takes no permit.
+            if incoming.retry().is_err() {
+                self.totals.connections_refused.add(1);
+            }
+            return None;
+        }
+        let Some(permit) = self.permit(&self.handshakes, incoming.remote_address()) else {
+            incoming.refuse();
+            return None;
+        };
+        Some((incoming, permit))
+    }
+
+    async fn serve_tcp(self: Arc<Self>, stream: TcpStream, address: SocketAddr, handshake: ConnectionPermit) {
         dial::prepare(&stream);
         let acceptor = TlsAcceptor::from(self.tls.server.clone());
         let within = self.settings.connect_timeout;
@@ -139,8 +123,8 @@ impl Inner {
             Ok(greeted) => greeted,
             Err((id, why)) => return self.reception.turned_away(address, id, &why),
         };
-        drop(place);
-        let Some(_seat) = self.seat() else { return };
+        drop(handshake);
+        let Some(_permit) = self.permit(&self.connections, address) else { return };
         let admitted = self.admit(Greeting { from: id, address, hello: *hello }, expires_ms);
         framed.belongs_to(&admitted.peer);
         self.reception.put_hello(&mut framed);
@@ -171,7 +155,7 @@ impl Inner {
         }
     }
 
-    async fn serve_quic(self: Arc<Self>, incoming: quinn::Incoming, place: Place) {
+    async fn serve_quic(self: Arc<Self>, incoming: quinn::Incoming, handshake: ConnectionPermit) {
         let address = incoming.remote_address();
         let within = self.settings.connect_timeout;
         let connected = timeout(within, async { incoming.accept()?.await }).await;
@@ -199,8 +183,8 @@ impl Inner {
                 return self.reception.turned_away(address, id, &why);
             }
         };
-        drop(place);
-        let Some(_seat) = self.seat() else { return };
+        drop(handshake);
+        let Some(_permit) = self.permit(&self.connections, address) else { return };
         let admitted = Arc::new(self.admit(Greeting { from: id, address, hello: *hello }, expires_ms));
         framed.belongs_to(&admitted.peer);
         quic::open_up(&connection, self.settings.questions_max);
@@ -284,7 +268,7 @@ impl Inner {
         if self.reception.is_expired(peer.admitted_ms.load(Relaxed)) {
             return Err(Cut::Expired);
         }
-        if !peer.pace.lock().allows(Instant::now()) {
+        if !self.peers.is_within_rate(peer) {
             return Err(Cut::TooFast);
         }
         peer.counters.answered.add(1);
@@ -330,22 +314,4 @@ enum Cut {
     TooFast,
     #[error("its ticket has expired")]
     Expired,
-}
-
-/// A client that left before it was accepted is no trouble; everything else is the system's, and would fail again
-/// at once.
-async fn pause(error: &io::Error) {
-    if matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset) {
-        return;
-    }
-    warn!(%error, "cannot accept peers for a moment");
-    tokio::time::sleep(ACCEPT_PAUSE).await;
-}
-
-fn log_panic(ended: Result<(), JoinError>) {
-    if let Err(error) = ended
-        && error.is_panic()
-    {
-        error!(%error, "a peer's connection ended by a panic");
-    }
 }

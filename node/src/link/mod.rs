@@ -18,7 +18,7 @@
 //! | [`reception`] | greetings: who is let in |
 //! | [`tls`] | who is behind a connection |
 //! | [`frame`], [`carried`] | frames, and what carries them |
-//! | [`peers`], [`ack`], [`pace`], [`stats`] | what is remembered and counted of each peer |
+//! | [`peers`], [`ack`], [`stats`] | what is remembered and counted of each peer |
 //! | [`events`], [`error`] | what comes in; what can go wrong |
 
 mod accept;
@@ -31,8 +31,6 @@ mod dial;
 mod error;
 mod events;
 mod frame;
-mod lobby;
-mod pace;
 mod peers;
 mod quic;
 mod reception;
@@ -51,10 +49,7 @@ use std::{
 
 use parking_lot::Mutex;
 use starling_proto::{NodeId, wire};
-use tokio::{
-    net::TcpListener,
-    sync::{Semaphore, watch},
-};
+use tokio::{net::TcpListener, sync::watch};
 use tokio_util::sync::CancellationToken;
 
 pub use answering::{Answering, BodySender};
@@ -64,13 +59,16 @@ pub use events::{Events, Greeting, Incoming, IncomingCall, Report};
 pub use settings::{Carrier, LinkError, Peer, Settings};
 pub use stats::{LinkStats, PeerStats};
 
-use self::{
-    events::Doors, lobby::Lobby, peers::Peers, reception::Reception, settings::Limits, stats::Totals,
+use self::{events::Doors, peers::Peers, reception::Reception, settings::Limits, stats::Totals};
+use crate::{
+    identity::Identity,
+    listen::{self, ConnectionLimiter, ConnectionLimits},
 };
-use crate::{identity::Identity, listen};
 
 /// Connections that the system holds until they are accepted.
 const BACKLOG: i32 = 1024;
+const HANDSHAKES_MAX: usize = 1_024;
+const HANDSHAKES_PER_ADDRESS_MAX: usize = 64;
 
 /// The link; a cheap handle.
 #[derive(Clone)]
@@ -88,10 +86,10 @@ struct Inner {
     /// Until it runs.
     listener: Mutex<Option<TcpListener>>,
     addresses: (SocketAddr, SocketAddr),
-    /// For connections whose greeting has not come yet.
-    lobby: Lobby,
-    /// Places for connections that peers make.
-    seats: Arc<Semaphore>,
+    /// Connections whose greeting is not checked yet. They have their own limit, so that strangers cannot crowd out peers.
+    handshakes: ConnectionLimiter,
+    /// The inbound connections of authenticated peers.
+    connections: ConnectionLimiter,
     /// No more questions are taken.
     stopping: CancellationToken,
     totals: Totals,
@@ -132,8 +130,14 @@ impl Link {
             dialler,
             listener: Mutex::new(Some(listener)),
             addresses,
-            lobby: Lobby::default(),
-            seats: Arc::new(Semaphore::new(settings.connections_max)),
+            handshakes: ConnectionLimiter::new(ConnectionLimits {
+                total: HANDSHAKES_MAX,
+                per_address: HANDSHAKES_PER_ADDRESS_MAX,
+                exempt: ["127.0.0.0/8", "::1/128"]
+                    .map(|loopback| loopback.parse().expect("it is a network"))
+                    .into(),
+            }),
+            connections: ConnectionLimiter::new(ConnectionLimits::total(settings.connections_max)),
             stopping: CancellationToken::new(),
             totals: Totals::default(),
             settings,

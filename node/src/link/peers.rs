@@ -18,10 +18,10 @@ use super::{
     ack::AckTimes,
     connections::Connections,
     frame::Framed,
-    pace::Pace,
     settings::Limits,
     stats::{Counters, PeerStats},
 };
+use crate::listen::{Rate, RateLimiter};
 
 /// Calls under way to one peer.
 pub(super) const CALLS_MAX: usize = 64;
@@ -44,7 +44,7 @@ pub(super) struct PeerEntry {
     pub(super) answering: Arc<Semaphore>,
     pub(super) counters: Counters,
     pub(super) acks: Mutex<AckTimes>,
-    pub(super) pace: Mutex<Pace>,
+    rate: Mutex<RateLimiter>,
     /// The number of the protocol that was agreed on when it was dialled last; 0 before.
     pub(super) protocol: AtomicU8,
     /// Until when it is let in: by the best ticket that it has shown, over whatever connection.
@@ -129,7 +129,7 @@ impl Peers {
             answering: Arc::new(Semaphore::new(self.questions_max)),
             counters: Counters::default(),
             acks: Mutex::default(),
-            pace: Mutex::new(Pace::new(self.limits.questions_per_s_max, Instant::now())),
+            rate: Mutex::default(),
             protocol: AtomicU8::new(0),
             admitted_ms: AtomicU64::new(0),
             quic: Connections::new(self.questions_max, self.limits.wide_fetches_max),
@@ -144,6 +144,11 @@ impl Peers {
     /// What is remembered of this peer.
     pub(super) fn get(&self, id: NodeId) -> Option<Arc<PeerEntry>> {
         self.entries.lock().get(&id).cloned()
+    }
+
+    /// Counts a request of the peer against its rate limit.
+    pub(super) fn is_within_rate(&self, peer: &PeerEntry) -> bool {
+        peer.rate.lock().allows(Rate::per_second(self.limits.questions_per_s_max), self.now_ms())
     }
 
     /// Closes what idled too long, and forgets who was not heard of for long.

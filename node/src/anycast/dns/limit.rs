@@ -9,12 +9,11 @@ use std::net::IpAddr;
 use parking_lot::Mutex;
 
 use super::{settings::RateSettings, steer::Client};
+use crate::listen::{Rate, RateLimiter};
 
 const WAYS: usize = 4;
 /// Locks, so that cores seldom meet.
 const SHARDS: usize = 64;
-/// A token, in the unit of the buckets: a rate per second is then this many per millisecond.
-const TOKEN: u64 = 1000;
 
 /// What to do with a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +25,7 @@ pub(super) enum Action {
 }
 
 /// The buckets of all blocks.
-pub(super) struct Limiter {
+pub(super) struct ResponseLimits {
     settings: RateSettings,
     /// Keeps others from choosing addresses that share a bucket's place.
     seed: u64,
@@ -36,12 +35,11 @@ pub(super) struct Limiter {
 #[derive(Clone, Copy, Default)]
 struct Bucket {
     block: u64,
-    tokens: u64,
-    seen_ms: u64,
+    limiter: RateLimiter,
     above: u32,
 }
 
-impl Limiter {
+impl ResponseLimits {
     pub(super) fn new(settings: RateSettings, seed: u64) -> Self {
         let sets = settings.blocks_max.div_ceil(SHARDS * WAYS).max(1);
         let shard = || Mutex::new(vec![Bucket::default(); sets * WAYS]);
@@ -66,20 +64,15 @@ impl Limiter {
         let sets = buckets.len() / WAYS;
         let first = (block as usize / SHARDS) % sets * WAYS;
         let set = &mut buckets[first..first + WAYS];
-        let full = u64::from(settings.burst) * TOKEN;
         let bucket = match set.iter().position(|bucket| bucket.block == block) {
             Some(known) => &mut set[known],
             None => {
-                let oldest = (0..WAYS).min_by_key(|&way| set[way].seen_ms).unwrap_or_default();
-                set[oldest] = Bucket { block, tokens: full, seen_ms: now_ms, above: 0 };
+                let oldest = (0..WAYS).min_by_key(|&way| set[way].limiter.used_ms()).unwrap_or_default();
+                set[oldest] = Bucket { block, ..Bucket::default() };
                 &mut set[oldest]
             }
         };
-        let gained = now_ms.saturating_sub(bucket.seen_ms).saturating_mul(settings.replies_per_second.into());
-        bucket.tokens = bucket.tokens.saturating_add(gained).min(full);
-        bucket.seen_ms = bucket.seen_ms.max(now_ms);
-        if bucket.tokens >= TOKEN {
-            bucket.tokens -= TOKEN;
+        if bucket.limiter.allows(Rate { per_s: settings.replies_per_second, burst: settings.burst }, now_ms) {
             return Action::Send;
         }
         bucket.above = bucket.above.wrapping_add(1);
@@ -95,15 +88,15 @@ impl Limiter {
 mod tests {
     use super::*;
 
-    fn limiter(replies_per_second: u32, burst: u32, slip: u32) -> Limiter {
-        Limiter::new(RateSettings { replies_per_second, burst, slip, ..RateSettings::default() }, 1)
+    fn limiter(replies_per_second: u32, burst: u32, slip: u32) -> ResponseLimits {
+        ResponseLimits::new(RateSettings { replies_per_second, burst, slip, ..RateSettings::default() }, 1)
     }
 
-    fn sent(limiter: &Limiter, address: &str, tries: usize, now_ms: u64) -> [usize; 3] {
+    fn sent(limiter: &ResponseLimits, address: &str, tries: usize, now_ms: u64) -> [usize; 3] {
         let address = address.parse().unwrap();
-        let verdicts: Vec<Action> = (0..tries).map(|_| limiter.check(address, now_ms)).collect();
+        let actions: Vec<Action> = (0..tries).map(|_| limiter.check(address, now_ms)).collect();
         [Action::Send, Action::Slip, Action::Drop]
-            .map(|wanted| verdicts.iter().filter(|&&action| action == wanted).count())
+            .map(|wanted| actions.iter().filter(|&&action| action == wanted).count())
     }
 
     #[test]
@@ -129,7 +122,7 @@ mod tests {
         assert_eq!(sent(&limiter(0, 0, 2), "192.0.2.1", 9999, 0)[0], 9999);
         let exempt = vec!["198.51.100.0/24".parse().unwrap()];
         let settings = RateSettings { replies_per_second: 1, burst: 1, exempt, ..RateSettings::default() };
-        let limiter = Limiter::new(settings, 1);
+        let limiter = ResponseLimits::new(settings, 1);
         for address in ["198.51.100.9", "127.0.0.1", "::1"] {
             assert_eq!(sent(&limiter, address, 9999, 0)[0], 9999, "{address}");
         }
@@ -138,7 +131,7 @@ mod tests {
     /// A resolver of 20,000 client networks, or a load test from one address, lost half of its queries.
     #[test]
     fn as_it_comes_ten_thousand_queries_a_second_meet_no_limit_and_above_it_nobody_is_left_without_a_reply() {
-        let limiter = Limiter::new(RateSettings::default(), 1);
+        let limiter = ResponseLimits::new(RateSettings::default(), 1);
         for ms in 0..60_000 {
             assert_eq!(sent(&limiter, "192.0.2.1", 10, ms)[0], 10, "after {ms} ms");
         }
@@ -149,7 +142,7 @@ mod tests {
     #[test]
     fn many_blocks_take_no_more_room() {
         let settings = RateSettings { blocks_max: 256, burst: 1, ..RateSettings::default() };
-        let limiter = Limiter::new(settings, 1);
+        let limiter = ResponseLimits::new(settings, 1);
         for block in 0..100_000u32 {
             limiter.check(IpAddr::V4((block << 8).into()), 0);
         }

@@ -66,6 +66,7 @@ use self::{
     listen::Sockets,
     responder::{Responder, Secrets, Transport},
 };
+use crate::listen::{ConnectionLimiter, ConnectionLimits};
 use crate::output::low_port;
 
 /// The door, bound and not yet answering.
@@ -148,10 +149,15 @@ impl Server {
             Sockets::bind(address, udp_sockets).map_err(|source| BindError::Listen { address, source })
         };
         let sockets = settings.listen.iter().map(bind).collect::<Result<_, _>>()?;
+        let limits = ConnectionLimits {
+            per_address: settings.tcp.connections_per_address_max,
+            ..ConnectionLimits::total(settings.tcp.connections_max)
+        };
+        let counters = Arc::clone(&responder.counters);
         let answerer = Answerer {
             responder,
             tcp: settings.tcp.clone(),
-            guests: tcp::Guests::default(),
+            connections: ConnectionLimiter::with_gauge(limits, move |open| counters.tcp_open.set(open)),
             start: Instant::now(),
         };
         Ok(Self { sockets, answerer: Arc::new(answerer), weights })
@@ -214,7 +220,7 @@ async fn follow(
 struct Answerer {
     responder: Responder,
     tcp: TcpSettings,
-    guests: tcp::Guests,
+    connections: ConnectionLimiter,
     start: Instant,
 }
 

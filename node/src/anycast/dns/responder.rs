@@ -22,7 +22,7 @@ use super::{
     counters::{Counters, Reason},
     edns::{COOKIE, Edns, NSID, SUBNET},
     family::Family,
-    limit::{Action, Limiter},
+    limit::{Action, ResponseLimits},
     query::{CLASS_CH, Query, QuestionSection},
     reply::{Reply, ReplyEdns},
     settings::Settings,
@@ -49,7 +49,7 @@ pub(super) enum Transport {
 pub(super) struct Responder {
     names: RwLock<Arc<Names>>,
     table: RwLock<Arc<Table>>,
-    limiter: Limiter,
+    limiter: ResponseLimits,
     cookies: Option<Cookies>,
     pub(super) counters: Arc<Counters>,
     pub(super) proofs: Challenges,
@@ -90,7 +90,7 @@ impl Responder {
         Ok(Self {
             names: RwLock::new(Arc::new(Names::new(settings)?)),
             table: RwLock::new(Arc::new(Table::new(weights, &counters))),
-            limiter: Limiter::new(settings.rate.clone(), secrets.limiter_seed),
+            limiter: ResponseLimits::new(settings.rate.clone(), secrets.limiter_seed),
             cookies,
             counters,
             proofs: Challenges::default(),

@@ -3,113 +3,50 @@
 //! A connection may ask for as long as it likes: closed with queries unread it would lose replies, too. It costs no more
 //! than others, as it is read only when its replies are written.
 
-use std::{
-    collections::HashMap,
-    io,
-    net::{IpAddr, SocketAddr},
-    sync::Arc,
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::{Buf, BytesMut};
-use ipnet::IpNet;
-use parking_lot::Mutex;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
-    task::JoinSet,
     time::{Instant, timeout, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Answerer, responder::Transport, settings::TcpSettings, steer::block};
+use super::{Answerer, responder::Transport, settings::TcpSettings};
+use crate::listen::{self, ConnectionPermit};
 
 /// Replies that wait to be written together, in bytes; more are written first.
 const WRITE_BYTES: usize = 16 << 10;
 /// Room for reading, in bytes.
 const READ_BYTES: usize = 4 << 10;
-/// How long accepting pauses when the system has no more files or memory for connections.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-
-/// Who is connected, over all listeners.
-#[derive(Default)]
-pub(super) struct Guests {
-    by_block: Mutex<HashMap<IpNet, usize>>,
-}
-
-/// A place among the guests; given back when dropped.
-struct Seat {
-    answerer: Arc<Answerer>,
-    block: IpNet,
-}
-
-impl Seat {
-    fn take(answerer: &Arc<Answerer>, address: IpAddr) -> Option<Self> {
-        let settings = &answerer.tcp;
-        let counters = &answerer.responder.counters;
-        // A client is usually given a whole IPv6 /64.
-        let block = block(address.to_canonical(), 64);
-        let mut guests = answerer.guests.by_block.lock();
-        let here = guests.get(&block).copied().unwrap_or_default();
-        if counters.tcp_open.get() >= settings.connections_max as u64
-            || here >= settings.connections_per_address_max
-        {
-            counters.tcp_refused.increment();
-            return None;
-        }
-        guests.insert(block, here + 1);
-        counters.tcp_open.increment();
-        Some(Self { answerer: answerer.clone(), block })
-    }
-}
-
-impl Drop for Seat {
-    fn drop(&mut self) {
-        let mut guests = self.answerer.guests.by_block.lock();
-        if let Some(here) = guests.get_mut(&self.block) {
-            *here -= 1;
-            if *here == 0 {
-                guests.remove(&self.block);
-            }
-        }
-        self.answerer.responder.counters.tcp_open.decrement();
-    }
-}
 
 /// Accepts and answers until `shutdown`. Then idle connections close, and others when their replies are written,
 /// which takes no longer than the write timeout.
 pub(super) async fn serve(listener: TcpListener, answerer: Arc<Answerer>, shutdown: CancellationToken) {
-    let mut connections = JoinSet::new();
-    loop {
-        tokio::select! {
-            () = shutdown.cancelled() => break,
-            Some(_) = connections.join_next() => {}
-            accepted = listener.accept() => match accepted {
-                Ok((stream, peer)) => {
-                    answerer.responder.counters.tcp_accepted.increment();
-                    if let Some(seat) = Seat::take(&answerer, peer.ip()) {
-                        connections.spawn(converse(stream, peer, seat, shutdown.clone()));
-                    }
-                }
-                Err(error) => pause(&answerer, &error).await,
-            },
-        }
-    }
+    let counters = &answerer.responder.counters;
+    let connections =
+        listen::accept(&listener, &shutdown, Some(&counters.receive_errors), |(stream, peer)| {
+            counters.tcp_accepted.increment();
+            let permit = answerer
+                .connections
+                .admit(peer.ip())
+                .inspect_err(|_| counters.tcp_refused.increment())
+                .ok()?;
+            Some(serve_connection(stream, peer, answerer.clone(), permit, shutdown.clone()))
+        })
+        .await;
     drop(listener);
-    while connections.join_next().await.is_some() {}
+    connections.drain(Duration::MAX).await;
 }
 
-async fn pause(answerer: &Answerer, error: &io::Error) {
-    if matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset) {
-        return;
-    }
-    answerer.responder.counters.receive_errors.increment();
-    tracing::warn!(%error, "the DNS server temporarily cannot accept connections");
-    tokio::time::sleep(ACCEPT_PAUSE).await;
-}
-
-async fn converse(mut stream: TcpStream, peer: SocketAddr, seat: Seat, shutdown: CancellationToken) {
-    let answerer = &seat.answerer;
+async fn serve_connection(
+    mut stream: TcpStream,
+    peer: SocketAddr,
+    answerer: Arc<Answerer>,
+    _permit: ConnectionPermit,
+    shutdown: CancellationToken,
+) {
     let counters = &answerer.responder.counters;
     let settings: &TcpSettings = &answerer.tcp;
     let idle = Duration::from_millis(settings.idle_timeout_ms);
@@ -133,11 +70,11 @@ async fn converse(mut stream: TcpStream, peer: SocketAddr, seat: Seat, shutdown:
             // No reply is longer than a message may be.
             replies.extend((reply.len() as u16).to_be_bytes());
             replies.extend_from_slice(&reply);
-            if replies.len() >= WRITE_BYTES && !write(&mut stream, &mut replies, &seat).await {
+            if replies.len() >= WRITE_BYTES && !write(&mut stream, &mut replies, &answerer).await {
                 return;
             }
         }
-        if !replies.is_empty() && !write(&mut stream, &mut replies, &seat).await {
+        if !replies.is_empty() && !write(&mut stream, &mut replies, &answerer).await {
             return;
         }
         if is_over || is_last {
@@ -169,11 +106,11 @@ fn whole(input: &[u8]) -> Option<usize> {
 }
 
 /// Writes all replies; false if the connection is of no more use.
-async fn write(stream: &mut TcpStream, replies: &mut Vec<u8>, seat: &Seat) -> bool {
-    let limit = Duration::from_millis(seat.answerer.tcp.write_timeout_ms);
+async fn write(stream: &mut TcpStream, replies: &mut Vec<u8>, answerer: &Answerer) -> bool {
+    let limit = Duration::from_millis(answerer.tcp.write_timeout_ms);
     let written = timeout(limit, stream.write_all(replies)).await;
     replies.clear();
-    let counters = &seat.answerer.responder.counters;
+    let counters = &answerer.responder.counters;
     match written {
         Ok(Ok(())) => return true,
         Ok(Err(_)) => counters.send_errors.increment(),

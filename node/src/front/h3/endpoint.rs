@@ -11,7 +11,6 @@ use quinn::{
 use starling_proto::http3::Code;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
-    task::JoinSet,
     time::{Instant, timeout, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
@@ -20,14 +19,13 @@ use super::{Handshake, Link, SEND_WINDOW, connection, number};
 use crate::{
     edge::types::{Handler, Scheme},
     front::{
-        accept::{Drained, log_panic},
+        accept::admit,
         alt_svc::{Offer, WithAltSvc},
-        census::{Census, Full},
         client::{Client, Shared},
         settings::Limits,
         tls::{Tls, TlsError},
     },
-    listen,
+    listen::{self, ConnectionLimiter, Drained},
 };
 
 /// Handshakes at a time; who comes when there are more is refused.
@@ -102,7 +100,7 @@ pub(in crate::front) struct QuicAcceptor<H> {
     pub(in crate::front) handler: H,
     pub(in crate::front) tls: Tls,
     pub(in crate::front) shared: Arc<Shared>,
-    pub(in crate::front) census: Census,
+    pub(in crate::front) limiter: ConnectionLimiter,
     /// Nobody is let in any more.
     pub(in crate::front) closing: CancellationToken,
 }
@@ -111,40 +109,27 @@ impl<H: Handler> QuicAcceptor<H> {
     /// Serves until `closing`, then until the clients of then are gone or the drain has taken too long.
     pub(in crate::front) async fn run(self: Arc<Self>, listener: Listener) -> Drained {
         let Listener { endpoint, address } = listener;
-        let mut connections = JoinSet::new();
         let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
-        loop {
-            tokio::select! {
-                biased;
-                () = self.closing.cancelled() => break,
-                Some(ended) = connections.join_next() => log_panic(ended),
-                incoming = endpoint.accept() => match incoming {
-                    Some(incoming) => {
-                        if let Some((incoming, turn)) = self.admit(incoming, &handshakes) {
-                            connections.spawn(Arc::clone(&self).serve(incoming, turn, address));
-                        }
-                    }
-                    None => break,
-                },
-            }
-        }
-        let before = connections.len();
-        let ended = async {
-            while !connections.is_empty() {
-                tokio::select! {
-                    Some(ended) = connections.join_next() => log_panic(ended),
-                    // It connects over TCP at once, where it would wait for an answer here.
-                    Some(incoming) = endpoint.accept() => incoming.refuse(),
-                }
-            }
+        let serve = |incoming| {
+            let (incoming, turn) = self.admit(incoming, &handshakes)?;
+            Some(Arc::clone(&self).serve(incoming, turn, address))
         };
-        // Running out of time shows in who is left.
-        let _ = timeout(self.shared.limits.drain_timeout, ended).await;
-        let aborted = connections.len();
+        let mut connections = listen::accept(&endpoint, &self.closing, None, serve).await;
+        let refuse = async {
+            // A refused client connects over TCP at once, instead of waiting for an answer here.
+            while let Some(incoming) = endpoint.accept().await {
+                incoming.refuse();
+            }
+            std::future::pending().await
+        };
+        let drained = tokio::select! {
+            drained = connections.wait(self.shared.limits.drain_timeout) => drained,
+            never = refuse => never,
+        };
         endpoint.close(number(Code::NoError), b"");
-        connections.shutdown().await;
+        connections.abort().await;
         let _ = timeout(END_TIME, endpoint.wait_idle()).await;
-        Drained { finished: before - aborted, aborted }
+        drained
     }
 
     /// Refuses at the first packet whom there is no place for.
@@ -167,21 +152,11 @@ impl<H: Handler> QuicAcceptor<H> {
             return None;
         };
         // The place itself is taken once the client is known to be there.
-        match self.census.admit(incoming.remote_address().ip()) {
-            Ok(_) => Some((incoming, turn)),
-            Err(full) => {
-                self.count(full);
-                incoming.refuse();
-                None
-            }
+        if admit(&self.limiter, &self.shared.counters, incoming.remote_address()).is_none() {
+            incoming.refuse();
+            return None;
         }
-    }
-
-    fn count(&self, full: Full) {
-        match full {
-            Full::Total => self.shared.counters.refused_total.increment(),
-            Full::Address => self.shared.counters.refused_address.increment(),
-        }
+        Some((incoming, turn))
     }
 
     async fn serve(self: Arc<Self>, incoming: Incoming, turn: OwnedSemaphorePermit, address: SocketAddr) {
@@ -198,12 +173,8 @@ impl<H: Handler> QuicAcceptor<H> {
         };
         // It is the address that the handshake has proven: a later one may be pretended for a moment.
         let peer = quic.remote_address();
-        let _seat = match self.census.admit(peer.ip()) {
-            Ok(seat) => seat,
-            Err(full) => {
-                self.count(full);
-                return quic.close(number(Code::ExcessiveLoad), b"");
-            }
+        let Some(_permit) = admit(&self.limiter, counters, peer) else {
+            return quic.close(number(Code::ExcessiveLoad), b"");
         };
         let local = SocketAddr::new(quic.local_ip().unwrap_or(address.ip()), address.port());
         let data = quic.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok());

@@ -93,7 +93,7 @@ impl Task {
     fn take_in(&mut self, VerifiedHello { from, hello }: VerifiedHello) -> bool {
         let now = self.clock.now_ms();
         let wire::Hello { state, mut roster } = hello;
-        if from == self.identity.id || self.pace.is_barred(from, now) {
+        if from == self.identity.id || self.flood.is_banned(from, now) {
             return false;
         }
         if let Err(error) = self.tickets.check(&state.profile, from, now) {

@@ -13,7 +13,7 @@ use tracing::{error, info, warn};
 use super::{Local, Task};
 use crate::identity::warning_of_ticket;
 
-/// Tickets and bars are looked through this often.
+/// Tickets and bans are looked through this often.
 const CHORES_MS: u64 = 1_000;
 
 /// How often the node says that its own ticket will expire, or has.
@@ -120,7 +120,7 @@ impl Task {
             self.disallow(node);
             self.tell(Input::Expelled(node));
         }
-        for node in self.pace.pardoned(now) {
+        for node in self.flood.expire_bans(now) {
             info!(node = self.tickets.name(node), "the ban of a peer has expired");
             if self.tickets.claim(node).is_some() {
                 self.allow(node);

@@ -30,8 +30,8 @@ use tracing::{info, warn};
 
 use super::{
     Channels, GossipError, LinkUpdate, Local, Settings, VerifiedHello,
+    flood::FloodControl,
     log_throttle::LogThrottle,
-    pace::Pace,
     peer_manager::PeerManager,
     probes::{ProbeResult, Probes},
     seeds::Seeds,
@@ -56,7 +56,7 @@ pub(super) struct Task {
     members: Members,
     validator: MessageValidator,
     tickets: TicketCache,
-    pace: Pace,
+    flood: FloodControl,
     seeds: Seeds,
     peers: PeerManager,
     probes: Probes,
@@ -114,7 +114,7 @@ impl Task {
         let mut task = Self {
             validator: MessageValidator { home, pop: topics.pop.hash(), world: topics.world.hash() },
             tickets: TicketCache::new(identity.clone(), members_max),
-            pace: Pace::new(settings.messages_per_s_max, members_max),
+            flood: FloodControl::new(settings.messages_per_s_max, members_max),
             seeds: Seeds::new(identity.id, &settings.peers),
             peers: PeerManager::new(identity.id, (2 * settings.members.heartbeat_ms).clamp(100, 1_000)),
             probes: Probes::new(probes),
@@ -285,7 +285,7 @@ impl Task {
     /// Lets `node` in from now on.
     fn allow(&mut self, node: NodeId) {
         let now = self.clock.now_ms();
-        if node != self.identity.id && !self.pace.is_barred(node, now) {
+        if node != self.identity.id && !self.flood.is_banned(node, now) {
             self.swarm.behaviour_mut().allowed.allow_peer(node.peer_id());
         }
     }

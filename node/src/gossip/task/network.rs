@@ -14,7 +14,7 @@ use tracing::{debug, error, info, warn};
 
 use super::{
     super::{
-        pace,
+        flood,
         swarm::BehaviourEvent,
         validation::{Rejection, ValidMessage},
     },
@@ -121,7 +121,7 @@ impl Task {
         let now = self.clock.now_ms();
         self.counts.messages_in.add(1);
         self.counts.bytes_in.add(message.data.len() as u64);
-        let judged = self.validator.validate(message, &mut self.tickets, &mut self.pace, now);
+        let judged = self.validator.validate(message, &mut self.tickets, &mut self.flood, now);
         let acceptance = judged.as_ref().map_or_else(Rejection::acceptance, |_| MessageAcceptance::Accept);
         self.swarm.behaviour_mut().gossip.report_message_validation_result(id, &from, acceptance);
         match judged {
@@ -156,9 +156,9 @@ impl Task {
     /// A neighbour answers for a message; when these are a flood, it is shut out for a while.
     fn count_against(&mut self, from: &PeerId) {
         let Ok(node) = NodeId::of_peer(from) else { return };
-        if self.pace.bars(node, self.clock.now_ms()) {
+        if self.flood.bans(node, self.clock.now_ms()) {
             let name = self.tickets.name(node);
-            let minutes = pace::BARRED_MS / 60_000;
+            let minutes = flood::BAN_MS / 60_000;
             warn!(node = name, id = %node, minutes, "a peer is temporarily banned for flooding this node with gossip");
             self.counts.barred.add(1);
             self.swarm.behaviour_mut().allowed.disallow_peer(*from);
