@@ -20,7 +20,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use starling_proto::{
     NodeId,
     cache::{
@@ -29,7 +29,7 @@ use starling_proto::{
         range::{self, ContentRange, Selected},
     },
     ring::Hop,
-    wire::{self, Fetch, HttpRequest, Provenance, Refusal},
+    wire::{self, AnswerParts, Fetch, HttpRequest, Provenance, Refusal, RequestParts},
 };
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
@@ -41,7 +41,7 @@ use super::{
     request::{End, RequestContext, first_step},
     stream::{FillingReader, Refill},
     types::{BodyError, ClientHead, ConnectionOptions, Scheme},
-    upstream::{Reply, Requester, wire_fields},
+    upstream::{Reply, Requester},
 };
 use crate::{link::Incoming, store::Object};
 
@@ -216,29 +216,17 @@ async fn reply(
 
 /// The request behind a fetch, if it is one that peers may make.
 fn request_of(request: HttpRequest) -> Option<ClientHead> {
-    let HttpRequest { method, is_https, authority, path_and_query, version, headers, client } = request;
-    let method = Method::from_bytes(method.as_bytes()).ok()?;
-    if !matches!(method, Method::GET | Method::HEAD) || !path_and_query.starts_with('/') {
-        return None;
-    }
-    let mut fields = HeaderMap::with_capacity(headers.len());
-    for (name, value) in headers {
-        let name = HeaderName::from_bytes(name.as_bytes()).ok()?;
-        fields.append(name, HeaderValue::from_maybe_shared(value).ok()?);
-    }
-    fields::strip_hop_by_hop(&mut fields);
+    let parts =
+        request.into_parts().inspect_err(|error| tracing::debug!(%error, "a peer's request is malformed"));
+    let RequestParts { method, is_https, authority, path_and_query, version, headers, client } =
+        parts.ok()?;
     Some(ClientHead {
         method,
         scheme: if is_https { Scheme::Https } else { Scheme::Http },
         authority,
         path_and_query,
-        version: match version {
-            10 => Version::HTTP_10,
-            20 => Version::HTTP_2,
-            30 => Version::HTTP_3,
-            _ => Version::HTTP_11,
-        },
-        headers: fields,
+        version,
+        headers,
         body_bytes: Some(0),
         peer: SocketAddr::new(client.ip().to_canonical(), client.port()),
         // Interim responses stay at the node that asked the origin: nobody listens.
@@ -278,14 +266,14 @@ async fn stored(
     };
     let now = ctx.shared.clock.now_ms();
     let range = part.unwrap_or(0..0);
-    let head = wire::Answer {
-        status: status.as_u16(),
-        headers: wire_fields(&headers),
+    let head = wire::Answer::of(AnswerParts {
+        status,
+        headers,
         stored: Some(provenance(&object.head, &object.stamp, now, arrived_ms)),
         range: (range.start, range.end),
         cache_status: cache_status(ctx, &result, Some(object.head.ttl_ms(now).div_euclid(1_000))),
         source: result.origin.as_deref().unwrap_or(&ctx.shared.node).to_owned(),
-    };
+    });
     Ok(PeerReply { head, body })
 }
 
@@ -353,14 +341,14 @@ fn uncacheable(ctx: &RequestContext, reply: Reply, mut result: CacheResult) -> P
     let is_bodiless = ctx.request.method == Method::HEAD || matches!(reply.status.as_u16(), 204 | 304);
     let part = headers.get(header::CONTENT_RANGE).and_then(ContentRange::parse);
     let range = part.map_or((0, u64::MAX), |part| (part.range.start, part.range.end));
-    let head = wire::Answer {
-        status: reply.status.as_u16(),
-        headers: wire_fields(&headers),
+    let head = wire::Answer::of(AnswerParts {
+        status: reply.status,
+        headers,
         stored: None,
         range,
         cache_status: cache_status(ctx, &result, None),
         source: reply.source.to_string(),
-    };
+    });
     let body = if is_bodiless { stream::empty().boxed() } else { deliver::body_stream(reply.body).0 };
     PeerReply { head, body }
 }

@@ -8,6 +8,6 @@ fuzz_target!(|bytes: &[u8]| {
     if let Some(answer) = targets::decodes::<Answer>(bytes)
         && let Ok(parts) = answer.into_parts()
     {
-        assert_eq!(Answer::of(parts.clone()).and_then(Answer::into_parts), Ok(parts));
+        assert_eq!(Answer::of(parts.clone()).into_parts(), Ok(parts));
     }
 });

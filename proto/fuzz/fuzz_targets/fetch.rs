@@ -7,7 +7,7 @@ fuzz_target!(|bytes: &[u8]| {
     if let Some(fetch) = targets::decodes::<Fetch>(bytes)
         && let Ok(parts) = fetch.request.into_parts()
     {
-        let again = HttpRequest::of(parts.clone()).and_then(HttpRequest::into_parts);
+        let again = HttpRequest::of(parts.clone()).into_parts();
         assert_eq!(again, Ok(parts));
     }
 });

@@ -18,19 +18,19 @@ pub const FIELDS_MAX: usize = 256;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeadError {
     /// Peers are asked by GET and HEAD alone.
-    #[error("{0:?} is no method that a peer is asked by")]
+    #[error("{0:?} is not a method that peers accept")]
     Method(String),
     /// No version of HTTP that clients speak.
-    #[error("{0} is no version of HTTP")]
+    #[error("{0} is not a version of HTTP")]
     Version(u8),
     /// No host, with or without a port.
-    #[error("{0:?} is no authority")]
+    #[error("{0:?} is not an authority")]
     Authority(String),
     /// Not in origin-form.
-    #[error("{0:?} is no path and query")]
+    #[error("{0:?} is not a path and query")]
     PathAndQuery(String),
-    /// Outside 200..=599: an interim response is no answer.
-    #[error("{0} is no final status")]
+    /// The status is outside 200..=999. Some origins use codes above 599, and nodes pass those on.
+    #[error("{0} is not a final status")]
     Status(u16),
     /// No field, or one that must not be sent between nodes.
     #[error("the field {0:?} cannot be sent between nodes")]
@@ -42,7 +42,7 @@ pub enum HeadError {
     #[error("there are no bytes {0}..{1}")]
     Range(u64, u64),
     /// It would break the field it is put into.
-    #[error("{0:?} is no Cache-Status")]
+    #[error("{0:?} is not a Cache-Status")]
     CacheStatus(String),
 }
 
@@ -66,20 +66,17 @@ pub struct RequestParts {
 }
 
 impl HttpRequest {
-    /// The head as it is sent, without hop-by-hop fields. Fails where no peer could take it.
-    pub fn of(parts: RequestParts) -> Result<Self, HeadError> {
+    /// The head as it is sent, without hop-by-hop fields. The receiver checks it.
+    pub fn of(parts: RequestParts) -> Self {
         let RequestParts { method, is_https, authority, path_and_query, version, headers, client } = parts;
-        check_method(method.as_str())?;
-        check_authority(&authority)?;
-        check_path(&path_and_query)?;
         let version = match version {
             Version::HTTP_09 | Version::HTTP_10 => 10,
             Version::HTTP_2 => 20,
             Version::HTTP_3 => 30,
             _ => 11,
         };
-        let headers = sent(headers)?;
-        Ok(Self { method: method.to_string(), is_https, authority, path_and_query, version, headers, client })
+        let headers = sent(headers);
+        Self { method: method.to_string(), is_https, authority, path_and_query, version, headers, client }
     }
 
     /// The head, checked.
@@ -118,13 +115,10 @@ pub struct AnswerParts {
 }
 
 impl Answer {
-    /// The head as it is sent, without hop-by-hop fields. Fails where no peer could take it.
-    pub fn of(parts: AnswerParts) -> Result<Self, HeadError> {
+    /// The head as it is sent, without hop-by-hop fields. The receiver checks it.
+    pub fn of(parts: AnswerParts) -> Self {
         let AnswerParts { status, headers, stored, range, cache_status, source } = parts;
-        check_status(status.as_u16())?;
-        check_range(range)?;
-        check_cache_status(&cache_status)?;
-        Ok(Self { status: status.as_u16(), headers: sent(headers)?, stored, range, cache_status, source })
+        Self { status: status.as_u16(), headers: sent(headers), stored, range, cache_status, source }
     }
 
     /// The head, checked.
@@ -165,7 +159,7 @@ fn check_path(path: &str) -> Result<(), HeadError> {
 
 fn check_status(status: u16) -> Result<StatusCode, HeadError> {
     let code = StatusCode::from_u16(status).ok();
-    code.filter(|_| (200..600).contains(&status)).ok_or(HeadError::Status(status))
+    code.filter(|_| status >= 200).ok_or(HeadError::Status(status))
 }
 
 fn check_range((from, to): (u64, u64)) -> Result<(), HeadError> {
@@ -184,13 +178,12 @@ fn check_count(fields: usize) -> Result<(), HeadError> {
 }
 
 /// Fields that speak of one connection alone (RFC 9110 section 7.6.1) stay here.
-fn sent(mut headers: HeaderMap) -> Result<Vec<(String, Bytes)>, HeadError> {
+fn sent(mut headers: HeaderMap) -> Vec<(String, Bytes)> {
     fields::strip_hop_by_hop(&mut headers);
-    check_count(headers.len())?;
     let field = |(name, value): (&HeaderName, &HeaderValue)| {
         (name.as_str().to_owned(), Bytes::copy_from_slice(value.as_bytes()))
     };
-    Ok(headers.iter().map(field).collect())
+    headers.iter().map(field).collect()
 }
 
 fn received(fields: Vec<(String, Bytes)>) -> Result<HeaderMap, HeadError> {

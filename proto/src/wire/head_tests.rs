@@ -22,7 +22,7 @@ fn a_request_arrives_as_it_was_sent() {
         let mut parts = request();
         parts.version = version;
         parts.headers.append("accept", HeaderValue::from_static("text/html"));
-        let sent = HttpRequest::of(parts.clone()).expect("well-formed");
+        let sent = HttpRequest::of(parts.clone());
         assert_eq!(sent.version, written);
         assert_eq!(sent.into_parts(), Ok(parts));
     }
@@ -33,14 +33,14 @@ fn an_answer_arrives_as_it_was_sent() {
     let parts = samples::answer().into_parts().expect("the sample is well-formed");
     assert_eq!(parts.status, 206);
     assert_eq!(parts.headers["cookie"].as_bytes(), b"a=\xff", "bytes that are no text stay");
-    assert_eq!(Answer::of(parts.clone()).and_then(Answer::into_parts), Ok(parts));
+    assert_eq!(Answer::of(parts.clone()).into_parts(), Ok(parts));
 }
 
 #[test]
 fn hop_by_hop_fields_are_left_behind_and_refused_when_they_come() {
     let mut parts = request();
     parts.headers = headers(&[("connection", "x-secret"), ("x-secret", "1"), ("te", "trailers"), ("a", "b")]);
-    let mut sent = HttpRequest::of(parts).expect("well-formed");
+    let mut sent = HttpRequest::of(parts);
     assert_eq!(sent.headers, [("a".to_owned(), Bytes::from_static(b"b"))]);
     sent.headers.push(("transfer-encoding".into(), Bytes::from_static(b"chunked")));
     assert_eq!(sent.into_parts(), Err(HeadError::Field("transfer-encoding".into())));
@@ -76,21 +76,18 @@ fn what_is_no_request_is_refused_by_what_is_wrong_with_it() {
 }
 
 #[test]
-fn what_no_peer_could_take_is_not_sent() {
-    let mut parts = request();
-    parts.method = Method::POST;
-    assert_eq!(HttpRequest::of(parts), Err(HeadError::Method("POST".into())));
+fn a_head_has_a_limited_number_of_fields() {
     let mut parts = request();
     let many = |count| (0..count).map(|_| (HeaderName::from_static("a"), HeaderValue::from_static("b")));
     parts.headers = many(FIELDS_MAX + 1).collect();
-    assert_eq!(HttpRequest::of(parts.clone()), Err(HeadError::TooManyFields(FIELDS_MAX + 1)));
+    assert_eq!(HttpRequest::of(parts.clone()).into_parts(), Err(HeadError::TooManyFields(FIELDS_MAX + 1)));
     parts.headers = many(FIELDS_MAX).collect();
-    assert!(HttpRequest::of(parts).is_ok());
+    assert!(HttpRequest::of(parts).into_parts().is_ok());
 }
 
 #[test]
 fn what_is_no_answer_is_refused_by_what_is_wrong_with_it() {
-    for status in [0, 99, 100, 103, 199, 600, 1000] {
+    for status in [0, 99, 100, 103, 199, 1000] {
         let wrong = Answer { status, ..samples::answer() };
         assert_eq!(wrong.into_parts(), Err(HeadError::Status(status)));
     }
@@ -98,7 +95,7 @@ fn what_is_no_answer_is_refused_by_what_is_wrong_with_it() {
     assert_eq!(wrong.into_parts(), Err(HeadError::Range(5, 4)));
     let wrong = Answer { cache_status: "a\r\nb".into(), ..samples::answer() };
     assert_eq!(wrong.into_parts(), Err(HeadError::CacheStatus("a\r\nb".into())));
-    let empty = Answer { range: (5, 5), cache_status: String::new(), ..samples::answer() };
+    let empty = Answer { status: 999, range: (5, 5), cache_status: String::new(), ..samples::answer() };
     assert!(empty.into_parts().is_ok());
 }
 
@@ -113,10 +110,10 @@ proptest! {
         request.method = "HEAD".into();
         request.headers.iter_mut().zip(names).for_each(|(field, name)| field.0 = name);
         if let Ok(parts) = request.into_parts() {
-            prop_assert_eq!(HttpRequest::of(parts.clone()).and_then(HttpRequest::into_parts), Ok(parts));
+            prop_assert_eq!(HttpRequest::of(parts.clone()).into_parts(), Ok(parts));
         }
         if let Ok(parts) = answer.into_parts() {
-            prop_assert_eq!(Answer::of(parts.clone()).and_then(Answer::into_parts), Ok(parts));
+            prop_assert_eq!(Answer::of(parts.clone()).into_parts(), Ok(parts));
         }
     }
 }

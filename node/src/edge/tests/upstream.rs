@@ -175,6 +175,8 @@ async fn peers_may_read_and_no_more() {
         fetch.request.method = method.to_owned();
         assert_eq!(refusal(world.serve_peer(0, fetch).await), Refusal::NotServed, "{method}");
     }
+    let smuggled = fetch("/page HTTP/1.1\r\nx: y", false);
+    assert_eq!(refusal(world.serve_peer(0, smuggled).await), Refusal::NotServed);
     let mut below = fetch("/page", false);
     below.hop = starling_proto::ring::Hop::Client;
     assert_eq!(refusal(world.serve_peer(0, below).await), Refusal::NotServed);

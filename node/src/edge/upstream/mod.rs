@@ -33,7 +33,7 @@ use starling_proto::{
 pub use self::{
     peers::{Accepted, PeerAnswer, PeerBody, Peers},
     reply::{Reply, ReplyBody, UpstreamCacheStatus},
-    request::{Requester, UpstreamRequest, range_cut, wire_fields},
+    request::{Requester, UpstreamRequest, range_cut},
 };
 use super::{Shared, mesh::Mesh, service::Service, ways::WayKind};
 use crate::{
@@ -81,7 +81,7 @@ enum UpstreamError {
     #[error("the peer's response may belong to a release that this node has not applied")]
     Ahead,
     #[error("the peer's response is invalid: {0}")]
-    Invalid(&'static str),
+    Invalid(wire::HeadError),
 }
 
 impl UpstreamError {

@@ -4,13 +4,14 @@ use std::{collections::VecDeque, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use http::{HeaderMap, StatusCode, header};
 use parking_lot::Mutex;
 use starling_proto::{
     UnixMs,
-    cache::{fields, freshness, storing::strong_etag},
+    cache::{freshness, storing::strong_etag},
     purge::Stamp,
     ring::Hop,
+    wire::HeadError,
 };
 
 use super::{PeerAnswer, PeerBody, word};
@@ -117,19 +118,10 @@ impl Reply {
         name: Arc<str>,
         fed_by: Hop,
         (sent_ms, received_ms): (UnixMs, UnixMs),
-    ) -> Result<Self, &'static str> {
+    ) -> Result<Self, HeadError> {
         let PeerAnswer { head, body } = answer;
-        let status = StatusCode::from_u16(head.status).map_err(|_| "the status is invalid")?;
-        if status.is_informational() || head.range.0 > head.range.1 {
-            return Err("the status is not final, or the range is missing");
-        }
-        let mut headers = HeaderMap::with_capacity(head.headers.len());
-        for (name, value) in head.headers {
-            let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| "a field name is invalid")?;
-            headers
-                .append(name, HeaderValue::from_maybe_shared(value).map_err(|_| "a field value is invalid")?);
-        }
-        fields::strip_hop_by_hop(&mut headers);
+        let head = head.into_parts()?;
+        let (status, mut headers) = (head.status, head.headers);
         let (mut stamp, mut response_ms, mut delay_ms, mut shared) = (Stamp::default(), received_ms, 0, None);
         if let Some(provenance) = head.stored {
             delay_ms = provenance.response_delay_ms;

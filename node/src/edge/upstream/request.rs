@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Version, header};
+use http::{HeaderMap, HeaderValue, header};
 use starling_proto::{
     NodeId,
     cache::range::{Asked, ByteRange, asked},
     purge::Versions,
     ring::Hop,
-    wire::HttpRequest,
+    wire::{HttpRequest, RequestParts},
 };
 use tokio::sync::mpsc;
 
@@ -75,15 +74,15 @@ impl UpstreamRequest<'_> {
             span.inject(&mut headers);
         }
         forward::mark(shared, self.request.version, &mut headers);
-        HttpRequest {
-            method: self.forward.method.as_str().to_owned(),
+        HttpRequest::of(RequestParts {
+            method: self.forward.method.clone(),
             is_https: self.request.scheme == Scheme::Https,
             authority: self.request.authority.clone(),
             path_and_query: self.request.path_and_query.clone(),
-            version: version_number(self.request.version),
-            headers: wire_fields(&headers),
+            version: self.request.version,
+            headers,
             client: self.request.peer,
-        }
+        })
     }
 }
 
@@ -101,24 +100,6 @@ pub fn range_cut(range: &HeaderValue, end: u64) -> Option<HeaderValue> {
         return None;
     }
     HeaderValue::from_str(&format!("bytes={first}-{}", end - 1)).ok()
-}
-
-/// The version of HTTP as nodes say it.
-pub fn version_number(version: Version) -> u8 {
-    match version {
-        Version::HTTP_10 => 10,
-        Version::HTTP_2 => 20,
-        Version::HTTP_3 => 30,
-        _ => 11,
-    }
-}
-
-/// Fields as nodes say them.
-pub fn wire_fields(headers: &HeaderMap) -> Vec<(String, Bytes)> {
-    headers
-        .iter()
-        .map(|(name, value)| (name.as_str().to_owned(), Bytes::copy_from_slice(value.as_bytes())))
-        .collect()
 }
 
 #[cfg(test)]
