@@ -143,7 +143,7 @@ async fn routes_are_told_changed_refreshed_and_taken_back() {
     let stage = Stage::new(9).await;
     let mut router = stage.agreed(90).await;
     router.hears_route(&PREFIX, 1).await;
-    let state = stage.state(|state| state.phase == Phase::Established && !state.told.is_empty()).await;
+    let state = stage.state(|state| state.phase == Phase::Established && !state.advertised.is_empty()).await;
     assert_eq!((state.hold_ms, state.sessions, state.fault), (9_000, 1, None));
     stage.adverts.send_replace(Arc::new(vec![advert("192.0.2.0/24", 2)]));
     router.hears_route(&PREFIX, 2).await;
@@ -182,7 +182,7 @@ async fn a_silent_router_is_left_after_the_hold_time() {
     assert_eq!(router.hear_news().await, (NOTIFICATION, vec![4, 0]));
     let state = stage.state(|state| state.fault.is_some()).await;
     assert!(state.fault.unwrap().contains("hold timer expired"));
-    assert!(state.told.is_empty());
+    assert!(state.advertised.is_empty());
     stage.end().await;
 }
 
@@ -259,7 +259,7 @@ async fn a_router_that_only_asks_is_not_answered_without_end() {
         (0..1_000_u32).map(|n| advert(&format!("{}/32", Ipv4Addr::from(0x0a00_0000 + n)), n)).collect();
     let mut router = stage.agreed(90).await;
     stage.adverts.send_replace(Arc::new(many));
-    stage.state(|state| state.told.len() == 1_000).await;
+    stage.state(|state| state.advertised.len() == 1_000).await;
     let refresh = [&[0xff; 16][..], &[0, 23, REFRESH, 0, 1, 0, 1]].concat().repeat(1_000);
     for _ in 0..200 {
         timeout(PATIENCE, router.0.write_all(&refresh)).await.expect("it listens").unwrap();
@@ -316,7 +316,7 @@ async fn a_router_that_talks_without_end_is_told_all_the_same() {
         }
     };
     timeout(PATIENCE, told).await.expect("it is told");
-    let state = stage.state(|state| state.told.is_empty()).await;
+    let state = stage.state(|state| state.advertised.is_empty()).await;
     assert_eq!((state.phase, state.sessions), (Phase::Established, 1));
     stage.end().await;
 }
@@ -327,7 +327,7 @@ async fn what_is_not_written_yet_does_not_count_as_told() {
     let stage = Stage::new(60).await;
     let mut router = stage.agreed(90).await;
     router.hears_route(&PREFIX, 1).await;
-    stage.state(|state| state.told.len() == 1).await;
+    stage.state(|state| state.advertised.len() == 1).await;
     // A message for each, and with all its communities 1 KiB: more than a connection takes while nobody reads.
     let long = |n: u32| {
         let mut advert = advert(&format!("{}/32", Ipv4Addr::from(0x0a00_0000 + n)), n);
@@ -338,10 +338,10 @@ async fn what_is_not_written_yet_does_not_count_as_told() {
     };
     stage.adverts.send_replace(Arc::new((0..4_000).map(long).collect()));
     assert_eq!(router.hear_news().await.0, UPDATE, "it is being written");
-    assert_eq!(stage.speaker.state()[0].told, ["192.0.2.0/24".parse().unwrap()]);
+    assert_eq!(stage.speaker.state()[0].advertised, ["192.0.2.0/24".parse().unwrap()]);
     let read = async {
         let mut bytes = vec![0; 1 << 16];
-        while stage.speaker.state()[0].told.len() != 4_000 {
+        while stage.speaker.state()[0].advertised.len() != 4_000 {
             tokio::select! {
                 read = router.0.read(&mut bytes) => assert!(read.unwrap() > 0, "it closed the connection"),
                 () = tokio::task::yield_now() => {}

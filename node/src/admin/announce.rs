@@ -2,7 +2,7 @@
 
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 use starling_proto::traffic::{Advert, PopReport, Weights};
 
 use super::{Answer, Api, ApiError, extract::JsonBody};
@@ -82,8 +82,21 @@ pub enum DrainState {
     Drained,
 }
 
-pub(super) async fn routes(State(api): State<Api>) -> Answer<Json<RoutesReport>> {
-    (api.state.routes)().map(Json).ok_or_else(undecided)
+// A report that is serialised with its released field names too.
+#[derive(JsonSchema)]
+#[schemars(inline)]
+pub(super) struct WithAliases(pub RoutesReport);
+
+impl Serialize for WithAliases {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut report = serde_json::json!(self.0);
+        super::add_route_aliases(&mut report);
+        report.serialize(serializer)
+    }
+}
+
+pub(super) async fn routes(State(api): State<Api>) -> Answer<Json<WithAliases>> {
+    Ok(Json(WithAliases((api.state.routes)().ok_or_else(undecided)?)))
 }
 
 /// The health-check sidecars poll this many times a second. A response shows that the node still makes decisions.

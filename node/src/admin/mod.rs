@@ -3,6 +3,7 @@
 //! [`routes`] is the table of all routes. The router, the token checks and the OpenAPI document follow from that table and
 //! from the signatures of its handlers. Handlers reach the rest of the node through [`AdminState`].
 
+mod aliases;
 mod analytics;
 mod announce;
 mod api;
@@ -50,6 +51,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use self::connections::{Admission, Server};
+pub use aliases::add_route_aliases;
 pub use announce::{DrainBody, DrainState, DrainStatus, PopStatus, RoutesReport};
 pub use api::{Applied, PurgeBody, PurgeReceipt, PurgesReport, Wait, WarmBody, WarmResult};
 pub use certificates::{CertificateSet, CertificateSource, CertificateStatus, Certificates};

@@ -21,8 +21,8 @@ use starling_proto::{
 use tokio::{sync::oneshot, time::timeout};
 
 use super::{
-    AdminState, Answer, Api, ApiError, Command, DrainBody, DrainStatus, PeerState, RoutesReport,
-    StatusReport, extract::JsonBody,
+    AdminState, Answer, Api, ApiError, Command, DrainBody, DrainStatus, PeerState, StatusReport,
+    announce::WithAliases, extract::JsonBody,
 };
 use crate::{
     access_log::timestamp,
@@ -68,7 +68,7 @@ struct MeshNode {
 #[derive(Serialize, JsonSchema)]
 struct NodeReport {
     status: StatusReport,
-    routes: Option<RoutesReport>,
+    routes: Option<WithAliases>,
     load: Option<Load>,
 }
 
@@ -88,10 +88,13 @@ pub(super) async fn nodes(State(api): State<Api>) -> Json<MeshNodes> {
 async fn describe(state: &AdminState, view: &View, id: NodeId) -> MeshNode {
     let member = &view.members[&id];
     let (claim, liveness) = (&member.profile.ticket.claim, PeerState::from(member.status));
-    let report = match member.status {
+    let mut report = match member.status {
         Status::Alive => state.relay(view, id, Relayed::Report, CALL_TIMEOUT).await,
         _ => Err("it is not alive".to_owned()),
     };
+    if let Some(routes) = report.as_mut().ok().and_then(|report| report.get_mut("routes")) {
+        super::add_route_aliases(routes);
+    }
     MeshNode {
         node: claim.name.clone(),
         id: id.to_string(),
@@ -183,6 +186,10 @@ impl AdminState {
             routes.pops.truncate(1);
             routes.weights.pops.retain(|pop| routes.pops.iter().any(|own| own.name == pop.name.to_string()));
         }
-        json!(NodeReport { status, routes, load: view.members.get(&view.me).map(|me| me.load) })
+        json!(NodeReport {
+            status,
+            routes: routes.map(WithAliases),
+            load: view.members.get(&view.me).map(|me| me.load)
+        })
     }
 }

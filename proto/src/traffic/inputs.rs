@@ -53,14 +53,13 @@ pub struct PopName {
 pub enum Fitness {
     /// It does not serve.
     #[default]
+    #[serde(rename = "unhealthy")]
     Failed,
     /// It serves, but not all: an origin is out of reach, the disk takes no writes, or it has lost its fence.
-    #[serde(rename = "ailing")]
     Degraded,
     /// It serves, and is being emptied.
     Draining,
     /// It serves.
-    #[serde(rename = "well")]
     Healthy,
 }
 
@@ -91,6 +90,7 @@ pub struct NodeReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PopReport {
     /// The fittest of its nodes. A drain of the whole counts from when it sends the first traffic away.
+    #[serde(rename = "health")]
     pub fitness: Fitness,
     /// It is to be emptied, whether that has begun or waits for room: so it takes nobody's clients, and others
     /// leave it the room that it waits for.
@@ -104,7 +104,6 @@ pub struct PopReport {
     /// How loaded they are.
     pub pressure: Pressure,
     /// Where its clients go when it sheds them.
-    #[serde(rename = "takers")]
     pub failover_pops: Vec<FailoverTarget>,
 }
 

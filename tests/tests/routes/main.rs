@@ -11,6 +11,7 @@ mod here;
 mod malformed;
 mod pop;
 mod real;
+mod released;
 mod reload;
 mod settings;
 mod told;

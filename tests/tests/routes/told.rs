@@ -82,9 +82,9 @@ async fn every_route_weight_and_pop_is_told_with_its_reason() {
         "    announced; override: 0 prepends, MED 7",
         "2001:db8:100::/48  med 0 prepends 0 pref 100 64512:1 64512:1:2",
         "decided by lon-1 for the PoP,",
-        "established, told 2",
-        "pop     eu/lon well, announced, 1 nodes, capacity 4000,",
-        "pop     eu/ams well, announced, 1 nodes, capacity 4000,",
+        "established, advertised 2",
+        "pop     eu/lon healthy, announced, 1 nodes, capacity 4000,",
+        "pop     eu/ams healthy, announced, 1 nodes, capacity 4000,",
         "dns     ap/tyo weight 0: dead",
     ] {
         assert!(text.stdout.contains(line), "{line:?} is not in\n{}", text.stdout);

@@ -56,7 +56,7 @@ pub struct PeerState {
     pub families: Vec<Family>,
     /// The prefixes that the router has from this node: what was written to its connection, not what waits to be.
     #[schemars(with = "Vec<String>")]
-    pub told: Vec<Prefix>,
+    pub advertised: Vec<Prefix>,
     /// The hold time agreed on, in milliseconds.
     pub hold_ms: u64,
     /// Sessions that came up since the start.
@@ -76,7 +76,7 @@ impl PeerState {
             asn: peer.asn,
             phase: Phase::Idle,
             families: Vec::new(),
-            told: Vec::new(),
+            advertised: Vec::new(),
             hold_ms: 0,
             sessions: 0,
             updates_ignored: 0,

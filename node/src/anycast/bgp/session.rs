@@ -319,7 +319,7 @@ impl Session {
         self.report.send_modify(|state| {
             // While something waits to be sent, the router has what it had.
             if self.unsent.is_empty() || self.machine.phase() != Phase::Established {
-                state.told = self.machine.advertised();
+                state.advertised = self.machine.advertised();
             }
             state.phase = self.machine.phase();
             state.families = self.machine.families();

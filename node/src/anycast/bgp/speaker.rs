@@ -81,14 +81,14 @@ impl Bgp {
 
     /// Whether any router has any route.
     pub fn is_told(&self) -> bool {
-        self.states().iter().any(|state| !state.borrow().told.is_empty())
+        self.states().iter().any(|state| !state.borrow().advertised.is_empty())
     }
 
     /// Waits until no router has a route.
     pub async fn withdrawn(&self) {
         for mut state in self.states() {
             // A session that has ended leaves nothing with its router.
-            let _ = seen(&mut state, |state| state.told.is_empty()).await;
+            let _ = seen(&mut state, |state| state.advertised.is_empty()).await;
         }
     }
 

@@ -147,7 +147,7 @@ mod tests {
                 asn: 64500,
                 phase,
                 families: vec![],
-                told: vec![],
+                advertised: vec![],
                 hold_ms: 0,
                 sessions: 0,
                 updates_ignored: 0,

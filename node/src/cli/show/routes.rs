@@ -6,10 +6,12 @@ use serde_json::Value;
 use starling_proto::traffic::{Advert, Attributes, Fitness};
 
 use super::read;
-use crate::admin::{DrainState, DrainStatus, RoutesReport};
+use crate::admin::{DrainState, DrainStatus, RoutesReport, add_route_aliases};
 
 pub(in crate::cli) fn routes(answer: &Value) -> String {
-    read(answer, |report: RoutesReport| {
+    let mut answer = answer.clone();
+    add_route_aliases(&mut answer);
+    read(&answer, |report: RoutesReport| {
         let mut text = String::new();
         if report.adverts.is_empty() {
             let _ = writeln!(text, "{} announces no prefixes: it has no `anycast.prefixes`", report.node);
@@ -27,8 +29,13 @@ pub(in crate::cli) fn routes(answer: &Value) -> String {
         for router in answer["routers"].as_array().into_iter().flatten() {
             let word = |key: &str| router[key].as_str().unwrap_or("-").to_owned();
             let fault = router["fault"].as_str().map(|fault| format!(": {fault}")).unwrap_or_default();
-            let told = router["told"].as_array().map_or(0, Vec::len);
-            let _ = writeln!(text, "router  {} {}, told {told}{fault}", word("router"), word("phase"));
+            let advertised = router["advertised"].as_array().map_or(0, Vec::len);
+            let _ = writeln!(
+                text,
+                "router  {} {}, advertised {advertised}{fault}",
+                word("router"),
+                word("phase")
+            );
         }
         for pop in &report.pops {
             let (load, what) = pop.report.pressure.tightest();
@@ -36,7 +43,7 @@ pub(in crate::cli) fn routes(answer: &Value) -> String {
                 text,
                 "pop     {} {}, {}, {} nodes, capacity {}, {} % ({what})",
                 pop.name,
-                fitness(pop.report.fitness),
+                health(pop.report.fitness),
                 if pop.report.is_announced { "announced" } else { "not announced" },
                 pop.report.nodes,
                 pop.report.capacity,
@@ -50,12 +57,12 @@ pub(in crate::cli) fn routes(answer: &Value) -> String {
     })
 }
 
-fn fitness(fitness: Fitness) -> &'static str {
+fn health(fitness: Fitness) -> &'static str {
     match fitness {
-        Fitness::Failed => "failed",
-        Fitness::Degraded => "ailing",
+        Fitness::Failed => "unhealthy",
+        Fitness::Degraded => "degraded",
         Fitness::Draining => "draining",
-        Fitness::Healthy => "well",
+        Fitness::Healthy => "healthy",
     }
 }
 
