@@ -1,9 +1,12 @@
 //! `starling stats` and `starling top`: the traffic of the whole mesh.
 
 use clap::Args;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::{WatchOptions, client::ClientError, show, watch};
+use super::{
+    WatchOptions,
+    client::{ClientError, escape},
+    show, watch,
+};
 
 /// What `starling stats` shows.
 #[derive(Args, Debug)]
@@ -75,9 +78,8 @@ impl Selection {
             ("node", &self.node),
             ("limit", &self.limit.map(|limit| limit.to_string())),
         ];
-        let given = parameters.iter().filter_map(|(name, value)| {
-            Some(format!("{name}={}", utf8_percent_encode(value.as_ref()?, NON_ALPHANUMERIC)))
-        });
+        let given =
+            parameters.iter().filter_map(|(name, value)| Some(format!("{name}={}", escape(value.as_ref()?))));
         given.collect::<Vec<_>>().join("&")
     }
 }

@@ -6,10 +6,9 @@ use clap::{Args, Subcommand};
 
 use super::{
     ClientOptions, DONE, WAY,
-    client::{Body, Client, ClientError},
+    client::{Body, Client, ClientError, escape, read_file},
     show, tell,
 };
-use crate::text;
 
 /// What to do with certificates; without a command, they are listed.
 #[derive(Args, Debug)]
@@ -56,11 +55,7 @@ pub(super) async fn run(options: CertificatesOptions) -> Result<u8, ClientError>
     };
     let (answer, client) = match command {
         CertificatesCommand::Set { name, files, client } => {
-            let read = |path: &PathBuf| {
-                text::read_or_input(path)
-                    .map_err(|source| ClientError::File { path: path.display().to_string(), source })
-            };
-            let pem = files.iter().map(read).collect::<Result<Vec<_>, _>>()?.join("\n");
+            let pem = files.iter().map(|path| read_file(path)).collect::<Result<Vec<_>, _>>()?.join("\n");
             let body = Body { kind: "application/x-pem-file", bytes: pem.into() };
             (Client::new(&client)?.put(&path_of(&name), body, 2 * WAY).await?, client)
         }
@@ -73,6 +68,6 @@ pub(super) async fn run(options: CertificatesOptions) -> Result<u8, ClientError>
 }
 
 fn path_of(name: &str) -> String {
-    let name = percent_encoding::utf8_percent_encode(name, percent_encoding::NON_ALPHANUMERIC);
+    let name = escape(name);
     format!("/v1/certificates/{name}")
 }

@@ -15,7 +15,7 @@ use rustls::{ClientConfig, crypto::aws_lc_rs};
 use serde_json::Value;
 
 use super::{ClientOptions, FAILED, TIMED_OUT};
-use crate::{admin::ErrorBody, output::complain, pem};
+use crate::{admin::ErrorBody, output::complain, pem, text};
 
 /// Where a node has its admin API unless it is told otherwise.
 const ADMIN: &str = "http://127.0.0.1:9000";
@@ -223,6 +223,16 @@ impl Client {
             Err(_) => Err(self.garbled(format!("status {status}"))),
         }
     }
+}
+
+/// Percent-encodes a path segment or a query value.
+pub(super) fn escape(text: &str) -> String {
+    percent_encoding::utf8_percent_encode(text, percent_encoding::NON_ALPHANUMERIC).to_string()
+}
+
+/// Reads a file, or standard input for `-`.
+pub(super) fn read_file(path: &Path) -> Result<String, ClientError> {
+    text::read_or_input(path).map_err(|source| ClientError::File { path: path.display().to_string(), source })
 }
 
 /// Trusts whom the system trusts, and the authorities in this file.

@@ -5,13 +5,12 @@ use std::time::Duration;
 use clap::Args;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use super::{
     ClientOptions, DONE, WAY,
-    client::{Client, ClientError},
+    client::{Client, ClientError, escape},
 };
 use crate::{
     config::parse_duration,
@@ -56,7 +55,7 @@ pub(super) async fn run(options: LogsOptions) -> Result<u8, ClientError> {
     let client = Client::new(&options.client)?;
     let filters = options.filters.iter().filter(|one| !one.is_empty()).map(|one| format!("({one})"));
     let filter = filters.collect::<Vec<_>>().join(" and ");
-    let path = format!("/v1/logs?where={}", utf8_percent_encode(&filter, NON_ALPHANUMERIC));
+    let path = format!("/v1/logs?where={}", escape(&filter));
     let mut body = client.stream(&path, WAY).await?;
     let duration = options.duration.or((!options.follow).then_some(LISTEN));
     if options.duration.is_none() && !options.follow {

@@ -27,7 +27,7 @@ use std::{path::PathBuf, process::ExitCode, time::Duration};
 use clap::{Args, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 
-use self::client::{Client, ClientError};
+use self::client::{Client, ClientError, escape};
 pub use self::{
     analytics::{StatsOptions, TopOptions},
     certificates::{CertificatesCommand, CertificatesOptions},
@@ -324,7 +324,7 @@ fn ring_path(object: Option<&str>) -> String {
         None => "/v1/ring".to_owned(),
         Some(key) if is_key(key) => format!("/v1/ring?key={key}"),
         Some(url) => {
-            let url = percent_encoding::utf8_percent_encode(url, percent_encoding::NON_ALPHANUMERIC);
+            let url = escape(url);
             format!("/v1/ring?url={url}")
         }
     }

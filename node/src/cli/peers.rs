@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 
 use super::{
     ClientOptions, DONE, WAY, WatchOptions,
-    client::{Client, ClientError},
+    client::{Client, ClientError, escape},
     show, watch,
 };
 
@@ -40,10 +40,7 @@ pub(super) async fn run(options: PeersOptions) -> Result<u8, ClientError> {
     let Some(PeersCommand::Remove { node, client }) = options.command else {
         return watch::tell(&options.watch, "/v1/peers", show::peers).await;
     };
-    let path = format!(
-        "/v1/peers/{}",
-        percent_encoding::utf8_percent_encode(&node, percent_encoding::NON_ALPHANUMERIC)
-    );
+    let path = format!("/v1/peers/{}", escape(&node));
     let answer = Client::new(&client)?.delete(&path, 2 * WAY).await?;
     show::print(&answer, client.json, |_| format!("the region's group goes on without {node}"));
     Ok(DONE)

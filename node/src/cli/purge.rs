@@ -10,12 +10,11 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use starling_proto::purge::EntryId;
 
-use super::{Client, ClientError, ClientOptions, DONE, TIMED_OUT, WAY, show};
+use super::{Client, ClientError, ClientOptions, DONE, TIMED_OUT, WAY, client::read_file, show};
 use crate::{
     admin::{PurgeBody, PurgeReceipt, Wait},
     config::parse_duration,
     output::complain,
-    text,
 };
 
 /// What to purge.
@@ -141,8 +140,7 @@ pub(super) async fn purge(options: PurgeOptions) -> Result<u8, ClientError> {
     let wait = Wait::from(options.wait);
     let mut urls = [options.urls, options.url].concat();
     if let Some(file) = &options.file {
-        let text = text::read_or_input(file)
-            .map_err(|source| ClientError::File { path: file.display().to_string(), source })?;
+        let text = read_file(file)?;
         let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
         urls.extend(lines.map(str::to_owned));
     }

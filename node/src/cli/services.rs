@@ -7,10 +7,10 @@ use serde_json::Value;
 
 use super::{
     ClientOptions, DONE, TIMED_OUT, WAY,
-    client::{Body, Client, ClientError},
+    client::{Body, Client, ClientError, escape, read_file},
     show, tell,
 };
-use crate::{output::complain, text};
+use crate::output::complain;
 
 /// What to do with services; without a command, they are listed.
 #[derive(Args, Debug)]
@@ -65,8 +65,7 @@ pub(super) async fn run(options: ServicesOptions) -> Result<u8, ClientError> {
     match command {
         ServicesCommand::Show { name, client } => tell(&client, &path_of(&name), show::service).await,
         ServicesCommand::Set { name, file, client } => {
-            let definition = text::read_or_input(&file)
-                .map_err(|source| ClientError::File { path: file.display().to_string(), source })?;
+            let definition = read_file(&file)?;
             let answer = Client::new(&client)?.put(&path_of(&name), body_of(definition), 2 * WAY).await;
             changed(&name, answer, &client)
         }
@@ -99,10 +98,7 @@ fn changed(
 }
 
 fn path_of(name: &str) -> String {
-    format!(
-        "/v1/services/{}",
-        percent_encoding::utf8_percent_encode(name, percent_encoding::NON_ALPHANUMERIC)
-    )
+    format!("/v1/services/{}", escape(name))
 }
 
 /// The definition in one `[[services]]` of a configuration, with the tables below it, as a document of its own.

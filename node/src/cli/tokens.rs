@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 
 use super::{
     ClientOptions, DONE, TIMED_OUT, WAY,
-    client::{Client, ClientError},
+    client::{Client, ClientError, escape},
     show, tell,
 };
 use crate::{output::complain, tokens::Scope};
@@ -61,7 +61,7 @@ pub(super) async fn run(options: TokensOptions) -> Result<u8, ClientError> {
             (Client::new(&client)?.post("/v1/tokens", &body, 2 * WAY).await?, client)
         }
         TokensCommand::Revoke { name, client } => {
-            let name = percent_encoding::utf8_percent_encode(&name, percent_encoding::NON_ALPHANUMERIC);
+            let name = escape(&name);
             (Client::new(&client)?.delete(&format!("/v1/tokens/{name}"), 2 * WAY).await?, client)
         }
     };
