@@ -27,6 +27,8 @@ use starling::{
     config::{self, Override, Sources},
 };
 use starling_benches::client::{Answer, connect, read_answer};
+use starling_testbed::cluster::{Node, start_mesh};
+use tokio::runtime::Runtime;
 
 /// Purges that are under way at one time, in the rounds of commits.
 const AT_A_TIME: [usize; 3] = [1, 16, 64];
@@ -51,9 +53,8 @@ fn main() -> Result<()> {
     );
     println!("| nodes | purges at a time | commits/s | p50 | p99 |\n| ---: | ---: | ---: | ---: | ---: |");
     for nodes in [1, 3, 5] {
-        let seats: Vec<Seat> = (0..nodes).map(|number| seat("eu", "lon", number)).collect();
-        let mesh = runtime.block_on(Mesh::start(&dir.join(format!("group-{nodes}")), &seats))?;
-        mesh.led(nodes)?;
+        let mesh = Mesh::start(&runtime, &dir.join(format!("group-{nodes}")), &vec![("eu", "lon"); nodes])?;
+        mesh.wait_for_voters(nodes)?;
         for at_a_time in AT_A_TIME {
             let (per_second, p50, p99) = commits(&mesh.admins, at_a_time, Duration::from_secs(seconds))?;
             println!("| {nodes} | {at_a_time} | {per_second:.0} | {p50} | {p99} |");
@@ -61,11 +62,8 @@ fn main() -> Result<()> {
         runtime.block_on(mesh.stop());
     }
     let places = [("eu", "lon"), ("eu", "par"), ("us", "nyc"), ("ap", "sin")];
-    let seats: Vec<Seat> =
-        places.iter().flat_map(|(region, pop)| (0..3).map(|number| seat(region, pop, number))).collect();
-    let mesh = runtime.block_on(Mesh::start(&dir.join("twelve"), &seats))?;
-    mesh.led(5)?;
-    followed(&mesh.admins, seats.len())?;
+    let mesh = Mesh::start(&runtime, &dir.join("twelve"), &places.repeat(3))?;
+    followed(&mesh.admins, mesh.nodes.len())?;
     runtime.block_on(mesh.stop());
     Ok(())
 }
@@ -99,48 +97,25 @@ fn percentiles(mut times: Vec<Duration>) -> (String, String) {
     (tell(at(50)), tell(at(99)))
 }
 
-struct Seat {
-    name: String,
-    region: &'static str,
-    pop: &'static str,
-}
-
-fn seat(region: &'static str, pop: &'static str, number: usize) -> Seat {
-    Seat { name: format!("{pop}-{}", number + 1), region, pop }
-}
-
 struct Mesh {
     nodes: Vec<Running>,
     admins: Vec<SocketAddr>,
 }
 
 impl Mesh {
-    async fn start(dir: &Path, seats: &[Seat]) -> Result<Self> {
-        let mut nodes: Vec<Running> = Vec::new();
-        for seat in seats {
-            let peer = nodes.first().and_then(|node| node.addresses().mesh);
-            nodes.push(start(dir, seat, seats, peer).await?);
-        }
-        let admins = nodes.iter().map(|node| node.addresses().admin[0]).collect();
-        Ok(Self { nodes, admins })
+    fn start(runtime: &Runtime, dir: &Path, locations: &[(&str, &str)]) -> Result<Self> {
+        let (mesh, nodes) = start_mesh(locations.iter().copied(), |node, peers| {
+            let expect = locations.iter().filter(|(region, _)| *region == node.region).count();
+            runtime.block_on(start(dir, node, expect, peers.first()))
+        })?;
+        Ok(Self { nodes, admins: mesh.iter().map(|node| node.admin).collect() })
     }
 
-    /// Waits until each node knows a leader, and its region's group has as many voters as it can.
-    fn led(&self, voters: usize) -> Result<()> {
+    fn wait_for_voters(&self, voters: usize) -> Result<()> {
         let until = Instant::now() + SETTLE;
         for admin in &self.admins {
-            loop {
-                let status = ask(*admin, "GET", "/v1/status", "")?;
-                let region = &status["group"];
-                let known = region["voters"].as_array().map_or(0, Vec::len);
-                let others = self.admins.len() > 5;
-                if region["leader"].is_string()
-                    && status["fence_valid"] == true
-                    && (known == voters || others)
-                {
-                    break;
-                }
-                ensure!(Instant::now() < until, "no leader of {voters} voters: {region}");
+            while ask(*admin, "GET", "/v1/status", "")?["group"]["voters"][voters - 1].is_null() {
+                ensure!(Instant::now() < until, "the group has fewer than {voters} voters");
                 thread::sleep(Duration::from_millis(50));
             }
         }
@@ -154,18 +129,18 @@ impl Mesh {
     }
 }
 
-async fn start(dir: &Path, seat: &Seat, seats: &[Seat], peer: Option<SocketAddr>) -> Result<Running> {
-    let expect = seats.iter().filter(|other| other.region == seat.region).count().to_string();
+async fn start(dir: &Path, node: &Node, expect: usize, peer: Option<&SocketAddr>) -> Result<Running> {
+    let (expect, admin, mesh) = (expect.to_string(), node.admin.to_string(), node.mesh.to_string());
     let peer = peer.map(|peer| peer.to_string());
-    let data = dir.join(&seat.name).display().to_string();
+    let data = dir.join(&node.name).display().to_string();
     let set = [
-        ("node.name", seat.name.as_str()),
-        ("node.region", seat.region),
-        ("node.pop", seat.pop),
+        ("node.name", node.name.as_str()),
+        ("node.region", &node.region),
+        ("node.pop", &node.pop),
         ("node.data", &data),
         ("node.http", "127.0.0.1:0"),
-        ("node.admin", "127.0.0.1:0"),
-        ("node.mesh", "127.0.0.1:0"),
+        ("node.admin", &admin),
+        ("node.mesh", &mesh),
         ("node.region_expect", &expect),
         ("store.memory_bytes_max", "16MiB"),
         ("store.disk_bytes_max", "0"),

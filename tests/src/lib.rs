@@ -38,11 +38,12 @@ pub use client::{
 pub use content::{Check, content};
 pub use faults::fault_library;
 pub use load::{Choice, Load, Site, Tally};
-pub use mesh::{Admission, Cluster, Mesh, MeshBuilder, Peer, Peers, Ring, RingNode, Standing, free_port};
+pub use mesh::{Cluster, Mesh, MeshBuilder};
 pub use metrics::Metrics;
 pub use node::{Aside, Node, NodeBuilder, Output, binary, starling, starling_within, workspace};
 pub use origin::{Gate, Received, Reply, TestOrigin};
 pub use router::{Heard, Route, Router};
+pub use starling_testbed::cluster::{Admission, Peer, Peers, Ring, RingNode, free_port};
 
 use std::time::{Duration, Instant};
 

@@ -1,9 +1,6 @@
-//! The language of the mesh tests is tested itself: loads against origins that lie, cuts against plain sockets.
+//! Checks that the load generator of the mesh tests detects wrong responses.
 
-use std::{net::SocketAddr, time::Duration};
-
-use starling_tests::{Load, Received, Reply, Site, TestOrigin, netns::Net, until};
-use tokio::{net::UdpSocket, process::Command, time::timeout};
+use starling_tests::{Load, Received, Reply, Site, TestOrigin};
 
 /// Requests after which every lie of an origin has been told.
 const REQUESTS: usize = 60;
@@ -56,61 +53,4 @@ async fn every_target_of_a_site_has_its_own_body() {
     assert_ne!(site.body("/1k/1"), site.body("/1k/2"));
     assert_ne!(site.body("/1k/1"), site.body("/plain/1"));
     assert!(site.body("/nothing/1").is_none() && site.body("/1k/x").is_none());
-}
-
-/// Runs a line of shell in a namespace; whether it succeeded within a second.
-async fn succeeds_in(namespace: &str, line: &str) -> bool {
-    let mut command = Command::new("ip");
-    command.args(["netns", "exec", namespace, "bash", "-c", line]).kill_on_drop(true);
-    command.stderr(std::process::Stdio::null());
-    let status = timeout(Duration::from_secs(1), command.status()).await;
-    status.is_ok_and(|status| status.is_ok_and(|status| status.success()))
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_cut_is_one_way_and_a_network_leaves_nothing_behind() {
-    let net = match Net::new() {
-        Ok(net) => net,
-        Err(why) => return println!("a network of namespaces: {why}"),
-    };
-    let place = net.place("a");
-    let other = net.place("b");
-    assert_ne!(place.address, other.address);
-    let origin = TestOrigin::start_at(SocketAddr::new(net.host(), 0), |_| Reply::new(200)).await;
-    let socket = UdpSocket::bind(SocketAddr::new(net.host(), 0)).await.expect("the host has its address");
-    let port = socket.local_addr().expect("it is bound").port();
-    let connect = format!("exec 3<>/dev/tcp/{}/{}", net.host(), origin.address().port());
-    let speak = format!("echo -n hello > /dev/udp/{}/{port}", net.host());
-    assert!(succeeds_in(&place.namespace, &connect).await, "a node reaches the origin");
-
-    // The answers to the node are cut: it cannot connect, and is still heard.
-    net.cut(net.host(), place.address);
-    assert!(!succeeds_in(&place.namespace, &connect).await, "the origin's answers still arrive");
-    assert!(succeeds_in(&place.namespace, &speak).await);
-    let mut heard = [0; 16];
-    let count = timeout(starling_tests::PATIENCE, socket.recv(&mut heard)).await.expect("it is heard");
-    assert_eq!(&heard[..count.expect("a datagram comes")], b"hello");
-    assert!(succeeds_in(&other.namespace, &connect).await, "the other node is not cut off");
-    net.heal();
-    assert!(succeeds_in(&place.namespace, &connect).await, "a healed path carries again");
-
-    // What the node says is cut: nobody tells it, and it is not heard before the path is healed.
-    net.cut(place.address, net.host());
-    assert!(
-        succeeds_in(&place.namespace, &format!("{speak}; echo -n lost > /dev/udp/{}/{port}", net.host()))
-            .await
-    );
-    net.heal();
-    assert!(succeeds_in(&place.namespace, &speak.replace("hello", "again")).await);
-    let count = timeout(starling_tests::PATIENCE, socket.recv(&mut heard)).await.expect("it is heard");
-    assert_eq!(&heard[..count.expect("a datagram comes")], b"again", "what was cut arrived after all");
-
-    drop(net);
-    until("the namespaces are gone", async || {
-        let list =
-            Command::new("ip").args(["netns", "list"]).output().await.map_err(|error| error.to_string())?;
-        let list = String::from_utf8_lossy(&list.stdout).into_owned();
-        if list.contains(&place.namespace) { Err(list) } else { Ok(()) }
-    })
-    .await;
 }

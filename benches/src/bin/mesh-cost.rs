@@ -15,6 +15,7 @@ use starling_benches::{
     origin::Behind,
     servers::{Server, Setup},
 };
+use starling_testbed::cluster::start_mesh;
 
 /// Measures nodes of one PoP on loopback. The node is STARLING_BIN, or `starling` beside this program.
 #[derive(Parser)]
@@ -57,27 +58,18 @@ fn main() -> Result<()> {
 
 /// Starts nodes, on one core or on both, and waits until all know each other and their region takes purges.
 fn pop(setup: &mut Setup, size: usize, on_both_cores: bool) -> Result<Vec<Server>> {
-    let mut nodes: Vec<Server> = Vec::new();
-    for number in 0..size {
-        let name = format!("--name=n{number}");
-        let peer = nodes
-            .first()
-            .map(|first| first.listener("mesh"))
-            .transpose()?
-            .map(|peer| format!("--peer={peer}"));
-        let arguments: Vec<&str> =
-            [&*name, "--mesh=127.0.0.1:0"].into_iter().chain(peer.as_deref()).collect();
-        nodes.push(Server::node(setup, &arguments)?);
+    let (_, nodes) = start_mesh(vec![("eu", "lon"); size], |node, peers| {
+        let flags = node.flags(peers);
+        let server = Server::node(setup, &flags.iter().map(String::as_str).collect::<Vec<_>>());
         if on_both_cores {
             std::mem::swap(&mut setup.cores.server, &mut setup.cores.generator);
         }
-    }
+        server
+    })?;
     let until = Instant::now() + Duration::from_secs(180);
     let all = (size * size) as f64;
-    while metric(&nodes, "starling_mesh_members{status=\"alive\"}")? < all
-        || metric(&nodes, "starling_region_members")? < all
-    {
-        ensure!(Instant::now() < until, "{size} nodes did not find each other");
+    while metric(&nodes, "starling_region_members")? < all {
+        ensure!(Instant::now() < until, "{size} nodes did not join their region's group");
         thread::sleep(Duration::from_secs(1));
     }
     // Rings and leases follow within some heartbeats.

@@ -15,6 +15,7 @@ use starling_benches::{
     process::Process,
     servers::{free_addr, is_root, wait_until_listening},
 };
+use starling_testbed::cluster::start_mesh;
 
 /// Measures the CPU time and the memory of an upload.
 #[derive(Parser)]
@@ -136,27 +137,22 @@ fn nginx(options: &Options, dir: &Path) -> Result<(Vec<Process>, SocketAddr)> {
 fn nodes(options: &Options, dir: &Path, pops: &[&str]) -> Result<(Vec<Process>, SocketAddr)> {
     let config = dir.join("starling.toml");
     fs::write(&config, "[[services]]\nname = \"site\"\nhosts = [\"*\"]\nbucket = {}\n")?;
-    let (admins, meshes) = ([free_addr()?, free_addr()?], [free_addr()?, free_addr()?]);
-    let mut nodes = Vec::new();
-    for (at, (name, pop)) in ["first", "second"].into_iter().zip(pops).enumerate() {
+    let spawn = |name: &str, flags: Vec<String>| {
+        let dir = dir.join(name);
+        fs::create_dir_all(&dir)?;
         let mut command = Command::new(&options.starling);
-        command.arg("node").arg("--config").arg(&config).arg("--data").arg(dir.join(name));
-        command.args([
-            "--name",
-            name,
-            "--pop",
-            pop,
-            "--http",
-            "127.0.0.1:0",
-            "--admin",
-            &admins[at].to_string(),
-        ]);
-        if pops.len() > 1 {
-            command.args(["--mesh", &meshes[at].to_string(), "--peer", &meshes[1 - at].to_string()]);
-        }
-        nodes.push(Process::start(name, 0, &command, dir)?);
-    }
+        command.arg("node").arg("--config").arg(&config).arg("--data").arg(dir.join("data")).args(flags);
+        Process::start("starling", 0, &command, &dir)
+    };
+    let (admin, mut nodes) = if pops.len() > 1 {
+        let locations = pops.iter().map(|pop| ("eu", *pop));
+        let (mesh, nodes) = start_mesh(locations, |node, peers| spawn(&node.name, node.flags(peers)))?;
+        (mesh[0].admin, nodes)
+    } else {
+        let admin = free_addr()?;
+        (admin, vec![spawn("alone", vec!["--http=127.0.0.1:0".to_owned(), format!("--admin={admin}")])?])
+    };
     let copies = format!("\"copies\":{}", pops.len());
-    nodes[0].wait_for(|_| put(admins[0], 1, || ()).ok().filter(|receipt| receipt.contains(&copies)))?;
-    Ok((nodes, admins[0]))
+    nodes[0].wait_for(|_| put(admin, 1, || ()).ok().filter(|receipt| receipt.contains(&copies)))?;
+    Ok((nodes, admin))
 }

@@ -6,11 +6,12 @@ use std::{
     fs,
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use anyhow::{Context, ensure};
 
-use super::{Node, State, process::Launch};
+use super::{Node, State, admin_token_config, mesh::run, process::Launch};
 use crate::net::anycast::Anycast;
 
 /// A region with more nodes than this forms its group when so many see each other; the others join it.
@@ -30,18 +31,15 @@ pub fn node<'a>(testbed: &'a Path, state: &'a State, node: &'a Node) -> Launch<'
         ["node", "--config", "node.toml", "--data", "data"].map(OsString::from).into();
     let named = [
         ("--name", node.name.clone()),
-        ("--region", node.region.clone()),
-        ("--pop", node.pop.clone()),
         ("--http", http(state, node)),
         ("--admin", node.admin.to_string()),
-        ("--mesh", node.mesh.to_string()),
         ("--cluster-key-pub", "../../cluster.pub".to_owned()),
         ("--ticket", "ticket".to_owned()),
         ("--region-expect", count.min(REGION_EXPECT_MAX).to_string()),
         ("--log-level", state.log_level.clone()),
     ];
-    let peers = peers(&state.nodes, &node.name).into_iter().map(|peer| ("--peer", peer.to_string()));
-    for (flag, value) in named.into_iter().chain(peers) {
+    arguments.extend(node.mesh_flags(&peers(&state.nodes, &node.name)).into_iter().map(OsString::from));
+    for (flag, value) in named {
         arguments.extend([flag.into(), value.into()]);
     }
     let mut environment = BTreeMap::new();
@@ -142,50 +140,18 @@ pub fn furnish(testbed: &Path, state: &State, node: &Node) -> anyhow::Result<()>
     };
     let mut config = state.topology.node_config(&format!("http://{}", state.origin.address), own)?;
     if let Some(token) = &state.token {
-        config.push_str(&format!(
-            "\n[[admin.tokens]]\nname = \"testbed\"\ntoken = \"{token}\"\nscopes = [\"admin\", \"read\", \"purge\"]\n"
-        ));
+        config.push_str(&admin_token_config("testbed", token));
     }
     let file = node.dir.join("node.toml");
     fs::write(&file, config).with_context(|| format!("cannot write {}", file.display()))?;
-    let (data, ticket) = (node.dir.join("data"), node.dir.join("ticket"));
-    let named = [
-        ("--name", node.name.clone().into()),
-        ("--region", node.region.clone().into()),
-        ("--pop", node.pop.clone().into()),
-        ("--data", data.into_os_string()),
-        ("--key", testbed.join("cluster.key").into_os_string()),
-        ("--out", ticket.into_os_string()),
-    ];
-    let mut arguments: Vec<OsString> = vec!["cluster".into(), "admit".into()];
-    for (flag, value) in named {
-        arguments.extend([flag.into(), value]);
-    }
-    run(binary_of(state, node), &arguments)
-}
-
-/// Makes the cluster's key.
-pub fn make_key(testbed: &Path, state: &State) -> anyhow::Result<()> {
-    run(&state.node_binary, &["cluster".into(), "init".into(), "--dir".into(), testbed.into()])
+    node.admission().issue(binary_of(state, node), testbed, &node.dir.join("data"), &node.dir.join("ticket"))
 }
 
 /// Whether the nodes understand their configuration; the error tells what they say of it.
 pub fn check_config(state: &State, node: &Node) -> anyhow::Result<()> {
     let file = node.dir.join("node.toml");
-    let checked = run(binary_of(state, node), &["config".into(), "check".into(), file.into()]);
+    let checked = run(Command::new(binary_of(state, node)).args(["config", "check"]).arg(file));
     checked.with_context(|| format!("`node` of topology {} makes no configuration", state.topology.name))
-}
-
-/// Runs the node's binary, for something that takes a moment.
-fn run(binary: &Path, arguments: &[OsString]) -> anyhow::Result<()> {
-    let said = || {
-        let arguments: Vec<_> = arguments.iter().map(|argument| argument.to_string_lossy()).collect();
-        format!("{} {}", binary.display(), arguments.join(" "))
-    };
-    let output = std::process::Command::new(binary).args(arguments).output().with_context(said)?;
-    let told = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{}: {}: {}", said(), output.status, told.trim());
-    Ok(())
 }
 
 /// The last lines of a log.

@@ -16,6 +16,7 @@ mod admin;
 mod down;
 mod keep;
 mod launch;
+mod mesh;
 mod process;
 mod seen;
 #[cfg(test)]
@@ -34,12 +35,13 @@ use nix::sys::signal::Signal;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::process::{Launch, without_settings};
+pub(crate) use self::process::Launch;
 pub use self::{
     admin::Admin,
     launch::{node_binary, testbed_binary},
-    process::Life,
-    seen::{Group, Peer, Peers, Seen, Status, Traffic},
+    mesh::{Admission, admin_token_config, create_cluster_key, free_port, start_mesh},
+    process::{Life, without_settings},
+    seen::{Group, Peer, Peers, Ring, RingNode, Seen, Status, Traffic},
 };
 use self::{
     keep::{Keep, Version},

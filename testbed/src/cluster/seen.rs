@@ -7,9 +7,10 @@ use std::{
 
 use anyhow::bail;
 use futures_util::future::join_all;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
-use super::{ASK_EVERY, Cluster, Node};
+use super::{ASK_EVERY, Admin, Cluster, Node, Tell};
 
 /// How often who watches is told what is still lacking.
 const TELL_EVERY: Duration = Duration::from_secs(3);
@@ -17,23 +18,54 @@ const TELL_EVERY: Duration = Duration::from_secs(3);
 /// `GET /v1/peers`: the mesh as one node sees it.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Peers {
+    /// The node that answered.
+    pub node: String,
     /// Every node it knows, itself among them.
     pub peers: Vec<Peer>,
 }
 
 /// A node as another one sees it.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 pub struct Peer {
     /// Its name.
     pub node: String,
-    /// Its PoP.
+    pub id: String,
+    pub region: String,
     pub pop: String,
     /// `alive`, `suspect`, `dead` or `left`.
     pub status: String,
     /// Whether requests go elsewhere.
     pub passed_over: bool,
+    #[serde(rename = "self")]
+    pub is_self: bool,
     /// Whether it is in the ring of the node that was asked.
     pub in_ring: bool,
+}
+
+/// `GET /v1/ring`, with or without a key.
+#[derive(Clone, Debug, Deserialize)]
+pub struct Ring {
+    pub pop: String,
+    pub nodes: Vec<RingNode>,
+    /// The cache key in hexadecimal.
+    pub key: Option<String>,
+    pub owner: Option<String>,
+    /// The owner and its successors.
+    #[serde(default)]
+    pub replicas: Vec<String>,
+}
+
+impl Ring {
+    /// The request target that asks for the owner of a URL.
+    pub fn query(url: &str) -> String {
+        format!("/v1/ring?url={}", utf8_percent_encode(url, NON_ALPHANUMERIC))
+    }
+}
+
+#[derive(Clone, Debug, Deserialize)]
+pub struct RingNode {
+    pub node: String,
+    pub share_permille: f64,
 }
 
 /// `GET /v1/status`: what is of use here.
@@ -66,10 +98,12 @@ pub struct Traffic {
 }
 
 /// The group of a region, as one of its nodes sees it.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize)]
 pub struct Group {
     /// `leader`, `follower`, `learner` and so on.
     pub role: String,
+    pub epoch: String,
+    pub term: u64,
     /// The name of the leader.
     pub leader: Option<String>,
     /// The names of the voters.
@@ -95,11 +129,7 @@ impl Cluster {
         if !node.is_alive() {
             bail!("it does not run");
         }
-        let admin = self.admin(&node.name)?;
-        let ready = admin.look("/readyz").await?.status.is_success();
-        let peers = admin.look("/v1/peers").await?.json()?;
-        let status = admin.look("/v1/status").await?.json()?;
-        Ok(Seen { ready, peers, status })
+        self.admin(&node.name)?.view().await
     }
 
     /// Asks these nodes at once what they see.
@@ -114,26 +144,51 @@ impl Cluster {
         patience: Duration,
         tell: &mut (dyn FnMut(&str) + Send),
     ) -> anyhow::Result<()> {
-        let begun = Instant::now();
-        let mut told = begun;
-        loop {
+        let poll = || async {
             let nodes = names.iter().map(|name| self.node(name)).collect::<anyhow::Result<Vec<Node>>>()?;
             let seen = self.look_at(&nodes).await;
-            let lacks = lacks(&nodes, &seen);
-            if lacks.is_empty() {
-                return Ok(());
-            }
-            if begun.elapsed() >= patience {
-                bail!("not settled after {patience:.0?}:\n  {}", lacks.join("\n  "));
-            }
-            if told.elapsed() >= TELL_EVERY {
-                told = Instant::now();
-                let more =
-                    if lacks.len() > 1 { format!("; and {} more", lacks.len() - 1) } else { String::new() };
-                tell(&format!("still: {}{more}", lacks[0]));
-            }
-            tokio::time::sleep(ASK_EVERY).await;
+            Ok((nodes, seen))
+        };
+        wait_until_settled(poll, patience, tell).await
+    }
+}
+
+impl Admin {
+    pub(super) async fn view(&self) -> anyhow::Result<Seen> {
+        let ready = self.look("/readyz").await?.status.is_success();
+        let peers = self.look("/v1/peers").await?.json()?;
+        let status = self.look("/v1/status").await?.json()?;
+        Ok(Seen { ready, peers, status })
+    }
+}
+
+/// Calls `poll` until the nodes agree on members, leaders and log positions.
+pub(super) async fn wait_until_settled<F>(
+    poll: impl Fn() -> F,
+    patience: Duration,
+    tell: Tell<'_>,
+) -> anyhow::Result<()>
+where
+    F: Future<Output = anyhow::Result<(Vec<Node>, Vec<anyhow::Result<Seen>>)>>,
+{
+    let begun = Instant::now();
+    let mut told = begun;
+    loop {
+        let (nodes, seen) = poll().await?;
+        let lacks = lacks(&nodes, &seen);
+        if lacks.is_empty() {
+            return Ok(());
         }
+        if begun.elapsed() >= patience {
+            bail!("not settled after {patience:.0?}:\n  {}", lacks.join("\n  "));
+        }
+        if told.elapsed() >= TELL_EVERY {
+            told = Instant::now();
+            let more =
+                if lacks.len() > 1 { format!("; and {} more", lacks.len() - 1) } else { String::new() };
+            tell(&format!("still: {}{more}", lacks[0]));
+        }
+        tokio::time::sleep(ASK_EVERY).await;
     }
 }
 
@@ -198,6 +253,37 @@ fn lacks(nodes: &[Node], seen: &[anyhow::Result<Seen>]) -> Vec<String> {
 }
 
 impl Peers {
+    pub fn get(&self, name: &str) -> Option<&Peer> {
+        self.peers.iter().find(|peer| peer.node == name)
+    }
+
+    /// The names of the live nodes, sorted.
+    pub fn alive(&self) -> Vec<String> {
+        self.names(|peer| peer.status == "alive")
+    }
+
+    /// The names of the nodes in the ring, sorted.
+    pub fn in_ring(&self) -> Vec<String> {
+        self.names(|peer| peer.in_ring)
+    }
+
+    /// A line for messages.
+    pub fn summary(&self) -> String {
+        let one = |peer: &Peer| {
+            let path = if peer.passed_over { ", passed over" } else { "" };
+            let ring = if peer.in_ring { ", in the ring" } else { "" };
+            format!("{} {}{path}{ring}", peer.node, peer.status)
+        };
+        format!("{} sees [{}]", self.node, self.peers.iter().map(one).collect::<Vec<_>>().join("; "))
+    }
+
+    fn names(&self, which: impl Fn(&Peer) -> bool) -> Vec<String> {
+        let mut names: Vec<String> =
+            self.peers.iter().filter(|peer| which(peer)).map(|peer| peer.node.clone()).collect();
+        names.sort();
+        names
+    }
+
     /// What is lacking to see exactly these alive, and exactly these in the ring.
     fn lack(&self, alive: &BTreeSet<&str>, ring: &BTreeSet<&str>) -> Option<String> {
         let is_good = |peer: &&Peer| peer.status == "alive" && !peer.passed_over;
@@ -245,12 +331,13 @@ mod tests {
                     status: "alive".to_owned(),
                     passed_over: false,
                     in_ring: other.pop == node.pop,
+                    ..Peer::default()
                 })
                 .collect();
             let leader =
                 nodes.iter().find(|other| other.region == node.region).map(|other| other.name.clone());
             let versions = nodes.iter().map(|other| (other.region.clone(), "0e/7".to_owned())).collect();
-            let group = Group { role: "follower".to_owned(), leader, voters: Vec::new(), problem: None };
+            let group = Group { role: "follower".to_owned(), leader, ..Group::default() };
             let status = Status {
                 versions,
                 caught_up: true,
@@ -259,7 +346,7 @@ mod tests {
                 problems: Vec::new(),
                 group: Some(group),
             };
-            Ok(Seen { ready: true, peers: Peers { peers }, status })
+            Ok(Seen { ready: true, peers: Peers { node: node.name.clone(), peers }, status })
         };
         nodes.iter().map(seen).collect()
     }

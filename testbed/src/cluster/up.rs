@@ -109,7 +109,7 @@ async fn begin(
     if state.faulty {
         crate::faults::library(keep.dir()).context("the library that makes disks and clocks fail")?;
     }
-    launch::make_key(keep.dir(), state)?;
+    super::create_cluster_key(&state.node_binary, keep.dir())?;
     for node in &state.nodes {
         launch::furnish(keep.dir(), state, node).with_context(|| format!("cannot furnish {}", node.name))?;
     }
@@ -214,7 +214,7 @@ fn seats_on_loopback(settings: &Settings) -> anyhow::Result<Seats> {
         .map(|(number, (name, pop))| {
             let first = PORTS_PER_NODE * (number + 1);
             let ports = [address(first), address(first + 1), address(first + 2)];
-            seat(name, pop, ports, None)
+            Node::new(&name, &pop.region, &pop.name, ports)
         })
         .collect();
     try_port(origin.address, false, "the origin")?;
@@ -240,26 +240,10 @@ fn seats_in(topology: &Topology, net: &Net) -> anyhow::Result<Seats> {
         let place = net.places.get(&name).with_context(|| format!("the network has no place for {name}"))?;
         ensure!(addresses.insert(place.address), "{name} has the address of another: {}", place.address);
         let at = [http, admin, mesh].map(|port| SocketAddr::new(place.address, port));
-        nodes.push(seat(name, pop, at, Some(place.namespace.clone())));
+        let namespace = Some(place.namespace.clone());
+        nodes.push(Node { namespace, ..Node::new(&name, &pop.region, &pop.name, at) });
     }
     Ok(Seats { origin, nodes })
-}
-
-fn seat(name: String, pop: &crate::topology::Pop, at: [SocketAddr; 3], namespace: Option<String>) -> Node {
-    let [http, admin, mesh] = at;
-    let (region, pop) = (pop.region.clone(), pop.name.clone());
-    Node {
-        name,
-        region,
-        pop,
-        http,
-        admin,
-        mesh,
-        dir: Default::default(),
-        namespace,
-        binary: None,
-        process: None,
-    }
 }
 
 /// Whether an address is free, for TCP, and for UDP if that is wanted as well.

@@ -463,7 +463,7 @@ impl Apart {
 
 impl Worse {
     /// What a way becomes that was like this.
-    fn than(&self, own: Quality) -> Quality {
+    pub(crate) fn than(&self, own: Quality) -> Quality {
         let ms = |time: Duration| time.as_secs_f64() * 1e3;
         Quality {
             delay_ms: self.delay.map_or(own.delay_ms, ms),

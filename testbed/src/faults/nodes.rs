@@ -7,36 +7,16 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use futures_util::future::join_all;
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+
 use rand::seq::IndexedRandom;
-use serde::Deserialize;
 
 use super::{Faults, Nodes};
-use crate::cluster::{Life as ProcessLife, Node, Process, State};
+use crate::cluster::{Group, Life as ProcessLife, Node, Process, Ring, State, Status};
 
 /// How long a region may take to agree on a leader: several elections.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const ASK_EVERY: Duration = Duration::from_millis(200);
-
-/// What `GET /v1/status` tells of the region's group.
-#[derive(Deserialize)]
-struct Status {
-    group: Option<Group>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Group {
-    role: String,
-    term: u64,
-    voters: Vec<String>,
-}
-
-/// What `GET /v1/ring` tells of a key.
-#[derive(Deserialize)]
-struct Ring {
-    owner: Option<String>,
-}
 
 impl Faults {
     /// Which nodes these are, now; each once, in the order in which they are named.
@@ -109,12 +89,12 @@ impl Faults {
 
     /// Who owns a URL, as the first node that answers says it of its own PoP.
     async fn owner(&self, url: &str) -> anyhow::Result<String> {
-        let path = format!("/v1/ring?url={}", utf8_percent_encode(url, NON_ALPHANUMERIC));
+        let path = Ring::query(url);
         let mut said = Vec::new();
         for node in self.cluster.state().nodes.iter().filter(|node| Life::of(node) == Life::Runs) {
             match self.ask::<Ring>(&node.name, &path).await {
-                Ok(Ring { owner: Some(owner) }) => return Ok(self.cluster.node(&owner)?.name),
-                Ok(Ring { owner: None }) => said.push(format!("{} knows none", node.name)),
+                Ok(Ring { owner: Some(owner), .. }) => return Ok(self.cluster.node(&owner)?.name),
+                Ok(Ring { owner: None, .. }) => said.push(format!("{} knows none", node.name)),
                 Err(error) => said.push(format!("{}: {error:#}", node.name)),
             }
         }

@@ -35,6 +35,10 @@ const STEP: Duration = Duration::from_millis(10);
 pub struct Laid(Option<Net>);
 
 impl Laid {
+    pub fn net(&self) -> &Net {
+        self.0.as_ref().expect("only `keep` takes the network")
+    }
+
     pub fn keep(mut self) -> Net {
         self.0.take().expect("it is taken only here")
     }
@@ -88,7 +92,7 @@ pub fn lay(topology: &Topology, dir: &Path) -> Result<Laid> {
         )));
     }
     let (places, origin) = plan.placed();
-    Ok(Laid(Some(Net { state: record.state, places, origin })))
+    Ok(Laid(Some(Net { state: record.state, places, origin, host: plan.host().into() })))
 }
 
 fn build(plan: &Plan, record: &mut Record) -> Result<()> {

@@ -35,8 +35,11 @@ use anyhow::{Context, Result, bail};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
-pub use self::ip::inside;
 use self::wan::talk::{Command, Reply, Stats, say};
+pub use self::{
+    ip::inside,
+    lay::{Laid, lay},
+};
 use crate::{
     cluster::Process,
     topology::{Quality, Topology},
@@ -88,6 +91,8 @@ pub struct Net {
     pub places: BTreeMap<String, Place>,
     /// Where the origin stands: the host itself is not behind a slow way.
     pub origin: Place,
+    /// The address at which nodes reach the root namespace.
+    pub host: IpAddr,
 }
 
 impl Net {
@@ -165,7 +170,7 @@ impl State {
 
     /// What passes between PoPs is cut in the link, where it also holds for what is on its way; what stays in one
     /// PoP, or comes from the host, by the router.
-    fn cut_now(&self, from: &[Ipv4Addr], to: &[Ipv4Addr]) -> Result<()> {
+    pub fn cut_now(&self, from: &[Ipv4Addr], to: &[Ipv4Addr]) -> Result<()> {
         let (mut far, mut near): (BTreeMap<_, BTreeSet<_>>, BTreeMap<&str, String>) = Default::default();
         for (from, to) in from.iter().flat_map(|from| to.iter().map(move |to| (from, to))) {
             let (here, there) = (self.router(*from), self.router(*to));
@@ -198,7 +203,7 @@ impl State {
         Ok(())
     }
 
-    fn heal_now(&self) -> Result<()> {
+    pub fn heal_now(&self) -> Result<()> {
         let healed = say(&self.wan_socket, &Command::Heal);
         for router in &self.routers {
             let rules = ip::run(&["-n", &router.namespace, "rule", "list", "priority", CUT_PRIORITY])?;

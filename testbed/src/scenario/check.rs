@@ -6,8 +6,8 @@ use anyhow::Context;
 
 use crate::{
     chaos::schedule::Step,
-    faults::{Fault, Nodes, OriginHow, Worse},
-    topology::{Pop, Quality, Topology, Way},
+    faults::{Fault, Nodes, OriginHow},
+    topology::{Pop, Topology, Way, merge},
 };
 
 use super::{Expect, Stage, Story, parse::Lines, words};
@@ -31,7 +31,7 @@ impl Stage {
             topology.origin.pop = topology.origin.pop.filter(stands);
         }
         for (from, to, worse) in &self.ways {
-            let quality = replaced(topology.quality(from, to), *worse);
+            let quality = worse.than(topology.quality(from, to));
             let between = [from.clone(), to.clone()];
             let back = [to.clone(), from.clone()];
             topology.paths.retain(|way| way.between != between && way.between != back);
@@ -45,31 +45,6 @@ impl Stage {
         let name = std::mem::take(&mut topology.name);
         let text = toml::to_string(&topology).context("the story's topology cannot be written as TOML")?;
         Ok(Topology { name, ..Topology::parse(&text).context("the story's topology")? })
-    }
-}
-
-/// A quality, with what `worse` says otherwise.
-fn replaced(quality: Quality, worse: Worse) -> Quality {
-    let ms = |time: std::time::Duration| time.as_secs_f64() * 1e3;
-    Quality {
-        delay_ms: worse.delay.map_or(quality.delay_ms, ms),
-        jitter_ms: worse.jitter.map_or(quality.jitter_ms, ms),
-        loss_percent: worse.loss_percent.unwrap_or(quality.loss_percent),
-        reorder_percent: worse.reorder_percent.unwrap_or(quality.reorder_percent),
-        rate_mbit: worse.rate_mbit.unwrap_or(quality.rate_mbit),
-        ..quality
-    }
-}
-
-/// Tables are merged, everything else is replaced.
-fn merge(into: &mut toml::Table, from: toml::Table) {
-    for (key, value) in from {
-        match (into.get_mut(&key), value) {
-            (Some(toml::Value::Table(into)), toml::Value::Table(from)) => merge(into, from),
-            (_, value) => {
-                into.insert(key, value);
-            }
-        }
     }
 }
 

@@ -203,7 +203,7 @@ impl Topology {
 }
 
 /// Adds to a table what another one says, which wins.
-fn merge(table: &mut toml::Table, other: toml::Table) {
+pub(crate) fn merge(table: &mut toml::Table, other: toml::Table) {
     for (key, value) in other {
         match (table.get_mut(&key), value) {
             (Some(toml::Value::Table(inner)), toml::Value::Table(more)) => merge(inner, more),

@@ -1,23 +1,17 @@
 //! How a mesh is to be started.
 
 use std::{
-    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
-    process::id,
-    sync::{
-        Arc,
-        atomic::{AtomicU16, Ordering},
-    },
+    sync::Arc,
 };
 
 use futures_util::future::join_all;
+use starling_testbed::cluster::{self, admin_token_config};
 use tempfile::TempDir;
 
-use super::{Admission, Cluster, Mesh};
-use crate::{
-    Node,
-    netns::{Net, Place},
-};
+use super::{Cluster, Mesh};
+use crate::{Node, netns::Net};
 
 /// What a test shows to the admin API of nodes that do not stand on loopback.
 const TOKEN: &str = "the token of a test";
@@ -38,17 +32,11 @@ pub struct MeshBuilder {
 /// One node of the mesh, running or not. Its addresses stay as they are for all its lives.
 #[derive(Clone)]
 pub(super) struct Seat {
-    pub name: String,
-    pub region: String,
-    pub pop: String,
+    pub node: cluster::Node,
     /// The nodes that it is told of.
     peers: Vec<String>,
     arguments: Vec<String>,
     toml: String,
-    pub http: SocketAddr,
-    admin: SocketAddr,
-    pub mesh: SocketAddr,
-    place: Option<Place>,
 }
 
 impl MeshBuilder {
@@ -60,7 +48,7 @@ impl MeshBuilder {
                 if first.peers.is_empty() {
                     first.peers.push(name.to_owned());
                 }
-                Some(first.name.clone())
+                Some(first.node.name.clone())
             }
         };
         self.seat(name, region, pop, peer.as_deref());
@@ -141,9 +129,7 @@ impl MeshBuilder {
     /// must be closed.
     pub fn net(mut self, net: &Arc<Net>) -> Self {
         self.net = Some(net.clone());
-        self.toml.push_str(&format!(
-            "[[admin.tokens]]\nname = \"test\"\ntoken = \"{TOKEN}\"\nscopes = [\"admin\", \"read\", \"purge\"]\n"
-        ));
+        self.toml.push_str(&admin_token_config("test", TOKEN));
         self
     }
 
@@ -165,49 +151,38 @@ impl MeshBuilder {
     pub(super) fn seat(&mut self, name: &str, region: &str, pop: &str, peer: Option<&str>) {
         let place = self.net.as_ref().map(|net| net.place(name));
         let ip = place.as_ref().map_or(IpAddr::V4(Ipv4Addr::LOCALHOST), |place| place.address);
-        self.seats.push(Seat {
-            name: name.to_owned(),
-            region: region.to_owned(),
-            pop: pop.to_owned(),
-            peers: peer.map(str::to_owned).into_iter().collect(),
-            arguments: Vec::new(),
-            toml: String::new(),
-            http: SocketAddr::new(ip, free_port()),
-            admin: SocketAddr::new(ip, free_port()),
-            mesh: SocketAddr::new(ip, free_port()),
-            place,
-        });
+        let mut node = cluster::Node::on_free_ports(name, region, pop, ip);
+        node.namespace = place.map(|place| place.namespace);
+        let peers = peer.map(str::to_owned).into_iter().collect();
+        self.seats.push(Seat { node, peers, arguments: Vec::new(), toml: String::new() });
     }
 
     fn seat_mut(&mut self, name: &str) -> &mut Seat {
-        let seat = self.seats.iter_mut().find(|seat| seat.name == name);
+        let seat = self.seats.iter_mut().find(|seat| seat.node.name == name);
         seat.unwrap_or_else(|| panic!("there is no node {name}"))
     }
 
     pub(super) fn seat_of(&self, name: &str) -> &Seat {
-        self.seats.iter().find(|seat| seat.name == name).unwrap_or_else(|| panic!("there is no node {name}"))
+        self.seats
+            .iter()
+            .find(|seat| seat.node.name == name)
+            .unwrap_or_else(|| panic!("there is no node {name}"))
     }
 
     /// Starts a node for the first time; with a ticket first, if the mesh is closed.
     pub(super) async fn launch(&self, seat: &Seat) -> Node {
         let dir = tempfile::Builder::new().prefix("starling-test-").tempdir();
         let dir: TempDir = dir.expect("a temporary directory can be made");
-        let mut node = Node::builder().name(&seat.name).http(seat.http).admin(seat.admin);
-        let mesh = seat.mesh.to_string();
-        node = node.args(&["--region", &seat.region, "--pop", &seat.pop, "--mesh", &mesh]);
-        for peer in &seat.peers {
-            node = node.args(&["--peer", &self.seat_of(peer).mesh.to_string()]);
-        }
+        let mut node = Node::builder().name(&seat.node.name).http(seat.node.http).admin(seat.node.admin);
+        let peers: Vec<SocketAddr> = seat.peers.iter().map(|peer| self.seat_of(peer).node.mesh).collect();
         if let Some(cluster) = &self.cluster {
             let (key, ticket) = (cluster.public_key(), dir.path().join("node.ticket"));
-            let admission =
-                Admission { name: &seat.name, region: &seat.region, pop: &seat.pop, expires: "365d" };
-            cluster.admit(admission, &dir.path().join("data"), &ticket).await;
+            cluster.admit(seat.node.admission(), &dir.path().join("data"), &ticket).await;
             node = node.args(&["--cluster-key-pub", &key.display().to_string()]);
             node = node.args(&["--ticket", &ticket.display().to_string()]);
         }
-        if let Some(place) = &seat.place {
-            node = node.inside(&place.namespace).token(TOKEN);
+        if let Some(namespace) = &seat.node.namespace {
+            node = node.inside(namespace).token(TOKEN);
         }
         if let Some(token) = &self.token {
             node = node.token(token);
@@ -220,26 +195,9 @@ impl MeshBuilder {
         if !toml.is_empty() {
             node = node.toml(toml);
         }
-        for argument in self.arguments.iter().chain(&seat.arguments) {
+        for argument in seat.node.mesh_flags(&peers).iter().chain(&self.arguments).chain(&seat.arguments) {
             node = node.args(&[argument]);
         }
         self.origins.iter().fold(node, |node, url| node.origin(url.clone())).start_in(dir).await
     }
-}
-
-/// A port that is free for TCP and UDP. Ports that the kernel hands out for connections are above these, so that
-/// a node finds its own again when it is started anew.
-pub fn free_port() -> u16 {
-    const FIRST: u16 = 12_000;
-    const COUNT: u16 = 20_000;
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Test processes that run at the same time begin at different places.
-    let offset = (id() as u16).wrapping_mul(97) % COUNT;
-    let mut ports =
-        (0..COUNT).map(|_| FIRST + (offset + NEXT.fetch_add(1, Ordering::Relaxed) % COUNT) % COUNT);
-    let free = |port: &u16| {
-        let address = (Ipv4Addr::LOCALHOST, *port);
-        TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
-    };
-    ports.find(free).expect("some port of twenty thousand is free")
 }

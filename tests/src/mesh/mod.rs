@@ -11,12 +11,9 @@
 mod builder;
 mod cluster;
 mod region;
-mod seen;
 
-pub use builder::{MeshBuilder, free_port};
-pub use cluster::{Admission, Cluster};
-pub use region::Standing;
-pub use seen::{Peer, Peers, Ring, RingNode};
+pub use builder::MeshBuilder;
+pub use cluster::Cluster;
 
 use std::{
     collections::BTreeMap,
@@ -27,7 +24,7 @@ use std::{
 
 use serde::de::DeserializeOwned;
 
-use crate::{Node, until};
+use crate::{Node, Peers, Ring, until};
 
 /// Nodes that form one mesh. When dropped, all are killed.
 pub struct Mesh {
@@ -66,12 +63,12 @@ impl Mesh {
 
     /// Where this node listens for other nodes, running or not.
     pub fn mesh_address(&self, name: &str) -> SocketAddr {
-        self.builder.seat_of(name).mesh
+        self.builder.seat_of(name).node.mesh
     }
 
     /// Where this node listens for clients, running or not.
     pub fn http_address(&self, name: &str) -> SocketAddr {
-        self.builder.seat_of(name).http
+        self.builder.seat_of(name).node.http
     }
 
     /// Starts a node that was named to the builder, for the first time.
@@ -152,7 +149,7 @@ impl Mesh {
 
     /// The ring as this node has it, and who in it owns this URL.
     pub async fn ring_at(&self, name: &str, url: &str) -> Ring {
-        self.ask(name, &format!("/v1/ring?url={}", seen::query_value(url))).await
+        self.ask(name, &Ring::query(url)).await
     }
 
     /// The ring as this node has it, and who in it owns this key.
@@ -184,9 +181,9 @@ impl Mesh {
     }
 
     fn names_of_pop(&self, name: &str) -> Vec<String> {
-        let own = self.builder.seat_of(name);
+        let own = &self.builder.seat_of(name).node;
         let same = |other: &&Node| {
-            let other = self.builder.seat_of(other.name());
+            let other = &self.builder.seat_of(other.name()).node;
             other.region == own.region && other.pop == own.pop
         };
         self.running().filter(same).map(|node| node.name().to_owned()).collect()

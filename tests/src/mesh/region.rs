@@ -1,38 +1,15 @@
 //! The group of a region, as its nodes see it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use serde::Deserialize;
+use starling_testbed::cluster::{Group, Status};
 
 use super::Mesh;
 use crate::until;
 
-/// How a region's group stands at one node, by `GET /v1/status`.
-#[derive(Clone, Debug, Deserialize)]
-pub struct Standing {
-    /// `leader`, `follower`, `learner` and so on.
-    pub role: String,
-    /// The name of the leader.
-    pub leader: Option<String>,
-    /// Which life of the region's log this is.
-    pub epoch: String,
-    /// The names of the voters.
-    pub voters: Vec<String>,
-    /// What keeps the group from its work there.
-    pub problem: Option<String>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Status {
-    group: Option<Standing>,
-    versions: BTreeMap<String, String>,
-    caught_up: bool,
-    fence_valid: bool,
-}
-
 impl Mesh {
     /// How the region's group stands at this node.
-    pub async fn standing_at(&self, name: &str) -> Standing {
+    pub async fn standing_at(&self, name: &str) -> Group {
         let status: Status = self.ask(name, "/v1/status").await;
         status.group.unwrap_or_else(|| panic!("{name} says nothing of its region's group"))
     }
@@ -40,8 +17,11 @@ impl Mesh {
     /// Waits until the running nodes of the region name one leader, which is one of them, and as many voters as
     /// there should be. Answers the leader.
     pub async fn led(&self, region: &str, voters: usize) -> String {
-        let names: Vec<String> =
-            self.names().into_iter().filter(|name| self.builder.seat_of(name).region == region).collect();
+        let names: Vec<String> = self
+            .names()
+            .into_iter()
+            .filter(|name| self.builder.seat_of(name).node.region == region)
+            .collect();
         until(&format!("{region} has one leader and {voters} voters"), async || {
             let mut seen = Vec::new();
             for name in &names {
@@ -63,7 +43,7 @@ impl Mesh {
     /// A region whose log nobody knows yet is waited for: what is fetched before is revalidated after.
     pub async fn level(&self) {
         let regions: BTreeSet<String> =
-            self.names().into_iter().map(|name| self.builder.seat_of(&name).region.clone()).collect();
+            self.names().into_iter().map(|name| self.builder.seat_of(&name).node.region.clone()).collect();
         until("all nodes have applied the same", async || {
             let mut seen: Vec<(String, Status)> = Vec::new();
             for name in self.names() {

@@ -74,8 +74,6 @@ pub(super) fn command_under(program: &str, arguments: &[String]) -> Command {
 }
 
 fn without_settings(mut command: Command) -> Command {
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("STARLING_")) {
-        command.env_remove(name);
-    }
+    starling_testbed::cluster::without_settings(command.as_std_mut());
     command
 }

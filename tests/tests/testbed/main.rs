@@ -128,9 +128,3 @@ fn command_line(process: &Path) -> Option<String> {
     let line = std::fs::read(process.join("cmdline")).ok().filter(|line| !line.is_empty())?;
     Some(String::from_utf8_lossy(&line).replace('\0', " "))
 }
-
-/// Why there can be no network of namespaces on this machine.
-fn can_have_networks() -> Result<(), String> {
-    drop(starling_tests::netns::Net::new()?);
-    if Path::new("/dev/net/tun").exists() { Ok(()) } else { Err("skipped: needs /dev/net/tun".to_owned()) }
-}

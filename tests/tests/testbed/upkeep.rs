@@ -50,8 +50,8 @@ async fn a_start_that_fails_says_why_and_leaves_nothing() {
 
 #[tokio::test]
 async fn a_network_of_namespaces_comes_up_and_goes() {
-    if let Err(why) = can_have_networks() {
-        println!("{why}");
+    if let Err(why) = starling_testbed::net::Net::is_possible() {
+        println!("skipped: {why:#}");
         return;
     }
     let _turn = alone().await;

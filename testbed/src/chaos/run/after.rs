@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     chaos::history::Event,
-    client::{Ask, Protocol},
+    client::Protocol,
     cluster::Cluster,
     faults::{Fault, Faults},
 };
@@ -126,11 +126,7 @@ async fn logged(mesh: &Mesh, node: &Asked, id: &str) -> u16 {
 
 async fn told(mesh: &Mesh, node: &Asked, id: &str) -> u16 {
     let path = format!("/v1/purge/{id}?wait=applied&timeout_ms={RECEIPT_MS}");
-    let ask = Ask::get(node.admin.address, "", &path);
-    let ask = match &node.admin.token {
-        Some(token) => ask.field("authorization", format!("Bearer {token}")),
-        None => ask,
-    };
+    let ask = node.admin.ask(&path);
     let Ok(answer) = mesh.client().ask(&ask).await else { return NO_ANSWER };
     match answer.json::<Receipt>() {
         Ok(receipt) if receipt.applied.iter().any(|applied| applied.node == node.name) => 200,

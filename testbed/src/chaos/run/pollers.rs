@@ -3,10 +3,9 @@
 use std::{collections::BTreeMap, collections::VecDeque, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use serde::Deserialize;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
-use crate::chaos::history::Event;
+use crate::{chaos::history::Event, cluster::Status};
 
 use super::mesh::{Acknowledged, Mesh};
 
@@ -19,13 +18,6 @@ const PENDING_MAX: usize = 2000;
 const PURGES_PER_ANSWER: usize = 6;
 /// Objects that are looked at for each of them: those that are asked for most.
 const OBJECTS_PER_PURGE: usize = 2;
-
-/// What counts here of `GET /v1/status`.
-#[derive(Deserialize)]
-struct Status {
-    versions: BTreeMap<String, String>,
-    caught_up: bool,
-}
 
 /// Asks all nodes again and again; never ends.
 pub(super) async fn poll(mesh: &Arc<Mesh>) {
@@ -46,7 +38,7 @@ async fn poll_one(mesh: &Arc<Mesh>, number: usize) {
         let at_us = mesh.clock.now_us();
         let Ok(Ok(status)) = timeout(TIMEOUT, node.admin.get::<Status>("/v1/status")).await else { continue };
         let done_us = mesh.clock.now_us();
-        let Status { versions, caught_up } = status;
+        let Status { versions, caught_up, .. } = status;
         let news = mesh.acknowledged_since(known);
         known += news.len();
         pending.extend(news);
