@@ -1,5 +1,4 @@
-//! An HTTP client as a measuring tool: it keeps connections, follows nothing, retries nothing, and tells when a
-//! request was sent and when its answer was whole.
+//! An HTTP client for measurements. It pools connections, times responses, and never retries or follows redirects.
 
 use std::{
     collections::HashMap,
@@ -20,14 +19,11 @@ use hyper_util::{
 use parking_lot::Mutex;
 use tower_service::Service;
 
-/// A server that does not take a connection for so long is not there.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How a request is carried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
-    /// HTTP/1.1.
     H1,
     /// HTTP/2 in clear, with prior knowledge.
     H2,
@@ -68,48 +64,37 @@ impl Service<Uri> for Fixed {
 /// A request to one server, by address.
 #[derive(Clone, Debug)]
 pub struct Ask {
-    /// GET, PURGE and so on.
     pub method: Method,
-    /// Who is asked.
     pub to: SocketAddr,
-    /// The host that is named; the address when it is empty.
+    /// The Host header. If it is empty, the address is used.
     pub host: String,
     /// Path and query.
     pub target: String,
-    /// More header fields.
     pub fields: Vec<(String, String)>,
-    /// What is sent along.
     pub body: Bytes,
-    /// How.
     pub protocol: Protocol,
 }
 
-/// A whole answer.
 #[derive(Clone, Debug)]
 pub struct Answer {
-    /// The status.
     pub status: StatusCode,
-    /// All header fields.
     pub headers: HeaderMap,
-    /// The whole body.
     pub body: Bytes,
-    /// From the request's first byte to the answer's head.
+    /// The time from the start of the request to the response head.
     pub head_after: Duration,
-    /// From the request's first byte to the answer's last.
+    /// The time from the start of the request to the end of the body.
     pub whole_after: Duration,
 }
 
-/// Why there is no whole answer.
+/// A request that got no complete response.
 #[derive(Debug, thiserror::Error)]
 #[error("{to}: {what}")]
 pub struct AskFailed {
-    /// Who was asked.
     pub to: SocketAddr,
-    /// What happened.
     pub what: String,
-    /// Whether nothing of an answer had come: the request may be sent elsewhere, if it may be repeated.
+    /// Whether the failure came before the response head.
     pub is_unanswered: bool,
-    /// Whether there was no connection at all: nothing was sent.
+    /// Whether the connection failed, so that nothing was sent.
     pub is_unsent: bool,
 }
 
@@ -127,7 +112,6 @@ impl Ask {
         }
     }
 
-    /// With one more field.
     #[must_use]
     pub fn field(mut self, name: &str, value: impl Into<String>) -> Self {
         self.fields.push((name.to_owned(), value.into()));
@@ -136,16 +120,11 @@ impl Ask {
 }
 
 impl Answer {
-    /// A field as text; nothing when it is not there or no text.
     pub fn field(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 
-    /// The body as JSON.
-    ///
-    /// # Errors
-    ///
-    /// When the status is not 2xx, or the body is no such JSON; the error tells what came.
+    /// Parses the body of a 2xx response. An error quotes the start of the body.
     pub fn json<T: serde::de::DeserializeOwned>(&self) -> anyhow::Result<T> {
         let text = || String::from_utf8_lossy(&self.body[..self.body.len().min(500)]).into_owned();
         if !self.status.is_success() {
@@ -156,12 +135,12 @@ impl Answer {
 }
 
 impl Client {
-    /// A client that waits so long for a whole answer, and takes bodies up to so many bytes.
+    /// The timeout covers a whole response.
     pub fn new(timeout: Duration, body_bytes_max: usize) -> Self {
         Self { pools: Arc::default(), timeout, body_bytes_max }
     }
 
-    /// Forgets all connections: who is asked next is connected to anew.
+    /// Drops all pooled connections.
     pub fn forget(&self) {
         self.pools.lock().clear();
     }
@@ -183,11 +162,7 @@ impl Client {
         pool.clone()
     }
 
-    /// Asks once.
-    ///
-    /// # Errors
-    ///
-    /// When no whole answer comes in time.
+    /// Sends the request once and reads the whole response.
     pub async fn ask(&self, ask: &Ask) -> Result<Answer, AskFailed> {
         let failed =
             |what: String, is_unanswered, is_unsent| AskFailed { to: ask.to, what, is_unanswered, is_unsent };

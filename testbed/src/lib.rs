@@ -1,8 +1,7 @@
-//! What the mesh is tried out with: whole testbeds on one machine, origins whose content tells its age, faults,
-//! recorded histories and who judges them, stories, and load.
+//! Runs meshes on one machine, with a versioned origin, fault injection, a history checker, scenarios and load.
 //!
-//! It is written apart from the nodes: it shares no type and no parser with them, and speaks to them as any user
-//! does. So a mistake in one does not hide in the other.
+//! The testbed shares no type or parser with the node and uses only its public interfaces, so a bug in one cannot hide
+//! in the other.
 
 pub mod anycast;
 pub mod chaos;

@@ -1,5 +1,4 @@
-//! What pictures over time are drawn with: SVG files that need nothing else, run no script, and are readable in the
-//! light and in the dark.
+//! Draws time charts as self-contained SVG files for light and dark themes.
 
 use std::fmt::Write;
 
@@ -11,8 +10,7 @@ pub const LEFT: f64 = 130.0;
 pub const WIDE: f64 = 1080.0;
 /// The height of a row.
 pub const ROW: f64 = 18.0;
-/// Colours by name, in the light and in the dark. They are written into each rule, for many viewers know no variables of
-/// CSS, and drew everything black.
+/// The light and dark value of each colour. They are inlined, because many viewers lack CSS variables.
 const COLOURS: [[&str; 3]; 15] = [
     ["$ink", "#1d2433", "#e6e9f0"],
     ["$soft", "#6b7385", "#9aa3b5"],
@@ -43,7 +41,6 @@ const RULES: &str = "  text { fill: $ink; } .soft { fill: $soft; } .grid { strok
 
 /// A picture with an axis of time, drawn from the top down.
 pub struct Picture {
-    /// What is drawn.
     pub out: String,
     /// The end of the axis.
     pub over_us: Micros,
@@ -51,21 +48,19 @@ pub struct Picture {
     pub y: f64,
 }
 
-/// A String takes everything.
 pub type Drawn = Result<(), std::fmt::Error>;
 
 impl Picture {
-    /// An empty one.
     pub fn new(over_us: Micros) -> Self {
         Self { out: String::new(), over_us: over_us.max(1), y: 64.0 }
     }
 
-    /// Where a moment is.
+    /// The x coordinate of a time.
     pub fn x(&self, at_us: Micros) -> f64 {
         LEFT + WIDE * (at_us.min(self.over_us) as f64 / self.over_us as f64)
     }
 
-    /// Lines of time, down to there.
+    /// Draws the time grid down to `to`.
     pub fn axis(&mut self, to: f64) -> Drawn {
         let whole = self.over_us as f64 / 1e6;
         let steps =
@@ -90,7 +85,7 @@ impl Picture {
         Ok(())
     }
 
-    /// What colours mean: a class, and words.
+    /// Draws a legend from pairs of class and label.
     pub fn legend(&mut self, all: &[(&str, &str)]) -> Drawn {
         let mut x = LEFT;
         self.y += 8.0;
@@ -108,7 +103,7 @@ impl Picture {
         Ok(())
     }
 
-    /// All of it, with a heading.
+    /// Returns the complete SVG with a heading.
     pub fn framed(self, class: &str, heading: &str, note: &str) -> String {
         let (wide, high) = (LEFT + WIDE + 30.0, self.y);
         format!(
@@ -177,7 +172,7 @@ pub fn seconds(at_us: Micros) -> String {
     format!("{:.3} s", at_us as f64 / 1e6)
 }
 
-/// No text is longer than a tooltip can be.
+/// Truncates text to fit a tooltip.
 pub fn short(text: &str) -> String {
     match text.char_indices().nth(400) {
         Some((end, _)) => format!("{} …", &text[..end]),

@@ -1,5 +1,5 @@
-//! Anycast with real routers: what clients notice, and what is left behind. Needs root, namespaces, BIRD and a node's
-//! binary; without, the tests say so and pass. With `STARLING_LONG=1` all scenarios are played, in several rounds.
+//! Tests of anycast with real routers. They are skipped without root, namespaces, BIRD and a node binary.
+//! `STARLING_LONG=1` runs all scenarios in several rounds.
 
 mod left;
 
@@ -17,15 +17,14 @@ use tokio_util::sync::CancellationToken;
 
 use left::left;
 
-/// Fewer than when it is measured: other tests share the machine.
+/// The rate is low because other tests share the machine.
 const PER_S: u32 = 200;
-/// A client that hears nothing for so long gives up. Only what is broken is lost, however slow the machine is.
+/// The timeout is long, so that a slow machine loses no request.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Between two packets of BFD, in milliseconds. That the whole machine stands still for a second or two is no failure of
-/// a router; how fast one is found out is not measured here.
+/// The BFD interval is long, so that a stalled machine does not look like a failed router.
 const BFD_MS: u32 = 2_000;
 
-/// Why there can be no routers here.
+/// Returns the node binary, or the reason to skip the test.
 fn possible() -> anyhow::Result<PathBuf> {
     Anycast::is_possible()?;
     let binary = node_binary(None)?;

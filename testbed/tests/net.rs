@@ -1,4 +1,4 @@
-//! A network of namespaces, laid for real. Needs root and `ip`; without, the tests say so and pass.
+//! Tests of a real namespace network. They are skipped without root and `ip`.
 
 mod left;
 
@@ -80,7 +80,7 @@ impl Laid {
         if name == "origin" { &self.net.origin.namespace } else { &self.net.places[name].namespace }
     }
 
-    /// Does something where a node stands.
+    /// Runs a closure in a node's namespace.
     fn at<T: Send>(&self, name: &str, act: impl FnOnce() -> T + Send) -> T {
         inside(self.namespace(name), act).unwrap()
     }
@@ -91,7 +91,7 @@ impl Laid {
         socket
     }
 
-    /// How many packets the link has delivered, once it is done with so many.
+    /// The number of delivered packets, once the emulator has processed `packets`.
     fn delivered_of(&self, packets: u64) -> u64 {
         let began = Instant::now();
         loop {
@@ -119,7 +119,7 @@ impl Drop for Laid {
     }
 }
 
-/// Who sent the next packet. A machine that is put to sleep meanwhile interrupts the wait.
+/// Receives a packet, and retries if a suspend of the machine interrupts the wait.
 fn receive(socket: &UdpSocket, packet: &mut [u8]) -> std::io::Result<SocketAddr> {
     loop {
         match socket.recv_from(packet) {
@@ -137,7 +137,7 @@ fn one_way(from: &UdpSocket, to: &UdpSocket) -> Duration {
     began.elapsed()
 }
 
-/// Sends one packet; nothing arrives, and the sender is not told.
+/// Asserts that a packet is dropped silently.
 fn no_way(from: &UdpSocket, to: &UdpSocket) {
     to.set_read_timeout(Some(SILENCE)).unwrap();
     from.send_to(b"x", to.local_addr().unwrap()).expect("nobody tells the sender of anything");
@@ -160,7 +160,7 @@ fn everybody_reaches_everybody_and_the_delay_is_between_pops_only() {
             }
         }
     }
-    // The host reaches all, not by the link, and is reached.
+    // The host reaches all nodes without the WAN emulator, and they reach it.
     let host = UdpSocket::bind("0.0.0.0:0").unwrap();
     host.set_read_timeout(Some(PATIENCE)).unwrap();
     for (name, socket) in names.iter().zip(&sockets) {
@@ -178,7 +178,7 @@ fn everybody_reaches_everybody_and_the_delay_is_between_pops_only() {
 fn a_cut_is_one_way_and_silent_inside_a_pop_and_between_them() {
     let Some(laid) = Laid::new(Quality { delay_ms: 20.0, ..Quality::default() }) else { return };
     let [a, b, c, origin] = ["lon-1", "lon-2", "nyc-1", "origin"].map(|name| laid.udp(name));
-    // Everybody has reached everybody before: cuts must hold for ways that were in use.
+    // Cuts must also apply to paths that were in use.
     one_way(&a, &b);
     one_way(&a, &c);
     laid.cut(&["lon-1"], &["lon-2", "nyc-1"]);
@@ -187,7 +187,7 @@ fn a_cut_is_one_way_and_silent_inside_a_pop_and_between_them() {
     for (from, to) in [(&b, &a), (&c, &a), (&b, &c), (&c, &b), (&a, &origin), (&origin, &a)] {
         one_way(from, to);
     }
-    // The same again is no error, and neither is more of it.
+    // Repeating or extending a cut is allowed.
     laid.cut(&["lon-1", "nyc-1"], &["lon-2", "nyc-1", "origin"]);
     no_way(&c, &origin);
     one_way(&origin, &c);
@@ -200,7 +200,7 @@ fn a_cut_is_one_way_and_silent_inside_a_pop_and_between_them() {
 
 #[test]
 fn what_is_on_its_way_when_it_is_cut_does_not_arrive() {
-    // Long enough for a cut to come in time on any machine.
+    // The delay lets the cut arrive in time on any machine.
     const DELAY: Duration = Duration::from_secs(3);
     let quality = Quality { delay_ms: DELAY.as_millis() as f64, ..Quality::default() };
     let Some(laid) = Laid::new(quality) else { return };
@@ -260,7 +260,7 @@ fn loss_and_duplicates_are_those_of_the_way() {
     let (a, c) = (laid.udp("lon-1"), laid.udp("nyc-1"));
     let numbers: Vec<u32> = (0..2_000).collect();
     let (mut times, mut sent, mut received) = (vec![0; numbers.len()], 0, 0);
-    // No more at a time than the receiver's buffer holds: that is not what is tried here.
+    // Small batches keep the receiver's buffer from overflowing.
     for some in numbers.chunks(100) {
         for number in some {
             a.send_to(&number.to_be_bytes(), laid.to("nyc-1")).unwrap();
@@ -344,10 +344,10 @@ fn what_a_dead_one_left_behind_is_taken_away_unless_a_testbed_names_it() {
     let (state, dir) = (laid.state().clone(), laid._dir.path().to_owned());
     let cluster = dir.join("cluster.json");
     std::fs::write(&cluster, serde_json::json!({ "net": { "prefix": &state.prefix } }).to_string()).unwrap();
-    // As if who laid it had died: another process has its number now.
+    // This simulates a dead creator whose pid was reused.
     let mut said = read(&state).unwrap();
     let say = |said: &serde_json::Value| {
-        // Whole, as those who lay a network meanwhile read it, too.
+        // The write is atomic, because concurrent tests read the record.
         let new = format!("{}.new", record(&state));
         std::fs::write(&new, said.to_string()).unwrap();
         std::fs::rename(&new, record(&state)).unwrap();
@@ -356,14 +356,14 @@ fn what_a_dead_one_left_behind_is_taken_away_unless_a_testbed_names_it() {
     say(&said);
     laid.runtime.block_on(starling_testbed::net::sweep()).unwrap();
     assert!(!left(&state).is_empty(), "a testbed names it");
-    // Who looks for the link's process by its number does not find it.
+    // The WAN emulator cannot be found by its pid.
     said["state"]["wan"] = serde_json::json!({ "pid": 0, "began": 0 });
     say(&said);
     std::fs::write(&cluster, "{}").unwrap();
     laid.runtime.block_on(starling_testbed::net::sweep()).unwrap();
     assert_eq!(left(&state), [""; 0], "nobody names it any more");
     assert!(!state.wan.is_alive(), "the link's process is ended, too");
-    // The next one may have its names; whoever takes the first one away once more must not take that.
+    // The next network may reuse the names, and removing the first one again must not affect it.
     let other = Laid::new(Quality::default()).unwrap();
     drop(laid);
     assert_eq!(left(other.state()).len(), other.state().namespaces.len() + other.state().routers.len() + 1);

@@ -31,7 +31,6 @@ impl Check {
         Self { expected, position: 0, wrong_at: None }
     }
 
-    /// The next piece of the body.
     pub fn push(&mut self, piece: &[u8]) {
         let end = self.position + piece.len();
         if self.wrong_at.is_none() && self.expected.get(self.position..end) != Some(piece) {
@@ -40,7 +39,6 @@ impl Check {
         self.position = end;
     }
 
-    /// How much has come.
     pub fn bytes(&self) -> usize {
         self.position
     }
@@ -55,7 +53,7 @@ impl Check {
         self.is_prefix() && self.position == self.expected.len()
     }
 
-    /// What is wrong, for the message of a failed test.
+    /// Describes the mismatch for a failure message.
     pub fn verdict(&self) -> String {
         match self.wrong_at {
             Some(at) => format!("wrong bytes in the piece at {at}"),

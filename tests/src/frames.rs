@@ -1,4 +1,4 @@
-//! HTTP/2 spoken by hand, so that a test can say what no library would.
+//! A raw HTTP/2 client, which lets a test send what no library would.
 //!
 //! Frames are written and read as bytes (RFC 9113 section 4.1). Header blocks are written as literals that are
 //! never indexed and not Huffman-coded (RFC 7541 section 6.2.3); of a response's block only the status is read.
@@ -18,7 +18,7 @@ use crate::RawConn;
 /// The client's connection preface (RFC 9113 section 3.4).
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Longest wait for the other side to say anything. A bound, not an expectation.
+/// The timeout for the next frame.
 pub const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Frame types (RFC 9113 section 6).
@@ -86,12 +86,10 @@ pub struct Frame {
     pub flags: u8,
     /// The stream, with the reserved bit if the test sets it.
     pub stream: u32,
-    /// What follows the nine bytes of the frame's head.
     pub payload: Vec<u8>,
 }
 
 impl Frame {
-    /// Any frame.
     pub fn new(kind: u8, flags: u8, stream: u32, payload: impl Into<Vec<u8>>) -> Self {
         Self { kind, flags, stream, payload: payload.into() }
     }
@@ -163,7 +161,6 @@ pub fn request<'a>(method: &'a str, path: &'a str) -> [(&'a str, &'a str); 4] {
     [(":method", method), (":scheme", "http"), (":path", path), (":authority", "hostile.test")]
 }
 
-/// `DATA`.
 pub fn data(stream: u32, flags: u8, payload: impl Into<Vec<u8>>) -> Vec<u8> {
     Frame::new(kind::DATA, flags, stream, payload).bytes()
 }
@@ -183,17 +180,14 @@ pub fn settings_ack() -> Vec<u8> {
     Frame::new(kind::SETTINGS, flag::ACK, 0, []).bytes()
 }
 
-/// `RST_STREAM`.
 pub fn reset(stream: u32, error: u32) -> Vec<u8> {
     Frame::new(kind::RST_STREAM, flag::NONE, stream, error.to_be_bytes()).bytes()
 }
 
-/// `WINDOW_UPDATE`.
 pub fn window_update(stream: u32, increment: u32) -> Vec<u8> {
     Frame::new(kind::WINDOW_UPDATE, flag::NONE, stream, increment.to_be_bytes()).bytes()
 }
 
-/// `PING`.
 pub fn ping(payload: [u8; 8]) -> Vec<u8> {
     Frame::new(kind::PING, flag::NONE, 0, payload).bytes()
 }
@@ -305,14 +299,11 @@ fn huffman_digits(bytes: &[u8]) -> Option<String> {
     Some(digits)
 }
 
-/// What was heard from the other side.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Heard {
-    /// A frame.
     Frame(Frame),
-    /// The connection ended, in whatever way.
     Closed,
-    /// Nothing for as long as was waited.
+    /// The read timed out.
     Silence,
 }
 
@@ -326,7 +317,7 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// Connects in cleartext and says nothing yet.
+    /// Connects in cleartext without sending anything.
     pub async fn connect(to: SocketAddr) -> io::Result<Self> {
         let stream = TcpStream::connect(to).await?;
         stream.set_nodelay(true)?;
@@ -374,7 +365,7 @@ impl Peer {
         Ok(())
     }
 
-    /// Sends bytes. A failure is not reported: whoever listens next hears that the connection is closed.
+    /// Sends bytes. After a failure, the next read reports a closed connection.
     pub async fn send(&mut self, bytes: &[u8]) -> bool {
         matches!(timeout(PATIENCE, self.wire.write_all(bytes)).await, Ok(Ok(())))
             && matches!(timeout(PATIENCE, self.wire.flush()).await, Ok(Ok(())))

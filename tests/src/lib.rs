@@ -1,23 +1,23 @@
-//! A small language for tests that run whole nodes.
+//! The harness for tests that run whole nodes.
 //!
 //! | part | what it is for |
 //! | --- | --- |
 //! | [`Node`] | one running `starling node`: started, asked, killed, restarted on the same data |
 //! | [`Mesh`], [`Cluster`] | several nodes that form one mesh, open or closed |
-//! | [`netns`] | a network whose paths can be cut one way |
-//! | [`Load`], [`Site`] | clients that go on asking and check every body |
-//! | [`TestOrigin`], [`Reply`], [`Gate`] | an origin that answers by script and remembers what it was asked |
+//! | [`netns`] | the testbed's namespace network, for partitions |
+//! | [`Load`], [`Site`] | a steady load that verifies every body |
+//! | [`TestOrigin`], [`Reply`], [`Gate`] | a scripted origin that records its requests |
 //! | [`RawConn`], [`Request`], [`Response`] | a client that shows every byte and never repairs anything |
 //! | [`H2Client`] | the same over HTTP/2 |
-//! | [`H3Client`] | the least that a request over HTTP/3 needs |
-//! | [`Router`], [`Route`] | a router that speaks BGP and remembers what it heard, in order |
+//! | [`H3Client`] | a minimal HTTP/3 client |
+//! | [`Router`], [`Route`] | a BGP router that records its updates |
 //! | [`Aside`] | a `starling` beside a node that runs until it is stopped |
 //! | [`TestCa`] | certificates and a client that trusts them |
 //! | [`content`], [`Check`] | bodies that tell where they were cut or mixed up |
 //!
 //! A test waits for events (a [`Gate`], a request seen by the origin, an answer, a state that [`until`] asks for),
 //! never for time to pass.
-//! All traffic stays on this machine. What cannot be set up panics with its reason; what a test is about is returned.
+//! All traffic stays on this machine. Setup failures panic, and the results under test are returned.
 
 mod client;
 mod content;
@@ -51,14 +51,14 @@ use std::time::{Duration, Instant};
 /// hang into a failure.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Whether the long variants run (`tests/run --long`): full sizes where the default is a part of them.
+/// Whether tests use their full sizes (`tests/run --long`).
 pub fn long_mode() -> bool {
     std::env::var_os("STARLING_LONG").is_some_and(|value| value == "1")
 }
 
-/// Asks again and again, until the answer is `Ok`; panics with what was last wrong when that takes too long.
+/// Polls until the result is `Ok`, and panics with the last error after the timeout.
 pub async fn until<T>(what: &str, mut ask: impl AsyncFnMut() -> Result<T, String>) -> T {
-    /// Leaves the processor to those who are waited for.
+    /// The pause leaves the CPU to the nodes.
     const BETWEEN: Duration = Duration::from_millis(20);
     let begun = Instant::now();
     loop {

@@ -1,4 +1,4 @@
-//! Clients that go on asking, and check every body: what a mesh must serve while its nodes come and go.
+//! A steady load that verifies every body, for tests in which nodes come and go.
 
 use std::{
     collections::BTreeMap,
@@ -83,18 +83,15 @@ impl Site {
     }
 }
 
-/// What the clients of a load saw.
+/// The results of a load.
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
-    /// Requests that were answered as they should be.
+    /// Correct responses.
     pub whole: usize,
-    /// Of these, how many the node that was asked says it had stored.
+    /// Correct responses that were hits at the first node.
     pub hits: usize,
-    /// What happened to the others.
     pub failures: Vec<String>,
-    /// How long the slowest took.
     pub slowest: Duration,
-    /// The requests of each target.
     pub asked: BTreeMap<String, usize>,
 }
 
@@ -120,23 +117,23 @@ impl AddAssign for Tally {
     }
 }
 
-/// Clients at one node, who ask at a steady rate until the load is finished.
+/// Clients that send requests to one node at a steady rate.
 pub struct Load {
     clients: JoinSet<Tally>,
     stop: watch::Sender<bool>,
     made: watch::Sender<usize>,
 }
 
-/// Which targets a load asks for: one for each number, as the number wills.
+/// Maps a random number to a target.
 pub type Choice = fn(u64) -> String;
 
 impl Load {
-    /// Has clients ask the node at `address` for a mix of small and large objects, old and new, `per_second` together.
+    /// Starts a load of small, large, popular and new objects at `per_second` requests in total.
     pub fn begin(site: &Site, address: SocketAddr, per_second: u64) -> Self {
         Self::begin_with(site, address, per_second, mixed)
     }
 
-    /// The same for targets of the test's own choice.
+    /// Starts a load with the test's own choice of targets.
     pub fn begin_with(site: &Site, address: SocketAddr, per_second: u64, choose: Choice) -> Self {
         let (stop, made) = (watch::Sender::new(false), watch::Sender::new(0));
         let mut clients = JoinSet::new();
@@ -156,7 +153,7 @@ impl Load {
         assert!(waited.is_ok(), "the load came to a stand at {} of {until} requests", *self.made.borrow());
     }
 
-    /// Ends it, after the requests under way.
+    /// Stops the load after the requests in flight.
     pub async fn finish(self) -> Tally {
         self.stop.send_replace(true);
         self.clients.join_all().await.into_iter().fold(Tally::default(), |mut sum, one| {

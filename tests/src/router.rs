@@ -1,6 +1,6 @@
-//! A router that speaks BGP to nodes, and remembers what it heard and in which order.
+//! A BGP router that records what nodes send, in order.
 //!
-//! It is written from the RFCs and knows nothing of the node's own codec: neither judges itself.
+//! It is written from the RFCs and shares no code with the node.
 
 mod message;
 
@@ -19,23 +19,21 @@ use tokio::{
 use self::message::{Message, keepalive, open};
 use crate::PATIENCE;
 
-/// Between two of its keepalives; a node's hold time is three seconds at least.
+/// The keepalive interval. A node's hold time is at least three seconds.
 const KEEPALIVE: Duration = Duration::from_millis(500);
 
-/// What a router hears.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Heard {
     /// A session is open.
     Up,
-    /// A prefix is announced, or announced otherwise.
     Route(Route),
     /// A prefix is withdrawn.
     Gone(String),
-    /// The node ends the session and says why: code, subcode and words (RFC 4271 section 4.5, RFC 9003).
+    /// A NOTIFICATION with its code, subcode and message (RFC 4271 section 4.5, RFC 9003).
     Notification(u8, u8, String),
     /// The connection is gone.
     Down,
-    /// What the test wrote between, by [`Router::note`].
+    /// A marker from [`Router::note`].
     Note(&'static str),
 }
 
@@ -53,7 +51,7 @@ impl Router {
         Self::start_at(([127, 0, 0, 1], 0).into(), asn).await
     }
 
-    /// The same at another address.
+    /// Starts a router at a given address.
     pub async fn start_at(address: SocketAddr, asn: u16) -> Self {
         let listener = TcpListener::bind(address).await.expect("a router can listen");
         let address = listener.local_addr().expect("a listener has an address");
@@ -62,12 +60,11 @@ impl Router {
         Self { address, asn, log, serving }
     }
 
-    /// Its port.
     pub fn port(&self) -> u16 {
         self.address.port()
     }
 
-    /// It as one of `[[anycast.bgp.peers]]`; tried again at once when it is not there.
+    /// The router as an entry of `[[anycast.bgp.peers]]`, with a short retry time.
     pub fn toml(&self) -> String {
         let (address, port, asn) = (self.address.ip(), self.address.port(), self.asn);
         format!(
@@ -76,7 +73,6 @@ impl Router {
         )
     }
 
-    /// Everything so far.
     pub fn heard(&self) -> Vec<Heard> {
         self.log.borrow().clone()
     }
@@ -86,17 +82,17 @@ impl Router {
         routes(&self.log.borrow())
     }
 
-    /// Writes into what it heard that something happens from here on.
+    /// Adds a marker to the event log.
     pub fn note(&self, text: &'static str) {
         self.log.send_modify(|log| log.push(Heard::Note(text)));
     }
 
-    /// Waits until what it heard is so.
+    /// Waits until the event log satisfies the predicate.
     pub async fn until(&self, what: &str, is_so: impl Fn(&[Heard]) -> bool) {
         self.when(what, |log| is_so(log).then_some(())).await;
     }
 
-    /// Waits until there is something to be told of what it heard.
+    /// Waits until the closure finds a value in the event log.
     async fn when<T>(&self, what: &str, told: impl Fn(&[Heard]) -> Option<T>) -> T {
         let mut changes = self.log.subscribe();
         let log = timeout(PATIENCE, changes.wait_for(|log| told(log).is_some())).await;
@@ -107,7 +103,7 @@ impl Router {
         }
     }
 
-    /// Waits until it has a route to the prefix that is so.
+    /// Waits for a route to the prefix that satisfies the predicate.
     pub async fn has(&self, prefix: &str, is_so: impl Fn(&Route) -> bool) -> Route {
         self.when(prefix, |log| routes(log).remove(prefix).filter(&is_so)).await
     }
@@ -154,7 +150,7 @@ async fn serve(listener: TcpListener, asn: u16, log: Arc<watch::Sender<Vec<Heard
 async fn converse(stream: TcpStream, asn: u16, log: &watch::Sender<Vec<Heard>>) {
     let (mut from, to) = stream.into_split();
     let mut to = Some(to);
-    // Dropped with the session.
+    // The tasks end with the session.
     let mut speaking = JoinSet::new();
     while let Ok(message) = Message::read(&mut from).await {
         match message {

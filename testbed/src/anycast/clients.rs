@@ -1,5 +1,5 @@
-//! The clients of one provider: in its namespace, on a thread of their own. They ask all addresses in turn, each request
-//! when it is due, whatever became of those before; and some keep a connection to each.
+//! The clients of one provider run on their own thread in its namespace. They request all addresses in turn in an open
+//! loop, and some keep a connection open to each.
 
 use std::{
     collections::BTreeSet,
@@ -31,33 +31,30 @@ use crate::{
 };
 
 const PORT: u16 = 80;
-/// Requests under way: as many as come in while all of them are waited for in vain.
+/// The limit on requests in flight. It suffices even if all of them time out.
 const UNDER_WAY_MAX: usize = 2_048;
-/// Kept of what was seen; a round is taken long before.
+/// The limit on buffered samples. A round collects them long before it is reached.
 const SEEN_MAX: usize = 2_000_000;
-/// Between two requests on a kept connection.
+/// The interval between requests on a persistent connection.
 const KEPT_EVERY: Duration = Duration::from_millis(50);
-/// Before a kept connection that broke is opened again.
+/// The delay before a broken persistent connection is reopened.
 const KEPT_PAUSE: Duration = Duration::from_millis(20);
-/// After a stall of the machine what was due is left out, and told.
+/// Requests that a stall of the machine delays by more than this are skipped and counted.
 const LATE_MAX: Duration = Duration::from_millis(250);
 
-/// What clients ask for.
 #[derive(Clone, Debug)]
 pub struct Asks {
     /// Requests in a second, over all addresses.
     pub per_s: u32,
-    /// The host.
     pub host: String,
-    /// Path and query.
     pub target: String,
     /// Connections that are kept, to each address.
     pub kept: usize,
-    /// A client that hears nothing for so long gives up.
+    /// The timeout of one request.
     pub patience: Duration,
 }
 
-/// All clients of one provider; they end when this is dropped.
+/// The clients of one provider. They stop when this is dropped.
 pub struct Clients {
     inner: Arc<Inner>,
     asks: watch::Sender<Asks>,
@@ -70,7 +67,7 @@ struct Inner {
     names: Arc<Vec<String>>,
     clock: Clock,
     seen: Mutex<Vec<Seen>>,
-    /// When what is under way was sent, with a number.
+    /// The send time and sequence number of each request in flight.
     under_way: Mutex<BTreeSet<(u64, u64)>>,
     resets: AtomicU64,
     kept: AtomicU64,
@@ -79,7 +76,6 @@ struct Inner {
 }
 
 impl Clients {
-    /// Clients that begin at once.
     pub fn start(
         number: u8,
         provider: &Provider,
@@ -114,16 +110,12 @@ impl Clients {
         Ok(Self { inner, asks, thread: Some(thread) })
     }
 
-    /// Has them ask for something else, or more often.
+    /// Changes the workload.
     pub fn ask(&self, change: impl FnOnce(&mut Asks)) {
         self.asks.send_modify(change);
     }
 
-    /// What was seen since this was asked last.
-    ///
-    /// # Errors
-    ///
-    /// When the clients have ended by themselves.
+    /// Takes the samples recorded since the last call. It fails if the clients have stopped.
     pub fn take(&self) -> Result<Vec<Seen>> {
         if self.thread.as_ref().is_some_and(JoinHandle::is_finished) {
             return Err(anyhow!("the clients behind provider {} have ended", self.inner.provider));
@@ -131,22 +123,22 @@ impl Clients {
         Ok(std::mem::take(&mut self.inner.seen.lock()))
     }
 
-    /// Whether all that was sent before a moment is over.
+    /// Whether all requests sent before this time have finished.
     pub fn is_over(&self, before_us: u64) -> bool {
         self.inner.under_way.lock().first().is_none_or(|(sent_us, _)| *sent_us >= before_us)
     }
 
-    /// Kept connections that broke since this was asked last.
+    /// The number of persistent connections that broke since the last call.
     pub fn resets(&self) -> u64 {
         self.inner.resets.swap(0, Relaxed)
     }
 
-    /// Kept connections that are open.
+    /// The number of open persistent connections.
     pub fn kept(&self) -> u64 {
         self.inner.kept.load(Relaxed)
     }
 
-    /// Requests that were left out because the machine stood still, since this was asked last.
+    /// The number of requests skipped because of a stall since the last call.
     pub fn omitted(&self) -> u64 {
         self.inner.omitted.swap(0, Relaxed)
     }
@@ -173,7 +165,7 @@ async fn run(inner: &Arc<Inner>, mut asked: watch::Receiver<Asks>) {
     }
 }
 
-/// Everything that is asked for, for ever; what is under way ends with it.
+/// Runs the workload until it is dropped, which cancels the requests in flight.
 async fn all(inner: &Arc<Inner>, asks: &Asks) {
     let mut tasks = JoinSet::new();
     let request = Arc::new(Request::new(&asks.host, &asks.target, true));
@@ -189,7 +181,7 @@ async fn all(inner: &Arc<Inner>, asks: &Asks) {
     let room = Arc::new(Semaphore::new(UNDER_WAY_MAX));
     let mut due = Instant::now();
     let patience = asks.patience;
-    // What was under way when something else was asked for has been given up.
+    // The requests of the previous workload were cancelled.
     inner.under_way.lock().clear();
     for (number, vip) in (0..).zip((0..inner.vips.len()).cycle()) {
         sleep_until(due).await;
@@ -220,7 +212,7 @@ async fn all(inner: &Arc<Inner>, asks: &Asks) {
     }
 }
 
-/// A connection that is kept; opened again when it broke.
+/// Uses one persistent connection, and reopens it when it breaks.
 async fn keep(inner: Arc<Inner>, to: SocketAddrV4, request: Arc<Request>, patience: Duration) {
     loop {
         if let Ok(Ok(mut stream)) = tokio::time::timeout(patience, probe::connect(to)).await {

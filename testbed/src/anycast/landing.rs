@@ -1,56 +1,45 @@
-//! What a cause did to the clients.
+//! Measures how clients fail over after a fault.
 //!
-//! Clients of one provider ask one address. Before the cause nodes answer that are about to go; the clients have
-//! *landed* with the first answer after which none of those nodes answers any more and nothing is lost.
+//! A provider's clients have failed over for an address at the first response after which no departing node answers and
+//! no request is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::probe::Outcome;
 
-/// A request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// When it was sent, and when it was over, in microseconds of the stage's clock.
     pub sent_us: u64,
-    /// See `sent_us`.
     pub done_us: u64,
-    /// By whose clients.
     pub provider: u8,
-    /// To which address.
     pub vip: u8,
-    /// What became of it.
     pub outcome: Outcome,
 }
 
-/// What a cause did.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Landing {
-    /// Of those clients who had to move, how long after the cause they landed; by provider and address.
+    /// The failover time for each provider and address whose clients had to move.
     pub after_us: Vec<u64>,
-    /// Those who never did: provider and address.
+    /// The providers and addresses whose clients never failed over.
     pub never: Vec<(u8, u8)>,
-    /// Requests that were under way or sent after the cause.
+    /// Requests that were in flight at the fault or sent after it.
     pub asked: u64,
-    /// Of them, those that nobody answered.
     pub lost: u64,
-    /// Those that broke midway, and were answered when they were asked again.
+    /// Requests that broke and succeeded on a retry.
     pub again: u64,
-    /// Requests that nobody answered although nothing had happened yet.
+    /// Requests that were lost before the fault.
     pub lost_before: u64,
 }
 
-/// What happened when, and whom it concerns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cause {
-    /// When.
     pub at_us: u64,
-    /// The nodes that go.
+    /// The departing nodes.
     pub gone: BTreeSet<u16>,
-    /// The provider whose clients move; all, when none is named.
+    /// The provider whose clients move. `None` means all providers.
     pub of: Option<u8>,
 }
 
-/// What a cause did.
 pub fn landing(all: &[Seen], cause: &Cause) -> Landing {
     let Cause { at_us, gone, of } = cause;
     let mut landing = Landing::default();
@@ -100,7 +89,7 @@ mod tests {
     #[test]
     fn clients_land_with_the_first_answer_after_all_trouble() {
         let by = |at, node| seen(0, at, Outcome::By(node));
-        // An answer from elsewhere that is followed by one of who goes, or by a lost one, is no landing yet.
+        // Failover is incomplete if a departing node answers later, or a later request is lost.
         let all = [
             by(900, LON),
             by(1_100, AMS),

@@ -5,27 +5,22 @@ use std::collections::BTreeMap;
 use super::landing::Seen;
 use crate::picture::{Drawn, LEFT, Picture, ROW, WIDE};
 
-/// A point of a curve.
+/// The time that one point of a curve covers.
 const BIN_US: u64 = 1_000_000;
-/// More than this of a capacity is drawn at the top.
+/// Load above this multiple of the capacity is clipped.
 const SHARE_MAX: f64 = 3.5;
 const HIGH: f64 = 260.0;
 const CLASSES: [&str; 4] = ["one", "two", "three", "four"];
 /// Changes of routes that are drawn.
 const CHANGES_MAX: usize = 1_000;
 
-/// A route changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// When.
     pub at_us: u64,
-    /// Whose.
     pub pop: String,
-    /// Which, and to what.
     pub what: String,
 }
 
-/// Requests by PoP and time.
 pub struct Loads {
     from_us: u64,
     over_us: u64,
@@ -34,7 +29,7 @@ pub struct Loads {
 }
 
 impl Loads {
-    /// Of all that was seen between two moments; `carries` is what each PoP carries in a second.
+    /// Bins the samples between two times. `carries` is each PoP's capacity in requests per second.
     pub fn new(
         seen: &[Seen],
         pop_of: &BTreeMap<u16, String>,
@@ -54,7 +49,7 @@ impl Loads {
         Self { from_us, over_us, carries: carries.clone(), bins }
     }
 
-    /// Requests in a second that a PoP answered between two moments, by whole bins.
+    /// A PoP's mean requests per second between two times, over whole bins.
     pub fn mean(&self, pop: &str, from_us: u64, to_us: u64) -> f64 {
         let at = |us: u64| usize::try_from(us.saturating_sub(self.from_us) / BIN_US).unwrap_or(usize::MAX);
         let bins = self.bins.get(pop).and_then(|bins| bins.get(at(from_us)..at(to_us).min(bins.len())));
@@ -64,12 +59,11 @@ impl Loads {
     }
 }
 
-/// The picture: curves in percent of what each PoP carries, and below them when routes changed.
+/// Plots load as a share of each PoP's capacity, with the route changes below it.
 pub fn loads(loads: &Loads, changes: &[Change], grown_us: u64, heading: &str) -> String {
     let mut picture = Picture::new(loads.over_us.saturating_sub(loads.from_us));
-    // A String takes everything.
     _ = draw(&mut picture, loads, changes, grown_us);
-    picture.framed("fine", heading, "answered requests in a second, as a share of what each PoP carries")
+    picture.framed("fine", heading, "responses per second, as a share of each PoP's capacity")
 }
 
 fn draw(picture: &mut Picture, loads: &Loads, changes: &[Change], grown_us: u64) -> Drawn {
@@ -89,7 +83,7 @@ fn draw(picture: &mut Picture, loads: &Loads, changes: &[Change], grown_us: u64)
     for (class, pop) in &classes {
         let carries = loads.carries[*pop];
         let bins = &loads.bins[*pop];
-        // The last one is not whole.
+        // The last bin is incomplete.
         let points: Vec<(f64, f64)> = (0_u64..)
             .zip(&bins[..bins.len() - 1])
             .map(|(at, bin)| (picture.x(at * BIN_US + BIN_US / 2), y(f64::from(*bin) / carries)))

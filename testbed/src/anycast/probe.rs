@@ -1,4 +1,4 @@
-//! One request on a connection of its own, as small as it can be, and what became of it.
+//! Sends one minimal request on its own connection and classifies the outcome.
 
 use std::{
     io::{Error, ErrorKind},
@@ -15,26 +15,24 @@ use tokio::{
 /// No head is longer.
 const HEAD_BYTES_MAX: usize = 8 << 10;
 
-/// What became of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// This node answered, by its place in the list of all.
+    /// The node with this index answered.
     By(u16),
-    /// The connection broke before anything of an answer came, as it does when a route moves midway. It was asked
-    /// again at once, as browsers do, and this node answered.
+    /// The connection broke before the first response byte, as it does when a route moves. This node answered the
+    /// immediate retry that a browser would make.
     Again(u16),
-    /// Nobody takes connections there.
     Refused,
-    /// The connection broke, and again when it was asked again; or in the middle of an answer.
+    /// The connection broke twice, or in the middle of a response.
     Broken,
-    /// Nothing came, and the client has given up.
+    /// The request timed out.
     Silent,
-    /// An answer without a node's name, not 200, or too short.
+    /// The response names no node, is not a 200, or is too short.
     Wrong,
 }
 
 impl Outcome {
-    /// Who answered.
+    /// The node that answered.
     pub fn node(self) -> Option<u16> {
         match self {
             Self::By(node) | Self::Again(node) => Some(node),
@@ -43,7 +41,6 @@ impl Outcome {
     }
 }
 
-/// What is asked for.
 #[derive(Clone, Debug)]
 pub struct Request {
     text: Vec<u8>,
@@ -51,7 +48,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// A GET; the connection ends with it unless it is kept.
+    /// A GET that closes its connection unless `is_kept` is set.
     pub fn new(host: &str, target: &str, is_kept: bool) -> Self {
         let more = if is_kept { "" } else { "Connection: close\r\n" };
         Self { text: format!("GET {target} HTTP/1.1\r\nHost: {host}\r\n{more}\r\n").into_bytes(), is_kept }
@@ -61,15 +58,14 @@ impl Request {
 /// Why nobody answered on a connection.
 #[derive(Debug)]
 enum Fault {
-    /// It broke before anything of an answer had come, or was not there.
+    /// The connection failed before the first response byte.
     Early(Error),
-    /// It broke in the middle of an answer.
+    /// The connection broke in the middle of a response.
     Late,
-    /// See [`Outcome::Wrong`].
     Wrong,
 }
 
-/// Asks once, and once more if the connection breaks early; gives up when both together took so long.
+/// Sends the request, and retries once if the connection breaks early. The timeout covers both attempts.
 pub async fn ask(to: SocketAddrV4, request: &Request, names: &[String], patience: Duration) -> Outcome {
     let both = async {
         match once(to, request, names).await {
@@ -84,14 +80,12 @@ pub async fn ask(to: SocketAddrV4, request: &Request, names: &[String], patience
     timeout(patience, both).await.unwrap_or(Outcome::Silent)
 }
 
-/// Opens a connection that is to be kept.
 pub async fn connect(to: SocketAddrV4) -> Result<TcpStream, Error> {
     let stream = TcpSocket::new_v4()?.connect(to.into()).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
 
-/// Asks on a connection that is kept; false when it broke, or nothing came.
 pub async fn on(stream: &mut TcpStream, request: &Request, names: &[String], patience: Duration) -> bool {
     matches!(timeout(patience, exchange(stream, request, names)).await, Ok(Ok(_)))
 }
@@ -126,7 +120,7 @@ async fn exchange(stream: &mut TcpStream, request: &Request, names: &[String]) -
         }
     }
     if !request.is_kept {
-        // Who closes first keeps the port busy for a minute.
+        // The side that closes first keeps its port in TIME_WAIT, so the client waits for the server.
         let _ = stream.read(&mut chunk[..1]).await;
     }
     Ok(head.node)
@@ -144,7 +138,6 @@ fn of(fault: &Fault) -> Outcome {
     }
 }
 
-/// What matters of an answer's head.
 #[derive(Debug, PartialEq, Eq)]
 struct Head {
     node: u16,
@@ -225,7 +218,7 @@ mod tests {
             (vec![Some(ANSWER)], Outcome::By(0)),
             (vec![None, Some(ANSWER)], Outcome::Again(0)),
             (vec![None, None, Some(ANSWER)], Outcome::Broken),
-            // In the middle of an answer: a client that asked again could show half of each.
+            // A retry in the middle of a response could mix two responses.
             (vec![Some(&ANSWER[..ANSWER.len() - 1]), Some(ANSWER)], Outcome::Broken),
             (vec![Some("HTTP/1.1 503 No\r\n\r\n"), Some(ANSWER)], Outcome::Wrong),
             (vec![], Outcome::Refused),

@@ -1,4 +1,4 @@
-//! A testbed under clients that ask all the time: it is watched, struck, and made well again.
+//! A testbed under constant client load, on which scenarios inject and repair faults.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -23,21 +23,19 @@ use crate::{
     },
 };
 
-/// A node that was struck is well, and has its routes back, in less.
+/// A node recovers and has its routes back within this time.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Before a cause: so long is looked where clients are.
 const BEFORE: Duration = Duration::from_millis(1_200);
 const STEP: Duration = Duration::from_millis(50);
-/// Clients give up before; so long is waited for what is under way.
+/// The longest wait for requests in flight. Clients time out earlier.
 const UNDER_WAY_PATIENCE: Duration = Duration::from_secs(60);
-/// What the CLI is to do takes no longer, a drain with all its steps among it.
+/// The timeout of a CLI command, including a complete drain.
 const COMMAND_PATIENCE: Duration = Duration::from_secs(150);
 
 const HOST: &str = "available.test";
-/// Connections that are kept by the clients of each provider to each address.
+/// Persistent connections per provider and address.
 const KEPT: usize = 2;
 
-/// The testbed and the clients.
 pub struct Stage {
     cluster: Cluster,
     net: net::State,
@@ -47,26 +45,20 @@ pub struct Stage {
     clock: Clock,
 }
 
-/// What one cause did.
+/// The effects of one fault.
 #[derive(Clone, Debug, Default)]
 pub struct Trial {
-    /// To requests on connections of their own.
     pub landing: Landing,
-    /// Kept connections before it.
+    /// Persistent connections before the fault.
     pub kept: u64,
-    /// How many of them broke; one that was opened again and broke again counts twice.
+    /// Resets of those connections. One that is reopened and breaks again counts twice.
     pub resets: u64,
-    /// Requests that were not made, since the machine stood still.
+    /// Requests skipped because the machine stalled.
     pub omitted: u64,
 }
 
 impl Stage {
-    /// Starts a testbed, and the clients of each provider, with so many requests in a second and so much patience;
-    /// until somebody has had `enough`.
-    ///
-    /// # Errors
-    ///
-    /// When it does not come up; then nothing is left of it.
+    /// Starts a testbed and each provider's clients. A failed or cancelled start leaves nothing behind.
     pub async fn up(
         settings: &Settings,
         (per_s, patience): (u32, Duration),
@@ -106,43 +98,36 @@ impl Stage {
         Ok(stage)
     }
 
-    /// Ends all of it.
     pub async fn down(self, tell: Tell<'_>) -> Result<()> {
         drop(self.clients);
         self.cluster.down(tell).await
     }
 
-    /// The testbed.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
-    /// Its network.
     pub fn net(&self) -> &net::State {
         &self.net
     }
 
-    /// What there is of anycast in it.
     pub fn anycast(&self) -> &Anycast {
         &self.anycast
     }
 
-    /// The providers, with the number of each.
     pub fn providers(&self) -> impl Iterator<Item = (u8, &Provider)> {
         (0..).zip(&self.anycast.providers)
     }
 
-    /// The clients of a provider.
     pub fn clients(&self, provider: u8) -> &Clients {
         &self.clients[usize::from(provider)]
     }
 
-    /// The PoP of each node, by its number as clients note it.
+    /// The PoP of each node, by the index that clients record.
     pub fn pops(&self) -> BTreeMap<u16, String> {
         (0..).zip(self.cluster.state().nodes.into_iter().map(|node| node.pop)).collect()
     }
 
-    /// The nodes of a PoP.
     pub fn nodes(&self, pop: &str) -> Vec<String> {
         let nodes = self.cluster.state().nodes.into_iter().filter(|node| node.pop == pop);
         nodes.map(|node| node.name).collect()
@@ -153,7 +138,7 @@ impl Stage {
         self.clock.now_us()
     }
 
-    /// Has every node keep an object, so that who lands there does not wait for it.
+    /// Caches an object at every node, so that failover times do not include a miss.
     pub async fn warm(&self, target: &str) -> Result<()> {
         let client = Client::new(Duration::from_secs(20), 1 << 20);
         for node in self.cluster.state().nodes {
@@ -163,14 +148,13 @@ impl Stage {
         Ok(())
     }
 
-    /// What all clients saw since they were asked last.
+    /// Takes the samples of all clients.
     pub fn take(&self) -> Result<Vec<Seen>> {
         let all: Vec<Vec<Seen>> = self.clients.iter().map(Clients::take).collect::<Result<_>>()?;
         Ok(all.concat())
     }
 
-    /// Waits until everything is as it was at the beginning: all nodes settled, announced and watched by BFD, each
-    /// provider's clients at the PoP that is nearest to them.
+    /// Waits until all nodes are settled, announced and watched by BFD, and each provider prefers its nearest PoP.
     pub async fn is_well(&self) -> Result<()> {
         let began = Instant::now();
         let all = self.cluster.running();
@@ -188,8 +172,8 @@ impl Stage {
         }
     }
 
-    /// Causes something, and watches the clients for `lasts` after that is done: those of one provider, or all, who are
-    /// at one of these nodes have to land elsewhere.
+    /// Injects a fault and observes the clients for `lasts`. The clients of provider `of`, or of all, must leave the
+    /// nodes in `gone`.
     pub async fn watch(
         &self,
         gone: &[String],
@@ -211,14 +195,14 @@ impl Stage {
         cause.await?;
         sleep(lasts).await;
         let over_us = self.now_us();
-        // What is under way may be lost yet.
+        // Requests in flight may still be lost.
         let began = Instant::now();
         while !self.clients.iter().all(|clients| clients.is_over(over_us)) {
-            ensure!(began.elapsed() < UNDER_WAY_PATIENCE, "requests come to no end");
+            ensure!(began.elapsed() < UNDER_WAY_PATIENCE, "requests in flight did not finish");
             sleep(STEP).await;
         }
         let mut seen = self.take()?;
-        // What was sent earlier belongs to what was before, and of what was sent later only some is over.
+        // Earlier requests belong to the previous trial, and some later ones are unfinished.
         seen.retain(|seen| (from_us..over_us).contains(&seen.sent_us));
         let numbered = (0..).zip(self.names.iter()).filter(|(_, name)| gone.contains(name));
         let gone = numbered.map(|(number, _)| number).collect();
@@ -228,7 +212,7 @@ impl Stage {
         Ok(Trial { landing, kept, resets, omitted })
     }
 
-    /// Runs the node's own command line for a node: `drain --pop` and the like.
+    /// Runs a `starling` command, such as `drain --pop`, against a node.
     pub async fn starling(&self, node: &str, arguments: &[&str]) -> Result<()> {
         let (state, node) = (self.cluster.state(), self.cluster.node(node)?);
         let mut command = Command::new(&state.node_binary);
@@ -238,7 +222,7 @@ impl Stage {
         let said = format!("starling {} at {}", arguments.join(" "), node.name);
         let output = command.kill_on_drop(true).output();
         let Ok(output) = tokio::time::timeout(COMMAND_PATIENCE, output).await else {
-            bail!("{said}: no end after {COMMAND_PATIENCE:?}");
+            bail!("{said} did not finish within {COMMAND_PATIENCE:?}");
         };
         let output = output.with_context(|| said.clone())?;
         let (stdout, stderr) =

@@ -1,35 +1,31 @@
-//! What a scenario says: figures, and what is wrong.
+//! The report of an anycast scenario.
 
 use std::fmt;
 
 use super::stage::Trial;
 
-/// What came of a scenario.
 #[derive(Clone, Debug, Default)]
 pub struct Told {
-    /// Its name.
     pub name: String,
-    /// Figures, for people.
     pub lines: Vec<String>,
-    /// What should not have been; empty when it passed.
+    /// This is empty if the scenario passed.
     pub problems: Vec<String>,
 }
 
 impl Told {
-    /// Nothing yet.
     pub fn new(name: &str) -> Self {
         Self { name: name.to_owned(), ..Self::default() }
     }
 
-    /// Adds the figures of some rounds, and what no round may have: clients that had to land elsewhere and did not, or
-    /// none that had to.
+    /// Adds the figures of some rounds. A round fails if clients did not fail over, or if none had to.
     pub fn trials(&mut self, what: &str, trials: &[Trial]) {
         self.lines.push(figures(what, trials));
         for (round, trial) in (1..).zip(trials) {
             let landing = &trial.landing;
             if !landing.never.is_empty() {
                 let never = &landing.never;
-                self.problems.push(format!("{what}, round {round}: {} never landed: {never:?}", never.len()));
+                self.problems
+                    .push(format!("{what}, round {round}: {} never failed over: {never:?}", never.len()));
             } else if landing.after_us.is_empty() {
                 self.problems.push(format!("{what}, round {round}: no client had to move"));
             }
@@ -37,7 +33,7 @@ impl Told {
         }
     }
 
-    /// Requests were lost before anything had happened: whatever follows measures something else.
+    /// Reports requests that were lost before the fault, which invalidate the measurement.
     pub fn calm(&mut self, what: &str, trial: &Trial) {
         if trial.landing.lost_before > 0 {
             self.problems
@@ -45,7 +41,7 @@ impl Told {
         }
     }
 
-    /// No request may be lost in these.
+    /// Reports any lost request as a problem.
     pub fn lossless(&mut self, what: &str, trials: &[Trial]) {
         let lost: u64 = trials.iter().map(|trial| trial.landing.lost).sum();
         if lost > 0 {
@@ -67,14 +63,14 @@ impl fmt::Display for Told {
     }
 }
 
-/// One line: when they landed, and what was lost.
+/// Formats failover times and losses as one line.
 fn figures(what: &str, trials: &[Trial]) -> String {
     let mut after: Vec<u64> =
         trials.iter().flat_map(|trial| trial.landing.after_us.iter().copied()).collect();
     after.sort_unstable();
     let landed = match (after.first(), after.last()) {
         (Some(first), Some(last)) => format!(
-            "landed after {} / {} / {} ms (first, median, last of {})",
+            "failed over after {} / {} / {} ms (first, median, last of {})",
             ms(*first),
             ms(after[after.len() / 2]),
             ms(*last),
@@ -85,7 +81,7 @@ fn figures(what: &str, trials: &[Trial]) -> String {
     format!("{what}, {} rounds: {landed}; {}", trials.len(), losses(trials))
 }
 
-/// What was lost, over all rounds and in one.
+/// Formats the losses, in total and per round.
 pub fn losses(trials: &[Trial]) -> String {
     let sum = |of: fn(&Trial) -> u64| trials.iter().map(of).sum::<u64>();
     let mut lost: Vec<u64> = trials.iter().map(|trial| trial.landing.lost).collect();

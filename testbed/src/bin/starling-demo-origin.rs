@@ -11,13 +11,13 @@ use tokio::signal::unix::{SignalKind, signal};
 #[derive(Parser)]
 #[command(version)]
 struct Arguments {
-    /// Where to listen.
+    /// The address to listen on.
     #[arg(long, default_value = "127.0.0.1:8081")]
     listen: SocketAddr,
     /// The directory to serve.
     #[arg(long, default_value = "/usr/share/doc")]
     root: PathBuf,
-    /// Write no line for each request.
+    /// Do not log requests.
     #[arg(long)]
     quiet: bool,
 }

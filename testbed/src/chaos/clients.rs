@@ -1,4 +1,4 @@
-//! Those who ask: for objects, and for purges. Each attempt becomes a line of the history.
+//! The clients that read and purge. Each attempt becomes an event in the history.
 
 mod purges;
 mod reads;
@@ -17,7 +17,6 @@ use super::history::Micros;
 pub struct Clock(pub Instant);
 
 impl Clock {
-    /// Now.
     pub fn now_us(&self) -> Micros {
         u64::try_from(self.0.elapsed().as_micros()).unwrap_or(u64::MAX)
     }

@@ -1,4 +1,6 @@
-//! What was seen, in the order in which it was known: JSON lines on one monotonic clock.
+//! The history of a run: JSON lines in the order of recording, on one monotonic clock.
+//!
+//! In every event, `at_us` is taken before the request is sent, and `done_us` after it has finished or failed.
 
 use std::collections::BTreeMap;
 
@@ -13,26 +15,20 @@ use crate::{
 /// Microseconds of CLOCK_MONOTONIC since the run began.
 pub type Micros = u64;
 
-/// One line.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
 pub enum Event {
     /// The first line.
     Run(Run),
-    /// The origin has a new edition of a scope. It was there at `done_us` at the latest.
+    /// The origin published a new content version of a scope.
     Published {
-        /// When it was asked for.
         at_us: Micros,
-        /// When the origin had said so.
         done_us: Micros,
-        /// Of what.
         scope: Scope,
-        /// Which.
         edition: u64,
     },
-    /// An object was asked for at a node.
     Read(Read),
-    /// A purge was asked for at a node. A retry, with the same key, is another one of these.
+    /// One attempt at a purge. A retry has the same key.
     Purge(Purge),
     /// A file or a release was pushed.
     Push(Push),
@@ -40,76 +36,58 @@ pub enum Event {
     PushRead(PushRead),
     /// A node listed the files of the released site.
     PushListing {
-        /// The node.
         node: String,
-        /// When it was asked.
         at_us: Micros,
         /// The release that each file is of.
         releases: Vec<u64>,
     },
-    /// A node said how far it has applied the logs.
+    /// A node reported how far it has applied the logs.
     Knows {
-        /// Who.
         node: String,
-        /// When it was asked.
         at_us: Micros,
-        /// When its answer was here.
         done_us: Micros,
         /// `REGION → EPOCH/INDEX`, the epoch in 16 hexadecimal digits.
         versions: BTreeMap<String, String>,
-        /// Whether it has caught up with the mesh since it came.
         caught_up: bool,
     },
-    /// A fault was inflicted, or ended; it took effect between these two times.
+    /// A fault was injected or repaired.
     Fault {
-        /// When it was begun.
         at_us: Micros,
-        /// When it was done.
         done_us: Micros,
-        /// The command.
         fault: Fault,
-        /// The nodes it was about.
         nodes: Vec<String>,
-        /// Why it could not be done.
         error: Option<String>,
     },
-    /// All is well again: nothing that was done wrong lasts, and all nodes run.
+    /// All faults are repaired and all nodes run.
     Healed {
-        /// When.
         at_us: Micros,
     },
-    /// After healing and the time to settle: a node was asked for a purge that was acknowledged.
+    /// After settling, a node was asked for an acknowledged purge.
     Logged {
-        /// Who.
         node: String,
-        /// Which.
         id: String,
-        /// The answer's status: 200 when it has it.
+        /// This is 200 if the node has the purge.
         status: u16,
-        /// What it names, as the node tells it; empty when it does not.
+        /// This is empty if the node does not report selectors.
         selectors: Vec<String>,
     },
-    /// The last line: the run came to its end.
+    /// The last line of a complete run.
     End {
-        /// When.
         at_us: Micros,
     },
 }
 
-/// What a run was.
+/// The parameters of a run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Run {
-    /// Everything random is of it.
     pub seed: u64,
-    /// The topology's name.
     pub topology: String,
-    /// In namespaces?
     pub netns: bool,
-    /// Its nodes: name and region.
+    /// The region of each node.
     pub nodes: BTreeMap<String, String>,
-    /// How long it was to be, without the time to settle.
+    /// The duration without the settle time.
     pub seconds: u64,
-    /// The command that does it again.
+    /// The command that repeats the run.
     pub again: String,
     /// `fence_ms` of the nodes.
     pub fence_ms: u64,
@@ -118,33 +96,24 @@ pub struct Run {
 /// One request for an object.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Read {
-    /// What a client wanted: the same for all attempts at it.
+    /// The request's number, which all its attempts share.
     pub wanted: u64,
-    /// From 1. A client that found nobody, or was left, asks another node, if the workload says so.
+    /// Attempts count from 1.
     pub attempt: u32,
-    /// Who was asked.
     pub node: String,
-    /// For what.
     pub object: Object,
-    /// How.
     pub protocol: Protocol,
-    /// What was asked for.
     pub kind: Kind,
-    /// When the first byte was sent.
     pub at_us: Micros,
-    /// When the answer was whole, or given up.
     pub done_us: Micros,
-    /// Whether it is one of those after healing, which must bring the last edition.
+    /// Whether this is a final read after healing, which must return the latest version.
     pub is_last: bool,
-    /// What came.
     pub outcome: Outcome,
 }
 
-/// What was asked for of an object.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
-    /// All of it.
     Whole,
     /// Bytes `from..to`.
     Range(u64, u64),
@@ -152,26 +121,21 @@ pub enum Kind {
     Unless(u64),
 }
 
-/// What came of a request.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// A whole answer.
     Answered {
-        /// 200, 206, 304, 502 and so on.
         status: u16,
-        /// What its head says; none where it is no answer of the press.
+        /// The content version in the headers, if any.
         edition: Option<u64>,
-        /// What is wrong with its bytes.
+        /// The defect of the body, if any.
         damaged: Option<String>,
         /// `Cache-Status`.
         cache: String,
     },
-    /// None, or a part of one.
     Failed {
-        /// Why.
         why: String,
-        /// Whether nothing of an answer had come.
+        /// Whether the failure came before the response head.
         is_unanswered: bool,
     },
 }
@@ -179,75 +143,53 @@ pub enum Outcome {
 /// One attempt at a purge.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Purge {
-    /// The same for all attempts at one purge: its idempotency key.
+    /// The idempotency key, which all attempts share.
     pub key: String,
-    /// From 1.
+    /// Attempts count from 1.
     pub attempt: u32,
-    /// Who was asked.
     pub node: String,
-    /// What it names.
     pub scope: Scope,
-    /// How it names it.
     pub by: By,
-    /// Whether stale copies may be used while they are revalidated.
     pub soft: bool,
     /// `committed`, `applied`, `fenced`.
     pub wait: String,
-    /// When it was sent.
     pub at_us: Micros,
-    /// When its answer was here, or given up.
     pub done_us: Micros,
-    /// What came.
     pub ended: Ended,
 }
 
-/// How a purge names what it is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum By {
-    /// Its URL.
     Url,
-    /// A tag.
     Tag,
-    /// A prefix of URLs.
     Prefix,
-    /// The host.
     Host,
-    /// All of the service.
     All,
 }
 
-/// What came of an attempt at a purge.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ended {
-    /// It is committed.
     Acknowledged {
         /// `REGION/EPOCH/INDEX`.
         id: String,
-        /// Whether what was waited for has come.
+        /// Whether the wait condition was met.
         complete: bool,
-        /// Whether nobody who could serve older content to a strict service is left.
+        /// Whether no node can serve older content of a strict service any more.
         fenced: bool,
-        /// The nodes that are said to have applied it.
         applied: Vec<String>,
     },
-    /// It is said not to be committed.
-    Refused {
-        /// Why.
-        why: String,
-    },
-    /// It may be committed or not.
-    Unknown {
-        /// Why.
-        why: String,
-    },
+    /// The purge is certainly not committed.
+    Refused { why: String },
+    /// The purge may or may not be committed.
+    Unknown { why: String },
 }
 
 /// How many files each release has.
 pub const RELEASE_FILES: usize = 4;
 
-/// What is pushed. Each kind counts from 1.
+/// A pushed item. Each kind counts from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Pushed {
@@ -260,13 +202,9 @@ pub enum Pushed {
 /// One attempt to push. It is never repeated.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Push {
-    /// The node that was asked.
     pub node: String,
-    /// What was pushed.
     pub what: Pushed,
-    /// When it began.
     pub at_us: Micros,
-    /// When it was answered or given up.
     pub done_us: Micros,
     /// The nodes that have applied it, according to its receipt.
     pub applied: Vec<String>,
@@ -277,25 +215,19 @@ pub struct Push {
 /// One request for a pushed file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PushRead {
-    /// The node that was asked.
     pub node: String,
-    /// What was requested.
     pub path: String,
-    /// When it was sent.
     pub at_us: Micros,
     /// Whether it is a read of an acknowledged file after healing, which must succeed.
     pub is_last: bool,
-    /// The result.
     pub found: Found,
 }
 
-/// The result of a request for a pushed file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Found {
     /// The bytes of this push.
     Intact(Pushed),
-    /// Other bytes.
     Damaged,
     /// Status 404.
     Absent,

@@ -1,7 +1,7 @@
-//! Chaos: requests, purges and faults by a seed; a history of all that was seen; and a judge of it.
+//! Chaos testing with seeded requests, purges and faults.
 //!
-//! [`run`] makes the history, [`checker`] reads it and nothing else, [`report`] tells what came of it. So a history
-//! can be judged again, and a judge can be tried on histories that nobody lived through.
+//! [`run`] records a history, [`checker`] verifies it, and [`report`] presents the result. The checker reads only the
+//! history, so it also works on saved and synthetic ones.
 
 pub mod checker;
 pub mod clients;

@@ -1,8 +1,7 @@
-//! A run: what is asked, purged and broken, by a seed; and afterwards, when all is well again, what nodes say.
+//! Runs a seeded workload and fault schedule, heals the mesh, and records its final state.
 //!
-//! Requests and purges come by an open loop: when, what and through whom is the seed's, and nobody waits for anybody
-//! else's answer. Beside them each node is asked all the time what it knows, and right after it says that it has
-//! applied a purge it is asked for what was purged: so the promise is looked at where it is hardest to keep.
+//! Reads and purges arrive in an open loop. Every node's status is polled, and a purged object is read as soon as a
+//! node reports the purge, because a violation is most likely then.
 
 mod after;
 mod mesh;
@@ -47,59 +46,47 @@ pub use pushes::add_buckets;
 use requests::{Objects, PurgePlan, Purges, Request, Requests};
 use steps::Steps;
 
-/// What nodes have when their configuration does not say.
+/// The nodes' default.
 const FENCE_MS: u64 = 5000;
-/// How often a run tells how it stands.
+/// The interval between progress lines.
 const TELL_EVERY: Duration = Duration::from_secs(5);
 
-/// What a run is to be.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Everything random is of it.
     pub seed: u64,
-    /// How long, without the time to settle.
+    /// The duration without the settle time.
     pub time: Duration,
-    /// What is asked.
     pub workload: Workload,
-    /// How long nodes may take after healing until all must be level and fresh.
+    /// How long nodes may take to converge after healing.
     pub settle: Duration,
-    /// The command that does it again.
+    /// The command that repeats the run.
     pub again: String,
-    /// Where the history goes, line by line.
     pub history: PathBuf,
 }
 
-/// What is asked.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Workload {
-    /// Requests per second, to all nodes together; they do not wait for each other.
+    /// The open-loop request rate over all nodes.
     pub reads_per_s: f64,
-    /// Purges per second. Each is of something that got a new edition right before.
+    /// Each purge follows the publication of a new version.
     pub purges_per_s: f64,
     /// Releases and single files per second, at most. The topology needs [`add_buckets`] for them.
     pub pushes_per_s: f64,
-    /// The hosts whose objects are asked for.
     pub hosts: Vec<Host>,
-    /// How many groups of objects each host has.
+    /// Groups of objects per host.
     pub groups: u32,
-    /// How many objects each group has.
+    /// Objects per group.
     pub names: u32,
-    /// Objects are up to so long; most are short.
     pub bytes_max: u64,
-    /// How unequal objects are asked for: the exponent of Zipf's law.
+    /// The Zipf exponent of object popularity.
     pub zipf: f64,
-    /// The part of requests that are ranges, from 0 to 1.
+    /// The share of range requests. All shares run from 0 to 1.
     pub ranges: f64,
-    /// The part of requests that are conditional.
     pub conditionals: f64,
-    /// The part of requests over HTTP/2.
     pub h2: f64,
-    /// The part of purges that are soft.
     pub soft: f64,
-    /// The nodes that are asked.
     pub through: Nodes,
-    /// Whether a client that found nobody, or was left in the middle of an answer, asks another node of these, up
-    /// to twice: what anycast and browsers do.
+    /// Whether a client retries a failed connection at up to two other nodes, as with anycast.
     pub moves: bool,
 }
 
@@ -124,20 +111,15 @@ impl Default for Workload {
     }
 }
 
-/// What is asked for at this time.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Rates {
     reads_per_s: f64,
     purges_per_s: f64,
 }
 
-/// Runs it on a testbed that is up and settled; answers the history, which is in the file as well.
+/// Runs on a settled testbed, and returns the history that it also wrote to the file.
 ///
-/// # Errors
-///
-/// When the testbed itself fails, when a node ended that nobody had ended, or when nodes are not level after the time
-/// to settle: the error names them. What nodes do wrong otherwise is not an error but a line of the history, which is
-/// in the file all the same.
+/// It fails if the testbed fails, a node crashes, or the nodes do not converge. Other misbehaviour is only recorded.
 pub async fn run(
     cluster: &Cluster,
     schedule: &Schedule,
@@ -184,11 +166,11 @@ pub async fn run(
     };
     let written = writer.finish().await;
     let crashed = outcome?;
-    ensure!(crashed.is_empty(), "nobody had ended these nodes, and they were gone: {}", crashed.join(", "));
+    ensure!(crashed.is_empty(), "these nodes crashed: {}", crashed.join(", "));
     written
 }
 
-/// The time of requests, purges and faults.
+/// Runs the phase of requests, purges and faults.
 async fn during(
     mesh: &Arc<Mesh>,
     faults: &Faults,
@@ -244,7 +226,7 @@ async fn during(
     broken.map_or(Ok(()), Err)
 }
 
-/// Sends a client's request on its way, unless too many wait already.
+/// Spawns a request, unless too many are in flight.
 fn ask(mesh: &Arc<Mesh>, request: Request) {
     let Ok(permit) = Arc::clone(&mesh.reads).try_acquire_owned() else {
         mesh.counts.reads_left_out.fetch_add(1, Relaxed);
@@ -257,7 +239,7 @@ fn ask(mesh: &Arc<Mesh>, request: Request) {
     });
 }
 
-/// The same for a purge.
+/// Spawns a purge, unless too many are in flight.
 fn purge(mesh: &Arc<Mesh>, key: String, plan: PurgePlan, broken: &Arc<Mutex<Option<anyhow::Error>>>) {
     let Ok(permit) = Arc::clone(&mesh.purges).try_acquire_owned() else {
         mesh.counts.purges_left_out.fetch_add(1, Relaxed);
@@ -276,7 +258,7 @@ fn purge(mesh: &Arc<Mesh>, key: String, plan: PurgePlan, broken: &Arc<Mutex<Opti
 fn progress(mesh: &Mesh) -> String {
     let counts = &mesh.counts;
     let mut text = format!(
-        "{} requests ({} failed), {} looks, {} purges ({} acknowledged)",
+        "{} requests ({} failed), {} probes, {} purges ({} acknowledged)",
         counts.reads.load(Relaxed),
         counts.reads_failed.load(Relaxed),
         counts.looks.load(Relaxed),
@@ -296,7 +278,7 @@ fn progress(mesh: &Mesh) -> String {
     text
 }
 
-/// When the next one comes: the time is the seed's, and does not depend on how long anything takes.
+/// Open-loop arrival times, which depend only on the seed and the rate.
 struct Pace {
     rates: watch::Receiver<Rates>,
     of: fn(&Rates) -> f64,

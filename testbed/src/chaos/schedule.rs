@@ -1,4 +1,4 @@
-//! What happens in a run, and when.
+//! The timed steps of a run.
 
 mod deck;
 mod plan;
@@ -16,27 +16,20 @@ use crate::{
 
 use plan::{Place, Plan};
 
-/// One thing that happens.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Step {
-    /// Something goes wrong, or well again.
     Fault(Fault),
-    /// From now on there are so many of these.
+    /// The rates change from this step on.
     Rates {
-        /// Requests per second, to all nodes together.
         reads_per_s: f64,
-        /// Purges per second.
         purges_per_s: f64,
     },
-    /// So many purges as fast as they are taken, each of one object.
+    /// A burst of single-object purges, sent as fast as they are accepted.
     Storm {
-        /// How many.
         purges: u64,
-        /// So many wait for their answer at a time.
         at_once: usize,
         /// `committed`, `applied` or `fenced`.
         wait: String,
-        /// Who is asked, in turn.
         through: Nodes,
     },
     /// Every object is read once at each of these nodes, before the next step.
@@ -46,7 +39,7 @@ pub enum Step {
 /// The steps of a run, in the order of time.
 pub type Schedule = Vec<(Duration, Step)>;
 
-/// The faults of a run by its seed, and by what this testbed can have. Each that lasts is ended again.
+/// Generates the faults that this testbed supports from a seed. Every lasting fault is repaired later.
 pub fn by_seed(cluster: &Cluster, seed: u64, time: Duration) -> Schedule {
     let faults = Faults::new(cluster.clone(), seed);
     let state = cluster.state();
@@ -58,7 +51,7 @@ pub fn by_seed(cluster: &Cluster, seed: u64, time: Duration) -> Schedule {
     Plan::new(nodes.collect(), |fault| faults.is_possible(fault).is_ok()).by_seed(seed, time)
 }
 
-/// A schedule as people read it, a step on each line.
+/// Formats a schedule with one step per line.
 pub fn told(schedule: &Schedule) -> String {
     let line = |(when, step): &(Duration, Step)| {
         let what = match step {

@@ -17,28 +17,28 @@ use crate::{
 };
 
 const AFTER: &str = "\
-Exit codes: 0 all passed, or skipped: it needs root, namespaces and BIRD; 1 some failed; 2 usage.";
+Exit codes: 0 passed (or skipped without root, namespaces or BIRD), 1 failed, 2 usage error.";
 
-/// What clients notice when nodes, PoPs and cables behind anycast addresses fail; with real BGP routers
+/// Measure anycast failover with real BGP routers
 #[derive(clap::Args)]
 #[command(after_help = AFTER)]
 pub struct Anycast {
-    /// Which scenarios; else all
+    /// The scenarios to run [default: all]
     #[arg(value_enum, value_name = "SCENARIO")]
     scenes: Vec<Scene>,
-    /// A file, or the name of one in cluster-configs/topologies/, that has `anycast`
+    /// A topology with `[anycast]`: a file, or a name in cluster-configs/topologies/
     #[arg(long, default_value = "anycast", value_name = "NAME")]
     topology: String,
-    /// Rounds of what can be repeated
+    /// Rounds of each repeatable scenario
     #[arg(long, default_value_t = 5, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
     rounds: u16,
-    /// Requests in a second of the clients of each provider
+    /// Requests per second from each provider's clients
     #[arg(long, default_value_t = 1000, value_name = "N", value_parser = clap::value_parser!(u32).range(10..=2000))]
     rate: u32,
-    /// A client that hears nothing for so many milliseconds gives up
+    /// The request timeout of clients, in milliseconds
     #[arg(long, default_value_t = 1000, value_name = "N", value_parser = clap::value_parser!(u64).range(100..=60_000))]
     patience_ms: u64,
-    /// Where plots go; made when it is not there
+    /// The directory for plots
     #[arg(long, default_value = "target/anycast", value_name = "DIR")]
     out: PathBuf,
     /// The binary of the nodes [default: starling beside this one]
@@ -59,7 +59,7 @@ impl Anycast {
         ensure!(topology.anycast.is_some(), "{} has no `anycast`", topology.name);
         let settings = Settings {
             topology,
-            // Beside a testbed that may stand there, not in it.
+            // Another testbed may be using `dir` itself.
             dir: PathBuf::from(format!("{}-anycast", dir.display())),
             node_binary: node_binary(self.node_binary.as_deref())?,
             former_binary: None,

@@ -25,37 +25,36 @@ use crate::{
 use one::One;
 
 const AFTER: &str = "\
-Exit codes: 0 passed, 1 failed, 2 usage, 3 inconclusive: nothing was wrong, but too little has happened.
+Exit codes: 0 passed, 1 failed, 2 usage, 3 inconclusive: no rule is broken, but coverage is insufficient.
 
 Examples:
-  testbed/chaos                                  a minute, by a seed that is told
+  testbed/chaos                                  one minute with a random seed
   testbed/chaos --seed 7 --topology three-regions
   testbed/chaos --seed 1 --runs 60               seeds 1 to 60
   testbed/chaos --pushes-per-s 4                 with releases and uploads, and their rules
   testbed/chaos --hours 8 --netns                a soak, in a network of namespaces (as root)
-  testbed/chaos --history FILE                   judge what was recorded";
+  testbed/chaos --history FILE                   check a recorded history";
 
-/// The worst that runs came to, as an exit code.
+/// Exit codes.
 const PASSED: u8 = 0;
 const FAILED: u8 = 1;
 const INCONCLUSIVE: u8 = 3;
-/// Ended by a signal.
 const INTERRUPTED: u8 = 130;
 
-/// Requests, purges and faults by a seed; then a judgement
+/// Run seeded requests, purges and faults, and check the history
 #[derive(clap::Args)]
 #[command(after_help = AFTER)]
 pub struct Chaos {
-    /// What everything random is made of; chosen and told when it is not given
+    /// The random seed [default: chosen and printed]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// How long a run is, without the time to start and to settle
+    /// The duration of a run, without start-up and settling
     #[arg(long, default_value_t = 60, value_name = "N", value_parser = clap::value_parser!(u64).range(5..=86_400))]
     seconds: u64,
-    /// Which nodes stand where: a name in `cluster-configs/topologies`, or a file
+    /// The topology: a name in `cluster-configs/topologies`, or a file
     #[arg(long, default_value = "laptop", value_name = "NAME")]
     topology: String,
-    /// In network namespaces, with the topology's ways, and faults of these; needs root
+    /// Use network namespaces, with link delays and network faults (needs root)
     #[arg(long)]
     netns: bool,
     /// Requests per second, to all nodes together
@@ -67,25 +66,25 @@ pub struct Chaos {
     /// Releases and single files per second, pushed to two buckets
     #[arg(long, default_value_t = 0.0, value_name = "N", value_parser = rate)]
     pushes_per_s: f64,
-    /// Run so many seeds, from the first one on
+    /// Run this many consecutive seeds
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     runs: u64,
-    /// Run one seed after another for so long; of those that passed, only the summary is kept
+    /// Run consecutive seeds for this long, and keep only the summary of those that pass
     #[arg(long, conflicts_with = "runs", value_name = "N", value_parser = rate)]
     hours: Option<f64>,
-    /// No faults: what goes wrong then is not theirs
+    /// Inject no faults
     #[arg(long)]
     calm: bool,
-    /// How long nodes may take, when all is well again, until they are level
+    /// How long nodes may take to converge after healing
     #[arg(long, default_value_t = 90, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3600))]
     settle: u64,
     /// Leave the testbed as it is after the (last) run
     #[arg(long)]
     keep: bool,
-    /// Judge a recorded history, and run nothing
+    /// Check a recorded history instead of running
     #[arg(long, value_name = "FILE")]
     history: Option<PathBuf>,
-    /// Where histories, summaries and pictures go [default: beside the testbed, and kept]
+    /// The directory for histories, summaries and timelines [default: beside the testbed]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// The binary of the nodes [default: `starling` beside this program]
@@ -94,13 +93,13 @@ pub struct Chaos {
     /// On loopback: the first port of the testbed
     #[arg(long, default_value_t = 23000, value_name = "PORT")]
     first_port: u16,
-    /// How much nodes log
+    /// The log level of the nodes
     #[arg(long, default_value = "info", value_name = "LEVEL")]
     log_level: String,
 }
 
 impl Chaos {
-    /// Runs the seeds, or judges a history; answers the worst of what came of it.
+    /// Runs the seeds or checks a history, and returns the worst exit code.
     pub async fn run(self, dir: &Path) -> anyhow::Result<u8> {
         if let Some(history) = &self.history {
             return self.judge_only(history);
@@ -109,7 +108,7 @@ impl Chaos {
         if self.pushes_per_s > 0.0 {
             run::add_buckets(&mut topology);
         }
-        // Beside the testbed that `up` starts, which may run meanwhile.
+        // A testbed started by `up` may be using `dir` itself.
         let mut name = dir.file_name().context("`--dir` names no directory")?.to_owned();
         name.push("-chaos");
         let home = dir.with_file_name(name);
@@ -179,7 +178,6 @@ impl Chaos {
     }
 }
 
-/// A history as it was written.
 fn read(path: &Path) -> anyhow::Result<Vec<Event>> {
     let file = fs::File::open(path).with_context(|| format!("the history {}", path.display()))?;
     let mut events = Vec::new();
@@ -191,7 +189,7 @@ fn read(path: &Path) -> anyhow::Result<Vec<Event>> {
     Ok(events)
 }
 
-/// Writes what people look at: `summary.txt` and `timeline.svg`.
+/// Writes the reports.
 fn keep(out: &Path, events: &[Event], judged: &Judged) -> anyhow::Result<()> {
     for (name, text) in [
         ("summary.txt", report::summary(events, judged)),
@@ -212,7 +210,7 @@ fn code(judgement: Judgement) -> u8 {
     }
 }
 
-/// What is wrong counts for more than what is not known.
+/// A failure outranks an inconclusive run.
 fn worst(codes: impl Iterator<Item = u8>) -> u8 {
     codes
         .max_by_key(|code| [PASSED, INCONCLUSIVE, FAILED].iter().position(|known| known == code))
@@ -234,7 +232,7 @@ fn told(came_to: &[(u64, u8)]) -> String {
     text
 }
 
-/// Cancelled by the first SIGINT or SIGTERM; a second one ends the program at once.
+/// The first SIGINT or SIGTERM cancels the token. A second one exits at once.
 fn interrupted() -> anyhow::Result<CancellationToken> {
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot wait for SIGINT")?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot wait for SIGTERM")?;
@@ -248,7 +246,7 @@ fn interrupted() -> anyhow::Result<CancellationToken> {
             }
         };
         either().await;
-        eprintln!("interrupted: taking the testbed down; once more leaves it as it is");
+        eprintln!("interrupted: stopping the testbed; interrupt again to leave it running");
         told.cancel();
         either().await;
         std::process::exit(i32::from(INTERRUPTED));
@@ -258,7 +256,7 @@ fn interrupted() -> anyhow::Result<CancellationToken> {
 
 fn any_seed() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    // Short enough to be said.
+    // A short seed is easy to type.
     u64::from(now.subsec_nanos()) % 1_000_000
 }
 

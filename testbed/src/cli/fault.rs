@@ -1,4 +1,4 @@
-//! `starling-testbed fault`: has something go wrong.
+//! `starling-testbed fault`.
 
 use std::{
     io::Write,
@@ -49,17 +49,17 @@ Examples:
   testbed/fault 'clock random +1h' 'disk lon-1 full'
   testbed/fault --recover";
 
-/// Have something go wrong with the testbed that runs
+/// Inject a fault into the running testbed
 #[derive(clap::Args)]
 #[command(after_help = COMMANDS)]
 pub struct FaultCommand {
-    /// What `random` chooses; told when it is not given
+    /// The seed for `random` [default: chosen and printed]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Make all well again: ways, clocks, disks, the origin; start what does not run
+    /// Repair all links, clocks, disks and the origin, and start all stopped nodes
     #[arg(long, conflicts_with = "commands")]
     recover: bool,
-    /// What is to happen
+    /// The faults to inject
     #[arg(
         value_name = "COMMAND",
         required_unless_present = "recover",
@@ -70,7 +70,6 @@ pub struct FaultCommand {
 }
 
 impl FaultCommand {
-    /// Carries them out, one after the other, until one fails.
     pub async fn run(self, dir: &Path) -> anyhow::Result<u8> {
         let commands = match commands(&self.commands) {
             Ok(commands) => commands,
@@ -98,19 +97,19 @@ impl FaultCommand {
             writeln!(out, "(--seed {seed})")?;
         }
         if faults.is_flapping() {
-            writeln!(out, "until Ctrl-C, ten minutes at most")?;
+            writeln!(out, "the link flaps until Ctrl-C, for at most ten minutes")?;
             tokio::select! {
                 pressed = tokio::signal::ctrl_c() => pressed.context("cannot wait for Ctrl-C")?,
                 () = faults.flapped() => {}
             }
             faults.end_flaps().await?;
-            writeln!(out, "the way carries again")?;
+            writeln!(out, "the link is up again")?;
         }
         Ok(0)
     }
 }
 
-/// The arguments as commands: each is one, or all of them are the words of one.
+/// Parses the arguments as one command each, or as the words of a single command.
 fn commands(arguments: &[String]) -> Result<Vec<Fault>, BadFault> {
     let each = || arguments.iter().map(|argument| argument.parse()).collect::<Result<Vec<Fault>, _>>();
     if arguments.iter().any(|argument| argument.contains(' ')) {
@@ -118,7 +117,7 @@ fn commands(arguments: &[String]) -> Result<Vec<Fault>, BadFault> {
     }
     match arguments.join(" ").parse() {
         Ok(fault) => Ok(vec![fault]),
-        // `heal heal`; else what is wrong is wrong with the one command.
+        // `heal heal` is two commands. Otherwise the single command's error is reported.
         Err(bad) => each().map_err(|_| bad),
     }
 }

@@ -27,24 +27,23 @@ use crate::{
     press::{Host, Press},
 };
 
-/// Requests a second, where nobody says.
+/// The default requests per second.
 const RATE: f64 = 200.0;
-/// How long a made-up mix is played, where nobody says.
+/// The default duration of a synthetic mix.
 const MIX_FOR: Duration = Duration::from_secs(30);
-/// No page of a site is taken that is longer.
+/// The largest response that `--as-is` accepts.
 const PAGE_BYTES_MAX: usize = 64 << 20;
 
-/// Replays a log, a trace or a made-up mix against the testbed of `--dir`, or any addresses
+/// Replay a log, a trace or a synthetic mix against the testbed or any addresses
 ///
-/// Requests are sent when they are due, whatever became of those before; latency counts from when a request was
-/// due. Bodies of the testbed's objects are checked. Ctrl-C reports what there is until then.
+/// Requests are sent in an open loop, and latency counts from when a request was due. Bodies of the testbed's objects
+/// are verified. Ctrl-C prints the report so far.
 #[derive(clap::Args)]
 pub struct Load {
     #[command(flatten)]
     options: Box<Options>,
 }
 
-/// All that can be said of it.
 #[derive(clap::Args)]
 #[command(group = clap::ArgGroup::new("source").required(true))]
 pub struct Options {
@@ -54,61 +53,61 @@ pub struct Options {
     /// A trace with an `id size` or an `id` on each line, as with `--log`
     #[arg(long, group = "source", value_name = "FILE")]
     trace: Option<PathBuf>,
-    /// A made-up mix: the k-th object is asked for as often as 1 / k^EXPONENT
+    /// A synthetic mix in which the k-th object has popularity 1 / k^EXPONENT
     #[arg(long, group = "source", value_name = "EXPONENT", value_parser = units::positive)]
     zipf: Option<f64>,
 
     /// Objects of the mix
     #[arg(long, default_value_t = 10_000, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     objects: u64,
-    /// How long objects are where nothing tells it: log-uniform over MIN..MAX
+    /// The size of objects whose size is not given, log-uniform over MIN..MAX
     #[arg(long, default_value = "1KiB..100KiB", value_name = "MIN..MAX", value_parser = units::span)]
     bytes: Span,
-    /// No object is longer
+    /// The maximum object size
     #[arg(long, default_value = "1MiB", value_name = "BYTES", value_parser = units::bytes)]
     bytes_max: u64,
     /// The share of requests over HTTP/2
     #[arg(long, default_value = "0", value_name = "SHARE", value_parser = units::share)]
     h2: f64,
-    /// The share of requests for a part of an object
+    /// The share of range requests
     #[arg(long, default_value = "0", value_name = "SHARE", value_parser = units::share)]
     ranges: f64,
-    /// Clients, where no log names them
+    /// The number of clients, unless a log names them
     #[arg(long, default_value_t = 1_000, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     clients: u64,
     /// Methods of a log that are replayed
     #[arg(long, default_value = "GET,HEAD", value_delimiter = ',', value_name = "METHOD")]
     methods: Vec<Method>,
-    /// Ask for the paths of a log as they are; else they become objects of the testbed's origin
+    /// Request the log's paths unchanged, instead of mapping them to the testbed's objects
     #[arg(long, requires = "log")]
     as_is: bool,
-    /// The host that is named: available.test, strict.test or stale.test; with `--as-is` any
+    /// The Host header: available.test, strict.test or stale.test, or any with `--as-is`
     #[arg(long, value_name = "NAME")]
     host: Option<String>,
 
-    /// Requests a second, at random (Poisson); 200 unless it is a log, which has its own times
+    /// Requests per second, with Poisson arrivals [default: 200, or a log's own times]
     #[arg(long, value_name = "N", value_parser = units::positive, conflicts_with = "speed")]
     rate: Option<f64>,
-    /// The times of a log, so many times as fast
+    /// Replay a log this many times as fast
     #[arg(long, value_name = "X", value_parser = units::positive, requires = "log")]
     speed: Option<f64>,
-    /// How long, after the warm-up; a file is played to its end, a mix for 30 s
+    /// The duration after the warm-up [default: a whole file, or 30 s of a mix]
     #[arg(long = "for", value_name = "TIME", value_parser = units::duration)]
     for_time: Option<Duration>,
-    /// No more requests than this, those of the warm-up included
+    /// The maximum number of requests, including the warm-up
     #[arg(long, value_name = "N")]
     requests: Option<u64>,
-    /// What is due in this time, at the beginning, is played and not counted
+    /// The warm-up time, during which requests are not counted
     #[arg(long, default_value = "0s", value_name = "TIME", value_parser = units::duration)]
     warm: Duration,
-    /// Everything random is of it
+    /// The random seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
 
-    /// Whom to ask, in place of the testbed's nodes
+    /// Send requests to these addresses instead of the testbed's nodes
     #[arg(long, num_args = 1.., value_delimiter = ',', value_name = "ADDR", conflicts_with = "through")]
     to: Vec<SocketAddr>,
-    /// The testbed's origin, where `--to` names nodes of it
+    /// The address of the testbed's origin, for offload figures with `--to`
     #[arg(long, value_name = "ADDR", requires = "to")]
     origin: Option<SocketAddr>,
     /// Nodes, PoPs or regions of the testbed; all nodes that run, if not given
@@ -117,27 +116,26 @@ pub struct Options {
     /// How a request finds its node
     #[arg(long, value_enum, default_value = "round-robin")]
     spread: Spread,
-    /// A client that found nobody, or was left midway, asks another node, up to twice
+    /// Retry a failed connection at up to two other nodes
     #[arg(long)]
     moves: bool,
-    /// For a whole answer of one node
+    /// The timeout of one attempt
     #[arg(long, default_value = "10s", value_name = "TIME", value_parser = units::duration)]
     timeout: Duration,
-    /// Requests at a time; one more is counted as an error
+    /// The maximum number of requests in flight; excess requests count as errors
     #[arg(long, default_value_t = 1_000, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     in_flight_max: u32,
-    /// More requests that fail than this end in exit code 1
+    /// Exit with code 1 if more requests than this fail
     #[arg(long, value_name = "N")]
     failures_max: Option<u64>,
     /// Report as JSON
     #[arg(long)]
     json: bool,
-    /// Do not tell how it goes
+    /// Do not print progress
     #[arg(long)]
     quiet: bool,
 }
 
-/// Whom to ask.
 struct Targets {
     nodes: Vec<Node>,
     known: Option<HashSet<String>>,
@@ -145,8 +143,8 @@ struct Targets {
 }
 
 impl Load {
-    /// Plays, and prints the report: 1 when a body was damaged, nothing was answered, reading failed or too many
-    /// requests failed; 3 when it was interrupted.
+    /// Runs the load and prints the report. The exit code is 1 after a damaged body, no responses, an input error or
+    /// too many failures, and 3 after an interrupt.
     pub async fn run(self, dir: &Path) -> anyhow::Result<u8> {
         self.options.run(dir).await
     }
@@ -288,7 +286,7 @@ impl Options {
             }
             (_, Some(path), _) => (source::trace(path, &shape, Arc::clone(&read))?, Some(read)),
             (_, _, Some(exponent)) => (source::zipf(exponent, self.objects, &shape)?, None),
-            _ => bail!("one of --log, --trace, --zipf says what is asked for"),
+            _ => bail!("one of --log, --trace and --zipf is required"),
         })
     }
 

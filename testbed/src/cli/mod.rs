@@ -1,6 +1,6 @@
 //! The commands of `starling-testbed`, which the scripts of `testbed/` call.
 
-/// Prints a line. That nobody reads it (`| head`) is no reason to leave work half done, so it is no error.
+/// Prints a line, and ignores a closed pipe so that `| head` cannot leave work half done.
 macro_rules! say {
     ($($arg:tt)*) => {{
         use std::io::Write as _;
@@ -21,11 +21,11 @@ use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 
-/// A mesh of many nodes on this machine, to try and to break.
+/// Runs a mesh of many nodes on this machine, with faults and load.
 #[derive(Parser)]
 #[command(name = "starling-testbed", version)]
 pub struct Arguments {
-    /// Where the testbed is kept
+    /// The testbed's directory
     #[arg(
         long,
         global = true,
@@ -42,17 +42,17 @@ pub struct Arguments {
 enum Command {
     /// Start a testbed
     Up(up::Up),
-    /// Tell how the testbed stands
+    /// Show the state of every node
     Status(up::Status),
-    /// End the testbed; nothing of it is left
+    /// Stop the testbed and remove its files
     Down(up::Down),
-    /// Do something to a node
+    /// Kill, pause, stop or start nodes
     Node(up::NodeCommand),
-    /// Have something go wrong; see `--help`
+    /// Inject a fault into the running testbed
     Fault(fault::FaultCommand),
-    /// Requests, purges and faults by a seed; then a judgement
+    /// Run seeded requests, purges and faults, and check the history
     Chaos(chaos::Chaos),
-    /// Play stories
+    /// List or run scenarios
     Scenario(scenario::Scenario),
     /// Replay a log or a mix
     Load(load::Load),
@@ -66,7 +66,7 @@ enum Command {
     Wan(wan::WanCommand),
 }
 
-/// Runs one; answers the exit code: 0 done, 1 failed, 2 usage, 3 inconclusive or timed out.
+/// Runs a command and returns the exit code: 0 done, 1 failed, 2 usage, 3 inconclusive or timed out.
 ///
 /// No future leaves this function: the binary would compile all that it awaits once more.
 #[tokio::main]

@@ -10,10 +10,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::origin::{Origin, Settings};
 
-/// What is served when nothing is named, where it is there.
+/// The default directory to serve, if it exists.
 const ROOT: &str = "/usr/share/doc";
 
-/// How the origin is started.
 #[derive(clap::Args)]
 pub struct OriginCommand {
     /// Where to listen

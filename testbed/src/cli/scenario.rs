@@ -20,7 +20,7 @@ use crate::{
 
 #[derive(clap::Args)]
 pub struct Scenario {
-    /// Where the stories are
+    /// The directory of the scenario files
     #[arg(long, global = true, default_value = "testbed/scenarios", value_name = "DIR")]
     stories: PathBuf,
     #[command(subcommand)]
@@ -29,9 +29,9 @@ pub struct Scenario {
 
 #[derive(Subcommand)]
 enum What {
-    /// Tell which stories there are
+    /// List the scenarios
     List,
-    /// Play stories one after the other, each on a testbed of its own
+    /// Run scenarios in turn, each on its own testbed
     Run(Run),
 }
 
@@ -40,34 +40,34 @@ struct Run {
     /// Names of stories, or files
     #[arg(required_unless_present_any = ["all", "default"], conflicts_with_all = ["all", "default"])]
     names: Vec<String>,
-    /// All stories; those that need a network are skipped where there cannot be one
+    /// Run all scenarios, skipping those that this machine cannot run
     #[arg(long, conflicts_with = "default")]
     all: bool,
-    /// Those that need no root and last less than half a minute
+    /// Run the scenarios that need no root and last under 30 seconds
     #[arg(long)]
     default: bool,
-    /// With --default: also those of them that need a network
+    /// With --default, also run the scenarios that need network namespaces
     #[arg(long, requires = "default")]
     netns_too: bool,
-    /// With --default or --all: so many of them, chosen by the seed
+    /// With --default or --all, run only this many, chosen by the seed
     #[arg(long, conflicts_with = "names", value_name = "N")]
     sample: Option<usize>,
-    /// In a network of namespaces, also where a story needs none; needs root
+    /// Use network namespaces for every scenario (needs root)
     #[arg(long)]
     netns: bool,
-    /// Where histories, summaries and timelines go
+    /// The directory for histories, summaries and timelines
     #[arg(long, default_value = "target/stories", value_name = "DIR")]
     out: PathBuf,
     /// The first port on loopback
     #[arg(long, default_value_t = 25_000, value_name = "PORT")]
     first_port: u16,
-    /// Everything random is of it
+    /// The random seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Each story so often, each time with the next seed
+    /// Run each scenario this many times, with consecutive seeds
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=1000))]
     times: u64,
-    /// The binary of the nodes; else that beside this one
+    /// The binary of the nodes [default: starling beside this one]
     #[arg(long, env = "STARLING_BINARY", value_name = "FILE")]
     node_binary: Option<PathBuf>,
     /// The binary of the release before; without it, stories that need one are skipped
@@ -96,7 +96,6 @@ impl Scenario {
     }
 }
 
-/// Tells what is wrong with what was asked for; answers the exit code.
 fn usage(error: &anyhow::Error) -> u8 {
     eprintln!("starling-testbed: {error:#}");
     2
@@ -117,7 +116,6 @@ fn list(stories: &[Story]) {
 }
 
 impl Run {
-    /// Those that are asked for.
     fn stories(&self, dir: &Path) -> anyhow::Result<Vec<Story>> {
         if !self.all && !self.default {
             return self.names.iter().map(|name| named(name, dir)).collect();
@@ -138,7 +136,7 @@ impl Run {
         let player = Player {
             node_binary: self.node_binary()?,
             former_binary: self.former_binary.clone(),
-            // Beside a testbed that may stand there, not in it.
+            // Another testbed may be using `dir` itself.
             dir: PathBuf::from(format!("{}-story", dir.display())),
             out: self.out.clone(),
             first_port: self.first_port,
@@ -193,7 +191,7 @@ fn named(name: &str, dir: &Path) -> anyhow::Result<Story> {
     Story::load(&file)
 }
 
-/// Has the player break off when somebody has had enough.
+/// Cancels the token on SIGINT or SIGTERM.
 fn watch(enough: &CancellationToken) -> anyhow::Result<()> {
     let enough = enough.clone();
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
@@ -202,13 +200,13 @@ fn watch(enough: &CancellationToken) -> anyhow::Result<()> {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
         }
-        say!("interrupted: the testbed is ended");
+        say!("interrupted: stopping the testbed");
         enough.cancel();
     });
     Ok(())
 }
 
-/// Tells how all of them went; answers the exit code.
+/// Prints the totals and returns the exit code.
 fn told(all: &[(u64, Played)], begun: Instant) -> u8 {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for (seed, played) in all {

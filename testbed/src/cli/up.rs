@@ -1,4 +1,4 @@
-//! Commands that start a testbed, tell how it stands, and end it.
+//! The commands that start, inspect and stop a testbed.
 
 mod node;
 mod status;
@@ -19,16 +19,15 @@ use crate::{
     topology::Topology,
 };
 
-/// How a testbed is to be started.
 #[derive(clap::Args)]
 pub struct Up {
     /// A file, or the name of one in cluster-configs/topologies/
     #[arg(default_value = "three-regions")]
     topology: String,
-    /// In network namespaces, with delays and routers between PoPs; needs root
+    /// Use network namespaces, with delays and routers between PoPs (needs root)
     #[arg(long)]
     netns: bool,
-    /// Start the nodes so that `fault` can have their clocks and disks fail
+    /// Enable clock and disk faults
     #[arg(long)]
     faulty: bool,
     /// On loopback: the origin's port; nodes have this plus 10, 20 and so on
@@ -91,7 +90,7 @@ impl Down {
     }
 }
 
-/// Ends when somebody wants this process to end.
+/// Completes on SIGINT, SIGTERM or SIGHUP.
 pub(super) fn interrupted() -> anyhow::Result<impl Future<Output = ()>> {
     let of = |kind| signal(kind).context("cannot wait for signals");
     let (mut interrupt, mut terminate) = (of(SignalKind::interrupt())?, of(SignalKind::terminate())?);
@@ -105,7 +104,7 @@ pub(super) fn interrupted() -> anyhow::Result<impl Future<Output = ()>> {
     })
 }
 
-/// What comes of a start that is over early, and leaves nothing, when there is `enough`: once this process is to end.
+/// Waits for a start. On an interrupt it cancels the start and waits for its clean-up.
 pub(super) async fn started<T>(
     up: impl Future<Output = T>,
     interrupted: impl Future<Output = ()>,
@@ -115,14 +114,14 @@ pub(super) async fn started<T>(
     tokio::select! {
         started = &mut up => started,
         () = interrupted => {
-            eprintln!("interrupted: what was started is ended");
+            eprintln!("interrupted: stopping the testbed");
             enough.cancel();
             up.await
         }
     }
 }
 
-/// Where all of it is, and what can be tried.
+/// Lists the testbed's addresses and some commands to try.
 fn told(state: &State, dir: &Path, took: Duration) -> String {
     let mut lines = vec![format!(
         "{} nodes are ready after {:.1} s. Their data and logs are in {}.",
@@ -163,7 +162,7 @@ fn told(state: &State, dir: &Path, took: Duration) -> String {
     lines.join("\n")
 }
 
-/// What can be tried where there is anycast.
+/// Commands to try on a testbed with anycast.
 fn anycast(state: &State) -> Vec<String> {
     let Some(anycast) = state.anycast() else { return Vec::new() };
     // A topology has one of each at least.
@@ -178,14 +177,14 @@ fn anycast(state: &State) -> Vec<String> {
     ]
 }
 
-/// Whether commands find this directory without being told.
+/// Whether commands find this directory without `--dir`.
 fn is_default(dir: &Path) -> bool {
     let named: OsString =
         std::env::var_os("STARLING_TESTBED").unwrap_or_else(|| "/tmp/starling-testbed".into());
     Path::new(&named).canonicalize().is_ok_and(|default| default == dir)
 }
 
-/// A path as short as it can be written here.
+/// The path relative to the working directory, if it is below it.
 fn shown(path: &Path) -> String {
     let here = std::env::current_dir().and_then(|here| here.canonicalize()).unwrap_or_default();
     path.strip_prefix(here).unwrap_or(path).display().to_string()

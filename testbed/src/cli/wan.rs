@@ -5,10 +5,10 @@ use std::path::PathBuf;
 /// Carries packets between the PoPs of a network
 #[derive(clap::Args)]
 pub struct WanCommand {
-    /// Where it takes commands
+    /// The control socket
     #[arg(long, value_name = "FILE")]
     socket: PathBuf,
-    /// Which PoPs there are and what is between them
+    /// The file that describes PoPs and links
     #[arg(long, value_name = "FILE")]
     plan: PathBuf,
 }

@@ -8,15 +8,12 @@ use http::Method;
 use super::LOOK_TIMEOUT;
 use crate::client::{Answer, Ask, AskFailed, Client};
 
-/// What is asked with GET is answered from memory.
+/// Nodes answer GET requests from memory.
 const GET_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The admin API of one node.
 #[derive(Clone)]
 pub struct Admin {
-    /// Where it is.
     pub address: SocketAddr,
-    /// The bearer token it wants.
     pub token: Option<String>,
     pub(super) client: Client,
 }
@@ -27,7 +24,7 @@ impl Admin {
         self.get_in(path, GET_TIMEOUT).await?.json().with_context(|| self.of(path))
     }
 
-    /// `POST path` with JSON, as the answer came: purges tell by their status how they ended.
+    /// Posts JSON, and returns the response whatever its status.
     pub async fn post(&self, path: &str, body: &serde_json::Value) -> Result<Answer, AskFailed> {
         let mut ask = self.ask(path).field("content-type", "application/json");
         ask.method = Method::POST;
@@ -44,7 +41,7 @@ impl Admin {
         let ask = self.ask(path);
         let asked = tokio::time::timeout(timeout, async {
             match self.client.ask(&ask).await {
-                // The node was started anew since it was asked last: that connection is dead, another is not.
+                // The pooled connection is dead if the node has restarted.
                 Err(error) if error.is_unanswered && !error.is_unsent => self.client.ask(&ask).await,
                 answer => answer,
             }

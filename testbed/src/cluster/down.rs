@@ -1,4 +1,4 @@
-//! How a testbed is taken away.
+//! Tears a testbed down.
 
 use std::collections::BTreeSet;
 
@@ -9,31 +9,31 @@ use nix::sys::signal::Signal;
 use super::{Cluster, Process, State, Tell, keep::Keep, process::of_testbed};
 
 impl Cluster {
-    /// Ends all processes, takes the network away and removes the directory.
+    /// Kills all processes, and removes the network and the directory.
     ///
-    /// Goes on after errors; when there were any the directory stays, so that it can be tried again.
+    /// It continues after errors, and then keeps the directory so that it can be retried.
     pub async fn down(self, tell: Tell<'_>) -> anyhow::Result<()> {
         let state = self.state();
         remove(&self.inner.keep, &state, tell).await
     }
 }
 
-/// Takes away what there is of a testbed, whole or half-started.
+/// Removes a complete or half-started testbed.
 pub(super) async fn remove(keep: &Keep, state: &State, tell: Tell<'_>) -> anyhow::Result<()> {
     let mut errors = Vec::new();
     let noted: Vec<Process> =
         state.nodes.iter().filter_map(|node| node.process).chain(state.origin.process).collect();
     let ended = end_all(&noted, &mut errors).await;
-    // What was started while this began, or just before its starter was killed.
+    // Some processes may not have been recorded yet.
     let more = end_all(&of_testbed(keep.dir()), &mut errors).await;
     tell(&format!("{} processes ended", ended + more));
     if let Some(net) = &state.net {
         match net.remove().await {
-            Ok(()) => tell("the network is taken away"),
+            Ok(()) => tell("the network is removed"),
             Err(error) => errors.push(format!("the network: {error:#}")),
         }
     } else if state.netns {
-        // Who laid one died before it could note it.
+        // The network's creator died before it could record it.
         if let Err(error) = crate::net::sweep().await {
             errors.push(format!("the network: {error:#}"));
         }
@@ -46,7 +46,7 @@ pub(super) async fn remove(keep: &Keep, state: &State, tell: Tell<'_>) -> anyhow
     bail!("{}\n  {} stays: try again", errors.join("\n  "), keep.dir().display())
 }
 
-/// SIGKILL to all at once, then waits; answers how many were there.
+/// Kills the processes and waits for them. Returns how many were alive.
 async fn end_all(processes: &[Process], errors: &mut Vec<String>) -> usize {
     let mut there = BTreeSet::new();
     for process in processes {

@@ -1,4 +1,4 @@
-//! The file in which a testbed is kept: read by every command, changed by one at a time.
+//! The testbed's state file. Any command may read it, and a lock serialises changes.
 
 use std::{
     fs::{self, File},
@@ -16,9 +16,7 @@ use nix::{
 
 use super::State;
 
-/// What is kept.
 const STATE: &str = "cluster.json";
-/// Whoever changes it holds this.
 const LOCK: &str = "lock";
 
 /// A change takes milliseconds.
@@ -38,11 +36,7 @@ pub struct Version {
 }
 
 impl Keep {
-    /// Whether a testbed can be kept there.
-    ///
-    /// # Errors
-    ///
-    /// When one is kept there already, or anything else.
+    /// Fails unless the directory is missing or empty.
     pub fn check_vacant(dir: &Path) -> anyhow::Result<()> {
         let shown = dir.display();
         ensure!(
@@ -52,10 +46,7 @@ impl Keep {
         match fs::read_dir(dir) {
             Ok(mut entries) => {
                 let is_empty = entries.all(|entry| entry.is_ok_and(|entry| entry.file_name() == LOCK));
-                ensure!(
-                    is_empty,
-                    "{shown} is not empty, and what is in it is no testbed: choose another --dir"
-                );
+                ensure!(is_empty, "{shown} is not empty and holds no testbed: choose another --dir");
                 Ok(())
             }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
@@ -63,11 +54,7 @@ impl Keep {
         }
     }
 
-    /// Makes the directory of a testbed that is to be; nobody else may look in, since it holds keys.
-    ///
-    /// # Errors
-    ///
-    /// When it is not vacant, or cannot be made.
+    /// Creates the directory with mode 0700, because it holds keys.
     pub fn make(dir: &Path) -> anyhow::Result<Self> {
         Self::check_vacant(dir)?;
         let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
@@ -75,11 +62,6 @@ impl Keep {
         Ok(Self { dir: dir.canonicalize()? })
     }
 
-    /// The directory of a testbed that was started.
-    ///
-    /// # Errors
-    ///
-    /// When there is none.
     pub fn open(dir: &Path) -> anyhow::Result<Self> {
         let none = || format!("there is no testbed in {}: start one with `testbed/up`", dir.display());
         let keep = Self { dir: dir.canonicalize().with_context(none)? };
@@ -87,12 +69,11 @@ impl Keep {
         Ok(keep)
     }
 
-    /// It, absolute.
+    /// The absolute path.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// A file in it.
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.join(name)
     }
@@ -104,25 +85,16 @@ impl Keep {
         Some(Version { inode: metadata.ino(), changed_ns })
     }
 
-    /// What is kept.
-    ///
-    /// # Errors
-    ///
-    /// When there is nothing, or nothing that this version of the testbed understands.
     pub fn read(&self) -> anyhow::Result<State> {
         let path = self.path(STATE);
         let text = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
         serde_json::from_slice(&text).with_context(|| format!("{} makes no sense", path.display()))
     }
 
-    /// Replaces what is kept: whoever reads sees all of the old or all of the new.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be written; then the old is still there.
+    /// Replaces the state atomically.
     pub fn write(&self, state: &State) -> anyhow::Result<()> {
         let (path, new) = (self.path(STATE), self.path("cluster.json.new"));
-        let text = serde_json::to_vec_pretty(state).context("the state becomes JSON")?;
+        let text = serde_json::to_vec_pretty(state).context("cannot serialise the state")?;
         let written = || -> std::io::Result<()> {
             let mut file = File::options().create(true).write(true).truncate(true).mode(0o600).open(&new)?;
             file.write_all(&text)?;
@@ -132,11 +104,7 @@ impl Keep {
         written().with_context(|| format!("cannot write {}", path.display()))
     }
 
-    /// Changes what is kept, while nobody else does. Nothing is written when `change` fails.
-    ///
-    /// # Errors
-    ///
-    /// Those of `change`; and when another command holds the lock for long.
+    /// Changes the state under the lock. Nothing is written if `change` fails.
     pub fn change<T>(&self, change: impl FnOnce(&mut State) -> anyhow::Result<T>) -> anyhow::Result<T> {
         let _held = self.lock()?;
         let mut state = self.read()?;
@@ -145,11 +113,6 @@ impl Keep {
         Ok(answer)
     }
 
-    /// Removes the directory and all in it.
-    ///
-    /// # Errors
-    ///
-    /// When something in it cannot be removed.
     pub fn remove(&self) -> anyhow::Result<()> {
         match fs::remove_dir_all(&self.dir) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
@@ -172,12 +135,12 @@ impl Keep {
             }
             if begun.elapsed() > LOCK_PATIENCE {
                 bail!(
-                    "another command changes this testbed, for {} s by now: {}",
+                    "another command has held the testbed's lock for {} s: {}",
                     LOCK_PATIENCE.as_secs(),
                     path.display()
                 );
             }
-            // Who holds it does so for as long as it takes to start a process.
+            // A holder needs the lock only to start a process.
             std::thread::sleep(Duration::from_millis(2));
         }
     }

@@ -1,4 +1,4 @@
-//! How the nodes and the origin of a testbed are started.
+//! The command lines and files of the nodes and the origin.
 
 use std::{
     collections::BTreeMap,
@@ -14,16 +14,14 @@ use anyhow::{Context, ensure};
 use super::{Node, State, admin_token_config, mesh::run, process::Launch};
 use crate::net::anycast::Anycast;
 
-/// A region with more nodes than this forms its group when so many see each other; the others join it.
+/// A larger region forms its group with this many nodes, and the others join it.
 const REGION_EXPECT_MAX: usize = 3;
 
-/// What is shown of a log where something failed.
 const LOG_LINES: usize = 12;
 
-/// The library that has clocks and disks fail, in the directory of the testbed.
+/// The fault injection library in the testbed's directory.
 pub const LIBRARY: &str = "faulty.so";
 
-/// A node's process, with the data it has.
 pub fn node<'a>(testbed: &'a Path, state: &'a State, node: &'a Node) -> Launch<'a> {
     let regions = state.topology.regions();
     let count = regions.iter().find(|(name, _)| *name == node.region).map_or(1, |(_, nodes)| *nodes);
@@ -58,14 +56,13 @@ pub fn node<'a>(testbed: &'a Path, state: &'a State, node: &'a Node) -> Launch<'
     }
 }
 
-/// Where a node serves: its own address, and those that it shares with all.
+/// The node's own address and the anycast addresses.
 fn http(state: &State, node: &Node) -> String {
     let vips = state.anycast().map(Anycast::vips).unwrap_or_default();
     let all = vips.into_iter().map(|vip| SocketAddr::from((vip, node.http.port())));
     std::iter::once(node.http).chain(all).map(|at| at.to_string()).collect::<Vec<_>>().join(",")
 }
 
-/// The origin's process.
 pub fn origin<'a>(testbed: &'a Path, state: &'a State) -> anyhow::Result<Launch<'a>> {
     let dir = testbed.join("origin");
     fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
@@ -73,7 +70,7 @@ pub fn origin<'a>(testbed: &'a Path, state: &'a State) -> anyhow::Result<Launch<
         testbed,
         namespace: state.origin.namespace.as_deref(),
         binary: testbed_binary()?,
-        // So that one that is killed and started again goes on with the editions it has told.
+        // The file preserves content versions across a restart.
         arguments: [
             "origin".into(),
             "--listen".into(),
@@ -92,7 +89,7 @@ pub fn origin<'a>(testbed: &'a Path, state: &'a State) -> anyhow::Result<Launch<
 pub fn testbed_binary() -> anyhow::Result<PathBuf> {
     const NAME: &str = "starling-testbed";
     let own = std::env::current_exe().context("cannot tell which binary this is")?;
-    // What the kernel says of a binary that was built anew while it runs.
+    // The kernel adds this suffix if the binary was replaced while it runs.
     let own = PathBuf::from(own.to_string_lossy().trim_end_matches(" (deleted)"));
     let beside = own.ancestors().skip(1).take(2).map(|dir| dir.join(NAME)).find(|path| path.is_file());
     if own.file_name().is_some_and(|name| name == NAME) {
@@ -109,19 +106,17 @@ pub fn node_binary(named: Option<&Path>) -> anyhow::Result<PathBuf> {
     }
 }
 
-/// A file that is to be run as a node, by its full name: whoever starts it may stand elsewhere.
+/// Makes the path absolute, because nodes start in another directory.
 pub fn node_binary_at(file: &Path) -> anyhow::Result<PathBuf> {
     ensure!(file.is_file(), "there is no node binary {}", file.display());
     file.canonicalize().with_context(|| file.display().to_string())
 }
 
-/// What a node runs.
 fn binary_of<'a>(state: &'a State, node: &'a Node) -> &'a Path {
     node.binary.as_deref().unwrap_or(&state.node_binary)
 }
 
-/// Whom a node is told of: the one after it, and the first one of the PoP after that one's, or simply the next. So
-/// all hear of all, and whoever dies, there is another.
+/// A node's seed peers: the next node, and one from another PoP if possible. The mesh stays connected if one node dies.
 fn peers(nodes: &[Node], name: &str) -> Vec<SocketAddr> {
     let Some(own) = nodes.iter().position(|node| node.name == name) else { return Vec::new() };
     let others: Vec<&Node> = nodes.iter().cycle().skip(own + 1).take(nodes.len() - 1).collect();
@@ -131,7 +126,7 @@ fn peers(nodes: &[Node], name: &str) -> Vec<SocketAddr> {
     [Some(first), second].into_iter().flatten().map(|node| node.mesh).collect()
 }
 
-/// Makes what a node finds at its first start: its configuration, and a ticket.
+/// Writes a node's configuration and ticket.
 pub fn furnish(testbed: &Path, state: &State, node: &Node) -> anyhow::Result<()> {
     fs::create_dir_all(&node.dir).with_context(|| format!("cannot make {}", node.dir.display()))?;
     let own = match (state.anycast(), node.http.ip()) {
@@ -147,11 +142,12 @@ pub fn furnish(testbed: &Path, state: &State, node: &Node) -> anyhow::Result<()>
     node.admission().issue(binary_of(state, node), testbed, &node.dir.join("data"), &node.dir.join("ticket"))
 }
 
-/// Whether the nodes understand their configuration; the error tells what they say of it.
+/// Runs `starling config check` on a node's configuration.
 pub fn check_config(state: &State, node: &Node) -> anyhow::Result<()> {
     let file = node.dir.join("node.toml");
     let checked = run(Command::new(binary_of(state, node)).args(["config", "check"]).arg(file));
-    checked.with_context(|| format!("`node` of topology {} makes no configuration", state.topology.name))
+    checked
+        .with_context(|| format!("`node` of topology {} is not a valid configuration", state.topology.name))
 }
 
 /// The last lines of a log.

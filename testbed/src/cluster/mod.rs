@@ -1,16 +1,7 @@
-//! A testbed that runs: its nodes and its origin as processes, on loopback or in namespaces.
+//! A running testbed: its nodes and origin as detached processes, on loopback or in namespaces.
 //!
-//! All that is known of it lies in one directory: `cluster.json` and a directory for each node. So each command
-//! finds what another one started, and `down` leaves nothing.
-//!
-//! | part | what it does |
-//! | --- | --- |
-//! | `up` | starts one, and ends what it has started when that fails |
-//! | `keep` | the directory: read by every command, changed by one at a time |
-//! | `launch` | how nodes and the origin are started |
-//! | `process` | processes that outlive who started them |
-//! | `seen` | what the nodes say of themselves and each other, and whether that is settled |
-//! | `down` | takes all of it away |
+//! All state is in one directory, with `cluster.json` and a subdirectory per node. So each command finds what another
+//! one started, and `down` leaves nothing behind.
 
 mod admin;
 mod down;
@@ -56,109 +47,84 @@ use crate::{
 /// A node has to open its store, and on a busy machine many do so at once.
 const READY_PATIENCE: Duration = Duration::from_secs(60);
 
-/// How often is asked whether something that takes a moment is done.
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
-/// A node that takes longer to say how it is, is not well.
+/// A node that reports its status more slowly counts as unhealthy.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Purges may wait for long, and say so themselves.
+/// Purges carry their own, shorter timeout.
 const ADMIN_TIMEOUT: Duration = Duration::from_secs(65);
 
-/// A testbed of many nodes tells that much at most in one answer.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 
-/// How a testbed is to be started.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Who stands where.
     pub topology: Topology,
-    /// Where all of it is kept; made when it is not there.
     pub dir: PathBuf,
-    /// The binary `starling`.
     pub node_binary: PathBuf,
-    /// That of the release before, for `downgrade`.
+    /// The previous release's binary, for `downgrade`.
     pub former_binary: Option<PathBuf>,
-    /// In network namespaces, with the ways of the topology; needs root.
+    /// Whether nodes run in network namespaces, which needs root.
     pub netns: bool,
     /// Nodes are started with the library that makes clocks and disks fail on demand.
     pub faulty: bool,
     /// On loopback: the origin's port; the `k`th node has this plus `10 * k` for HTTP, and the two after it for
     /// its admin API and for the mesh.
     pub first_port: u16,
-    /// `--log-level` of the nodes.
     pub log_level: String,
     /// How long all nodes may take to be ready and to see each other.
     pub ready_timeout: Duration,
 }
 
-/// What `cluster.json` holds.
+/// The contents of `cluster.json`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct State {
-    /// What was asked for.
     pub topology: Topology,
     /// The binary of the nodes that have none of their own.
     pub node_binary: PathBuf,
-    /// That of the release before, if it was named.
     #[serde(default)]
     pub former_binary: Option<PathBuf>,
-    /// In namespaces?
     pub netns: bool,
-    /// Started with the faulty library?
     pub faulty: bool,
-    /// `--log-level` of the nodes.
     pub log_level: String,
-    /// The bearer token of the admin APIs, where they do not stand on loopback.
+    /// The admin token, which nodes need outside loopback.
     pub token: Option<String>,
-    /// The origin.
     pub origin: Origin,
     /// All nodes, running or not.
     pub nodes: Vec<Node>,
-    /// What the network is made of, for who has to take it away: see [`crate::net`].
     pub net: Option<crate::net::State>,
 }
 
 /// The origin of a testbed: [`crate::press`], in a process of its own.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Origin {
-    /// Where it serves, and takes commands below `/press/`.
     pub address: SocketAddr,
-    /// Its namespace, if it has one.
     pub namespace: Option<String>,
-    /// Its process, unless it is dead.
     pub process: Option<Process>,
 }
 
-/// A node of a testbed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Node {
     /// `POP-NUMBER`.
     pub name: String,
-    /// Its region.
     pub region: String,
-    /// Its PoP.
     pub pop: String,
-    /// Where it serves.
     pub http: SocketAddr,
-    /// Its admin API.
     pub admin: SocketAddr,
-    /// Where other nodes reach it.
     pub mesh: SocketAddr,
     /// Its configuration, data, ticket, log (`node.log`) and file of faults (`fault`).
     pub dir: PathBuf,
-    /// Its namespace, if it has one.
     pub namespace: Option<String>,
-    /// What it runs, where that is not the testbed's binary.
+    /// This overrides the testbed's binary.
     #[serde(default)]
     pub binary: Option<PathBuf>,
-    /// Its process, unless it was killed or stopped.
+    /// This is `None` after the node was killed or stopped on purpose.
     pub process: Option<Process>,
 }
 
-/// A process that was started here. Its number alone could be somebody else's by now.
+/// A process, identified by pid and start time because pids are reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Process {
-    /// The process id.
     pub pid: i32,
     /// When it began, in the kernel's ticks since boot (`/proc/PID/stat`, field 22).
     pub began: u64,
@@ -172,12 +138,12 @@ pub struct Cluster {
 
 struct Inner {
     keep: Keep,
-    /// As it was read last; other commands may change it at any time.
+    /// The cached state. Other commands may change the file at any time.
     read: Mutex<(Option<Version>, State)>,
     client: Client,
 }
 
-/// One step of a start, for who watches.
+/// A callback for progress messages.
 pub type Tell<'a> = &'a mut (dyn FnMut(&str) + Send);
 
 impl Cluster {
@@ -194,7 +160,7 @@ impl Cluster {
         Self { inner: Arc::new(Inner { keep, read, client }) }
     }
 
-    /// As it is known now.
+    /// The current state.
     pub fn state(&self) -> State {
         let mut read = self.inner.read.lock();
         let version = self.inner.keep.version();
@@ -206,12 +172,11 @@ impl Cluster {
         read.1.clone()
     }
 
-    /// The directory.
     pub fn dir(&self) -> &Path {
         self.inner.keep.dir()
     }
 
-    /// A node by its name; the error names those there are.
+    /// Finds a node. The error lists the known names.
     pub fn node(&self, name: &str) -> anyhow::Result<Node> {
         let nodes = self.state().nodes;
         let names = nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ");
@@ -219,7 +184,7 @@ impl Cluster {
         node.with_context(|| format!("there is no node {name:?}; there are {names}"))
     }
 
-    /// The names of the nodes whose process is there, paused ones among them.
+    /// The names of the running and paused nodes.
     pub fn running(&self) -> Vec<String> {
         self.state().nodes.into_iter().filter(Node::is_alive).map(|node| node.name).collect()
     }
@@ -287,9 +252,8 @@ impl Cluster {
         }
     }
 
-    /// SIGTERM, and SIGKILL when it does not end in `patience`; waits until it is gone.
-    ///
-    /// One that is paused goes on first, since it could not end otherwise.
+    /// Sends SIGTERM, then SIGKILL after the timeout, and waits for the exit. A paused node is resumed so that it can
+    /// drain.
     pub async fn stop(&self, name: &str, patience: Duration) -> anyhow::Result<()> {
         let Some(process) = self.node(name)?.process else { return Ok(()) };
         process.signal(Signal::SIGTERM).with_context(|| format!("cannot stop {name}"))?;
@@ -300,13 +264,13 @@ impl Cluster {
         self.note_gone(&[(name.to_owned(), process)])
     }
 
-    /// SIGKILL to all of these at once; waits until they are gone.
+    /// Kills the nodes at once and waits for their exit.
     pub async fn kill(&self, names: &[String]) -> anyhow::Result<()> {
         let mut processes = Vec::new();
         for name in names {
             processes.extend(self.node(name)?.process.map(|process| (name.clone(), process)));
         }
-        // The signals first: waiting for one would leave the others time to go on.
+        // All signals go out first, so that no node outlives another.
         for (name, process) in &processes {
             process.signal(Signal::SIGKILL).with_context(|| format!("cannot kill {name}"))?;
         }
@@ -328,7 +292,7 @@ impl Cluster {
         })
     }
 
-    /// SIGSTOP, or SIGCONT.
+    /// Sends SIGSTOP or SIGCONT.
     pub fn pause(&self, name: &str, paused: bool) -> anyhow::Result<()> {
         let signal = if paused { Signal::SIGSTOP } else { Signal::SIGCONT };
         let process = self.node(name)?.process;
@@ -386,7 +350,7 @@ impl Cluster {
         }
     }
 
-    /// What one node answers, by way of the origin, to somebody who comes first.
+    /// Checks that a request reaches the origin through the node.
     async fn first_request(&self, node: &Node) -> anyhow::Result<()> {
         let answer = self.inner.client.ask(&Ask::get(node.http, "", "/demo/clock")).await?;
         ensure!(answer.status.is_success(), "{} answers the first request with {}", node.name, answer.status);
@@ -411,7 +375,6 @@ impl Cluster {
 }
 
 impl State {
-    /// What there is of anycast in its network, if it has a network with any.
     pub fn anycast(&self) -> Option<&Anycast> {
         self.net.as_ref()?.anycast.as_ref()
     }
@@ -424,7 +387,6 @@ impl State {
 }
 
 impl Node {
-    /// What its process does.
     pub fn life(&self) -> Life {
         self.process.map_or(Life::Gone, Process::life)
     }
@@ -434,7 +396,7 @@ impl Node {
         self.life() != Life::Gone
     }
 
-    /// What it has printed, in all its lives.
+    /// The log file, which all runs of the node append to.
     pub fn log(&self) -> PathBuf {
         self.dir.join("node.log")
     }

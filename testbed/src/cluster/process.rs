@@ -1,4 +1,4 @@
-//! Processes that outlive who started them, and are told apart from those that got their number after them.
+//! Detached processes, tracked safely across pid reuse.
 
 use std::{
     collections::BTreeMap,
@@ -21,27 +21,21 @@ use nix::{
 
 use super::Process;
 
-/// In the environment of all processes of a testbed: its directory. So `down` finds also one that was started
-/// the moment before who started it was killed, and could not note it.
+/// This variable holds the testbed's directory in each of its processes, so that `down` also finds unrecorded ones.
 const MARK: &str = "TESTBED_DIR";
 
-/// A process that got SIGKILL is gone in milliseconds; one in the middle of a write to a slow disk, later.
+/// A process that is writing to a slow disk can take this long to die.
 const KILL_PATIENCE: Duration = Duration::from_secs(20);
 
-/// How often is looked whether it is gone.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// How long is waited for a process in the middle of an execve to have its environment.
+/// How long to wait for the environment of a process that is in `execve`.
 const EXEC_PATIENCE: Duration = Duration::from_millis(50);
 
-/// What a process does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Life {
-    /// It runs, or waits for something.
     Running,
-    /// It got SIGSTOP.
     Paused,
-    /// It is not there any more.
     Gone,
 }
 
@@ -51,7 +45,7 @@ impl Process {
         Some(Self { pid, began: stat(pid)?.began })
     }
 
-    /// What it does now. One that has ended and waits for its parent to notice is gone.
+    /// A zombie counts as gone.
     pub fn life(self) -> Life {
         let Some(stat) = stat(self.pid).filter(|stat| stat.began == self.began) else { return Life::Gone };
         match stat.state {
@@ -70,11 +64,7 @@ impl Process {
         self.life() != Life::Gone
     }
 
-    /// Sends a signal; answers whether it was there to get it. Never sent to a later process of its number.
-    ///
-    /// # Errors
-    ///
-    /// When it is there, and may not be signalled.
+    /// Sends a signal, and returns whether the process was alive. A later process with the same pid is never signalled.
     pub fn signal(self, signal: Signal) -> anyhow::Result<bool> {
         if !self.is_alive() {
             return Ok(false);
@@ -86,7 +76,7 @@ impl Process {
         }
     }
 
-    /// Waits until it is gone; answers whether it is, after that patience.
+    /// Returns whether the process exited within the timeout.
     pub async fn gone(self, patience: Duration) -> bool {
         let begun = Instant::now();
         while self.is_alive() {
@@ -98,11 +88,7 @@ impl Process {
         true
     }
 
-    /// SIGKILL, and waits until it is gone.
-    ///
-    /// # Errors
-    ///
-    /// When it is still there long after.
+    /// Sends SIGKILL and waits for the exit.
     pub async fn end(self) -> anyhow::Result<()> {
         self.signal(Signal::SIGKILL)?;
         if !self.gone(KILL_PATIENCE).await {
@@ -111,42 +97,32 @@ impl Process {
         Ok(())
     }
 
-    /// Takes note of its end, if it is a child of this process and has ended: nobody else will.
+    /// Reaps the process if it is a child of this one.
     fn reap(self) {
-        // That it is somebody else's child is no error: they will.
+        // This fails harmlessly for another parent's child.
         let _ = waitpid(Pid::from_raw(self.pid), Some(WaitPidFlag::WNOHANG));
     }
 }
 
-/// A process that is to be started.
 #[derive(Debug)]
 pub struct Launch<'a> {
-    /// Directory of the testbed it belongs to.
     pub testbed: &'a Path,
-    /// The namespace it runs in, if any.
     pub namespace: Option<&'a str>,
-    /// What runs.
     pub binary: PathBuf,
-    /// With what.
     pub arguments: Vec<OsString>,
-    /// Added to an environment without any variable of Starling's.
+    /// These are added after all `STARLING_*` variables are removed.
     pub environment: BTreeMap<&'static str, OsString>,
-    /// Its working directory.
     pub dir: PathBuf,
-    /// What it prints is added to this file.
     pub log: PathBuf,
 }
 
 impl Launch<'_> {
-    /// Starts it, in a session of its own: neither the end of this process nor Ctrl-C reaches it.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be started. That a binary is not there is found by the log only: look before.
+    /// Starts the process in its own session, where it survives its parent and Ctrl-C. A missing binary shows only in
+    /// the log.
     pub fn start(&self) -> anyhow::Result<Process> {
         let log = fs::OpenOptions::new().create(true).append(true).open(&self.log);
         let log = log.with_context(|| format!("cannot open {}", self.log.display()))?;
-        // Each of these becomes the next: the process id stays.
+        // Each wrapper execs the next, so the pid stays the same.
         let mut command = Command::new("setsid");
         if let Some(namespace) = self.namespace {
             command.args(["ip", "netns", "exec", namespace]);
@@ -162,12 +138,12 @@ impl Launch<'_> {
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = command.spawn().context("cannot run setsid (package util-linux)")?;
         let pid = i32::try_from(child.id()).context("a process id")?;
-        // It is a child of this process: even if it has ended it is there until it is waited for.
+        // A child stays in /proc until it is reaped.
         Process::of(pid).with_context(|| format!("process {pid} is not in /proc"))
     }
 }
 
-/// What somebody has set for a node of theirs is not meant for those of a testbed.
+/// Removes the `STARLING_*` variables, so that the caller's settings do not reach the child.
 pub fn without_settings(command: &mut Command) -> &mut Command {
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("STARLING_") {
@@ -200,7 +176,7 @@ fn environment(pid: i32) -> Vec<u8> {
     let begun = Instant::now();
     loop {
         let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-        // In the middle of an execve it is empty, as it always is of the kernel's own threads.
+        // The environment is empty during `execve`, and always for kernel threads.
         let is_between = environment.is_empty() && stat(pid).is_some_and(|stat| !stat.is_kernel);
         if !is_between || begun.elapsed() >= EXEC_PATIENCE {
             return environment;
@@ -211,10 +187,9 @@ fn environment(pid: i32) -> Vec<u8> {
 
 struct Stat {
     state: char,
-    /// Whether it is a thread of the kernel, which never was a program.
     is_kernel: bool,
     threads: u64,
-    /// In ticks since boot.
+    /// The start time in ticks since boot.
     began: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What the nodes say of themselves and each other, and whether that is settled.
+//! The nodes' views of the mesh, and the test of whether it has settled.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use super::{ASK_EVERY, Admin, Cluster, Node, Tell};
 
-/// How often who watches is told what is still lacking.
+/// The interval between progress messages.
 const TELL_EVERY: Duration = Duration::from_secs(3);
 
 /// `GET /v1/peers`: the mesh as one node sees it.
@@ -20,25 +20,23 @@ const TELL_EVERY: Duration = Duration::from_secs(3);
 pub struct Peers {
     /// The node that answered.
     pub node: String,
-    /// Every node it knows, itself among them.
+    /// This includes the node itself.
     pub peers: Vec<Peer>,
 }
 
 /// A node as another one sees it.
 #[derive(Clone, Debug, Default, Deserialize)]
 pub struct Peer {
-    /// Its name.
     pub node: String,
     pub id: String,
     pub region: String,
     pub pop: String,
     /// `alive`, `suspect`, `dead` or `left`.
     pub status: String,
-    /// Whether requests go elsewhere.
+    /// Whether requests avoid this peer.
     pub passed_over: bool,
     #[serde(rename = "self")]
     pub is_self: bool,
-    /// Whether it is in the ring of the node that was asked.
     pub in_ring: bool,
 }
 
@@ -68,32 +66,23 @@ pub struct RingNode {
     pub share_permille: f64,
 }
 
-/// `GET /v1/status`: what is of use here.
+/// The relevant part of `GET /v1/status`.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Status {
     /// How far each region's log is applied: `EPOCH/INDEX`.
     pub versions: BTreeMap<String, String>,
-    /// Whether it was level with another node since it came.
     pub caught_up: bool,
-    /// Whether it knows that it misses no purge.
     pub fence_valid: bool,
-    /// What its clients asked for.
     pub cache: Traffic,
-    /// What is wrong with it.
     #[serde(default)]
     pub problems: Vec<serde_json::Value>,
-    /// Its region's group, if it is in one.
     pub group: Option<Group>,
 }
 
-/// What the clients of a node asked for.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 pub struct Traffic {
-    /// Requests.
     pub requests: u64,
-    /// Of these, answered from the cache.
     pub hits: u64,
-    /// Answered from the cache with something stale.
     pub stale: u64,
 }
 
@@ -104,27 +93,20 @@ pub struct Group {
     pub role: String,
     pub epoch: String,
     pub term: u64,
-    /// The name of the leader.
     pub leader: Option<String>,
-    /// The names of the voters.
     pub voters: Vec<String>,
-    /// What keeps it from its work.
     pub problem: Option<String>,
 }
 
-/// All that a node said.
 #[derive(Clone, Debug)]
 pub struct Seen {
-    /// Whether it takes traffic.
     pub ready: bool,
-    /// The mesh as it sees it.
     pub peers: Peers,
-    /// What it says of itself.
     pub status: Status,
 }
 
 impl Cluster {
-    /// What a node says; the error tells why it says nothing.
+    /// Queries a node's readiness, peers and status.
     pub async fn look(&self, node: &Node) -> anyhow::Result<Seen> {
         if !node.is_alive() {
             bail!("it does not run");
@@ -137,7 +119,7 @@ impl Cluster {
         join_all(nodes.iter().map(|node| self.look(node))).await
     }
 
-    /// As `settled`; who watches is told now and then what is lacking.
+    /// Works like `settled`, and reports progress.
     pub(super) async fn settled_or_told(
         &self,
         names: &[String],
@@ -192,7 +174,7 @@ where
     }
 }
 
-/// What these nodes lack to be settled, a line for each node and thing.
+/// Lists the reasons why these nodes have not settled.
 fn lacks(nodes: &[Node], seen: &[anyhow::Result<Seen>]) -> Vec<String> {
     let names: BTreeSet<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
     let regions: BTreeSet<&str> = nodes.iter().map(|node| node.region.as_str()).collect();
@@ -216,7 +198,7 @@ fn lacks(nodes: &[Node], seen: &[anyhow::Result<Seen>]) -> Vec<String> {
             lacks.push(format!("{name} has not caught up with another node"));
         }
         if !seen.status.fence_valid {
-            lacks.push(format!("{name} cannot know that it misses no purge"));
+            lacks.push(format!("{name} has no valid fence"));
         }
         for region in regions.iter().filter(|region| !seen.status.versions.contains_key(**region)) {
             lacks.push(format!("{name} knows nothing of the log of {region}"));
@@ -284,7 +266,7 @@ impl Peers {
         names
     }
 
-    /// What is lacking to see exactly these alive, and exactly these in the ring.
+    /// Describes how this view differs from the expected live nodes and ring.
     fn lack(&self, alive: &BTreeSet<&str>, ring: &BTreeSet<&str>) -> Option<String> {
         let is_good = |peer: &&Peer| peer.status == "alive" && !peer.passed_over;
         let unknown = alive.iter().filter(|name| !self.peers.iter().any(|peer| peer.node == **name));
@@ -320,7 +302,7 @@ mod tests {
 
     use super::{super::tests::state, *};
 
-    /// What each node of a testbed says when all is well.
+    /// The views of a settled mesh.
     fn settled(nodes: &[Node]) -> Vec<anyhow::Result<Seen>> {
         let seen = |node: &Node| {
             let peers = nodes
@@ -351,7 +333,7 @@ mod tests {
         nodes.iter().map(seen).collect()
     }
 
-    /// What is lacking after one change to what the third node says.
+    /// The reasons reported after one change to the third node's view.
     #[track_caller]
     fn lack_after(change: impl FnOnce(&mut Seen)) -> String {
         let nodes = state("three-regions").nodes;
@@ -415,7 +397,7 @@ mod tests {
         seen[2] = Err(anyhow!("it does not run"));
         assert_eq!(lacks(&nodes, &seen), ["fra-1: it does not run"]);
 
-        // Without the first one, who led its region and is dead to all but one.
+        // The first node led its region and is now dead.
         let rest = &nodes[1..];
         let mut seen = settled(&nodes).split_off(1);
         for seen in seen.iter_mut().flatten() {

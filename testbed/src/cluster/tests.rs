@@ -1,4 +1,4 @@
-//! What is kept of a testbed.
+//! Tests of the state directory.
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
@@ -38,7 +38,7 @@ pub fn state(topology: &str) -> State {
     }
 }
 
-/// A testbed without processes, that is kept.
+/// A state directory without processes.
 fn kept() -> (tempfile::TempDir, Keep) {
     let dir = tempfile::tempdir().expect("a directory");
     let keep = Keep::make(&dir.path().join("testbed")).expect("it can be made");

@@ -1,4 +1,4 @@
-//! How a testbed is started.
+//! Starts a testbed.
 
 use std::{
     collections::BTreeSet,
@@ -19,7 +19,7 @@ use crate::{net::Net, topology::Topology};
 /// Ports between two nodes; the first three are used.
 const PORTS_PER_NODE: usize = 10;
 
-/// Where all listen whose address is their own.
+/// The origin, HTTP, admin and mesh ports inside namespaces.
 const OWN_PORTS: [u16; 4] = [80, 80, 9000, 7000];
 
 /// How many logs are shown when a start fails.
@@ -32,7 +32,7 @@ impl Cluster {
         Self::up_unless(settings, tell, &CancellationToken::new()).await
     }
 
-    /// As [`Cluster::up`], until somebody thinks better of it: that is a failure, too, and leaves nothing.
+    /// Works like [`Cluster::up`]. Cancellation is an error and leaves nothing behind.
     pub async fn up_unless(
         settings: &Settings,
         tell: Tell<'_>,
@@ -69,8 +69,10 @@ impl Cluster {
         };
         let state = keep.read().unwrap_or(state);
         match down::remove(&keep, &state, &mut |_| ()).await {
-            Ok(()) => Err(error.context("not started, and nothing is left of it")),
-            Err(left) => Err(error.context(format!("not started, and something is left of it: {left:#}"))),
+            Ok(()) => Err(error.context("the testbed did not start and was cleaned up")),
+            Err(left) => {
+                Err(error.context(format!("the testbed did not start, and its clean-up failed: {left:#}")))
+            }
         }
     }
 }
@@ -87,12 +89,12 @@ async fn begin(
         Some(seats) => seats,
         None => {
             state.token = Some(token()?);
-            // Not to be interrupted: what it has laid is known when it is done.
+            // This must not be cancelled, because the network is recorded only afterwards.
             let net = Net::lay(&settings.topology, keep.dir()).await.context("the network")?;
             let seats = seats_in(&settings.topology, &net);
             let routers = net.state.anycast.as_ref().map(|anycast| anycast.birds.len());
             let routers = routers.map(|count| format!(" with {count} BGP routers")).unwrap_or_default();
-            tell(&format!("a network of {} namespaces{routers} stands", net.state.namespaces.len()));
+            tell(&format!("a network of {} namespaces{routers} is up", net.state.namespaces.len()));
             state.net = Some(net.state);
             seats?
         }
@@ -107,14 +109,15 @@ async fn begin(
     keep.write(state)?;
     stopped(enough)?;
     if state.faulty {
-        crate::faults::library(keep.dir()).context("the library that makes disks and clocks fail")?;
+        crate::faults::library(keep.dir()).context("cannot build the fault injection library")?;
     }
     super::create_cluster_key(&state.node_binary, keep.dir())?;
     for node in &state.nodes {
-        launch::furnish(keep.dir(), state, node).with_context(|| format!("cannot furnish {}", node.name))?;
+        launch::furnish(keep.dir(), state, node)
+            .with_context(|| format!("cannot provision {}", node.name))?;
     }
     state.nodes.first().map_or(Ok(()), |node| launch::check_config(state, node))?;
-    tell(&format!("a cluster key, and {} tickets", state.nodes.len()));
+    tell(&format!("the cluster key and {} tickets are created", state.nodes.len()));
 
     let cluster = Cluster::of(keep.clone(), state.clone());
     let run = run(&cluster, settings, tell);
@@ -144,7 +147,7 @@ async fn run(cluster: &Cluster, settings: &Settings, tell: Tell<'_>) -> anyhow::
             cluster.ready(name, settings.ready_timeout).await?;
             let mut counted = counted.lock();
             **counted += 1;
-            // Of many nodes only some steps are of interest.
+            // A large mesh reports only some of the steps.
             if **counted == names.len() || **counted % (names.len() / 3).max(1) == 0 {
                 (tell.lock())(&format!("{} of {} nodes are ready", **counted, names.len()));
             }
@@ -157,7 +160,7 @@ async fn run(cluster: &Cluster, settings: &Settings, tell: Tell<'_>) -> anyhow::
     if let Err(error) = cluster.settled_or_told(&names, left, tell).await {
         bail!("{error:#}\n{}", logs(cluster).await);
     }
-    tell("all see each other, and each region has a leader");
+    tell("all nodes see each other, and each region has a leader");
     if let Some(anycast) = cluster.state().anycast() {
         cluster.announced(settings.ready_timeout.saturating_sub(begun.elapsed())).await?;
         let (prefixes, providers) = (anycast.prefixes.len(), anycast.providers.len());
@@ -170,7 +173,7 @@ async fn run(cluster: &Cluster, settings: &Settings, tell: Tell<'_>) -> anyhow::
     Ok(())
 }
 
-/// The ends of the logs of some nodes that are not well; the directory will be gone.
+/// The log tails of some unhealthy nodes, read before the directory is removed.
 async fn logs(cluster: &Cluster) -> String {
     let nodes = cluster.state().nodes;
     let seen = join_all(nodes.iter().map(|node| cluster.look(node))).await;
@@ -190,14 +193,13 @@ fn check_binary(binary: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Where all are to stand.
+/// The addresses of the origin and the nodes.
 struct Seats {
     origin: Origin,
     nodes: Vec<Node>,
 }
 
-/// Seats on loopback, by port; each is tried, since a node that does not find its port free tells it to its log
-/// only.
+/// Assigns loopback ports. Each is tested first, because a node reports a taken port only in its log.
 fn seats_on_loopback(settings: &Settings) -> anyhow::Result<Seats> {
     let nodes = settings.topology.nodes().count();
     let last = usize::from(settings.first_port) + PORTS_PER_NODE * nodes + 2;
@@ -226,7 +228,7 @@ fn seats_on_loopback(settings: &Settings) -> anyhow::Result<Seats> {
     Ok(Seats { origin, nodes })
 }
 
-/// Seats at the addresses of a network.
+/// Assigns the addresses of a namespace network.
 fn seats_in(topology: &Topology, net: &Net) -> anyhow::Result<Seats> {
     let [origin_port, http, admin, mesh] = OWN_PORTS;
     let origin = Origin {
@@ -251,11 +253,11 @@ fn try_port(address: SocketAddr, is_udp_too: bool, of: &str) -> anyhow::Result<(
     let tried = TcpListener::bind(address).map(drop);
     let tried = tried.and_then(|()| if is_udp_too { UdpSocket::bind(address).map(drop) } else { Ok(()) });
     tried.with_context(|| {
-        format!("port {} of {of} cannot be had: choose others with --first-port", address.port())
+        format!("port {} of {of} is not available: choose others with --first-port", address.port())
     })
 }
 
-/// A bearer token that nobody guesses.
+/// A random bearer token.
 fn token() -> anyhow::Result<String> {
     let mut bytes = [0; 16];
     let read = File::open("/dev/urandom").and_then(|mut file| file.read_exact(&mut bytes));
@@ -285,7 +287,7 @@ mod tests {
 
     #[test]
     fn a_port_that_is_taken_is_named_with_the_flag_that_chooses_others() {
-        // Below what the kernel hands out for connections, and not those of a testbed by default.
+        // These ports are below the ephemeral range and apart from the default testbed's.
         let (first, taken) = (3_100..30_000)
             .step_by(100)
             .find_map(|first: u16| {

@@ -1,7 +1,6 @@
-//! What a node's disk and clock do wrong, and what a power cut leaves of a disk.
+//! Disk faults, clock faults and power cuts.
 //!
-//! Nodes that may have such faults are started with a [library](library) between them and the system, and with the
-//! name of a file that tells it what is wrong. It keeps a record of what was synced, too.
+//! Nodes preload a [library](library), which reads the active faults from a file and records what was synced.
 
 use std::{
     collections::HashMap,
@@ -24,11 +23,7 @@ const SOURCE: &str = include_str!("../../faulty.c");
 const DATA: &str = "data";
 const KEPT: &str = "kept";
 
-/// Builds the library that makes disks and clocks of nodes fail on demand, as `dir/faulty.so`.
-///
-/// # Errors
-///
-/// When there is no C compiler, or it fails; the error has what it said.
+/// Compiles the fault injection library to `dir/faulty.so`.
 pub fn library(dir: &Path) -> anyhow::Result<PathBuf> {
     let (source, target) = (dir.join("faulty.c"), dir.join("faulty.so"));
     fs::write(&source, SOURCE).with_context(|| format!("cannot write {}", source.display()))?;
@@ -42,17 +37,15 @@ pub fn library(dir: &Path) -> anyhow::Result<PathBuf> {
     Ok(target)
 }
 
-/// What the file of faults of a node says.
+/// The contents of a node's fault file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wrong {
-    /// What its disk does.
     pub disk: DiskHow,
-    /// How far its clock is off.
     pub clock_ms: i64,
 }
 
 impl Wrong {
-    /// As the file in a node's directory says it; what is not there is well.
+    /// A missing file means no faults.
     pub fn read(node_dir: &Path) -> anyhow::Result<Self> {
         let path = node_dir.join("fault");
         let text = match fs::read_to_string(&path) {
@@ -72,7 +65,7 @@ impl Wrong {
         Ok(wrong)
     }
 
-    /// Replaces the file as a whole: its reader sees the old one or the new one.
+    /// Replaces the file atomically.
     pub fn write(self, node_dir: &Path) -> anyhow::Result<()> {
         let mut text = String::new();
         if self.disk != DiskHow::Well {
@@ -87,25 +80,22 @@ impl Wrong {
             .with_context(|| format!("cannot write {}", path.display()))
     }
 
-    /// Whether nothing is wrong.
     pub fn is_well(self) -> bool {
         self.disk == DiskHow::Well && self.clock_ms == 0
     }
 }
 
-/// What a power cut took.
+/// The data that a power cut destroyed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lost {
-    /// Files that were cut shorter.
+    /// The number of truncated files.
     pub cut: usize,
-    /// Files that are gone.
     pub removed: usize,
-    /// Bytes that are gone, of both.
     pub bytes: u64,
 }
 
-/// Takes from a dead node's disk all that was never synced: every file ends where its last sync left it, and those
-/// never synced are gone. That is what a disk may do, at worst, to files that only grow; names are not taken back.
+/// Truncates each file of a dead node to its last synced length, and removes files that were never synced. That is the
+/// worst case for append-only files. Renames are not undone.
 pub fn cut_power(node_dir: &Path) -> anyhow::Result<Lost> {
     let record = Record::open(node_dir)?;
     let mut lost = Lost::default();
@@ -130,7 +120,7 @@ pub fn cut_power(node_dir: &Path) -> anyhow::Result<Lost> {
     Ok(lost)
 }
 
-/// Copies a node's data aside, in the place of an earlier copy; answers how many bytes. The node must stand still.
+/// Snapshots the data of a paused or stopped node, and returns its size in bytes.
 pub fn keep(node_dir: &Path) -> anyhow::Result<u64> {
     let (kept, beside) = (node_dir.join(KEPT), node_dir.join("kept.new"));
     remove_all(&beside)?;
@@ -156,11 +146,11 @@ pub fn put_back(node_dir: &Path) -> anyhow::Result<()> {
     }
 }
 
-/// Which file a line of the record is about: an inode may be given to another file later.
+/// Identifies a file by inode and creation time, because inodes are reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Identity {
     inode: u64,
-    /// 0 where the file system does not tell.
+    /// This is 0 if the file system does not record it.
     born_ns: i64,
 }
 
@@ -172,10 +162,10 @@ impl Identity {
     }
 }
 
-/// What the library wrote down: of each file, how much of it is safe.
+/// The synced length of each file, as the library recorded it.
 struct Record {
     path: PathBuf,
-    /// When the first process with the library began; what is no younger was there before.
+    /// When the library was first loaded. Older files count as synced.
     begun: SystemTime,
     safe: HashMap<Identity, u64>,
 }
@@ -186,10 +176,10 @@ impl Record {
         let named = || format!("cannot read {}", path.display());
         let text = fs::read_to_string(&path).with_context(named)?;
         let mut safe = HashMap::new();
-        // Whoever wrote a line without an end was killed at it, so that sync never returned.
+        // An unfinished line means that the process was killed before that sync returned.
         for line in text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')) {
             let (identity, bytes) = entry(line).with_context(|| format!("{}: {line:?}", path.display()))?;
-            // The longest: of syncs at the same time, the shorter one may be written down last.
+            // Concurrent syncs may be recorded out of order.
             let longest: &mut u64 = safe.entry(identity).or_default();
             *longest = (*longest).max(bytes);
         }
@@ -197,13 +187,13 @@ impl Record {
         Ok(Self { path, begun, safe })
     }
 
-    /// How much of a file is safe, if it is known to the disk at all.
+    /// The synced length of a file, or `None` if it was never synced.
     fn safe(&self, about: &Metadata) -> Option<u64> {
         let was_before = || born(about).is_ok_and(|born| born <= self.begun).then_some(about.len());
         self.safe.get(&Identity::of(about)).copied().or_else(was_before)
     }
 
-    /// Begins a new record in the same file, whose birth still says when it all began.
+    /// Rewrites the record in place, which preserves its creation time.
     fn replace(&self, safe: &[(Identity, u64)]) -> anyhow::Result<()> {
         let line =
             |(Identity { inode, born_ns }, bytes): &(Identity, u64)| format!("{inode} {born_ns} {bytes}\n");

@@ -1,4 +1,4 @@
-//! A way that comes and goes.
+//! Flapping links.
 
 use std::time::Duration;
 
@@ -14,18 +14,18 @@ use crate::{cluster::Cluster, topology::Quality};
 /// A flap that nobody heals ends by itself.
 pub(super) const FLAP_MAX: Duration = Duration::from_secs(600);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// Short outages go unnoticed, longer ones are suspected; the longest are still no deaths.
+/// The longest outages make nodes suspect, but not dead.
 const DOWN_MS: std::ops::Range<u64> = 200..4_000;
 const UP_MS: std::ops::Range<u64> = 500..5_000;
 
-/// A task that takes a way down and up, and leaves it up.
+/// A task that takes a link down and up, and leaves it up.
 pub(super) struct Flap {
     ended: DropGuard,
     task: JoinHandle<anyhow::Result<()>>,
 }
 
 impl Faults {
-    /// Begins one; the way is down when this returns.
+    /// Starts flapping. The link is down when this returns.
     pub(super) async fn flap(&self, from: &str, to: &str) -> anyhow::Result<()> {
         let mut random = ChaCha8Rng::seed_from_u64(self.random.lock().random());
         let ended = CancellationToken::new();
@@ -56,7 +56,6 @@ impl Faults {
         Ok(())
     }
 
-    /// Whether a way comes and goes.
     pub fn is_flapping(&self) -> bool {
         self.flaps.lock().iter().any(|flap| !flap.task.is_finished())
     }
@@ -68,7 +67,7 @@ impl Faults {
         }
     }
 
-    /// Ends all flaps, and returns when their ways are up.
+    /// Stops all flapping, and returns when the links are up.
     pub async fn end_flaps(&self) -> anyhow::Result<()> {
         let flaps = std::mem::take(&mut *self.flaps.lock());
         for Flap { ended, task } in flaps {
@@ -86,7 +85,7 @@ struct Way {
 }
 
 impl Way {
-    /// Has it carry what it is given, as well as it does otherwise, or nothing.
+    /// Brings the link up with its current quality, or takes it down.
     async fn carry(&self, carries: bool) -> anyhow::Result<()> {
         let state = self.cluster.state();
         let net = state.net.context("there is no network")?;

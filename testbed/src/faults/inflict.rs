@@ -1,4 +1,4 @@
-//! Faults, carried out.
+//! Injects and repairs faults.
 
 use std::{
     fs,
@@ -22,29 +22,21 @@ use crate::{
     topology::Quality,
 };
 
-/// Longer than a node takes to drain (`drain_timeout_ms`) and to write down what it has.
+/// This exceeds the time that a node needs to drain and flush.
 const STOP_PATIENCE: Duration = Duration::from_secs(60);
-/// A file in the directory of a node whose namespace stands still.
+/// A marker file in the directory of a frozen node.
 const FROZEN: &str = "frozen";
-/// A thread in the middle of a call to a slow disk stands still only after it.
+/// A thread that waits for a slow disk stops only after the call returns.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Faults {
-    /// Whether this testbed can have this fault; the error says what it lacks.
-    ///
-    /// # Errors
-    ///
-    /// When it has no network, no faulty nodes, or nothing of such a name.
+    /// Checks that the testbed supports the fault and knows the names in it.
     pub fn is_possible(&self, fault: &Fault) -> anyhow::Result<()> {
         let state = self.cluster.state();
         is_possible(&state, fault).with_context(|| format!("`{fault}`"))
     }
 
-    /// Carries one out, and returns when it has taken effect.
-    ///
-    /// # Errors
-    ///
-    /// When the testbed cannot have it, or something of it failed; what was done until then stays.
+    /// Injects a fault, and returns when it has taken effect. A failure is not rolled back.
     pub async fn inflict(&self, fault: &Fault) -> anyhow::Result<Done> {
         self.is_possible(fault)?;
         self.carry_out(fault).await.with_context(|| format!("`{fault}`"))
@@ -81,7 +73,7 @@ impl Faults {
             Fault::Way { from, to, worse } => self.way(from, to, worse).await,
             Fault::Flap { from, to } => {
                 self.flap(from, to).await?;
-                Ok(Done::without_nodes(format!("the way between {from} and {to} comes and goes")))
+                Ok(Done::without_nodes(format!("the link between {from} and {to} is flapping")))
             }
             Fault::Cable { pop, provider, is_silent } => {
                 let (net, told) = (self.net()?, format!("the cable from {pop} to {provider}"));
@@ -96,13 +88,11 @@ impl Faults {
         }
     }
 
-    /// The nodes that are meant, as they are known now.
     async fn meant(&self, nodes: &Nodes) -> anyhow::Result<Vec<Node>> {
         let names = self.resolve(nodes).await?;
         names.iter().map(|name| self.cluster.node(name)).collect()
     }
 
-    /// The same, apart by whether they are still to be done something to.
     async fn apart(&self, nodes: &Nodes, is_wanted: impl Fn(Life) -> bool) -> anyhow::Result<Apart> {
         let (wanted, others) =
             self.meant(nodes).await?.into_iter().partition(|node| is_wanted(Life::of(node)));
@@ -110,7 +100,7 @@ impl Faults {
     }
 
     async fn kill(&self, nodes: &Nodes) -> anyhow::Result<Done> {
-        // Also those that crashed: they count as ended from now on.
+        // Crashed nodes count as killed from now on.
         let apart = self.apart(nodes, |life| life != Life::Ended).await?;
         self.kill_these(&apart.wanted).await?;
         Ok(apart.done("killed"))
@@ -131,7 +121,7 @@ impl Faults {
         Ok(apart.done("stopped"))
     }
 
-    /// One after the other; `prepare` is done to each while it does not run.
+    /// Restarts the nodes in turn, and calls `prepare` while each is stopped.
     async fn restart(
         &self,
         nodes: &Nodes,
@@ -179,7 +169,7 @@ impl Faults {
         for node in nodes {
             let namespace = node.namespace.as_ref();
             let namespace = namespace.with_context(|| format!("{} has no namespace", node.name))?;
-            // Marked before, so that whoever is interrupted here leaves nothing frozen that nobody knows of.
+            // The marker comes first, so that an interrupt leaves no unrecorded frozen node.
             if frozen {
                 mark(node, FROZEN, true)?;
             }
@@ -207,7 +197,7 @@ impl Faults {
         let nodes = self.meant(nodes).await?;
         let mut told = Vec::new();
         for node in &nodes {
-            // A copy of files that change meanwhile is none of any moment: no disk ever held that.
+            // The node is paused so that the copy is consistent.
             let runs = Life::of(node) == Life::Runs && !is_marked(node, FROZEN);
             if runs {
                 self.cluster.pause(&node.name, true)?;
@@ -237,7 +227,7 @@ impl Faults {
         Ok(Apart::all(nodes).done("killed, with the old disk in its place:"))
     }
 
-    /// Changes the files of faults; answers the names.
+    /// Changes the nodes' fault files, and returns their names.
     async fn go_wrong(&self, nodes: &Nodes, change: impl Fn(&mut Wrong)) -> anyhow::Result<Vec<String>> {
         let nodes = self.meant(nodes).await?;
         self.change(&nodes, change).await?;
@@ -280,7 +270,7 @@ impl Faults {
         net.degrade(from, to, Some(quality)).await?;
         net.degrade(to, from, Some(quality)).await?;
         self.ways.lock().insert(between(from, to), quality);
-        Ok(Done::without_nodes(format!("the way between {from} and {to} has{worse}")))
+        Ok(Done::without_nodes(format!("the link between {from} and {to} has{worse}")))
     }
 
     async fn heal(&self) -> anyhow::Result<Done> {
@@ -289,7 +279,7 @@ impl Faults {
         match self.cluster.state().net {
             Some(net) => {
                 net.heal().await?;
-                Ok(Done::without_nodes("all ways are as they were".to_owned()))
+                Ok(Done::without_nodes("all links are restored".to_owned()))
             }
             None => Ok(Done::without_nodes("there is no network to heal".to_owned())),
         }
@@ -306,7 +296,7 @@ impl Faults {
             // It keeps its editions in a file.
             OriginHow::Well if !runs => self.cluster.origin(true).await?,
             OriginHow::Well => press.behave(well).await?,
-            _ if !runs => bail!("the origin is dead: `origin well` starts it"),
+            _ if !runs => bail!("the origin is dead: `origin healthy` starts it"),
             OriginHow::Slow(wait) => {
                 let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
                 press.behave(Behaviour { wait_ms, ..well }).await?;
@@ -317,18 +307,14 @@ impl Faults {
             "the origin is {}",
             match how {
                 OriginHow::Slow(wait) => format!("slow: each answer waits {wait:?}"),
-                OriginHow::Errors => "there, with a 503 for every answer".to_owned(),
+                OriginHow::Errors => "answering every request with 503".to_owned(),
                 how => how.to_string(),
             }
         )))
     }
 
-    /// Makes all well again: ways, clocks, disks, the origin; wakes what stands still and starts what does not run.
-    /// Tells what was done.
-    ///
-    /// # Errors
-    ///
-    /// When some of it failed; all the rest was done.
+    /// Repairs links, clocks, disks and the origin, and resumes or starts all nodes. It continues after errors and
+    /// reports them together.
     pub async fn recover(&self) -> anyhow::Result<Vec<Done>> {
         let mut told = Vec::new();
         let mut failed = Vec::new();
@@ -344,7 +330,7 @@ impl Faults {
         note("nodes", self.recover_ended().await);
         match failed.is_empty() {
             true => Ok(told),
-            false => Err(anyhow!("not all is well again: {}", failed.join("; "))),
+            false => Err(anyhow!("recovery is incomplete: {}", failed.join("; "))),
         }
     }
 
@@ -384,7 +370,7 @@ impl Faults {
             return Ok(None);
         }
         self.change(&wrong, |wrong| *wrong = Wrong { disk: DiskHow::Well, clock_ms: 0 }).await?;
-        Ok(Apart::all(wrong).some("clock and disk are well at"))
+        Ok(Apart::all(wrong).some("repaired the clock and disk of"))
     }
 
     async fn recover_ended(&self) -> anyhow::Result<Option<Done>> {
@@ -394,7 +380,7 @@ impl Faults {
         all(ended.iter().map(async |node| self.cluster.start(&node.name).await)).await?;
         let mut done = Apart::all(ended).some("started");
         if let Some(done) = done.as_mut().filter(|_| !crashed.is_empty()) {
-            done.told += &format!(" (nobody had ended {})", crashed.join(", "));
+            done.told += &format!(" ({} had crashed)", crashed.join(", "));
         }
         Ok(done)
     }
@@ -416,7 +402,7 @@ pub(super) fn is_possible(state: &State, fault: &Fault) -> anyhow::Result<()> {
     );
     ensure!(
         !matches!(fault, Fault::Downgrade(_)) || state.former_binary.is_some(),
-        "nobody has named the release before: it needs a testbed of `up --former-binary FILE`"
+        "it needs the previous release: a testbed of `up --former-binary FILE`"
     );
     for nodes in fault.nodes() {
         nodes.parts().try_for_each(|part| part.standing(state).map(drop))?;
@@ -432,7 +418,7 @@ impl Done {
     }
 }
 
-/// The nodes that something is done to, and those that are that way already.
+/// The nodes that a fault changes, and those that are in that state already.
 struct Apart {
     wanted: Vec<Node>,
     others: Vec<Node>,
@@ -455,14 +441,13 @@ impl Apart {
         Done { nodes: [wanted, others].concat(), told }
     }
 
-    /// The same, unless nothing was done.
     fn some(&self, did: &str) -> Option<Done> {
         (!self.wanted.is_empty()).then(|| self.done(did))
     }
 }
 
 impl Worse {
-    /// What a way becomes that was like this.
+    /// Applies these overrides to a link's quality.
     pub(crate) fn than(&self, own: Quality) -> Quality {
         let ms = |time: Duration| time.as_secs_f64() * 1e3;
         Quality {
@@ -480,7 +465,7 @@ fn names<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Vec<String> {
     nodes.into_iter().map(|node| node.name.clone()).collect()
 }
 
-/// Does all of it at once; the error has all that failed.
+/// Runs the futures concurrently, and reports every failure.
 async fn all(work: impl Iterator<Item = impl Future<Output = anyhow::Result<()>>>) -> anyhow::Result<()> {
     let failed: Vec<String> =
         join_all(work).await.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")).collect();
@@ -488,7 +473,6 @@ async fn all(work: impl Iterator<Item = impl Future<Output = anyhow::Result<()>>
     Ok(())
 }
 
-/// Whether a node has a mark of this name.
 fn is_marked(node: &Node, name: &str) -> bool {
     node.dir.join(name).exists()
 }
@@ -499,7 +483,7 @@ fn mark(node: &Node, name: &str, marked: bool) -> anyhow::Result<()> {
     done.with_context(|| format!("cannot mark {}", path.display()))
 }
 
-/// Waits until none of its threads goes on: a signal takes a moment.
+/// Waits until SIGSTOP has taken effect.
 async fn stands_still(node: &Node) -> anyhow::Result<()> {
     let begun = Instant::now();
     while Life::of(node) == Life::Runs {
@@ -509,7 +493,7 @@ async fn stands_still(node: &Node) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Work with the files of a node.
+/// Runs blocking work on a node's directory.
 async fn blocking<T: Send + 'static>(
     node: &Node,
     work: impl FnOnce(PathBuf) -> anyhow::Result<T> + Send + 'static,

@@ -1,29 +1,4 @@
-//! What can go wrong, as commands that people write, that schedules are made of, and that a testbed carries out.
-//!
-//! | command | what happens |
-//! | --- | --- |
-//! | `kill NODES` | `kill -9` |
-//! | `stop NODES` | SIGTERM; waits until they have drained |
-//! | `restart NODES` | one after the other: SIGTERM if it runs, then started with the data it has, until it is ready |
-//! | `upgrade NODES`, `downgrade NODES` | as `restart`, with the testbed's binary, or with that of the release before (`--former-binary`) |
-//! | `start NODES` | those that do not run are started with the data they have |
-//! | `pause NODES`, `resume NODES` | SIGSTOP, SIGCONT |
-//! | `freeze NODES`, `thaw NODES` | the whole namespace stands still (cgroup; needs a network) |
-//! | `power-cut NODES` | `kill -9`, and what was not synced is gone from their disks |
-//! | `keep-disk NODES` | a copy of their data is put aside; those that run stand still meanwhile |
-//! | `old-disk NODES` | `kill -9`, and the copy takes the place of their data |
-//! | `clock NODES +1h`, `clock NODES -1h`, `clock NODES right` | the wall clock is off by so much, from now on |
-//! | `disk NODES full`, `failing`, `hanging` or `well` | writes fail; syncs fail; neither returns; all is well |
-//! | `cut A from B`, `cut A from B one-way` | nothing passes between them; or nothing from A to B (needs a network) |
-//! | `way POP POP delay 200ms loss 5% rate 1mbit jitter 20ms reorder 10%` | that way gets worse (needs a network) |
-//! | `flap POP POP` | that way carries nothing for a while, again and again, until `heal` (needs a network) |
-//! | `cable POP PROVIDER cut`, `cable POP PROVIDER silent` | the carrier is lost; or all is swallowed, and no end is told (needs anycast) |
-//! | `heal` | all cuts, cables and ways are as they were |
-//! | `origin dead`, `origin slow 2s`, `origin errors`, `origin well` | what the origin does |
-//!
-//! NODES is one or several of these, joined by `+`: the name of a node, of a PoP (all its nodes), of a region,
-//! `all`, `leader:REGION`, `shields:REGION` (the voters), `owner:URL` (in the PoP of the first node that runs),
-//! `random` (one node that runs) and `killed` (those that were killed or stopped and nobody has started again).
+//! The faults that users, schedules and scenarios inject. `testbed/fault --help` lists their syntax.
 
 mod disk;
 mod flap;
@@ -44,77 +19,46 @@ use serde::{Deserialize, Serialize};
 use self::flap::Flap;
 use crate::{cluster::Cluster, topology::Quality};
 
-/// One command.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub enum Fault {
-    /// `kill NODES`
     Kill(Nodes),
-    /// `stop NODES`
     Stop(Nodes),
-    /// `restart NODES`
     Restart(Nodes),
-    /// `upgrade NODES`
     Upgrade(Nodes),
-    /// `downgrade NODES`
     Downgrade(Nodes),
-    /// `start NODES`
     Start(Nodes),
-    /// `pause NODES`
     Pause(Nodes),
-    /// `resume NODES`
     Resume(Nodes),
-    /// `freeze NODES`
     Freeze(Nodes),
-    /// `thaw NODES`
     Thaw(Nodes),
-    /// `power-cut NODES`
     PowerCut(Nodes),
-    /// `keep-disk NODES`
     KeepDisk(Nodes),
-    /// `old-disk NODES`
     OldDisk(Nodes),
-    /// `clock NODES OFFSET`: milliseconds beside the right time.
+    /// The clock's offset in milliseconds.
     Clock(Nodes, i64),
-    /// `disk NODES HOW`
     Disk(Nodes, DiskHow),
-    /// `cut A from B [one-way]`
     Cut {
-        /// Who is not heard.
         from: Nodes,
-        /// Who does not hear.
         to: Nodes,
-        /// Whether the other way goes on.
         one_way: bool,
     },
-    /// `way POP POP QUALITY`
     Way {
-        /// One PoP.
         from: String,
-        /// The other; it is the same both ways.
         to: String,
-        /// What replaces the way's own.
         worse: Worse,
     },
-    /// `flap POP POP`
     Flap {
-        /// One PoP.
         from: String,
-        /// The other.
         to: String,
     },
-    /// `cable POP PROVIDER cut|silent`
     Cable {
-        /// Whose cable.
         pop: String,
-        /// To whom.
         provider: String,
-        /// Whether no end is told.
+        /// Whether packets are dropped while the carrier stays up.
         is_silent: bool,
     },
-    /// `heal`
     Heal,
-    /// `origin HOW`
     Origin(OriginHow),
 }
 
@@ -172,74 +116,62 @@ impl Fault {
     }
 }
 
-/// Which nodes a command is about, as it was written: resolved when it is carried out.
+/// A node selector as written. It is resolved when the fault is injected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Nodes(pub String);
 
-/// What a disk does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DiskHow {
-    /// No space for what is written.
+    /// Writes fail.
     Full,
-    /// What was written does not reach the disk.
+    /// Syncs fail.
     Failing,
-    /// Whoever writes, or syncs, waits until it is well.
+    /// Writes and syncs block until the disk is repaired.
     Hanging,
-    /// Nothing is wrong with it.
     Well,
 }
 
-/// How a way gets worse; what is not named stays.
+/// Overrides of a link's quality.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Worse {
     /// One-way delay.
     pub delay: Option<Duration>,
-    /// Its standard deviation.
+    /// The standard deviation of the delay.
     pub jitter: Option<Duration>,
-    /// Packets lost.
     pub loss_percent: Option<f64>,
-    /// Packets that overtake.
     pub reorder_percent: Option<f64>,
-    /// Megabits per second.
     pub rate_mbit: Option<f64>,
 }
 
-/// What the origin does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OriginHow {
-    /// The process is killed; `well` starts it again, with the editions it had told.
+    /// The process is killed. It keeps its content versions for the next start.
     Dead,
-    /// Each answer waits so long.
     Slow(Duration),
     /// Each answer is a 503.
     Errors,
-    /// Nothing is wrong with it.
     Well,
 }
 
-/// A command that makes no sense.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("{command:?}: {why}")]
 pub struct BadFault {
-    /// As it was written.
     pub command: String,
-    /// What is wrong.
     pub why: String,
 }
 
-/// Carries faults out on a testbed, and knows what it has done, so that it can make all well again.
+/// Injects faults into a testbed and repairs them.
 ///
-/// What lasts is kept beside the testbed itself (which nodes have no process, their files of faults, the disks put
-/// aside, the origin's editions), so that one process may end what another began.
+/// Lasting faults are recorded in the testbed's directory, so one process can repair what another injected.
 pub struct Faults {
     cluster: Cluster,
     random: Mutex<ChaCha8Rng>,
     flaps: Mutex<Vec<Flap>>,
-    /// The ways that are not as the topology has them, for a flap that comes back up.
+    /// The degraded links, whose quality a flap restores.
     ways: Ways,
 }
 
-/// By the two PoPs, in the order of their names.
+/// The key is the sorted pair of PoP names.
 type Ways = Arc<Mutex<BTreeMap<[String; 2], Quality>>>;
 
 fn between(from: &str, to: &str) -> [String; 2] {
@@ -247,17 +179,15 @@ fn between(from: &str, to: &str) -> [String; 2] {
     [first.to_owned(), second.to_owned()]
 }
 
-/// What one command came to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Done {
-    /// The nodes it was about, resolved.
     pub nodes: Vec<String>,
-    /// One line for people.
+    /// A one-line description.
     pub told: String,
 }
 
 impl Faults {
-    /// For this testbed; `seed` chooses what `random` means.
+    /// `seed` drives the selector `random`.
     pub fn new(cluster: Cluster, seed: u64) -> Self {
         let random = Mutex::new(ChaCha8Rng::seed_from_u64(seed));
         Self { cluster, random, flaps: Mutex::default(), ways: Arc::default() }

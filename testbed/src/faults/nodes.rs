@@ -1,4 +1,4 @@
-//! Which nodes a command is about, at the moment it is carried out.
+//! Resolves node selectors.
 
 use std::{
     collections::BTreeSet,
@@ -19,11 +19,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
 impl Faults {
-    /// Which nodes these are, now; each once, in the order in which they are named.
-    ///
-    /// # Errors
-    ///
-    /// When a name is not known, when nobody can say who leads or owns, or when none runs that could be chosen.
+    /// Resolves a selector to node names, in order and without duplicates.
     pub async fn resolve(&self, nodes: &Nodes) -> anyhow::Result<Vec<String>> {
         let mut found: Vec<String> = Vec::new();
         for part in nodes.parts() {
@@ -50,8 +46,8 @@ impl Faults {
         Ok(chosen.name.clone())
     }
 
-    /// The leader of a region that says so itself and has the greatest term, and its voters. A leader that has
-    /// just been started may know some of them by their ids only; those that it never gets to know do not run.
+    /// The region's leader in the highest term, and its voters. A restarted leader may know some voters only by id at
+    /// first.
     async fn led(&self, region: &str, all_voters: bool) -> anyhow::Result<(String, Vec<String>)> {
         let begun = Instant::now();
         loop {
@@ -87,7 +83,7 @@ impl Faults {
         self.ask::<Status>(name, "/v1/status").await?.group.context("it is in no group")
     }
 
-    /// Who owns a URL, as the first node that answers says it of its own PoP.
+    /// The owner of a URL in the PoP of the first node that answers.
     async fn owner(&self, url: &str) -> anyhow::Result<String> {
         let path = Ring::query(url);
         let mut said = Vec::new();
@@ -121,7 +117,6 @@ impl Nodes {
     }
 }
 
-/// One way to name nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Part<'a> {
     Random,
@@ -133,12 +128,8 @@ pub(super) enum Part<'a> {
 }
 
 impl Part<'_> {
-    /// Those of a testbed that nobody has to be asked for. A node goes before a PoP, and that before a region, of
-    /// the same name.
-    ///
-    /// # Errors
-    ///
-    /// When the testbed knows no such name; also of a region whose leader or shields are meant.
+    /// Resolves the part without asking any node, and fails on an unknown name. Node names take precedence over PoPs,
+    /// and PoPs over regions.
     pub(super) fn standing(self, state: &State) -> anyhow::Result<Vec<String>> {
         let all = |of: &dyn Fn(&&Node) -> bool| -> Vec<String> {
             state.nodes.iter().filter(of).map(|node| node.name.clone()).collect()
@@ -172,15 +163,12 @@ impl Part<'_> {
     }
 }
 
-/// Whether the process of a node lives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Life {
     Runs,
-    /// SIGSTOP.
     Paused,
-    /// Killed or stopped by who started it.
+    /// The node was killed or stopped on purpose.
     Ended,
-    /// It is gone, and nobody meant it to be.
     Crashed,
 }
 
@@ -194,7 +182,6 @@ impl Life {
         }
     }
 
-    /// Paused or not.
     pub(super) fn runs(self) -> bool {
         matches!(self, Self::Runs | Self::Paused)
     }

@@ -1,10 +1,10 @@
-//! Faults as people write them.
+//! Parses and prints faults.
 
 use std::{fmt, str::FromStr, time::Duration};
 
 use super::{BadFault, DiskHow, Fault, Nodes, OriginHow, Worse};
 
-/// The first words there are, for who wrote another.
+/// The list of commands for error messages.
 const KNOWN: &str = "kill, stop, restart, upgrade, downgrade, start, pause, resume, freeze, thaw, power-cut, keep-disk, old-disk, \
                      clock, disk, cut, way, flap, cable, heal, origin";
 const KNOWN_WORSE: &str = "delay, jitter, loss, reorder, rate";
@@ -12,7 +12,6 @@ const MS_PER: [(&str, i64); 5] =
     [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 /// Nobody needs a clock further off, and sums with it cannot overflow.
 const CLOCK_MS_MAX: i64 = 100 * 365 * 86_400_000;
-/// Nothing waits longer than this.
 const DURATION_MAX: Duration = Duration::from_secs(86_400);
 
 impl FromStr for Fault {
@@ -72,7 +71,7 @@ impl<'a> Words<'a> {
             }
             "disk" => {
                 let nodes = self.nodes()?;
-                Fault::Disk(nodes, disk_how(self.next("full, failing, hanging or well")?)?)
+                Fault::Disk(nodes, disk_how(self.next("full, failing, hanging or healthy")?)?)
             }
             "cut" => {
                 let from = self.nodes()?;
@@ -102,20 +101,22 @@ impl<'a> Words<'a> {
                     "cut" => false,
                     "silent" => true,
                     other => {
-                        return Err(format!("a cable is not {other:?}, but cut or silent; `heal` ends it"));
+                        return Err(format!(
+                            "expected cut or silent, found {other:?}; `heal` repairs an uplink"
+                        ));
                     }
                 };
                 Fault::Cable { pop, provider, is_silent }
             }
             "heal" => Fault::Heal,
             "origin" => {
-                let how = match self.next("dead, slow, errors or well")? {
+                let how = match self.next("dead, slow, errors or healthy")? {
                     "dead" => OriginHow::Dead,
                     "slow" => OriginHow::Slow(duration(self.next("a time such as 2s")?)?),
                     "errors" => OriginHow::Errors,
                     "well" => OriginHow::Well,
                     other => {
-                        return Err(format!("an origin is not {other:?}, but dead, slow 2s, errors or well"));
+                        return Err(format!("expected dead, slow 2s, errors or healthy, found {other:?}"));
                     }
                 };
                 Fault::Origin(how)
@@ -124,12 +125,12 @@ impl<'a> Words<'a> {
         };
         match self.0.next() {
             None => Ok(fault),
-            Some(word) => Err(format!("nothing more belongs here, but {word:?} follows")),
+            Some(word) => Err(format!("unexpected {word:?} after the command")),
         }
     }
 
     fn next(&mut self, wanted: &str) -> Result<&'a str, String> {
-        self.0.next().ok_or_else(|| format!("it ends where {wanted} belongs"))
+        self.0.next().ok_or_else(|| format!("expected {wanted} at the end"))
     }
 
     fn nodes(&mut self) -> Result<Nodes, String> {
@@ -140,7 +141,7 @@ impl<'a> Words<'a> {
         let from = self.next("a PoP")?;
         let to = self.next("a second PoP")?;
         match from == to {
-            true => Err(format!("a way is between two PoPs, and {from:?} is one")),
+            true => Err(format!("a link needs two PoPs, but both are {from:?}")),
             false => Ok((from.to_owned(), to.to_owned())),
         }
     }
@@ -157,15 +158,15 @@ impl<'a> Words<'a> {
                 }
                 "rate" => worse.rate_mbit.replace(rate_mbit(self.next("a rate such as 1mbit")?)?).is_none(),
                 other => {
-                    return Err(format!("a way has no {other:?}; what can be said of it: {KNOWN_WORSE}"));
+                    return Err(format!("a link has no {other:?}; its properties are {KNOWN_WORSE}"));
                 }
             };
             if !is_new {
-                return Err(format!("{word:?} is said twice"));
+                return Err(format!("{word:?} is given twice"));
             }
         }
         match worse == Worse::default() {
-            true => Err(format!("it says nothing of the way; what can be said: {KNOWN_WORSE}")),
+            true => Err(format!("the link needs at least one of {KNOWN_WORSE}")),
             false => Ok(worse),
         }
     }
@@ -182,7 +183,7 @@ fn nodes(text: &str) -> Result<Nodes, String> {
             Some(("owner", _)) => return Err(format!("{part:?} names no URL")),
             Some(_) => {
                 return Err(format!(
-                    "{part:?} is no way to name nodes; known are names of nodes, PoPs and regions, all, random, \
+                    "{part:?} is not a node selector; known are names of nodes, PoPs and regions, all, random, \
                      killed, leader:REGION, shields:REGION and owner:URL"
                 ));
             }
@@ -198,7 +199,7 @@ fn disk_how(text: &str) -> Result<DiskHow, String> {
         "failing" => Ok(DiskHow::Failing),
         "hanging" => Ok(DiskHow::Hanging),
         "well" => Ok(DiskHow::Well),
-        other => Err(format!("a disk is not {other:?}, but full, failing, hanging or well")),
+        other => Err(format!("expected full, failing, hanging or healthy, found {other:?}")),
     }
 }
 
@@ -206,7 +207,7 @@ fn offset_ms(text: &str) -> Result<i64, String> {
     if text == "right" {
         return Ok(0);
     }
-    let wrong = || format!("a clock is not {text:?}, but +1h, -90s, +500ms or right");
+    let wrong = || format!("expected +1h, -90s, +500ms or right, found {text:?}");
     let (sign, rest) = match text.split_at_checked(1) {
         Some(("+", rest)) => (1, rest),
         Some(("-", rest)) => (-1, rest),
@@ -222,7 +223,7 @@ fn offset_ms(text: &str) -> Result<i64, String> {
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
-    let wrong = || format!("{text:?} is no time; 200ms and 2s are");
+    let wrong = || format!("{text:?} is not a time such as 200ms or 2s");
     let units = [("ms", 1e-3), ("us", 1e-6), ("s", 1.0), ("m", 60.0)];
     let found = units.iter().find_map(|(unit, seconds)| Some((text.strip_suffix(unit)?, seconds)));
     let (number, seconds) = found.ok_or_else(wrong)?;
@@ -235,14 +236,14 @@ fn duration(text: &str) -> Result<Duration, String> {
 
 fn percent(text: &str) -> Result<f64, String> {
     let number = text.strip_suffix('%').and_then(positive).filter(|number| *number <= 100.0);
-    number.ok_or_else(|| format!("{text:?} is no share; 0% to 100% are"))
+    number.ok_or_else(|| format!("{text:?} is not a share from 0% to 100%"))
 }
 
 fn rate_mbit(text: &str) -> Result<f64, String> {
     let units = [("mbit", 1.0), ("kbit", 1e-3), ("gbit", 1e3)];
     let found = units.iter().find_map(|(unit, mbit)| Some(positive(text.strip_suffix(unit)?)? * mbit));
     let found = found.filter(|mbit| (1e-3..=1e6).contains(mbit));
-    found.ok_or_else(|| format!("{text:?} is no rate; 1mbit, 500kbit and 1gbit are"))
+    found.ok_or_else(|| format!("{text:?} is not a rate such as 1mbit, 500kbit or 1gbit"))
 }
 
 /// A plain number: no sign, no exponent, no infinity.

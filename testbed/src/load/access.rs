@@ -4,17 +4,15 @@
 //! CLIENT IDENT USER [10/Oct/2000:13:55:36 -0700] "GET /a.gif HTTP/1.0" 200 2326 "REFERER" "AGENT"
 //! ```
 //!
-//! What stands after the number of bytes is not looked at, so formats that go on in their own way will do. A node's own access
+//! Fields after the byte count are ignored, so extended formats work too. A node's own access
 //! log, of one JSON object a line, is read as well.
 
 use std::{borrow::Cow, fmt::Write as _};
 
 use serde::Deserialize;
 
-/// A request as its log line tells it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Who asked: an address or a name.
     pub client: String,
     /// Seconds since 1970.
     pub at_s: i64,
@@ -22,26 +20,19 @@ pub struct Entry {
     pub method: String,
     /// Path and query, fit to be asked for.
     pub target: String,
-    /// What was answered.
     pub status: u16,
     /// How many bytes of a body that had; none for `-`.
     pub bytes: Option<u64>,
 }
 
-/// What a line is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Parsed {
-    /// A request.
     Request(Entry),
-    /// A good line about something that cannot be asked again: no request was read, or it named no path.
+    /// A valid line that cannot be replayed, because it has no request or no path.
     Unaskable,
 }
 
-/// Reads a line.
-///
-/// # Errors
-///
-/// Why it is no line of such a log.
+/// Parses a line.
 pub fn parse(line: &str) -> Result<Parsed, &'static str> {
     let line = crate::text::unmarked(line);
     if line.starts_with('{') {
@@ -53,25 +44,25 @@ pub fn parse(line: &str) -> Result<Parsed, &'static str> {
     }
     let (_, rest) = rest.split_once(" [").ok_or("no time in brackets")?;
     let (time, rest) = rest.split_once("] \"").ok_or("no request in quotes after the time")?;
-    let at_s = time_s(time).ok_or("a time that is none")?;
+    let at_s = time_s(time).ok_or("the time is invalid")?;
     let (request, rest) = unquote(rest).ok_or("the quotes of the request are not closed")?;
     let mut rest = rest.strip_prefix(' ').ok_or("no status")?.split(' ');
     let status = rest.next().unwrap_or_default();
-    let status: u16 = status.parse().map_err(|_| "a status that is no number")?;
+    let status: u16 = status.parse().map_err(|_| "the status is not a number")?;
     if !(100..1_000).contains(&status) {
-        return Err("a status that is none");
+        return Err("the status is out of range");
     }
     let bytes = match rest.next() {
         None | Some("") => return Err("no number of bytes"),
         Some("-") => None,
-        Some(text) => Some(text.parse().map_err(|_| "a number of bytes that is none")?),
+        Some(text) => Some(text.parse().map_err(|_| "the byte count is not a number")?),
     };
     Ok(askable(&request).map_or(Parsed::Unaskable, |(method, target)| {
         Parsed::Request(Entry { client: client.to_owned(), at_s, method, target, status, bytes })
     }))
 }
 
-/// What a node writes of a request, as far as it is looked at here.
+/// The relevant fields of a node's access log.
 #[derive(Deserialize)]
 struct Own<'a> {
     #[serde(borrow)]
@@ -87,8 +78,8 @@ struct Own<'a> {
 }
 
 fn own(line: &str) -> Result<Parsed, &'static str> {
-    let own: Own<'_> = serde_json::from_str(line).map_err(|_| "JSON that no node writes")?;
-    let at_s = utc_s(&own.time).ok_or("a time that is none")?;
+    let own: Own<'_> = serde_json::from_str(line).map_err(|_| "the JSON is not a node's access log entry")?;
+    let at_s = utc_s(&own.time).ok_or("the time is invalid")?;
     let client = own.peer.rsplit_once(':').map_or(&*own.peer, |(address, _)| address).to_owned();
     let request = format!("{} {}", own.method, own.path);
     Ok(askable(request.as_bytes()).map_or(Parsed::Unaskable, |(method, target)| {
@@ -120,7 +111,7 @@ fn utc_s(text: &str) -> Option<i64> {
     is_time.then(|| days(year, month, day) * 86_400 + hour * 3_600 + minute * 60 + second)
 }
 
-/// What stands up to the closing quote, with its escapes undone, and the rest behind it.
+/// Returns the unescaped text before the closing quote, and the rest.
 fn unquote(text: &str) -> Option<(Vec<u8>, &str)> {
     let mut bytes = Vec::with_capacity(text.len().min(256));
     let raw = text.as_bytes();
@@ -180,7 +171,7 @@ fn askable(request: &[u8]) -> Option<(String, String)> {
     Some((method, encode(target)))
 }
 
-/// Bytes that a target may not hold are percent-encoded; a fragment is none of the server's business.
+/// Percent-encodes invalid bytes and drops the fragment.
 fn encode(target: &[u8]) -> String {
     let mut text = String::with_capacity(target.len());
     for byte in target.iter().take_while(|byte| **byte != b'#') {

@@ -1,4 +1,4 @@
-//! When requests are due: fixed before anything is asked, whatever becomes of it (open loop).
+//! Open-loop arrival times, which do not depend on responses.
 
 use std::{
     cmp::{Ordering, Reverse},
@@ -13,19 +13,18 @@ use rand_distr::{Distribution, Exp};
 
 use super::source::{Source, Wanted};
 
-/// Requests of a log that wait to be put in order; beyond, the earliest is taken as it stands.
+/// The size of the buffer that sorts a log's requests.
 const WAITING_MAX: usize = 1 << 16;
 
 /// How arrival times are fixed.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Pace {
-    /// So many a second, independent of each other (Poisson).
+    /// Poisson arrivals at this rate per second.
     Rate(f64),
-    /// By the times of the log, so many times as fast.
+    /// The log's own times, sped up by this factor.
     Logged(f64),
 }
 
-/// A request and when it is due, from the beginning on.
 pub type Due = (Duration, Wanted);
 
 /// Gives each request its time; times never step back.
@@ -54,25 +53,23 @@ pub fn poisson(rate: f64, seed: u64) -> impl Iterator<Item = Duration> + Send {
     })
 }
 
-/// A log tells whole seconds, and not always in order. Each request gets a fraction of its second, so that they
-/// do not come all at once; a request that the log tells too late is due at once.
+/// A log has whole seconds and may be out of order. Each request gets a random offset within its second, and a late one
+/// is due at once.
 struct Logged {
     source: Peekable<Source>,
     speed: f64,
     random: ChaCha8Rng,
     first_s: Option<i64>,
-    /// The latest second that was read.
     newest_s: i64,
     waiting: BinaryHeap<Reverse<Waiting>>,
     number: u64,
     last: Duration,
 }
 
-/// A request that waits for its turn.
 struct Waiting {
     /// Seconds after the first one of the log.
     at_s: f64,
-    /// Among equals, the order of the log.
+    /// The position in the log, which breaks ties.
     number: u64,
     wanted: Wanted,
 }
@@ -91,7 +88,7 @@ impl Logged {
         }
     }
 
-    /// Whether the earliest that waits may still be overtaken by a line that was not read.
+    /// Whether the earliest buffered request can be released.
     fn may_go(&self) -> bool {
         let Some(Reverse(earliest)) = self.waiting.peek() else { return false };
         let first_s = self.first_s.unwrap_or(0);

@@ -11,9 +11,9 @@ use std::{
 
 use anyhow::{Context, bail};
 
-/// No line of a log is longer; what is longer is no line.
+/// Longer lines are skipped as malformed.
 const LINE_BYTES_MAX: usize = 64 << 10;
-/// How much of what a child complains of is told.
+/// The limit on quoted error output of the decompressor.
 const COMPLAINT_BYTES_MAX: u64 = 500;
 
 /// The lines of one file.
@@ -25,20 +25,14 @@ pub struct Lines {
     line: Vec<u8>,
 }
 
-/// One line.
 pub enum Line<'a> {
-    /// Its number, from 1, and its text without the end.
+    /// The line number, from 1, and the text without its terminator.
     Text(u64, Cow<'a, str>),
-    /// The number of one that is too long to be a line.
     TooLong(u64),
 }
 
 impl Lines {
-    /// Opens a file, `-` for standard input.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be read, or what unpacks it is not installed.
+    /// Opens a file, or standard input for `-`.
     pub fn open(path: &Path) -> anyhow::Result<Self> {
         let name = path.display().to_string();
         let unpack = match path.extension().and_then(|ending| ending.to_str()) {
@@ -73,11 +67,7 @@ impl Lines {
         &self.name
     }
 
-    /// The next line; none at the end.
-    ///
-    /// # Errors
-    ///
-    /// When reading or unpacking fails; what was read before it is good.
+    /// Returns the next line, or `None` at the end.
     pub fn next_line(&mut self) -> anyhow::Result<Option<Line<'_>>> {
         self.line.clear();
         let most = LINE_BYTES_MAX as u64 + 1;
@@ -104,7 +94,7 @@ impl Lines {
         let Some(mut child) = self.child.take() else { return Ok(()) };
         let mut complaint = String::new();
         if let Some(errors) = child.stderr.take() {
-            // What it says is for people: if that cannot be read, its status still tells.
+            // The exit status suffices if the error output cannot be read.
             let _ = errors.take(COMPLAINT_BYTES_MAX).read_to_string(&mut complaint);
         }
         let status = child.wait().with_context(|| self.name.clone())?;
@@ -175,7 +165,7 @@ mod tests {
                 continue;
             }
             assert_eq!(all(&path).unwrap().len(), 50_000, "{tool}");
-            // Left in the middle, the child is ended too: this returns.
+            // Dropping the reader midway kills the child, so this returns.
             let mut left = Lines::open(&path).unwrap();
             assert!(left.next_line().unwrap().is_some());
             drop(left);

@@ -1,18 +1,10 @@
-//! Load: request logs replayed, or made-up mixes, at times that do not wait for answers.
+//! An open-loop load generator for logs, traces and synthetic mixes.
 //!
-//! A [source](source) tells what is wanted, [arrivals](arrivals) when each request is due, the [player](player)
-//! sends it then and judges the answer, the [tally](tally) counts, and the [report](report) says what was seen.
+//! A [source](source) yields requests, [arrivals](arrivals) times them, the [player](player) sends and verifies them,
+//! and the [tally](tally) counts them for the [report](report).
 //!
-//! What becomes of a line:
-//!
-//! | source | asked for | when |
-//! | --- | --- | --- |
-//! | a log in [common or combined format](access) | the object whose place is the hash of its path, as long as the first whole answer that the log tells of; or the path as it is | at the log's times, or at a rate |
-//! | a [trace](trace) of `id size` or `id` | the object of that id, so long | at a rate |
-//! | a Zipf mix | objects 0, 1 and so on, the `k`th as often as `1 / k^exponent` | at a rate |
-//!
-//! Objects are the [press](crate::press)'s, so every body is checked. Latencies are those of good answers; each
-//! request without one is counted by its reason.
+//! Log paths and trace ids map to objects of the [versioned origin](crate::versioned), so every body can be verified.
+//! Latencies cover successful responses, and failures are counted by reason.
 
 pub mod access;
 pub mod arrivals;

@@ -1,8 +1,7 @@
-//! Sends each request when it is due, whatever became of those before it.
+//! Sends each request when it is due, regardless of earlier responses.
 //!
-//! Two threads of their own read ahead and keep the time, since the timers of tasks are a millisecond coarse. A
-//! request's latency counts from when it was due: when a server stalls, the requests that would have been sent
-//! meanwhile are sent, and tell of it. What cannot be sent, because too many are in flight, is counted.
+//! Two threads read ahead and keep time, because async timers have millisecond resolution. Latency counts from when a
+//! request was due, which avoids coordinated omission. Requests beyond the in-flight limit are counted as failures.
 
 use std::{
     collections::HashSet,
@@ -37,73 +36,59 @@ use crate::{
 
 /// Requests that are read ahead.
 const AHEAD_MAX: usize = 4_096;
-/// How soon the threads see that it is over.
+/// How often the threads check for cancellation.
 const LOOK: Duration = Duration::from_millis(100);
-/// Nobody sleeps for less.
+/// Shorter sleeps are skipped.
 const SLEEP_MIN: Duration = Duration::from_micros(10);
 /// How late the thread that keeps the time may be woken.
 const TIMER_SLACK_NS: u64 = 1_000;
-/// An HTTP/2 connection carries so many requests at a time as its server allows, often about 100; so there are
-/// several to each node.
+/// Servers often limit a connection to about 100 streams, so each node gets several connections.
 const H2_CONNECTIONS: usize = 4;
 
-/// A node that is asked.
 #[derive(Clone, Debug)]
 pub struct Node {
-    /// For the report.
     pub name: String,
-    /// Where it serves.
     pub to: SocketAddr,
 }
 
 /// How a request finds its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Spread {
-    /// One after the other.
+    /// Requests go to each node in turn.
     RoundRobin,
-    /// Each client always asks the same one.
+    /// Each client always uses the same node.
     Client,
 }
 
-/// How requests are played.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Who is asked.
     pub nodes: Vec<Node>,
-    /// The names in `Cache-Status` that are nodes; none: all of them.
+    /// The `Cache-Status` members that are nodes. `None` means all of them.
     pub known: Option<HashSet<String>>,
-    /// How a request finds its node.
     pub spread: Spread,
-    /// The host that is named for paths that are no objects.
+    /// The Host header for raw paths.
     pub host: String,
-    /// How many other nodes a client asks that found nobody, or was left midway.
+    /// How many other nodes a client tries after a connection fails.
     pub moves_max: u32,
-    /// For a whole answer of one node.
+    /// The timeout of one attempt.
     pub timeout: Duration,
-    /// Requests at a time.
     pub in_flight_max: usize,
-    /// No longer body is taken.
     pub body_bytes_max: usize,
-    /// What is due before this is not counted.
+    /// Requests due before this are not counted.
     pub warm: Duration,
-    /// What would be due after this is not asked.
     pub end: Option<Duration>,
-    /// No more requests than this, those of the warm-up included.
+    /// The limit includes the warm-up.
     pub requests_max: Option<u64>,
 }
 
-/// How it went.
 #[derive(Debug)]
 pub struct Played {
-    /// When the clock of the arrivals began.
     pub began: Instant,
-    /// Why reading ended before the end.
+    /// The error that ended the input early.
     pub torn: Option<anyhow::Error>,
-    /// Whether it was stopped from outside.
     pub is_interrupted: bool,
 }
 
-/// What all requests share.
 struct Shared {
     settings: Settings,
     h1: Client,
@@ -111,7 +96,6 @@ struct Shared {
     tally: Arc<Tally>,
 }
 
-/// A request on its way to a task.
 struct Turn {
     wanted: Wanted,
     number: u64,
@@ -119,12 +103,8 @@ struct Turn {
     is_warm: bool,
 }
 
-/// Plays all of it. `began` is told when the clock of the arrivals begins. `stop` ends it; what is in flight then
-/// has a moment left.
-///
-/// # Errors
-///
-/// When a thread cannot be started.
+/// Sends all requests. `began` receives the start of the arrival clock. After `stop`, requests in flight get a short
+/// grace period.
 pub async fn play(
     settings: Settings,
     arrivals: Box<dyn Iterator<Item = anyhow::Result<Due>> + Send>,
@@ -146,18 +126,18 @@ pub async fn play(
     thread::Builder::new()
         .name("load-read".into())
         .spawn(move || read_ahead(arrivals, &ahead))
-        .context("a thread to read")?;
+        .context("cannot start the reader thread")?;
     let (over, is_over) = oneshot::channel();
     let pacer = Pacer { shared, places: Arc::clone(&places), stop: stop.clone(), runtime: Handle::current() };
     thread::Builder::new()
         .name("load-pace".into())
         .spawn(move || {
-            // The kernel wakes sleepers up to 50 us late unless it is asked not to; without that it is only later.
+            // The default timer slack is 50 us. A failure only costs precision.
             let _ = nix::sys::prctl::set_timerslack(TIMER_SLACK_NS);
-            // Whoever waits for it is gone when this fails.
+            // The receiver may be gone.
             let _ = over.send(pacer.run(&read, began));
         })
-        .context("a thread to keep the time")?;
+        .context("cannot start the timer thread")?;
     let mut played = is_over.await.context("the thread that keeps the time is gone")?;
     let everything = places.acquire_many(u32::try_from(in_flight_max).context("too many in flight")?);
     let patience = if stop.is_cancelled() { patience.min(Duration::from_secs(2)) } else { patience };
@@ -172,7 +152,7 @@ pub async fn play(
     Ok(played)
 }
 
-/// Ends when nobody takes what is read.
+/// Stops when the receiver is dropped.
 fn read_ahead(
     arrivals: Box<dyn Iterator<Item = anyhow::Result<Due>> + Send>,
     ahead: &SyncSender<anyhow::Result<Due>>,
@@ -185,7 +165,6 @@ fn read_ahead(
     }
 }
 
-/// Keeps the time.
 struct Pacer {
     shared: Arc<Shared>,
     places: Arc<Semaphore>,
@@ -198,7 +177,7 @@ impl Pacer {
         // The clock begins when there is something to ask, not while a file is being opened.
         let mut next = self.next(read);
         let start = Instant::now() + LOOK;
-        // Who waits for it may have gone.
+        // The receiver may be gone.
         let _ = began.send(start);
         let mut torn = None;
         let settings = &self.shared.settings;
@@ -243,7 +222,7 @@ impl Pacer {
         }
     }
 
-    /// Whether it is that time; not when it was stopped before.
+    /// Returns false if the run was stopped first.
     fn sleep_until(&self, due: Instant) -> bool {
         loop {
             if self.stop.is_cancelled() {
@@ -259,7 +238,7 @@ impl Pacer {
 }
 
 impl Shared {
-    /// One request, until it has its answer or there is nobody left to ask.
+    /// Sends one request, with retries at other nodes.
     async fn take(self: Arc<Self>, turn: Turn, place: OwnedSemaphorePermit) {
         let Turn { wanted, number, due, is_warm } = turn;
         let nodes = &self.settings.nodes;
@@ -360,10 +339,10 @@ fn check(object: &Object, range: Option<(u64, u64)>, answer: &Answer) -> Result<
             let expected = format!("bytes {from}-{}/{}", to - 1, object.bytes);
             match answer.field("content-range") {
                 Some(told) if told == expected => (from, to),
-                told => return Err(format!("a part that is said to be {told:?} and not {expected:?}")),
+                told => return Err(format!("the Content-Range is {told:?} instead of {expected:?}")),
             }
         }
-        (status, _) => return Err(format!("nobody asked for a {status}")),
+        (status, _) => return Err(format!("status {status} does not match the request")),
     };
     let length = answer.body.len() as u64;
     if length != to - from {

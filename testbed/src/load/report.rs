@@ -1,4 +1,4 @@
-//! What a run of load has shown, as text for people and as JSON for programs.
+//! The report of a load run, as text and as JSON.
 
 use std::{
     collections::BTreeMap,
@@ -15,145 +15,99 @@ use super::{
     units::{micros, percent, size, thousands},
 };
 
-/// A run.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// What was played.
     pub what: String,
-    /// Whether it was ended before its time.
     pub is_interrupted: bool,
-    /// Why reading ended before the end.
+    /// The error that ended the input early.
     pub torn: Option<String>,
-    /// How long requests were counted.
     pub seconds: f64,
-    /// How long the warm-up was; it is left out of all else.
+    /// All other figures exclude the warm-up.
     pub warm_s: f64,
-    /// Requests that were due in it.
     pub warm_requests: u64,
-    /// Requests that were due.
     pub requests: u64,
-    /// So many a second were due.
     pub asked_per_s: f64,
-    /// Good answers.
+    /// Successful responses.
     pub answered: u64,
-    /// So many good answers came a second.
     pub answered_per_s: f64,
-    /// Bytes of their bodies.
     pub body_bytes: u64,
-    /// Requests without a good answer.
     pub failed: u64,
-    /// By the reason.
     pub failures: BTreeMap<&'static str, u64>,
-    /// The first of each kind, in words.
     pub first_failures: BTreeMap<&'static str, String>,
     /// Requests whose client asked more than one node.
     pub moved: u64,
-    /// How often clients asked another one.
+    /// Retries at another node.
     pub moves: u64,
-    /// From when a request was due to its first byte; good answers.
+    /// Latencies count from when a request was due, and cover successful responses.
     pub first_byte_us: Percentiles,
-    /// From when a request was due to its last byte; good answers.
     pub whole_us: Percentiles,
-    /// By how much requests were sent late, by this program's own fault; part of the latencies.
+    /// The generator's own send delay, which the latencies include.
     pub late_us: Percentiles,
-    /// Who had what was answered.
     pub tiers: Vec<TierReport>,
-    /// The share of good answers that a cache had.
     pub hit_ratio: Option<f64>,
-    /// The same by bytes.
     pub hit_ratio_bytes: Option<f64>,
-    /// What the origin saw, if it was looked at.
     pub origin: Option<OriginReport>,
-    /// By node.
     pub nodes: Vec<NodeReport>,
     /// CPU time of this program, the warm-up included.
     pub client_cpu_s: f64,
-    /// The same by request.
     pub client_cpu_us_per_request: f64,
-    /// What was read of the file, if there was one.
     pub read: Option<ReadSoFar>,
 }
 
-/// Of a distribution, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Percentiles {
-    /// Half are below.
     pub p50: u64,
-    /// Nine of ten are below.
     pub p90: u64,
-    /// 99 of 100 are below.
     pub p99: u64,
-    /// 999 of 1000 are below.
     pub p99_9: u64,
-    /// None is above.
     pub max: u64,
 }
 
-/// What one tier gave.
 #[derive(Clone, Debug, Serialize)]
 pub struct TierReport {
-    /// Which.
     pub tier: Tier,
-    /// Answers.
     pub requests: u64,
-    /// Bytes of their bodies.
     pub bytes: u64,
-    /// From due to the last byte.
     pub whole_us: Percentiles,
 }
 
-/// What the origin saw, from the end of the warm-up to the end of the run.
+/// The origin's traffic after the warm-up.
 #[derive(Clone, Debug, Serialize)]
 pub struct OriginReport {
-    /// Requests for objects, whoever asked.
     pub requests: u64,
-    /// Bytes of bodies it sent.
     pub body_bytes: u64,
-    /// 1 - its requests / the clients'. Less than nothing when it saw more than they sent.
+    /// One minus origin requests per client request. It can be negative.
     pub offload: Option<f64>,
-    /// 1 - its bytes / the clients'.
     pub offload_bytes: Option<f64>,
 }
 
-/// What one node was asked.
 #[derive(Clone, Debug, Serialize)]
 pub struct NodeReport {
-    /// Its name.
     pub name: String,
-    /// Requests that ended there.
     pub requests: u64,
-    /// Those of them that failed.
     pub failures: u64,
-    /// Those that it was asked after another node had failed.
+    /// Requests that arrived after another node had failed.
     pub moved_here: u64,
 }
 
-/// What is known of a run besides its counts.
+/// The facts of a run besides its counts.
 pub struct About {
-    /// What was played.
     pub what: String,
-    /// The names of the nodes, in their order.
     pub nodes: Vec<String>,
-    /// Whether it was ended before its time.
     pub is_interrupted: bool,
-    /// Why reading ended before the end.
     pub torn: Option<String>,
-    /// How long the warm-up was.
     pub warm_s: f64,
-    /// From its end to when the last request was due.
+    /// The time from the warm-up's end until the last request was due.
     pub asked_s: f64,
-    /// From its end to the last good answer.
+    /// The time from the warm-up's end until the last successful response.
     pub answered_s: f64,
-    /// Requests and bytes of the origin since its end.
+    /// The origin's requests and bytes after the warm-up.
     pub origin: Option<(u64, u64)>,
-    /// CPU time of this program.
     pub client_cpu_s: f64,
-    /// What was read of the file.
     pub read: Option<ReadSoFar>,
 }
 
 impl Report {
-    /// Puts it together.
     pub fn new(counts: &Counts, about: About) -> Self {
         let (answered, body_bytes) = counts.answered();
         let hits = counts.tiers.iter().zip(Tier::ALL).filter(|(_, tier)| tier.is_hit());
@@ -225,7 +179,7 @@ impl Report {
 }
 
 impl Percentiles {
-    /// Of a histogram; nothing but noughts when it is empty.
+    /// An empty histogram gives zeros.
     pub fn of(histogram: &Histogram<u64>) -> Self {
         let at = |quantile| histogram.value_at_quantile(quantile);
         if histogram.is_empty() {
@@ -254,7 +208,7 @@ impl fmt::Display for Report {
     fn fmt(&self, to: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(to, "{}", self.what)?;
         if self.is_interrupted {
-            writeln!(to, "  interrupted: this is what there was until then")?;
+            writeln!(to, "  the run was interrupted, so this report is partial")?;
         }
         if let Some(torn) = &self.torn {
             writeln!(to, "  reading ended before the end: {torn}")?;

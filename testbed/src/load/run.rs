@@ -1,4 +1,4 @@
-//! One run: play, tell how it goes, look at the origin before and after, and report.
+//! Runs a load with progress lines, and samples the origin's counters before and after.
 
 use std::{
     sync::Arc,
@@ -20,30 +20,19 @@ use super::{
 };
 use crate::press::{Press, Stats};
 
-/// How often it is told how things go.
 const PROGRESS: Duration = Duration::from_secs(5);
 /// Ticks of `/proc/PID/stat` in a second: USER_HZ, which is the same on all of Linux.
 const TICKS_PER_S: f64 = 100.0;
 
-/// What is to be played.
 pub struct Plan {
-    /// In words, for the report.
     pub what: String,
-    /// How.
     pub settings: Settings,
-    /// The requests with their times.
     pub arrivals: Box<dyn Iterator<Item = anyhow::Result<Due>> + Send>,
-    /// What is read of the file, if it is one.
     pub read: Option<Arc<Mutex<ReadSoFar>>>,
-    /// The origin, if it can be asked.
     pub press: Option<Press>,
 }
 
-/// Plays it. `stop` ends it early; then the report is of what there was.
-///
-/// # Errors
-///
-/// When there was nothing to play, or nothing after the warm-up.
+/// Runs the plan until its end or `stop`. It fails if no request is due after the warm-up.
 pub async fn run(
     plan: Plan,
     stop: CancellationToken,
@@ -111,14 +100,14 @@ pub async fn run(
     Ok(Report::new(&counts, about))
 }
 
-/// What the origin saw in between, if it could be asked both times.
+/// The origin's requests and bytes between two samples.
 fn looked(
     before: anyhow::Result<Stats>,
     after: anyhow::Result<Stats>,
     tell: &mut impl FnMut(&str),
 ) -> Option<(u64, u64)> {
     let between = |before: Stats, after: Stats| -> anyhow::Result<(u64, u64)> {
-        let why = "the origin has counted from nothing again";
+        let why = "the origin's counters were reset";
         let requests = after.requests.checked_sub(before.requests).context(why)?;
         Ok((requests, after.body_bytes.checked_sub(before.body_bytes).context(why)?))
     };

@@ -1,4 +1,4 @@
-//! What is asked for, one request after the other: from a log, from a trace, or made up.
+//! Sources of requests: logs, traces and synthetic mixes.
 
 use std::{
     collections::{HashMap, hash_map},
@@ -25,86 +25,66 @@ use crate::{
     press::{Host, Object},
 };
 
-/// Paths of a log whose size is remembered; a log of any length takes no more memory.
+/// The limit on remembered path sizes, which bounds memory.
 const SIZES_MAX: usize = 1 << 20;
 
-/// One request that somebody wants answered.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Wanted {
     /// When the log says it came, in seconds since 1970.
     pub logged_s: Option<i64>,
-    /// Who wants it, as a number.
     pub client: u64,
-    /// GET, nearly always.
     pub method: Method,
-    /// What of.
     pub what: What,
     /// Bytes `from..to` of it only.
     pub range: Option<(u64, u64)>,
-    /// How it is carried.
     pub protocol: Protocol,
 }
 
-/// What is wanted.
 #[derive(Clone, Debug, PartialEq)]
 pub enum What {
-    /// An object of the press; its bytes are checked.
+    /// An object of the versioned origin, whose bytes are verified.
     Object(Object),
-    /// A path of any site.
     Path(String),
 }
 
 /// How requests are shaped, wherever they come from.
 #[derive(Clone, Debug)]
 pub struct Shape {
-    /// Everything random is of it.
     pub seed: u64,
-    /// The press's host.
     pub host: Host,
-    /// Lengths of objects, where nothing tells them.
+    /// The size range for objects whose size is not given.
     pub bytes: Span,
-    /// No object is longer.
     pub bytes_max: u64,
     /// The share of requests over HTTP/2.
     pub h2: f64,
     /// The share of requests for a part of an object.
     pub ranges: f64,
-    /// How many clients there are, where no log names them.
     pub clients: u64,
 }
 
-/// How a log is read.
 #[derive(Clone, Debug)]
 pub struct LogShape {
-    /// The methods that are replayed.
     pub methods: Vec<Method>,
-    /// Paths are asked for as they are, and do not become objects of the press.
+    /// Whether paths are requested unchanged instead of being mapped to objects.
     pub as_is: bool,
 }
 
-/// What has been read of a file.
+/// Statistics of the input file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ReadSoFar {
-    /// Lines that became requests.
     pub usable: u64,
-    /// Lines that are none of such a file.
     pub malformed: u64,
-    /// The first of them: its number, what is wrong, and how it begins.
     pub first_malformed: Option<String>,
-    /// Good lines about requests that are not replayed: of another method, or not requests at all.
+    /// Valid lines that are not replayed.
     pub skipped: u64,
-    /// Paths whose size was made up: the log did not tell, or there were too many to remember.
+    /// Paths whose size was generated, because the log lacked it or the table was full.
     pub sizes_made_up: u64,
 }
 
 /// Requests, until there are no more or reading fails.
 pub type Source = Box<dyn Iterator<Item = anyhow::Result<Wanted>> + Send>;
 
-/// A log in common or combined format.
-///
-/// # Errors
-///
-/// When it cannot be opened.
+/// Opens a log in common or combined format.
 pub fn log(
     path: &Path,
     shape: &Shape,
@@ -138,11 +118,7 @@ pub fn log(
     Ok(Box::new(Read { lines, understand, read, is_over: false }))
 }
 
-/// A trace of `id size` or `id` lines.
-///
-/// # Errors
-///
-/// When it cannot be opened.
+/// Opens a trace of `id size` or `id` lines.
 pub fn trace(path: &Path, shape: &Shape, read: Arc<Mutex<ReadSoFar>>) -> anyhow::Result<Source> {
     let lines = Lines::open(path)?;
     let shape = shape.clone();
@@ -156,11 +132,7 @@ pub fn trace(path: &Path, shape: &Shape, read: Arc<Mutex<ReadSoFar>>) -> anyhow:
     Ok(Box::new(Read { lines, understand, read, is_over: false }))
 }
 
-/// `objects` objects, the `k`th of which is asked for as often as `1 / k^exponent`.
-///
-/// # Errors
-///
-/// When there is no such distribution.
+/// Generates requests in which the `k`th object has popularity `1 / k^exponent`.
 pub fn zipf(exponent: f64, objects: u64, shape: &Shape) -> anyhow::Result<Source> {
     ensure!(objects > 0, "there must be at least one object");
     let ranks = Zipf::new(objects as f64, exponent).context("no such Zipf distribution")?;
@@ -242,7 +214,7 @@ impl<F: FnMut(&str) -> Result<Option<Wanted>, &'static str>> Iterator for Read<F
     }
 }
 
-/// The first size that a log told of each path: a path is one object, though its answers had many lengths.
+/// The first logged size of each path, which keeps a path one object even if its size varies.
 struct Sizes {
     of: HashMap<u64, u64>,
     max: usize,
@@ -272,7 +244,7 @@ fn place_key(place: (u32, u32)) -> u64 {
     u64::from(place.0) << 32 | u64::from(place.1)
 }
 
-/// A length for this key, always the same; its logarithm is spread evenly over the span.
+/// A deterministic, log-uniform size for this key.
 fn made_up(shape: &Shape, key: u64) -> u64 {
     let Span { min, max } = shape.bytes;
     let drawn = if min == max {
@@ -285,7 +257,7 @@ fn made_up(shape: &Shape, key: u64) -> u64 {
     drawn.min(shape.bytes_max)
 }
 
-/// Gives requests what no line of them tells.
+/// Draws the protocol, range and client of each request.
 struct Mixer {
     random: ChaCha8Rng,
     h2: f64,
@@ -306,7 +278,7 @@ impl Mixer {
         hint: Option<u64>,
         logged: Option<(i64, u64)>,
     ) -> Wanted {
-        // Drawn for every request, so that one share does not change what another one falls on.
+        // All values are drawn for every request, so that the shares are independent.
         let (h2, ranges) = (self.random.random::<f64>(), self.random.random::<f64>());
         let (from, length) = (self.random.random::<f64>(), self.random.random::<f64>());
         let drawn = self.random.random_range(0..self.clients);

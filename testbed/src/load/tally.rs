@@ -1,4 +1,4 @@
-//! What is counted while requests are played. Memory is fixed: histograms and counters, whatever the number.
+//! The counters and histograms of a load run. They use constant memory.
 
 use std::{
     collections::BTreeMap,
@@ -19,26 +19,20 @@ const DIGITS: u8 = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Failure {
-    /// There was no connection.
     Connect,
-    /// No whole answer came in time.
     Timeout,
     /// The connection broke before the answer was whole.
     Broken,
-    /// The answer is one of 4xx.
     Status4xx,
-    /// The answer is one of 5xx.
     Status5xx,
-    /// The body is not what it should be.
     Damaged,
-    /// So many were in flight that this one was not sent at all.
+    /// The request was not sent, because too many were in flight.
     Overload,
-    /// It was in flight when the run was given up.
+    /// The request was in flight when the run ended.
     Unfinished,
 }
 
 impl Failure {
-    /// In a word.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Connect => "connect",
@@ -53,113 +47,71 @@ impl Failure {
     }
 }
 
-/// What became of one request, for the tally.
 #[derive(Clone, Debug)]
 pub struct Ended {
-    /// The node that was asked last.
     pub node: usize,
-    /// How many nodes were asked before it.
+    /// The number of nodes tried before this one.
     pub moves: u32,
-    /// What came.
     pub how: How,
 }
 
-/// What came.
 #[derive(Clone, Debug)]
 pub enum How {
-    /// A whole answer that is what it should be.
-    Answered {
-        /// Who had it.
-        tier: Tier,
-        /// How long its body is.
-        bytes: u64,
-        /// From when it was due to its first byte.
-        head_after: Duration,
-        /// From when it was due to its last byte.
-        whole_after: Duration,
-    },
-    /// Something else.
-    Failed {
-        /// Why.
-        failure: Failure,
-        /// In words.
-        what: String,
-    },
+    Answered { tier: Tier, bytes: u64, head_after: Duration, whole_after: Duration },
+    Failed { failure: Failure, what: String },
 }
 
-/// Counts; shared by all that play.
 pub struct Tally {
-    /// What was counted after the warm-up.
+    /// The counts after the warm-up.
     inner: Mutex<Counts>,
-    /// What was counted since it was looked at last, the warm-up included.
+    /// The counts since the last progress line.
     recent: Mutex<Recent>,
 }
 
-/// All counts.
 #[derive(Clone)]
 pub struct Counts {
     /// Requests that were left out, because they were due during the warm-up.
     pub warm: u64,
-    /// Requests that were due.
     pub due: u64,
-    /// When the last of them was, from the beginning on.
     pub last_due: Duration,
-    /// When the last answer was whole.
     pub last_answer: Option<Instant>,
-    /// Requests whose client had to ask more than one node, with a good answer at last or not.
+    /// Requests that were tried at more than one node.
     pub moved: u64,
-    /// How often.
     pub moves: u64,
-    /// By the reason.
     pub failures: BTreeMap<Failure, u64>,
-    /// The first of each kind, in words.
     pub first_failures: BTreeMap<Failure, String>,
-    /// Good answers.
     pub tiers: Vec<TierCounts>,
-    /// By node, in the order of the nodes.
     pub nodes: Vec<NodeCounts>,
-    /// Of good answers, from due to the first byte.
+    /// The time from due to the first byte of successful responses.
     pub head: Histogram<u64>,
-    /// Of good answers, from due to the last byte.
+    /// The time from due to their last byte.
     pub whole: Histogram<u64>,
-    /// By how much requests were sent late, by this program's own fault.
+    /// The generator's own send delay.
     pub late: Histogram<u64>,
 }
 
-/// What one tier gave.
 #[derive(Clone)]
 pub struct TierCounts {
-    /// Answers.
     pub requests: u64,
-    /// Bytes of their bodies.
     pub bytes: u64,
-    /// From due to the last byte.
     pub whole: Histogram<u64>,
 }
 
-/// What one node was asked.
 #[derive(Clone, Debug, Default)]
 pub struct NodeCounts {
-    /// Requests that ended there.
     pub requests: u64,
-    /// Those of them that failed.
     pub failures: u64,
-    /// Those that it was asked after another node had failed.
+    /// Requests that arrived after another node had failed.
     pub moved_here: u64,
 }
 
-/// For the line of progress.
+/// The counts for one progress line.
 #[derive(Clone)]
 pub struct Recent {
-    /// Requests that were due.
     pub due: u64,
-    /// Good answers.
     pub answered: u64,
-    /// Those of them that a cache had.
     pub hits: u64,
-    /// All others.
     pub failed: u64,
-    /// Of good answers, from due to the last byte.
     pub whole: Histogram<u64>,
 }
 
@@ -172,7 +124,6 @@ fn micros(duration: Duration) -> u64 {
 }
 
 impl Tally {
-    /// A tally of so many nodes.
     pub fn new(nodes: usize) -> Self {
         let tier = || TierCounts { requests: 0, bytes: 0, whole: histogram() };
         let counts = Counts {
@@ -193,7 +144,6 @@ impl Tally {
         Self { inner: Mutex::new(counts), recent: Mutex::new(Recent::new()) }
     }
 
-    /// A request is due.
     pub fn due(&self, at: Duration, is_warm: bool) {
         self.recent.lock().due += 1;
         let mut counts = self.inner.lock();
@@ -205,14 +155,14 @@ impl Tally {
         }
     }
 
-    /// A request is sent so long after it was due.
+    /// Records a request's send delay.
     pub fn sent(&self, late: Duration, is_warm: bool) {
         if !is_warm {
             self.inner.lock().late.saturating_record(micros(late).max(1));
         }
     }
 
-    /// A request that found no place, or that was given up: no node is to blame.
+    /// Counts requests that were skipped or abandoned through no fault of a node.
     pub fn left_out(&self, failure: Failure, number: u64, is_warm: bool) {
         self.recent.lock().failed += number;
         if !is_warm && number > 0 {
@@ -220,7 +170,6 @@ impl Tally {
         }
     }
 
-    /// A request ended.
     pub fn ended(&self, ended: Ended, is_warm: bool) {
         self.recent.lock().ended(&ended.how);
         if !is_warm {
@@ -228,12 +177,11 @@ impl Tally {
         }
     }
 
-    /// What was counted.
     pub fn counts(&self) -> Counts {
         self.inner.lock().clone()
     }
 
-    /// What was counted since this was called last.
+    /// Takes the counts since the last call.
     pub fn recent(&self) -> Recent {
         std::mem::replace(&mut *self.recent.lock(), Recent::new())
     }

@@ -1,6 +1,6 @@
-//! Who had what a client got, by `Cache-Status` (RFC 9211).
+//! Finds the tier that served a response from `Cache-Status` (RFC 9211).
 //!
-//! Each node on the way adds a member; the node that was asked stands last, the one nearest to the origin first.
+//! Each hop adds a member; the node that was asked comes last, the one nearest to the origin first.
 //!
 //! | members, the last first | it came from |
 //! | --- | --- |
@@ -10,8 +10,8 @@
 //! | `fwd` and nobody behind it has a `hit` | the origin |
 //! | the same, and one of them `collapsed` | the origin, for another request that came before |
 //!
-//! Where the edge node owns the object itself and its shield stands in the same PoP, a hit at that shield looks
-//! like one at an owner, and is counted as such: the field tells names, not roles.
+//! Where the edge node owns the object itself and its shield is in the same PoP, a hit at that shield looks
+//! like one at an owner, and is counted as such: the field has names, not roles.
 
 use serde::Serialize;
 
@@ -19,17 +19,13 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Tier {
-    /// The node that was asked had it.
     Edge,
-    /// Another node of its PoP had it.
     Owner,
-    /// A shield had it.
     Shield,
-    /// The origin was asked for it already, for another request.
+    /// The request joined another request's origin fetch.
     Collapsed,
-    /// The origin was asked.
     Origin,
-    /// The node answered by itself, or did not say.
+    /// The node generated the response, or sent no status.
     Unsaid,
 }
 
@@ -38,7 +34,6 @@ impl Tier {
     pub const ALL: [Self; 6] =
         [Self::Edge, Self::Owner, Self::Shield, Self::Collapsed, Self::Origin, Self::Unsaid];
 
-    /// In words.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Edge => "edge node",
@@ -55,8 +50,7 @@ impl Tier {
         matches!(self, Self::Edge | Self::Owner | Self::Shield)
     }
 
-    /// By the field's lines in their order. Members of caches that are no nodes, such as the origin's own, are
-    /// passed over.
+    /// Classifies the header's lines, ignoring caches that are not nodes.
     pub fn of<'a>(lines: impl Iterator<Item = &'a str>, is_node: impl Fn(&str) -> bool) -> Self {
         let members: Vec<Member> = lines.flat_map(members).filter(|member| is_node(&member.cache)).collect();
         let Some(edge) = members.last() else { return Self::Unsaid };
@@ -78,7 +72,7 @@ impl Tier {
     }
 }
 
-/// What one cache says of itself.
+/// One cache's member of `Cache-Status`.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Member {
     cache: String,
@@ -116,7 +110,7 @@ fn member(text: &str) -> Option<Member> {
     Some(member)
 }
 
-/// Cut at a character that stands outside quotes.
+/// Splits at a character outside quotes.
 fn split(text: &str, at: char) -> impl Iterator<Item = &str> {
     let mut is_quoted = false;
     let mut is_escaped = false;

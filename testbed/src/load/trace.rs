@@ -12,31 +12,24 @@ use crate::press::{Host, Object};
 
 /// How many names a group has, when ids are numbers.
 const NAMES: u64 = 1_000;
-/// No id is longer.
 const ID_BYTES_MAX: usize = 256;
 
-/// One request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
     /// Group and name of the object.
     pub place: (u32, u32),
-    /// Its size, if the trace tells it.
     pub bytes: Option<u64>,
 }
 
-/// Reads a line.
-///
-/// # Errors
-///
-/// Why it is no line of such a trace.
+/// Parses a line.
 pub fn parse(line: &str) -> Result<Entry, &'static str> {
     let mut words = line.split_ascii_whitespace();
     let id = words.next().ok_or("no id")?;
     let is_fit = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.:".contains(&byte);
     if id.len() > ID_BYTES_MAX || !id.bytes().all(is_fit) {
-        return Err("an id that is no number or word");
+        return Err("the id is not a number or a word");
     }
-    let bytes = words.next().map(str::parse).transpose().map_err(|_| "a size that is no number")?;
+    let bytes = words.next().map(str::parse).transpose().map_err(|_| "the size is not a number")?;
     if words.next().is_some() {
         return Err("more than an id and a size");
     }
@@ -57,7 +50,7 @@ pub fn place_of_text(text: &str) -> (u32, u32) {
     ((hash >> 32) as u32, hash as u32)
 }
 
-/// A number for a text, always the same.
+/// A stable hash.
 pub fn hash(text: &str) -> u64 {
     let hash = blake3::hash(text.as_bytes());
     let first: [u8; 8] = hash.as_bytes()[..8].try_into().expect("a hash is longer");

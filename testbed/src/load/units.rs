@@ -1,4 +1,4 @@
-//! Quantities as people write and read them.
+//! Parses and formats quantities.
 
 use std::time::Duration;
 
@@ -7,17 +7,11 @@ use anyhow::{Context, bail, ensure};
 /// A span of lengths, both ends included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// The shortest.
     pub min: u64,
-    /// The longest.
     pub max: u64,
 }
 
-/// `250ms`, `5s`, `10m`, `1h`; a bare number is seconds.
-///
-/// # Errors
-///
-/// When it is no such text.
+/// Parses `250ms`, `5s`, `10m` or `1h`. A bare number means seconds.
 pub fn duration(text: &str) -> anyhow::Result<Duration> {
     let (number, unit) = split(text);
     let number: f64 = number.parse().with_context(|| format!("{text:?} is no time such as 5s"))?;
@@ -32,11 +26,7 @@ pub fn duration(text: &str) -> anyhow::Result<Duration> {
     Ok(Duration::from_secs_f64(seconds))
 }
 
-/// `4096`, `64KiB` (2^16), `64KB` (64,000), `1MiB` and so on.
-///
-/// # Errors
-///
-/// When it is no such text.
+/// Parses `4096`, `64KiB` (2^16), `64KB` (64,000) and so on.
 pub fn bytes(text: &str) -> anyhow::Result<u64> {
     let (number, unit) = split(text);
     let number: u64 = number.parse().with_context(|| format!("{text:?} is no length such as 64KiB"))?;
@@ -53,34 +43,24 @@ pub fn bytes(text: &str) -> anyhow::Result<u64> {
     number.checked_mul(factor).with_context(|| format!("{text:?} is too long"))
 }
 
-/// `1KiB..100KiB`, or one length.
-///
-/// # Errors
-///
-/// When it is no such text, or the wrong way round, or begins with nothing.
+/// Parses `1KiB..100KiB` or a single size.
 pub fn span(text: &str) -> anyhow::Result<Span> {
     let (min, max) = text.split_once("..").unwrap_or((text, text));
     let span = Span { min: bytes(min)?, max: bytes(max)? };
-    ensure!(span.min >= 1 && span.min <= span.max, "{text:?}: from at least 1 byte up to no less");
+    ensure!(
+        span.min >= 1 && span.min <= span.max,
+        "{text:?}: the minimum must be at least 1 byte and at most the maximum"
+    );
     Ok(span)
 }
 
-/// From 0 to 1.
-///
-/// # Errors
-///
-/// When it is none of these.
+/// Parses a number from 0 to 1.
 pub fn share(text: &str) -> anyhow::Result<f64> {
     let share: f64 = text.parse().with_context(|| format!("{text:?} is no share such as 0.1"))?;
     ensure!((0.0..=1.0).contains(&share), "{text:?}: a share is from 0 to 1");
     Ok(share)
 }
 
-/// Greater than 0.
-///
-/// # Errors
-///
-/// When it is not.
 pub fn positive(text: &str) -> anyhow::Result<f64> {
     let number: f64 = text.parse().with_context(|| format!("{text:?} is no number"))?;
     ensure!(number.is_finite() && number > 0.0, "{text:?}: it must be greater than 0");
@@ -128,7 +108,7 @@ pub fn micros(micros: u64) -> String {
     }
 }
 
-/// `97.9 %`; nothing of nothing is no share.
+/// Formats `97.9 %`, or a dash for `None`.
 pub fn percent(share: Option<f64>) -> String {
     share.map_or_else(|| "-".to_owned(), |share| format!("{:.1} %", share * 100.0))
 }

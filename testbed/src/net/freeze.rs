@@ -1,4 +1,4 @@
-//! All processes of a namespace stand still at once: the freezer of cgroup v2, with a group for each namespace.
+//! Freezes all processes of a namespace at once, with one cgroup v2 group per namespace.
 
 use std::{
     fs,
@@ -18,7 +18,7 @@ const STEP: Duration = Duration::from_millis(5);
 /// New processes can appear while the others are put into the group; after so many rounds something is wrong.
 const ROUNDS_MAX: usize = 100;
 
-/// Freezes or thaws, and returns when it is so.
+/// Freezes or thaws a namespace, and waits for the change.
 pub fn freeze(namespace: &str, frozen: bool) -> Result<()> {
     let hierarchy = match hierarchy() {
         Some(hierarchy) => hierarchy,
@@ -32,7 +32,7 @@ pub fn freeze(namespace: &str, frozen: bool) -> Result<()> {
     }
     fs::create_dir_all(&group).with_context(|| format!("{}", group.display()))?;
     change(&group, true)?;
-    // Who joins a frozen group freezes.
+    // A process freezes when it joins a frozen group.
     for _ in 0..ROUNDS_MAX {
         let members = members(&group)?;
         let outside: Vec<i32> =
@@ -42,13 +42,13 @@ pub fn freeze(namespace: &str, frozen: bool) -> Result<()> {
         }
         for pid in outside {
             match fs::write(group.join("cgroup.procs"), pid.to_string()) {
-                // It is no more.
+                // The process has exited.
                 Err(error) if error.raw_os_error() == Some(nix::errno::Errno::ESRCH as i32) => {}
                 result => result.with_context(|| format!("process {pid} into {}", group.display()))?,
             }
         }
     }
-    bail!("{namespace} has ever new processes")
+    bail!("{namespace} keeps spawning processes")
 }
 
 /// Removes the group of a namespace whose processes are gone.
@@ -60,7 +60,7 @@ pub fn forget(namespace: &str) -> Result<()> {
         match fs::remove_dir(&group) {
             Ok(()) => return Ok(()),
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-            // A dead process is counted until nobody needs to know of it.
+            // A dead process stays in the group until it is reaped.
             Err(error) if began.elapsed() > PATIENCE => {
                 return Err(error).with_context(|| format!("cannot remove {}", group.display()));
             }
@@ -69,7 +69,7 @@ pub fn forget(namespace: &str) -> Result<()> {
     }
 }
 
-/// Takes away what [`freeze`] mounted, if it did.
+/// Unmounts the hierarchy if [`freeze`] mounted it.
 pub fn unmount() {
     if own_mount().is_dir() {
         let _ = Command::new("umount").arg(own_mount()).output();
@@ -101,7 +101,7 @@ fn wait(group: &Path, frozen: bool) -> Result<()> {
 }
 
 fn members(group: &Path) -> Result<Vec<i32>> {
-    let text = fs::read_to_string(group.join("cgroup.procs")).context("who is frozen")?;
+    let text = fs::read_to_string(group.join("cgroup.procs")).context("cannot list the frozen processes")?;
     Ok(text.lines().filter_map(|line| line.parse().ok()).collect())
 }
 

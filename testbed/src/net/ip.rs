@@ -1,4 +1,4 @@
-//! The command `ip`, and what is done inside a namespace.
+//! Runs `ip`, and enters namespaces.
 
 use std::{
     fs::File,
@@ -15,8 +15,7 @@ use nix::sched::{CloneFlags, setns};
 /// Where `ip netns` keeps the names.
 const NAMES: &str = "/var/run/netns";
 
-/// Whether namespaces and TUN devices can be had here. Makes a namespace, and takes it away: root in a container
-/// may not be allowed to.
+/// Checks for namespaces and TUN devices. It creates a namespace, because root in a container may not be allowed to.
 pub fn is_possible() -> Result<()> {
     ensure!(nix::unistd::geteuid().is_root(), "a network of namespaces needs root");
     let answer = Command::new("ip").arg("-Version").output();
@@ -28,7 +27,7 @@ pub fn is_possible() -> Result<()> {
     run(&["netns", "delete", &probe]).map(drop)
 }
 
-/// Runs `ip`; what it printed.
+/// Runs `ip` and returns its output.
 pub fn run(arguments: &[&str]) -> Result<String> {
     let output = Command::new("ip").args(arguments).stdin(Stdio::null()).output().context("ip")?;
     if !output.status.success() {
@@ -37,8 +36,7 @@ pub fn run(arguments: &[&str]) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Runs many commands, one a line, in a namespace or here. It goes on after errors, and those that say one of
-/// `harmless` are none.
+/// Runs one command per line. It continues after errors, and ignores those that match `harmless`.
 pub fn batch(namespace: Option<&str>, commands: &str, harmless: &[&str]) -> Result<()> {
     if commands.is_empty() {
         return Ok(());
@@ -52,7 +50,7 @@ pub fn batch(namespace: Option<&str>, commands: &str, harmless: &[&str]) -> Resu
     let mut ip = command.spawn().context("ip")?;
     let mut stdin = ip.stdin.take().context("it was asked for")?;
     let output = thread::scope(|scope| {
-        // Both sides could be waiting for each other if one thread did both.
+        // Writing and reading on one thread could deadlock.
         scope.spawn(move || stdin.write_all(commands.as_bytes()));
         ip.wait_with_output()
     })?;
@@ -69,11 +67,7 @@ pub fn batch(namespace: Option<&str>, commands: &str, harmless: &[&str]) -> Resu
     Ok(())
 }
 
-/// Does something on a thread that stands in a namespace. Sockets and devices made there stay there.
-///
-/// # Errors
-///
-/// When there is no such namespace, or it may not be entered.
+/// Runs a closure on a thread inside a namespace. Sockets and devices that it creates stay there.
 pub fn inside<T: Send>(namespace: &str, act: impl FnOnce() -> T + Send) -> Result<T> {
     let file =
         File::open(Path::new(NAMES).join(namespace)).with_context(|| format!("namespace {namespace}"))?;

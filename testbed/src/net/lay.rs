@@ -1,4 +1,4 @@
-//! How a network is laid.
+//! Creates a network.
 
 use std::{
     fs::{self, File},
@@ -31,7 +31,7 @@ use crate::{
 const LINK_TIMEOUT: Duration = Duration::from_secs(20);
 const STEP: Duration = Duration::from_millis(10);
 
-/// A network that is taken away again if nobody keeps it.
+/// A network that is removed on drop unless it is kept.
 pub struct Laid(Option<Net>);
 
 impl Laid {
@@ -48,12 +48,12 @@ impl Drop for Laid {
     fn drop(&mut self) {
         let Some(net) = self.0.take() else { return };
         if let Err(error) = record::lock().and_then(|_lock| record::take_away(&net.state)) {
-            eprintln!("starling-testbed: taking a network away: {error:#}");
+            eprintln!("starling-testbed: cannot remove a network: {error:#}");
         }
     }
 }
 
-/// Lays it; the lock keeps two testbeds from choosing the same addresses.
+/// Creates a network, blocking. The lock keeps two testbeds from choosing the same addresses.
 pub fn lay(topology: &Topology, dir: &Path) -> Result<Laid> {
     if topology.anycast.is_some() { Anycast::is_possible() } else { ip::is_possible() }?;
     let dir = dir.canonicalize().with_context(|| format!("{}", dir.display()))?;
@@ -82,13 +82,13 @@ pub fn lay(topology: &Topology, dir: &Path) -> Result<Laid> {
             anycast,
         },
     };
-    // Before there is anything: what is not in a record is never found.
+    // The record comes first, because clean-up finds only recorded networks.
     record.write()?;
     if let Err(error) = build(&plan, &mut record) {
         let undone = record::take_away(&record.state);
         return Err(error.context(undone.map_or_else(
-            |undone| format!("laying the network (and then taking it away: {undone:#})"),
-            |()| "laying the network".to_owned(),
+            |undone| format!("cannot create the network (or remove it again: {undone:#})"),
+            |()| "cannot create the network".to_owned(),
         )));
     }
     let (places, origin) = plan.placed();
@@ -128,7 +128,7 @@ fn build(plan: &Plan, record: &mut Record) -> Result<()> {
     }
 }
 
-/// A router, with the cable to the host.
+/// Creates a router and its veth pair to the host.
 fn router(plan: &Plan, number: usize) -> Result<()> {
     let namespace = &plan.routers[number].namespace;
     let (subnet, cable) = (plan.routers[number].subnet, plan.cable(number));
@@ -153,16 +153,16 @@ fn router(plan: &Plan, number: usize) -> Result<()> {
     ip::batch(None, &here, &[])
 }
 
-/// Has a namespace pass packets on.
+/// Enables IP forwarding in a namespace.
 pub(super) fn forwards(namespace: &str) -> Result<()> {
     let set = || {
         fs::write("/proc/sys/net/ipv4/ip_forward", "1")?;
         // A kernel without IPv6 has none to switch off.
         let _ = fs::write("/proc/sys/net/ipv6/conf/all/disable_ipv6", "1");
         let _ = fs::write("/proc/sys/net/ipv6/conf/default/disable_ipv6", "1");
-        // One without several ways at once need not choose among them: here, by addresses and ports.
+        // ECMP hashes addresses and ports, if the kernel supports multipath.
         let _ = fs::write("/proc/sys/net/ipv4/fib_multipath_hash_policy", "1");
-        // What the host's own settings are must not matter.
+        // The host's settings must not leak in.
         fs::write("/proc/sys/net/ipv4/conf/all/rp_filter", "0")?;
         fs::write("/proc/sys/net/ipv4/conf/default/rp_filter", "0")
     };
@@ -172,7 +172,7 @@ pub(super) fn forwards(namespace: &str) -> Result<()> {
 /// Starts the link's process and waits until it answers.
 fn link(plan: &Plan, record: &Record) -> Result<Process> {
     let (socket, file) = (&record.state.wan_socket, record.dir.join("wan.json"));
-    // A longer one cannot be bound: unix(7).
+    // A longer path cannot be bound: see unix(7).
     ensure!(socket.as_os_str().len() < 108, "{} is too long for a socket's name", socket.display());
     let _ = fs::remove_file(socket);
     fs::write(&file, serde_json::to_vec_pretty(&plan.link())?)

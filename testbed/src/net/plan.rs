@@ -1,4 +1,4 @@
-//! Who gets which name and which address.
+//! Assigns the names and addresses of a network.
 
 use std::{
     collections::BTreeMap,
@@ -25,7 +25,7 @@ pub struct Plan {
     pub second: u8,
     pub prefix: String,
     pub routers: Vec<Router>,
-    /// Each place with the router it stands at; the origin has no name.
+    /// Each place has a node name (none for the origin) and the index of its router.
     pub places: Vec<(Option<String>, usize, Place)>,
     lines: Vec<LinePlan>,
 }
@@ -41,7 +41,7 @@ impl Plan {
             let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
             ensure!(
                 !pop.name.is_empty() && pop.name.len() <= 64 && pop.name.bytes().all(is_plain),
-                "the PoP {:?} cannot be a namespace: letters, digits, - and _ can",
+                "the PoP name {:?} must consist of letters, digits, - and _",
                 pop.name
             );
             ensure!(
@@ -64,7 +64,7 @@ impl Plan {
         }
         let beside = topology.origin.pop.as_deref().unwrap_or(&pops[0].name);
         let number = pops.iter().position(|pop| pop.name == beside);
-        let Some(number) = number else { anyhow::bail!("the origin stands in {beside:?}, which is no PoP") };
+        let Some(number) = number else { anyhow::bail!("the origin's PoP {beside:?} does not exist") };
         plan.place(None, number, ORIGIN);
         for from in pops {
             for to in pops.iter().filter(|to| to.name != from.name) {
@@ -87,7 +87,7 @@ impl Plan {
         format!("10.{}.0.0/16", self.second)
     }
 
-    /// Who asks from outside the namespaces.
+    /// The address of the root namespace.
     pub fn host(&self) -> Ipv4Addr {
         Ipv4Addr::new(10, self.second, 0, 1)
     }
@@ -98,7 +98,7 @@ impl Plan {
         Ipv4Addr::new(first, second, third, ROUTER)
     }
 
-    /// The cable from the host to a router: at most 15 bytes.
+    /// The host's interface to a router. Its name has at most 15 bytes.
     pub fn cable(&self, router: usize) -> String {
         format!("{}h{}", self.prefix, router + 1)
     }
@@ -108,7 +108,7 @@ impl Plan {
         routers.chain(self.places.iter().map(|(_, _, place)| place.namespace.clone())).collect()
     }
 
-    /// For the link's process.
+    /// The WAN emulator's configuration.
     pub fn link(&self) -> talk::Plan {
         let pop = |router: &Router| PopPlan {
             name: router.pop.clone(),
@@ -133,15 +133,14 @@ impl Plan {
     }
 }
 
-/// With which all names of one network begin.
+/// The prefix of all namespace and interface names.
 pub fn prefix(second: u8) -> String {
     format!("sltb{second}-")
 }
 
-/// The first of 10.x.0.0/16 that nobody uses: no route and no address lies in it, it lies in no route but the
-/// default, and no name begins like its names. `taken` are networks with their length, as `ip route` tells them.
+/// Finds a 10.x.0.0/16 that overlaps no route in `taken` except the default, and whose name prefix is unused.
 pub fn free(taken: &[(Ipv4Addr, u8)], names: &[String]) -> Option<u8> {
-    // Small numbers are what people choose.
+    // Existing networks tend to use low numbers.
     (64..=254).rev().find(|second| {
         let own = Ipv4Addr::new(10, *second, 0, 0);
         let overlaps = |(network, length): &(Ipv4Addr, u8)| {

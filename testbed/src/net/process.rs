@@ -14,7 +14,6 @@ use crate::cluster::Process;
 const PATIENCE: Duration = Duration::from_secs(10);
 const STEP: Duration = Duration::from_millis(5);
 
-/// This process.
 pub fn own() -> Process {
     let pid = std::process::id() as i32;
     Process::of(pid).unwrap_or(Process { pid, began: 0 })
@@ -69,7 +68,7 @@ mod tests {
         assert!(own().is_alive());
         end(process).unwrap();
         assert!(!process.is_alive());
-        // It was asked about already, so this fails.
+        // The child is reaped already, so this fails.
         let _ = child.wait();
     }
 }

@@ -1,4 +1,4 @@
-//! What there is of networks on this machine, how one is taken away, and which nobody can want any more.
+//! Records the networks on this machine, and removes them.
 
 use std::{
     fs::{self, File, TryLockError},
@@ -22,19 +22,17 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(120);
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 const STEP: Duration = Duration::from_millis(20);
 
-/// One network.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Record {
-    /// The testbed's directory.
     pub dir: PathBuf,
-    /// The process that laid it.
+    /// The process that created the network.
     pub layer: Process,
-    /// What it is made of; the link's process is number 0 while there is none.
+    /// The WAN emulator's pid is 0 until it has started.
     pub state: State,
 }
 
 impl Record {
-    /// Writes it whole or not at all.
+    /// Writes the record atomically.
     pub fn write(&self) -> Result<()> {
         let path = path(&self.state.prefix);
         let new = path.with_extension("new");
@@ -42,14 +40,14 @@ impl Record {
         fs::rename(&new, &path).with_context(|| format!("{}", path.display()))
     }
 
-    /// Nobody can want it: who laid it is dead, and no testbed stands that names it.
+    /// Whether the creator is dead and no testbed refers to the network.
     fn is_left_over(&self) -> bool {
         let named = || fs::read_to_string(self.dir.join("cluster.json")).unwrap_or_default();
         !self.layer.is_alive() && !named().contains(&format!("\"{}\"", self.state.prefix))
     }
 }
 
-/// Held while networks come and go. It is free again when its holder is dead.
+/// Takes the lock for creating and removing networks.
 pub fn lock() -> Result<File> {
     fs::create_dir_all(DIR).context(DIR)?;
     let path = Path::new(DIR).join("lock");
@@ -76,7 +74,7 @@ pub fn sweep() -> Result<()> {
     sweep_locked(None)
 }
 
-/// The same, by who holds the lock and is about to lay a network for a testbed in `dir`.
+/// Sweeps while the caller holds the lock. `dir` is the testbed that is about to get a network.
 pub fn sweep_locked(dir: Option<&Path>) -> Result<()> {
     for record in records()? {
         let same = dir == Some(&record.dir);
@@ -84,13 +82,15 @@ pub fn sweep_locked(dir: Option<&Path>) -> Result<()> {
             bail!("process {} has a network for {} already", record.layer.pid, record.dir.display());
         }
         if same || record.is_left_over() {
-            take_away(&record.state).with_context(|| format!("what {} left behind", record.dir.display()))?;
+            take_away(&record.state).with_context(|| {
+                format!("cannot remove the network that {} left behind", record.dir.display())
+            })?;
         }
     }
     Ok(())
 }
 
-/// Takes this network away, unless it is gone and another one has got its names.
+/// Removes a network, unless another one has reused its names.
 pub fn remove(state: &State) -> Result<()> {
     let _lock = lock()?;
     let is_other = |record: &Record| {
@@ -103,12 +103,12 @@ pub fn remove(state: &State) -> Result<()> {
     take_away(state)
 }
 
-/// Takes a network away, with all processes in it. The record goes last, and stays if something else did.
+/// Removes a network and kills its processes. The record stays if anything fails.
 pub fn take_away(state: &State) -> Result<()> {
     let mut errors = Vec::new();
     let mut note = |result: Result<()>| errors.extend(result.err().map(|error| format!("{error:#}")));
     let socket = state.wan_socket.to_string_lossy();
-    // By its arguments, too: who laid the network may have died before it wrote the number down.
+    // The creator may have died before it recorded the pid, so the arguments are searched too.
     let links = process::with_arguments(&["wan", "--socket", &socket]);
     for process in links.iter().chain([&state.wan]).filter(|process| process.pid > 0) {
         note(process::end(*process));
@@ -119,7 +119,7 @@ pub fn take_away(state: &State) -> Result<()> {
         note(ip::run(&["netns", "delete", namespace]).map(drop));
     }
     for link in ip::links().iter().filter(|name| name.starts_with(&state.prefix)) {
-        // Gone already, if the kernel has got to the namespace of its other end.
+        // The kernel may have removed the interface with its peer's namespace.
         let deleted = ip::run(&["link", "delete", link]);
         if ip::links().contains(link) {
             note(deleted.map(drop));
@@ -136,7 +136,7 @@ pub fn take_away(state: &State) -> Result<()> {
     bail!("{}", errors.join("; "))
 }
 
-/// Kills what is in a namespace, until nothing is.
+/// Kills processes until the namespace is empty.
 fn kill_all(namespace: &str) -> Result<()> {
     let began = Instant::now();
     loop {

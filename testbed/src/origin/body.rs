@@ -21,12 +21,10 @@ pub type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 
 const CHUNK_BYTES: u64 = 64 << 10;
 
-/// No body.
 pub fn empty() -> Body {
     Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
-/// These bytes.
 pub fn full(bytes: impl Into<Bytes>) -> Body {
     Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
 }
@@ -49,7 +47,7 @@ pub fn file(file: File, length: u64) -> Body {
 
 /// A range of the pattern of `seed`, at `bytes_per_s` when that is set.
 pub fn patterned(seed: u64, range: Range<u64>, bytes_per_s: Option<u64>) -> Body {
-    // Throttled, a chunk is what a twentieth of a second may bring.
+    // A throttled body sends 20 chunks per second.
     let chunk_bytes = bytes_per_s.map_or(CHUNK_BYTES, |rate| (rate / 20).clamp(1, CHUNK_BYTES));
     streamed(stream::unfold(range, move |mut range| async move {
         let length = chunk_bytes.min(range.end - range.start);

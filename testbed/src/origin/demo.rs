@@ -34,7 +34,7 @@ pub async fn answer(request: Request<Incoming>, count: u64, stats: &Stats) -> Re
         "/echo" => return echo(&head, incoming).await,
         "/stats/reset" if head.method == Method::POST => {
             stats.reset();
-            return entity::message(StatusCode::OK, "all counters are at nothing\n");
+            return entity::message(StatusCode::OK, "all counters are reset\n");
         }
         _ if !matches!(head.method, Method::GET | Method::HEAD) => {
             return entity::message(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD here\n");
@@ -90,7 +90,7 @@ fn large(request: &HeaderMap, query: Query<'_>) -> Response<Body> {
     }
 }
 
-/// Breaks off after so many bytes of each answer: who asks for the rest by range gets further each time.
+/// Breaks each response off after `after` bytes, so that resuming by range makes progress.
 fn die(request: &HeaderMap, query: Query<'_>) -> Response<Body> {
     let bytes = query.number("bytes").unwrap_or(1 << 20);
     let after = query.number("after").unwrap_or(bytes / 2);

@@ -17,23 +17,16 @@ use super::body::{self, Body};
 
 /// A representation without its bytes.
 pub struct Entity {
-    /// Its strong tag, with quotes.
+    /// The strong validator, with quotes.
     pub etag: String,
-    /// When it was last changed, if that is known.
     pub modified: Option<SystemTime>,
-    /// Its length.
     pub bytes: u64,
-    /// Its media type.
     pub content_type: &'static str,
-    /// What else its head says.
     pub fields: HeaderMap,
 }
 
-/// What is to be sent.
 pub enum Plan {
-    /// A response that is complete.
     Done(Response<Body>),
-    /// This head, with these bytes.
     Send(http::response::Builder, Range<u64>),
 }
 
@@ -141,7 +134,7 @@ pub fn message(status: StatusCode, text: &'static str) -> Response<Body> {
     respond(head.header(CONTENT_TYPE, "text/plain").header(CONTENT_LENGTH, text.len()), body::full(text))
 }
 
-/// Puts head and body together; a head that cannot be sent is this origin's mistake, and is said so.
+/// Builds the response, or a 500 if the head is malformed.
 pub fn respond(head: http::response::Builder, body: Body) -> Response<Body> {
     head.body(body).unwrap_or_else(|_| {
         let mut response = Response::new(body::full("the head of this response was malformed\n"));

@@ -1,5 +1,5 @@
 //! An origin server: a real tree of files; below `/demo/` resources that are large, slow, tagged,
-//! private, or that break; and the [press](crate::press) at `/o/` and `/press/`.
+//! private, or that break; and the [versioned origin](crate::versioned) at `/o/` and `/press/`.
 //!
 //! It is written apart from the cache that it is put behind: it shares no parser with it, so that a mistake
 //! in one does not hide in the other. It speaks HTTP/1.1 in clear and is meant for loopback.
@@ -36,27 +36,23 @@ use crate::press;
 use body::{Body, Counted};
 use site::Site;
 
-/// A client that keeps a connection longer than this without sending a head is gone.
+/// An idle connection is closed after this time.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(75);
 
-/// No connection lives longer.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// How long requests may take to end after a stop was asked for.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How an origin is started.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Where it listens; port 0 takes any free one.
     pub listen: SocketAddr,
-    /// What it serves.
     pub root: PathBuf,
     /// Whether each request is written to standard error.
     pub log: bool,
     /// More connections than this wait to be accepted.
     pub connections_max: usize,
-    /// Where the press keeps its editions, so that they outlive this process; in memory only when it is not set.
+    /// The file that preserves content versions across restarts.
     pub editions: Option<PathBuf>,
 }
 
@@ -75,23 +71,10 @@ impl Default for Settings {
 /// Why an origin did not start. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The tree cannot be served.
     #[error("cannot serve {}: {source}", root.display())]
-    Root {
-        /// What was to be served.
-        root: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// The address cannot be had.
+    Root { root: PathBuf, source: io::Error },
     #[error("cannot listen on {listen}: {source}")]
-    Listen {
-        /// Where it was to listen.
-        listen: SocketAddr,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// The press has no editions.
+    Listen { listen: SocketAddr, source: io::Error },
     #[error(transparent)]
     Press(#[from] press::BookError),
 }
@@ -128,17 +111,15 @@ impl Origin {
         Ok(Self { addr, stats, stop, tasks })
     }
 
-    /// Where it listens.
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// What it was asked so far.
     pub fn stats(&self) -> Snapshot {
         self.stats.snapshot()
     }
 
-    /// Accepts no more, lets requests end for a few seconds, and answers when all connections are closed.
+    /// Stops accepting, gives requests a few seconds to finish, and waits until all connections are closed.
     pub async fn stop(self) {
         self.stop.cancel();
         self.tasks.wait().await;
@@ -172,7 +153,7 @@ impl Accepting {
                 accepted = accept => accepted,
             };
             let Ok((stream, _)) = accepted else {
-                // Out of descriptors: those that are open must end first.
+                // The process is out of descriptors until some connections close.
                 tokio::time::sleep(Duration::from_millis(50)).await;
                 continue;
             };
@@ -185,7 +166,6 @@ impl Accepting {
     }
 }
 
-/// What all connections share.
 struct Server {
     site: Site,
     press: press::Server,
@@ -196,7 +176,7 @@ struct Server {
 impl Server {
     async fn serve(self: Arc<Self>, stream: TcpStream, stop: CancellationToken) {
         self.stats.connected();
-        // A segment held back would make every small answer late; failing to say so harms nobody.
+        // Nagle's algorithm would delay small responses. A failure is harmless.
         let _ = stream.set_nodelay(true);
         let asker = stream.peer_addr().ok().map(|peer| peer.ip());
         let service = service_fn(|request| {

@@ -25,13 +25,12 @@ use super::{
     entity::{self, Entity, Plan, respond},
 };
 
-/// What of a name need not be escaped in a link.
+/// The characters that are escaped in a link.
 const IN_LINK: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Longer directories are listed up to here.
 const ENTRIES_MAX: usize = 10_000;
 
-/// A tree of files.
 pub struct Site {
     root: PathBuf,
 }
@@ -190,7 +189,7 @@ fn etag(metadata: &Metadata, bytes: u64) -> String {
     format!("\"{bytes:x}-{:x}\"", since.as_nanos())
 }
 
-/// How long it keeps, and the tags by which it is purged: all documents, and those of one package.
+/// The lifetime and surrogate keys of a file.
 fn fields(url: &str) -> HeaderMap {
     let mut fields = HeaderMap::new();
     fields.insert(CACHE_CONTROL, HeaderValue::from_static("max-age=60"));

@@ -1,4 +1,4 @@
-//! What the origin was asked: how a test or a person sees what a cache kept from it.
+//! The origin's request counters, which show what a cache absorbed.
 
 use std::{
     collections::BTreeMap,
@@ -17,13 +17,10 @@ pub struct Stats(Mutex<Snapshot>);
 /// The counters as they stood at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
-    /// All requests.
     pub requests: u64,
     /// Requests by path, without the query.
     pub paths: BTreeMap<String, u64>,
-    /// Connections accepted.
     pub connections: u64,
-    /// Body bytes sent.
     pub body_bytes: u64,
 }
 
@@ -44,17 +41,15 @@ impl Snapshot {
 }
 
 impl Stats {
-    /// The counters now.
     pub fn snapshot(&self) -> Snapshot {
         self.counters().clone()
     }
 
-    /// Starts all counters at nothing.
     pub fn reset(&self) {
         *self.counters() = Snapshot::default();
     }
 
-    /// Counts a request; answers how many there were for its path, this one included.
+    /// Counts a request, and returns the count for its path.
     pub(super) fn asked(&self, path: &str) -> u64 {
         let mut counters = self.counters();
         counters.requests += 1;

@@ -1,7 +1,7 @@
-//! The editions of a press that runs, and the file in which they outlive it.
+//! Persists content versions across restarts.
 //!
-//! Each line of the file is a scope and its edition as JSON; the last line of a scope holds. A line is written before
-//! the edition is given, so a press that is killed and started again never prints what it had replaced.
+//! Each line is a scope and its version as JSON, and a scope's last line counts. A line is written before its version
+//! is served, so a restarted origin never serves replaced content.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -11,10 +11,8 @@ use std::{
 
 use super::{Editions, Scope};
 
-/// A longer file is none of ours, or of far too many editions.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// The editions.
 #[derive(Debug, Default)]
 pub(super) struct Book {
     editions: Editions,
@@ -25,13 +23,10 @@ pub(super) struct Book {
 #[derive(Debug, thiserror::Error)]
 #[error("editions of {}: {what}", path.display())]
 pub struct BookError {
-    /// The file.
     pub path: PathBuf,
-    /// What is wrong.
     pub what: String,
 }
 
-/// Why there is no new edition.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum NextError {
     #[error("too many scopes have editions of their own")]
@@ -41,7 +36,7 @@ pub(super) enum NextError {
 }
 
 impl Book {
-    /// The book that is kept in this file; it is made when it is not there.
+    /// Opens or creates the file.
     pub(super) fn open(path: &Path) -> Result<Self, BookError> {
         let failed = |what: String| BookError { path: path.to_owned(), what };
         let editions = read(path).map_err(failed)?;
@@ -56,7 +51,7 @@ impl Book {
         &self.editions
     }
 
-    /// Gives a scope a new edition. When that fails, none is given.
+    /// Publishes a new version of a scope. A failure changes nothing.
     pub(super) fn next(&mut self, scope: &Scope) -> Result<u64, NextError> {
         let edition = self.editions.coming(scope).ok_or(NextError::TooMany)?;
         if let Some((_, file)) = &mut self.file {
@@ -66,7 +61,6 @@ impl Book {
         Ok(edition)
     }
 
-    /// Puts others in their place.
     pub(super) fn set(&mut self, editions: Editions) -> io::Result<()> {
         if let Some((path, file)) = &mut self.file {
             *file = written(path, &editions)?;
@@ -87,7 +81,7 @@ fn read(path: &Path) -> Result<Editions, String> {
         _ => fs::read_to_string(path).map_err(|error| error.to_string())?,
     };
     let mut editions = Editions::default();
-    // What follows the last line's end was not written to its end, and its edition was not given.
+    // An unfinished last line was never published.
     let whole = text.rfind('\n').map_or("", |end| &text[..end]);
     for (number, line) in whole.lines().enumerate() {
         let (scope, edition): (Scope, u64) =
@@ -100,7 +94,7 @@ fn read(path: &Path) -> Result<Editions, String> {
     }
 }
 
-/// Writes a new file of these editions in the place of the old one, open at its end.
+/// Replaces the file, and opens it for appending.
 fn written(path: &Path, editions: &Editions) -> io::Result<File> {
     let mut text = String::new();
     for (scope, edition) in &editions.of {

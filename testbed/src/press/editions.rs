@@ -1,4 +1,4 @@
-//! Which edition is whose.
+//! The content version of each scope.
 
 use std::collections::BTreeMap;
 
@@ -6,15 +6,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{Object, SCOPES_MAX, Scope};
 
-/// What nobody gave an edition is of this one.
+/// The version of an object that was never published.
 const FIRST: u64 = 1;
 
-/// The editions of all scopes that ever got one; what has none is of edition 1.
+/// The versions of all scopes that were ever published.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Editions {
-    /// The last that was given.
     pub last: u64,
-    /// By scope, as JSON text.
+    /// The key is the scope as JSON.
     pub of: BTreeMap<String, u64>,
 }
 
@@ -31,13 +30,12 @@ impl Editions {
         has_room.then(|| self.last.max(FIRST) + 1)
     }
 
-    /// Gives a scope an edition.
     pub(super) fn give(&mut self, scope: &Scope, edition: u64) {
         self.last = self.last.max(edition);
         self.of.insert(key(scope), edition);
     }
 
-    /// What is wrong with editions that somebody sent; nothing when they can be used.
+    /// Validates versions from a client or a file, and describes the first problem.
     pub(super) fn wrong(&self) -> Option<String> {
         if self.of.len() > SCOPES_MAX {
             return Some(format!("{} scopes; at most {SCOPES_MAX}", self.of.len()));

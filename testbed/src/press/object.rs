@@ -1,4 +1,4 @@
-//! What is printed: objects, the hosts they belong to, the scopes that name them, and how their bytes are checked.
+//! Objects, their hosts and scopes, and the verification of their bytes.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,25 +7,21 @@ use crate::origin::pattern;
 /// Bytes are compared in pieces of this length.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// So many bytes must agree before it is said what damaged bytes are instead.
+/// This many bytes must match to identify the source of damaged bytes.
 const TELLING_BYTES: usize = 8;
 
-/// So many editions before the one expected are tried to tell what damaged bytes are.
+/// The diagnosis of damaged bytes tries versions within this distance.
 const EDITIONS_TRIED: u64 = 512;
 
-/// Offsets up to here are tried to tell where damaged bytes belong.
+/// The diagnosis of damaged bytes tries offsets within this distance.
 const OFFSETS_TRIED: u64 = 64;
 
-/// One object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Object {
-    /// The host it is asked of.
     pub host: Host,
     /// Its group; prefix purges and `g-GROUP` name all of it.
     pub group: u32,
-    /// Its name in the group.
     pub name: u32,
-    /// How long it is.
     pub bytes: u64,
 }
 
@@ -41,24 +37,19 @@ pub enum Host {
     Stale,
 }
 
-/// What gets a new edition, and what a purge names.
+/// The objects that a publication or purge applies to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Scope {
     /// One object, of any length.
     Object(Host, u32, u32),
-    /// All of a group.
     Group(Host, u32),
-    /// All of a host.
     All(Host),
 }
 
-/// What a body should be.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It is that part of that edition.
     Good,
-    /// It is not; what is wrong, in words.
     Damaged(String),
 }
 
@@ -114,7 +105,7 @@ impl Object {
         Verdict::Good
     }
 
-    /// What its pattern is made of in this edition.
+    /// The seed of the object's pattern in this version.
     pub(super) fn seed(&self, edition: u64) -> u64 {
         let what = format!("{}{} {edition}", self.host.name(), self.target());
         let hash = blake3::hash(what.as_bytes());
@@ -122,7 +113,7 @@ impl Object {
         u64::from_le_bytes(*first)
     }
 
-    /// What the bytes at this position are, if they are anything of this object.
+    /// Diagnoses wrong bytes as another version, a shifted offset, or garbage.
     fn instead(&self, edition: u64, position: u64, bytes: &[u8]) -> String {
         let bytes = &bytes[..bytes.len().min(TELLING_BYTES)];
         if bytes.len() < TELLING_BYTES {
@@ -136,17 +127,15 @@ impl Object {
         let places =
             position.saturating_sub(OFFSETS_TRIED)..=position.saturating_add(OFFSETS_TRIED).min(self.bytes);
         if let Some(place) = places.into_iter().find(|place| is(edition, *place)) {
-            return format!("there stands what belongs at byte {place}");
+            return format!("the data belongs at byte {place}");
         }
-        format!("there stands {bytes:02x?}")
+        format!("the data is {bytes:02x?}")
     }
 }
 
 impl Host {
-    /// All of them.
     pub const ALL: [Self; 3] = [Self::Available, Self::Strict, Self::Stale];
 
-    /// As it is asked for.
     pub fn name(self) -> &'static str {
         match self {
             Self::Available => "available.test",

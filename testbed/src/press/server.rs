@@ -1,4 +1,4 @@
-//! The press itself: answers to requests for objects, and to commands.
+//! Serves versioned objects and the control API.
 
 use std::{collections::BTreeMap, net::IpAddr, path::Path, sync::Arc, time::Duration};
 
@@ -24,42 +24,36 @@ use super::{
     book::{Book, NextError},
 };
 
-/// More different objects, or askers, than this are counted together, as `*`.
+/// Objects and clients beyond this number are counted together as `*`.
 pub(super) const NAMES_MAX: usize = 10_000;
 
-/// No answer waits longer.
 const WAIT_MS_MAX: u64 = 600_000;
 
-/// The length of an object when it is not said.
+/// The default object size.
 const OBJECT_BYTES: u64 = 1024;
 
-/// A client that sends a command's body slower than this is gone.
+/// The timeout for reading a command's body.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What the press does with requests for objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Behaviour {
-    /// How long an answer waits.
     pub wait_ms: u64,
     /// Whether each answer is a 503.
     pub fails: bool,
 }
 
-/// What a press has been asked for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stats {
-    /// Requests for objects.
     pub requests: u64,
     /// The same by object: `HOST/GROUP/NAME`.
     pub by_object: BTreeMap<String, u64>,
-    /// The same by who asked: an IP address; in a network of namespaces that is a node.
+    /// Requests by client IP address, which identifies a node in a namespace network.
     pub by_asker: BTreeMap<String, u64>,
-    /// Bytes of bodies sent.
     pub body_bytes: u64,
 }
 
-/// A press. Its locks are held for no longer than a statement or a line written.
+/// No lock is held across an await.
 #[derive(Default)]
 pub(crate) struct Server {
     book: Mutex<Book>,
@@ -68,18 +62,18 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// A press that keeps its editions in this file, or in memory only.
+    /// Without a file, content versions are kept in memory only.
     pub(crate) fn new(editions: Option<&Path>) -> Result<Self, BookError> {
         let book = editions.map(Book::open).transpose()?.unwrap_or_default();
         Ok(Self { book: Mutex::new(book), ..Self::default() })
     }
 
-    /// Whether a path is the press's.
+    /// Whether this server handles the path.
     pub(crate) fn has(path: &str) -> bool {
         path.starts_with("/o/") || path.starts_with("/press/")
     }
 
-    /// The answer to a request for one of its paths. That to a HEAD has the body of the GET.
+    /// Handles a request. The caller strips the body for HEAD.
     pub(crate) async fn answer(&self, request: Request<Incoming>, asker: Option<IpAddr>) -> Response<Body> {
         let (head, incoming) = request.into_parts();
         if head.uri.path().starts_with("/o/") {
@@ -109,7 +103,7 @@ impl Server {
             Err(refused) => return refused.into_response(),
         };
         self.stats.lock().asked(&object, asker);
-        // Behaviour and edition are those of now. An answer that waits was made before it waits.
+        // The version is read before the delay.
         let behaviour = *self.behaviour.lock();
         let edition = self.book.lock().editions().of(&object);
         if behaviour.wait_ms > 0 {
@@ -164,7 +158,6 @@ impl Server {
     }
 }
 
-/// A request that makes no sense, or cannot be done.
 struct Refused {
     status: StatusCode,
     why: String,
@@ -208,7 +201,7 @@ fn wanted(head: &Parts) -> Result<Object, Refused> {
     }
 }
 
-/// A number in its one spelling: two paths are two objects.
+/// Accepts only the canonical spelling, so that different paths are different objects.
 fn number(text: &str) -> Option<u32> {
     text.parse().ok().filter(|number: &u32| number.to_string() == text)
 }
@@ -233,7 +226,6 @@ fn printed(object: &Object, edition: u64) -> Entity {
     }
 }
 
-/// A command's body.
 async fn command<T: DeserializeOwned>(incoming: Incoming) -> Result<T, Refused> {
     let collected = Limited::new(incoming, JSON_BYTES_MAX).collect();
     let bytes = match tokio::time::timeout(COMMAND_TIMEOUT, collected).await {

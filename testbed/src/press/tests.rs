@@ -45,7 +45,7 @@ impl Started {
         self.ask(object, &[]).await
     }
 
-    /// What is answered to something that is no good request for an object.
+    /// The status of the response to an arbitrary request.
     async fn status(&self, method: Method, target: &str, body: &'static str) -> StatusCode {
         let ask = Ask { method, body: body.into(), ..Ask::get(self.origin.addr(), "", target) };
         self.client.ask(&ask).await.unwrap().status
@@ -250,7 +250,7 @@ async fn behaviour_is_for_objects_only_and_from_the_next_request_on() {
     started.press.behave(Behaviour { wait_ms: 300, fails: false }).await.unwrap();
     let asked = Instant::now();
     let (waited, printed) = tokio::join!(started.get(&object), async {
-        // The request is there when it is counted; its edition is that of then.
+        // A counted request has already read its version.
         while started.press.stats().await.unwrap().requests < 2 {
             tokio::task::yield_now().await;
         }
@@ -276,7 +276,7 @@ async fn editions_outlive_the_origin_that_is_killed() {
     press.next(&Scope::All(Host::Stale)).await.unwrap();
     press.next(&Scope::Group(Host::Strict, 1)).await.unwrap();
     let told = press.editions().await.unwrap();
-    // As it is when it was killed in the middle of a line.
+    // This simulates a kill in the middle of a line.
     let file = dir.path().join("editions");
     let whole = std::fs::read_to_string(&file).unwrap();
     std::fs::write(&file, whole + r#"[{"all":"str"#).unwrap();

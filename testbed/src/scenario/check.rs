@@ -1,4 +1,4 @@
-//! Whether a story asks only for what its topology has: before anything is started.
+//! Validates a scenario against its topology before anything starts.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::{
 use super::{Expect, Stage, Story, parse::Lines, words};
 
 impl Stage {
-    /// The topology that is named, with what is said otherwise.
+    /// The named topology with the scenario's overrides.
     pub(super) fn build(&self) -> anyhow::Result<Topology> {
         let mut topology = Topology::load(&self.topology)?;
         if !self.pops.is_empty() {
@@ -41,14 +41,14 @@ impl Stage {
             let table: toml::Table = set.parse().with_context(|| format!("set {set}"))?;
             merge(&mut topology.node, table);
         }
-        // What is made up here is held to the same rules as a file.
+        // The result is validated like a topology file.
         let name = std::mem::take(&mut topology.name);
         let text = toml::to_string(&topology).context("the story's topology cannot be written as TOML")?;
         Ok(Topology { name, ..Topology::parse(&text).context("the story's topology")? })
     }
 }
 
-/// What is wrong, beside the number of its line.
+/// Returns the problems with their line numbers.
 pub(super) fn check(story: &Story, lines: &Lines, topology: &Topology) -> Vec<(usize, String)> {
     let names = Names::of(topology);
     let mut wrong = Vec::new();
@@ -61,7 +61,7 @@ pub(super) fn check(story: &Story, lines: &Lines, topology: &Topology) -> Vec<(u
     for (line, (from, to, _)) in lines.ways.iter().zip(&story.stage.ways) {
         look(line, names.pop(from).and_then(|()| names.pop(to)));
         if !story.stage.network {
-            look(line, Err("ways need \"network\"".to_owned()));
+            look(line, Err("links need \"network\"".to_owned()));
         }
     }
     for (line, pop) in lines.former.iter().zip(&story.stage.former) {
@@ -79,10 +79,10 @@ pub(super) fn check(story: &Story, lines: &Lines, topology: &Topology) -> Vec<(u
                 }
                 // Counters die with the process.
                 Expect::Origin { .. } if kills_origin(story) => {
-                    Err("an origin that was killed does not know what it was asked before".to_owned())
+                    Err("an origin that was killed loses its request counters".to_owned())
                 }
                 Expect::Level(time) if *time > story.settles => Err(format!(
-                    "nobody looks so long: it settles within {}",
+                    "the time exceeds the scenario's limit: it settles within {}",
                     words::time_text(story.settles)
                 )),
                 _ => Ok(()),
@@ -96,12 +96,12 @@ fn kills_origin(story: &Story) -> bool {
     story.schedule.iter().any(|(_, step)| *step == Step::Fault(Fault::Origin(OriginHow::Dead)))
 }
 
-/// Where names of nodes stand.
+/// The context of a node selector.
 #[derive(Clone, Copy, PartialEq)]
 enum WhoAsks {
-    /// In what happens: resolved when it does.
+    /// A step resolves it when it runs.
     Step,
-    /// In what must hold: known from the history.
+    /// An expectation resolves it from the history.
     Expect,
 }
 
@@ -136,7 +136,7 @@ impl Names {
     }
 
     fn know(&self, nodes: &Nodes, who: WhoAsks) -> Result<(), String> {
-        // An URL may hold a plus: nothing is joined to one.
+        // A URL may contain a plus, so it is not split.
         if let (Some(url), WhoAsks::Step) = (nodes.0.strip_prefix("owner:"), who) {
             let is_url = url.split_once("://").is_some_and(|(_, rest)| rest.contains('/'));
             return if is_url { Ok(()) } else { Err(format!("{url:?} is no URL")) };

@@ -1,4 +1,4 @@
-//! Whether what was expected of a story holds, by its history and by what the origin was asked.
+//! Evaluates a scenario's expectations against its history and the origin's counters.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,33 +17,26 @@ use crate::{
 
 use super::{Amount, Bound, Counted, Expect, Per, Story, When};
 
-/// So many examples are shown of what should not be.
 const EXAMPLES_MAX: usize = 3;
 
-/// What was seen of a story.
 pub struct Seen<'a> {
-    /// The history.
     pub events: &'a [Event],
-    /// Of the origin, since the run began.
+    /// The origin's counters since the run began.
     pub stats: &'a Stats,
-    /// What the judge says of the history.
     pub judged: &'a Judged,
 }
 
-/// What came of one expectation.
+/// The result of one expectation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// What was expected.
     pub expected: String,
-    /// Whether it holds.
     pub holds: bool,
-    /// What was seen, in numbers.
     pub seen: String,
-    /// Where to look in the history, when it does not hold.
+    /// Events that contradict the expectation.
     pub examples: Vec<String>,
 }
 
-/// Holds a story's expectations, said or not, against what was seen.
+/// Evaluates the explicit and implicit expectations.
 pub fn hold(story: &Story, seen: &Seen) -> Vec<Found> {
     let book = Book::of(seen, story.workload.moves);
     let mut found: Vec<Found> = story.expects.iter().map(|expect| book.find(expect)).collect();
@@ -52,19 +45,19 @@ pub fn hold(story: &Story, seen: &Seen) -> Vec<Found> {
     found
 }
 
-/// A history, looked through once.
+/// A history, grouped by kind of event.
 struct Book<'a> {
     seen: &'a Seen<'a>,
-    /// Whether clients move.
+    /// Whether clients retry at other nodes.
     moves: bool,
     run: Option<&'a Run>,
     reads: Vec<&'a Read>,
     purges: Vec<&'a Purge>,
-    /// Whom faults were about.
+    /// The nodes that any fault targeted.
     struck: BTreeSet<&'a str>,
 }
 
-/// So many of so many, and the first of them.
+/// The matching events out of a total, with examples.
 #[derive(Default)]
 struct Count {
     count: u64,
@@ -95,7 +88,7 @@ impl<'a> Book<'a> {
         for event in seen.events {
             match event {
                 Event::Run(run) => book.run = Some(run),
-                // Those after healing are the judge's.
+                // The final reads belong to the checker.
                 Event::Read(read) if !read.is_last => book.reads.push(read),
                 Event::Purge(purge) => book.purges.push(purge),
                 Event::Fault { nodes, .. } => book.struck.extend(nodes.iter().map(String::as_str)),
@@ -143,7 +136,7 @@ impl<'a> Book<'a> {
             Amount::Number(number) => (count.count > number, count.count >= number),
             Amount::Percent(percent) => (count.percent() > percent, count.percent() >= percent),
         };
-        // What never was, or had nothing in it, shows nothing: neither few nor many.
+        // An empty period proves nothing, so it fails any bound.
         let is_empty = spans.is_empty() || count.of == 0;
         let holds = match bound {
             Bound::AtMost(amount) => !exceeds(amount).0,
@@ -151,15 +144,14 @@ impl<'a> Book<'a> {
         };
         let mut seen = format!("{} of {} ({:.1} %)", count.count, count.of, count.percent_text());
         if spans.is_empty() {
-            seen = format!("it never was that{when}");
+            seen = format!("there was no time{when}");
         } else if count.of == 0 {
-            seen.push_str(": nothing was asked, so nothing is shown");
+            seen.push_str(": there were no requests to count");
         }
         let examples = if matches!(bound, Bound::AtMost(_)) { count.examples } else { Vec::new() };
         (holds && !is_empty, seen, examples)
     }
 
-    /// How many of these there are, of how many.
     fn count(&self, of: Counted, at: &dyn Fn(&str) -> bool, when: When) -> Count {
         let spans = self.spans(when);
         let within = |time: Micros| spans.iter().any(|(from, to)| (*from..*to).contains(&time));
@@ -220,8 +212,7 @@ impl<'a> Book<'a> {
         requests.into_values()
     }
 
-    /// Whether this is no client's request, but one of those by which the run looks what a certain node serves
-    /// after a purge, dead or not. A client that moves and is left has asked others before it gives up.
+    /// Whether a failed read was a probe of one specific node. A client would have retried elsewhere.
     fn is_look(&self, last: &Read) -> bool {
         self.moves && last.attempt == 1 && matches!(last.outcome, Outcome::Failed { .. })
     }
@@ -256,8 +247,7 @@ impl<'a> Book<'a> {
         })
     }
 
-    /// When all nodes were level for the first time after healing: when all had said the same about what they know,
-    /// or when the run, which asks them that and more, began with the last reads.
+    /// Checks the time from healing until all nodes reported the same versions, or until the final reads began.
     fn level(&self, time: Duration) -> (bool, String, Vec<String>) {
         let nodes = self.run.map_or(0, |run| run.nodes.len());
         let (mut healed, mut known) = (None, BTreeMap::new());
@@ -289,10 +279,10 @@ impl<'a> Book<'a> {
             Some(versions) => format!("{node}: {versions:?}"),
             None => format!("{node}: silent"),
         };
-        (false, "they never were".to_owned(), names.map(told).collect())
+        (false, "the nodes never converged".to_owned(), names.map(told).collect())
     }
 
-    /// What the origin was asked, for whom most beside what it may be.
+    /// Checks the origin's request counts, and reports the most requested object.
     fn origin(&self, most: u64, per: Per) -> (bool, String, Vec<String>) {
         let stats = self.seen.stats;
         if per == Per::Run {
@@ -312,7 +302,7 @@ impl<'a> Book<'a> {
             let asked = stats.by_object.get(&name).copied().unwrap_or(0);
             let times = times(object);
             asked_for += u64::from(asked > 0);
-            let text = || format!("{name}: {asked} times, by {regions} regions, for {times} lives");
+            let text = || format!("{name}: {asked} times, by {regions} regions, for {times} versions");
             let each = asked as f64 / (regions * times) as f64;
             if each > asked_most.0 {
                 asked_most = (each, text());
@@ -357,7 +347,7 @@ impl<'a> Book<'a> {
         }
         let violations = judged.violations.iter().take(EXAMPLES_MAX);
         Found {
-            expected: "the judge finds nothing wrong".to_owned(),
+            expected: "the checker finds no violation".to_owned(),
             holds: holds && judged.violations.is_empty(),
             seen,
             examples: violations.map(|it| format!("{} at {}: {}", it.rule, at(it.at_us), it.what)).collect(),
@@ -394,12 +384,12 @@ impl<'a> Book<'a> {
             seen.push_str("; the history has no end");
         }
         examples.extend(due.into_iter().map(|fault| format!("never: {fault}")));
-        Found { expected: "all that was to happen did".to_owned(), holds, seen, examples }
+        Found { expected: "every scheduled fault was injected".to_owned(), holds, seen, examples }
     }
 }
 
 impl Count {
-    /// Rounded so that something is never told as nothing, and not all never as all.
+    /// The percentage never rounds to 0 or 100 unless it is exact.
     fn percent_text(&self) -> f64 {
         let percent = self.percent();
         if self.count == 0 || self.count == self.of { percent } else { percent.clamp(0.1, 99.9) }
@@ -439,13 +429,12 @@ fn is_hit(read: &Read) -> bool {
     hops(read).any(|mut hop| hop.any(|parameter| parameter == "hit"))
 }
 
-/// A node says itself how old an answer is beyond its time, or why it gives it all the same.
+/// Whether any hop reports a negative TTL or a stale response.
 fn is_stale(read: &Read) -> bool {
     let is_stale = |parameter: &str| parameter.starts_with("ttl=-") || parameter.starts_with("detail=stale-");
     hops(read).any(|mut hop| hop.any(is_stale))
 }
 
-/// A time of the history, as people read it.
 fn at(at_us: Micros) -> String {
     format!("{:.3}s", at_us as f64 / 1e6)
 }
@@ -466,7 +455,6 @@ fn purge_text(purge: &Purge) -> String {
     format!("{} {:?} at {}: {:?}", at(purge.at_us), purge.scope, purge.node, purge.ended)
 }
 
-/// What stands in a line of results.
 impl std::fmt::Display for Found {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mark = if self.holds { "ok   " } else { "FAILS" };

@@ -1,4 +1,4 @@
-//! From text to story. Every line is looked at, so that all that is wrong is told at once.
+//! Parses scenarios, and reports all errors at once.
 
 use std::time::Duration;
 
@@ -10,29 +10,24 @@ use crate::{
 
 use super::{Amount, Bound, Counted, Expect, Per, Stage, Story, Trouble, When, words};
 
-/// What the first word of a line may be.
+/// These lists of valid forms appear in error messages.
 const LINES: &str = "story, topology, pop, former, way, set, network, reads, purges, pushes, clients, at, lasts, settles, expect";
 
-/// What may follow `reads RATE/s of N objects`.
 const READS: &str = "\"hosts available+strict+stale\", \"up to 64KiB\", \"zipf 0.9\", \"30% over h2\", \
                      \"10% ranges\", \"10% conditional\", \"through NODES\"";
 
-/// What an expectation may be.
 const EXPECTS: &str = "\"no WHAT\", \"some WHAT\", \"at most N WHAT\", \"at least N WHAT\", \"WHAT only at NODES\", \
                        \"all nodes level within TIME\", \"origin asked at most N times\", \"coverage\"";
 
-/// When an expectation may be about.
 const WHENS: &str = "\"between TIME and TIME\", \"before TIME\", \"after TIME\", \"while ...\"";
 
 /// A purge waits for one of these.
 const WAITS: [&str; 3] = ["committed", "applied", "fenced"];
 
-/// A file that is no story.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub struct BadStory {
-    /// Which.
     pub file: String,
-    /// Number of the line, and what is wrong with it.
+    /// Line numbers and their errors.
     pub lines: Vec<(usize, String)>,
 }
 
@@ -48,22 +43,17 @@ impl std::fmt::Display for BadStory {
     }
 }
 
-/// Where in the file the parts of a story stand that can be wrong by themselves.
+/// The line numbers of the parts that are validated later.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lines {
-    /// Of `reads`.
     pub reads: usize,
-    /// Of the steps, in the order of the schedule.
     pub steps: Vec<usize>,
-    /// Of the expectations.
     pub expects: Vec<usize>,
-    /// Of the PoPs that begin with the release before.
     pub former: Vec<usize>,
-    /// Of the ways.
     pub ways: Vec<usize>,
 }
 
-/// What is asked when a story does not say.
+/// The default workload.
 pub(super) fn workload() -> Workload {
     Workload {
         reads_per_s: 0.0,
@@ -83,7 +73,7 @@ pub(super) fn workload() -> Workload {
     }
 }
 
-/// Parses a story; what is wrong stands beside the number of its line.
+/// Parses a scenario. Each error has its line number.
 pub(super) fn story(name: &str, text: &str) -> Result<(Story, Lines), Vec<(usize, String)>> {
     let mut parser = Parser::new(name);
     let mut wrong = Vec::new();
@@ -100,7 +90,7 @@ pub(super) fn story(name: &str, text: &str) -> Result<(Story, Lines), Vec<(usize
     if wrong.is_empty() { Ok(parser.done()) } else { Err(wrong) }
 }
 
-/// Of a line, what stands before its comment.
+/// Strips a line's comment.
 fn without_comment(line: &str) -> &str {
     let begins = |(at, _): &(usize, &str)| *at == 0 || line[..*at].ends_with(char::is_whitespace);
     line.match_indices('#').find(begins).map_or(line, |(at, _)| &line[..at])
@@ -109,7 +99,6 @@ fn without_comment(line: &str) -> &str {
 struct Parser {
     story: Story,
     lines: Lines,
-    /// The steps with their lines, as they stand in the file.
     steps: Vec<(Duration, Step, usize)>,
     seen: Vec<&'static str>,
 }
@@ -136,7 +125,7 @@ impl Parser {
         Self { story, lines: Lines::default(), steps: Vec::new(), seen: Vec::new() }
     }
 
-    /// Of lines that may stand only once, which this is.
+    /// Rejects a second line with this keyword.
     fn once(&mut self, word: &'static str) -> Result<(), String> {
         if self.seen.contains(&word) {
             return Err(format!("there is a line {word:?} already"));
@@ -166,11 +155,11 @@ impl Parser {
                 self.lines.former.push(number);
             }
             "way" => {
-                // The words are those of the fault, and mean the same.
+                // The syntax is that of the fault.
                 let fault: Fault = line.parse().map_err(|error| format!("{error}"))?;
-                let Fault::Way { from, to, worse } = fault else { return Err("is no way".to_owned()) };
+                let Fault::Way { from, to, worse } = fault else { return Err("expected a link".to_owned()) };
                 if worse == Worse::default() {
-                    return Err("what is it like? \"way POP POP delay 40ms loss 1%\"".to_owned());
+                    return Err("expected \"link POP POP delay 40ms loss 1%\"".to_owned());
                 }
                 self.story.stage.ways.push((from, to, worse));
                 self.lines.ways.push(number);
@@ -201,7 +190,8 @@ impl Parser {
                 self.story.workload.moves = true;
             }
             "at" => {
-                let (time, what) = rest.split_once(char::is_whitespace).ok_or("what happens then?")?;
+                let (time, what) =
+                    rest.split_once(char::is_whitespace).ok_or("expected a step after the time")?;
                 let step = self.step(what.trim())?;
                 self.steps.push((words::time(time)?, step, number));
             }
@@ -246,7 +236,7 @@ impl Parser {
             "storm" => storm(rest.trim()),
             "warm" => Ok(Step::Warm(Nodes(one(rest.trim(), "nodes")?.to_owned()))),
             "reads" | "purges" => {
-                // Those that are not named stay as the last step before has left them, in the order of the file.
+                // An omitted rate keeps its value from the previous step in the file.
                 let before = self.steps.iter().rev().find_map(|(_, step, _)| match step {
                     Step::Rates { reads_per_s, purges_per_s } => Some((*reads_per_s, *purges_per_s)),
                     _ => None,
@@ -297,7 +287,7 @@ impl Parser {
     }
 
     fn done(mut self) -> (Story, Lines) {
-        // Of one time, the order of the file.
+        // Simultaneous steps keep their order in the file.
         self.steps.sort_by_key(|(at, _, _)| *at);
         for (at, step, number) in self.steps {
             self.story.schedule.push((at, step));
@@ -307,7 +297,6 @@ impl Parser {
     }
 }
 
-/// What stands between commas.
 fn clauses(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim)
 }
@@ -349,7 +338,7 @@ fn reads(workload: &mut Workload, text: &str) -> Result<(), String> {
         }
     }
     if workload.ranges + workload.conditionals > 1.0 {
-        return Err("ranges and conditionals together are more than all".to_owned());
+        return Err("ranges and conditionals add up to more than 100%".to_owned());
     }
     Ok(())
 }
@@ -401,7 +390,7 @@ fn storm(text: &str) -> Result<Step, String> {
 }
 
 impl Counted {
-    /// All of them, as stories name several and one.
+    /// The plural and singular name of each kind.
     pub(super) const ALL: [(Self, &'static str, &'static str); 8] = [
         (Self::FailedRequests, "failed requests", "failed request"),
         (Self::Errors, "errors", "error"),
@@ -413,7 +402,7 @@ impl Counted {
         (Self::FencedPurges, "fenced purges", "fenced purge"),
     ];
 
-    /// As stories name it, and what follows.
+    /// Parses a name, and returns the remaining text.
     fn cut(text: &str) -> Result<(Self, &str), String> {
         for (counted, many, single) in Self::ALL {
             for name in [many, single] {
@@ -423,11 +412,11 @@ impl Counted {
             }
         }
         let names: Vec<&str> = Self::ALL.iter().map(|(_, many, _)| *many).collect();
-        Err(format!("{text:?} is nothing that is counted; there are {}", names.join(", ")))
+        Err(format!("{text:?} cannot be counted; there are {}", names.join(", ")))
     }
 }
 
-/// What follows these words, if the text begins with them.
+/// Strips these whole words from the start of the text.
 fn after<'a>(text: &'a str, words: &str) -> Option<&'a str> {
     let rest = text.strip_prefix(words)?;
     (rest.is_empty() || rest.starts_with(' ')).then(|| rest.trim_start())
@@ -457,9 +446,10 @@ pub(super) fn expect(text: &str) -> Result<Expect, String> {
     };
     let counted = Counted::cut(rest);
     let Some(bound) = bound else {
-        let nothing = |_| format!("{text:?} is nothing that is expected; there are {EXPECTS}");
+        let nothing = |_| format!("{text:?} is not an expectation; there are {EXPECTS}");
         let (of, rest) = counted.map_err(nothing)?;
-        let rest = after(rest, "only at").ok_or_else(|| format!("how many? There are {EXPECTS}"))?;
+        let rest = after(rest, "only at")
+            .ok_or_else(|| format!("the amount is missing; the forms are {EXPECTS}"))?;
         let (nodes, rest) = rest.split_once(' ').unwrap_or((rest, ""));
         return Ok(Expect::Only { of, at: Nodes(one(nodes, "nodes")?.to_owned()), when: when(rest)? });
     };
@@ -475,7 +465,7 @@ pub(super) fn expect(text: &str) -> Result<Expect, String> {
 }
 
 fn amount(text: &str) -> Result<(Amount, &str), String> {
-    let (amount, rest) = text.split_once(' ').ok_or("how many of what?")?;
+    let (amount, rest) = text.split_once(' ').ok_or("expected an amount and what it counts")?;
     let amount = match amount.ends_with('%') {
         true => Amount::Percent(words::percent(amount)?),
         false => Amount::Number(words::number(amount)?),
@@ -506,16 +496,20 @@ fn when(text: &str) -> Result<When, String> {
         let found = Trouble::ALL.iter().find(|(_, name)| *name == what);
         return found.map(|(trouble, _)| When::While(*trouble)).ok_or_else(|| {
             let names: Vec<&str> = Trouble::ALL.iter().map(|(_, name)| *name).collect();
-            format!("{what:?} is nothing that is known to last; there are {}", names.join(", "))
+            format!("{what:?} is not a known condition; there are {}", names.join(", "))
         });
     }
     match text.split(' ').collect::<Vec<_>>()[..] {
         ["between", from, "and", to] => {
             let (from, to) = (words::time(from)?, words::time(to)?);
-            if from >= to { Err("ends before it begins".to_owned()) } else { Ok(When::Between(from, to)) }
+            if from >= to {
+                Err("the period ends before it begins".to_owned())
+            } else {
+                Ok(When::Between(from, to))
+            }
         }
         ["before", time] => Ok(When::Before(words::time(time)?)),
         ["after", time] => Ok(When::After(words::time(time)?)),
-        _ => Err(format!("{text:?} is no time to expect something; there are {WHENS}")),
+        _ => Err(format!("{text:?} is not a period; there are {WHENS}")),
     }
 }

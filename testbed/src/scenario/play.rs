@@ -1,5 +1,4 @@
-//! Plays a story: a testbed of its own, the run, the judge, what was expected; and nothing is left of it but what
-//! it came to.
+//! Runs a scenario on its own testbed, evaluates it, and keeps only the reports.
 
 use std::{
     io::{Read as _, Seek as _, SeekFrom},
@@ -20,67 +19,51 @@ use crate::{
 
 use super::{Found, Seen, Story, hold};
 
-/// What a mesh may take to be ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What ending a testbed may take.
 const DOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a run may take beside its own time and the time to settle: faults that last, and the last reads.
+/// The allowance for slow faults and the final reads, beyond the duration and settle time.
 const RUN_PATIENCE: Duration = Duration::from_secs(60);
 
-/// Of a node's log so much is kept, from its end.
+/// Only this much of the end of a node's log is kept.
 const LOG_BYTES_MAX: u64 = 8 << 20;
 
-/// Plays stories.
 #[derive(Clone, Debug)]
 pub struct Player {
-    /// The binary `starling`.
     pub node_binary: PathBuf,
-    /// That of the release before.
+    /// The previous release's binary.
     pub former_binary: Option<PathBuf>,
-    /// Where the testbed is kept while it stands.
     pub dir: PathBuf,
-    /// What a story came to goes to a directory of its name here.
+    /// Each scenario's reports go into a subdirectory.
     pub out: PathBuf,
-    /// See [`cluster::Settings::first_port`].
     pub first_port: u16,
-    /// In a network, also where the story needs none.
+    /// Whether every scenario runs in network namespaces.
     pub netns: bool,
-    /// `--log-level` of the nodes.
     pub log_level: String,
-    /// Cancelled, what is played is broken off, and its testbed ended.
+    /// Cancellation aborts the scenario and stops its testbed.
     pub enough: CancellationToken,
 }
 
-/// What a story came to.
 #[derive(Clone, Debug)]
 pub struct Played {
-    /// The story's name.
     pub name: String,
-    /// In one word, and why.
     pub verdict: Verdict,
-    /// What was expected, and seen.
     pub found: Vec<Found>,
-    /// How long it took, with the testbed's start and end.
     pub took: Duration,
 }
 
-/// What a story came to, in one word.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// All that was expected holds.
     Passed,
-    /// Something does not hold.
     Failed,
-    /// It could not be played to its end.
+    /// The scenario could not run to its end.
     Broken(String),
-    /// It was not played.
     Skipped(String),
 }
 
 impl Player {
-    /// Plays one story. Also where that fails, nothing is left running.
+    /// Runs one scenario. Nothing is left running, even after a failure.
     pub async fn play(&self, story: &Story, seed: u64, tell: Tell<'_>) -> Played {
         let begun = Instant::now();
         let netns = self.netns || story.stage.network;
@@ -103,12 +86,11 @@ impl Player {
         played
     }
 
-    /// Where what came of a story is.
     pub fn out_of(&self, story: &Story) -> PathBuf {
         self.out.join(&story.name)
     }
 
-    /// Builds the testbed, has the story played there, and takes it away again.
+    /// Starts the testbed, runs the scenario, and stops the testbed.
     async fn stage(
         &self,
         story: &Story,
@@ -117,7 +99,7 @@ impl Player {
         tell: Tell<'_>,
     ) -> anyhow::Result<Vec<Found>> {
         let out = self.out_of(story);
-        // What an earlier run came to would be taken for this one's.
+        // An earlier run's reports must not be mistaken for this one's.
         if out.exists() {
             std::fs::remove_dir_all(&out).with_context(|| format!("cannot clear {}", out.display()))?;
         }
@@ -159,7 +141,7 @@ impl Player {
                 () = self.enough.cancelled() => Err(anyhow!("interrupted")),
             }
         };
-        // Somebody's mistake in a judgement must not leave a mesh behind.
+        // A panic must not leave a mesh running.
         let found = match AssertUnwindSafe(acting).catch_unwind().await {
             Ok(found) => found,
             Err(panic) => {
@@ -183,7 +165,7 @@ impl Player {
         Ok(found)
     }
 
-    /// The story itself, on a testbed that stands.
+    /// Runs the scenario on a running testbed.
     async fn act(
         &self,
         cluster: &Cluster,
@@ -216,7 +198,7 @@ impl Player {
         Ok(hold(story, &Seen { events: &events, stats: &stats, judged: &judged }))
     }
 
-    /// What cannot be written is told, and changes nothing about the story.
+    /// Writes a report. A failure is printed and does not change the result.
     fn keep(&self, story: &Story, name: &str, text: &str, tell: Tell<'_>) {
         let file = self.out_of(story).join(name);
         if let Err(error) = std::fs::write(&file, text) {

@@ -1,4 +1,4 @@
-//! From story to text, which parses to the same story.
+//! Prints a scenario as text that parses to the same scenario.
 
 use std::fmt::{Display, Formatter, Result};
 
@@ -59,7 +59,7 @@ impl Display for Story {
     }
 }
 
-/// A step as it stands behind its time.
+/// Prints a step without its time.
 pub(super) fn step_text(step: &Step) -> String {
     match step {
         Step::Fault(fault) => fault.to_string(),
@@ -134,12 +134,11 @@ impl Display for When {
 }
 
 impl Counted {
-    /// Several of them.
     pub(super) fn many(self) -> &'static str {
         Self::ALL.iter().find(|(counted, ..)| *counted == self).map_or("", |(_, many, _)| many)
     }
 
-    /// As many as that.
+    /// The singular or plural name, to match the bound.
     fn name(self, bound: Bound) -> &'static str {
         let is_one = matches!(bound, Bound::AtMost(Amount::Number(1)) | Bound::AtLeast(Amount::Number(1)));
         let names = Self::ALL.iter().find(|(counted, ..)| *counted == self);

@@ -1,4 +1,4 @@
-//! What was wrong when, by the faults of a history.
+//! The periods in which each fault condition held.
 
 use std::collections::BTreeSet;
 
@@ -7,33 +7,23 @@ use crate::{
     faults::{DiskHow, Fault, OriginHow},
 };
 
-/// What can be wrong for a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trouble {
-    /// Nobody answers at the origin's.
     OriginDead,
-    /// The origin takes its time.
     OriginSlow,
-    /// The origin answers 503.
     OriginFails,
-    /// Nodes were killed or stopped and do not run.
     NodesDead,
-    /// Nodes stand still.
     NodesPaused,
-    /// Nodes do not hear each other.
     NodesCut,
-    /// A way between PoPs is worse than it was.
     WaysBad,
-    /// A wall clock is off.
     ClockWrong,
-    /// A disk is full or fails.
     DiskBad,
-    /// Not a trouble at all: none of the others.
+    /// No other condition holds.
     None,
 }
 
 impl Trouble {
-    /// All of them, as stories name them.
+    /// The name of each condition in scenario files.
     pub const ALL: [(Self, &'static str); 10] = [
         (Self::OriginDead, "the origin is dead"),
         (Self::OriginSlow, "the origin is slow"),
@@ -41,18 +31,17 @@ impl Trouble {
         (Self::NodesDead, "nodes are dead"),
         (Self::NodesPaused, "nodes are paused"),
         (Self::NodesCut, "nodes are cut off"),
-        (Self::WaysBad, "ways are bad"),
+        (Self::WaysBad, "links are degraded"),
         (Self::ClockWrong, "a clock is wrong"),
         (Self::DiskBad, "a disk is bad"),
-        (Self::None, "all is well"),
+        (Self::None, "all is healthy"),
     ];
 
-    /// As stories name it.
     pub fn text(self) -> &'static str {
         Self::ALL.iter().find(|(trouble, _)| *trouble == self).map_or("", |(_, text)| text)
     }
 
-    /// Whether a fault begins this or ends it, and whether for each node by itself; none when it does neither.
+    /// Returns whether the fault starts or ends this condition, and whether it does so per node.
     fn changed(self, fault: &Fault) -> Option<(bool, bool)> {
         use Fault as F;
         let (begins, by_node) = match (self, fault) {
@@ -73,7 +62,7 @@ impl Trouble {
         Some((begins, by_node))
     }
 
-    /// From when to when it was so: from what began it was done, to what ended it was begun.
+    /// The periods from the end of an injection to the start of its repair.
     pub fn spans(self, events: &[Event]) -> Vec<(Micros, Micros)> {
         if self == Self::None {
             return well(events);
@@ -81,7 +70,7 @@ impl Trouble {
         self.spans_of(events, false)
     }
 
-    /// With `wide`, the time in which it began and ended counts as well.
+    /// With `wide`, the periods include the injection and the repair.
     fn spans_of(self, events: &[Event], wide: bool) -> Vec<(Micros, Micros)> {
         let (mut spans, mut wrong, mut since) = (Vec::new(), BTreeSet::new(), 0);
         for event in events {
@@ -117,13 +106,13 @@ impl Trouble {
     }
 }
 
-/// The times between all troubles.
+/// The periods without any fault.
 fn well(events: &[Event]) -> Vec<(Micros, Micros)> {
     let mut troubles: Vec<(Micros, Micros)> = Vec::new();
     for (trouble, _) in Trouble::ALL.iter().filter(|(trouble, _)| *trouble != Trouble::None) {
         troubles.extend(trouble.spans_of(events, true));
     }
-    // What is over at once was no trouble before and is none after; while it lasts, it may be one.
+    // A momentary fault, such as a restart, counts while it is being injected.
     troubles.extend(events.iter().filter_map(|event| match event {
         Event::Fault { at_us, done_us, .. } => Some((*at_us, *done_us)),
         _ => None,

@@ -49,7 +49,7 @@ pub(super) fn rate(text: &str) -> Result<f64, String> {
     per_s.filter(|rate| *rate <= 1e5).ok_or_else(|| format!("{text:?} is no rate such as 100/s or 0.5/s"))
 }
 
-/// A percentage, as it stands there.
+/// A percentage from 0 to 100.
 pub(super) fn percent(text: &str) -> Result<f64, String> {
     let percent = text.strip_suffix('%').and_then(plain);
     percent.filter(|part| *part <= 100.0).ok_or_else(|| format!("{text:?} is no percentage such as 20%"))
@@ -71,7 +71,7 @@ pub(super) fn plain(text: &str) -> Option<f64> {
     is_plain.then(|| text.parse().ok()).flatten()
 }
 
-/// So many groups of so many names make this number of objects; as even as it gets.
+/// Factors the number of objects into groups and names, as evenly as possible.
 pub(super) fn groups(objects: u32) -> (u32, u32) {
     let groups = (1..=objects).take_while(|groups| groups * groups <= objects);
     let groups = groups.filter(|groups| objects.is_multiple_of(*groups)).last().unwrap_or(1);

@@ -1,4 +1,4 @@
-//! What a topology says of anycast: which addresses all PoPs share, and by which providers clients come.
+//! A topology's anycast prefixes and transit providers.
 
 use std::{collections::BTreeSet, net::Ipv4Addr, str::FromStr};
 
@@ -7,27 +7,26 @@ use serde::{Deserialize, Serialize};
 
 use super::{Topology, check::check_name};
 
-/// As many as a node takes.
+/// This is the node's own limit.
 const PREFIXES_MAX: usize = 32;
 /// Each has two namespaces, and a cable to every PoP.
 const PROVIDERS_MAX: usize = 4;
 /// A community's first half is an AS number of 16 bits (RFC 1997).
 const ASN_MAX: u32 = 65_534;
-/// Three of these are less than a client notices.
+/// The default gives a detection time of 300 ms.
 const BFD_MS: u32 = 100;
-/// As much as a node takes.
+/// This is the node's own limit.
 const BFD_MS_MAX: u32 = 60_000;
-/// What the testbed writes into the configuration of each node.
+/// The keys that the testbed generates for each node.
 const OWN_KEYS: [&str; 4] = ["prefixes", "providers", "bgp", "communities"];
 
 /// `[anycast]`: it needs a network of namespaces, and BIRD.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Anycast {
-    /// The AS of all PoPs.
     pub asn: u32,
-    /// Between two packets of BFD, in milliseconds; who is silent for three of them is gone. Also when the whole machine
-    /// stood still for so long: who does not measure how fast that is takes more.
+    /// The BFD interval. Three missed packets end a session, even if the whole machine stalled, so tests that do not
+    /// measure detection use a longer one.
     #[serde(default = "bfd_ms")]
     pub bfd_ms: u32,
     /// The service prefixes. The first address of each is on every node.
@@ -40,30 +39,24 @@ fn bfd_ms() -> u32 {
     BFD_MS
 }
 
-/// A provider of transit, with clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Provider {
-    /// Its name.
     pub name: String,
-    /// Its AS.
     pub asn: u32,
     /// All PoPs, the nearest to its clients first.
     pub prefers: Vec<String>,
 }
 
-/// A service prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Prefix {
-    /// The network.
     pub network: Ipv4Addr,
-    /// Its length.
     pub length: u8,
 }
 
 impl Prefix {
-    /// The address of it at which nodes serve.
+    /// The address in the prefix on which nodes serve.
     pub fn vip(self) -> Ipv4Addr {
         Ipv4Addr::from_bits(self.network.to_bits() + u32::from(self.length < 32))
     }
@@ -88,7 +81,7 @@ impl FromStr for Prefix {
         let (network, length) = text.split_once('/').with_context(wrong)?;
         let (network, length): (Ipv4Addr, u8) =
             (network.parse().with_context(wrong)?, length.parse().with_context(wrong)?);
-        ensure!((8..=32).contains(&length), "{text:?}: a length from 8 to 32 is of use");
+        ensure!((8..=32).contains(&length), "{text:?}: the length must be from 8 to 32");
         ensure!(network.to_bits() & !mask(length) == 0, "{text:?} has bits beyond its length");
         Ok(Self { network, length })
     }
@@ -118,13 +111,13 @@ impl Topology {
         let in_node = self.node.get("anycast").and_then(toml::Value::as_table);
         for key in OWN_KEYS {
             let is_said = in_node.is_some_and(|table| table.contains_key(key));
-            ensure!(!is_said, "`node.anycast.{key}` is for the testbed to say: see `anycast`");
+            ensure!(!is_said, "`node.anycast.{key}` is set by the testbed: see `anycast`");
         }
         let prefixes = &anycast.prefixes;
         let count = prefixes.len();
         ensure!(
             (1..=PREFIXES_MAX).contains(&count),
-            "`anycast.prefixes`: {count}; 1 to {PREFIXES_MAX} can be"
+            "`anycast.prefixes`: {count}; 1 to {PREFIXES_MAX} are allowed"
         );
         for (at, prefix) in prefixes.iter().enumerate() {
             ensure!(
@@ -138,7 +131,7 @@ impl Topology {
         let count = anycast.providers.len();
         ensure!(
             (1..=PROVIDERS_MAX).contains(&count),
-            "`anycast.providers`: {count}; 1 to {PROVIDERS_MAX} can be"
+            "`anycast.providers`: {count}; 1 to {PROVIDERS_MAX} are allowed"
         );
         ensure!(
             (10..=BFD_MS_MAX).contains(&anycast.bfd_ms),

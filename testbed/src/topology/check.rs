@@ -1,4 +1,4 @@
-//! Whether a topology makes sense.
+//! Validates a topology.
 
 use std::collections::BTreeSet;
 
@@ -9,20 +9,19 @@ use super::{Quality, Topology};
 /// More than this does not fit on one machine.
 const NODES_MAX: usize = 100;
 
-/// Longer than this no way on earth takes.
 const DELAY_MS_MAX: f64 = 10_000.0;
 
-/// What each node is told by the testbed itself.
+/// The keys that the testbed generates for each node.
 const OWN_KEYS: [&str; 10] =
     ["name", "region", "pop", "data", "http", "admin", "mesh", "peers", "ticket", "cluster_key_pub"];
 
-/// What stands for several nodes where faults name them.
+/// The reserved words of node selectors.
 const WORDS: [&str; 4] = ["all", "leader", "random", "killed"];
 
 impl Topology {
-    /// Says what makes no sense, by the name of its field.
+    /// An error names the invalid field.
     pub(super) fn check(&self) -> anyhow::Result<()> {
-        ensure!(self.name.is_empty(), "`name` is not for the file to say: it is the file's own");
+        ensure!(self.name.is_empty(), "`name` must not be set: it comes from the file name");
         ensure!(!self.title.trim().is_empty(), "`title` is empty");
         self.check_pops()?;
         self.check_paths()?;
@@ -48,7 +47,7 @@ impl Topology {
             );
             ensure!(pop.nodes > 0, "`pops[{number}].nodes`: {} has none", pop.name);
         }
-        // A name must mean one thing where faults are told whom to strike.
+        // Names must be unambiguous in node selectors.
         for pop in &self.pops {
             let region = &pop.region;
             ensure!(!names.contains(region.as_str()), "`pops.region`: {region:?} is the name of a PoP, too");
@@ -69,7 +68,7 @@ impl Topology {
             for pop in [one, other] {
                 self.check_pop(pop).with_context(|| format!("`paths[{number}].between`"))?;
             }
-            ensure!(one != other, "`paths[{number}].between`: inside {one:?} there is no way to describe");
+            ensure!(one != other, "`paths[{number}].between`: both ends are {one:?}");
             let both = if one < other { (one, other) } else { (other, one) };
             ensure!(named.insert(both), "`paths[{number}].between`: {one:?} and {other:?} were named before");
             way.quality.check().with_context(|| format!("`paths[{number}]`"))?;
@@ -87,7 +86,7 @@ impl Topology {
         let Some(section) = self.node.get("node") else { return Ok(()) };
         let Some(section) = section.as_table() else { bail!("`node.node` is not a table") };
         for key in OWN_KEYS.iter().chain(&["region_expect"]) {
-            ensure!(!section.contains_key(*key), "`node.node.{key}` is for the testbed to say");
+            ensure!(!section.contains_key(*key), "`node.node.{key}` is set by the testbed");
         }
         Ok(())
     }
@@ -117,6 +116,6 @@ pub(super) fn check_name(name: &str) -> anyhow::Result<()> {
     let is_fit =
         !name.is_empty() && name.len() <= 32 && is_plain && !name.starts_with('-') && !name.ends_with('-');
     ensure!(is_fit, "{name:?} is no name: lower-case letters, digits and - inside, at most 32");
-    ensure!(!WORDS.contains(&name), "{name:?} is no name: in faults it stands for other nodes");
+    ensure!(!WORDS.contains(&name), "{name:?} is not a name: it is reserved for node selectors");
     Ok(())
 }

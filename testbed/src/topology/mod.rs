@@ -1,18 +1,18 @@
-//! Which nodes stand where: a file of `cluster-configs/topologies/`.
+//! The PoPs, nodes and links of a testbed, from a file in `cluster-configs/topologies/`.
 //!
 //! ```toml
 //! title = "Nine nodes in four PoPs of three regions"
 //!
 //! [origin]
-//! pop = "fra"                   # in a network of namespaces, where the origin stands
+//! pop = "fra"                   # in a network of namespaces, the origin's location
 //!
 //! [[pops]]
 //! name = "lon"
 //! region = "eu"
 //! nodes = 3                     # lon-1, lon-2, lon-3
-//! binary = "old/starling"       # what they run, where it is not what all run
+//! binary = "old/starling"       # overrides the testbed's binary
 //!
-//! [[paths]]                     # one way, between two PoPs; the same back
+//! [[paths]]                     # a link; the values apply to each direction
 //! between = ["lon", "nyc"]
 //! delay_ms = 35.0
 //! jitter_ms = 1.0
@@ -51,24 +51,19 @@ pub use self::anycast::{Anycast, Prefix, Provider};
 /// Where topologies are, below the top of the repository.
 const HOME: &str = "cluster-configs/topologies";
 
-/// A topology as its file says it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Topology {
-    /// The file's name without its ending; the file itself does not say it.
+    /// The file name without its extension. The file must not set it.
     #[serde(default)]
     pub name: String,
-    /// What it is, in one line.
     pub title: String,
-    /// Where the origin stands.
     #[serde(default)]
     pub origin: OriginPlace,
-    /// The PoPs.
     pub pops: Vec<Pop>,
-    /// The ways between PoPs.
     #[serde(default)]
     pub paths: Vec<Way>,
-    /// The ways that `paths` does not name.
+    /// The quality of the links that `paths` does not list.
     #[serde(default)]
     pub default_path: Quality,
     /// Addresses that all PoPs share, with the providers by which clients reach them.
@@ -79,64 +74,51 @@ pub struct Topology {
     pub node: toml::Table,
 }
 
-/// Where the origin stands; it matters in a network of namespaces only.
+/// The origin's location in a namespace network.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OriginPlace {
-    /// The PoP beside whose router it stands; the first one when it is not said.
+    /// The default is the first PoP.
     pub pop: Option<String>,
 }
 
-/// Nodes in one place.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Pop {
     /// Its name; its nodes are `NAME-1`, `NAME-2` and so on.
     pub name: String,
-    /// The region it belongs to.
     pub region: String,
-    /// How many nodes stand there.
     pub nodes: usize,
-    /// The binary `starling` of its nodes, where it is another than that of the testbed: of another release.
+    /// This overrides the testbed's binary, for example with another release.
     #[serde(default)]
     pub binary: Option<PathBuf>,
 }
 
-/// The way between two PoPs, the same in both directions.
+/// The link between two PoPs. Both directions have the same quality.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Way {
-    /// Their names.
     pub between: [String; 2],
-    /// What it is like.
     #[serde(flatten)]
     pub quality: Quality,
 }
 
-/// What one direction of a way is like.
+/// The properties of one direction of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Quality {
-    /// How long a packet is on its way.
     pub delay_ms: f64,
-    /// By how much that varies: one standard deviation.
+    /// The standard deviation of the delay.
     pub jitter_ms: f64,
-    /// Packets that do not arrive.
     pub loss_percent: f64,
-    /// Packets that overtake those before them.
     pub reorder_percent: f64,
-    /// Packets that arrive twice.
     pub duplicate_percent: f64,
-    /// What it carries; 0 sets no bound.
+    /// 0 means no limit.
     pub rate_mbit: f64,
 }
 
 impl Topology {
-    /// Reads a file, or the one of this name in `cluster-configs/topologies/`.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be read or makes no sense; the error names the file and what is wrong in it.
+    /// Reads and validates a file, or the topology of this name in `cluster-configs/topologies/`.
     pub fn load(name_or_path: &str) -> anyhow::Result<Self> {
         let file = find(name_or_path)?;
         let text = crate::text::read(&file).with_context(|| format!("cannot read {}", file.display()))?;
@@ -146,11 +128,7 @@ impl Topology {
         Ok(topology)
     }
 
-    /// Reads the text of a file.
-    ///
-    /// # Errors
-    ///
-    /// When it makes no sense; the error names the field.
+    /// Parses and validates a topology.
     pub fn parse(text: &str) -> anyhow::Result<Self> {
         let topology: Self = toml::from_str(text)?;
         topology.check()?;
@@ -166,7 +144,7 @@ impl Topology {
                 let table = config.entry("anycast").or_insert_with(|| toml::Table::new().into());
                 merge(table.as_table_mut().context("`node.anycast` is not a table")?, own);
             }
-            // Without prefixes it would say nothing.
+            // The section has no effect without prefixes.
             None => drop(config.remove("anycast")),
         }
         let text = toml::to_string(&config).context("`node` cannot be written as TOML")?;
@@ -192,7 +170,7 @@ impl Topology {
         regions
     }
 
-    /// What one direction of the way between two PoPs is like; perfect inside one.
+    /// The quality of one direction between two PoPs. Inside a PoP there is no delay or loss.
     pub fn quality(&self, from: &str, to: &str) -> Quality {
         if from == to {
             return Quality::default();
@@ -202,7 +180,7 @@ impl Topology {
     }
 }
 
-/// Adds to a table what another one says, which wins.
+/// Merges `other` into `table` recursively. The values of `other` win.
 pub(crate) fn merge(table: &mut toml::Table, other: toml::Table) {
     for (key, value) in other {
         match (table.get_mut(&key), value) {
@@ -212,7 +190,7 @@ pub(crate) fn merge(table: &mut toml::Table, other: toml::Table) {
     }
 }
 
-/// The file that is meant: a path if it looks like one, or the name of one that is there.
+/// Resolves a path or a topology name.
 fn find(name_or_path: &str) -> anyhow::Result<PathBuf> {
     if name_or_path.contains('/') || name_or_path.ends_with(".toml") {
         return Ok(PathBuf::from(name_or_path));

@@ -1,4 +1,4 @@
-//! What a topology may say.
+//! Tests of topology validation.
 
 use std::{fs, path::Path};
 
@@ -17,7 +17,7 @@ region = "us"
 nodes = 1
 "#;
 
-/// What is said of a topology that is like [`TWO`] but for one text.
+/// The error for [`TWO`] with one replacement.
 #[track_caller]
 fn refusal(from: &str, to: &str) -> String {
     let text = TWO.replacen(from, to, 1);

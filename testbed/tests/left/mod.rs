@@ -1,10 +1,10 @@
-//! What is left of a network.
+//! Finds the remains of a network.
 
 use std::fs::{self, File};
 
 use starling_testbed::net::State;
 
-/// All names of this network that are in use. Once they are free, whoever lays another one may get them.
+/// The network's names that are still in use, unless another network has reused them.
 pub fn left(state: &State) -> Vec<String> {
     // While it is held no network comes or goes.
     let lock = File::create("/run/starling-testbed/lock").unwrap();
@@ -27,7 +27,6 @@ pub fn record(state: &State) -> String {
     format!("/run/starling-testbed/{}net.json", state.prefix)
 }
 
-/// What is written there.
 pub fn read(state: &State) -> Option<serde_json::Value> {
     let text = fs::read(record(state)).ok()?;
     Some(serde_json::from_slice(&text).unwrap())

@@ -25,17 +25,14 @@ pub struct RawConn {
     default_host: String,
 }
 
-/// What came until a connection ended, and how it ended.
+/// The bytes received until a connection ended, and how it ended.
 #[derive(Debug)]
 pub struct Closed {
-    /// All bytes.
     pub bytes: Vec<u8>,
-    /// How it ended.
     pub end: End,
 }
 
 impl Closed {
-    /// The bytes as text.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.bytes).into_owned()
     }
@@ -52,22 +49,18 @@ impl Closed {
 /// How reading ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The other side closed in order.
     Eof,
-    /// The other side reset the connection.
     Reset,
-    /// More came than was asked for.
+    /// The byte limit was reached.
     Full,
-    /// Nothing came for as long as a test waits.
+    /// The read timed out.
     Silence,
 }
 
 /// A body that ended before its framing said so.
 #[derive(Clone, Debug)]
 pub struct CutShort {
-    /// The bytes that came.
     pub bytes: u64,
-    /// How it ended.
     pub why: String,
 }
 
@@ -79,7 +72,7 @@ impl RawConn {
         Ok(Self::over(stream, &address.to_string()))
     }
 
-    /// Speaks over a stream that is already open; `default_host` is sent as `Host` when a request sets none.
+    /// Uses an open stream. `default_host` is the `Host` of requests that set none.
     pub fn over(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, default_host: &str) -> Self {
         Self {
             io: Box::new(stream),
@@ -92,7 +85,6 @@ impl RawConn {
         self.io
     }
 
-    /// Writes these bytes.
     pub async fn write(&mut self, bytes: impl AsRef<[u8]>) -> io::Result<()> {
         patient(async {
             self.io.write_all(bytes.as_ref()).await?;
@@ -101,7 +93,7 @@ impl RawConn {
         .await
     }
 
-    /// Says that nothing more will be written; reading goes on.
+    /// Shuts down the write half.
     pub async fn finish_writing(&mut self) -> io::Result<()> {
         patient(self.io.shutdown()).await
     }

@@ -1,4 +1,4 @@
-//! The least that a request over HTTP/3 needs (RFC 9114), written by hand, so that it shares no mistake with the node.
+//! A minimal HTTP/3 client (RFC 9114) that shares no code with the node.
 
 use std::{io, net::SocketAddr, sync::Arc};
 
@@ -28,7 +28,7 @@ impl H3Client {
         Ok(Self { connection, host: host.to_owned(), _endpoint: endpoint, _control: control })
     }
 
-    /// The connection, to do with it what no client does.
+    /// The raw connection, for tests that violate the protocol.
     pub fn quic(&self) -> &Connection {
         &self.connection
     }

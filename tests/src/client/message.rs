@@ -78,9 +78,7 @@ impl Request {
 /// The head of a response; names in lower case, in the order received.
 #[derive(Clone, Debug)]
 pub struct Head {
-    /// The status.
     pub status: u16,
-    /// The fields.
     pub headers: Vec<(String, String)>,
 }
 
@@ -125,13 +123,10 @@ impl Head {
 /// A response that was read to its end.
 #[derive(Clone, Debug)]
 pub struct Response {
-    /// The status.
     pub status: u16,
     /// The fields; names in lower case, in the order received.
     pub headers: Vec<(String, String)>,
-    /// The content, without its framing.
     pub body: Bytes,
-    /// The interim responses before it.
     pub interim: Vec<Head>,
     /// The fields after the content; read over HTTP/2 only.
     pub trailers: Vec<(String, String)>,
@@ -152,7 +147,6 @@ impl Response {
         Head { status: self.status, headers: self.headers.clone() }.joined(name)
     }
 
-    /// The body as text.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }

@@ -1,4 +1,4 @@
-//! A client that shows every byte: it writes what it is told and repairs nothing it reads.
+//! A raw HTTP client, which sends exactly what it is given and repairs nothing.
 
 mod conn;
 mod h2;

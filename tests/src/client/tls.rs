@@ -22,9 +22,7 @@ pub struct TestCa {
 /// A certificate chain and its key as PEM files.
 #[derive(Clone, Debug)]
 pub struct CertFiles {
-    /// The chain.
     pub cert: PathBuf,
-    /// The key.
     pub key: PathBuf,
 }
 
@@ -38,12 +36,11 @@ impl Default for TestCa {
 }
 
 impl TestCa {
-    /// A new authority.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The authority's own certificate, for who is to trust it.
+    /// The CA certificate.
     pub fn pem(&self) -> String {
         self.issuer.pem()
     }
@@ -79,7 +76,7 @@ impl TestCa {
     }
 }
 
-/// What a client needs that trusts these authorities and offers the protocols of `alpn`.
+/// A client configuration with these roots and ALPN protocols.
 pub(super) fn client(roots: RootCertStore, alpn: &[&str]) -> Result<ClientConfig, rustls::Error> {
     let mut config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_safe_default_protocol_versions()?

@@ -1,4 +1,4 @@
-//! How a mesh is to be started.
+//! Configures and starts a mesh.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -13,10 +13,9 @@ use tempfile::TempDir;
 use super::{Cluster, Mesh};
 use crate::{Node, netns::Net};
 
-/// What a test shows to the admin API of nodes that do not stand on loopback.
+/// The admin token of nodes outside loopback.
 const TOKEN: &str = "the token of a test";
 
-/// How a mesh is to be started.
 #[derive(Clone, Default)]
 pub struct MeshBuilder {
     pub(super) seats: Vec<Seat>,
@@ -29,18 +28,18 @@ pub struct MeshBuilder {
     shim: Option<PathBuf>,
 }
 
-/// One node of the mesh, running or not. Its addresses stay as they are for all its lives.
+/// One node of the mesh. It keeps its addresses across restarts.
 #[derive(Clone)]
 pub(super) struct Seat {
     pub node: cluster::Node,
-    /// The nodes that it is told of.
+    /// The names of its seed peers.
     peers: Vec<String>,
     arguments: Vec<String>,
     toml: String,
 }
 
 impl MeshBuilder {
-    /// A node. It is told of the first one, and the first of the second: each has one `--peer`.
+    /// Adds a node whose seed peer is the first node. The first node's seed is the second.
     pub fn node(mut self, name: &str, region: &str, pop: &str) -> Self {
         let peer = match &mut self.seats[..] {
             [] => None,
@@ -72,8 +71,7 @@ impl MeshBuilder {
         self
     }
 
-    /// No node is passed over because the machine keeps it waiting for some seconds, as it is by default after one: for
-    /// tests of which way a request goes while all are well.
+    /// Raises the peer timeouts, so that a busy machine cannot change the path of a request.
     pub fn patient(self) -> Self {
         self.toml(
             "[mesh]\nsuspect_after_ms = 30000\ndead_after_ms = 60000\nconnect_timeout_ms = 30000\n\
@@ -100,7 +98,7 @@ impl MeshBuilder {
         self
     }
 
-    /// A node, named before, is told of these nodes instead.
+    /// Replaces the seed peers of a node that was added before.
     pub fn peers_of(mut self, name: &str, peers: &[&str]) -> Self {
         let seat = self.seat_mut(name);
         seat.peers = peers.iter().map(|peer| (*peer).to_owned()).collect();
@@ -119,14 +117,13 @@ impl MeshBuilder {
         self
     }
 
-    /// Every node loads this library, which has its disk fail while the file `fault` in its directory says so.
+    /// Every node preloads this fault library, which reads the file `fault` in the node's directory.
     pub fn faulty(mut self, shim: &Path) -> Self {
         self.shim = Some(shim.to_owned());
         self
     }
 
-    /// The nodes that are named after this stand in this network, each in a namespace of its own. Such a mesh
-    /// must be closed.
+    /// Nodes added after this call each get a namespace of the network. Such a mesh needs a cluster key.
     pub fn net(mut self, net: &Arc<Net>) -> Self {
         self.net = Some(net.clone());
         self.toml.push_str(&admin_token_config("test", TOKEN));

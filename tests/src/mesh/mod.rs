@@ -1,12 +1,7 @@
 //! Several nodes that form one mesh.
 //!
-//! | part | what it is for |
-//! | --- | --- |
-//! | [`MeshBuilder`] | which nodes, in which PoPs, told of whom; open on loopback, or closed by a [`Cluster`] |
-//! | [`Mesh`] | the running nodes: asked what they see, killed, frozen, restarted |
-//! | [`Cluster`] | a cluster key and the tickets it signs |
-//! | [`Standing`] | the group of a region as one node sees it |
-//! | [`Peers`], [`Ring`] | the mesh as one node sees it |
+//! Addresses, flags, tickets and API types come from the testbed's library. The nodes are children of the test, so they
+//! end with it.
 
 mod builder;
 mod cluster;
@@ -33,12 +28,10 @@ pub struct Mesh {
 }
 
 impl Mesh {
-    /// A mesh without nodes.
     pub fn builder() -> MeshBuilder {
         MeshBuilder::default()
     }
 
-    /// The node of this name.
     #[track_caller]
     pub fn node(&self, name: &str) -> &Node {
         self.nodes.get(name).unwrap_or_else(|| panic!("{name} was not started"))
@@ -54,7 +47,7 @@ impl Mesh {
         self.nodes.values().filter(|node| node.is_running())
     }
 
-    /// The running nodes of the PoP in which this node stands, without it.
+    /// The other running nodes of this node's PoP.
     pub fn others_of_pop(&self, name: &str) -> Vec<String> {
         let mut names = self.names_of_pop(name);
         names.retain(|other| other != name);
@@ -77,7 +70,7 @@ impl Mesh {
         self.nodes.insert(name.to_owned(), node);
     }
 
-    /// Starts one more node, which is told of `peer` alone.
+    /// Starts one more node, with `peer` as its only seed.
     pub async fn join(&mut self, name: &str, region: &str, pop: &str, peer: &str) {
         self.builder.seat(name, region, pop, Some(peer));
         self.launch(name).await;
@@ -98,12 +91,12 @@ impl Mesh {
         self.node_mut(name).exited().await
     }
 
-    /// `SIGSTOP`: the process is there, and does nothing.
+    /// Sends `SIGSTOP`.
     pub async fn freeze(&self, name: &str) {
         self.node(name).signal("STOP").await;
     }
 
-    /// `SIGCONT`.
+    /// Sends `SIGCONT`.
     pub async fn thaw(&self, name: &str) {
         self.node(name).signal("CONT").await;
     }
@@ -162,8 +155,7 @@ impl Mesh {
         self.ring_at(name, url).await.owner.unwrap_or_else(|| panic!("{name} names no owner of {url}"))
     }
 
-    /// The first of `http://HOST` and `PATH0`, `PATH1` and so on that this node owns in its PoP; answers its
-    /// path and query.
+    /// Finds a target `PATH0`, `PATH1` and so on that this node owns in its PoP.
     pub async fn target_owned_by(&self, name: &str, host: &str, path: &str) -> String {
         for number in 0..10_000 {
             let target = format!("{path}{number}");

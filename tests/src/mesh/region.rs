@@ -8,7 +8,6 @@ use super::Mesh;
 use crate::until;
 
 impl Mesh {
-    /// How the region's group stands at this node.
     pub async fn standing_at(&self, name: &str) -> Group {
         let status: Status = self.ask(name, "/v1/status").await;
         status.group.unwrap_or_else(|| panic!("{name} says nothing of its region's group"))
@@ -38,9 +37,9 @@ impl Mesh {
         .await
     }
 
-    /// Waits until all running nodes have applied the same of every region's log, and trust their caches.
+    /// Waits until all running nodes have the same position in every region's log and trust their caches.
     ///
-    /// A region whose log nobody knows yet is waited for: what is fetched before is revalidated after.
+    /// Every region must be known, because objects fetched before that would be revalidated.
     pub async fn level(&self) {
         let regions: BTreeSet<String> =
             self.names().into_iter().map(|name| self.builder.seat_of(&name).node.region.clone()).collect();
@@ -63,7 +62,7 @@ impl Mesh {
 
     /// `kill -9` of all running nodes, one right after the other.
     pub async fn kill9_all(&mut self) {
-        // The signals first: waiting for one would leave the others time to go on.
+        // All signals go out first, so that no node outlives another.
         let pids: Vec<String> = self.running().map(|node| node.pid().to_string()).collect();
         let killed = tokio::process::Command::new("kill").arg("-9").args(&pids).status().await;
         assert!(killed.is_ok_and(|status| status.success()), "kill -9 {pids:?}");

@@ -1,4 +1,4 @@
-//! A `starling` that runs beside a node until it is told to stop.
+//! A long-running `starling` command beside a node.
 
 use std::process::Stdio;
 
@@ -15,7 +15,7 @@ use super::{
 };
 use crate::PATIENCE;
 
-/// One that runs, and the lines it has said. When dropped it is killed.
+/// The process and its output lines. It is killed on drop.
 pub struct Aside {
     child: Child,
     input: Option<ChildStdin>,
@@ -23,12 +23,11 @@ pub struct Aside {
 }
 
 impl Aside {
-    /// Starts it with these arguments.
     pub fn start(arguments: &[&str]) -> Self {
         Self::run(command(), arguments)
     }
 
-    /// The same in a network namespace.
+    /// Starts the command in a network namespace.
     pub fn start_in(namespace: &str, arguments: &[&str]) -> Self {
         Self::run(command_in(namespace), arguments)
     }
@@ -52,7 +51,7 @@ impl Aside {
         self.said.borrow().clone()
     }
 
-    /// Waits until what it has said is so.
+    /// Waits until the output satisfies the predicate.
     pub async fn until(&self, what: &str, is_so: impl Fn(&[String]) -> bool) {
         let mut changes = self.said.clone();
         let is_there = timeout(PATIENCE, changes.wait_for(|said| is_so(said))).await;
@@ -69,11 +68,11 @@ impl Aside {
         self.input = None;
     }
 
-    /// Waits for its end; its exit code.
+    /// Waits for the exit and returns its code.
     pub async fn exited(&mut self) -> Option<i32> {
         let status = timeout(PATIENCE, self.child.wait()).await.expect("it did not end");
         let code = status.expect("a child can be waited for").code();
-        // What it said last is read when the other end is closed.
+        // The output is complete when the pipe closes.
         let mut said = self.said.clone();
         let _ = timeout(PATIENCE, async { while said.changed().await.is_ok() {} }).await;
         code

@@ -1,4 +1,4 @@
-//! How a node is to be started.
+//! Configures and starts a node.
 
 use std::{fs, net::SocketAddr, path::Path};
 
@@ -10,7 +10,6 @@ use super::{
 };
 use crate::CertFiles;
 
-/// How a node is to be started.
 #[derive(Clone, Debug)]
 pub struct NodeBuilder {
     pub(super) name: String,
@@ -103,7 +102,6 @@ impl NodeBuilder {
         self
     }
 
-    /// A variable of its environment.
     pub fn env(mut self, name: &str, value: &str) -> Self {
         self.environment.push((name.to_owned(), value.to_owned()));
         self
@@ -120,7 +118,7 @@ impl NodeBuilder {
         self.try_start_in(dir).await.unwrap_or_else(|log| panic!("{}", not_ready(&log)))
     }
 
-    /// The same for a node that may refuse to start; then its standard error is the answer.
+    /// Starts a node that may refuse to start. The error is its standard error.
     pub async fn try_start_in(self, dir: TempDir) -> Result<Node, String> {
         let running = Running::start(&self, dir.path()).await?;
         Ok(Node { builder: self, dir, running: Some(running) })

@@ -9,7 +9,6 @@ use tokio::{process::Command, time::timeout};
 
 use crate::PATIENCE;
 
-/// Where the workspace lies.
 pub fn workspace() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests are a member of the workspace")
 }
@@ -26,14 +25,11 @@ pub fn binary() -> PathBuf {
     path
 }
 
-/// What a finished command left.
 #[derive(Debug)]
 pub struct Output {
     /// Its exit code; `None` when a signal ended it.
     pub code: Option<i32>,
-    /// Its standard output.
     pub stdout: String,
-    /// Its standard error.
     pub stderr: String,
 }
 
@@ -42,7 +38,7 @@ pub async fn starling(arguments: &[&str]) -> Output {
     starling_within(PATIENCE, arguments).await
 }
 
-/// The same for a command that may take longer.
+/// Runs `starling` with a custom timeout.
 pub async fn starling_within(limit: std::time::Duration, arguments: &[&str]) -> Output {
     let mut command = command();
     command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
@@ -56,7 +52,7 @@ pub async fn starling_within(limit: std::time::Duration, arguments: &[&str]) -> 
     }
 }
 
-/// The binary with no setting of the surroundings leaking in.
+/// A command for the binary, without inherited `STARLING_*` variables.
 pub(super) fn command() -> Command {
     without_settings(Command::new(binary()))
 }

@@ -37,7 +37,7 @@ impl Node {
         NodeBuilder::new()
     }
 
-    /// A node in front of one origin, with everything else as it comes.
+    /// Starts a node with default settings in front of one origin.
     pub async fn before(origin: &crate::TestOrigin) -> Self {
         Self::builder().origin(origin.url()).start().await
     }
@@ -67,7 +67,6 @@ impl Node {
         self.running().listening.dns.expect("the node was told to answer DNS queries")
     }
 
-    /// What it is called.
     pub fn name(&self) -> &str {
         &self.builder.name
     }
@@ -87,7 +86,6 @@ impl Node {
         format!("http://{}", self.admin())
     }
 
-    /// Its data directory.
     pub fn data(&self) -> PathBuf {
         self.dir.path().join("data")
     }
@@ -97,17 +95,16 @@ impl Node {
         self.dir.path()
     }
 
-    /// Its process id.
     pub fn pid(&self) -> u32 {
         self.running().pid
     }
 
-    /// What it has written to standard output, over all its lives.
+    /// The standard output of all runs of the node.
     pub fn stdout(&self) -> String {
         fs::read_to_string(self.dir.path().join("stdout.log")).unwrap_or_default()
     }
 
-    /// What it has written to standard error, over all its lives.
+    /// The standard error of all runs of the node.
     pub fn stderr(&self) -> String {
         fs::read_to_string(self.dir.path().join("stderr.log")).unwrap_or_default()
     }
@@ -167,12 +164,11 @@ impl Node {
         serde_json::from_slice(&response.body).unwrap_or_else(|_| panic!("not JSON: {}", response.text()))
     }
 
-    /// The metrics now.
     pub async fn metrics(&self) -> Metrics {
         Metrics::parse(&self.admin_get("/metrics").await.expect_status(200).text())
     }
 
-    /// The most memory the process ever held in this life (`VmHWM`), in bytes.
+    /// The peak resident memory of the current process (`VmHWM`).
     pub fn rss_peak_bytes(&self) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("the node runs");
         let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("Linux tells VmHWM");
@@ -180,14 +176,14 @@ impl Node {
         kib << 10
     }
 
-    /// The processor time that the process has taken in this life.
+    /// The CPU time of the current process.
     pub fn cpu_time(&self) -> Duration {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid())).expect("the node runs");
         // The second field may hold anything, but it ends at the last parenthesis.
         let fields = stat.rsplit(") ").next().unwrap_or_default();
         let ticks =
             fields.split(' ').skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum::<u64>();
-        // USER_HZ is 100 on every Linux that is.
+        // USER_HZ is 100 on Linux.
         Duration::from_millis(10 * ticks)
     }
 
@@ -213,7 +209,7 @@ impl Node {
     pub async fn exited(&mut self) -> ExitStatus {
         let mut running = self.running.take().expect("the node runs");
         let status = timeout(PATIENCE, running.child.wait()).await;
-        // Before its output, which goes on for as long as the process does.
+        // The timeout is checked first, because the output ends only with the process.
         let status = status.expect("the node did not end").expect("a child can be waited for");
         let _ = running.stdout.await;
         status

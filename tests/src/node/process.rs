@@ -25,7 +25,7 @@ pub(super) struct Running {
     pub stdout: JoinHandle<()>,
 }
 
-/// What the node says on its standard output before `ready`.
+/// The listeners that the node prints before `ready`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Listening {
     pub http: Option<SocketAddr>,
@@ -36,7 +36,7 @@ pub(super) struct Listening {
 }
 
 impl Running {
-    /// Starts the process and waits for its `ready`; when it ends before that, its standard error is the answer.
+    /// Starts the process and waits for `ready`. If it exits first, the error is its standard error.
     pub async fn start(builder: &NodeBuilder, dir: &Path) -> Result<Self, String> {
         let append = |name: &str| {
             let file = fs::OpenOptions::new().create(true).append(true).open(dir.join(name));
@@ -73,12 +73,12 @@ pub(super) async fn signal(pid: u32, name: &str) {
     assert!(status.is_ok_and(|status| status.success()), "kill {kill} {pid} failed");
 }
 
-/// What is said of a node that ended before its `ready`, by its standard error.
+/// The failure message for a node that did not become ready.
 pub(super) fn not_ready(log: &str) -> String {
     format!("the node did not become ready; its standard error:\n{}", tail(log))
 }
 
-/// Copies the standard output to a file; tells the listeners once `ready` is said.
+/// Copies the standard output to a file, and sends the listeners at `ready`.
 async fn read_stdout(stdout: ChildStdout, mut log: File, tell: oneshot::Sender<Listening>) {
     let mut lines = BufReader::new(stdout).lines();
     let mut listening = Listening::default();

@@ -25,7 +25,6 @@ impl Default for Gate {
 }
 
 impl Gate {
-    /// A closed gate.
     pub fn new() -> Self {
         Self::default()
     }

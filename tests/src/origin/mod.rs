@@ -1,4 +1,4 @@
-//! An origin in the test's own process that answers by script and remembers what it was asked.
+//! A scripted origin in the test's own process, which records its requests.
 
 mod gate;
 mod reply;
@@ -49,7 +49,7 @@ impl TestOrigin {
         Self::start_at(SocketAddr::from(([127, 0, 0, 1], 0)), handler).await
     }
 
-    /// Starts an origin at an address where one stood before.
+    /// Starts an origin at a given address.
     pub async fn start_at(
         address: SocketAddr,
         handler: impl Fn(&Received) -> Reply + Send + Sync + 'static,
@@ -66,7 +66,6 @@ impl TestOrigin {
         Self { address, shared, serving }
     }
 
-    /// Where it listens.
     pub fn address(&self) -> SocketAddr {
         self.address
     }

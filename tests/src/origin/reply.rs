@@ -1,4 +1,4 @@
-//! What the origin answers, and how badly.
+//! Scripted responses, including broken ones.
 
 use std::{
     io,
@@ -31,7 +31,7 @@ pub struct Reply {
     close: bool,
 }
 
-/// What stands before the head.
+/// The action before the response head.
 #[derive(Clone, Debug)]
 enum Before {
     Nothing,
@@ -112,19 +112,16 @@ impl Reply {
         Self { before: Before::Hang, ..Self::new(200) }
     }
 
-    /// One more field.
     pub fn header(mut self, name: &str, value: &str) -> Self {
         self.headers.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// The content.
     pub fn body(mut self, body: impl Into<Bytes>) -> Self {
         self.body = body.into();
         self
     }
 
-    /// No `Date` field.
     pub fn without_date(mut self) -> Self {
         self.date = false;
         self
@@ -213,7 +210,7 @@ impl Reply {
         stream.write_all(self.final_head().as_bytes()).await?;
         let bodiless = request.method == "HEAD" || matches!(self.status, 204 | 304);
         if !bodiless && !self.write_body(stream, body_bytes).await? {
-            // What was sent is to arrive before the end of the connection does.
+            // The bytes must arrive before the connection closes.
             stream.flush().await?;
             return Ok(false);
         }

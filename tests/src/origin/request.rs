@@ -8,18 +8,13 @@ use tokio::{
     net::TcpStream,
 };
 
-/// A request as the origin received it.
 #[derive(Clone, Debug)]
 pub struct Received {
-    /// The method.
     pub method: String,
-    /// Path and query, as they stood in the request line.
     pub target: String,
     /// The fields as received: names not touched, in order.
     pub headers: Vec<(String, String)>,
-    /// The content, without its framing.
     pub body: Bytes,
-    /// The head, byte by byte.
     pub raw_head: Bytes,
     /// Which connection it came on; requests of one connection carry the same number.
     pub connection: u64,

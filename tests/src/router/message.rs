@@ -9,18 +9,14 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::Heard;
 
-/// A route as it was told.
+/// A route as it was announced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Route {
-    /// The prefix.
     pub prefix: String,
-    /// Where it leads.
     pub next_hop: String,
-    /// The AS path.
     pub path: Vec<u32>,
-    /// The MED.
     pub med: Option<u32>,
-    /// The local preference, which is told inside an AS only.
+    /// Only iBGP carries this.
     pub local_preference: Option<u32>,
     /// Communities, as `64512:1`.
     pub communities: Vec<String>,
@@ -35,7 +31,6 @@ impl Route {
     }
 }
 
-/// What a node says.
 pub(super) enum Message {
     Open,
     Update(Vec<Heard>),
@@ -80,7 +75,7 @@ impl Message {
             UPDATE => Self::Update(update(&mut body).ok_or(io::ErrorKind::InvalidData)?),
             NOTIFICATION => {
                 let (code, subcode) = (body.number(1).unwrap_or(0) as u8, body.number(1).unwrap_or(0) as u8);
-                // The first octet is the length of the words.
+                // The first octet is the length of the message.
                 let words = String::from_utf8_lossy(body.0.get(1..).unwrap_or_default()).into_owned();
                 Self::Notification(code, subcode, words)
             }

@@ -1,4 +1,4 @@
-//! The scenarios. Each begins when all is well, and leaves it so.
+//! The anycast scenarios. Each starts with a healthy testbed and leaves it healthy.
 
 mod nodes;
 mod overload;
@@ -12,47 +12,41 @@ use clap::ValueEnum as _;
 use super::{Stage, Told, stage::Trial};
 use crate::net::anycast::Provider;
 
-/// What routers take at most to agree on other routes.
+/// The longest time that routers need to converge.
 const AGREED: Duration = Duration::from_millis(1_400);
 const DRAIN_TIMEOUT: &str = "120s";
 
-/// A scenario; they are played in this order.
+/// The scenarios, in the order in which they run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Scene {
-    /// kill -9 of a node: one that is alone in its PoP, and one that is not
+    /// Kill a node that is alone in its PoP, and one that is not
     NodeKilled,
-    /// SIGSTOP of a node; BFD notices
+    /// Pause a node with SIGSTOP, which BFD detects
     NodeFrozen,
-    /// The cable from a PoP to a provider loses its carrier, or swallows everything
+    /// The uplink from a PoP to a provider loses its carrier, or silently drops all packets
     LinkCut,
-    /// `starling drain --pop`, and back: no request is lost
+    /// Drain and undrain a PoP without losing a request
     PopDrain,
-    /// Each node is drained, ended and started anew, one after the other: no request is lost
+    /// Drain and restart each node in turn without losing a request
     Upgrade,
-    /// Three times what a PoP carries comes to it: it sheds what is too much, and settles
+    /// Offer a PoP three times its capacity; it must shed the excess and settle
     PopOverload,
 }
 
-/// How much is to be tried.
 #[derive(Clone, Debug)]
 pub struct Size {
-    /// Rounds of what can be repeated.
     pub rounds: usize,
-    /// Where plots go.
+    /// The directory for plots.
     pub out: PathBuf,
 }
 
 impl Scene {
-    /// As it is named on the command line.
+    /// The name on the command line.
     pub fn name(self) -> String {
         self.to_possible_value().expect("none is hidden").get_name().to_owned()
     }
 
-    /// Plays it.
-    ///
-    /// # Errors
-    ///
-    /// When it cannot be played; what it should not have shown is told, not an error.
+    /// Runs the scenario. Failed expectations go into the report; an error means that it could not run.
     pub async fn play(self, stage: &Stage, size: &Size) -> Result<Told> {
         let mut told = Told::new(&self.name());
         stage.is_well().await.with_context(|| format!("before {}", self.name()))?;
@@ -69,35 +63,29 @@ impl Scene {
     }
 }
 
-/// A provider with the PoP that its clients are at.
+/// A provider and the PoP that its clients reach.
 struct Place {
-    /// The provider's number.
     number: u8,
-    /// Its name.
     provider: String,
     pop: String,
-    /// All nodes of the PoP.
     nodes: Vec<String>,
 }
 
-/// One place for each provider.
 fn places(stage: &Stage) -> Vec<Place> {
     let place = |(number, provider): (u8, &Provider)| {
-        // A topology has each PoP there.
+        // Validation ensures that `prefers` lists every PoP.
         let pop = provider.prefers[0].clone();
         Place { number, provider: provider.name.clone(), nodes: stage.nodes(&pop), pop }
     };
     stage.providers().map(place).collect()
 }
 
-/// How long clients are watched after a cause: until a silent router is found out, as long again, and until all routers
-/// have other routes.
+/// How long clients are observed after a fault: twice the BFD detection time, plus route convergence.
 fn lasts(stage: &Stage) -> Duration {
     2 * stage.anycast().silence() + AGREED
 }
 
-/// Has something go wrong and mends it, again and again. Clients, of one provider or all, who are at nodes that go
-/// have to land elsewhere.
+/// Injects and repairs a fault in each round. The clients of the departing nodes must fail over.
 async fn rounds(
     stage: &Stage,
     size: &Size,

@@ -7,10 +7,10 @@ use anyhow::{Context, Result};
 use super::{DRAIN_TIMEOUT, Place, Size, lasts, places, rounds};
 use crate::anycast::{Stage, Told, told::losses};
 
-/// Longer than a node takes to withdraw, to finish and to leave.
+/// This exceeds the time that a node needs to withdraw, drain and exit.
 const STOP_PATIENCE: Duration = Duration::from_secs(40);
 
-/// A node that clients of a provider are at, with words for it; one for each provider.
+/// For each provider, a node that serves its clients, and a description of it.
 fn struck(stage: &Stage) -> Vec<(String, String)> {
     let struck = |Place { pop, nodes, .. }: Place| {
         let node = nodes[0].clone();
@@ -44,7 +44,7 @@ pub async fn frozen(stage: &Stage, size: &Size, told: &mut Told) -> Result<()> {
     Ok(())
 }
 
-/// As an operator upgrades a mesh: one node after the other, and the next when all is well.
+/// Upgrades one node at a time, and waits for a healthy mesh before the next.
 pub async fn upgraded(stage: &Stage, told: &mut Told) -> Result<()> {
     let nodes = stage.cluster().running();
     let mut trials = Vec::new();
@@ -55,7 +55,7 @@ pub async fn upgraded(stage: &Stage, told: &mut Told) -> Result<()> {
             stage.cluster().start(node).await?;
             stage.is_well().await
         };
-        // Its clients come back before this is over: that nothing is lost is all that is asked for.
+        // Clients return before the trial ends, so only losses are checked.
         let trial = stage.watch(&[], None, lasts(stage), all).await.with_context(|| node.clone())?;
         told.calm(node, &trial);
         trials.push(trial);

@@ -1,4 +1,4 @@
-//! A PoP gets three times what it carries. It sheds what is too much, its neighbours take that, and all settle.
+//! A PoP receives three times its capacity. It sheds the excess to its neighbours, and all routes settle.
 
 use std::{collections::BTreeMap, fs, time::Duration};
 
@@ -13,25 +13,24 @@ use crate::anycast::{
     plot::{self, Change, Loads},
 };
 
-/// What one PoP carries comes so often.
+/// The offered load, as a multiple of one PoP's capacity.
 const TIMES: u32 = 3;
-/// Before the load grows.
+/// The time before the load grows.
 const BEFORE: Duration = Duration::from_secs(6);
-/// It has settled when no route changed for so long: several times the pause between two decisions.
+/// Routes have settled after this long without a change. It spans several decision intervals.
 const QUIET: Duration = Duration::from_secs(25);
-/// And has to before this.
 const SETTLED_WITHIN: Duration = Duration::from_secs(150);
-/// Over the last of the quiet time loads are judged.
+/// Loads are evaluated over this last part of the quiet time.
 const JUDGED: Duration = Duration::from_secs(15);
 const STEP: Duration = Duration::from_millis(250);
-/// A PoP may be above its capacity by so much of it: what comes is not even within a second.
+/// A PoP may exceed its capacity by this factor, because arrivals are uneven.
 const ABOVE: f64 = 1.05;
-/// A PoP that sheds all but this has shed too much.
+/// A PoP that keeps less than this share has shed too much.
 const BELOW: f64 = 0.3;
-/// Requests of other providers' clients in a second.
+/// The requests per second of the other providers' clients.
 const OTHERS: u32 = 50;
 
-/// What is used of `GET /v1/routes`.
+/// The relevant part of `GET /v1/routes`.
 #[derive(Deserialize)]
 struct Routes {
     adverts: Vec<Advert>,
@@ -48,9 +47,7 @@ struct Attributes {
     communities: serde_json::Value,
 }
 
-/// What nodes carry, by the topology.
 struct Capacity {
-    /// Requests in a second, of this many bytes each.
     per_s: u32,
     bytes: u64,
 }
@@ -72,7 +69,7 @@ pub async fn play(stage: &Stage, size: &Size, told: &mut Told) -> Result<()> {
         asked + f64::from(OTHERS) < 0.85 * all,
         "{asked:.0} requests a second are too many for all PoPs together"
     );
-    // Head fields are bytes, too.
+    // Headers count towards bandwidth too.
     let target = format!("/o/7/2?bytes={}", capacity.bytes.saturating_sub(400));
     stage.warm(&target).await?;
     for (other, _) in stage.providers() {
@@ -97,7 +94,7 @@ pub async fn play(stage: &Stage, size: &Size, told: &mut Told) -> Result<()> {
 
     let loads = Loads::new(&seen, &pop_of, &carries, (before, over));
     let file = size.out.join("pop-overload.svg");
-    let heading = format!("{pop} gets {TIMES} times what it carries from clients of {}", provider.name);
+    let heading = format!("{pop} receives {TIMES} times its capacity from clients of {}", provider.name);
     fs::write(&file, plot::loads(&loads, &changes, grown, &heading))
         .with_context(|| format!("cannot write {}", file.display()))?;
 
@@ -134,17 +131,17 @@ pub async fn play(stage: &Stage, size: &Size, told: &mut Told) -> Result<()> {
     if !settled {
         told.problems.push(format!("routes still change after {SETTLED_WITHIN:?}"));
     }
-    // Each part may be shed, and found to be too much or too little once.
+    // Each prefix may be shed once and corrected once.
     let parts = stage.net().anycast()?.prefixes.len() * 2;
     for pop in carries.keys().filter(|pop| by_pop(pop) > parts) {
-        told.problems.push(format!("{pop} changed routes {} times: it swings", by_pop(pop)));
+        told.problems.push(format!("{pop} oscillates: it changed routes {} times", by_pop(pop)));
     }
     let lost = seen.iter().filter(|seen| seen.outcome.node().is_none()).count();
     told.lines.push(format!("lost {lost} of {} requests; plot: {}", seen.len(), file.display()));
     Ok(())
 }
 
-/// What the topology gives each node: bytes in a second, in its unit of capacity.
+/// Reads a node's capacity from the topology.
 fn capacity(stage: &Stage) -> Result<Capacity> {
     let node = stage.cluster().state().topology.node;
     let of = |key: &str| {
@@ -159,7 +156,7 @@ fn capacity(stage: &Stage) -> Result<Capacity> {
 /// The routes of all PoPs and what clients see, over time.
 struct Watched<'a> {
     stage: &'a Stage,
-    /// One of each PoP, for they announce alike.
+    /// One node per PoP, because all nodes of a PoP announce the same routes.
     nodes: BTreeMap<String, String>,
     /// By PoP and prefix: the communities.
     routes: BTreeMap<(String, String), String>,
@@ -173,7 +170,7 @@ impl<'a> Watched<'a> {
         let mut watched =
             Self { stage, nodes, routes: BTreeMap::new(), changes: Vec::new(), seen: Vec::new() };
         watched.look().await?;
-        // What there is at the beginning is no change.
+        // The initial routes are not changes.
         watched.changes.clear();
         Ok(watched)
     }
@@ -187,7 +184,7 @@ impl<'a> Watched<'a> {
         Ok(())
     }
 
-    /// Whether it is quiet in time.
+    /// Returns whether the routes settled in time.
     async fn until_quiet(&mut self) -> Result<bool> {
         let (began, mut changed) = (Instant::now(), Instant::now());
         while changed.elapsed() < QUIET {
@@ -202,7 +199,7 @@ impl<'a> Watched<'a> {
         Ok(true)
     }
 
-    /// Looks at the routes; whether one has changed.
+    /// Polls the routes, and returns whether any changed.
     async fn look(&mut self) -> Result<bool> {
         self.seen.extend(self.stage.take()?);
         let before = self.changes.len();

@@ -16,7 +16,7 @@ pub async fn cut(stage: &Stage, size: &Size, told: &mut Told) -> Result<()> {
         told.trials(&format!("{pop} to {provider}, carrier lost"), &trials.await?);
         let swallow = async |swallows| net.swallow(pop, provider, swallows).await;
         let trials = rounds(stage, size, who, async || swallow(true).await, async || swallow(false).await);
-        told.trials(&format!("{pop} to {provider}, all swallowed"), &trials.await?);
+        told.trials(&format!("{pop} to {provider}, blackholed"), &trials.await?);
     }
     Ok(())
 }

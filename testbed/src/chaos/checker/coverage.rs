@@ -1,4 +1,4 @@
-//! How much has happened, and what was too little: a run in which nothing was tried proves nothing.
+//! Counts what a run exercised. A run that exercised too little proves nothing.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -10,8 +10,8 @@ use crate::{
 
 use super::{Coverage, index::Index};
 
-/// What a run must have at the least: the name of a count, how many of it in a minute, and how many however short the
-/// run was. A tenth or less of what the usual workload brings, so that no usual run is inconclusive by chance.
+/// The required coverage: a counter, its minimum per minute, and its absolute minimum. These are at most a tenth of the
+/// default workload, so a normal run is never inconclusive by chance.
 pub const LEAST: [(&str, u64, u64); 19] = [
     ("reads", 600, 20),
     ("reads_answered", 300, 10),
@@ -78,12 +78,12 @@ pub fn count(events: &[Event], index: &Index<'_>) -> Coverage {
     Coverage { counts: counts.0, lacks: Vec::new() }
 }
 
-/// Says what was too little.
+/// Lists the coverage requirements that the run missed.
 pub fn lacks(index: &Index<'_>, coverage: &mut Coverage) {
     let Coverage { counts, lacks } = coverage;
     let count = |name: &str| counts.get(name).copied().unwrap_or(0);
     match index.run {
-        None => lacks.push("the history does not begin with what the run was to be".to_owned()),
+        None => lacks.push("the history does not begin with a `run` event".to_owned()),
         Some(run) => {
             for (name, by_minute, least) in LEAST {
                 let least = least.max(by_minute.saturating_mul(run.seconds) / 60);
@@ -100,15 +100,18 @@ pub fn lacks(index: &Index<'_>, coverage: &mut Coverage) {
             };
             let silent: Vec<&str> = run.nodes.keys().filter(silent).map(String::as_str).collect();
             if !silent.is_empty() {
-                lacks.push(format!("never read from, or never told its versions: {}", silent.join(", ")));
+                lacks.push(format!(
+                    "these nodes were never read from or never reported versions: {}",
+                    silent.join(", ")
+                ));
             }
         }
     }
     if index.healed_us.is_none() {
-        lacks.push("all was never well again".to_owned());
+        lacks.push("the faults were never healed".to_owned());
     }
     if index.ended_us.is_none() {
-        lacks.push("the history does not come to its end".to_owned());
+        lacks.push("the history has no `end` event".to_owned());
     }
     if count("logged_unasked") > 0 {
         lacks.push(format!(
@@ -124,7 +127,7 @@ pub fn lacks(index: &Index<'_>, coverage: &mut Coverage) {
     }
 }
 
-/// The word of a fault, and whether it harms: the others make things well.
+/// A fault's counter name, and whether it does harm rather than repair.
 pub fn kind(fault: &Fault) -> (&'static str, bool) {
     match fault {
         Fault::Kill(_) => ("kill", true),
@@ -164,12 +167,12 @@ pub fn is_served(read: &Read) -> bool {
     matches!(read.outcome, Outcome::Answered { status: 200 | 206 | 304, .. })
 }
 
-/// All attempts of a client at one thing.
+/// All attempts of one client request.
 #[derive(Default)]
 struct Want<'a> {
     attempts: u64,
     is_served: bool,
-    /// Which attempt was the last seen, and who was asked in it.
+    /// The number and node of the last attempt.
     last: u32,
     last_at: &'a str,
 }

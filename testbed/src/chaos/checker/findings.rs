@@ -1,4 +1,4 @@
-//! The violations that are found: the earliest are kept, the others counted.
+//! Collects violations. The earliest are kept and the rest are counted.
 
 use std::{
     cmp::Ordering,
@@ -9,10 +9,9 @@ use crate::chaos::history::Micros;
 
 use super::{VIOLATIONS_MAX, Violation};
 
-/// Where rules put what they find.
 #[derive(Default)]
 pub struct Findings {
-    /// The latest on top: it goes first when there are too many.
+    /// The latest is on top, and is dropped first.
     kept: BinaryHeap<Latest>,
     found: BTreeMap<&'static str, u64>,
 }
@@ -20,7 +19,7 @@ pub struct Findings {
 struct Latest(Violation);
 
 impl Findings {
-    /// Adds one. Its text is only made if it is kept.
+    /// Adds a violation. Its text is built only if it is kept.
     pub fn add(&mut self, rule: &'static str, at_us: Micros, what: impl FnOnce() -> String) {
         *self.found.entry(rule).or_default() += 1;
         if self.kept.len() >= VIOLATIONS_MAX {
@@ -32,7 +31,7 @@ impl Findings {
         self.kept.push(Latest(Violation { rule: rule.to_owned(), what: what(), at_us }));
     }
 
-    /// Those that are kept, in the order of time; how many there were goes to the counts.
+    /// Returns the kept violations in time order, and adds the totals to `counts`.
     pub fn into_sorted(self, counts: &mut BTreeMap<String, u64>) -> Vec<Violation> {
         counts.insert("violations".to_owned(), self.found.values().sum());
         counts.extend(self.found.iter().map(|(rule, count)| (format!("violations_{rule}"), *count)));

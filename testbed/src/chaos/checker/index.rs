@@ -1,4 +1,4 @@
-//! A history, sorted for the questions that rules ask: by node, by scope, by id.
+//! A history, indexed by node, scope and id.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -10,79 +10,66 @@ use crate::{
 
 use super::knowledge::{Evidence, FirstKnown, Id, Lives, Place, Source, Span, Spread};
 
-/// Everything of a history by what it is about.
 #[derive(Default)]
 pub struct Index<'a> {
-    /// What the run was to be.
     pub run: Option<&'a Run>,
-    /// By name.
     pub nodes: BTreeMap<&'a str, Node<'a>>,
-    /// What the origin had.
     pub editions: Editions,
     /// Attempts at purges, as they were recorded.
     pub attempts: Vec<&'a Purge>,
     /// When each key was first sent.
     pub first_us: HashMap<&'a str, Micros>,
-    /// What is committed, by id; under an id that belongs to several keys, the first of them.
+    /// If an id belongs to several keys, this holds the first.
     pub committed: BTreeMap<Id<'a>, Committed<'a>>,
-    /// What nodes said of purges after healing: by id and node, the last word.
+    /// Each node's last answer about a purge after healing, by id and node.
     pub logged: HashMap<(&'a str, &'a str), (u16, &'a [String])>,
-    /// When all was well again.
     pub healed_us: Option<Micros>,
-    /// When it ended.
     pub ended_us: Option<Micros>,
-    /// Why nodes were not level after healing.
+    /// The reasons why nodes did not converge after healing.
     pub unlevel: Vec<(Micros, &'a str)>,
-    /// Ids and versions that cannot be read.
+    /// Ids and versions that cannot be parsed.
     pub unreadable: Vec<(Micros, String)>,
 }
 
-/// One node.
 #[derive(Default)]
 pub struct Node<'a> {
-    /// What it was asked for, in the order in which it was sent.
+    /// Reads, sorted by send time.
     pub reads: Vec<&'a Read>,
-    /// Its own words, in the order in which it was asked.
+    /// Status reports, sorted by request time.
     pub told: Vec<Told<'a>>,
-    /// What is known of it, in the order in which it was known.
+    /// Evidence, sorted by the time it became known.
     pub evidence: Vec<Evidence<'a>>,
-    /// Between old disks.
     pub lives: Lives,
-    /// When it lost what was not synced.
     pub power_cuts: Vec<Span>,
 }
 
-/// What a node said of its versions.
 pub struct Told<'a> {
-    /// From the question to the answer.
+    /// The time from request to response.
     pub span: Span,
-    /// Those that can be read.
     pub versions: Vec<(&'a str, Place)>,
 }
 
-/// A purge that is known to stand in a log.
+/// A purge that is known to be in a log.
 #[derive(Clone, Copy)]
 pub struct Committed<'a> {
-    /// Where.
     pub id: Id<'a>,
     /// The attempt that was acknowledged first.
     pub purge: &'a Purge,
-    /// When the first attempt of its key was sent: it was not committed before.
+    /// When the first attempt with this key was sent. The commit cannot be earlier.
     pub first_us: Micros,
 }
 
-/// What the origin had, and when.
 #[derive(Default)]
 pub struct Editions {
-    /// By scope: when the origin had said so, and the greatest edition until then.
+    /// By scope: when the origin confirmed a publication, and the highest version so far.
     done: HashMap<Scope, Vec<(Micros, u64)>>,
-    /// By scope: when it was asked for, and the greatest edition until then.
+    /// By scope: when a publication was requested, and the highest version so far.
     asked: HashMap<Scope, Vec<(Micros, u64)>>,
     given: HashSet<(Scope, u64)>,
 }
 
 impl<'a> Index<'a> {
-    /// Reads the whole history, twice: acknowledgements need the first attempts.
+    /// Indexes the history in two passes, because acknowledgements refer to first attempts.
     pub fn new(events: &'a [Event]) -> Self {
         let mut index = Self::default();
         let mut disks: HashMap<&str, Vec<Span>> = HashMap::new();
@@ -114,7 +101,7 @@ impl<'a> Index<'a> {
                     index.unlevel.push((*done_us, why));
                 }
                 Event::Fault { at_us, done_us, fault, nodes, .. } => {
-                    // Also one that failed: it may have done half of it.
+                    // A failed fault counts too, because it may have been partly applied.
                     let span = Span { from_us: *at_us, to_us: *done_us };
                     match fault {
                         Fault::OldDisk(_) if nodes.is_empty() => disks_of_all.push(span),
@@ -181,7 +168,7 @@ impl<'a> Index<'a> {
             }
             for name in applied {
                 let node = self.nodes.entry(name).or_default();
-                // A receipt remembers: the node may have said so at any time since the purge was first sent.
+                // Receipts accumulate, so the node may have confirmed at any time since the first attempt.
                 let span = Span { from_us: first_us, to_us: purge.done_us };
                 let source = Source::Listed(purge);
                 node.evidence.push(Evidence { span, region: read.region, place: read.place, source });
@@ -194,7 +181,7 @@ impl<'a> Index<'a> {
         self.nodes.values().flat_map(|node| node.reads.iter().copied())
     }
 
-    /// The nodes of the run; those of the history if it does not tell.
+    /// The nodes of the `run` event, or else all nodes that the history mentions.
     pub fn names(&self) -> Vec<&'a str> {
         match self.run {
             Some(run) if !run.nodes.is_empty() => run.nodes.keys().map(String::as_str).collect(),
@@ -202,14 +189,14 @@ impl<'a> Index<'a> {
         }
     }
 
-    /// When what the history tells was over.
+    /// The time of the last event.
     pub fn over_us(&self) -> Micros {
         let reads = self.nodes.values().filter_map(|node| node.reads.last()).map(|read| read.done_us);
         let told = self.nodes.values().filter_map(|node| node.told.last()).map(|told| told.span.to_us);
         reads.chain(told).chain(self.ended_us).chain(self.healed_us).max().unwrap_or(0)
     }
 
-    /// How each committed purge came to be known, in the order of ids.
+    /// The propagation of each committed purge, in id order.
     pub fn spreads(&self) -> Vec<Spread<'a>> {
         let names = self.names();
         let known: Vec<_> = names
@@ -253,12 +240,12 @@ impl Editions {
         }
     }
 
-    /// The edition that an object had at this time at the least: the origin had said so.
+    /// A lower bound on the object's version at this time, from confirmed publications.
     pub fn had(&self, object: &Object, at_us: Micros) -> u64 {
         greatest(&self.done, object, at_us)
     }
 
-    /// The edition that an object had at this time at the most: somebody had asked for it.
+    /// An upper bound on the object's version at this time, from requested publications.
     pub fn may_have(&self, object: &Object, at_us: Micros) -> u64 {
         greatest(&self.asked, object, at_us)
     }
@@ -269,7 +256,7 @@ impl Editions {
     }
 }
 
-/// What has no edition yet is of edition 1.
+/// An object that was never published has version 1.
 fn greatest(steps: &HashMap<Scope, Vec<(Micros, u64)>>, object: &Object, at_us: Micros) -> u64 {
     let of = |scope: Scope| {
         let steps = steps.get(&scope)?;

@@ -1,76 +1,64 @@
-//! What is known of nodes: how far each had applied each region's log, since when, and when that was forgotten.
+//! Evidence of how far each node had applied each region's log, and since when.
 
 use std::{collections::HashMap, fmt};
 
 use crate::chaos::history::{Micros, Purge};
 
-/// A place in one life of a region's log. Places of different epochs can be put in order, but the index of one says
-/// nothing of that of the other.
+/// A position in a region's log. Epochs are ordered, but indexes of different epochs are unrelated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
-    /// Which life of the log.
     pub epoch: u64,
-    /// Which entry.
     pub index: u64,
 }
 
 /// The name of an entry: `REGION/EPOCH/INDEX`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Id<'a> {
-    /// Whose log.
     pub region: &'a str,
-    /// Where in it.
     pub place: Place,
 }
 
-/// A time between two moments.
+/// An interval that contains an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// It did not begin before.
     pub from_us: Micros,
-    /// It was over by then.
     pub to_us: Micros,
 }
 
 /// Why a node is known to have applied a log so far.
 #[derive(Clone, Copy, Debug)]
 pub enum Source<'a> {
-    /// It said so.
+    /// The node reported it in its status.
     Told,
-    /// The acknowledgement of a purge names it.
+    /// The receipt of a purge lists the node.
     Listed(&'a Purge),
 }
 
 /// A node has applied a region's log up to `place`, at the end of `span` at the latest.
 #[derive(Clone, Copy, Debug)]
 pub struct Evidence<'a> {
-    /// It became true, or was still true, within this time.
     pub span: Span,
-    /// Whose log.
     pub region: &'a str,
-    /// So far.
     pub place: Place,
-    /// Who says so.
     pub source: Source<'a>,
 }
 
-/// The lives of a node: an old disk begins a new one, in which nothing is known of it.
+/// The disk generations of a node. Restoring an old disk starts a new one and voids all evidence.
 #[derive(Clone, Debug, Default)]
 pub struct Lives {
     begun_us: Vec<Micros>,
     over_us: Vec<Micros>,
 }
 
-/// How a purge came to be known.
+/// The propagation of one purge.
 #[derive(Clone, Debug)]
 pub struct Spread<'a> {
-    /// Which.
     pub id: Id<'a>,
     /// The attempt that was acknowledged first.
     pub purge: &'a Purge,
-    /// When it was first sent, in whatever attempt.
+    /// When the first attempt was sent.
     pub first_us: Micros,
-    /// When it was known of all nodes that they have it; none when that never came to be known.
+    /// When all nodes were known to have the purge, if ever.
     pub everywhere_us: Option<Micros>,
 }
 
@@ -118,7 +106,7 @@ impl Span {
 }
 
 impl Lives {
-    /// The lives between these changes, in whatever order they are.
+    /// The changes may be in any order.
     pub fn new(changes: &[Span]) -> Self {
         let mut lives = Self {
             begun_us: changes.iter().map(|span| span.from_us).collect(),
@@ -129,7 +117,7 @@ impl Lives {
         lives
     }
 
-    /// The life in which something happened, if it is in one with certainty: no change was under way meanwhile.
+    /// The generation that contains the span, or `None` if the span overlaps a disk change.
     pub fn of(&self, span: Span) -> Option<usize> {
         let over = self.over_us.partition_point(|over_us| *over_us <= span.from_us);
         let begun = self.begun_us.partition_point(|begun_us| *begun_us <= span.to_us);
@@ -137,15 +125,15 @@ impl Lives {
     }
 }
 
-/// For each place of each log, when one node was first known to have it.
+/// When one node was first known to have each log position.
 #[derive(Default)]
 pub struct FirstKnown<'a> {
-    /// By region and epoch: the index, and since when; both only grow.
+    /// Pairs of index and time, by region and epoch. Both are ascending.
     steps: HashMap<(&'a str, u64), Vec<(u64, Micros)>>,
 }
 
 impl<'a> FirstKnown<'a> {
-    /// Of evidence in the order of `to_us`.
+    /// The evidence must be sorted by `to_us`.
     pub fn new<'e>(evidence: impl IntoIterator<Item = &'e Evidence<'a>>) -> Self
     where
         'a: 'e,
@@ -160,7 +148,7 @@ impl<'a> FirstKnown<'a> {
         known
     }
 
-    /// When this entry was known to be there; nothing if it never was.
+    /// When the node was first known to have this entry.
     pub fn of(&self, id: Id<'_>) -> Option<Micros> {
         let steps = self.steps.get(&(id.region, id.place.epoch))?;
         let at = steps.partition_point(|(index, _)| *index < id.place.index);

@@ -14,27 +14,20 @@ use crate::{
 
 use super::Clock;
 
-/// A node answers so long after the time it was given, or does not answer.
+/// How long the client waits beyond the purge's own timeout.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// One purge to ask for.
 #[derive(Clone, Debug)]
 pub struct Purging {
-    /// Its idempotency key.
     pub key: String,
-    /// See [`Purge::attempt`].
     pub attempt: u32,
-    /// What it names.
     pub scope: Scope,
-    /// How; must fit the scope.
+    /// The selector kind, which must fit the scope.
     pub by: By,
-    /// How long the object is, if the scope is one object that is purged by URL.
+    /// The object's length, which is part of its URL.
     pub bytes: u64,
-    /// See [`Purge::soft`].
     pub soft: bool,
-    /// See [`Purge::wait`].
     pub wait: String,
-    /// What the node is given for it.
     pub timeout: Duration,
 }
 
@@ -68,7 +61,7 @@ pub async fn purge(clock: Clock, node: &str, admin: &Admin, purging: &Purging) -
 }
 
 impl Purging {
-    /// What is sent; the error tells why its way does not fit its scope.
+    /// The request body. It fails if the selector kind does not fit the scope.
     pub(super) fn body(&self) -> Result<Value, String> {
         let (host, field, named) = match (&self.scope, self.by) {
             (Scope::Object(host, group, name), By::Url) => {
@@ -125,8 +118,7 @@ struct Reason {
     message: String,
 }
 
-/// What an answer, or none, says about the purge. Only what says for sure that nothing is committed counts as
-/// refused: whoever retries may take that for granted, the others for nothing.
+/// Classifies the outcome of a purge request. It counts as refused only if the purge is certainly not committed.
 pub(super) fn ended(answer: Result<Answer, AskFailed>) -> Ended {
     let answer = match answer {
         Ok(answer) => answer,

@@ -1,4 +1,4 @@
-//! Reads: one request, and a look at every byte of its answer.
+//! Sends a read and verifies every byte of the response.
 
 use std::net::SocketAddr;
 
@@ -10,34 +10,24 @@ use crate::{
 
 use super::Clock;
 
-/// Asks nodes for objects.
 #[derive(Clone)]
 pub struct Reader {
-    /// The time of its lines.
     pub clock: Clock,
-    /// How it asks.
     pub client: Client,
 }
 
-/// One thing to read.
 #[derive(Clone, Debug)]
 pub struct Wanted {
-    /// See [`Read::wanted`].
     pub wanted: u64,
-    /// See [`Read::attempt`].
     pub attempt: u32,
-    /// The object.
     pub object: Object,
-    /// What of it.
     pub kind: Kind,
-    /// How it is carried.
     pub protocol: Protocol,
-    /// See [`Read::is_last`].
     pub is_last: bool,
 }
 
 impl Reader {
-    /// Asks a node once, and looks at every byte that comes.
+    /// Sends one request and verifies the response.
     pub async fn read(&self, node: &str, http: SocketAddr, wanted: &Wanted) -> Read {
         let mut ask = Ask::get(http, wanted.object.host.name(), &wanted.object.target());
         ask.protocol = wanted.protocol;
@@ -66,11 +56,11 @@ impl Reader {
     }
 }
 
-/// What a whole answer is, and what is wrong with it.
+/// Classifies a complete response.
 pub(super) fn answered(wanted: &Wanted, answer: &Answer) -> Outcome {
     let status = answer.status.as_u16();
     let cache = answer.field("cache-status").unwrap_or_default().to_owned();
-    // Everything else is no answer of the press, or none that has content.
+    // Other statuses carry no versioned content.
     if !matches!(status, 200 | 206 | 304) {
         return Outcome::Answered { status, edition: None, damaged: None, cache };
     }
@@ -81,13 +71,13 @@ pub(super) fn answered(wanted: &Wanted, answer: &Answer) -> Outcome {
     Outcome::Answered { status, edition, damaged, cache }
 }
 
-/// The edition that the head tells, by both of its fields.
+/// The content version, on which both headers must agree.
 fn edition(answer: &Answer) -> Result<u64, String> {
     let tag = answer.field("etag");
     let by_tag = tag
         .map(|tag| {
             let bare = tag.strip_prefix("W/").unwrap_or(tag);
-            bare.trim_matches('"').parse::<u64>().map_err(|_| format!("the ETag {tag} is none of the press"))
+            bare.trim_matches('"').parse::<u64>().map_err(|_| format!("the ETag {tag} is not a version"))
         })
         .transpose()?;
     let field = answer.field("x-edition");

@@ -130,12 +130,12 @@ fn an_acknowledgement_is_one_also_when_it_is_not_complete() {
         applied: vec!["lon-1".to_owned()],
     };
     assert_eq!(ended(Ok(json_answer(200, &receipt))), expected);
-    // Only taken: nothing is known of it.
+    // The purge was only accepted, so its outcome is unknown.
     let taken = json!({"id": null, "complete": true, "fenced": false, "applied": [], "missing": []});
     assert!(matches!(ended(Ok(json_answer(202, &taken))), Ended::Unknown { .. }));
 }
 
-/// A purge that is held for refused and was committed would be purged by nobody's key again.
+/// A committed purge must never be classified as refused.
 #[test]
 fn refused_is_only_what_is_said_not_to_be_committed() {
     let error = |code: &str| json!({"error": {"code": code, "message": "why"}});

@@ -1,4 +1,4 @@
-//! What came of a run: a summary for people, and a picture of its time.
+//! The reports of a run: a text summary and a timeline.
 
 mod summary;
 mod svg;

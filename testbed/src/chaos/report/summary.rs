@@ -1,4 +1,4 @@
-//! What came of a run, for people: the verdict first.
+//! The text summary of a run, with the result first.
 
 use std::{collections::BTreeMap, fmt::Write};
 
@@ -7,16 +7,14 @@ use crate::chaos::{
     history::{By, Ended, Event, Micros, Outcome, Read},
 };
 
-/// So many violations are told in full; all that were kept are in the judgement.
+/// The number of violations that are printed in full.
 const TOLD_MAX: usize = 10;
-/// So many lines of faults are told.
+/// The number of faults that are printed.
 const FAULTS_MAX: usize = 200;
 
-/// The summary, as it is printed.
 pub fn summary(events: &[Event], judged: &Judged) -> String {
     let index = Index::new(events);
     let mut out = String::new();
-    // A String takes everything.
     _ = verdict(&mut out, &index, judged);
     _ = violations(&mut out, judged);
     _ = reads(&mut out, &index, judged);
@@ -34,10 +32,10 @@ pub fn summary(events: &[Event], judged: &Judged) -> String {
 fn verdict(out: &mut String, index: &Index<'_>, judged: &Judged) -> std::fmt::Result {
     let count = |name: &str| count(judged, name);
     match judged.judgement {
-        Judgement::Passed => writeln!(out, "PASSED: nothing is wrong, and enough has happened.")?,
+        Judgement::Passed => writeln!(out, "PASSED: no rule is broken, and coverage is sufficient.")?,
         Judgement::Failed => writeln!(out, "FAILED: violations: {}.", count("violations"))?,
         Judgement::Inconclusive => {
-            writeln!(out, "INCONCLUSIVE: nothing is wrong, but too little has happened:")?
+            writeln!(out, "INCONCLUSIVE: no rule is broken, but coverage is insufficient:")?
         }
     }
     if judged.judgement == Judgement::Inconclusive {
@@ -52,7 +50,7 @@ fn verdict(out: &mut String, index: &Index<'_>, judged: &Judged) -> std::fmt::Re
             writeln!(out, "seed {seed}: {} s on {nodes} nodes of {} {how}", run.seconds, run.topology)?;
             writeln!(out, "again: {}", run.again)
         }
-        None => writeln!(out, "the history does not tell what run it is of"),
+        None => writeln!(out, "the history has no `run` event"),
     }
 }
 
@@ -66,7 +64,7 @@ fn violations(out: &mut String, judged: &Judged) -> std::fmt::Result {
     {
         writeln!(out, "  {rule}: {count}")?;
     }
-    // Each rule has its say, however often another is broken.
+    // Every broken rule gets examples, however often another one is broken.
     let mut told = BTreeMap::<&str, usize>::new();
     let each = TOLD_MAX.div_ceil(3);
     let mut left_out = 0;
@@ -80,7 +78,7 @@ fn violations(out: &mut String, judged: &Judged) -> std::fmt::Result {
         writeln!(out, "  {} [{}] {}", at(violation.at_us), violation.rule, violation.what)?;
     }
     if left_out > 0 {
-        writeln!(out, "  and {left_out} more in the judgement")?;
+        writeln!(out, "  and {left_out} more in judged.json")?;
     }
     Ok(())
 }
@@ -124,12 +122,9 @@ fn reads(out: &mut String, index: &Index<'_>, judged: &Judged) -> std::fmt::Resu
         writeln!(out, "  failed at: {}", by_node(judged, "reads_failed_at_"))?;
     }
     let (wants, moved, failed) = (count("wants"), count("wants_moved"), count("wants_failed"));
-    writeln!(
-        out,
-        "  clients wanted {wants} things, {moved} of them were got elsewhere, {failed} not at all"
-    )?;
+    writeln!(out, "  clients made {wants} requests: {moved} succeeded at another node, {failed} failed")?;
     if failed > 0 {
-        writeln!(out, "  not at all, asked last at: {}", by_node(judged, "wants_failed_at_"))?;
+        writeln!(out, "  failed requests by last node: {}", by_node(judged, "wants_failed_at_"))?;
     }
     Ok(())
 }
@@ -173,7 +168,7 @@ fn purges(out: &mut String, index: &Index<'_>, judged: &Judged) -> std::fmt::Res
     writeln!(out, "  sent → known to be at all nodes: {quantiles} (as seen by asking them now and then)")?;
     let nowhere = spreads.len() - everywhere.len();
     if nowhere > 0 {
-        writeln!(out, "  {nowhere} never came to be known of all nodes")?;
+        writeln!(out, "  {nowhere} were never confirmed by all nodes")?;
     }
     Ok(())
 }
@@ -192,7 +187,7 @@ fn faults(out: &mut String, events: &[Event]) -> std::fmt::Result {
                     error.as_ref().map(|error| format!(": not possible: {error}")).unwrap_or_default();
                 lines.push((*at_us, format!("{fault}{nodes} ({took_ms} ms){error}")));
             }
-            Event::Healed { at_us } => lines.push((*at_us, "all is well again".to_owned())),
+            Event::Healed { at_us } => lines.push((*at_us, "all faults are healed".to_owned())),
             _ => {}
         }
     }
@@ -221,7 +216,7 @@ fn coverage(out: &mut String, judged: &Judged) -> std::fmt::Result {
     }
 }
 
-/// How long a purge took to be known of all nodes.
+/// The time until all nodes were known to have the purge.
 pub fn everywhere_after_us(spread: &Spread<'_>) -> Option<Micros> {
     Some(spread.everywhere_us?.saturating_sub(spread.first_us))
 }
@@ -241,7 +236,6 @@ fn place(cache: &str) -> &'static str {
     }
 }
 
-/// Whether it failed a client, for the timeline.
 pub fn is_failed(read: &Read) -> bool {
     !matches!(read.outcome, Outcome::Answered { status: 200 | 206 | 304, .. })
 }
@@ -269,7 +263,7 @@ fn at(at_us: Micros) -> String {
     format!("{:>9.3} s", at_us as f64 / 1e6)
 }
 
-/// The middle one and the slowest of a hundred, of sorted times.
+/// Formats p50, p99 and the maximum of sorted times.
 pub fn quantiles(sorted_us: &[Micros]) -> String {
     let of = |quantile: usize| sorted_us[(sorted_us.len() - 1) * quantile / 100] as f64 / 1e3;
     match sorted_us.last() {

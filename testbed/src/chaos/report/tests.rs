@@ -71,7 +71,7 @@ fn nodes() -> Nodes {
     Nodes(EVIL.to_owned())
 }
 
-/// Something of everything, and one read that is too old.
+/// A history with every kind of event and one stale read.
 fn eventful() -> Vec<Event> {
     let mut events = run(2);
     let all = vec!["node-0".to_owned(), "node-1".to_owned(), EVIL.to_owned()];

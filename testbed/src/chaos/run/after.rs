@@ -1,4 +1,4 @@
-//! After the faults: all is made well, nodes get the time to become level, and then each is asked for everything.
+//! The final phase heals all faults, waits for convergence, and queries every node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,20 +16,19 @@ use crate::{
 
 use super::mesh::{Asked, Mesh};
 
-/// All is well again within this time, or the testbed itself has failed.
+/// A slower recovery is a failure of the testbed itself.
 const RECOVER_TIMEOUT: Duration = Duration::from_secs(180);
-/// What clients still wait for has come, or was given up, within this time.
+/// Requests in flight finish or time out within this time.
 const TASKS_TIMEOUT: Duration = Duration::from_secs(60);
-/// The last requests wait for so few others: they must succeed.
+/// The final requests must succeed, so their concurrency is low.
 const AT_ONCE: usize = 12;
-/// What stands for the status where nothing came.
+/// The status that is recorded when a node does not answer.
 const NO_ANSWER: u16 = 504;
-/// What a node is given to say who has applied a purge.
+/// The time that a node gets to produce a receipt.
 const RECEIPT_MS: u64 = 3000;
-/// A node that cannot say it now is asked so often.
 const TELL_ATTEMPTS: u32 = 4;
 
-/// Makes all well, and waits until the mesh is level; answers the nodes that had ended by themselves.
+/// Heals all faults and waits for convergence. Returns the nodes that had crashed.
 pub(super) async fn settle(
     mesh: &Arc<Mesh>,
     cluster: &Cluster,
@@ -38,15 +37,15 @@ pub(super) async fn settle(
     say: &(dyn Fn(&str) + Sync),
 ) -> anyhow::Result<Vec<String>> {
     let mut crashed = cluster.state().nodes;
-    // What was killed or stopped has no process any more.
+    // A node that was killed or stopped on purpose has no recorded process.
     crashed.retain(|node| node.process.is_some() && !node.is_alive());
     let crashed = crashed.into_iter().map(|node| node.name).collect();
-    say("making all well again");
+    say("healing all faults");
     {
-        // As for any other fault of the origin.
+        // Publishing pauses while the origin restarts.
         let mut runs = mesh.gate.write().await;
         let recovered = timeout(RECOVER_TIMEOUT, faults.recover()).await;
-        let done = recovered.context("to make all well again")?.context("to make all well again")?;
+        let done = recovered.context("healing timed out")?.context("healing failed")?;
         *runs = true;
         for done in done {
             say(&done.told);
@@ -55,27 +54,27 @@ pub(super) async fn settle(
     mesh.recorder.record(Event::Healed { at_us: mesh.clock.now_us() }).await;
     let healed = Instant::now();
     mesh.tasks.close();
-    timeout(TASKS_TIMEOUT, mesh.tasks.wait()).await.context("the last answers to clients")?;
-    say("waiting until all nodes are level");
+    timeout(TASKS_TIMEOUT, mesh.tasks.wait()).await.context("requests in flight did not finish")?;
+    say("waiting for all nodes to converge");
     let names: Vec<String> = mesh.nodes.iter().map(|node| node.name.clone()).collect();
     let at_us = mesh.clock.now_us();
     let settled = cluster.settled(&names, patience.saturating_sub(healed.elapsed())).await;
     if let Err(error) = settled {
-        let error = error.context("the mesh is not level after healing");
+        let error = error.context("the mesh did not converge after healing");
         let (done_us, why) = (mesh.clock.now_us(), Some(format!("{error:#}")));
         mesh.recorder
             .record(Event::Fault { at_us, done_us, fault: Fault::Heal, nodes: names, error: why })
             .await;
         return Err(error);
     }
-    say(&format!("level {:.1} s after healing", healed.elapsed().as_secs_f64()));
+    say(&format!("the mesh converged {:.1} s after healing", healed.elapsed().as_secs_f64()));
     Ok(crashed)
 }
 
-/// Reads everything everywhere, and asks everybody for every purge.
+/// Reads every object and looks up every purge at every node.
 pub(super) async fn last_words(mesh: &Arc<Mesh>, say: &(dyn Fn(&str) + Sync)) -> anyhow::Result<()> {
-    // Looks that the pollers began.
-    timeout(TASKS_TIMEOUT, mesh.tasks.wait()).await.context("the last answers to clients")?;
+    // The pollers may have started more probes.
+    timeout(TASKS_TIMEOUT, mesh.tasks.wait()).await.context("requests in flight did not finish")?;
     let objects = mesh.were_read();
     let nodes = 0..mesh.nodes.len();
     say(&format!("reading {} objects at {} nodes", objects.len(), nodes.len()));
@@ -99,7 +98,6 @@ pub(super) async fn last_words(mesh: &Arc<Mesh>, say: &(dyn Fn(&str) + Sync)) ->
     Ok(())
 }
 
-/// What counts here of a receipt.
 #[derive(Deserialize)]
 struct Receipt {
     applied: Vec<Applied>,
@@ -110,8 +108,7 @@ struct Applied {
     node: String,
 }
 
-/// Whether a node has a purge: 200. A receipt can be told by a node that has it not, from others, so the node must
-/// count itself among those that have it; one that does not is 404, as one that knows no such purge.
+/// Returns 200 if the node has the purge. A node can relay a receipt without having the purge, so it must list itself.
 async fn logged(mesh: &Mesh, node: &Asked, id: &str) -> u16 {
     let mut status = 0;
     for attempt in 1..=TELL_ATTEMPTS {

@@ -1,4 +1,4 @@
-//! What all parts of a run share: who is asked, what was seen, and where lines go.
+//! The state that all tasks of a run share.
 
 use std::{
     collections::BTreeMap,
@@ -30,34 +30,29 @@ use super::{
     requests::{Objects, Request, Wish},
 };
 
-/// A client waits so long for a whole answer.
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
-/// Beside the longest object.
+/// The allowance beyond the largest object.
 const BODY_BYTES_MORE: usize = 64 << 10;
-/// Requests of clients that wait for their answers at a time; what would be more is counted, and not asked.
+/// The limit on client requests in flight. Excess requests are counted and skipped.
 const READS_MAX: usize = 1024;
-/// The same of those that look at what nodes say they know.
+/// The limit on probes in flight.
 const LOOKS_MAX: usize = 256;
-/// Purges that are under way at a time.
 const PURGES_MAX: usize = 256;
-/// A client that was left asks so many others.
+/// The number of other nodes that a client tries after a failure.
 const MOVES_MAX: u32 = 2;
 
-/// A node that is asked.
 pub(super) struct Asked {
     pub name: String,
     pub http: SocketAddr,
     pub admin: Admin,
 }
 
-/// A purge that is acknowledged.
 #[derive(Clone, Debug)]
 pub(super) struct Acknowledged {
     pub id: String,
     pub scope: Scope,
 }
 
-/// What was counted, for who watches.
 #[derive(Default)]
 pub(super) struct Counts {
     pub reads: AtomicU64,
@@ -70,21 +65,18 @@ pub(super) struct Counts {
     pub without_edition: AtomicU64,
 }
 
-/// What all parts of a run share.
 pub(super) struct Mesh {
     pub clock: Clock,
     pub recorder: Recorder,
     pub nodes: Vec<Asked>,
-    /// Those that clients ask, by their place in `nodes`.
+    /// The indexes in `nodes` that clients use.
     pub through: Vec<usize>,
     pub moves: bool,
     pub press: Press,
-    /// Held for writing while the origin is ended or started: an edition that it gave and could not tell would be
-    /// one that nobody published.
+    /// The write lock is held while the origin stops or starts, so that no publication goes unrecorded.
     pub gate: RwLock<bool>,
     pub objects: Objects,
     pub counts: Counts,
-    /// What goes on beside: it ends by itself.
     pub tasks: TaskTracker,
     pub reads: Arc<Semaphore>,
     pub looks: Arc<Semaphore>,
@@ -95,7 +87,6 @@ pub(super) struct Mesh {
     acknowledged: Mutex<Vec<Acknowledged>>,
 }
 
-/// The editions of an object that were seen last.
 #[derive(Clone, Copy, Default)]
 struct Seen {
     last: Option<u64>,
@@ -122,7 +113,7 @@ impl Mesh {
             place.with_context(|| format!("there is no node {name}"))
         };
         let through = through.iter().map(place).collect::<anyhow::Result<Vec<usize>>>()?;
-        anyhow::ensure!(!through.is_empty(), "there is nobody to ask");
+        anyhow::ensure!(!through.is_empty(), "no node is selected for requests");
         let longest = objects.all().iter().map(|object| object.bytes).max().unwrap_or_default();
         let body_bytes_max = usize::try_from(longest)? + BODY_BYTES_MORE;
         Ok(Self {
@@ -146,7 +137,7 @@ impl Mesh {
         })
     }
 
-    /// A client's request, and where it goes on when it is left.
+    /// Sends a client request, with retries at other nodes.
     pub async fn request(&self, request: Request) {
         self.counts.reads.fetch_add(1, Relaxed);
         let seen = self.seen.lock().get(&key(&request.object)).copied().unwrap_or_default();
@@ -170,14 +161,14 @@ impl Mesh {
         self.counts.reads_failed.fetch_add(1, Relaxed);
     }
 
-    /// Reads all of an object at one node, whoever that is.
+    /// Reads a whole object at one specific node.
     pub async fn look(&self, node: usize, object: &Object, protocol: Protocol, is_last: bool) {
         self.counts.looks.fetch_add(1, Relaxed);
         let wanted = Wanted { protocol, is_last, ..self.wanted(object.clone()) };
         self.ask(node, &wanted).await;
     }
 
-    /// Looks, beside what else goes on; left out when too many look already.
+    /// Spawns a probe, unless too many are in flight.
     pub fn look_beside(self: &Arc<Self>, node: usize, object: &Object) {
         let Ok(permit) = Arc::clone(&self.looks).try_acquire_owned() else { return };
         let (mesh, object) = (Arc::clone(self), object.clone());
@@ -189,13 +180,13 @@ impl Mesh {
         });
     }
 
-    /// The node at this place of those that are asked, going round.
+    /// Picks one of the clients' nodes, round robin.
     pub fn through_nth(&self, number: u64) -> usize {
         let count = self.through.len() as u64;
         self.through[usize::try_from(number % count).unwrap_or_default()]
     }
 
-    /// Whether there was a whole answer.
+    /// Returns whether a complete response arrived.
     async fn ask(&self, node: usize, wanted: &Wanted) -> bool {
         let node = &self.nodes[node];
         let read = self.reader.read(&node.name, node.http, wanted).await;
@@ -225,7 +216,6 @@ impl Mesh {
         Wanted { wanted, attempt: 1, object, kind: Kind::Whole, protocol: Protocol::H1, is_last: false }
     }
 
-    /// Objects that were answered at least once, by anybody.
     pub fn were_read(&self) -> Vec<Object> {
         let seen = self.seen.lock();
         self.objects.all().iter().filter(|object| seen.contains_key(&key(object))).cloned().collect()
@@ -238,7 +228,6 @@ impl Mesh {
         }
     }
 
-    /// Those acknowledged from this place on.
     pub fn acknowledged_since(&self, place: usize) -> Vec<Acknowledged> {
         self.acknowledged.lock().get(place..).unwrap_or_default().to_vec()
     }

@@ -1,4 +1,4 @@
-//! Those who ask nodes what they know, and look whether they serve by it.
+//! Polls each node's log positions, and probes the objects whose purges it has just applied.
 
 use std::{collections::BTreeMap, collections::VecDeque, sync::Arc, time::Duration};
 
@@ -10,23 +10,22 @@ use crate::{chaos::history::Event, cluster::Status};
 use super::mesh::{Acknowledged, Mesh};
 
 const EVERY: Duration = Duration::from_millis(200);
-/// A node that does not answer for so long says nothing this time.
 const TIMEOUT: Duration = Duration::from_millis(1000);
-/// Acknowledged purges that a node has not said it knows; older ones are not looked at.
+/// The limit on purges that a node has yet to confirm. Older ones are not probed.
 const PENDING_MAX: usize = 2000;
-/// Purges that are looked at after one answer: the latest.
+/// Only the latest purges are probed after each poll.
 const PURGES_PER_ANSWER: usize = 6;
-/// Objects that are looked at for each of them: those that are asked for most.
+/// Only the most popular objects of each purge are probed.
 const OBJECTS_PER_PURGE: usize = 2;
 
-/// Asks all nodes again and again; never ends.
+/// Polls all nodes forever.
 pub(super) async fn poll(mesh: &Arc<Mesh>) {
     join_all((0..mesh.nodes.len()).map(|node| poll_one(mesh, node))).await;
 }
 
 async fn poll_one(mesh: &Arc<Mesh>, number: usize) {
     let node = &mesh.nodes[number];
-    // Not all at the same moment.
+    // The polls are staggered.
     let count = u32::try_from(mesh.nodes.len()).unwrap_or(1).max(1);
     let offset = EVERY * u32::try_from(number).unwrap_or_default() / count;
     let mut ticks = interval_at(Instant::now() + offset, EVERY);

@@ -1,5 +1,4 @@
-//! Those who publish and purge: a new edition first, then the purge, again and again until somebody says that it is
-//! committed, as a careful client does.
+//! Publishes a new version, then retries its purge until a node acknowledges it.
 
 use std::{sync::Arc, sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -19,22 +18,20 @@ use super::{
     requests::PurgePlan,
 };
 
-/// What a node is given for a purge.
 const TIMEOUT: Duration = Duration::from_secs(4);
-/// A client that is not told that its purge is committed gives it up after so long, or so many attempts.
+/// A client gives up after this time or this many attempts.
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(25);
 const ATTEMPTS_MAX: u32 = 12;
-/// Between two attempts, at first and at most.
 const BACKOFF: Duration = Duration::from_millis(150);
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
-/// Objects that are looked at where a purge is said to be applied, and everywhere when it is fenced.
+/// The size of the probe after an acknowledgement. A fenced purge is probed at all nodes.
 const OBJECTS_LOOKED_AT: usize = 2;
 const NODES_LOOKED_AT: usize = 2;
 
-/// Who is asked for a purge first, and who after that.
+/// Chooses the node for each attempt.
 pub(super) type Through<'a> = &'a (dyn Fn(u64) -> usize + Send + Sync);
 
-/// Publishes a new edition, and purges what was before it. An error is one of the origin.
+/// Publishes a new version and purges the old one. Errors come from the origin.
 pub(super) async fn carry_out(
     mesh: &Arc<Mesh>,
     key: String,
@@ -91,7 +88,7 @@ pub(super) async fn carry_out(
     Ok(())
 }
 
-/// Gives a scope a new edition; answers whether there is an origin that could.
+/// Publishes a new version. Returns false if the origin is down.
 async fn publish(mesh: &Mesh, scope: &Scope) -> anyhow::Result<bool> {
     let runs = mesh.gate.read().await;
     if !*runs {
@@ -104,7 +101,7 @@ async fn publish(mesh: &Mesh, scope: &Scope) -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// Looks at what is said to be purged: where it is applied, and everywhere if nobody may serve it any more.
+/// Probes purged objects at nodes in the receipt, or at all nodes after a fenced purge of a strict service.
 fn look(mesh: &Arc<Mesh>, purging: &Purging, fenced: bool, applied: &[String]) {
     let is_strict = matches!(
         purging.scope,
@@ -114,7 +111,7 @@ fn look(mesh: &Arc<Mesh>, purging: &Purging, fenced: bool, applied: &[String]) {
     let is_applied = |name: &String| applied.contains(name);
     let nodes = mesh.nodes.iter().enumerate().filter(|(_, node)| everywhere || is_applied(&node.name));
     let nodes_max = if everywhere { usize::MAX } else { NODES_LOOKED_AT };
-    // Not always the same ones, of those that have applied it.
+    // The key varies the choice of nodes.
     let first = purging.key.len() + purging.key.bytes().map(usize::from).sum::<usize>();
     let nodes: Vec<usize> = nodes.map(|(number, _)| number).collect();
     for place in 0..nodes.len().min(nodes_max) {

@@ -23,7 +23,7 @@ use crate::{
 const RELEASES: &str = "releases";
 const FILES: &str = "files";
 const BYTES_MIN: u64 = 2000;
-/// Every so many single files one is longer than a block of 4 MiB.
+/// One in this many single files is longer than a block of 4 MiB.
 const LARGE_EVERY: u64 = 16;
 const LARGE_BYTES: u64 = 4 << 20;
 const TIMEOUT: Duration = Duration::from_secs(20);

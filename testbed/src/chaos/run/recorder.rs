@@ -1,4 +1,4 @@
-//! Who writes the history: one task, so that its lines stand in the order in which they were known.
+//! One task writes the history, so that events appear in the order of recording.
 
 use std::{
     fs::File,
@@ -12,16 +12,14 @@ use tokio_util::sync::CancellationToken;
 
 use crate::chaos::history::Event;
 
-/// Lines that wait to be written; then those who have more wait.
+/// Senders wait when this many events are queued.
 const WAITING_MAX: usize = 4096;
 /// A history that is longer is not held in memory.
 const EVENTS_MAX: usize = 3_000_000;
 
-/// Takes lines; all copies write to the same history.
 #[derive(Clone)]
 pub(super) struct Recorder(mpsc::Sender<Event>);
 
-/// The task that writes.
 pub(super) struct Writer {
     task: JoinHandle<anyhow::Result<Vec<Event>>>,
     end: CancellationToken,
@@ -29,13 +27,11 @@ pub(super) struct Writer {
 
 impl Recorder {
     pub async fn record(&self, event: Event) {
-        // Once the history is at its end, what is still said is no part of it; and a writer that failed tells
-        // that itself.
+        // Events after the end are dropped. A failed writer reports its own error.
         let _ = self.0.send(event).await;
     }
 }
 
-/// Begins a history in this file.
 pub(super) fn begin(path: &Path) -> anyhow::Result<(Recorder, Writer)> {
     let file = File::create(path).with_context(|| format!("the history {}", path.display()))?;
     let (sender, receiver) = mpsc::channel(WAITING_MAX);
@@ -51,7 +47,6 @@ pub(super) fn begin(path: &Path) -> anyhow::Result<(Recorder, Writer)> {
 }
 
 impl Writer {
-    /// Writes what was recorded up to now, and answers all of it.
     pub async fn finish(self) -> anyhow::Result<Vec<Event>> {
         self.end.cancel();
         self.task.await.context("the writer of the history ended")?
@@ -68,7 +63,7 @@ async fn write(
         let event = tokio::select! {
             event = lines.recv() => event,
             () = end.cancelled(), if !lines.is_closed() => {
-                // What waits is still taken; nothing new.
+                // Queued events are still written.
                 lines.close();
                 continue;
             }
@@ -77,7 +72,7 @@ async fn write(
         serde_json::to_writer(&mut file, &event)?;
         file.write_all(b"\n")?;
         if lines.is_empty() {
-            // Whoever looks at a run that goes on, or that was interrupted, sees all of it.
+            // The file stays complete during a run and after an interrupt.
             file.flush()?;
         }
         events.push(event);

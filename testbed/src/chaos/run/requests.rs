@@ -1,4 +1,4 @@
-//! What is asked for, and what is purged: all of it by the seed, whatever comes back.
+//! Generates reads and purges from the seed alone.
 
 use std::collections::BTreeSet;
 
@@ -15,17 +15,15 @@ use crate::{
 
 use super::Workload;
 
-/// More objects than this are not one workload.
 const OBJECTS_MAX: usize = 100_000;
-/// The shortest object.
 const BYTES_MIN: u64 = 64;
 
-/// Parts of the seed's randomness that do not disturb each other.
+/// Independent streams of the seeded generator.
 const SIZES: u64 = 0;
 const READS: u64 = 1;
 const PURGES: u64 = 2;
 
-/// The objects of a workload, the one that is asked for most first.
+/// The objects of a workload, most popular first.
 pub(super) struct Objects {
     by_rank: Vec<Object>,
     zipf: Zipf<f64>,
@@ -46,7 +44,7 @@ impl Objects {
         for host in hosts {
             for group in 0..workload.groups {
                 for name in 0..workload.names {
-                    // As many between one kilobyte and two as between ten and twenty.
+                    // Sizes are log-uniform.
                     let part: f64 = rng.random();
                     let bytes = (BYTES_MIN as f64) * (longest / BYTES_MIN as f64).powf(part);
                     by_rank.push(Object { host, group, name, bytes: bytes as u64 });
@@ -62,7 +60,7 @@ impl Objects {
         &self.by_rank
     }
 
-    /// Those that a scope names, the one that is asked for most first.
+    /// The objects in a scope, most popular first.
     pub fn named_by<'a>(&'a self, scope: &'a Scope) -> impl Iterator<Item = &'a Object> {
         self.by_rank.iter().filter(move |object| object.is_in(scope))
     }
@@ -74,7 +72,6 @@ impl Objects {
     }
 }
 
-/// One request of a client.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Request {
     /// The time since the last one, in units of the mean.
@@ -82,22 +79,20 @@ pub(super) struct Request {
     pub object: Object,
     pub wish: Wish,
     pub protocol: Protocol,
-    /// Who is asked, and who next: a number to be taken modulo those there are.
+    /// A random number that selects the nodes to ask.
     pub pick: u64,
 }
 
-/// What of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wish {
     Whole,
     Range(u64, u64),
-    /// Only if it is not the edition that was seen last, or the one before that.
+    /// The validator is the last version seen, or the one before it.
     Conditional {
         is_older: bool,
     },
 }
 
-/// The requests of a run, without end.
 pub(super) struct Requests {
     rng: ChaCha8Rng,
     workload: Workload,
@@ -126,25 +121,22 @@ impl Requests {
     }
 }
 
-/// A purge of something that got a new edition right before.
+/// A publication and the purge that follows it.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct PurgePlan {
-    /// As [`Request::gap`].
     pub gap: f64,
     pub scope: Scope,
     pub by: By,
     pub bytes: u64,
     pub soft: bool,
     pub wait: &'static str,
-    /// As [`Request::pick`].
     pub pick: u64,
-    /// Whether it is sent once more after it was acknowledged, as by a client that lost the answer.
+    /// Whether the purge is repeated after its acknowledgement, as if the response was lost.
     pub repeats: bool,
-    /// So many clients ask for what is purged while it is purged.
+    /// The number of reads that race the purge.
     pub racers: u64,
 }
 
-/// The purges of a run, without end.
 pub(super) struct Purges {
     rng: ChaCha8Rng,
     workload: Workload,
@@ -167,7 +159,7 @@ impl Purges {
         };
         let by = ways[((part * ways.len() as f64) as usize).min(ways.len() - 1)];
         let soft = rng.random::<f64>() < workload.soft;
-        // What is strict is what `fenced` is for.
+        // Fencing matters most for strict services.
         let fenced = if host == Host::Strict { 60 } else { 20 };
         let wait = match rng.random_range(0..100) {
             number if number < fenced => "fenced",

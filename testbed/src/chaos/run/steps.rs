@@ -1,4 +1,4 @@
-//! Carries a schedule out, a step at a time.
+//! Executes a schedule step by step.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,14 +21,11 @@ use crate::{
 
 use super::{Rates, mesh::Mesh, purgers, requests::PurgePlan};
 
-/// A fault that has not taken effect by then is given up, and told.
+/// A fault that takes longer is recorded as failed.
 const FAULT_TIMEOUT: Duration = Duration::from_secs(120);
-/// The same of a storm, and of warming.
 const STEP_TIMEOUT: Duration = Duration::from_secs(600);
-/// Objects that are warmed at a time.
 const WARM_AT_ONCE: usize = 16;
 
-/// What carrying out needs.
 pub(super) struct Steps<'a> {
     pub mesh: &'a Arc<Mesh>,
     pub faults: &'a Faults,
@@ -38,7 +35,7 @@ pub(super) struct Steps<'a> {
 }
 
 impl Steps<'_> {
-    /// All steps, each when its time has come and the one before is done.
+    /// Runs each step when it is due and the previous one has finished.
     pub async fn carry_out(&self, schedule: &Schedule, begun: Instant) -> anyhow::Result<()> {
         for (number, (when, step)) in schedule.iter().enumerate() {
             sleep_until(begun + *when).await;
@@ -52,19 +49,19 @@ impl Steps<'_> {
                     (self.tell)(&format!("{purges} purges through {}", through.0));
                     let through = self.places(&self.faults.resolve(through).await?)?;
                     let storm = self.storm(number, *purges, (*at_once).max(1), wait, &through);
-                    timeout(STEP_TIMEOUT, storm).await.context("the purges of a storm")??;
+                    timeout(STEP_TIMEOUT, storm).await.context("the purge storm timed out")??;
                 }
                 Step::Warm(nodes) => {
                     (self.tell)(&format!("every object is read at {}", nodes.0));
                     let nodes = self.places(&self.faults.resolve(nodes).await?)?;
-                    timeout(STEP_TIMEOUT, self.warm(&nodes)).await.context("to warm all objects")?;
+                    timeout(STEP_TIMEOUT, self.warm(&nodes)).await.context("warming timed out")?;
                 }
             }
         }
         Ok(())
     }
 
-    /// A fault that cannot be is a line too: the judge must not count it.
+    /// A failed fault is recorded with its error, so that the checker does not count it.
     async fn inflict(&self, fault: &Fault) {
         let mesh = self.mesh;
         let inflicted = async {
@@ -107,7 +104,7 @@ impl Steps<'_> {
             "fenced" => "fenced",
             other => anyhow::bail!("a purge waits for committed, applied or fenced, not for {other:?}"),
         };
-        anyhow::ensure!(!through.is_empty(), "there is nobody to send the purges of a storm to");
+        anyhow::ensure!(!through.is_empty(), "no node is selected for the purge storm");
         let objects = self.mesh.objects.all();
         let carry_out = |number: u64| {
             let object = &objects[usize::try_from(number).unwrap_or_default() % objects.len()];

@@ -56,7 +56,7 @@ fn requests_are_what_the_workload_says() {
             assert!(from < to && to <= request.object.bytes, "{request:?}");
         }
     }
-    // Some are asked for much more than others, and none of them never.
+    // Popularity is skewed, but every object is requested.
     let first = part(&|request| request.object == objects[0]);
     assert!(first > 3.0 / objects.len() as f64, "{first}");
     let asked: BTreeSet<_> = requests.iter().map(|request| &request.object).collect();
@@ -130,7 +130,7 @@ async fn nobody_comes_while_the_rate_is_zero_and_all_come_when_it_is_not() {
     tokio::time::timeout(Duration::from_secs(60), both).await.expect("all come");
 }
 
-/// A history that lacks its end would be judged as if that had not been seen.
+/// A truncated history would hide events from the checker.
 #[tokio::test]
 async fn all_that_was_recorded_is_in_the_file_and_what_comes_later_is_not() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! The kinds of trouble a schedule is dealt from, and who may be hit.
+//! The kinds of incident that a schedule draws from, and their targets.
 
 use std::time::Duration;
 
@@ -9,7 +9,6 @@ use crate::faults::{DiskHow, Fault, Nodes, OriginHow, Worse};
 
 use super::plan::Place;
 
-/// A kind of trouble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Kind {
     Kill,
@@ -33,28 +32,30 @@ pub(super) enum Kind {
     Freeze,
 }
 
-/// What a trouble occupies while it lasts: two of the same cannot be told apart, or would end each other.
+/// The resource that an incident holds. Two incidents on one resource would mask or end each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Occupies {
-    /// These nodes; whether they answer meanwhile.
-    Nodes { names: Vec<String>, answer: bool },
-    /// The network: `heal` ends all that is wrong with it.
+    /// `answer` says whether the nodes keep serving.
+    Nodes {
+        names: Vec<String>,
+        answer: bool,
+    },
+    /// The network is one resource, because `heal` repairs all of it.
     Network,
-    /// The origin.
     Origin,
 }
 
-/// One trouble: its faults, each at a part of its time, the last of which ends it.
+/// A sequence of faults, the last of which repairs the others.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Trouble {
     pub kind: Kind,
     pub occupies: Occupies,
-    /// From 0 to 1.
+    /// Each fault has its offset as a share of the incident's duration.
     pub faults: Vec<(f64, Fault)>,
 }
 
 impl Kind {
-    /// All of them, with how often each is in the deck.
+    /// Every kind with its weight.
     pub(super) const DECK: [(Self, usize); 19] = [
         (Self::Kill, 4),
         (Self::Stop, 1),
@@ -77,7 +78,7 @@ impl Kind {
         (Self::Freeze, 1),
     ];
 
-    /// One of this kind; none where nobody could be hit by it.
+    /// Draws an incident of this kind, or `None` if it has no possible target.
     pub(super) fn deal(self, nodes: &[Place], rng: &mut ChaCha8Rng) -> Option<Trouble> {
         match self {
             Self::Kill | Self::Stop | Self::PowerCut | Self::Pause | Self::Freeze => self.of_some(nodes, rng),
@@ -98,7 +99,7 @@ impl Kind {
         }
     }
 
-    /// Those that nodes do not answer in: of one, of some, of a PoP.
+    /// Draws an outage of one node, two nodes or a PoP.
     fn of_some(self, nodes: &[Place], rng: &mut ChaCha8Rng) -> Option<Trouble> {
         let names: Vec<String> = match rng.random_range(0..10) {
             0..6 => vec![nodes.choose(rng)?.name.clone()],
@@ -147,7 +148,7 @@ impl Kind {
         let mut names: Vec<String> = nodes.iter().map(|node| node.name.clone()).collect();
         names.shuffle(rng);
         let (one, other) = match self {
-            // Halves of nodes, whatever their PoPs; or one node that sees nobody's answers.
+            // The halves ignore PoPs.
             Self::Halves => names.split_at(names.len() / 2),
             Self::OneWay => names.split_at(1),
             // The others see both.
@@ -156,7 +157,7 @@ impl Kind {
                 (one, &rest[..rest.len().min(1)])
             }
             _ => {
-                // A PoP, or a whole region, apart from the rest.
+                // A PoP or a whole region is isolated.
                 let place = nodes.choose(rng)?;
                 let is_region = rng.random_bool(0.3);
                 let is_with = |node: &Place| {

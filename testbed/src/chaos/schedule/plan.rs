@@ -1,4 +1,4 @@
-//! Deals a schedule from the deck, such that something always runs, and the last fifth is without trouble.
+//! Draws a schedule in which some node always runs and the last fifth has no faults.
 
 use std::time::Duration;
 
@@ -12,19 +12,17 @@ use super::{
     deck::{Kind, Occupies, Trouble},
 };
 
-/// In a minute there are so many troubles.
 const TROUBLES_PER_MIN: std::ops::RangeInclusive<u32> = 8..=15;
 const TROUBLES_MAX: usize = 500;
-/// Troubles begin after this part of the time: first there is something in the caches.
+/// Incidents start after this share of the run, when the caches are warm.
 const BEGIN: f64 = 0.07;
-/// And are over by this part of it.
+/// Incidents end by this share of the run.
 const END: f64 = 0.78;
-/// Places that are tried for one trouble before it is left out.
+/// An incident is dropped after this many attempts to place it.
 const TRIES: usize = 40;
-/// Commands one after the other: each has this moment before the next.
+/// The minimum gap between conflicting incidents, in seconds.
 const GAP: f64 = 0.2;
 
-/// A node, and where it stands.
 #[derive(Clone, Debug)]
 pub(super) struct Place {
     pub name: String,
@@ -32,13 +30,11 @@ pub(super) struct Place {
     pub region: String,
 }
 
-/// What a schedule is made from.
 pub(super) struct Plan<F> {
     nodes: Vec<Place>,
     is_possible: F,
 }
 
-/// A trouble that has its time.
 struct Placed {
     from: f64,
     to: f64,
@@ -58,7 +54,7 @@ impl<F: Fn(&Fault) -> bool> Plan<F> {
         let count = ((per_min * seconds / 60.0).round() as usize).clamp(1, TROUBLES_MAX);
         let mut placed: Vec<Placed> = Vec::new();
         let mut deck: Vec<Kind> = Vec::new();
-        // Cards that nobody can be dealt would be drawn again and again.
+        // The bound ends the loop if no incident fits.
         for _ in 0..count * 4 {
             if placed.len() == count {
                 break;
@@ -78,7 +74,7 @@ impl<F: Fn(&Fault) -> bool> Plan<F> {
         for Placed { from, to, trouble } in placed {
             for (part, fault) in trouble.faults {
                 let at = from + part * (to - from);
-                // Milliseconds, so that a schedule that was told is the schedule.
+                // Times are whole milliseconds, so that they can be printed exactly.
                 steps.push((Duration::from_millis((at * 1000.0) as u64), Step::Fault(fault)));
             }
         }
@@ -87,7 +83,7 @@ impl<F: Fn(&Fault) -> bool> Plan<F> {
     }
 
     fn can_have(&self, kind: Kind) -> bool {
-        // Any one of the kind will do: what is possible does not depend on who is hit.
+        // One sample suffices, because support does not depend on the target.
         let mut rng = ChaCha8Rng::seed_from_u64(0);
         let dealt = (0..8).find_map(|_| kind.deal(&self.nodes, &mut rng));
         dealt.is_some_and(|trouble| trouble.faults.iter().all(|(_, fault)| (self.is_possible)(fault)))
@@ -129,7 +125,7 @@ impl<F: Fn(&Fault) -> bool> Plan<F> {
         if at_once.iter().any(collides) {
             return false;
         }
-        // As if all of them were at one moment: that is never less than what is.
+        // Treating all overlapping incidents as simultaneous gives an upper bound.
         let silent = at_once.iter().copied().chain([new]).map(|placed| match &placed.trouble.occupies {
             Occupies::Nodes { names, answer: false } => names.len(),
             _ => 0,

@@ -1,4 +1,4 @@
-//! One seed: a testbed comes up, goes through it, goes down, and what was seen is judged.
+//! Runs one seed: starts a testbed, records a history, checks it, and stops the testbed.
 
 use std::{
     fs,
@@ -24,22 +24,20 @@ use super::{Chaos, FAILED, INTERRUPTED, code, keep, read};
 /// All nodes of a testbed are ready and see each other within this time.
 const READY_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// One run.
 pub(super) struct One<'a> {
     pub seed: u64,
     pub topology: &'a Topology,
-    /// Where the testbed is while it is up.
+    /// The testbed's directory.
     pub mesh: PathBuf,
-    /// What stays.
     pub out: PathBuf,
-    /// Whether the testbed stays, too.
+    /// Whether the testbed keeps running afterwards.
     pub keep: bool,
     pub again: String,
     pub chaos: &'a Chaos,
 }
 
 impl One<'_> {
-    /// Answers what it came to, as an exit code. An error is one of the testbed.
+    /// Returns the exit code. An error is a failure of the testbed itself.
     pub async fn run(&self, interrupted: &CancellationToken) -> anyhow::Result<u8> {
         let Self { seed, chaos, .. } = self;
         let place = if chaos.netns { "in namespaces" } else { "on loopback" };
@@ -48,7 +46,7 @@ impl One<'_> {
         fs::create_dir_all(&self.out).with_context(|| format!("cannot make {}", self.out.display()))?;
         let cluster = match self.up(interrupted).await {
             Ok(cluster) => cluster,
-            // What was begun of it is ended already.
+            // The interrupted start has cleaned up.
             Err(_) if interrupted.is_cancelled() => return Ok(INTERRUPTED),
             Err(error) => return Err(error),
         };
@@ -115,7 +113,7 @@ impl One<'_> {
         }
     }
 
-    /// Judges what was recorded, also of a run that could not go on: that is a failure at the least.
+    /// Checks the history. An aborted run is checked too, and always fails.
     fn judge(
         &self,
         history: &Path,
@@ -147,14 +145,14 @@ impl One<'_> {
         say!("seed {}: {word}; again: {}", self.seed, self.again);
         Ok(match error {
             Some(error) => {
-                say!("the run did not come to its end: {error:#}");
+                say!("the run was aborted: {error:#}");
                 FAILED
             }
             None => code(judged.judgement),
         })
     }
 
-    /// The logs of the nodes, for who asks why.
+    /// Saves the nodes' logs for debugging.
     fn keep_logs(&self, cluster: &Cluster) {
         for node in cluster.state().nodes {
             let to = self.out.join(format!("{}.log", node.name));

@@ -1,4 +1,4 @@
-//! Something is done to a node.
+//! `starling-testbed node`.
 
 use std::{
     path::{Path, PathBuf},
@@ -9,19 +9,19 @@ use anyhow::{Context, ensure};
 
 use crate::cluster::{Cluster, Node};
 
-/// Longer than nodes drain.
+/// This exceeds the nodes' drain timeout.
 const STOP_PATIENCE: Duration = Duration::from_secs(40);
 
-/// Do something to nodes.
+/// Kill, pause, stop or start nodes.
 #[derive(clap::Args)]
 pub struct NodeCommand {
-    /// What
+    /// The action
     #[arg(value_enum)]
     what: What,
-    /// To which nodes, one after the other
+    /// The nodes, which are handled in turn
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// With start and restart: what they run from now on
+    /// With start and restart, the binary that the nodes run from now on
     #[arg(long, value_name = "FILE")]
     node_binary: Option<PathBuf>,
 }
@@ -30,22 +30,22 @@ pub struct NodeCommand {
 enum What {
     /// kill -9
     Kill,
-    /// SIGSTOP: it is there, and does nothing
+    /// Pause the node with SIGSTOP
     Stop,
-    /// SIGCONT
+    /// Resume the node with SIGCONT
     Cont,
-    /// SIGTERM, and started again with the data it has
+    /// Stop the node with SIGTERM and start it on the same data
     Restart,
-    /// Started with the data it has
+    /// Start the node on its existing data
     Start,
-    /// SIGTERM: it drains and ends
+    /// Drain and stop the node with SIGTERM
     Term,
 }
 
 impl NodeCommand {
     pub async fn run(self, dir: &Path) -> anyhow::Result<u8> {
         let cluster = Cluster::attach(dir)?;
-        // A name that is wrong is told before anything is done.
+        // All names are validated before anything is done.
         for name in &self.names {
             cluster.node(name)?;
         }

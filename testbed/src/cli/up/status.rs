@@ -1,4 +1,4 @@
-//! How a testbed stands.
+//! `starling-testbed status`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,18 +10,17 @@ use serde::Serialize;
 
 use crate::cluster::{Cluster, Life, Node, Seen, State};
 
-/// Tell how the testbed stands.
+/// Show the state of every node.
 #[derive(clap::Args)]
 pub struct Status {
-    /// As JSON
+    /// Print JSON
     #[arg(long)]
     json: bool,
-    /// Wait until all nodes that run are settled, so many seconds at most; 3 is answered when they are not
+    /// Wait this long for all running nodes to settle, and exit with code 3 if they do not
     #[arg(long, value_name = "SECONDS")]
     wait: Option<u64>,
 }
 
-/// A testbed for people and scripts.
 #[derive(Serialize)]
 struct Standing {
     topology: String,
@@ -46,17 +45,16 @@ struct Line {
     pid: Option<i32>,
     /// `running`, `paused` or `dead`.
     process: &'static str,
-    /// Nothing when it says nothing.
     ready: Option<bool>,
     role: Option<String>,
     leader: Option<String>,
-    /// How far it is behind what any node has applied: by region, entries.
+    /// The entries by which the node trails the most advanced node, by region.
     behind: Option<BTreeMap<String, String>>,
     caught_up: Option<bool>,
     fence_valid: Option<bool>,
     requests: Option<u64>,
     hit_ratio: Option<f64>,
-    /// Why it says nothing.
+    /// The reason why the node did not answer.
     silent: Option<String>,
     http: String,
     admin: String,
@@ -147,7 +145,7 @@ fn greatest(seen: &[anyhow::Result<Seen>]) -> BTreeMap<String, (String, u64)> {
     greatest
 }
 
-/// By how much the own versions fall short, by region; empty when they do not.
+/// The lag in each region in which the node is behind.
 fn behind(
     own: &BTreeMap<String, String>,
     greatest: &BTreeMap<String, (String, u64)>,
@@ -164,7 +162,7 @@ fn behind(
     greatest.iter().filter_map(short).collect()
 }
 
-/// `EPOCH/INDEX`; epochs are as long as each other, so that their texts compare as they do.
+/// Parses `EPOCH/INDEX`. Epochs have a fixed width, so they compare as text.
 fn parsed(version: &str) -> Option<(String, u64)> {
     let (epoch, index) = version.split_once('/')?;
     Some((epoch.to_owned(), index.parse().ok()?))

@@ -1,4 +1,4 @@
-//! The library between a process and its disk and clock, under programs that everybody has.
+//! Tests of the fault injection library under standard programs.
 
 use std::{
     fs::{self, File},
@@ -13,7 +13,7 @@ use crate::faults::{
     library,
 };
 
-/// The directory of a node that is no node.
+/// A stand-in for a node's directory.
 struct Place {
     dir: tempfile::TempDir,
     library: PathBuf,
@@ -143,7 +143,7 @@ fn a_process_that_runs_learns_of_a_fault_and_of_its_end() {
 #[test]
 fn a_power_cut_takes_what_was_not_synced_and_nothing_else() {
     let Some(place) = Place::new() else { return };
-    // Before the library was there, as a ticket that was put there by hand.
+    // This file predates the library, like a ticket.
     fs::write(place.data("before"), "12345").unwrap();
     place.append("synced", 100, true);
     place.append("later", 100, true);
@@ -191,7 +191,7 @@ fn an_old_disk_comes_back_as_it_was_and_survives_a_power_cut() {
     assert_eq!(disk::keep(place.path()).unwrap(), 30, "another copy takes the place of the first");
     place.append("b", 1, true);
     place.append("c", 1, true);
-    // Twice: the copy stays.
+    // The snapshot can be restored twice.
     for _ in 0..2 {
         disk::put_back(place.path()).unwrap();
         assert_eq!(disk::cut_power(place.path()).unwrap(), Lost::default());

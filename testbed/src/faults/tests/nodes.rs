@@ -1,4 +1,4 @@
-//! Names of nodes, and what a testbed can have, by what is known of it.
+//! Tests of node selectors and of the checks for supported faults.
 
 use crate::{
     cluster::{Node, Origin, Process, State},

@@ -22,10 +22,9 @@ use crate::{
 
 type Reply = Response<Full<Bytes>>;
 
-/// No test waits longer.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A server whose answers are what a test says of the `n`th request, from 1.
+/// A server that scripts its response by request number, from 1.
 async fn server<F>(answer: F) -> SocketAddr
 where
     F: Fn(u64, Request<Incoming>) -> BoxFuture<'static, Reply> + Send + Sync + 'static,
@@ -56,7 +55,7 @@ async fn good() -> SocketAddr {
     server(|_, _| Box::pin(async { reply(200, "lon-1; hit", b"good") })).await
 }
 
-/// Nobody listens there.
+/// An address without a listener.
 fn nobody() -> SocketAddr {
     std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
 }
@@ -81,7 +80,7 @@ fn wanted(what: What) -> Wanted {
     Wanted { logged_s: None, client: 5, method: Method::GET, what, range: None, protocol: Protocol::H1 }
 }
 
-/// So many requests for a path, this long apart.
+/// Evenly spaced requests for one path.
 fn every(gap: Duration, number: u32) -> impl Iterator<Item = anyhow::Result<Due>> + Send {
     (0..number).map(move |number| Ok((gap * number, wanted(What::Path("/x".to_owned())))))
 }
@@ -103,8 +102,7 @@ fn failures(counts: &Counts) -> Vec<(Failure, u64)> {
     counts.failures.iter().map(|(failure, number)| (*failure, *number)).collect()
 }
 
-/// A measurement that waits for each answer before it sends the next request meets a stall once: 1 of 300 here.
-/// Clients who do not know of each other meet it for as long as it lasts.
+/// A closed loop would see the stall in 1 of 300 requests. Independent clients see it for as long as it lasts.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stall_is_seen_by_all_who_would_have_come_meanwhile() {
     const STALL: Duration = Duration::from_millis(800);
@@ -286,7 +284,7 @@ async fn what_is_stopped_tells_what_there_was_until_then() {
     assert_eq!(failures(&counts), [(Failure::Unfinished, 20)]);
 }
 
-/// Hands on what the press answers, but for one byte if that is what a test wants.
+/// Proxies the versioned origin, and optionally corrupts one byte.
 async fn through(
     press: SocketAddr,
     flip: Option<usize>,

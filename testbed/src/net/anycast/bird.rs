@@ -1,4 +1,4 @@
-//! BIRD's control socket: a line is asked, and answered by lines that begin with a code.
+//! A client of BIRD's control socket.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -9,27 +9,19 @@ use std::{
 
 use anyhow::{Context, Result, bail};
 
-/// It answers at once, unless the machine is very busy.
+/// BIRD answers at once unless the machine is very busy.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// No answer of so small a network is longer.
 const ANSWER_BYTES_MAX: u64 = 4 << 20;
 
-/// A route of a router.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// To where.
     pub prefix: String,
-    /// The protocol that brought it.
+    /// The protocol that imported the route.
     pub by: String,
-    /// Whether it is the one that is used.
     pub is_best: bool,
 }
 
-/// What BIRD answers, without codes.
-///
-/// # Errors
-///
-/// When it does not answer, or says that it does not understand.
+/// Sends a command, and returns the reply without its status codes.
 pub fn ask(socket: &Path, command: &str) -> Result<String> {
     let at = || format!("BIRD at {}", socket.display());
     let mut stream = UnixStream::connect(socket).with_context(at)?;
@@ -41,7 +33,6 @@ pub fn ask(socket: &Path, command: &str) -> Result<String> {
     answer(&mut lines).with_context(|| format!("{}: {command}", at()))
 }
 
-/// All its routes.
 pub fn routes(socket: &Path) -> Result<Vec<Route>> {
     Ok(parsed(&ask(socket, "show route")?))
 }
@@ -57,7 +48,7 @@ fn answer(lines: &mut impl BufRead) -> Result<String> {
         let line = line.trim_end_matches('\n');
         let Some((code, rest)) = line.split_at_checked(4).filter(|(code, _)| code.parse::<u16>().is_ok())
         else {
-            // It goes on with the code before.
+            // This line continues the previous code.
             text.push_str(line.strip_prefix(' ').unwrap_or(line));
             text.push('\n');
             continue;

@@ -1,17 +1,17 @@
-//! What BIRD is told.
+//! Generates BIRD configurations.
 
 use std::{fmt::Write, net::Ipv4Addr};
 
 use super::{Anycast, BFD_MULTIPLIER, DRAIN, LEVELS, Provider, SUBNETS_FROM};
 use crate::net::Router;
 
-/// A PoP is nearer than the next one by this much.
+/// The step in local preference between PoPs of adjacent rank.
 const NEARER: usize = 10;
-/// A level is worth more than all the distance there can be.
+/// The local preference that each community level subtracts.
 const LEVEL: usize = 3_000;
-/// A PoP that nothing is wrong with.
+/// The local preference of the nearest healthy PoP.
 const USUAL: usize = 20_000;
-/// Any PoP is better than the way by a peer; a PoP that is drained (0) is not.
+/// A peer's route ranks below every PoP except a drained one (0).
 const PEER: usize = 100;
 
 // A level outweighs all distances, and a PoP at the last level is still better than a peer.
@@ -33,7 +33,7 @@ pub fn node(address: Ipv4Addr) -> String {
 /// The router of a PoP; its nodes have these addresses.
 pub fn pop(anycast: &Anycast, router: &Router, nodes: &[Ipv4Addr]) -> String {
     let (own, asn) = (super::last(router.subnet, 254), anycast.asn);
-    // Nodes that announce alike share what comes.
+    // Nodes with equal routes share traffic by ECMP.
     let mut text = common(anycast, own, "merge paths on;");
     for node in nodes {
         let name = self::node(*node);
@@ -74,7 +74,7 @@ pub fn provider(anycast: &Anycast, provider: &Provider, pops: &[Router]) -> Stri
         text += &neighbour(&name, own, (super::last(router.subnet, 254), anycast.asn), "", &channel);
     }
     for peer in anycast.providers.iter().filter(|peer| peer.name != provider.name) {
-        // Peers are told of own clients and of PoPs, never of other peers.
+        // A provider exports its clients and PoPs to peers, but never other peers' routes.
         let channel = format!(
             "import filter {{ if net !~ SERVICE && net !~ CLIENTS then reject; bgp_local_pref = {PEER}; accept; }};
              export filter {{ if source = RTS_STATIC || bgp_local_pref != {PEER} then accept; reject; }};"
@@ -110,7 +110,7 @@ protocol kernel {{ {kernel} ipv4 {{ import none; export where source = RTS_BGP; 
     )
 }
 
-/// With the patience of a router that has nothing better to do: the usual times are minutes.
+/// A BGP session with timers of seconds instead of the usual minutes.
 fn neighbour(name: &str, own: (Ipv4Addr, u32), other: (Ipv4Addr, u32), more: &str, channel: &str) -> String {
     format!(
         "protocol bgp {name} {{

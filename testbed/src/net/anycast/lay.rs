@@ -1,4 +1,4 @@
-//! How anycast is laid into a network: cables, service addresses, and BIRD.
+//! Adds uplinks, service addresses and BIRD to a network.
 
 use std::{
     collections::BTreeMap,
@@ -16,8 +16,7 @@ use crate::{
     net::{Router, ip, lay::forwards, plan::Plan},
 };
 
-/// The cable between the router of a PoP and that of a provider, each with its number: at either end the namespace,
-/// and the name there.
+/// The namespace and interface name at both ends of the uplink from a PoP to a provider.
 pub fn cable(
     (pop, router): (usize, &Router),
     (number, provider): (usize, &Provider),
@@ -25,7 +24,7 @@ pub fn cable(
     [(router.namespace.clone(), format!("up{number}")), (provider.namespace.clone(), format!("pop{pop}"))]
 }
 
-/// Lays it into a network whose routers and nodes are there.
+/// The routers and nodes must exist already.
 pub fn lay(plan: &Plan, anycast: &Anycast, dir: &Path) -> Result<()> {
     let bird_dir = dir.join("bird");
     fs::create_dir_all(&bird_dir).with_context(|| format!("{}", bird_dir.display()))?;
@@ -33,7 +32,7 @@ pub fn lay(plan: &Plan, anycast: &Anycast, dir: &Path) -> Result<()> {
         let (Some(_), IpAddr::V4(address)) = (name, place.address) else { continue };
         let (near, cable, gateway) =
             (&plan.routers[*router].namespace, format!("node{number}"), plan.gateway(*router));
-        // BIRD takes as its neighbour who stands at the other end of an address.
+        // BIRD finds direct neighbours by an interface's peer address.
         ip::batch(Some(near), &format!("address add {gateway} peer {address}/32 dev {cable}\n"), &[])?;
         let vips: String =
             anycast.vips().iter().map(|vip| format!("address add {vip}/32 dev lo\n")).collect();
@@ -70,7 +69,7 @@ pub fn lay(plan: &Plan, anycast: &Anycast, dir: &Path) -> Result<()> {
     anycast.birds.values().try_for_each(|socket| answers(socket))
 }
 
-/// A provider's router, and its clients.
+/// Creates the namespaces of a provider's router and clients.
 fn stand(provider: &Provider) -> Result<()> {
     let Provider { namespace, clients, .. } = provider;
     for namespace in [namespace, clients] {
@@ -85,7 +84,7 @@ fn stand(provider: &Provider) -> Result<()> {
     ip::run(&["-n", clients, "route", "add", "default", "via", &via, "dev", "uplink"]).map(drop)
 }
 
-/// An end of a cable: the namespace, the name there, and the address that who stands there has anyway.
+/// One end of a veth pair: namespace, interface name and address.
 type End = ((String, String), Ipv4Addr);
 
 fn join(one: End, other: End) -> Result<()> {
@@ -100,10 +99,10 @@ fn join(one: End, other: End) -> Result<()> {
     Ok(())
 }
 
-/// Starts BIRD. It ends with the network: whatever runs in its namespaces is killed when that is taken away.
+/// Starts BIRD. Removing the network kills it.
 fn run(anycast: &Anycast, dir: &Path, name: &str, namespace: &str, text: &str) -> Result<()> {
     let (socket, file) = (&anycast.birds[name], dir.join("bird").join(format!("{name}.conf")));
-    // A longer one cannot be bound: unix(7).
+    // A longer path cannot be bound: see unix(7).
     ensure!(socket.as_os_str().len() < 108, "{} is too long for a socket's name", socket.display());
     fs::write(&file, text).with_context(|| format!("{}", file.display()))?;
     let launch = Launch {
@@ -118,7 +117,7 @@ fn run(anycast: &Anycast, dir: &Path, name: &str, namespace: &str, text: &str) -
     launch.start().with_context(|| format!("BIRD of {name}")).map(drop)
 }
 
-/// Waits until BIRD has read what it was told.
+/// Waits until BIRD has loaded its configuration.
 fn answers(socket: &Path) -> Result<()> {
     let began = Instant::now();
     loop {

@@ -13,7 +13,7 @@
 //!
 //! Nodes speak BGP to the router of their PoP, inside one AS; routers to all providers. All have BFD. A provider
 //! prefers PoPs in the order of the topology, obeys its communities (and graceful shutdown, RFC 8326) with its local
-//! preference, and prefers any PoP to its peers. What PoPs tell each other goes by the link as ever.
+//! preference, and prefers any PoP to its peers. Mesh traffic still uses the WAN emulator.
 
 pub mod bird;
 mod config;
@@ -39,38 +39,31 @@ use crate::topology::{self, Prefix};
 pub const SUBNETS_FROM: u8 = 240;
 /// Communities of a provider: from `ASN:101` on, each is a level; the mildest first.
 pub const LEVELS: u16 = 3;
-/// What a node that is drained says besides graceful shutdown: `ASN:900`, of the PoPs' AS.
+/// A drained node sends the community `ASN:900` along with graceful shutdown.
 pub const DRAIN: u16 = 900;
 
-/// Packets of BFD that have to be missing.
+/// The number of missed BFD packets that ends a session.
 const BFD_MULTIPLIER: u8 = 3;
-/// A node's runtime that moves no more is found out after so many packets.
+/// A node detects its own stalled runtime after this many BFD intervals.
 const BFD_STALL: u32 = 20;
 
 const BIRD_PATIENCE: Duration = Duration::from_secs(20);
 const STEP: Duration = Duration::from_millis(50);
 
-/// What there is of anycast in a network.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Anycast {
-    /// The AS of all PoPs.
     pub asn: u32,
-    /// Between two packets of BFD, in milliseconds.
+    /// The BFD interval.
     pub bfd_ms: u32,
-    /// The service prefixes.
     pub prefixes: Vec<Prefix>,
-    /// The providers.
     pub providers: Vec<Provider>,
     /// The control sockets of BIRD, by PoP and provider.
     pub birds: BTreeMap<String, PathBuf>,
 }
 
-/// A provider.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Provider {
-    /// Its name.
     pub name: String,
-    /// Its AS.
     pub asn: u32,
     /// All PoPs, the nearest first.
     pub prefers: Vec<String>,
@@ -83,24 +76,22 @@ pub struct Provider {
 }
 
 impl Provider {
-    /// Its router's address.
     pub fn router(&self) -> Ipv4Addr {
         last(self.subnet, 254)
     }
 
-    /// Its clients' address.
     pub fn client(&self) -> Ipv4Addr {
         last(self.subnet, 1)
     }
 
-    /// The community that asks it for less, from level 1 on.
+    /// The community that lowers a route's preference. Levels start at 1.
     pub fn level(&self, level: u16) -> String {
         format!("{}:{}", self.asn, 100 + level)
     }
 }
 
 impl Anycast {
-    /// Who gets which name and which address.
+    /// Assigns names and addresses.
     pub(super) fn plan(
         anycast: &topology::Anycast,
         prefix: &str,
@@ -125,7 +116,7 @@ impl Anycast {
         Self { asn, bfd_ms, prefixes, providers, birds }
     }
 
-    /// Whether all of it is to be had here; the error says what is lacking.
+    /// Checks that this machine has namespaces, BIRD and `tc`.
     pub fn is_possible() -> Result<()> {
         ip::is_possible()?;
         for (program, version, package) in [("bird", "--version", "bird2"), ("tc", "-V", "iproute2")] {
@@ -145,7 +136,7 @@ impl Anycast {
         self.prefixes.iter().map(|prefix| prefix.vip()).collect()
     }
 
-    /// Who is silent for so long is gone.
+    /// The BFD detection time.
     pub fn silence(&self) -> Duration {
         Duration::from_millis(self.bfd_ms.into()) * BFD_MULTIPLIER.into()
     }
@@ -156,7 +147,7 @@ impl Anycast {
         bird::routes(socket)
     }
 
-    /// What a node says of anycast in its configuration, for what the topology leaves to the testbed.
+    /// The part of a node's `[anycast]` section that the testbed generates.
     pub fn node(&self, address: Ipv4Addr) -> toml::Table {
         let list = |texts: Vec<String>| toml::Value::from(texts);
         let table = |pairs: Vec<(&str, toml::Value)>| -> toml::Table {
@@ -191,8 +182,7 @@ impl Anycast {
         ])
     }
 
-    /// Waits until routers have a route of each prefix by each of these nodes, given with their PoPs, and providers
-    /// one by each PoP.
+    /// Waits until the PoP routers have every prefix from each node, and the providers have it from each PoP.
     pub async fn announced(&self, nodes: &[(String, IpAddr)], patience: Duration) -> Result<()> {
         let mut wanted: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for (pop, address) in nodes {
@@ -221,8 +211,7 @@ impl Anycast {
         .await?
     }
 
-    /// What is not as it is when nothing is wrong: a node that its router does not watch by BFD, or a provider that
-    /// prefers another PoP than the nearest.
+    /// Describes a missing BFD session, or a provider that does not prefer its nearest PoP.
     pub fn amiss(&self, nodes: &[(String, IpAddr)]) -> Result<Option<String>> {
         for (pop, address) in nodes {
             let socket = self.birds.get(pop).with_context(|| format!("there is no router of {pop:?}"))?;
@@ -248,7 +237,7 @@ impl Anycast {
         Ok(None)
     }
 
-    /// The routes that a router has not.
+    /// The routes that a router is missing.
     fn lacking(&self, router: &str, by: &BTreeSet<String>) -> Result<Vec<String>> {
         let routes = self.routes(router)?;
         let has: BTreeSet<(&str, &str)> =
@@ -261,19 +250,18 @@ impl Anycast {
 }
 
 impl State {
-    /// What there is of anycast; an error where there is none.
     pub fn anycast(&self) -> Result<&Anycast> {
         self.anycast.as_ref().context("the topology has no `anycast`")
     }
 
-    /// The cable from a PoP to a provider loses its carrier, which both ends see at once, or has it again.
+    /// Sets the carrier of an uplink. Both ends notice at once.
     pub async fn carrier(&self, pop: &str, provider: &str, has: bool) -> Result<()> {
         let [(router, cable), _] = self.cable(pop, provider)?;
         let to = if has { "up" } else { "down" };
         spawn_blocking(move || ip::run(&["-n", &router, "link", "set", &cable, to]).map(drop)).await?
     }
 
-    /// The cable from a PoP to a provider swallows all, which no end is told, or carries again.
+    /// Starts or stops silently dropping all packets on an uplink.
     pub async fn swallow(&self, pop: &str, provider: &str, swallows: bool) -> Result<()> {
         let ends = self.cable(pop, provider)?;
         spawn_blocking(move || {
@@ -288,7 +276,7 @@ impl State {
         .await?
     }
 
-    /// All cables to providers carry again.
+    /// Restores all uplinks.
     pub(super) fn heal_cables(&self) -> Result<()> {
         let Some(anycast) = &self.anycast else { return Ok(()) };
         for router in self.routers.iter().enumerate() {
@@ -302,7 +290,7 @@ impl State {
         Ok(())
     }
 
-    /// See [`lay::cable`]; the error names the providers there are.
+    /// Finds the ends of an uplink by name.
     fn cable(&self, pop: &str, provider: &str) -> Result<[(String, String); 2]> {
         let providers = &self.anycast()?.providers;
         let names = || providers.iter().map(|provider| provider.name.as_str()).collect::<Vec<_>>().join(", ");
@@ -318,7 +306,7 @@ impl State {
 fn tc(arguments: &[&str]) -> Result<()> {
     let output = Command::new("tc").args(arguments).output().context("tc")?;
     let said = String::from_utf8_lossy(&output.stderr);
-    // What carries already is left as it is.
+    // Deleting a qdisc that does not exist is harmless.
     let is_harmless = arguments.contains(&"del") && said.contains("handle of zero");
     ensure!(output.status.success() || is_harmless, "tc {}: {}", arguments.join(" "), said.trim());
     Ok(())

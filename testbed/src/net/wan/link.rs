@@ -1,9 +1,7 @@
-//! What is done to packets between PoPs, apart from the devices and the clock: it takes packets with the time and
-//! says which are due.
+//! The WAN emulator's packet scheduler, which uses no devices and no clock.
 //!
-//! Each direction of a way between two PoPs is a line of its own. A packet that is not lost first waits for its
-//! turn at the line's rate, then is on its way for the delay. Both queues have a bound; what does not fit is dropped
-//! and counted. Nobody is told of a packet that does not arrive.
+//! Each direction of a link is a separate line. A packet that is not lost waits for the line's rate limit, then for its
+//! delay. Both queues are bounded, and overflow is dropped silently and counted.
 
 use std::{
     cmp::Reverse,
@@ -20,21 +18,20 @@ use rand_distr::{Distribution, StandardNormal};
 use super::talk::{Counts, LinePlan, LineStats, Plan, Stats};
 use crate::topology::Quality;
 
-/// What a line sends at once after it was idle.
+/// The burst that an idle line may send.
 const BURST_BYTES: f64 = 3_000.0;
-/// What may wait for its turn: so much of the line's rate, but at least [`QUEUE_BYTES_MIN`].
+/// The rate queue holds this much time, but at least [`QUEUE_BYTES_MIN`].
 const QUEUE_MS: f64 = 100.0;
 const QUEUE_BYTES_MIN: f64 = 15_000.0;
-/// What may be on its way on one line.
+/// The limit on bytes in flight on one line.
 const LINE_BYTES_MAX: usize = 16 << 20;
-/// What may be on its way in all.
+/// The limit on bytes in flight on all lines.
 const ALL_BYTES_MAX: usize = 128 << 20;
 /// How many pairs of addresses can be cut.
 const CUTS_MAX: usize = 100_000;
-/// Nothing is on its way for longer.
 const DELAY_MS_MAX: f64 = 60_000.0;
 
-/// All lines, and the packets that are on their way.
+/// All lines and the packets in flight.
 pub struct Link {
     pops: Vec<String>,
     /// The PoP of a subnet, which is a /24.
@@ -50,12 +47,12 @@ pub struct Link {
 }
 
 struct Line {
-    /// What `heal` gives back.
+    /// The quality that `heal` restores.
     usual: Quality,
-    /// `None` carries nothing.
+    /// `None` means that the line is down.
     quality: Option<Quality>,
     random: ChaCha8Rng,
-    /// When the last packet taken has had its turn at the rate.
+    /// When the last accepted packet passes the rate limit.
     free_at: Duration,
     /// When the last packet taken is due; later ones do not overtake it.
     last_due: Duration,
@@ -63,18 +60,17 @@ struct Line {
     counts: Counts,
 }
 
-/// A packet on its way; the first to be due is the least.
+/// A packet in flight, ordered by due time.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Held {
     due: Duration,
-    /// Those of one time are due in the order in which they came.
+    /// The arrival order, which breaks ties.
     number: u64,
     line: usize,
     packet: Vec<u8>,
 }
 
 impl Link {
-    /// Lines that are as the plan says.
     pub fn new(plan: &Plan) -> Result<Self> {
         let pops: Vec<String> = plan.pops.iter().map(|pop| pop.name.clone()).collect();
         let mut subnets = HashMap::new();
@@ -105,7 +101,7 @@ impl Link {
         Ok(link)
     }
 
-    /// Takes a packet that comes from a PoP. Is the next packet due earlier now than before?
+    /// Accepts a packet from a PoP, and returns whether the next due time moved earlier.
     pub fn take(&mut self, now: Duration, from: usize, packet: &[u8]) -> bool {
         let Some((source, target)) = ends(packet) else {
             self.strays += 1;
@@ -151,8 +147,7 @@ impl Link {
         self.held.peek().map(|Reverse(held)| held.due)
     }
 
-    /// The next packet that is due, with the number of the PoP it goes to. What was cut or went down while it was
-    /// on its way does not arrive.
+    /// Returns the next due packet and its PoP's index. Packets whose path was cut meanwhile are dropped.
     pub fn give(&mut self, now: Duration) -> Option<(usize, Vec<u8>)> {
         while self.next_due().is_some_and(|due| due <= now) {
             let Reverse(held) = self.held.pop()?;
@@ -172,7 +167,7 @@ impl Link {
         None
     }
 
-    /// Gives a line another quality, for packets from now on; `None` has it carry nothing.
+    /// Sets a line's quality for future packets. `None` takes it down.
     pub fn change(&mut self, from: &str, to: &str, quality: Option<Quality>) -> Result<()> {
         quality.as_ref().map_or(Ok(()), check)?;
         let number = self.line(from, to)?;
@@ -188,7 +183,7 @@ impl Link {
         Ok(())
     }
 
-    /// Ends all cuts, and all lines are as they were at first.
+    /// Removes all cuts and restores all lines.
     pub fn heal(&mut self) {
         self.cuts.clear();
         for line in &mut self.lines {
@@ -198,7 +193,6 @@ impl Link {
         }
     }
 
-    /// What was done so far.
     pub fn stats(&self) -> Stats {
         let pops = self.pops.len();
         let line = |(number, line): (usize, &Line)| {
@@ -221,7 +215,7 @@ impl Link {
             Some(number) => Ok(number),
             None => bail!("no PoP {name:?}; there are {}", self.pops.join(", ")),
         };
-        ensure!(from != to, "no way leads from {from:?} to itself");
+        ensure!(from != to, "no link leads from {from:?} to itself");
         Ok(number(from)? * self.pops.len() + number(to)?)
     }
 }
@@ -239,14 +233,14 @@ impl Line {
         }
     }
 
-    /// What is on its way stays on it, but what comes now does not wait behind it: this is another way.
+    /// Packets in flight keep their times, and new packets do not queue behind them.
     fn change(&mut self, quality: Option<Quality>) {
         self.quality = quality;
         self.free_at = Duration::ZERO;
         self.last_due = Duration::ZERO;
     }
 
-    /// When a packet that comes now arrives; or it does not, and is counted.
+    /// Returns a new packet's due time, or counts it as dropped.
     fn due(&mut self, now: Duration, bytes: usize) -> Option<Duration> {
         let Some(quality) = self.quality else {
             self.counts.down += 1;
@@ -258,7 +252,7 @@ impl Line {
         }
         let sent = self.turn(now, bytes, quality.rate_mbit)?;
         if self.happens(|quality| quality.reorder_percent) {
-            // Before what is on its way, but not in no time: nothing would think that a way of this length.
+            // A reordered packet overtakes others, but keeps a plausible part of the delay.
             self.counts.reordered += 1;
             return Some(sent + milliseconds(quality.delay_ms * self.random.random_range(0.25..0.75)));
         }
@@ -271,8 +265,8 @@ impl Line {
         Some(self.last_due)
     }
 
-    /// When a packet has had its turn. The bucket is kept as the time at which it is full again: `free_at` in the
-    /// past are tokens, in the future are bytes that wait.
+    /// Returns when a packet passes the token bucket. A `free_at` in the past means tokens, and one in the future means
+    /// queued bytes.
     fn turn(&mut self, now: Duration, bytes: usize, rate_mbit: f64) -> Option<Duration> {
         if rate_mbit <= 0.0 {
             return Some(now);
@@ -306,7 +300,6 @@ fn milliseconds(ms: f64) -> Duration {
     Duration::from_secs_f64(ms.clamp(0.0, 86_400_000.0) / 1_000.0)
 }
 
-/// Does this quality make sense?
 pub fn check(quality: &Quality) -> Result<()> {
     let Quality { delay_ms, jitter_ms, loss_percent, reorder_percent, duplicate_percent, rate_mbit } =
         *quality;

@@ -1,4 +1,4 @@
-//! The link between PoPs, a process of its own: a TUN device in the namespace of each PoP's router, and [`link`]
+//! The WAN emulator is a process with a TUN device in the namespace of each PoP's router, and [`link`]
 //! between them. The kernels that this runs on need not have netem.
 //!
 //! One thread for each device reads, one writes what is due. They are given a real-time priority where that is
@@ -34,18 +34,14 @@ use self::{
 pub const DEVICE: &str = "wan";
 
 const MTU: u16 = 1500;
-/// What waits in the kernel for a reader; more is dropped there.
+/// The kernel drops packets beyond this queue length.
 const DEVICE_PACKETS_MAX: u32 = 2_000;
-/// So many packets are taken out of the link while it is locked.
+/// The number of packets dequeued per lock acquisition.
 const BATCH: usize = 64;
 const CONNECTIONS_MAX: usize = 16;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Carries packets until it is told to stop, by its socket or SIGTERM.
-///
-/// # Errors
-///
-/// When a device or the socket cannot be had, or a device went away.
+/// Forwards packets until a stop command or SIGTERM arrives, or a device fails.
 pub async fn run(plan: &Path, socket: &Path) -> Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("cannot wait for SIGTERM")?;
     let text = std::fs::read(plan).with_context(|| format!("cannot read {}", plan.display()))?;
@@ -58,7 +54,7 @@ pub async fn run(plan: &Path, socket: &Path) -> Result<()> {
     let (tell, mut told) = mpsc::channel(1);
     carry(&plan, &shared, &tell)?;
     prefer();
-    // Devices first: who can speak to the socket can use them.
+    // The devices exist before the socket accepts commands.
     let listener =
         UnixListener::bind(socket).with_context(|| format!("cannot listen at {}", socket.display()))?;
     eprintln!("{} PoPs are linked", plan.pops.len());
@@ -89,7 +85,7 @@ pub async fn run(plan: &Path, socket: &Path) -> Result<()> {
     }
     let _ = std::fs::remove_file(socket);
     let stats = serde_json::to_string(&shared.link.lock().stats())?;
-    eprintln!("ends as it was told; {stats}");
+    eprintln!("stopped on request; {stats}");
     Ok(())
 }
 
@@ -100,7 +96,6 @@ struct Shared {
     began: Instant,
 }
 
-/// Why the process ends.
 enum End {
     Told,
     Broken(String),
@@ -134,7 +129,7 @@ fn open() -> std::io::Result<SyncDevice> {
     DeviceBuilder::new().name(DEVICE).mtu(MTU).tx_queue_len(DEVICE_PACKETS_MAX).offload(false).build_sync()
 }
 
-/// Gives what a device has to the link, until that fails.
+/// Feeds a device's packets to the scheduler until reading fails.
 fn read(number: usize, device: &SyncDevice, shared: &Shared) -> std::io::Error {
     let mut packet = vec![0; 65_536];
     loop {
@@ -149,7 +144,7 @@ fn read(number: usize, device: &SyncDevice, shared: &Shared) -> std::io::Error {
     }
 }
 
-/// Gives what is due to the devices.
+/// Writes due packets to the devices.
 fn write(devices: &[Arc<SyncDevice>], shared: &Shared) {
     let mut batch = Vec::with_capacity(BATCH);
     loop {
@@ -175,13 +170,13 @@ fn write(devices: &[Arc<SyncDevice>], shared: &Shared) {
     }
 }
 
-/// A real-time priority for all threads, if that is allowed.
+/// Requests real-time priority for all threads.
 fn prefer() {
     let pid = std::process::id().to_string();
     let arguments = ["--all-tasks", "--fifo", "--pid", "10", &pid];
     let changed = std::process::Command::new("chrt").args(arguments).stdin(Stdio::null()).output();
     if !changed.is_ok_and(|output| output.status.success()) {
-        eprintln!("no real-time priority is to be had: delays are less exact");
+        eprintln!("real-time priority is not available, so delays are less exact");
     }
 }
 
@@ -196,7 +191,7 @@ async fn answer(stream: UnixStream, shared: &Shared, tell: &mpsc::Sender<End>) -
             return Ok(());
         }
         ensure!(line.ends_with('\n'), "a command of more than {LINE_BYTES_MAX} bytes, or that breaks off");
-        let command = serde_json::from_str(&line).context("makes no sense");
+        let command = serde_json::from_str(&line).context("the command is invalid");
         let reply = command.and_then(|command| obey(&command, &mut shared.link.lock()));
         let ends = matches!(reply, Ok((_, true)));
         let reply = reply.map_or_else(|error| Reply::Failed(format!("{error:#}")), |(reply, _)| reply);
@@ -209,7 +204,7 @@ async fn answer(stream: UnixStream, shared: &Shared, tell: &mpsc::Sender<End>) -
     }
 }
 
-/// Carries out one; and is the process to end?
+/// Executes a command, and returns whether the process should exit.
 fn obey(command: &Command, link: &mut Link) -> Result<(Reply, bool)> {
     match command {
         Command::Way { from, to, quality } => link.change(from, to, *quality)?,

@@ -10,12 +10,11 @@ use crate::{
     scenario::{Found, Seen, hold, parse},
 };
 
-/// A history, as short as it gets: times in milliseconds.
+/// A compact history builder, with times in milliseconds.
 struct Told {
     events: Vec<Event>,
     stats: Stats,
     judged: Judged,
-    /// The next request's number.
     wanted: u64,
 }
 
@@ -111,7 +110,7 @@ impl Told {
         self
     }
 
-    /// What is found of an expectation, and of what is always expected.
+    /// Evaluates an expectation along with the implicit ones.
     fn found(mut self, steps: &str, expect: &str) -> Vec<Found> {
         let text = format!("story A\nreads 1/s of 1 object\n{steps}lasts 20s\nexpect {expect}\n");
         let (story, _) = parse::story("a", &text).unwrap_or_else(|wrong| panic!("{text}: {wrong:?}"));
@@ -277,7 +276,7 @@ fn a_purge_is_one_however_often_it_is_tried() {
 fn a_trouble_lasts_from_what_begins_it_to_what_ends_it() {
     let read = |told: Told, at_ms| told.read(at_ms, "lon-1", none());
     let expect = "no failed requests while the origin is dead";
-    // A fault takes 100 ms: what fails while it is inflicted is no sign.
+    // Injecting a fault takes 100 ms, and failures during that time do not count.
     let dead =
         told().read(2500, "lon-1", good(HIT)).fault(2000, "origin dead", &[]).fault(4000, "origin well", &[]);
     let dead = read(read(dead, 2050), 4050).holds(expect);

@@ -1,4 +1,4 @@
-//! What a story says, and how it is told what is wrong with it.
+//! Tests of the scenario syntax and its error messages.
 
 use std::{io::Write, time::Duration};
 
@@ -90,7 +90,7 @@ fn what_is_printed_says_the_same() {
     assert_eq!(parsed(&story.to_string()), story, "{story}");
 }
 
-/// A line in place of one that is good, and what is to be said about it.
+/// A valid line, its invalid replacement, and the expected error.
 const BAD: [(&str, &str, &str); 33] = [
     (
         "topology laptop",
@@ -178,7 +178,7 @@ fn a_story_begins_with_its_title() {
     assert_eq!(wrong[0], (1, "a story begins with \"story TITLE\"".to_owned()));
 }
 
-/// What parses but cannot be played where it plays.
+/// Lines that parse but do not fit the topology.
 const IMPOSSIBLE: [(&str, &str, &str); 10] = [
     (
         "at 1s kill lon-1",

@@ -1,4 +1,4 @@
-//! Rules of what is answered.
+//! The rules for responses.
 
 use std::collections::HashMap;
 
@@ -20,8 +20,7 @@ use super::{
     seconds,
 };
 
-/// The edition that a client has after an answer with content: that of the head, and after a 304 the one that it
-/// asked with, since it was told that this is the one to use. None where there was no such answer.
+/// The content version that the client holds after a response. After a 304 it is the one in the request's validator.
 pub fn shown(read: &Read) -> Option<u64> {
     match (&read.outcome, &read.kind) {
         (Outcome::Answered { status: 200 | 206, edition, .. }, _) => *edition,
@@ -31,21 +30,16 @@ pub fn shown(read: &Read) -> Option<u64> {
     }
 }
 
-/// **P1, no way back.** Once a node is known to have applied the entry of a hard purge, or a later one of that log in
-/// the same epoch, no read that begins then at that node brings less than what the purge covers (see
-/// [`super::demands`]).
+/// **P1, no way back.** Once a node is known to have applied a hard purge, no read that starts later at that node
+/// returns content that the purge covers (see [`super::demands`]).
 ///
-/// Why no right mesh breaks it: an object in a cache carries what was applied before the origin was asked for it. If
-/// that includes the purge, the origin was asked after the commit, hence after the publication that is demanded, and
-/// gave that edition or a later one. If it does not, the node must not use it. Whose cache it was, or which way the
-/// bytes came, is no matter: the node that answers has applied the purge, and takes nothing from others that it knows
-/// to be purged.
+/// A correct mesh cannot break this. A cached object's stamp says what was applied before the origin was asked. If it
+/// includes the purge, the fetch followed the commit, and hence the publication. If it does not, the node must not use
+/// the object, whichever cache it came from.
 ///
-/// A node is known to have applied an entry when it has told versions with that epoch and that index or more, or when
-/// the acknowledgement of that very entry, or of a later one of that log, lists it: logs are applied in their order.
-/// Versions of another epoch prove nothing. What was proven holds until the node gets an old disk: nothing proven
-/// before, or while that was under way, is demanded after it, and reads during it are left out. A node that forgets by
-/// a kill, a power cut or a new epoch is not excused.
+/// A node is known to have applied an entry when its status shows that epoch and at least that index, or when the
+/// receipt of that entry or a later one lists it. Evidence holds until the node gets an old disk, and reads during that
+/// change are skipped. A kill, a power cut or a new epoch is no excuse.
 pub fn purged_at_the_node(index: &Index<'_>, findings: &mut Findings, coverage: &mut Coverage) {
     let (mut judged, mut left_out) = (0, 0);
     for node in index.nodes.values() {
@@ -67,7 +61,7 @@ pub fn purged_at_the_node(index: &Index<'_>, findings: &mut Findings, coverage: 
                 findings.add("P1", read.at_us, || {
                     let source = match demand.why.source {
                         Source::Told => {
-                            format!("told versions with {}/{}", demand.why.region, demand.why.place)
+                            format!("reported version {}/{}", demand.why.region, demand.why.place)
                         }
                         Source::Listed(by) => {
                             format!("was listed as having applied it by the receipt of {}", by.key)
@@ -84,13 +78,11 @@ pub fn purged_at_the_node(index: &Index<'_>, findings: &mut Findings, coverage: 
     coverage.counts.insert("reads_during_old_disk".to_owned(), left_out);
 }
 
-/// What one node knows, as time goes on.
 struct Knowing<'i, 'a> {
     index: &'i Index<'a>,
     node: &'i Node<'a>,
-    /// How much of the evidence is learnt.
+    /// How many items of evidence have been processed.
     learnt: usize,
-    /// In which life.
     life: usize,
     demands: Demands<'a, Evidence<'a>>,
     /// How far each log is taken into the demands.
@@ -102,7 +94,7 @@ impl<'i, 'a> Knowing<'i, 'a> {
         Self { index, node, learnt: 0, life: 0, demands: Demands::default(), taken: HashMap::new() }
     }
 
-    /// Takes in all that was known by this time.
+    /// Processes all evidence that was known by this time.
     fn learn_until(&mut self, at_us: u64) {
         while let Some(evidence) = self.node.evidence.get(self.learnt) {
             if evidence.span.to_us > at_us {
@@ -124,7 +116,7 @@ impl<'i, 'a> Knowing<'i, 'a> {
         }
     }
 
-    /// Each entry is taken in once in a life: logs are applied in their order.
+    /// Logs are applied in order, so each entry is processed once per generation.
     fn learn(&mut self, evidence: Evidence<'a>) {
         let Place { epoch, index } = evidence.place;
         let region = evidence.region;
@@ -140,19 +132,18 @@ impl<'i, 'a> Knowing<'i, 'a> {
         }
     }
 
-    /// What is demanded in this life; nothing if it is another.
+    /// The demands of this generation, or `None` if it is not the current one.
     fn demands_in(&mut self, life: usize) -> Option<&Demands<'a, Evidence<'a>>> {
         self.begin(life);
         (life == self.life).then_some(&self.demands)
     }
 }
 
-/// **P5, fenced.** Once a hard purge of a strict service was acknowledged as fenced, no read of what it names that
-/// begins then, at any node, brings less than what the purge covers; an error is no breach.
+/// **P5, fenced.** Once a hard purge of a strict service is acknowledged as fenced, no later read at any node returns
+/// content that it covers. An error response is allowed.
 ///
-/// Why no right mesh breaks it: *fenced* says that each node has applied the purge, or knows that it must not trust its
-/// cache for strict services, and then asks the origin, which has what is demanded. It is said of all nodes and for
-/// ever, so old disks, cuts and pauses excuse nobody.
+/// A correct mesh cannot break this. *Fenced* means that each node has applied the purge or revalidates strict services
+/// with the origin. Old disks, partitions and pauses are no excuse.
 pub fn fenced_everywhere(index: &Index<'_>, findings: &mut Findings, coverage: &mut Coverage) {
     let is_strict = |scope: &Scope| matches!(scope, Scope::Object(host, ..) | Scope::Group(host, _) | Scope::All(host) if *host == Host::Strict);
     let fenced = |ended: &Ended| matches!(ended, Ended::Acknowledged { fenced: true, .. });
@@ -173,10 +164,9 @@ pub fn fenced_everywhere(index: &Index<'_>, findings: &mut Findings, coverage: &
     coverage.counts.insert("reads_after_fenced".to_owned(), judged);
 }
 
-/// **Fresh at last.** After healing and the time to settle each last read brings content, and no less than what the hard
-/// purges cover that were acknowledged before it, whichever node it asks.
+/// **Fresh.** After healing and settling, every final read returns content that no acknowledged hard purge covers.
 ///
-/// Why no right mesh breaks it: the time to settle is long enough for every node to apply every log; then it is P1.
+/// Every node applies every log while the mesh settles, so this follows from P1.
 pub fn fresh_at_last(index: &Index<'_>, findings: &mut Findings) {
     let purges = acknowledged(index, |_| true);
     let reads = sorted(index.reads().filter(|read| read.is_last));
@@ -186,26 +176,24 @@ pub fn fresh_at_last(index: &Index<'_>, findings: &mut Findings) {
             (Outcome::Answered { status, .. }, None) => format!("its status was {status}"),
             _ => continue,
         };
-        findings.add("fresh", read.at_us, || {
-            format!("{} after all was well again brought no content: {why}", asked(read))
-        });
+        findings
+            .add("fresh", read.at_us, || format!("{} returned no content after healing: {why}", asked(read)));
     }
     sweep(&purges, &reads, |read, demand| {
         let Some(edition) = shown(read) else { return };
         let least = index.editions.had(&read.object, demand.purge.first_us);
         if edition < least {
             findings.add("fresh", read.at_us, || {
-                too_old(read, edition, least, &demand.purge, "all was well again for the time to settle")
+                too_old(read, edition, least, &demand.purge, "the mesh had healed and settled")
             });
         }
     });
 }
 
-/// **Of its time.** No answer is of an edition that was not asked for before the answer was whole, and each is of one that
-/// the object really had.
+/// **Future.** A response has a version that the object really had, and whose publication was requested before the
+/// response ended.
 ///
-/// Why no right mesh breaks it: editions come from the origin alone, which gives one when it is asked to publish, and an
-/// object's edition is always 1 or one that was given to itself, its group or its host.
+/// A correct mesh cannot break this, because only the origin assigns versions.
 pub fn of_its_time(index: &Index<'_>, findings: &mut Findings) {
     for read in index.reads() {
         let Outcome::Answered { status: 200 | 206 | 304, edition: Some(edition), .. } = read.outcome else {
@@ -224,10 +212,8 @@ pub fn of_its_time(index: &Index<'_>, findings: &mut Findings) {
     }
 }
 
-/// **Undamaged.** Bytes are those of the edition in the head (the reader has looked at each); content tells its edition;
-/// 206 answers a range, 304 a condition, and that only for the edition that was named in it.
-///
-/// Why no right mesh breaks it: RFC 9110 sections 13.1.2, 14.2 and 15.4.5.
+/// **Undamaged.** The body matches the version in the headers. A 206 answers only a range request, and a 304 only a
+/// conditional request for that version (RFC 9110 sections 13.1.2, 14.2 and 15.4.5).
 pub fn undamaged(index: &Index<'_>, findings: &mut Findings) {
     for read in index.reads() {
         let Outcome::Answered { status, edition, damaged, .. } = &read.outcome else { continue };
@@ -249,10 +235,9 @@ pub fn undamaged(index: &Index<'_>, findings: &mut Findings) {
     }
 }
 
-/// A purge, and when it was acknowledged.
 type Acknowledged<'a> = (Since, Committed<'a>);
 
-/// The hard purges whose acknowledgements are of this kind, each attempt by itself, in the order in which they came.
+/// The acknowledged attempts at hard purges that match the filter, in order of acknowledgement.
 fn acknowledged<'a>(index: &Index<'a>, is_it: impl Fn(&Committed<'a>) -> bool) -> Vec<Acknowledged<'a>> {
     let mut purges = Vec::new();
     for purge in index.attempts.iter().filter(|purge| !purge.soft) {
@@ -273,7 +258,7 @@ fn sorted<'a>(reads: impl Iterator<Item = &'a Read>) -> Vec<&'a Read> {
     reads
 }
 
-/// Calls `judge` for each read that begins after something that is demanded of it; both in the order of time.
+/// Calls `judge` for each read that starts after a purge of its object. Both lists must be in time order.
 fn sweep<'a>(
     purges: &[Acknowledged<'a>],
     reads: &[&'a Read],
@@ -291,7 +276,7 @@ fn sweep<'a>(
     }
 }
 
-/// A read, for people: so that its line is found in the history.
+/// Describes a read so that it can be found in the history.
 fn asked(read: &Read) -> String {
     let kind = match read.kind {
         Kind::Whole => String::new(),

@@ -1,16 +1,12 @@
-//! What purges demand of reads.
+//! The minimum content version that purges demand of reads.
 //!
-//! **What a purge covers.** All content that the origin gave out before the purge was committed. It was not committed
-//! before the first attempt with its key was sent, whichever attempt brought the acknowledgement: an earlier one, of
-//! which nothing is known, may be the one that was written. So every edition whose publication was done by then is
-//! covered, of the object itself, of its group or of its host: what is older than the greatest of them may not be used.
-//! An edition that was published later may or may not have been there when the purge was committed: it is not demanded.
+//! A purge covers all content that the origin served before the commit. The commit is no earlier than the first attempt
+//! with the purge's key, whichever attempt was acknowledged. So a read must return at least the highest version that
+//! was published by then for the object, its group or its host. Later publications are not demanded.
 //!
-//! So of several purges of an object the one that was first sent latest demands the most, and one line by scope is
-//! enough.
+//! Of several purges, the one first sent last demands the most, so one entry per scope suffices.
 //!
-//! **Soft purges** demand nothing: they leave stale copies that may be served while they are revalidated, and of a
-//! copy that nobody asked for in between that may be at any time.
+//! Soft purges demand nothing, because a stale copy may be served at any time while it is revalidated.
 
 use std::collections::HashMap;
 
@@ -24,7 +20,6 @@ use crate::{
 
 use super::seconds;
 
-/// What is demanded, by scope.
 pub struct Demands<'a, Why> {
     by_scope: HashMap<Scope, Demand<'a, Why>>,
 }
@@ -32,9 +27,8 @@ pub struct Demands<'a, Why> {
 /// The purge of a scope that demands the most.
 #[derive(Clone, Copy)]
 pub struct Demand<'a, Why> {
-    /// Which purge.
     pub purge: Committed<'a>,
-    /// What proves that it must be heeded.
+    /// The evidence that the purge applies.
     pub why: Why,
 }
 
@@ -45,7 +39,6 @@ impl<Why> Default for Demands<'_, Why> {
 }
 
 impl<'a, Why> Demands<'a, Why> {
-    /// From now on this purge must be heeded.
     pub fn add(&mut self, purge: Committed<'a>, why: Why) {
         if purge.purge.soft {
             return;
@@ -62,13 +55,12 @@ impl<'a, Why> Demands<'a, Why> {
         demands.max_by_key(|demand| demand.purge.first_us)
     }
 
-    /// Nothing is demanded any more.
     pub fn clear(&mut self) {
         self.by_scope.clear();
     }
 }
 
-/// A purge, for people: so that its lines are found in the history.
+/// Describes a purge so that it can be found in the history.
 pub fn told(committed: &Committed<'_>) -> String {
     let Committed { id, purge, first_us } = committed;
     let by = match purge.by {
@@ -88,7 +80,6 @@ pub fn told(committed: &Committed<'_>) -> String {
     )
 }
 
-/// A scope, for people.
 pub fn scope(scope: &Scope) -> String {
     match scope {
         Scope::Object(host, group, name) => format!("{}/o/{group}/{name}", host.name()),
@@ -97,5 +88,5 @@ pub fn scope(scope: &Scope) -> String {
     }
 }
 
-/// Since when something must be heeded.
+/// The time from which a purge applies.
 pub type Since = Micros;

@@ -14,21 +14,19 @@ use crate::chaos::{
 
 use super::{demands::told, seconds};
 
-/// **Recorded.** Ids are `REGION/EPOCH/INDEX`, versions `EPOCH/INDEX`. What cannot be read cannot be judged, and would
-/// make every other rule hold.
+/// **Recorded.** Ids parse as `REGION/EPOCH/INDEX` and versions as `EPOCH/INDEX`. Otherwise all other rules would pass
+/// vacuously.
 pub fn recorded(index: &Index<'_>, findings: &mut Findings) {
     for (at_us, what) in &index.unreadable {
         findings.add("recorded", *at_us, || what.clone());
     }
 }
 
-/// **One key, one purge.** All acknowledgements of a key by one region, in one epoch of its log, name one id; and no id
-/// is named under two keys.
+/// **One key, one purge.** All acknowledgements of a key in one epoch of one region name one id, and no id has two
+/// keys.
 ///
-/// Why no right mesh breaks it: who leads a region looks a key up before it writes. Logs of different regions do not
-/// know each other's keys: a key that was sent on to another region, because the own one had no quorum or the client
-/// asked elsewhere, may be committed in both, which is harmless and counted. So is a key in two epochs: the later log
-/// need not remember it.
+/// A correct mesh cannot break this, because the leader looks a key up before it writes. Regions and epochs do not
+/// share keys, so a retry may be committed in two logs. That is harmless and only counted.
 pub fn one_purge(index: &Index<'_>, findings: &mut Findings, coverage: &mut Coverage) {
     let mut by_key: HashMap<(&str, &str, u64), (u64, u64)> = HashMap::new();
     let mut by_id: HashMap<Id<'_>, &str> = HashMap::new();
@@ -58,13 +56,12 @@ pub fn one_purge(index: &Index<'_>, findings: &mut Findings, coverage: &mut Cove
     coverage.counts.insert("keys_in_several_logs".to_owned(), twice as u64);
 }
 
-/// **Order.** The versions that a node tells are, region by region, no less than what was known of it before it was
-/// asked: the same epoch and no lesser index, or a greater epoch. A region that is not named any more counts as less.
+/// **Order.** A node never reports a lower version of a region than it was known to have before the request. A missing
+/// region counts as lower.
 ///
-/// Why no right mesh breaks it: a log is applied in its order, and how far is synced before it is told. Answers that
-/// were under way at the same time prove nothing of each other. An old disk takes a node back, so nothing from before
-/// is demanded after it. A power cut may take from a node what was not synced, but nothing that was acknowledged: what
-/// is demanded after it is the last acknowledged purge that the node was known to have.
+/// A correct mesh cannot break this, because a node syncs its position before it reports it. Concurrent responses are
+/// not compared. An old disk voids earlier evidence. After a power cut, only the last acknowledged purge that the node
+/// had is demanded.
 pub fn in_order(index: &Index<'_>, findings: &mut Findings) {
     for (name, node) in &index.nodes {
         let acknowledged = |known: Place, region: &str, until_us: u64| {
@@ -79,7 +76,7 @@ pub fn in_order(index: &Index<'_>, findings: &mut Findings) {
             (0, node.evidence.iter().peekable(), node.power_cuts.iter().peekable());
         for told in &node.told {
             let Some(lives) = node.lives.of(told.span) else { continue };
-            // Cuts and evidence are taken in by time; a cut takes back what was known before it was over.
+            // Power cuts and evidence are merged in time order. A power cut weakens the evidence before it.
             loop {
                 let cut = cuts.peek().filter(|cut| cut.from_us <= told.span.from_us);
                 let next = evidence.peek().filter(|next| next.span.to_us <= told.span.from_us);
@@ -126,7 +123,7 @@ pub fn in_order(index: &Index<'_>, findings: &mut Findings) {
     }
 }
 
-/// What is known of a node after a power cut.
+/// The evidence that survives a power cut.
 fn after_cut<'a>(
     known: &BTreeMap<&'a str, Evidence<'a>>,
     acknowledged: impl Fn(Place, &str) -> Option<Place>,
@@ -137,7 +134,7 @@ fn after_cut<'a>(
     known.iter().filter_map(kept).collect()
 }
 
-/// A power cut that was under way meanwhile.
+/// A power cut that overlaps the span.
 fn cut_in(node: &Node<'_>, span: Span) -> Option<Span> {
     node.power_cuts.iter().copied().find(|cut| cut.meets(span))
 }
@@ -157,23 +154,20 @@ fn stepped_back(name: &str, region: &str, before: &Evidence<'_>, now: Option<Pla
     )
 }
 
-/// **Level.** When all is well again, all nodes become level in the time that they are given to settle. A run that waited
-/// for it in vain says so by a `heal` after healing that was not possible.
+/// **Converged.** After healing, all nodes reach the same log positions within the settle time. A run records a timeout
+/// as a failed `heal`.
 ///
-/// Why no right mesh breaks it: nothing is wrong any more, and logs are compared every second. A machine that is too
-/// slow for that within a minute and more is too slow to try anything on.
+/// A correct mesh cannot break this, because nodes compare their logs every second.
 pub fn level(index: &Index<'_>, findings: &mut Findings) {
     for (at_us, why) in &index.unlevel {
         findings.add("level", *at_us, || why.lines().map(str::trim).collect::<Vec<_>>().join("; "));
     }
 }
 
-/// **Logged.** After healing each node, asked for each acknowledged purge, has it, and what it names is the same at all
-/// of them.
+/// **Logged.** After healing, every node has every acknowledged purge, with the same selectors.
 ///
-/// Why no right mesh breaks it: what is acknowledged survives every fault of this testbed, and in the time to settle
-/// all nodes become level. A log that began a new epoch need not tell of the old one: if that is where the node
-/// stands, the purge is counted and lacking. So is what was never looked up.
+/// A correct mesh cannot break this, because an acknowledged purge survives every fault of the testbed. A purge from an
+/// earlier epoch, or one that was never looked up, counts as missing coverage.
 pub fn logged(index: &Index<'_>, findings: &mut Findings, coverage: &mut Coverage) {
     let names = index.names();
     let epochs: HashMap<&str, BTreeMap<&str, u64>> = names
@@ -221,7 +215,7 @@ pub fn logged(index: &Index<'_>, findings: &mut Findings, coverage: &mut Coverag
         }
     }
     coverage.counts.insert("logged_found".to_owned(), found);
-    // Nodes whose receipts do not tell what a purge names cannot be compared in that.
+    // Receipts without selectors cannot be compared.
     coverage.counts.insert("logged_with_selectors".to_owned(), named_at);
     coverage.counts.insert("logged_unasked".to_owned(), unasked);
     coverage.counts.insert("logged_in_another_epoch".to_owned(), elsewhere);

@@ -1,4 +1,4 @@
-//! What must hold, rule by rule.
+//! The checker's rules.
 
 mod content;
 mod demands;
@@ -11,7 +11,6 @@ pub use pushed::pushed;
 
 use crate::chaos::history::Micros;
 
-/// A time of the run, for people.
 pub fn seconds(at_us: Micros) -> String {
     format!("{}.{:06} s", at_us / 1_000_000, at_us % 1_000_000)
 }

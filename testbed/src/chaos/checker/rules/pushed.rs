@@ -93,7 +93,7 @@ impl<'a> Pushes<'a> {
         let version = match read.found {
             Found::Damaged => return Some(("durable", "nobody pushed these bytes".to_owned())),
             Found::Absent | Found::Failed(_) if read.is_last => {
-                return Some(("durable", "it was acknowledged, and all is well again".to_owned()));
+                return Some(("durable", "it was acknowledged, and all faults are healed".to_owned()));
             }
             Found::Failed(_) | Found::Intact(Pushed::File(_)) => return None,
             Found::Absent => 0,

@@ -25,7 +25,6 @@ use crate::{
 /// The nodes of each history: `a` and `b` in `eu`, `c` in `us`.
 pub const NODES: [(&str, &str); 3] = [("a", "eu"), ("b", "eu"), ("c", "us")];
 
-/// The first line.
 pub fn run(seconds: u64) -> Event {
     Event::Run(Run {
         seed: 7,

@@ -1,4 +1,4 @@
-//! Histories that nobody lived through, and what the judge must say of them.
+//! Tests of the checker on synthetic histories.
 
 pub mod language;
 mod model;
@@ -12,7 +12,7 @@ pub fn judged(text: &str) -> Judged {
     judge(&language::history(text))
 }
 
-/// The rules that are broken in a history, each once, in their alphabet.
+/// The names of the broken rules, sorted and without duplicates.
 pub fn broken(text: &str) -> Vec<String> {
     let mut rules: Vec<String> =
         judged(text).violations.into_iter().map(|violation| violation.rule).collect();

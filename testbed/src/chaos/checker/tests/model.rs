@@ -1,5 +1,5 @@
-//! Histories of a small mesh that is right, by a seed: the judge must find nothing in them. Planted faults: it must
-//! find each. And histories of numbers at random, judged a second time in the plainest way.
+//! Model-based tests. The checker must pass a correct simulated mesh, find every planted bug, and agree with a naive
+//! checker on random histories.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,16 +20,16 @@ use super::language::{NODES, run};
 
 const REGIONS: [&str; 2] = ["eu", "us"];
 
-/// A mesh in which each thing happens at one moment, and is seen from somewhat before to somewhat after.
+/// A simulated mesh. Each operation takes effect at one instant inside its recorded interval.
 pub struct Mesh {
     random: ChaCha8Rng,
     now_us: Micros,
     wanted: u64,
     keys: u64,
     last_edition: u64,
-    /// All editions that objects had, in their order.
+    /// Every version that each object has had, in order.
     past: BTreeMap<(Host, u32, u32), Vec<u64>>,
-    /// By region: what a purge names, whether it is soft, and what each object had when it was committed.
+    /// By region: each purge's scope, whether it is soft, and the objects' versions at its commit.
     logs: [Vec<Entry>; 2],
     nodes: Vec<Node>,
     waiting: Vec<Waiting>,
@@ -126,7 +126,7 @@ impl Mesh {
         self.events.push(Event::Published { at_us, done_us, scope, edition });
     }
 
-    /// Sends one. It is committed at once, or at its second attempt, and acknowledged at some time.
+    /// Sends a purge. It commits on the first or second attempt, and is acknowledged later.
     fn purge(&mut self) {
         let (at_us, done_us) = self.span();
         let (scope, is_soft) = (self.scope(), self.random.random_bool(0.1));
@@ -177,7 +177,7 @@ impl Mesh {
         let once = &self.logs[region][index - 1].applied_once;
         let applied = once.iter().map(|node| NODES[*node].0.to_owned()).collect();
         let id = format!("{}/00000000000000aa/{index}", REGIONS[region]);
-        // All who lack something ask the origin for what is strict, so this is always true.
+        // A lagging node revalidates strict content, so every purge is fenced.
         purge.ended = Ended::Acknowledged { id, complete: true, fenced: true, applied };
         self.events.push(Event::Purge(purge));
     }
@@ -321,7 +321,7 @@ fn a_right_mesh_breaks_no_rule() {
     );
 }
 
-/// Changes one of the events that fit, by chance; answers whether there was one.
+/// Mutates a random matching event, and returns whether there was one.
 fn plant(events: &mut [Event], random: &mut ChaCha8Rng, mut change: impl FnMut(&mut Event) -> bool) -> bool {
     let from = random.random_range(0..events.len());
     let (before, after) = events.split_at_mut(from);
@@ -341,7 +341,7 @@ fn a_planted_fault_is_found_in_whatever_mesh() {
             Event::Healed { at_us } => Some(*at_us),
             _ => None,
         });
-        // Those who are asked then have told their versions before.
+        // By then every node has reported its versions.
         let settled_us = healed_us.expect("it was healed") + 1500;
         let is_missing = random.random_bool(0.5);
         let is_planted = plant(&mut events, random, |event| match (rule, event) {
@@ -354,7 +354,7 @@ fn a_planted_fault_is_found_in_whatever_mesh() {
                 true
             }
             ("one-purge", Event::Purge(Purge { attempt: 2, ended: Ended::Acknowledged { id, .. }, .. })) => {
-                // That of somebody else, or, if it is its own, none is planted here.
+                // The bug is planted only if the id belongs to another purge.
                 id.ends_with("/2") && {
                     *id = id.replace("/2", "/1");
                     true
@@ -397,8 +397,7 @@ fn become_edition(read: &mut Read, to: u64) -> bool {
     true
 }
 
-/// The rules about old content as they are written in words, with nothing sorted: for each read all purges, for each of
-/// them all that is known.
+/// A naive implementation of the staleness rules, which compares every read with every purge and all evidence.
 struct Plain {
     events: Vec<Event>,
 }
@@ -482,7 +481,7 @@ impl Plain {
                 }
                 _ => return false,
             };
-            // An end that meets a beginning is before it.
+            // An end that coincides with a start counts as earlier.
             let changes = |from: Micros, to: Micros| {
                 self.events.iter().any(|event| match event {
                     Event::Fault { at_us, done_us, fault: Fault::OldDisk(_), nodes, .. } => {

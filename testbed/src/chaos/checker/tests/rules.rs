@@ -1,11 +1,10 @@
-//! For each rule a history that breaks it, and twins that just do not.
+//! Each rule has a history that breaks it, and variants that narrowly pass.
 
 use crate::chaos::checker::{Id, Judgement, Place};
 
 use super::{broken, judged};
 
-/// Asserts that the history breaks just this rule, and that it breaks none with any of the changes: each is a piece of
-/// the text, and what stands there in the twin.
+/// Asserts that the history breaks only this rule, and breaks none after any one of the replacements.
 #[track_caller]
 fn breaks(rule: &str, text: &str, twins: &[(&str, &str)]) {
     assert_eq!(broken(text), [rule], "{:#?}", judged(text).violations);
@@ -69,7 +68,7 @@ fn a_node_that_told_it_knows_a_purge_answers_nothing_older() {
             ("read b available/1/2 = 1", "read b available/1/2 range = 1"),
             // A client that is told that its edition 1 is still good has edition 1.
             ("read b available/1/2 = 1", "read b available/1/2 unless 1 = 304 1"),
-            // The acknowledgement comes late: it says of an earlier commit.
+            // A late acknowledgement reports an earlier commit.
             ("30..40 purge", "30..400 purge"),
         ],
     );
@@ -116,7 +115,7 @@ fn a_node_that_an_acknowledgement_lists_answers_nothing_older() {
         text,
         &[("40..70", "39..70"), ("read b", "read c"), ("applied a b", "applied a"), ("= 1", "= 5")],
     );
-    // Logs are applied in their order: who has applied a later one has applied this one.
+    // Logs are applied in order, so a later entry implies this one.
     let text = "
         10..20 publish available/1/2 5
         30..40 purge k a available/1/2 -> eu/1/7
@@ -145,12 +144,12 @@ fn an_old_disk_forgets_and_a_kill_does_not() {
             ("kill b", "old-disk a"),
             ("kill b", "power-cut b"),
             ("kill b", "keep-disk b"),
-            // It was learnt in the life of the read.
+            // The evidence is from the same disk generation as the read.
             ("80..82 kill b", "41..49 old-disk b"),
             ("80..82 kill b", "96..97 old-disk b"),
         ],
     );
-    // During the change of disks nothing is said of either life.
+    // A read during a disk change belongs to neither generation.
     breaks("P1", &text, &[("80..82 kill b", "95..99 old-disk b"), ("80..82 kill b", "88..93 old-disk b")]);
     // A receipt may remember what a node said before its old disk.
     let text = "
@@ -402,7 +401,7 @@ fn after_healing_each_node_has_each_acknowledged_purge() {
     assert!(
         judged(&unasked).coverage.lacks.iter().any(|lack| lack.starts_with("1 times a node was not asked"))
     );
-    // The last word holds.
+    // The last answer counts.
     breaks(
         "logged",
         LOGGED,

@@ -1,4 +1,4 @@
-//! Faults as bars: each from what began it to what ended it.
+//! Turns faults into bars that run from injection to repair.
 
 use std::collections::BTreeMap;
 
@@ -9,39 +9,29 @@ use crate::{
 
 /// The row of the origin.
 pub const ORIGIN: &str = "origin";
-/// The row of ways between PoPs.
+/// The row of the links between PoPs.
 pub const WAYS: &str = "ways";
 
-/// Something lasted.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Bar {
-    /// A node, or one of the rows above.
     pub row: String,
-    /// Its colour.
     pub class: &'static str,
-    /// When it was begun.
     pub from_us: Micros,
-    /// When it was over.
     pub to_us: Micros,
-    /// What it was, for people.
     pub what: String,
 }
 
-/// Something was done that does not last, or that could not be done.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Tick {
-    /// As of bars.
     pub row: String,
-    /// When.
     pub at_us: Micros,
-    /// What.
     pub what: String,
 }
 
-/// What lasts, by row and colour: since when, and the command.
+/// The start time and command of each open bar, by row and colour.
 type Open = BTreeMap<(String, &'static str), (Micros, String)>;
 
-/// All that a history tells, in the order of its lines.
+/// Returns the bars, and ticks for faults that were instantaneous or failed.
 pub fn of(events: &[Event], over_us: Micros) -> (Vec<Bar>, Vec<Tick>) {
     let (mut open, mut bars, mut ticks): (Open, Vec<Bar>, Vec<Tick>) = Default::default();
     for event in events {
@@ -77,7 +67,7 @@ pub fn of(events: &[Event], over_us: Micros) -> (Vec<Bar>, Vec<Tick>) {
                     if let Some(begins) = begins {
                         let place = (row.to_owned(), begins);
                         let (_, what) = open.entry(place).or_insert_with(|| (*at_us, String::new()));
-                        // However often it gets worse, it is one bar.
+                        // Repeated faults of one kind share a bar.
                         if what.len() < 200 {
                             what.push_str(if what.is_empty() { "" } else { ", " });
                             what.push_str(&fault.to_string());
@@ -106,7 +96,7 @@ fn close(open: &mut Open, bars: &mut Vec<Bar>, to_us: Micros, is_it: impl Fn(&st
     });
 }
 
-/// The colour of what a command begins, and the colours of what it ends.
+/// The colour of the bar that a fault opens, and the colours of those that it closes.
 fn change(fault: &Fault) -> (Option<&'static str>, &'static [&'static str]) {
     match fault {
         Fault::Kill(_) | Fault::Stop(_) | Fault::PowerCut(_) | Fault::OldDisk(_) => (Some("down"), &["slow"]),
@@ -120,7 +110,7 @@ fn change(fault: &Fault) -> (Option<&'static str>, &'static [&'static str]) {
         Fault::Cut { .. } | Fault::Way { .. } | Fault::Flap { .. } | Fault::Cable { .. } => {
             (Some("cut"), &[])
         }
-        // It does one thing at a time.
+        // The origin has one fault at a time.
         Fault::Origin(OriginHow::Well) => (None, &["down", "slow"]),
         Fault::Origin(OriginHow::Slow(_)) => (Some("slow"), &["down"]),
         Fault::Origin(OriginHow::Dead | OriginHow::Errors) => (Some("down"), &["slow"]),

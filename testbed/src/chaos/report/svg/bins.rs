@@ -6,37 +6,29 @@ use crate::chaos::{
     report::summary::is_failed,
 };
 
-/// So many bins at the most; of a second each in a run of less.
+/// Shorter runs have one bin per second.
 const BINS_MAX: u64 = 270;
 
 /// The rules that say when a read was too old.
 const READ_RULES: [&str; 3] = ["P1", "P5", "fresh"];
 
-/// All of a run.
 pub struct Bins {
-    /// How long each is.
     pub bin_us: Micros,
-    /// In their order.
     pub all: Vec<Bin>,
 }
 
-/// What began in one of them.
 #[derive(Clone, Default)]
 pub struct Bin {
-    /// All reads.
     pub reads: u64,
-    /// Those that brought content.
     pub answered: u64,
-    /// Those that brought less than the newest edition that was published before they began, and break no rule.
+    /// Reads that returned an outdated version without breaking a rule.
     pub stale: u64,
-    /// Those that brought less than they had to, as far as they are told.
+    /// Reads among the listed violations.
     pub violations: u64,
-    /// Reads that failed.
     pub failed: u64,
 }
 
 impl Bins {
-    /// Counts the reads.
     pub fn new(index: &Index<'_>, judged: &Judged, over_us: Micros) -> Self {
         let bin_us = 1_000_000.max(over_us.div_ceil(BINS_MAX));
         let count = usize::try_from(over_us / bin_us + 1).expect("few bins");

@@ -1,5 +1,4 @@
-//! The timeline as a picture: one SVG file that needs nothing else, runs no script, and is readable in the light and
-//! in the dark. What it shows is binned, so it does not grow with the history.
+//! The timeline as a self-contained SVG file. Events are binned, so its size is bounded.
 
 mod bars;
 mod bins;
@@ -19,21 +18,16 @@ use super::summary::{everywhere_after_us, quantiles};
 use bars::{Bar, Tick};
 use bins::Bins;
 
-/// So many nodes have a row.
 const ROWS_MAX: usize = 64;
-/// So many bars, and so many ticks of faults, are drawn.
 const MARKS_MAX: usize = 1500;
-/// So many purges are drawn, in so many lanes.
 const PURGES_MAX: usize = 400;
 const LANES: usize = 10;
-/// So many violations have a line of their own.
 const LINES_MAX: usize = 100;
 
-/// What colours mean.
 const LEGEND: [(&str, &str); 10] = [
     ("down", "down"),
     ("slow", "paused, frozen or slow"),
-    ("cut", "cut off, or a bad way"),
+    ("cut", "partitioned, or a degraded link"),
     ("disk", "bad disk"),
     ("clock", "wrong clock"),
     ("purge", "purge: sent → known at all nodes"),
@@ -47,7 +41,6 @@ const LEGEND: [(&str, &str); 10] = [
 pub fn timeline(events: &[Event], judged: &Judged) -> String {
     let index = Index::new(events);
     let mut picture = Picture::new(over_us(events, &index));
-    // A String takes everything.
     _ = picture.rows(events, &index);
     _ = picture.purges(&index);
     _ = picture.reads(&index, judged);
@@ -62,7 +55,6 @@ pub fn timeline(events: &[Event], judged: &Judged) -> String {
 }
 
 impl Picture {
-    /// What went wrong, row by row.
     fn rows(&mut self, events: &[Event], index: &Index<'_>) -> Drawn {
         let names = index.names();
         let (bars, ticks) = bars::of(events, self.over_us);
@@ -97,7 +89,7 @@ impl Picture {
         Ok(())
     }
 
-    /// From the first word of each purge until all nodes were known to have it.
+    /// Draws each purge from its first attempt until all nodes were known to have it.
     fn purges(&mut self, index: &Index<'_>) -> Drawn {
         let mut spreads = index.spreads();
         spreads.sort_by_key(|spread| (spread.first_us, spread.id));
@@ -117,7 +109,7 @@ impl Picture {
             let to_us = spread.everywhere_us.unwrap_or(self.over_us);
             let lanes = free_us.iter().enumerate();
             let lane = lanes.min_by_key(|(_, free_us)| **free_us).map_or(0, |(lane, _)| lane);
-            // Where all lanes are taken they lie above each other.
+            // Bars overlap when all lanes are taken.
             free_us[lane] = free_us[lane].max(to_us);
             let (from, to) = (self.x(spread.first_us), self.x(to_us));
             let class = if spread.everywhere_us.is_some() { "purge" } else { "purge-late" };
@@ -138,7 +130,6 @@ impl Picture {
         Ok(())
     }
 
-    /// How many reads there were, how many were stale, and how many failed.
     fn reads(&mut self, index: &Index<'_>, judged: &Judged) -> Drawn {
         let bins = Bins::new(index, judged, self.over_us);
         let width = WIDE / bins.all.len() as f64;
@@ -170,7 +161,7 @@ impl Picture {
                 };
                 let mut y = floor;
                 for (class, share) in parts.into_iter().filter(|(_, share)| *share > 0.0) {
-                    // What is there is seen, however little it is.
+                    // Even a tiny share stays visible.
                     let tall = (high * share.min(1.0)).max(1.5);
                     y -= tall;
                     let what = format!(
@@ -205,7 +196,7 @@ impl Picture {
             Judgement::Inconclusive => ("old", "inconclusive"),
         };
         let violations = judged.coverage.counts.get("violations").copied().unwrap_or(0);
-        let told = index.run.map_or("a run that is not told".to_owned(), |run| {
+        let told = index.run.map_or("an unknown run".to_owned(), |run| {
             format!("seed {}, {} s on {} nodes of {}", run.seed, run.seconds, run.nodes.len(), run.topology)
         });
         let again = index.run.map_or(String::new(), |run| short(&run.again));
@@ -214,7 +205,7 @@ impl Picture {
     }
 }
 
-/// The end of the axis: of everything that is drawn.
+/// The end of the time axis.
 fn over_us(events: &[Event], index: &Index<'_>) -> Micros {
     let faults = events.iter().filter_map(|event| match event {
         Event::Fault { done_us, .. } => Some(*done_us),

@@ -73,7 +73,7 @@ fn a_packet_arrives_after_the_delay_and_not_before() {
 #[test]
 fn jitter_varies_the_delay_and_keeps_the_order() {
     let quality = Quality { delay_ms: 50.0, jitter_ms: 5.0, ..Quality::default() };
-    // Far apart, so that none waits for the one before it.
+    // The packets are far apart, so none waits for the previous one.
     let arrivals = send(&mut link(quality), 2_000, 100, ms(100));
     let delays: Vec<f64> =
         arrivals.iter().map(|(at, number)| (*at - ms(100) * *number).as_secs_f64() * 1e3).collect();
@@ -116,7 +116,7 @@ fn some_overtake_those_before_them() {
 fn the_rate_is_held_and_what_waits_has_a_bound() {
     // 8 Mbit/s are 1,000 bytes each millisecond; 100 ms of it may wait.
     let mut link = link(Quality { rate_mbit: 8.0, delay_ms: 10.0, ..Quality::default() });
-    // Not from the beginning of time: there the bucket has not had the time to fill.
+    // The bucket is still empty at time zero.
     let start = ms(1_000);
     for number in 0..1_000 {
         link.take(start + Duration::from_micros(100) * number, 0, &packet(A, B, number, 1_000));
