@@ -63,7 +63,7 @@ impl Service<Uri> for Fixed {
 
 /// A request to one server, by address.
 #[derive(Clone, Debug)]
-pub struct Ask {
+pub struct HttpRequest {
     pub method: Method,
     pub to: SocketAddr,
     /// The Host header. If it is empty, the address is used.
@@ -76,7 +76,7 @@ pub struct Ask {
 }
 
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     pub status: StatusCode,
     pub headers: HeaderMap,
     pub body: Bytes,
@@ -89,7 +89,7 @@ pub struct Answer {
 /// A request that got no complete response.
 #[derive(Debug, thiserror::Error)]
 #[error("{to}: {what}")]
-pub struct AskFailed {
+pub struct RequestError {
     pub to: SocketAddr,
     pub what: String,
     /// Whether the failure came before the response head.
@@ -98,7 +98,7 @@ pub struct AskFailed {
     pub is_unsent: bool,
 }
 
-impl Ask {
+impl HttpRequest {
     /// A GET over HTTP/1.1.
     pub fn get(to: SocketAddr, host: &str, target: &str) -> Self {
         Self {
@@ -119,7 +119,7 @@ impl Ask {
     }
 }
 
-impl Answer {
+impl HttpResponse {
     pub fn field(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
@@ -163,9 +163,13 @@ impl Client {
     }
 
     /// Sends the request once and reads the whole response.
-    pub async fn ask(&self, ask: &Ask) -> Result<Answer, AskFailed> {
-        let failed =
-            |what: String, is_unanswered, is_unsent| AskFailed { to: ask.to, what, is_unanswered, is_unsent };
+    pub async fn ask(&self, ask: &HttpRequest) -> Result<HttpResponse, RequestError> {
+        let failed = |what: String, is_unanswered, is_unsent| RequestError {
+            to: ask.to,
+            what,
+            is_unanswered,
+            is_unsent,
+        };
         let host = if ask.host.is_empty() { ask.to.to_string() } else { ask.host.clone() };
         let uri = format!("http://{host}{}", ask.target);
         let mut request = Request::builder().method(ask.method.clone()).uri(uri);
@@ -199,7 +203,7 @@ impl Client {
             Ok(Err(error)) => return Err(failed(format!("the body broke: {error}"), false, false)),
             Ok(Ok(body)) => body.to_bytes(),
         };
-        Ok(Answer {
+        Ok(HttpResponse {
             status: head.status,
             headers: head.headers,
             body,

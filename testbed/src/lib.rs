@@ -3,6 +3,7 @@
 //! The testbed shares no type or parser with the node and uses only its public interfaces, so a bug in one cannot hide
 //! in the other.
 
+mod aliases;
 pub mod anycast;
 pub mod chaos;
 pub mod cli;
@@ -13,7 +14,7 @@ pub mod load;
 pub mod net;
 pub mod origin;
 pub mod picture;
-pub mod press;
 pub mod scenario;
 pub mod text;
 pub mod topology;
+pub mod versioned;

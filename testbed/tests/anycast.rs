@@ -7,7 +7,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::ValueEnum as _;
 use starling_testbed::{
-    anycast::{Scene, Size, Stage},
+    anycast::{Fixture, Options, Scenario},
     cluster::{Settings, node_binary},
     faults::Faults,
     net::anycast::Anycast,
@@ -38,9 +38,9 @@ async fn clients_land_elsewhere_a_drain_loses_nothing_and_nothing_is_left() {
         Ok(binary) => binary,
         Err(why) => return println!("skipped: {why:#}"),
     };
-    let (scenes, rounds) = match std::env::var_os("STARLING_LONG") {
-        Some(_) => (Scene::value_variants(), 3),
-        None => (&[Scene::NodeKilled, Scene::PopDrain][..], 1),
+    let (scenarios, rounds) = match std::env::var_os("STARLING_LONG") {
+        Some(_) => (Scenario::value_variants(), 3),
+        None => (&[Scenario::NodeKilled, Scenario::PopDrain][..], 1),
     };
     let home = tempfile::tempdir().unwrap();
     let mut topology = Topology::load("anycast").unwrap();
@@ -57,27 +57,27 @@ async fn clients_land_elsewhere_a_drain_loses_nothing_and_nothing_is_left() {
         ready_timeout: Duration::from_secs(120),
     };
     let mut tell = |line: &str| println!("{line}");
-    let enough = CancellationToken::new();
-    let stage = Stage::up(&settings, (PER_S, PATIENCE), &mut tell, &enough).await.unwrap();
-    let net = stage.net().clone();
-    let size = Size { rounds, out: home.path().join("out") };
-    let mut told = Vec::new();
-    for scene in scenes {
-        match scene.play(&stage, &size).await {
+    let cancel = CancellationToken::new();
+    let fixture = Fixture::up(&settings, (PER_S, PATIENCE), &mut tell, &cancel).await.unwrap();
+    let net = fixture.net().clone();
+    let options = Options { rounds, out: home.path().join("out") };
+    let mut report = Vec::new();
+    for scenario in scenarios {
+        match scenario.play(&fixture, &options).await {
             Ok(all) => {
                 println!("{all}");
-                told.extend(all.problems);
+                report.extend(all.problems);
             }
-            Err(error) => told.push(format!("{}: {error:#}", scene.name())),
+            Err(error) => report.push(format!("{}: {error:#}", scenario.name())),
         }
     }
-    let faults = Faults::new(stage.cluster().clone(), 1);
-    for fault in ["cable lon transit-a cut", "cable lon transit-b silent", "heal"] {
-        told.extend(faults.inflict(&fault.parse().unwrap()).await.err().map(|error| format!("{error:#}")));
+    let faults = Faults::new(fixture.cluster().clone(), 1);
+    for fault in ["uplink lon transit-a cut", "uplink lon transit-b silent", "heal"] {
+        report.extend(faults.inflict(&fault.parse().unwrap()).await.err().map(|error| format!("{error:#}")));
     }
-    told.extend(stage.is_well().await.err().map(|error| format!("after `heal`: {error:#}")));
-    stage.down(&mut tell).await.unwrap();
-    assert!(told.is_empty(), "{told:#?}");
+    report.extend(fixture.wait_healthy().await.err().map(|error| format!("after `heal`: {error:#}")));
+    fixture.down(&mut tell).await.unwrap();
+    assert!(report.is_empty(), "{report:#?}");
     assert_eq!(left(&net), [""; 0]);
     assert!(!settings.dir.exists());
 }

@@ -10,8 +10,8 @@ use std::{
 };
 
 use starling_testbed::{
-    net::{Net, State, inside, wan::talk::Counts},
-    topology::{OriginPlace, Pop, Quality, Topology, Way},
+    net::{Net, State, inside, wan::control::Counts},
+    topology::{Link, OriginPlace, Pop, Quality, Topology},
 };
 
 use left::{left, read, record};
@@ -29,7 +29,7 @@ fn topology(quality: Quality) -> Topology {
         title: String::new(),
         origin: OriginPlace { pop: Some("nyc".to_owned()) },
         pops: vec![pop("lon", 2), pop("nyc", 1)],
-        paths: vec![Way { between: ["lon".to_owned(), "nyc".to_owned()], quality }],
+        paths: vec![Link { between: ["lon".to_owned(), "nyc".to_owned()], quality }],
         default_path: Quality::default(),
         anycast: None,
         node: toml::Table::new(),
@@ -37,13 +37,13 @@ fn topology(quality: Quality) -> Topology {
 }
 
 /// A network that is gone when the test is over.
-struct Laid {
+struct NetGuard {
     net: Net,
     runtime: tokio::runtime::Runtime,
     _dir: tempfile::TempDir,
 }
 
-impl Laid {
+impl NetGuard {
     fn new(quality: Quality) -> Option<Self> {
         if let Err(error) = Net::is_possible() {
             println!("skipped: {error:#}");
@@ -51,7 +51,7 @@ impl Laid {
         }
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let dir = tempfile::tempdir().unwrap();
-        let net = runtime.block_on(Net::lay(&topology(quality), dir.path())).unwrap();
+        let net = runtime.block_on(Net::create(&topology(quality), dir.path())).unwrap();
         Some(Self { net, runtime, _dir: dir })
     }
 
@@ -110,7 +110,7 @@ impl Laid {
     }
 }
 
-impl Drop for Laid {
+impl Drop for NetGuard {
     fn drop(&mut self) {
         let removed = self.runtime.block_on(self.state().remove());
         if !thread::panicking() {
@@ -138,7 +138,7 @@ fn one_way(from: &UdpSocket, to: &UdpSocket) -> Duration {
 }
 
 /// Asserts that a packet is dropped silently.
-fn no_way(from: &UdpSocket, to: &UdpSocket) {
+fn assert_dropped(from: &UdpSocket, to: &UdpSocket) {
     to.set_read_timeout(Some(SILENCE)).unwrap();
     from.send_to(b"x", to.local_addr().unwrap()).expect("nobody tells the sender of anything");
     assert!(receive(to, &mut [0; 16]).is_err(), "it must not arrive");
@@ -149,7 +149,7 @@ fn no_way(from: &UdpSocket, to: &UdpSocket) {
 
 #[test]
 fn everybody_reaches_everybody_and_the_delay_is_between_pops_only() {
-    let Some(laid) = Laid::new(Quality { delay_ms: 60.0, ..Quality::default() }) else { return };
+    let Some(laid) = NetGuard::new(Quality { delay_ms: 60.0, ..Quality::default() }) else { return };
     let names = ["lon-1", "lon-2", "nyc-1", "origin"];
     let sockets = names.map(|name| laid.udp(name));
     for (from, sender) in names.iter().zip(&sockets) {
@@ -176,20 +176,20 @@ fn everybody_reaches_everybody_and_the_delay_is_between_pops_only() {
 
 #[test]
 fn a_cut_is_one_way_and_silent_inside_a_pop_and_between_them() {
-    let Some(laid) = Laid::new(Quality { delay_ms: 20.0, ..Quality::default() }) else { return };
+    let Some(laid) = NetGuard::new(Quality { delay_ms: 20.0, ..Quality::default() }) else { return };
     let [a, b, c, origin] = ["lon-1", "lon-2", "nyc-1", "origin"].map(|name| laid.udp(name));
     // Cuts must also apply to paths that were in use.
     one_way(&a, &b);
     one_way(&a, &c);
     laid.cut(&["lon-1"], &["lon-2", "nyc-1"]);
-    no_way(&a, &b);
-    no_way(&a, &c);
+    assert_dropped(&a, &b);
+    assert_dropped(&a, &c);
     for (from, to) in [(&b, &a), (&c, &a), (&b, &c), (&c, &b), (&a, &origin), (&origin, &a)] {
         one_way(from, to);
     }
     // Repeating or extending a cut is allowed.
     laid.cut(&["lon-1", "nyc-1"], &["lon-2", "nyc-1", "origin"]);
-    no_way(&c, &origin);
+    assert_dropped(&c, &origin);
     one_way(&origin, &c);
     laid.heal();
     for (from, to) in [(&a, &b), (&a, &c), (&c, &origin)] {
@@ -203,7 +203,7 @@ fn what_is_on_its_way_when_it_is_cut_does_not_arrive() {
     // The delay lets the cut arrive in time on any machine.
     const DELAY: Duration = Duration::from_secs(3);
     let quality = Quality { delay_ms: DELAY.as_millis() as f64, ..Quality::default() };
-    let Some(laid) = Laid::new(quality) else { return };
+    let Some(laid) = NetGuard::new(quality) else { return };
     let (a, c) = (laid.udp("lon-1"), laid.udp("nyc-1"));
     a.send_to(b"x", laid.to("nyc-1")).unwrap();
     laid.cut(&["lon-1"], &["nyc-1"]);
@@ -214,7 +214,7 @@ fn what_is_on_its_way_when_it_is_cut_does_not_arrive() {
 #[test]
 fn a_connection_hears_nothing_while_it_is_cut_and_goes_on_after() {
     use std::io::{Read, Write};
-    let Some(laid) = Laid::new(Quality::default()) else { return };
+    let Some(laid) = NetGuard::new(Quality::default()) else { return };
     for (from, to) in [("lon-1", "lon-2"), ("lon-1", "nyc-1")] {
         let listener = laid.at(to, || TcpListener::bind(laid.to(to))).unwrap();
         let mut near = laid.at(from, || TcpStream::connect_timeout(&laid.to(to), PATIENCE)).unwrap();
@@ -235,14 +235,14 @@ fn a_connection_hears_nothing_while_it_is_cut_and_goes_on_after() {
 }
 
 #[test]
-fn a_way_gets_worse_in_one_direction_until_it_is_healed() {
-    let Some(laid) = Laid::new(Quality::default()) else { return };
+fn a_link_gets_worse_in_one_direction_until_it_is_healed() {
+    let Some(laid) = NetGuard::new(Quality::default()) else { return };
     let (a, b, c) = (laid.udp("lon-1"), laid.udp("lon-2"), laid.udp("nyc-1"));
     laid.degrade("lon", "nyc", Some(Quality { delay_ms: 150.0, ..Quality::default() }));
     assert!(one_way(&a, &c) >= Duration::from_millis(150));
     laid.degrade("lon", "nyc", None);
-    no_way(&a, &c);
-    no_way(&b, &c);
+    assert_dropped(&a, &c);
+    assert_dropped(&b, &c);
     one_way(&c, &a);
     one_way(&a, &b);
     laid.heal();
@@ -252,8 +252,9 @@ fn a_way_gets_worse_in_one_direction_until_it_is_healed() {
 }
 
 #[test]
-fn loss_and_duplicates_are_those_of_the_way() {
-    let Some(laid) = Laid::new(Quality { loss_percent: 20.0, duplicate_percent: 10.0, ..Quality::default() })
+fn loss_and_duplicates_are_those_of_the_link() {
+    let Some(laid) =
+        NetGuard::new(Quality { loss_percent: 20.0, duplicate_percent: 10.0, ..Quality::default() })
     else {
         return;
     };
@@ -289,7 +290,7 @@ impl Drop for Killed {
 
 #[test]
 fn a_frozen_namespace_stands_still_and_goes_on() {
-    let Some(laid) = Laid::new(Quality::default()) else { return };
+    let Some(laid) = NetGuard::new(Quality::default()) else { return };
     let freeze = |frozen| laid.runtime.block_on(laid.state().freeze(laid.namespace("lon-1"), frozen));
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("ticks");
@@ -328,7 +329,7 @@ fn a_frozen_namespace_stands_still_and_goes_on() {
 
 #[test]
 fn nothing_of_a_network_is_left() {
-    let Some(laid) = Laid::new(Quality::default()) else { return };
+    let Some(laid) = NetGuard::new(Quality::default()) else { return };
     let (state, dir) = (laid.state().clone(), laid._dir.path().to_owned());
     assert_eq!(left(&state).len(), state.namespaces.len() + state.routers.len() + 1);
     assert!(dir.join("wan.sock").exists() && dir.join("wan.log").exists());
@@ -340,7 +341,7 @@ fn nothing_of_a_network_is_left() {
 
 #[test]
 fn what_a_dead_one_left_behind_is_taken_away_unless_a_testbed_names_it() {
-    let Some(laid) = Laid::new(Quality::default()) else { return };
+    let Some(laid) = NetGuard::new(Quality::default()) else { return };
     let (state, dir) = (laid.state().clone(), laid._dir.path().to_owned());
     let cluster = dir.join("cluster.json");
     std::fs::write(&cluster, serde_json::json!({ "net": { "prefix": &state.prefix } }).to_string()).unwrap();
@@ -362,9 +363,9 @@ fn what_a_dead_one_left_behind_is_taken_away_unless_a_testbed_names_it() {
     std::fs::write(&cluster, "{}").unwrap();
     laid.runtime.block_on(starling_testbed::net::sweep()).unwrap();
     assert_eq!(left(&state), [""; 0], "nobody names it any more");
-    assert!(!state.wan.is_alive(), "the link's process is ended, too");
+    assert!(!state.wan.is_alive(), "the WAN emulator is ended, too");
     // The next network may reuse the names, and removing the first one again must not affect it.
-    let other = Laid::new(Quality::default()).unwrap();
+    let other = NetGuard::new(Quality::default()).unwrap();
     drop(laid);
     assert_eq!(left(other.state()).len(), other.state().namespaces.len() + other.state().routers.len() + 1);
 }

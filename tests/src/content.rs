@@ -54,7 +54,7 @@ impl Check {
     }
 
     /// Describes the mismatch for a failure message.
-    pub fn verdict(&self) -> String {
+    pub fn describe(&self) -> String {
         match self.wrong_at {
             Some(at) => format!("wrong bytes in the piece at {at}"),
             None if self.is_whole() => "whole".to_owned(),

@@ -6,16 +6,16 @@
 //! | [`Mesh`], [`Cluster`] | several nodes that form one mesh, open or closed |
 //! | [`netns`] | the testbed's namespace network, for partitions |
 //! | [`Load`], [`Site`] | a steady load that verifies every body |
-//! | [`TestOrigin`], [`Reply`], [`Gate`] | a scripted origin that records its requests |
+//! | [`TestOrigin`], [`Reply`], [`Latch`] | a scripted origin that records its requests |
 //! | [`RawConn`], [`Request`], [`Response`] | a client that shows every byte and never repairs anything |
 //! | [`H2Client`] | the same over HTTP/2 |
 //! | [`H3Client`] | a minimal HTTP/3 client |
 //! | [`Router`], [`Route`] | a BGP router that records its updates |
-//! | [`Aside`] | a `starling` beside a node that runs until it is stopped |
+//! | [`Sidecar`] | a `starling` beside a node that runs until it is stopped |
 //! | [`TestCa`] | certificates and a client that trusts them |
 //! | [`content`], [`Check`] | bodies that tell where they were cut or mixed up |
 //!
-//! A test waits for events (a [`Gate`], a request seen by the origin, an answer, a state that [`until`] asks for),
+//! A test waits for events (a [`Latch`], a request seen by the origin, an answer, a state that [`until`] asks for),
 //! never for time to pass.
 //! All traffic stays on this machine. Setup failures panic, and the results under test are returned.
 
@@ -40,8 +40,8 @@ pub use faults::fault_library;
 pub use load::{Choice, Load, Site, Tally};
 pub use mesh::{Cluster, Mesh, MeshBuilder};
 pub use metrics::Metrics;
-pub use node::{Aside, Node, NodeBuilder, Output, binary, starling, starling_within, workspace};
-pub use origin::{Gate, Received, Reply, TestOrigin};
+pub use node::{Node, NodeBuilder, Output, Sidecar, binary, starling, starling_within, workspace};
+pub use origin::{Latch, Received, Reply, TestOrigin};
 pub use router::{Heard, Route, Router};
 pub use starling_testbed::cluster::{Admission, Peer, Peers, Ring, RingNode, free_port};
 

@@ -239,7 +239,7 @@ impl Client {
         }
         match read {
             Ok(_) if check.is_whole() => Ok(is_hit(&status)),
-            Ok(_) => Err(format!("framed as whole, but {} ({status})", check.verdict())),
+            Ok(_) => Err(format!("framed as whole, but {} ({status})", check.describe())),
             Err(cut) => Err(format!("cut after {} bytes: {} ({status})", cut.bytes, cut.why)),
         }
     }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use starling_testbed::{
-    net::{self, Laid, Place},
+    net::{self, NetGuard, Place},
     topology::Topology,
 };
 use tempfile::TempDir;
@@ -16,7 +16,7 @@ const TOPOLOGY: &str = "title = 'test'\npops = [{ name = 'test', region = 'any',
 
 /// A network that is removed when it is dropped.
 pub struct Net {
-    guard: Laid,
+    guard: NetGuard,
     used: AtomicUsize,
     _dir: TempDir,
 }
@@ -27,7 +27,7 @@ impl Net {
         net::Net::is_possible().map_err(|error| format!("skipped: {error:#}"))?;
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
         let topology = Topology::parse(TOPOLOGY).expect("the topology is valid");
-        let guard = net::lay(&topology, dir.path()).expect("the network can be created");
+        let guard = net::create(&topology, dir.path()).expect("the network can be created");
         Ok(Self { guard, used: AtomicUsize::new(0), _dir: dir })
     }
 

@@ -4,7 +4,7 @@ use std::{fs, path::PathBuf, time::Duration};
 
 use serde_json::{Value, json};
 use starling_tests::{
-    Gate, Node, Output, PATIENCE, RawConn, Reply, Request, TestCa, TestOrigin, binary, starling, until,
+    Latch, Node, Output, PATIENCE, RawConn, Reply, Request, TestCa, TestOrigin, binary, starling, until,
     workspace,
 };
 use tokio::time::timeout;
@@ -243,8 +243,8 @@ async fn the_admin_listener_tells_how_the_node_is() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sigterm_finishes_what_was_begun() {
-    let gate = Gate::new();
-    let closed = gate.clone();
+    let latch = Latch::new();
+    let closed = latch.clone();
     let body = "a".repeat(100_000);
     let whole = body.clone();
     let origin = TestOrigin::start(move |request| match request.target.as_str() {
@@ -258,12 +258,12 @@ async fn sigterm_finishes_what_was_begun() {
     let slow = ["/slow-head", "/slow-body"].map(|target| {
         tokio::spawn(async move { starling_tests::try_send(address, Request::get(target)).await })
     });
-    gate.reached(2).await;
+    latch.reached(2).await;
     node.signal("TERM").await;
     // The idle connection is closed: the drain has begun.
     let closed = idle.read_to_close(1000).await;
     assert!(closed.bytes.is_empty(), "{closed:?}");
-    gate.open();
+    latch.open();
     for answer in slow {
         let response = answer.await.expect("the client task ends").expect("what was begun is finished");
         assert_eq!((response.status, response.text().len()), (200, body.len()));

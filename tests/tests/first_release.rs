@@ -32,12 +32,12 @@ fn tar(arguments: &[&str], dir: &Path) {
     assert!(status.success(), "tar {arguments:?}: {status}");
 }
 
-/// Answers all there is, for ever; `edition` is in each body.
-async fn origin(edition: &'static str) -> TestOrigin {
+/// Answers all there is, for ever; `version` is in each body.
+async fn origin(version: &'static str) -> TestOrigin {
     TestOrigin::start(move |request| {
         let length =
             OBJECTS.iter().find(|(path, _)| *path == request.path()).map_or(10, |(_, length)| *length);
-        let mut body = edition.as_bytes().to_vec();
+        let mut body = version.as_bytes().to_vec();
         // Text packs well.
         body.extend(content(7, length).iter().map(|byte| b'a' + byte % 4));
         Reply::new(200)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use starling_tests::{End, Gate, RawConn, Reply, Request, TestOrigin, content, get, send, try_send};
+use starling_tests::{End, Latch, RawConn, Reply, Request, TestOrigin, content, get, send, try_send};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_framing_carries_the_body() {
@@ -55,20 +55,20 @@ async fn a_body_that_dies_is_an_error_whatever_its_framing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_gate_holds_an_answer_until_it_opens() {
-    let gate = Gate::new();
-    let closed = gate.clone();
+async fn a_latch_holds_an_answer_until_it_opens() {
+    let latch = Latch::new();
+    let closed = latch.clone();
     let origin = TestOrigin::start(move |_| Reply::cacheable("abcdef").body_waits_at(3, &closed)).await;
     let mut conn = RawConn::connect(origin.address()).await.expect("the origin accepts");
-    let head = conn.begin(&Request::get("/")).await.expect("the head comes before the gate");
+    let head = conn.begin(&Request::get("/")).await.expect("the head comes before the latch");
     assert_eq!(head.header("content-length"), Some("6"));
-    gate.reached(1).await;
+    latch.reached(1).await;
     origin.asked("/", 1).await;
     let mut seen = Vec::new();
     conn.read_exactly(3, &mut |piece: &[u8]| seen.extend_from_slice(piece))
         .await
         .expect("three bytes come early");
-    gate.open();
+    latch.open();
     conn.read_exactly(3, &mut |piece: &[u8]| seen.extend_from_slice(piece))
         .await
         .expect("three bytes come late");

@@ -6,7 +6,7 @@ use starling_tests::{Closed, Node, Received, Reply, Request, TestOrigin};
 use tokio::time::timeout;
 
 /// An origin that answers with what it was asked, uncached.
-async fn stage() -> (TestOrigin, Node) {
+async fn fixture() -> (TestOrigin, Node) {
     let origin = TestOrigin::start(|request: &Received| {
         let body =
             format!("{} {} {}", request.method, request.target, String::from_utf8_lossy(&request.body));
@@ -33,7 +33,7 @@ fn request(line: &str, fields: &[u8]) -> Vec<u8> {
 
 #[tokio::test]
 async fn white_space_around_a_value_is_not_part_of_it() {
-    let (origin, node) = stage().await;
+    let (origin, node) = fixture().await;
     for (index, line) in ["A:b", "A: b", "A:   b", "A:\tb", "A: b \t ", "A: \t b\t"].into_iter().enumerate() {
         let target = format!("/ows/{index}");
         let closed =
@@ -46,7 +46,7 @@ async fn white_space_around_a_value_is_not_part_of_it() {
 
 #[tokio::test]
 async fn values_may_be_empty_and_hold_any_text() {
-    let (origin, node) = stage().await;
+    let (origin, node) = fixture().await;
     let fields = b"Empty:\r\nSpaced:  \r\nTabbed: a\tb\r\nText: \xe9\xff caf\xc3\xa9\r\nMarks: \"(),/:;<=>?@[\\]{}\r\n!#$%&'*+-.^_`|~: token\r\n";
     assert_eq!(exchange(&node, request("GET /values", fields)).await.statuses(), [200]);
     let seen = origin.last("/values").expect("forwarded");
@@ -60,7 +60,7 @@ async fn values_may_be_empty_and_hold_any_text() {
 
 #[tokio::test]
 async fn many_fields_within_the_limits_are_taken() {
-    let (origin, node) = stage().await;
+    let (origin, node) = fixture().await;
     let fields: String = (0..90).map(|at| format!("A{at}: {}\r\n", "x".repeat(200))).collect();
     assert_eq!(exchange(&node, request("GET /many", fields.as_bytes())).await.statuses(), [200]);
     let seen = origin.last("/many").expect("forwarded");
@@ -69,14 +69,14 @@ async fn many_fields_within_the_limits_are_taken() {
 
 #[tokio::test]
 async fn repeated_fields_keep_their_order() {
-    let (origin, node) = stage().await;
+    let (origin, node) = fixture().await;
     exchange(&node, request("GET /repeated", b"A: 1\r\nB: x\r\nA: 2\r\na: 3\r\n")).await;
     assert_eq!(origin.last("/repeated").expect("forwarded").joined("a"), "1, 2, 3");
 }
 
 #[tokio::test]
 async fn a_target_reaches_the_origin_as_it_was_sent() {
-    let (origin, node) = stage().await;
+    let (origin, node) = fixture().await;
     for target in [
         "/%20%2F%2f%41%7e",
         "/a/../b",
@@ -125,7 +125,7 @@ fn equivalent(target: &str) -> String {
 
 #[tokio::test]
 async fn absolute_form_is_taken_and_its_authority_wins() {
-    let (origin, node) = stage().await;
+    let (origin, node) = fixture().await;
     let same =
         b"GET http://accepted.test/absolute?q HTTP/1.1\r\nHost: accepted.test\r\nConnection: close\r\n\r\n";
     assert_eq!(exchange(&node, same).await.statuses(), [200]);
@@ -144,7 +144,7 @@ async fn absolute_form_is_taken_and_its_authority_wins() {
 
 #[tokio::test]
 async fn every_valid_host_is_taken() {
-    let (_origin, node) = stage().await;
+    let (_origin, node) = fixture().await;
     for host in [
         "a",
         "a.test",
@@ -165,7 +165,7 @@ async fn every_valid_host_is_taken() {
 
 #[tokio::test]
 async fn ten_pipelined_requests_are_answered_in_order() {
-    let (_origin, node) = stage().await;
+    let (_origin, node) = fixture().await;
     let mut bytes = Vec::new();
     for index in 0..10 {
         let close = if index == 9 { "Connection: close\r\n" } else { "" };
@@ -182,7 +182,7 @@ async fn ten_pipelined_requests_are_answered_in_order() {
 
 #[tokio::test]
 async fn pipelined_requests_with_bodies_are_told_apart() {
-    let (origin, node) = stage().await;
+    let (origin, node) = fixture().await;
     let bytes = b"POST /p/1 HTTP/1.1\r\nHost: accepted.test\r\nContent-Length: 5\r\n\r\nhello\
         POST /p/2 HTTP/1.1\r\nHost: accepted.test\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nGET\r\n0\r\n\r\n\
         GET /p/3 HTTP/1.1\r\nHost: accepted.test\r\nContent-Length: 3\r\n\r\nfat\
@@ -197,7 +197,7 @@ async fn pipelined_requests_with_bodies_are_told_apart() {
 
 #[tokio::test]
 async fn a_chunked_upload_may_be_cut_anywhere() {
-    let (origin, node) = stage().await;
+    let (origin, node) = fixture().await;
     let whole = b"POST /cut HTTP/1.1\r\nHost: accepted.test\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\n\
         5\r\nhello\r\n000A\r\n, edge  at\r\nb;a=b\r\n the corner\r\n0\r\nX-Sum: 1\r\n\r\n";
     for step in [1, 2, 3, 7, 11] {
@@ -215,7 +215,7 @@ async fn a_chunked_upload_may_be_cut_anywhere() {
 
 #[tokio::test]
 async fn an_empty_line_before_a_request_is_skipped() {
-    let (_origin, node) = stage().await;
+    let (_origin, node) = fixture().await;
     // RFC 9112 section 2.2: at least one empty line before the request line SHOULD be ignored.
     let bytes = b"\r\nGET /blank HTTP/1.1\r\nHost: accepted.test\r\n\r\n\r\nGET /again HTTP/1.1\r\nHost: accepted.test\r\nConnection: close\r\n\r\n";
     assert_eq!(exchange(&node, bytes).await.statuses(), [200, 200]);
@@ -223,7 +223,7 @@ async fn an_empty_line_before_a_request_is_skipped() {
 
 #[tokio::test]
 async fn http_1_0_is_kept_alive_only_when_it_asks() {
-    let (_origin, node) = stage().await;
+    let (_origin, node) = fixture().await;
     let closing = exchange(&node, b"GET /old HTTP/1.0\r\nHost: accepted.test\r\n\r\n").await;
     assert_eq!(closing.statuses(), [200]);
     let kept = b"GET /old/1 HTTP/1.0\r\nHost: accepted.test\r\nConnection: keep-alive\r\n\r\nGET /old/2 HTTP/1.0\r\nHost: accepted.test\r\n\r\n";
@@ -234,7 +234,7 @@ async fn http_1_0_is_kept_alive_only_when_it_asks() {
 
 #[tokio::test]
 async fn unknown_methods_reach_the_origin() {
-    let (origin, node) = stage().await;
+    let (origin, node) = fixture().await;
     for method in ["M-SEARCH", "PROPFIND", "get", "X", "OPTIONS", "DELETE", "PATCH", "QUERY"] {
         node.send(Request::new(method, &format!("/method/{method}"))).await.expect_status(200);
         assert_eq!(origin.last(&format!("/method/{method}")).expect("forwarded").method, method);
@@ -243,14 +243,14 @@ async fn unknown_methods_reach_the_origin() {
 
 #[tokio::test]
 async fn options_of_the_server_as_a_whole_is_answered() {
-    let (_origin, node) = stage().await;
+    let (_origin, node) = fixture().await;
     let closed = exchange(&node, request("OPTIONS *", b"")).await;
     assert!(matches!(closed.statuses()[..], [200 | 204]), "{}", closed.text());
 }
 
 #[tokio::test]
 async fn a_head_has_the_fields_of_a_get_and_no_body() {
-    let (_origin, node) = stage().await;
+    let (_origin, node) = fixture().await;
     let text = exchange(&node, request("HEAD /head", b"")).await.text();
     assert!(text.starts_with("HTTP/1.1 200"), "{text}");
     assert!(text.ends_with("\r\n\r\n"), "{text}");
@@ -258,7 +258,7 @@ async fn a_head_has_the_fields_of_a_get_and_no_body() {
 
 #[tokio::test]
 async fn a_client_that_expects_100_continue_is_told_to_go_on() {
-    let (origin, node) = stage().await;
+    let (origin, node) = fixture().await;
     let mut connection = node.connect().await;
     let head =
         "POST /expect HTTP/1.1\r\nHost: accepted.test\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n";
@@ -272,7 +272,7 @@ async fn a_client_that_expects_100_continue_is_told_to_go_on() {
 
 #[tokio::test]
 async fn an_expectation_nobody_knows_is_refused_or_ignored() {
-    let (_origin, node) = stage().await;
+    let (_origin, node) = fixture().await;
     // RFC 9110 section 10.1.1.
     let closed = exchange(&node, request("GET /unknown", b"Expect: 200-ok\r\n")).await;
     assert!(matches!(closed.statuses()[..], [417 | 200]), "{}", closed.text());
@@ -283,7 +283,7 @@ async fn an_expectation_nobody_knows_is_refused_or_ignored() {
 
 #[tokio::test]
 async fn an_upgrade_is_not_passed_on() {
-    let (origin, node) = stage().await;
+    let (origin, node) = fixture().await;
     // h2c smuggling: an origin that upgrades would be spoken to past the node.
     let fields = b"Upgrade: h2c\r\nHTTP2-Settings: AAMAAABkAARAAAAAAAIAAAAA\r\nConnection: Upgrade, HTTP2-Settings\r\n";
     let bytes = [

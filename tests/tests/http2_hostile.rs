@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use starling_tests::{
-    Gate, Node, Received, Reply, TestOrigin,
+    Latch, Node, Received, Reply, TestOrigin,
     frames::{
         Frame, Heard, Peer, block, code, continuation, data, flag, get, headers, integer, kind, literal,
         literal_indexed, ping, post, priority, request, reset, setting, settings, window_update,
@@ -18,17 +18,17 @@ use starling_tests::{
 const MEMORY_BYTES_MAX: u64 = 96 << 20;
 
 /// A node whose origin answers `/held/...` only when the test is over.
-struct Stage {
+struct Fixture {
     origin: TestOrigin,
     node: Node,
     memory_before: u64,
-    gate: Gate,
+    latch: Latch,
 }
 
-impl Stage {
+impl Fixture {
     async fn new(limits: &str) -> Self {
-        let gate = Gate::new();
-        let held = gate.clone();
+        let latch = Latch::new();
+        let held = latch.clone();
         let origin = TestOrigin::start(move |request: &Received| match request.path() {
             "/alive" => Reply::cacheable("alive"),
             "/large" => Reply::new(200).header("cache-control", "no-store").body(vec![b'x'; 8 << 20]),
@@ -38,7 +38,7 @@ impl Stage {
         let node = Node::builder().origin(origin.url()).toml(format!("[limits]\n{limits}\n")).start().await;
         node.get("/alive").await.expect_status(200);
         let memory_before = node.rss_peak_bytes();
-        Self { origin, node, memory_before, gate }
+        Self { origin, node, memory_before, latch }
     }
 
     async fn attacker(&self, values: &[(u16, u32)]) -> Peer {
@@ -55,7 +55,7 @@ impl Stage {
         assert!(grown <= MEMORY_BYTES_MAX, "the node grew by {} MiB", grown >> 20);
         let asked = self.origin.total() - self.origin.count("/alive");
         assert!(asked <= origin_requests_max, "the origin was asked {asked} times");
-        self.gate.open();
+        self.latch.open();
     }
 }
 
@@ -100,8 +100,8 @@ fn streams(batch: u32, per_batch: u32) -> impl Iterator<Item = u32> {
 /// CVE-2023-44487.
 #[tokio::test]
 async fn rapid_reset_ends_the_connection() {
-    let stage = Stage::new("").await;
-    let mut attacker = stage.attacker(&[]).await;
+    let fixture = Fixture::new("").await;
+    let mut attacker = fixture.attacker(&[]).await;
     let flood = flood(&mut attacker, 200, |batch| {
         streams(batch, 250)
             .flat_map(|stream| {
@@ -111,19 +111,19 @@ async fn rapid_reset_ends_the_connection() {
     })
     .await;
     assert!(matches!(flood, Flood::Ended(_)), "50,000 streams were opened and reset");
-    stage.is_contained(5_000).await;
+    fixture.is_contained(5_000).await;
 }
 
 #[tokio::test]
 async fn a_few_resets_are_use_and_no_abuse() {
-    let stage = Stage::new("").await;
-    let mut client = stage.attacker(&[]).await;
+    let fixture = Fixture::new("").await;
+    let mut client = fixture.attacker(&[]).await;
     for stream in streams(0, 20) {
         client.send(&[get(stream, &format!("/held/{stream}")), reset(stream, code::CANCEL)].concat()).await;
     }
     client.send(&get(101, "/alive")).await;
     assert_eq!(client.response(101).await.expect("answered").0, 200);
-    stage.is_contained(20).await;
+    fixture.is_contained(20).await;
 }
 
 /// CVE-2025-8671: the client makes the server reset its own streams, which no count of client resets sees.
@@ -138,8 +138,8 @@ async fn provoked_resets_end_the_connection() {
         ("PRIORITY of four octets", |stream| Frame::new(kind::PRIORITY, 0, stream, [0; 4]).bytes()),
     ];
     for (name, provoke) in provocations {
-        let stage = Stage::new("").await;
-        let mut attacker = stage.attacker(&[]).await;
+        let fixture = Fixture::new("").await;
+        let mut attacker = fixture.attacker(&[]).await;
         let flood = flood(&mut attacker, 100, |batch| {
             streams(batch, 250)
                 .flat_map(|stream| [get(stream, &format!("/held/{stream}")), provoke(stream)].concat())
@@ -147,14 +147,14 @@ async fn provoked_resets_end_the_connection() {
         })
         .await;
         assert!(matches!(flood, Flood::Ended(_)), "{name}: 25,000 times");
-        stage.is_contained(5_000).await;
+        fixture.is_contained(5_000).await;
     }
 }
 
 #[tokio::test]
 async fn malformed_requests_without_end_end_the_connection_or_cost_nothing() {
-    let stage = Stage::new("").await;
-    let mut attacker = stage.attacker(&[]).await;
+    let fixture = Fixture::new("").await;
+    let mut attacker = fixture.attacker(&[]).await;
     flood(&mut attacker, 100, |batch| {
         streams(batch, 250)
             .flat_map(|stream| {
@@ -167,7 +167,7 @@ async fn malformed_requests_without_end_end_the_connection_or_cost_nothing() {
             .collect()
     })
     .await;
-    stage.is_contained(0).await;
+    fixture.is_contained(0).await;
 }
 
 /// CVE-2024-27316 and its kin.
@@ -178,14 +178,14 @@ async fn a_continuation_flood_ends_the_connection() {
         literal(&mut fields, format!("x-{index}").as_bytes(), &[b'x'; 140]);
     }
     for (name, piece) in [("full", fields), ("empty", Vec::new()), ("tiny", block(&[("a", "b")]))] {
-        let stage = Stage::new("").await;
-        let mut attacker = stage.attacker(&[]).await;
+        let fixture = Fixture::new("").await;
+        let mut attacker = fixture.attacker(&[]).await;
         attacker.send(&headers(1, flag::END_STREAM, &request("GET", "/held/1"))).await;
         let frames = if piece.len() > 1000 { 32 } else { 1000 };
         let frame = continuation(1, flag::NONE, piece);
         let flood = flood(&mut attacker, 200, |_| frame.repeat(frames)).await;
         assert!(matches!(flood, Flood::Ended(_)), "{name} CONTINUATION frames without end");
-        stage.is_contained(0).await;
+        fixture.is_contained(0).await;
     }
 }
 
@@ -197,8 +197,8 @@ async fn frames_that_want_an_answer_do_not_pile_up() {
         ("SETTINGS with values", settings(&[(setting::INITIAL_WINDOW_SIZE, 65_535)])),
         ("PING", ping(*b"flooding")),
     ] {
-        let stage = Stage::new("").await;
-        let mut deaf = stage.attacker(&[]).await;
+        let fixture = Fixture::new("").await;
+        let mut deaf = fixture.attacker(&[]).await;
         let batch = frame.repeat(10_000);
         for _ in 0..100 {
             // Fails when the node stops reading or closes; either will do.
@@ -207,11 +207,11 @@ async fn frames_that_want_an_answer_do_not_pile_up() {
                 break;
             }
         }
-        stage.is_contained(0).await;
-        let mut listening = stage.attacker(&[]).await;
+        fixture.is_contained(0).await;
+        let mut listening = fixture.attacker(&[]).await;
         flood(&mut listening, 100, |_| frame.repeat(1_000)).await;
         println!("{name}: contained");
-        stage.is_contained(0).await;
+        fixture.is_contained(0).await;
     }
 }
 
@@ -228,31 +228,31 @@ async fn frames_that_say_nothing_cost_nothing() {
         ("PRIORITY_UPDATE", Frame::new(kind::PRIORITY_UPDATE, 0, 0, *b"\0\0\0\x01u=1").bytes()),
     ];
     for (name, frame) in floods {
-        let stage = Stage::new("").await;
-        let mut attacker = stage.attacker(&[]).await;
+        let fixture = Fixture::new("").await;
+        let mut attacker = fixture.attacker(&[]).await;
         attacker.send(&post(1, "/held/1")).await;
         flood(&mut attacker, 100, |_| frame.repeat(1_000)).await;
         println!("{name}: contained");
-        stage.is_contained(1).await;
+        fixture.is_contained(1).await;
     }
 }
 
 #[tokio::test]
 async fn priority_churn_over_many_streams_costs_nothing() {
-    let stage = Stage::new("").await;
-    let mut attacker = stage.attacker(&[]).await;
+    let fixture = Fixture::new("").await;
+    let mut attacker = fixture.attacker(&[]).await;
     flood(&mut attacker, 100, |batch| {
         streams(batch, 1_000).flat_map(|stream| priority(stream, stream + 2)).collect()
     })
     .await;
-    stage.is_contained(0).await;
+    fixture.is_contained(0).await;
 }
 
 /// CVE-2019-9517: many responses asked for, no window to send them in.
 #[tokio::test]
 async fn a_client_without_a_window_is_cut_off() {
-    let stage = Stage::new("write_idle_timeout_ms = 1000").await;
-    let mut attacker = stage.attacker(&[(setting::INITIAL_WINDOW_SIZE, 0)]).await;
+    let fixture = Fixture::new("write_idle_timeout_ms = 1000").await;
+    let mut attacker = fixture.attacker(&[(setting::INITIAL_WINDOW_SIZE, 0)]).await;
     attacker.send(&streams(0, 100).flat_map(|stream| get(stream, "/large")).collect::<Vec<_>>()).await;
     let mut open: Vec<u32> = streams(0, 100).collect();
     // Each stream is reset, or the connection ends.
@@ -266,13 +266,13 @@ async fn a_client_without_a_window_is_cut_off() {
             Heard::Silence => panic!("{} streams are still waiting", open.len()),
         }
     }
-    stage.is_contained(100).await;
+    fixture.is_contained(100).await;
 }
 
 #[tokio::test]
 async fn a_window_opened_byte_by_byte_does_not_hold_memory() {
-    let stage = Stage::new("write_idle_timeout_ms = 1000\nwrite_rate_min_bytes = 100000").await;
-    let mut attacker = stage.attacker(&[(setting::INITIAL_WINDOW_SIZE, 1)]).await;
+    let fixture = Fixture::new("write_idle_timeout_ms = 1000\nwrite_rate_min_bytes = 100000").await;
+    let mut attacker = fixture.attacker(&[(setting::INITIAL_WINDOW_SIZE, 1)]).await;
     attacker.send(&streams(0, 50).flat_map(|stream| get(stream, "/large")).collect::<Vec<_>>()).await;
     let mut open: Vec<u32> = streams(0, 50).collect();
     while !open.is_empty() {
@@ -292,14 +292,14 @@ async fn a_window_opened_byte_by_byte_does_not_hold_memory() {
             }
         }
     }
-    stage.is_contained(50).await;
+    fixture.is_contained(50).await;
 }
 
 /// CVE-2016-6581: small on the wire, large in memory.
 #[tokio::test]
 async fn an_hpack_bomb_is_refused() {
-    let stage = Stage::new("").await;
-    let mut attacker = stage.attacker(&[]).await;
+    let fixture = Fixture::new("").await;
+    let mut attacker = fixture.attacker(&[]).await;
     let flood = flood(&mut attacker, 200, |batch| {
         let mut fields = block(&request("GET", "/held/bomb"));
         literal_indexed(&mut fields, b"x-bomb", &[b'x'; 4000]);
@@ -309,12 +309,12 @@ async fn an_hpack_bomb_is_refused() {
     })
     .await;
     println!("{flood:?}");
-    stage.is_contained(0).await;
+    fixture.is_contained(0).await;
 }
 
 #[tokio::test]
 async fn a_header_list_over_the_limit_is_refused() {
-    let stage = Stage::new("").await;
+    let fixture = Fixture::new("").await;
     let long = "x".repeat(2_000);
     let many: Vec<(String, &str)> = (0..20).map(|index| (format!("x-{index}"), long.as_str())).collect();
     let small: Vec<(String, &str)> = (0..120).map(|index| (format!("x-{index}"), "y")).collect();
@@ -326,7 +326,7 @@ async fn a_header_list_over_the_limit_is_refused() {
         ("a long path", path.as_str(), vec![]),
         ("crumbs", "/held/3", cookies),
     ] {
-        let mut client = stage.attacker(&[]).await;
+        let mut client = fixture.attacker(&[]).await;
         let mut payload = block(&request("GET", path));
         for (field, value) in &fields {
             literal(&mut payload, field.as_bytes(), value.as_bytes());
@@ -352,14 +352,14 @@ async fn a_header_list_over_the_limit_is_refused() {
             }
         }
     }
-    stage.is_contained(0).await;
+    fixture.is_contained(0).await;
 }
 
 #[tokio::test]
 async fn integers_and_strings_that_claim_too_much_are_not_believed() {
-    let stage = Stage::new("").await;
+    let fixture = Fixture::new("").await;
     for _ in 0..20 {
-        let mut attacker = stage.attacker(&[]).await;
+        let mut attacker = fixture.attacker(&[]).await;
         let mut fields = block(&request("GET", "/held/claim"));
         fields.push(0x10);
         integer(&mut fields, 0x00, 7, 1 << 31);
@@ -367,24 +367,24 @@ async fn integers_and_strings_that_claim_too_much_are_not_believed() {
         attacker.send(&continuation(1, flag::END_HEADERS, [])).await;
         attacker.until_closed().await.expect("closed");
     }
-    stage.is_contained(0).await;
+    fixture.is_contained(0).await;
 }
 
 #[tokio::test]
 async fn streams_beyond_the_limit_do_not_reach_the_origin() {
-    let stage = Stage::new("streams_max = 16").await;
-    let mut attacker = stage.attacker(&[]).await;
+    let fixture = Fixture::new("streams_max = 16").await;
+    let mut attacker = fixture.attacker(&[]).await;
     flood(&mut attacker, 100, |batch| {
         streams(batch, 100).flat_map(|stream| get(stream, &format!("/held/{stream}"))).collect()
     })
     .await;
-    stage.is_contained(16).await;
+    fixture.is_contained(16).await;
 }
 
 #[tokio::test]
 async fn uploads_that_never_go_on_are_cut_off() {
-    let stage = Stage::new("body_idle_timeout_ms = 500\nidle_timeout_ms = 1000").await;
-    let mut attacker = stage.attacker(&[]).await;
+    let fixture = Fixture::new("body_idle_timeout_ms = 500\nidle_timeout_ms = 1000").await;
+    let mut attacker = fixture.attacker(&[]).await;
     attacker
         .send(
             &streams(0, 50)
@@ -411,5 +411,5 @@ async fn uploads_that_never_go_on_are_cut_off() {
             Heard::Silence => panic!("{} uploads are still open", open.len()),
         }
     }
-    stage.is_contained(0).await;
+    fixture.is_contained(0).await;
 }

@@ -1,6 +1,6 @@
 //! Floods and bombs over HTTP/3 cost their sender, not the node: its memory stays bounded, and other clients are served.
 
-use starling_tests::{Gate, H3Client, Node, Received, Reply, TestCa, TestOrigin};
+use starling_tests::{H3Client, Latch, Node, Received, Reply, TestCa, TestOrigin};
 use tempfile::TempDir;
 
 const HOST: &str = "www.example.org";
@@ -10,19 +10,19 @@ const MEMORY_BYTES_MAX: u64 = 96 << 20;
 const UNKNOWN: u8 = 0x21;
 
 /// A node whose origin answers `/held/...` only when the test is over.
-struct Stage {
+struct Fixture {
     ca: TestCa,
     origin: TestOrigin,
     node: Node,
     memory_before: u64,
-    gate: Gate,
+    latch: Latch,
     _dir: TempDir,
 }
 
-impl Stage {
+impl Fixture {
     async fn new() -> Self {
-        let gate = Gate::new();
-        let held = gate.clone();
+        let latch = Latch::new();
+        let held = latch.clone();
         let origin = TestOrigin::start(move |request: &Received| match request.path() {
             "/alive" => Reply::cacheable("alive"),
             "/large" => Reply::cacheable(vec![b'x'; 8 << 20]),
@@ -34,7 +34,7 @@ impl Stage {
         let node = Node::builder().origin(origin.url()).certificate(&files).start().await;
         node.get("/alive").await.expect_status(200);
         let memory_before = node.rss_peak_bytes();
-        Self { ca, origin, node, memory_before, gate, _dir: dir }
+        Self { ca, origin, node, memory_before, latch, _dir: dir }
     }
 
     async fn client(&self) -> H3Client {
@@ -48,15 +48,15 @@ impl Stage {
         assert!(grown <= MEMORY_BYTES_MAX, "the node grew by {} MiB", grown >> 20);
         let asked = self.origin.total() - self.origin.count("/alive");
         assert!(asked <= origin_requests_max, "the origin was asked {asked} times");
-        self.gate.open();
+        self.latch.open();
     }
 }
 
 /// CVE-2023-44487, one version later.
 #[tokio::test(flavor = "multi_thread")]
 async fn rapid_reset_ends_the_connection() {
-    let stage = Stage::new().await;
-    let attacker = stage.client().await;
+    let fixture = Fixture::new().await;
+    let attacker = fixture.client().await;
     let mut opened = 0;
     while let Ok((mut send, mut receive)) = attacker.quic().open_bi().await {
         opened += 1;
@@ -68,14 +68,14 @@ async fn rapid_reset_ends_the_connection() {
         }
     }
     attacker.quic().closed().await;
-    stage.is_contained(5_000).await;
+    fixture.is_contained(5_000).await;
 }
 
 /// One byte of the static table is up to 80 bytes of fields.
 #[tokio::test(flavor = "multi_thread")]
 async fn fields_that_unfold_are_refused() {
-    let stage = Stage::new().await;
-    let attacker = stage.client().await;
+    let fixture = Fixture::new().await;
+    let attacker = fixture.client().await;
     // `content-security-policy: script-src 'none'; object-src 'none'; base-uri 'none'`
     let bomb = attacker.request("/held/bomb", &[0xff, 0x16].repeat(15_000));
     let mut answers = Vec::new();
@@ -89,13 +89,13 @@ async fn fields_that_unfold_are_refused() {
         let answer = receive.read_to_end(1 << 16).await.expect("an answer");
         assert!(String::from_utf8_lossy(&answer).contains("431"), "{answer:?}");
     }
-    stage.is_contained(0).await;
+    fixture.is_contained(0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn heads_and_frames_without_end_do_not_pile_up() {
-    let stage = Stage::new().await;
-    let attacker = stage.client().await;
+    let fixture = Fixture::new().await;
+    let attacker = fixture.client().await;
     // A length of four octets: a head of 1 GiB, and a frame of no kind that is as long.
     for kind in [0x1, UNKNOWN] {
         let mut streams = Vec::new();
@@ -109,14 +109,14 @@ async fn heads_and_frames_without_end_do_not_pile_up() {
             }
             streams.push((send, receive));
         }
-        stage.is_contained(0).await;
+        fixture.is_contained(0).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_talks_of_the_connection_without_end_is_stepped_over() {
-    let stage = Stage::new().await;
-    let attacker = stage.client().await;
+    let fixture = Fixture::new().await;
+    let attacker = fixture.client().await;
     let mut unknown = attacker.quic().open_uni().await.expect("a stream");
     let _ = unknown.write_all(&[UNKNOWN]).await;
     for _ in 0..1_000 {
@@ -130,16 +130,16 @@ async fn a_client_that_talks_of_the_connection_without_end_is_stepped_over() {
         assert!(opened < 10_000, "as many streams of no kind were opened");
         let _ = stream.write_all(&[UNKNOWN]).await;
     }
-    stage.is_contained(0).await;
+    fixture.is_contained(0).await;
 }
 
 /// All streams that a client may have, each with an answer that is not read.
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_that_nobody_reads_do_not_fill_memory() {
-    let stage = Stage::new().await;
+    let fixture = Fixture::new().await;
     let mut attackers = Vec::new();
     for _ in 0..8 {
-        let attacker = stage.client().await;
+        let attacker = fixture.client().await;
         for _ in 0..100 {
             let (mut send, receive) = attacker.quic().open_bi().await.expect("a stream");
             send.write_all(&attacker.request("/large", &[])).await.expect("it is asked");
@@ -147,5 +147,5 @@ async fn answers_that_nobody_reads_do_not_fill_memory() {
             attackers.push((attacker.quic().clone(), receive));
         }
     }
-    stage.is_contained(1).await;
+    fixture.is_contained(1).await;
 }

@@ -9,7 +9,7 @@ use tokio::{net::TcpSocket, time::timeout};
 
 const LARGE_BYTES: usize = 64 << 20;
 
-async fn stage(limits: &str) -> (TestOrigin, Node) {
+async fn fixture(limits: &str) -> (TestOrigin, Node) {
     let origin = TestOrigin::start(|request: &Received| {
         let reply = Reply::new(200).header("cache-control", "no-store");
         if request.path() == "/large" { reply.body(vec![b'x'; LARGE_BYTES]) } else { reply.body("small") }
@@ -35,7 +35,7 @@ async fn refused(node: &Node, bytes: impl AsRef<[u8]>) -> Vec<u16> {
 
 #[tokio::test]
 async fn a_head_that_drips_is_cut_off() {
-    let (origin, node) = stage("head_timeout_ms = 500").await;
+    let (origin, node) = fixture("head_timeout_ms = 500").await;
     let mut slow = node.connect().await;
     slow.write("GET /slow HTTP/1.1\r\nHost: limits.test\r\n").await.expect("the node reads");
     // Each byte is progress; only the whole head counts.
@@ -51,14 +51,14 @@ async fn a_head_that_drips_is_cut_off() {
 
 #[tokio::test]
 async fn a_head_that_stops_is_answered_408() {
-    let (_origin, node) = stage("head_timeout_ms = 300").await;
+    let (_origin, node) = fixture("head_timeout_ms = 300").await;
     let statuses = refused(&node, "GET /slow HTTP/1.1\r\nHost: limits.test\r\n").await;
     assert!(matches!(statuses[..], [] | [408]), "{statuses:?}");
 }
 
 #[tokio::test]
 async fn a_hundred_slow_heads_do_not_hold_up_another_client() {
-    let (_origin, node) = stage("head_timeout_ms = 30000").await;
+    let (_origin, node) = fixture("head_timeout_ms = 30000").await;
     let mut slow = Vec::new();
     for _ in 0..100 {
         let mut connection = node.connect().await;
@@ -72,21 +72,21 @@ async fn a_hundred_slow_heads_do_not_hold_up_another_client() {
 
 #[tokio::test]
 async fn a_connection_that_says_nothing_is_closed() {
-    let (_origin, node) = stage("head_timeout_ms = 300\nidle_timeout_ms = 300").await;
+    let (_origin, node) = fixture("head_timeout_ms = 300\nidle_timeout_ms = 300").await;
     let statuses = refused(&node, "").await;
     assert!(matches!(statuses[..], [] | [408]), "{statuses:?}");
 }
 
 #[tokio::test]
 async fn an_idle_connection_is_closed_after_its_answer() {
-    let (_origin, node) = stage("idle_timeout_ms = 300").await;
+    let (_origin, node) = fixture("idle_timeout_ms = 300").await;
     let statuses = refused(&node, "GET /once HTTP/1.1\r\nHost: limits.test\r\n\r\n").await;
     assert_eq!(statuses.first(), Some(&200), "{statuses:?}");
 }
 
 #[tokio::test]
 async fn an_upload_that_stops_is_cut_off() {
-    let (origin, node) = stage("body_idle_timeout_ms = 300").await;
+    let (origin, node) = fixture("body_idle_timeout_ms = 300").await;
     for head in [
         "Content-Length: 100\r\n\r\nx",
         "Transfer-Encoding: chunked\r\n\r\n5\r\nhel",
@@ -100,7 +100,7 @@ async fn an_upload_that_stops_is_cut_off() {
 
 #[tokio::test]
 async fn a_client_that_does_not_read_is_cut_off() {
-    let (_origin, node) = stage("write_idle_timeout_ms = 500").await;
+    let (_origin, node) = fixture("write_idle_timeout_ms = 500").await;
     let mut deaf = node.connect().await;
     deaf.write("GET /large HTTP/1.1\r\nHost: limits.test\r\n\r\n").await.expect("the node reads");
     // A closed connection refuses what is written to it; an empty line is none of a request's business.
@@ -115,7 +115,7 @@ async fn a_client_that_does_not_read_is_cut_off() {
 
 #[tokio::test]
 async fn a_client_that_reads_slowly_is_cut_off() {
-    let (_origin, node) = stage("write_idle_timeout_ms = 500\nwrite_rate_min_bytes = 1000000").await;
+    let (_origin, node) = fixture("write_idle_timeout_ms = 500\nwrite_rate_min_bytes = 1000000").await;
     let mut slow = node.connect().await;
     let head = slow.begin(&Request::get("/large")).await.expect("a head");
     assert_eq!(head.status, 200);
@@ -140,7 +140,7 @@ async fn a_client_that_reads_slowly_is_cut_off() {
 async fn a_client_that_reads_is_not_cut_off() {
     const PARTS: usize = 200;
     let (_origin, node) =
-        stage("write_idle_timeout_ms = 3000\nidle_timeout_ms = 3000\nhead_timeout_ms = 3000").await;
+        fixture("write_idle_timeout_ms = 3000\nidle_timeout_ms = 3000\nhead_timeout_ms = 3000").await;
     let mut steady = node.connect().await;
     let head = steady.begin(&Request::get("/large")).await.expect("a head");
     assert_eq!((head.status, head.header("content-length")), (200, Some(LARGE_BYTES.to_string().as_str())));
@@ -156,7 +156,8 @@ async fn a_client_that_reads_is_not_cut_off() {
 
 #[tokio::test]
 async fn heads_are_limited_in_bytes_and_in_fields() {
-    let (origin, node) = stage("head_bytes_max = 2000\nrequest_line_bytes_max = 500\nheaders_max = 10").await;
+    let (origin, node) =
+        fixture("head_bytes_max = 2000\nrequest_line_bytes_max = 500\nheaders_max = 10").await;
     let close = "Connection: close\r\n\r\n";
     let fields = |count: usize| -> String { (0..count).map(|at| format!("A{at}: b\r\n")).collect() };
     let head =
@@ -172,7 +173,7 @@ async fn heads_are_limited_in_bytes_and_in_fields() {
 
 #[tokio::test]
 async fn bodies_are_limited() {
-    let (origin, node) = stage("body_bytes_max = 1000").await;
+    let (origin, node) = fixture("body_bytes_max = 1000").await;
     let body = |length: usize| "x".repeat(length);
     let sized = |path: &str, length: usize| {
         format!(
@@ -205,7 +206,7 @@ async fn bodies_are_limited() {
 
 #[tokio::test]
 async fn requests_on_one_connection_are_limited() {
-    let (_origin, node) = stage("requests_per_connection_max = 3").await;
+    let (_origin, node) = fixture("requests_per_connection_max = 3").await;
     let request = "GET /again HTTP/1.1\r\nHost: limits.test\r\n\r\n";
     let mut connection = node.connect().await;
     connection.write(request.repeat(5)).await.expect("the node reads");
@@ -216,7 +217,7 @@ async fn requests_on_one_connection_are_limited() {
 
 #[tokio::test]
 async fn connections_are_limited() {
-    let (_origin, node) = stage("connections_max = 8").await;
+    let (_origin, node) = fixture("connections_max = 8").await;
     let mut held = Vec::new();
     for _ in 0..8 {
         let mut connection = node.connect().await;
@@ -235,7 +236,7 @@ async fn connections_are_limited() {
 
 #[tokio::test]
 async fn connections_of_one_address_are_limited() {
-    let (_origin, node) = stage("connections_per_address_max = 4").await;
+    let (_origin, node) = fixture("connections_per_address_max = 4").await;
     let mut held = Vec::new();
     for _ in 0..4 {
         let mut connection = node.connect().await;

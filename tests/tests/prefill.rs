@@ -159,7 +159,7 @@ async fn a_second_pop_is_filled_by_its_neighbours() {
         Mesh::builder().patient().args(&["--region-expect", "3"]).pop("eu", "lon", 2).pop("eu", "ams", 1);
     let mesh = mesh.origin(origin.url()).start().await;
     mesh.led("eu", 3).await;
-    mesh.level().await;
+    mesh.converged().await;
     let list = file(mesh.node("lon-1"), pages(12));
     for (name, origin_bytes) in [("lon-1", 12_000), ("ams-1", 0)] {
         let totals = report(mesh.node(name), &["--file", &list], 0).await;

@@ -22,7 +22,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    landing::Seen,
+    failover::Sample,
     probe::{self, Request},
 };
 use crate::{
@@ -43,7 +43,7 @@ const KEPT_PAUSE: Duration = Duration::from_millis(20);
 const LATE_MAX: Duration = Duration::from_millis(250);
 
 #[derive(Clone, Debug)]
-pub struct Asks {
+pub struct Workload {
     /// Requests in a second, over all addresses.
     pub per_s: u32,
     pub host: String,
@@ -51,13 +51,13 @@ pub struct Asks {
     /// Connections that are kept, to each address.
     pub kept: usize,
     /// The timeout of one request.
-    pub patience: Duration,
+    pub time_limit: Duration,
 }
 
 /// The clients of one provider. They stop when this is dropped.
 pub struct Clients {
     inner: Arc<Inner>,
-    asks: watch::Sender<Asks>,
+    workload: watch::Sender<Workload>,
     thread: Option<JoinHandle<Result<()>>>,
 }
 
@@ -66,7 +66,7 @@ struct Inner {
     vips: Vec<Ipv4Addr>,
     names: Arc<Vec<String>>,
     clock: Clock,
-    seen: Mutex<Vec<Seen>>,
+    seen: Mutex<Vec<Sample>>,
     /// The send time and sequence number of each request in flight.
     under_way: Mutex<BTreeSet<(u64, u64)>>,
     resets: AtomicU64,
@@ -82,7 +82,7 @@ impl Clients {
         vips: Vec<Ipv4Addr>,
         names: Arc<Vec<String>>,
         clock: Clock,
-        asks: Asks,
+        workload: Workload,
     ) -> Result<Self> {
         let inner = Arc::new(Inner {
             provider: number,
@@ -96,7 +96,7 @@ impl Clients {
             omitted: AtomicU64::new(0),
             stop: CancellationToken::new(),
         });
-        let (asks, asked) = watch::channel(asks);
+        let (workload, asked) = watch::channel(workload);
         let (namespace, own) = (provider.clients.clone(), Arc::clone(&inner));
         let run = move || {
             inside(&namespace, || {
@@ -107,16 +107,16 @@ impl Clients {
         };
         let named = std::thread::Builder::new().name(format!("clients-{number}"));
         let thread = named.spawn(run).context("clients")?;
-        Ok(Self { inner, asks, thread: Some(thread) })
+        Ok(Self { inner, workload, thread: Some(thread) })
     }
 
     /// Changes the workload.
-    pub fn ask(&self, change: impl FnOnce(&mut Asks)) {
-        self.asks.send_modify(change);
+    pub fn ask(&self, change: impl FnOnce(&mut Workload)) {
+        self.workload.send_modify(change);
     }
 
     /// Takes the samples recorded since the last call. It fails if the clients have stopped.
-    pub fn take(&self) -> Result<Vec<Seen>> {
+    pub fn take(&self) -> Result<Vec<Sample>> {
         if self.thread.as_ref().is_some_and(JoinHandle::is_finished) {
             return Err(anyhow!("the clients behind provider {} have ended", self.inner.provider));
         }
@@ -155,32 +155,32 @@ impl Drop for Clients {
     }
 }
 
-async fn run(inner: &Arc<Inner>, mut asked: watch::Receiver<Asks>) {
+async fn run(inner: &Arc<Inner>, mut asked: watch::Receiver<Workload>) {
     loop {
-        let asks = asked.borrow_and_update().clone();
+        let workload = asked.borrow_and_update().clone();
         tokio::select! {
-            () = all(inner, &asks) => {}
+            () = all(inner, &workload) => {}
             changed = asked.changed() => if changed.is_err() { return },
         }
     }
 }
 
 /// Runs the workload until it is dropped, which cancels the requests in flight.
-async fn all(inner: &Arc<Inner>, asks: &Asks) {
+async fn all(inner: &Arc<Inner>, workload: &Workload) {
     let mut tasks = JoinSet::new();
-    let request = Arc::new(Request::new(&asks.host, &asks.target, true));
-    for vip in inner.vips.iter().flat_map(|vip| std::iter::repeat_n(*vip, asks.kept)) {
+    let request = Arc::new(Request::new(&workload.host, &workload.target, true));
+    for vip in inner.vips.iter().flat_map(|vip| std::iter::repeat_n(*vip, workload.kept)) {
         let to = SocketAddrV4::new(vip, PORT);
-        tasks.spawn(keep(Arc::clone(inner), to, Arc::clone(&request), asks.patience));
+        tasks.spawn(keep(Arc::clone(inner), to, Arc::clone(&request), workload.time_limit));
     }
-    if asks.per_s == 0 {
+    if workload.per_s == 0 {
         return std::future::pending().await;
     }
-    let gap = Duration::from_secs(1) / asks.per_s;
-    let request = Arc::new(Request::new(&asks.host, &asks.target, false));
+    let gap = Duration::from_secs(1) / workload.per_s;
+    let request = Arc::new(Request::new(&workload.host, &workload.target, false));
     let room = Arc::new(Semaphore::new(UNDER_WAY_MAX));
     let mut due = Instant::now();
-    let patience = asks.patience;
+    let time_limit = workload.time_limit;
     // The requests of the previous workload were cancelled.
     inner.under_way.lock().clear();
     for (number, vip) in (0..).zip((0..inner.vips.len()).cycle()) {
@@ -202,10 +202,10 @@ async fn all(inner: &Arc<Inner>, asks: &Asks) {
             let sent_us = inner.clock.now_us();
             inner.under_way.lock().insert((sent_us, number));
             let to = SocketAddrV4::new(inner.vips[vip], PORT);
-            let outcome = probe::ask(to, &request, &inner.names, patience).await;
+            let outcome = probe::ask(to, &request, &inner.names, time_limit).await;
             let done_us = inner.clock.now_us();
             let vip = u8::try_from(vip).unwrap_or(u8::MAX);
-            inner.saw(Seen { sent_us, done_us, provider: inner.provider, vip, outcome });
+            inner.saw(Sample { sent_us, done_us, provider: inner.provider, vip, outcome });
             inner.under_way.lock().remove(&(sent_us, number));
             drop(permit);
         });
@@ -213,11 +213,11 @@ async fn all(inner: &Arc<Inner>, asks: &Asks) {
 }
 
 /// Uses one persistent connection, and reopens it when it breaks.
-async fn keep(inner: Arc<Inner>, to: SocketAddrV4, request: Arc<Request>, patience: Duration) {
+async fn keep(inner: Arc<Inner>, to: SocketAddrV4, request: Arc<Request>, time_limit: Duration) {
     loop {
-        if let Ok(Ok(mut stream)) = tokio::time::timeout(patience, probe::connect(to)).await {
+        if let Ok(Ok(mut stream)) = tokio::time::timeout(time_limit, probe::connect(to)).await {
             let _counted = Counted::new(&inner);
-            while probe::on(&mut stream, &request, &inner.names, patience).await {
+            while probe::on(&mut stream, &request, &inner.names, time_limit).await {
                 sleep(KEPT_EVERY).await;
             }
             inner.resets.fetch_add(1, Relaxed);
@@ -242,7 +242,7 @@ impl Drop for Counted<'_> {
 }
 
 impl Inner {
-    fn saw(&self, seen: Seen) {
+    fn saw(&self, seen: Sample) {
         let mut all = self.seen.lock();
         if all.len() < SEEN_MAX {
             all.push(seen);

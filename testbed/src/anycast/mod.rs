@@ -3,15 +3,15 @@
 //! The scenarios run under constant load on a testbed with BGP routers ([`crate::net::anycast`]).
 
 mod clients;
-mod landing;
+mod failover;
+mod fixture;
 mod plot;
 mod probe;
-mod scenes;
-mod stage;
-mod told;
+mod report;
+mod scenarios;
 
 pub use self::{
-    scenes::{Scene, Size},
-    stage::Stage,
-    told::Told,
+    fixture::Fixture,
+    report::Report,
+    scenarios::{Options, Scenario},
 };

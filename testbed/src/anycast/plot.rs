@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::landing::Seen;
+use super::failover::Sample;
 use crate::picture::{Drawn, LEFT, Picture, ROW, WIDE};
 
 /// The time that one point of a curve covers.
@@ -24,21 +24,21 @@ pub struct Change {
 pub struct Loads {
     from_us: u64,
     over_us: u64,
-    carries: BTreeMap<String, f64>,
+    capacities: BTreeMap<String, f64>,
     bins: BTreeMap<String, Vec<u32>>,
 }
 
 impl Loads {
     /// Bins the samples between two times. `carries` is each PoP's capacity in requests per second.
     pub fn new(
-        seen: &[Seen],
+        seen: &[Sample],
         pop_of: &BTreeMap<u16, String>,
-        carries: &BTreeMap<String, f64>,
+        capacities: &BTreeMap<String, f64>,
         (from_us, over_us): (u64, u64),
     ) -> Self {
         let count = usize::try_from(over_us.saturating_sub(from_us) / BIN_US + 1).unwrap_or(1);
         let mut bins: BTreeMap<String, Vec<u32>> =
-            carries.keys().map(|pop| (pop.clone(), vec![0; count])).collect();
+            capacities.keys().map(|pop| (pop.clone(), vec![0; count])).collect();
         for seen in seen.iter().filter(|seen| seen.done_us >= from_us) {
             let pop = seen.outcome.node().and_then(|node| pop_of.get(&node));
             let at = usize::try_from((seen.done_us - from_us) / BIN_US).unwrap_or(usize::MAX);
@@ -46,7 +46,7 @@ impl Loads {
                 *bin += 1;
             }
         }
-        Self { from_us, over_us, carries: carries.clone(), bins }
+        Self { from_us, over_us, capacities: capacities.clone(), bins }
     }
 
     /// A PoP's mean requests per second between two times, over whole bins.
@@ -81,17 +81,17 @@ fn draw(picture: &mut Picture, loads: &Loads, changes: &[Change], grown_us: u64)
     let classes: Vec<(&str, &str)> =
         CLASSES.into_iter().cycle().zip(loads.bins.keys().map(String::as_str)).collect();
     for (class, pop) in &classes {
-        let carries = loads.carries[*pop];
+        let capacities = loads.capacities[*pop];
         let bins = &loads.bins[*pop];
         // The last bin is incomplete.
         let points: Vec<(f64, f64)> = (0_u64..)
             .zip(&bins[..bins.len() - 1])
-            .map(|(at, bin)| (picture.x(at * BIN_US + BIN_US / 2), y(f64::from(*bin) / carries)))
+            .map(|(at, bin)| (picture.x(at * BIN_US + BIN_US / 2), y(f64::from(*bin) / capacities)))
             .collect();
         picture.curve(
             &format!("curve {class}"),
             &points,
-            &format!("{pop}: 100 % are {carries:.0} requests/s"),
+            &format!("{pop}: 100 % are {capacities:.0} requests/s"),
         )?;
     }
     picture.y = floor + 18.0;
@@ -117,20 +117,20 @@ fn draw(picture: &mut Picture, loads: &Loads, changes: &[Change], grown_us: u64)
 mod tests {
     use super::{super::probe::Outcome, *};
 
-    fn seen(second: u64, node: u16) -> Seen {
+    fn seen(second: u64, node: u16) -> Sample {
         let at = 10_000_000 + second * BIN_US;
-        Seen { sent_us: at, done_us: at + 1, provider: 0, vip: 0, outcome: Outcome::By(node) }
+        Sample { sent_us: at, done_us: at + 1, provider: 0, vip: 0, outcome: Outcome::By(node) }
     }
 
     #[test]
     fn loads_are_counted_by_pop_and_second_and_drawn() {
         let pops = BTreeMap::from([(0, "lon".to_owned()), (1, "ams".to_owned())]);
-        let carries = BTreeMap::from([("lon".to_owned(), 2.0), ("ams".to_owned(), 4.0)]);
+        let capacities = BTreeMap::from([("lon".to_owned(), 2.0), ("ams".to_owned(), 4.0)]);
         let mut all = vec![seen(0, 0); 6];
         all.extend([seen(1, 0), seen(1, 1), seen(1, 1), seen(2, 1)]);
-        let lost = Seen { outcome: Outcome::Silent, ..seen(1, 0) };
+        let lost = Sample { outcome: Outcome::Silent, ..seen(1, 0) };
         all.push(lost);
-        let loads = Loads::new(&all, &pops, &carries, (10_000_000, 13_000_000));
+        let loads = Loads::new(&all, &pops, &capacities, (10_000_000, 13_000_000));
         assert_eq!(loads.mean("lon", 10_000_000, 12_000_000), 3.5);
         assert_eq!(loads.mean("ams", 11_000_000, 13_000_000), 1.5);
         assert_eq!(loads.mean("nyc", 10_000_000, 13_000_000), 0.0);

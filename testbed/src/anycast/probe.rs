@@ -66,7 +66,7 @@ enum Fault {
 }
 
 /// Sends the request, and retries once if the connection breaks early. The timeout covers both attempts.
-pub async fn ask(to: SocketAddrV4, request: &Request, names: &[String], patience: Duration) -> Outcome {
+pub async fn ask(to: SocketAddrV4, request: &Request, names: &[String], time_limit: Duration) -> Outcome {
     let both = async {
         match once(to, request, names).await {
             Err(Fault::Early(error)) if is_broken(&error) => match once(to, request, names).await {
@@ -77,7 +77,7 @@ pub async fn ask(to: SocketAddrV4, request: &Request, names: &[String], patience
             Err(fault) => of(&fault),
         }
     };
-    timeout(patience, both).await.unwrap_or(Outcome::Silent)
+    timeout(time_limit, both).await.unwrap_or(Outcome::Silent)
 }
 
 pub async fn connect(to: SocketAddrV4) -> Result<TcpStream, Error> {
@@ -86,8 +86,8 @@ pub async fn connect(to: SocketAddrV4) -> Result<TcpStream, Error> {
     Ok(stream)
 }
 
-pub async fn on(stream: &mut TcpStream, request: &Request, names: &[String], patience: Duration) -> bool {
-    matches!(timeout(patience, exchange(stream, request, names)).await, Ok(Ok(_)))
+pub async fn on(stream: &mut TcpStream, request: &Request, names: &[String], time_limit: Duration) -> bool {
+    matches!(timeout(time_limit, exchange(stream, request, names)).await, Ok(Ok(_)))
 }
 
 async fn once(to: SocketAddrV4, request: &Request, names: &[String]) -> Result<u16, Fault> {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     client::Protocol,
     faults::Fault,
-    press::{Object, Scope},
+    versioned::{Object, Scope},
 };
 
 /// Microseconds of CLOCK_MONOTONIC since the run began.
@@ -25,7 +25,8 @@ pub enum Event {
         at_us: Micros,
         done_us: Micros,
         scope: Scope,
-        edition: u64,
+        #[serde(rename = "edition")]
+        version: u64,
     },
     Read(Read),
     /// One attempt at a purge. A retry has the same key.
@@ -117,7 +118,7 @@ pub enum Kind {
     Whole,
     /// Bytes `from..to`.
     Range(u64, u64),
-    /// `If-None-Match` with this edition.
+    /// `If-None-Match` with this version.
     Unless(u64),
 }
 
@@ -127,7 +128,8 @@ pub enum Outcome {
     Answered {
         status: u16,
         /// The content version in the headers, if any.
-        edition: Option<u64>,
+        #[serde(rename = "edition")]
+        version: Option<u64>,
         /// The defect of the body, if any.
         damaged: Option<String>,
         /// `Cache-Status`.

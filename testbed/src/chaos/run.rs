@@ -29,9 +29,9 @@ use tokio::{
 };
 
 use crate::{
-    cluster::{Cluster, State, Tell},
+    cluster::{Cluster, Progress, State},
     faults::{Faults, Nodes},
-    press::Host,
+    versioned::Host,
 };
 
 use super::{
@@ -124,7 +124,7 @@ pub async fn run(
     cluster: &Cluster,
     schedule: &Schedule,
     settings: &Settings,
-    tell: Tell<'_>,
+    tell: Progress<'_>,
 ) -> anyhow::Result<Vec<Event>> {
     let Settings { seed, workload, .. } = settings;
     let objects = Objects::new(workload, *seed)?;
@@ -161,7 +161,7 @@ pub async fn run(
         () = pollers::poll(&mesh) => Ok(Vec::new()),
     };
     let outcome = match settled {
-        Ok(crashed) => after::last_words(&mesh, &say).await.map(|()| crashed),
+        Ok(crashed) => after::final_reads(&mesh, &say).await.map(|()| crashed),
         Err(error) => Err(error),
     };
     let written = writer.finish().await;
@@ -186,19 +186,19 @@ async fn during(
     let broken = Arc::new(broken);
     let reads = async {
         let mut requests = Requests::new(workload, *seed);
-        let mut pace = Pace::new(now.clone(), |rates| rates.reads_per_s);
+        let mut arrivals = Arrivals::new(now.clone(), |rates| rates.reads_per_s);
         loop {
             let request = requests.next(&mesh.objects);
-            pace.wait(request.gap).await;
+            arrivals.wait(request.gap).await;
             ask(mesh, request);
         }
     };
     let purges = async {
         let mut purges = Purges::new(workload, *seed);
-        let mut pace = Pace::new(now.clone(), |rates| rates.purges_per_s);
+        let mut arrivals = Arrivals::new(now.clone(), |rates| rates.purges_per_s);
         for number in 0_u64.. {
             let plan = purges.next(&mesh.objects);
-            pace.wait(plan.gap).await;
+            arrivals.wait(plan.gap).await;
             purge(mesh, format!("{seed}-{number}"), plan, &broken);
         }
     };
@@ -261,14 +261,14 @@ fn progress(mesh: &Mesh) -> String {
         "{} requests ({} failed), {} probes, {} purges ({} acknowledged)",
         counts.reads.load(Relaxed),
         counts.reads_failed.load(Relaxed),
-        counts.looks.load(Relaxed),
+        counts.probes.load(Relaxed),
         counts.purges.load(Relaxed),
         counts.purges_acknowledged.load(Relaxed),
     );
     for (count, what) in [
         (&counts.reads_left_out, "requests left out: too many waited"),
         (&counts.purges_left_out, "purges left out: too many waited"),
-        (&counts.without_edition, "purges left out: no origin"),
+        (&counts.without_version, "purges left out: no origin"),
     ] {
         let count = count.load(Relaxed);
         if count > 0 {
@@ -279,13 +279,13 @@ fn progress(mesh: &Mesh) -> String {
 }
 
 /// Open-loop arrival times, which depend only on the seed and the rate.
-struct Pace {
+struct Arrivals {
     rates: watch::Receiver<Rates>,
     of: fn(&Rates) -> f64,
     last: Instant,
 }
 
-impl Pace {
+impl Arrivals {
     fn new(rates: watch::Receiver<Rates>, of: fn(&Rates) -> f64) -> Self {
         Self { rates, of, last: Instant::now() }
     }

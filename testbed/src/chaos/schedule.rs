@@ -1,6 +1,6 @@
 //! The timed steps of a run.
 
-mod deck;
+mod incidents;
 mod plan;
 #[cfg(test)]
 mod tests;
@@ -52,7 +52,7 @@ pub fn by_seed(cluster: &Cluster, seed: u64, time: Duration) -> Schedule {
 }
 
 /// Formats a schedule with one step per line.
-pub fn told(schedule: &Schedule) -> String {
+pub fn describe(schedule: &Schedule) -> String {
     let line = |(when, step): &(Duration, Step)| {
         let what = match step {
             Step::Fault(fault) => fault.to_string(),

@@ -10,7 +10,7 @@ use clap::ValueEnum as _;
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    anycast::{Scene, Size, Stage, Told},
+    anycast::{Fixture, Options, Report, Scenario},
     cluster::{Settings, node_binary},
     net::anycast::Anycast as Network,
     topology::Topology,
@@ -25,7 +25,7 @@ Exit codes: 0 passed (or skipped without root, namespaces or BIRD), 1 failed, 2 
 pub struct Anycast {
     /// The scenarios to run [default: all]
     #[arg(value_enum, value_name = "SCENARIO")]
-    scenes: Vec<Scene>,
+    scenarios: Vec<Scenario>,
     /// A topology with `[anycast]`: a file, or a name in cluster-configs/topologies/
     #[arg(long, default_value = "anycast", value_name = "NAME")]
     topology: String,
@@ -36,8 +36,8 @@ pub struct Anycast {
     #[arg(long, default_value_t = 1000, value_name = "N", value_parser = clap::value_parser!(u32).range(10..=2000))]
     rate: u32,
     /// The request timeout of clients, in milliseconds
-    #[arg(long, default_value_t = 1000, value_name = "N", value_parser = clap::value_parser!(u64).range(100..=60_000))]
-    patience_ms: u64,
+    #[arg(long, alias = "patience-ms", default_value_t = 1000, value_name = "N", value_parser = clap::value_parser!(u64).range(100..=60_000))]
+    timeout_ms: u64,
     /// The directory for plots
     #[arg(long, default_value = "target/anycast", value_name = "DIR")]
     out: PathBuf,
@@ -71,38 +71,38 @@ impl Anycast {
         };
         let begun = Instant::now();
         let mut tell = |line: &str| say!("{:>6.1} s  {line}", begun.elapsed().as_secs_f64());
-        let patience = Duration::from_millis(self.patience_ms);
-        let enough = CancellationToken::new();
+        let time_limit = Duration::from_millis(self.timeout_ms);
+        let cancel = CancellationToken::new();
         let stopped = super::up::interrupted()?;
         tokio::pin!(stopped);
-        let up = Stage::up(&settings, (self.rate, patience), &mut tell, &enough);
-        let stage = super::up::started(up, &mut stopped, &enough).await?;
+        let up = Fixture::up(&settings, (self.rate, time_limit), &mut tell, &cancel);
+        let fixture = super::up::started(up, &mut stopped, &cancel).await?;
         let played = tokio::select! {
-            played = self.play(&stage, begun) => played,
+            played = self.play(&fixture, begun) => played,
             () = stopped => Err(anyhow::anyhow!("interrupted")),
         };
-        let down = stage.down(&mut tell).await;
+        let down = fixture.down(&mut tell).await;
         let all = played?;
         down?;
-        let failed = all.iter().filter(|told| !told.problems.is_empty()).count();
+        let failed = all.iter().filter(|report| !report.problems.is_empty()).count();
         say!("{} scenarios, {failed} failed, {:.0} s", all.len(), begun.elapsed().as_secs_f64());
         Ok(u8::from(failed > 0))
     }
 
-    async fn play(&self, stage: &Stage, begun: Instant) -> anyhow::Result<Vec<Told>> {
-        let mut scenes = self.scenes.clone();
-        if scenes.is_empty() {
-            scenes = Scene::value_variants().to_vec();
+    async fn play(&self, fixture: &Fixture, begun: Instant) -> anyhow::Result<Vec<Report>> {
+        let mut scenarios = self.scenarios.clone();
+        if scenarios.is_empty() {
+            scenarios = Scenario::value_variants().to_vec();
         }
-        scenes.sort_unstable();
-        scenes.dedup();
-        let size = Size { rounds: self.rounds.into(), out: self.out.clone() };
+        scenarios.sort_unstable();
+        scenarios.dedup();
+        let options = Options { rounds: self.rounds.into(), out: self.out.clone() };
         let mut all = Vec::new();
-        for scene in scenes {
-            say!("{:>6.1} s  {}", begun.elapsed().as_secs_f64(), scene.name());
-            let told = scene.play(stage, &size).await?;
-            say!("{told}");
-            all.push(told);
+        for scenario in scenarios {
+            say!("{:>6.1} s  {}", begun.elapsed().as_secs_f64(), scenario.name());
+            let report = scenario.play(fixture, &options).await?;
+            say!("{report}");
+            all.push(report);
         }
         Ok(all)
     }

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     chaos::{
-        checker::{Judged, Judgement, judge},
+        checker::{CheckReport, CheckResult, judge},
         history::Event,
         report, run,
     },
@@ -190,7 +190,7 @@ fn read(path: &Path) -> anyhow::Result<Vec<Event>> {
 }
 
 /// Writes the reports.
-fn keep(out: &Path, events: &[Event], judged: &Judged) -> anyhow::Result<()> {
+fn keep(out: &Path, events: &[Event], judged: &CheckReport) -> anyhow::Result<()> {
     for (name, text) in [
         ("summary.txt", report::summary(events, judged)),
         ("timeline.svg", report::timeline(events, judged)),
@@ -202,11 +202,11 @@ fn keep(out: &Path, events: &[Event], judged: &Judged) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn code(judgement: Judgement) -> u8 {
+fn code(judgement: CheckResult) -> u8 {
     match judgement {
-        Judgement::Passed => PASSED,
-        Judgement::Failed => FAILED,
-        Judgement::Inconclusive => INCONCLUSIVE,
+        CheckResult::Passed => PASSED,
+        CheckResult::Failed => FAILED,
+        CheckResult::Inconclusive => INCONCLUSIVE,
     }
 }
 

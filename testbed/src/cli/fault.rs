@@ -14,35 +14,34 @@ use crate::{
 };
 
 const COMMANDS: &str = "\
-Commands, each one argument, or all arguments the words of one:
+Commands (quote each one to give several):
   kill NODES                   kill -9
-  stop NODES                   SIGTERM; waits until they have drained
-  restart NODES                one after the other, each until it is ready again
-  upgrade NODES                the same, with the testbed's binary
-  downgrade NODES              the same, with that of the release before  (d)
-  start NODES                  those that do not run, with the data they have
-  pause NODES, resume NODES    SIGSTOP, SIGCONT
-  freeze NODES, thaw NODES     the whole namespace stands still           (a)
-  power-cut NODES              kill -9, and what was not synced is gone   (b)
-  keep-disk NODES              a copy of their data is put aside
-  old-disk NODES               kill -9, and the copy takes the place of their data
-  clock NODES +1h|-90s|right   the wall clock is off by so much           (b)
-  disk NODES full|failing|hanging|well
-                               writes fail; syncs fail; neither returns   (b)
-  cut A from B [one-way]       nothing passes between them, or from A to B  (a)
-  way POP POP [delay 200ms] [jitter 20ms] [loss 5%] [reorder 10%] [rate 1mbit]
-                               that way gets worse                        (a)
-  flap POP POP                 that way comes and goes, until Ctrl-C      (a)
-  cable POP PROVIDER cut|silent  its carrier is lost; or all is swallowed, and no end is told  (c)
-  heal                         all cuts, cables and ways are as they were
-  origin dead|slow 2s|errors|well
+  stop NODES                   send SIGTERM and wait for the drain
+  restart NODES                restart each in turn and wait until it is ready
+  upgrade NODES                restart with the testbed's binary
+  downgrade NODES              restart with the previous release's binary (d)
+  start NODES                  start stopped nodes on their existing data
+  pause NODES, resume NODES    send SIGSTOP or SIGCONT
+  freeze NODES, thaw NODES     freeze or thaw the whole namespace (a)
+  power-cut NODES              kill -9 and discard unsynced data (b)
+  keep-disk NODES              take a snapshot of their data
+  old-disk NODES               kill -9 and restore the snapshot
+  clock NODES +1h|-90s|right   shift or reset the wall clock (b)
+  disk NODES full|failing|hanging|healthy
+                               fail writes, fail syncs, block both, or repair (b)
+  cut A from B [one-way]       drop all packets between them, or from A to B (a)
+  link POP POP [delay 200ms] [jitter 20ms] [loss 5%] [reorder 10%] [rate 1mbit]
+                               degrade the link (a)
+  flap POP POP                 take the link down and up until Ctrl-C (a)
+  uplink POP PROVIDER cut|silent
+                               drop the carrier, or silently drop all packets (c)
+  heal                         remove all cuts, and restore links and uplinks
+  origin dead|slow 2s|errors|healthy
 
-  (a) needs a testbed of `up --netns`, (b) one of `up --faulty`, (c) one of `up anycast --netns`,
-  (d) one of `up --former-binary FILE`
+  (a) needs `up --netns`, (b) `up --faulty`, (c) `up anycast --netns`, (d) `up --former-binary FILE`.
 
-NODES is one or several of these, joined by `+`: the name of a node, a PoP or a region, all, random
-(one that runs), killed (all that were killed or stopped), leader:REGION, shields:REGION (its voters),
-owner:URL.
+NODES is one or more of these, joined by `+`: the name of a node, PoP or region; all; random (one running
+node); killed (all killed or stopped nodes); leader:REGION; shields:REGION (its voters); owner:URL.
 
 Examples:
   testbed/fault kill leader:eu
@@ -83,7 +82,7 @@ impl FaultCommand {
         let faults = Faults::new(Cluster::attach(dir)?, seed);
         if self.recover {
             for done in faults.recover().await? {
-                writeln!(out, "{}", done.told)?;
+                writeln!(out, "{}", done.message)?;
             }
             return Ok(0);
         }
@@ -91,7 +90,7 @@ impl FaultCommand {
             faults.is_possible(fault)?;
         }
         for fault in &commands {
-            writeln!(out, "{}", faults.inflict(fault).await?.told)?;
+            writeln!(out, "{}", faults.inflict(fault).await?.message)?;
         }
         if self.seed.is_none() && self.commands.iter().any(|words| words.contains("random")) {
             writeln!(out, "(--seed {seed})")?;

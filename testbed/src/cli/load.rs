@@ -17,14 +17,14 @@ use crate::{
     cluster::Cluster,
     load::{
         self, Plan,
-        arrivals::{Pace, arrivals},
-        player::{Node, Settings, Spread},
+        arrivals::{Timing, arrivals},
+        player::{Balancing, Node, Settings},
         report::Report,
         source::{self, LogShape, ReadSoFar, Shape, Source},
         tally::Failure,
         units::{self, Span},
     },
-    press::{Host, Press},
+    versioned::{Host, VersionedOrigin},
 };
 
 /// The default requests per second.
@@ -115,7 +115,7 @@ pub struct Options {
     through: Vec<String>,
     /// How a request finds its node
     #[arg(long, value_enum, default_value = "round-robin")]
-    spread: Spread,
+    spread: Balancing,
     /// Retry a failed connection at up to two other nodes
     #[arg(long)]
     moves: bool,
@@ -139,7 +139,7 @@ pub struct Options {
 struct Targets {
     nodes: Vec<Node>,
     known: Option<HashSet<String>>,
-    press: Option<Press>,
+    versioned: Option<VersionedOrigin>,
 }
 
 impl Load {
@@ -162,9 +162,9 @@ impl Options {
         }
         let plan = Plan {
             what,
-            arrivals: arrivals(source, self.pace(), self.seed),
+            arrivals: arrivals(source, self.timing(), self.seed),
             read,
-            press: targets.press.clone(),
+            versioned: targets.versioned.clone(),
             settings: self.settings(targets),
         };
         let stop = CancellationToken::new();
@@ -205,7 +205,7 @@ impl Options {
     fn targets(&self, dir: &Path) -> anyhow::Result<Targets> {
         if !self.to.is_empty() {
             let nodes = self.to.iter().map(|to| Node { name: to.to_string(), to: *to }).collect();
-            return Ok(Targets { nodes, known: None, press: self.origin.map(Press::at) });
+            return Ok(Targets { nodes, known: None, versioned: self.origin.map(VersionedOrigin::at) });
         }
         let state = Cluster::attach(dir)?.state();
         let known = state.nodes.iter().map(|node| node.name.clone()).collect();
@@ -216,7 +216,7 @@ impl Options {
         for name in &self.through {
             ensure!(
                 state.nodes.iter().any(|node| is_named(&node, name)),
-                "{name} is no node, PoP or region of this testbed; its nodes are {}",
+                "{name} is not a node, PoP or region of this testbed; its nodes are {}",
                 state.nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ")
             );
         }
@@ -230,7 +230,7 @@ impl Options {
             }
         }
         ensure!(!nodes.is_empty(), "no node of this testbed runs");
-        Ok(Targets { nodes, known: Some(known), press: Some(Press::at(state.origin.address)) })
+        Ok(Targets { nodes, known: Some(known), versioned: Some(VersionedOrigin::at(state.origin.address)) })
     }
 
     fn settings(&self, targets: Targets) -> Settings {
@@ -257,9 +257,9 @@ impl Options {
 
     fn source(&self) -> anyhow::Result<(Source, Option<Arc<Mutex<ReadSoFar>>>)> {
         ensure!(
-            (1..=crate::press::OBJECT_BYTES_MAX).contains(&self.bytes_max),
+            (1..=crate::versioned::OBJECT_BYTES_MAX).contains(&self.bytes_max),
             "--bytes-max: objects are from 1 to {} bytes long",
-            crate::press::OBJECT_BYTES_MAX
+            crate::versioned::OBJECT_BYTES_MAX
         );
         let host = match &self.host {
             Some(name) if !self.as_is => {
@@ -290,12 +290,12 @@ impl Options {
         })
     }
 
-    fn pace(&self) -> Pace {
+    fn timing(&self) -> Timing {
         match (self.rate, self.speed, &self.log) {
-            (Some(rate), _, _) => Pace::Rate(rate),
-            (None, Some(speed), _) => Pace::Logged(speed),
-            (None, None, Some(_)) => Pace::Logged(1.0),
-            (None, None, None) => Pace::Rate(RATE),
+            (Some(rate), _, _) => Timing::Rate(rate),
+            (None, Some(speed), _) => Timing::Logged(speed),
+            (None, None, Some(_)) => Timing::Logged(1.0),
+            (None, None, None) => Timing::Rate(RATE),
         }
     }
 
@@ -306,9 +306,9 @@ impl Options {
                 format!("Zipf {} over {} objects", exponent.unwrap_or_default(), self.objects)
             }
         };
-        match self.pace() {
-            Pace::Rate(rate) => format!("{source} at {rate}/s"),
-            Pace::Logged(speed) => format!("{source} at {speed} times its speed"),
+        match self.timing() {
+            Timing::Rate(rate) => format!("{source} at {rate}/s"),
+            Timing::Logged(speed) => format!("{source} at {speed} times its speed"),
         }
     }
 }

@@ -53,7 +53,7 @@ enum Command {
     /// Run seeded requests, purges and faults, and check the history
     Chaos(chaos::Chaos),
     /// List or run scenarios
-    Scenario(scenario::Scenario),
+    Scenario(scenario::ScenarioCommand),
     /// Replay a log or a mix
     Load(load::Load),
     /// Measure what clients behind anycast addresses notice

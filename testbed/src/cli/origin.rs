@@ -1,4 +1,4 @@
-//! `starling-testbed origin`: the process that `up` starts; see [`crate::origin`] and [`crate::press`].
+//! `starling-testbed origin`: the process that `up` starts; see [`crate::origin`] and [`crate::versioned`].
 
 use std::{
     net::SocketAddr,
@@ -21,9 +21,9 @@ pub struct OriginCommand {
     /// The directory to serve beside objects [default: /usr/share/doc, if it is there]
     #[arg(long, value_name = "DIR")]
     root: Option<PathBuf>,
-    /// Keep editions in this file, so that an origin that is killed and started again goes on with them
-    #[arg(long, value_name = "FILE")]
-    editions: Option<PathBuf>,
+    /// Keep versions in this file, so that an origin that is killed and started again goes on with them
+    #[arg(long = "versions", alias = "editions", value_name = "FILE")]
+    content_versions: Option<PathBuf>,
 }
 
 impl OriginCommand {
@@ -38,7 +38,12 @@ impl OriginCommand {
                 (empty.path().to_owned(), Some(empty))
             }
         };
-        let settings = Settings { listen: self.listen, root, editions: self.editions, ..Settings::default() };
+        let settings = Settings {
+            listen: self.listen,
+            root,
+            content_versions: self.content_versions,
+            ..Settings::default()
+        };
         let origin = Origin::start(settings).await?;
         eprintln!("the origin serves on http://{}", origin.addr());
         tokio::select! {

@@ -15,20 +15,20 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     cluster::node_binary,
-    scenario::{Played, Player, Story, Verdict},
+    scenario::{RunReport, Runner, Scenario, ScenarioResult},
 };
 
 #[derive(clap::Args)]
-pub struct Scenario {
+pub struct ScenarioCommand {
     /// The directory of the scenario files
-    #[arg(long, global = true, default_value = "testbed/scenarios", value_name = "DIR")]
-    stories: PathBuf,
+    #[arg(long, alias = "stories", global = true, default_value = "testbed/scenarios", value_name = "DIR")]
+    scenarios: PathBuf,
     #[command(subcommand)]
-    command: What,
+    command: Action,
 }
 
 #[derive(Subcommand)]
-enum What {
+enum Action {
     /// List the scenarios
     List,
     /// Run scenarios in turn, each on its own testbed
@@ -37,7 +37,7 @@ enum What {
 
 #[derive(clap::Args)]
 struct Run {
-    /// Names of stories, or files
+    /// Names of scenarios, or files
     #[arg(required_unless_present_any = ["all", "default"], conflicts_with_all = ["all", "default"])]
     names: Vec<String>,
     /// Run all scenarios, skipping those that this machine cannot run
@@ -56,7 +56,7 @@ struct Run {
     #[arg(long)]
     netns: bool,
     /// The directory for histories, summaries and timelines
-    #[arg(long, default_value = "target/stories", value_name = "DIR")]
+    #[arg(long, default_value = "target/scenarios", value_name = "DIR")]
     out: PathBuf,
     /// The first port on loopback
     #[arg(long, default_value_t = 25_000, value_name = "PORT")]
@@ -70,7 +70,7 @@ struct Run {
     /// The binary of the nodes [default: starling beside this one]
     #[arg(long, env = "STARLING_BINARY", value_name = "FILE")]
     node_binary: Option<PathBuf>,
-    /// The binary of the release before; without it, stories that need one are skipped
+    /// The binary of the previous release; without it, scenarios that need one are skipped
     #[arg(long, env = "STARLING_FORMER_BINARY", value_name = "FILE")]
     former_binary: Option<PathBuf>,
     /// `--log-level` of the nodes
@@ -78,18 +78,18 @@ struct Run {
     log_level: String,
 }
 
-impl Scenario {
+impl ScenarioCommand {
     pub async fn run(self, dir: &Path) -> anyhow::Result<u8> {
         match self.command {
-            What::List => match Story::load_all(&self.stories) {
-                Ok(stories) => {
-                    list(&stories);
+            Action::List => match Scenario::load_all(&self.scenarios) {
+                Ok(scenarios) => {
+                    list(&scenarios);
                     Ok(0)
                 }
                 Err(error) => Ok(usage(&error)),
             },
-            What::Run(run) => match run.stories(&self.stories) {
-                Ok(stories) => run.play(&stories, dir).await,
+            Action::Run(run) => match run.scenarios(&self.scenarios) {
+                Ok(scenarios) => run.play(&scenarios, dir).await,
                 Err(error) => Ok(usage(&error)),
             },
         }
@@ -101,70 +101,71 @@ fn usage(error: &anyhow::Error) -> u8 {
     2
 }
 
-fn list(stories: &[Story]) {
-    let width = stories.iter().map(|story| story.name.len()).max().unwrap_or(0);
-    for story in stories {
-        let needs = match story {
-            story if story.stage.network => "network",
-            story if story.needs_former() => "former",
-            story if story.is_default() => "default",
+fn list(scenarios: &[Scenario]) {
+    let width = scenarios.iter().map(|scenario| scenario.name.len()).max().unwrap_or(0);
+    for scenario in scenarios {
+        let needs = match scenario {
+            scenario if scenario.fixture.network => "network",
+            scenario if scenario.needs_former() => "former",
+            scenario if scenario.is_default() => "default",
             _ => "",
         };
-        let seconds = story.lasts.as_secs();
-        say!("{:width$}  {needs:7}  {seconds:3} s  {}", story.name, story.title);
+        let seconds = scenario.lasts.as_secs();
+        say!("{:width$}  {needs:7}  {seconds:3} s  {}", scenario.name, scenario.title);
     }
 }
 
 impl Run {
-    fn stories(&self, dir: &Path) -> anyhow::Result<Vec<Story>> {
+    fn scenarios(&self, dir: &Path) -> anyhow::Result<Vec<Scenario>> {
         if !self.all && !self.default {
-            return self.names.iter().map(|name| named(name, dir)).collect();
+            return self.names.iter().map(|name| Scenario::find(name, dir)).collect();
         }
-        let mut stories = Story::load_all(dir)?;
+        let mut scenarios = Scenario::load_all(dir)?;
         if self.default {
-            stories.retain(|story| story.is_default() || (self.netns_too && story.stage.network));
+            scenarios
+                .retain(|scenario| scenario.is_default() || (self.netns_too && scenario.fixture.network));
         }
-        ensure!(!stories.is_empty(), "there is no story in {}", dir.display());
+        ensure!(!scenarios.is_empty(), "there is no scenario in {}", dir.display());
         if let Some(sample) = self.sample {
             let mut random = ChaCha8Rng::seed_from_u64(self.seed);
-            stories = stories.into_iter().choose_multiple(&mut random, sample);
+            scenarios = scenarios.into_iter().choose_multiple(&mut random, sample);
         }
-        Ok(stories)
+        Ok(scenarios)
     }
 
-    async fn play(&self, stories: &[Story], dir: &Path) -> anyhow::Result<u8> {
-        let player = Player {
+    async fn play(&self, scenarios: &[Scenario], dir: &Path) -> anyhow::Result<u8> {
+        let runner = Runner {
             node_binary: self.node_binary()?,
             former_binary: self.former_binary.clone(),
             // Another testbed may be using `dir` itself.
-            dir: PathBuf::from(format!("{}-story", dir.display())),
+            dir: PathBuf::from(format!("{}-scenario", dir.display())),
             out: self.out.clone(),
             first_port: self.first_port,
             netns: self.netns,
             log_level: self.log_level.clone(),
-            enough: CancellationToken::new(),
+            cancel: CancellationToken::new(),
         };
-        watch(&player.enough)?;
+        watch(&runner.cancel)?;
         let begun = Instant::now();
         let mut all = Vec::new();
-        for story in stories {
+        for scenario in scenarios {
             for seed in (self.seed..).take(usize::try_from(self.times)?) {
-                say!("{}, seed {seed}: {}", story.name, story.title);
+                say!("{}, seed {seed}: {}", scenario.name, scenario.title);
                 let played_since = Instant::now();
                 let mut tell =
                     move |line: &str| say!("  {:6.1} s  {line}", played_since.elapsed().as_secs_f64());
-                let played = player.play(story, seed, &mut tell).await;
+                let played = runner.play(scenario, seed, &mut tell).await;
                 say!("{played}\n");
-                if matches!(played.verdict, Verdict::Failed | Verdict::Broken(_)) {
-                    say!("  history, summary, timeline and logs: {}\n", player.out_of(story).display());
+                if matches!(played.result, ScenarioResult::Failed | ScenarioResult::Broken(_)) {
+                    say!("  history, summary, timeline and logs: {}\n", runner.out_of(scenario).display());
                 }
                 all.push((seed, played));
-                if player.enough.is_cancelled() {
-                    return Ok(told(&all, begun));
+                if runner.cancel.is_cancelled() {
+                    return Ok(print_totals(&all, begun));
                 }
             }
         }
-        Ok(told(&all, begun))
+        Ok(print_totals(&all, begun))
     }
 
     fn node_binary(&self) -> anyhow::Result<PathBuf> {
@@ -178,22 +179,9 @@ impl Run {
     }
 }
 
-/// A story by its name or its file.
-fn named(name: &str, dir: &Path) -> anyhow::Result<Story> {
-    let file = match name.ends_with(".story") {
-        true => PathBuf::from(name),
-        false => dir.join(format!("{name}.story")),
-    };
-    if !file.is_file() {
-        let known: Vec<String> = Story::load_all(dir)?.into_iter().map(|story| story.name).collect();
-        anyhow::bail!("there is no story {name:?}; there are {}", known.join(", "));
-    }
-    Story::load(&file)
-}
-
 /// Cancels the token on SIGINT or SIGTERM.
-fn watch(enough: &CancellationToken) -> anyhow::Result<()> {
-    let enough = enough.clone();
+fn watch(cancel: &CancellationToken) -> anyhow::Result<()> {
+    let cancel = cancel.clone();
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::spawn(async move {
         tokio::select! {
@@ -201,19 +189,19 @@ fn watch(enough: &CancellationToken) -> anyhow::Result<()> {
             _ = terminate.recv() => {}
         }
         say!("interrupted: stopping the testbed");
-        enough.cancel();
+        cancel.cancel();
     });
     Ok(())
 }
 
 /// Prints the totals and returns the exit code.
-fn told(all: &[(u64, Played)], begun: Instant) -> u8 {
+fn print_totals(all: &[(u64, RunReport)], begun: Instant) -> u8 {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for (seed, played) in all {
-        let word = match played.verdict {
-            Verdict::Passed => "passed",
-            Verdict::Failed | Verdict::Broken(_) => "failed",
-            Verdict::Skipped(_) => "skipped",
+        let word = match played.result {
+            ScenarioResult::Passed => "passed",
+            ScenarioResult::Failed | ScenarioResult::Broken(_) => "failed",
+            ScenarioResult::Skipped(_) => "skipped",
         };
         *counts.entry(word).or_default() += 1;
         if all.len() > 1 {
@@ -221,6 +209,9 @@ fn told(all: &[(u64, Played)], begun: Instant) -> u8 {
         }
     }
     let counts: Vec<String> = counts.iter().map(|(word, count)| format!("{count} {word}")).collect();
-    say!("stories: {} in {:.0} s", counts.join(", "), begun.elapsed().as_secs_f64());
-    u8::from(all.iter().any(|(_, played)| matches!(played.verdict, Verdict::Failed | Verdict::Broken(_))))
+    say!("scenarios: {} in {:.0} s", counts.join(", "), begun.elapsed().as_secs_f64());
+    u8::from(
+        all.iter()
+            .any(|(_, played)| matches!(played.result, ScenarioResult::Failed | ScenarioResult::Broken(_))),
+    )
 }

@@ -36,7 +36,7 @@ pub struct Up {
     /// The binary of the nodes [default: starling beside this one]
     #[arg(long, value_name = "FILE", env = "STARLING_BINARY")]
     node_binary: Option<PathBuf>,
-    /// The binary of the release before, which `fault downgrade` starts
+    /// The binary of the previous release, which `fault downgrade` starts
     #[arg(long, value_name = "FILE", env = "STARLING_FORMER_BINARY")]
     former_binary: Option<PathBuf>,
     /// `--log-level` of the nodes
@@ -56,10 +56,10 @@ impl Up {
             if settings.netns { "in network namespaces" } else { "on loopback, without delays between PoPs" };
         say!("{}: {}, {how}", topology.name, topology.title);
 
-        let enough = CancellationToken::new();
+        let cancel = CancellationToken::new();
         let watch = interrupted()?;
         let mut tell = |line: &str| say!("{:>6.1} s  {line}", begun.elapsed().as_secs_f64());
-        let cluster = started(Cluster::up_unless(&settings, &mut tell, &enough), watch, &enough).await?;
+        let cluster = started(Cluster::up_unless(&settings, &mut tell, &cancel), watch, &cancel).await?;
         say!("\n{}", told(&cluster.state(), cluster.dir(), begun.elapsed()));
         Ok(0)
     }
@@ -108,14 +108,14 @@ pub(super) fn interrupted() -> anyhow::Result<impl Future<Output = ()>> {
 pub(super) async fn started<T>(
     up: impl Future<Output = T>,
     interrupted: impl Future<Output = ()>,
-    enough: &CancellationToken,
+    cancel: &CancellationToken,
 ) -> T {
     tokio::pin!(up);
     tokio::select! {
         started = &mut up => started,
         () = interrupted => {
             eprintln!("interrupted: stopping the testbed");
-            enough.cancel();
+            cancel.cancel();
             up.await
         }
     }

@@ -6,7 +6,7 @@ use anyhow::{Context, anyhow};
 use http::Method;
 
 use super::LOOK_TIMEOUT;
-use crate::client::{Answer, Ask, AskFailed, Client};
+use crate::client::{Client, HttpRequest, HttpResponse, RequestError};
 
 /// Nodes answer GET requests from memory.
 const GET_TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,7 +25,7 @@ impl Admin {
     }
 
     /// Posts JSON, and returns the response whatever its status.
-    pub async fn post(&self, path: &str, body: &serde_json::Value) -> Result<Answer, AskFailed> {
+    pub async fn post(&self, path: &str, body: &serde_json::Value) -> Result<HttpResponse, RequestError> {
         let mut ask = self.ask(path).field("content-type", "application/json");
         ask.method = Method::POST;
         ask.body = body.to_string().into();
@@ -33,11 +33,11 @@ impl Admin {
     }
 
     /// `GET path` of a node that may be dead, or paused.
-    pub(super) async fn look(&self, path: &str) -> anyhow::Result<Answer> {
+    pub(super) async fn look(&self, path: &str) -> anyhow::Result<HttpResponse> {
         self.get_in(path, LOOK_TIMEOUT).await
     }
 
-    async fn get_in(&self, path: &str, timeout: Duration) -> anyhow::Result<Answer> {
+    async fn get_in(&self, path: &str, timeout: Duration) -> anyhow::Result<HttpResponse> {
         let ask = self.ask(path);
         let asked = tokio::time::timeout(timeout, async {
             match self.client.ask(&ask).await {
@@ -53,8 +53,8 @@ impl Admin {
     }
 
     /// A `GET path` with the token.
-    pub fn ask(&self, path: &str) -> Ask {
-        let ask = Ask::get(self.address, "", path);
+    pub fn ask(&self, path: &str) -> HttpRequest {
+        let ask = HttpRequest::get(self.address, "", path);
         match &self.token {
             Some(token) => ask.field("authorization", format!("Bearer {token}")),
             None => ask,

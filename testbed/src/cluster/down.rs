@@ -6,26 +6,26 @@ use anyhow::bail;
 use futures_util::future::join_all;
 use nix::sys::signal::Signal;
 
-use super::{Cluster, Process, State, Tell, keep::Keep, process::of_testbed};
+use super::{Cluster, Process, Progress, State, process::of_testbed, state_dir::StateDir};
 
 impl Cluster {
     /// Kills all processes, and removes the network and the directory.
     ///
     /// It continues after errors, and then keeps the directory so that it can be retried.
-    pub async fn down(self, tell: Tell<'_>) -> anyhow::Result<()> {
+    pub async fn down(self, tell: Progress<'_>) -> anyhow::Result<()> {
         let state = self.state();
-        remove(&self.inner.keep, &state, tell).await
+        remove(&self.inner.state_dir, &state, tell).await
     }
 }
 
 /// Removes a complete or half-started testbed.
-pub(super) async fn remove(keep: &Keep, state: &State, tell: Tell<'_>) -> anyhow::Result<()> {
+pub(super) async fn remove(state_dir: &StateDir, state: &State, tell: Progress<'_>) -> anyhow::Result<()> {
     let mut errors = Vec::new();
     let noted: Vec<Process> =
         state.nodes.iter().filter_map(|node| node.process).chain(state.origin.process).collect();
     let ended = end_all(&noted, &mut errors).await;
     // Some processes may not have been recorded yet.
-    let more = end_all(&of_testbed(keep.dir()), &mut errors).await;
+    let more = end_all(&of_testbed(state_dir.dir()), &mut errors).await;
     tell(&format!("{} processes ended", ended + more));
     if let Some(net) = &state.net {
         match net.remove().await {
@@ -39,11 +39,11 @@ pub(super) async fn remove(keep: &Keep, state: &State, tell: Tell<'_>) -> anyhow
         }
     }
     if errors.is_empty() {
-        keep.remove()?;
-        tell(&format!("{} is removed", keep.dir().display()));
+        state_dir.remove()?;
+        tell(&format!("{} is removed", state_dir.dir().display()));
         return Ok(());
     }
-    bail!("{}\n  {} stays: try again", errors.join("\n  "), keep.dir().display())
+    bail!("{}\n  {} stays: try again", errors.join("\n  "), state_dir.dir().display())
 }
 
 /// Kills the processes and waits for them. Returns how many were alive.

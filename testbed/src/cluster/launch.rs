@@ -75,7 +75,7 @@ pub fn origin<'a>(testbed: &'a Path, state: &'a State) -> anyhow::Result<Launch<
             "origin".into(),
             "--listen".into(),
             state.origin.address.to_string().into(),
-            "--editions".into(),
+            "--versions".into(),
             dir.join("editions").into(),
         ]
         .into(),
@@ -127,7 +127,7 @@ fn peers(nodes: &[Node], name: &str) -> Vec<SocketAddr> {
 }
 
 /// Writes a node's configuration and ticket.
-pub fn furnish(testbed: &Path, state: &State, node: &Node) -> anyhow::Result<()> {
+pub fn provision(testbed: &Path, state: &State, node: &Node) -> anyhow::Result<()> {
     fs::create_dir_all(&node.dir).with_context(|| format!("cannot make {}", node.dir.display()))?;
     let own = match (state.anycast(), node.http.ip()) {
         (Some(anycast), IpAddr::V4(address)) => Some(anycast.node(address)),

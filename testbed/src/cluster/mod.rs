@@ -5,11 +5,11 @@
 
 mod admin;
 mod down;
-mod keep;
 mod launch;
 mod mesh;
 mod process;
 mod seen;
+mod state_dir;
 #[cfg(test)]
 mod tests;
 mod up;
@@ -31,21 +31,21 @@ pub use self::{
     admin::Admin,
     launch::{node_binary, testbed_binary},
     mesh::{Admission, admin_token_config, create_cluster_key, free_port, start_mesh},
-    process::{Life, without_settings},
-    seen::{Group, Peer, Peers, Ring, RingNode, Seen, Status, Traffic},
+    process::{ProcessState, without_settings},
+    seen::{Group, NodeView, Peer, Peers, Ring, RingNode, Status, Traffic},
 };
 use self::{
-    keep::{Keep, Version},
     launch::log_end,
+    state_dir::{StateDir, Version},
 };
 use crate::{
-    client::{Ask, Client},
+    client::{Client, HttpRequest},
     net::anycast::Anycast,
     topology::Topology,
 };
 
 /// A node has to open its store, and on a busy machine many do so at once.
-const READY_PATIENCE: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
@@ -95,7 +95,7 @@ pub struct State {
     pub net: Option<crate::net::State>,
 }
 
-/// The origin of a testbed: [`crate::press`], in a process of its own.
+/// The origin of a testbed: [`crate::versioned`], in a process of its own.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Origin {
     pub address: SocketAddr,
@@ -137,35 +137,35 @@ pub struct Cluster {
 }
 
 struct Inner {
-    keep: Keep,
+    state_dir: StateDir,
     /// The cached state. Other commands may change the file at any time.
     read: Mutex<(Option<Version>, State)>,
     client: Client,
 }
 
 /// A callback for progress messages.
-pub type Tell<'a> = &'a mut (dyn FnMut(&str) + Send);
+pub type Progress<'a> = &'a mut (dyn FnMut(&str) + Send);
 
 impl Cluster {
     /// The testbed that was started with this directory.
     pub fn attach(dir: &Path) -> anyhow::Result<Self> {
-        let keep = Keep::open(dir)?;
-        let state = keep.read()?;
-        Ok(Self::of(keep, state))
+        let state_dir = StateDir::open(dir)?;
+        let state = state_dir.read()?;
+        Ok(Self::of(state_dir, state))
     }
 
-    fn of(keep: Keep, state: State) -> Self {
+    fn of(state_dir: StateDir, state: State) -> Self {
         let client = Client::new(ADMIN_TIMEOUT, ANSWER_BYTES_MAX);
-        let read = Mutex::new((keep.version(), state));
-        Self { inner: Arc::new(Inner { keep, read, client }) }
+        let read = Mutex::new((state_dir.version(), state));
+        Self { inner: Arc::new(Inner { state_dir, read, client }) }
     }
 
     /// The current state.
     pub fn state(&self) -> State {
         let mut read = self.inner.read.lock();
-        let version = self.inner.keep.version();
+        let version = self.inner.state_dir.version();
         if version != read.0
-            && let Ok(state) = self.inner.keep.read()
+            && let Ok(state) = self.inner.state_dir.read()
         {
             *read = (version, state);
         }
@@ -173,7 +173,7 @@ impl Cluster {
     }
 
     pub fn dir(&self) -> &Path {
-        self.inner.keep.dir()
+        self.inner.state_dir.dir()
     }
 
     /// Finds a node. The error lists the known names.
@@ -193,13 +193,13 @@ impl Cluster {
     pub async fn start(&self, name: &str) -> anyhow::Result<()> {
         self.node(name)?;
         self.launch(name)?;
-        self.ready(name, READY_PATIENCE).await
+        self.ready(name, READY_TIMEOUT).await
     }
 
     /// Chooses what a node runs from its next start on: this binary, or that of the testbed.
     pub fn choose_binary(&self, name: &str, binary: Option<&Path>) -> anyhow::Result<()> {
         let binary = binary.map(launch::node_binary_at).transpose()?;
-        self.inner.keep.change(|state| {
+        self.inner.state_dir.change(|state| {
             state
                 .nodes
                 .iter_mut()
@@ -211,7 +211,7 @@ impl Cluster {
 
     /// Starts the process of a node, and does not wait.
     fn launch(&self, name: &str) -> anyhow::Result<()> {
-        self.inner.keep.change(|state| {
+        self.inner.state_dir.change(|state| {
             let node = state.nodes.iter().find(|node| node.name == name);
             let node = node.with_context(|| format!("there is no node {name:?}"))?;
             if let Some(process) = node.process.filter(|process| process.is_alive()) {
@@ -225,7 +225,7 @@ impl Cluster {
     }
 
     /// Waits until a node is ready; fails at once when its process ends, with the end of its log.
-    pub async fn ready(&self, name: &str, patience: Duration) -> anyhow::Result<()> {
+    pub async fn ready(&self, name: &str, time_limit: Duration) -> anyhow::Result<()> {
         let (node, admin) = (self.node(name)?, self.admin(name)?);
         let begun = Instant::now();
         loop {
@@ -238,13 +238,13 @@ impl Cluster {
                 "{name} has ended by itself; the end of its log:\n{}",
                 log_end(&node.dir)
             );
-            if begun.elapsed() >= patience {
+            if begun.elapsed() >= time_limit {
                 let told = match answer {
                     Ok(answer) => format!("/readyz said {}", answer.status),
                     Err(error) => format!("{error}"),
                 };
                 bail!(
-                    "{name} is not ready after {patience:.0?}: {told}; its log is {}",
+                    "{name} is not ready after {time_limit:.0?}: {told}; its log is {}",
                     node.log().display()
                 );
             }
@@ -254,11 +254,11 @@ impl Cluster {
 
     /// Sends SIGTERM, then SIGKILL after the timeout, and waits for the exit. A paused node is resumed so that it can
     /// drain.
-    pub async fn stop(&self, name: &str, patience: Duration) -> anyhow::Result<()> {
+    pub async fn stop(&self, name: &str, time_limit: Duration) -> anyhow::Result<()> {
         let Some(process) = self.node(name)?.process else { return Ok(()) };
         process.signal(Signal::SIGTERM).with_context(|| format!("cannot stop {name}"))?;
         process.signal(Signal::SIGCONT)?;
-        if !process.gone(patience).await {
+        if !process.gone(time_limit).await {
             process.end().await.with_context(|| format!("cannot stop {name}"))?;
         }
         self.note_gone(&[(name.to_owned(), process)])
@@ -281,7 +281,7 @@ impl Cluster {
     }
 
     fn note_gone(&self, gone: &[(String, Process)]) -> anyhow::Result<()> {
-        self.inner.keep.change(|state| {
+        self.inner.state_dir.change(|state| {
             for (name, process) in gone {
                 // It may have been started again by another command.
                 if state.nodes.iter().any(|node| node.name == *name && node.process == Some(*process)) {
@@ -302,7 +302,7 @@ impl Cluster {
     }
 
     /// Waits until the routers have the routes of all nodes that run.
-    pub async fn announced(&self, patience: Duration) -> anyhow::Result<()> {
+    pub async fn announced(&self, time_limit: Duration) -> anyhow::Result<()> {
         let state = self.state();
         let anycast = state.anycast().context("the testbed has no anycast")?;
         let nodes: Vec<_> = state
@@ -311,7 +311,7 @@ impl Cluster {
             .filter(|node| node.is_alive())
             .map(|node| (node.pop.clone(), node.http.ip()))
             .collect();
-        anycast.announced(&nodes, patience).await.context("anycast")
+        anycast.announced(&nodes, time_limit).await.context("anycast")
     }
 
     /// Starts the origin again where it was, or ends it with SIGKILL.
@@ -319,12 +319,12 @@ impl Cluster {
         if !runs {
             let Some(process) = self.state().origin.process else { return Ok(()) };
             process.end().await.context("cannot kill the origin")?;
-            return self.inner.keep.change(|state| {
+            return self.inner.state_dir.change(|state| {
                 state.origin.process = state.origin.process.filter(|other| *other != process);
                 Ok(())
             });
         }
-        let (address, process) = self.inner.keep.change(|state| {
+        let (address, process) = self.inner.state_dir.change(|state| {
             if let Some(process) = state.origin.process.filter(|process| process.is_alive()) {
                 return Ok((state.origin.address, process));
             }
@@ -336,7 +336,7 @@ impl Cluster {
     }
 
     async fn origin_ready(&self, address: SocketAddr, process: Process) -> anyhow::Result<()> {
-        let ask = Ask::get(address, "", "/demo/stats");
+        let ask = HttpRequest::get(address, "", "/demo/stats");
         let begun = Instant::now();
         loop {
             let asked = tokio::time::timeout(LOOK_TIMEOUT, self.inner.client.ask(&ask)).await;
@@ -345,22 +345,22 @@ impl Cluster {
             }
             let log = || log_end(&self.dir().join("origin"));
             ensure!(process.is_alive(), "the origin has ended by itself; the end of its log:\n{}", log());
-            ensure!(begun.elapsed() < READY_PATIENCE, "the origin at {address} does not answer:\n{}", log());
+            ensure!(begun.elapsed() < READY_TIMEOUT, "the origin at {address} does not answer:\n{}", log());
             tokio::time::sleep(ASK_EVERY).await;
         }
     }
 
     /// Checks that a request reaches the origin through the node.
     async fn first_request(&self, node: &Node) -> anyhow::Result<()> {
-        let answer = self.inner.client.ask(&Ask::get(node.http, "", "/demo/clock")).await?;
+        let answer = self.inner.client.ask(&HttpRequest::get(node.http, "", "/demo/clock")).await?;
         ensure!(answer.status.is_success(), "{} answers the first request with {}", node.name, answer.status);
         Ok(())
     }
 
     /// Waits until these nodes are ready, see exactly each other alive, trust their caches, know all regions' logs
     /// equally, and each region of theirs has a leader among them.
-    pub async fn settled(&self, names: &[String], patience: Duration) -> anyhow::Result<()> {
-        self.settled_or_told(names, patience, &mut |_| ()).await
+    pub async fn settled(&self, names: &[String], time_limit: Duration) -> anyhow::Result<()> {
+        self.settled_with_progress(names, time_limit, &mut |_| ()).await
     }
 
     /// The admin API of a node.
@@ -387,13 +387,13 @@ impl State {
 }
 
 impl Node {
-    pub fn life(&self) -> Life {
-        self.process.map_or(Life::Gone, Process::life)
+    pub fn process_state(&self) -> ProcessState {
+        self.process.map_or(ProcessState::Gone, Process::process_state)
     }
 
     /// Whether its process is there, running or paused.
     pub fn is_alive(&self) -> bool {
-        self.life() != Life::Gone
+        self.process_state() != ProcessState::Gone
     }
 
     /// The log file, which all runs of the node append to.

@@ -25,15 +25,15 @@ use super::Process;
 const MARK: &str = "TESTBED_DIR";
 
 /// A process that is writing to a slow disk can take this long to die.
-const KILL_PATIENCE: Duration = Duration::from_secs(20);
+const KILL_TIMEOUT: Duration = Duration::from_secs(20);
 
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// How long to wait for the environment of a process that is in `execve`.
-const EXEC_PATIENCE: Duration = Duration::from_millis(50);
+const EXEC_TIMEOUT: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Life {
+pub enum ProcessState {
     Running,
     Paused,
     Gone,
@@ -46,22 +46,24 @@ impl Process {
     }
 
     /// A zombie counts as gone.
-    pub fn life(self) -> Life {
-        let Some(stat) = stat(self.pid).filter(|stat| stat.began == self.began) else { return Life::Gone };
+    pub fn process_state(self) -> ProcessState {
+        let Some(stat) = stat(self.pid).filter(|stat| stat.began == self.began) else {
+            return ProcessState::Gone;
+        };
         match stat.state {
-            'T' | 't' => Life::Paused,
+            'T' | 't' => ProcessState::Paused,
             // While other threads of it remain, so do the files and sockets that it has open.
             'Z' | 'X' | 'x' if stat.threads <= 1 => {
                 self.reap();
-                Life::Gone
+                ProcessState::Gone
             }
-            _ => Life::Running,
+            _ => ProcessState::Running,
         }
     }
 
     /// Whether it is there, running or paused.
     pub fn is_alive(self) -> bool {
-        self.life() != Life::Gone
+        self.process_state() != ProcessState::Gone
     }
 
     /// Sends a signal, and returns whether the process was alive. A later process with the same pid is never signalled.
@@ -77,10 +79,10 @@ impl Process {
     }
 
     /// Returns whether the process exited within the timeout.
-    pub async fn gone(self, patience: Duration) -> bool {
+    pub async fn gone(self, time_limit: Duration) -> bool {
         let begun = Instant::now();
         while self.is_alive() {
-            if begun.elapsed() >= patience {
+            if begun.elapsed() >= time_limit {
                 return false;
             }
             tokio::time::sleep(LOOK_EVERY).await;
@@ -91,8 +93,8 @@ impl Process {
     /// Sends SIGKILL and waits for the exit.
     pub async fn end(self) -> anyhow::Result<()> {
         self.signal(Signal::SIGKILL)?;
-        if !self.gone(KILL_PATIENCE).await {
-            bail!("process {} does not end: SIGKILL was sent {} s ago", self.pid, KILL_PATIENCE.as_secs());
+        if !self.gone(KILL_TIMEOUT).await {
+            bail!("process {} does not end: SIGKILL was sent {} s ago", self.pid, KILL_TIMEOUT.as_secs());
         }
         Ok(())
     }
@@ -178,7 +180,7 @@ fn environment(pid: i32) -> Vec<u8> {
         let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
         // The environment is empty during `execve`, and always for kernel threads.
         let is_between = environment.is_empty() && stat(pid).is_some_and(|stat| !stat.is_kernel);
-        if !is_between || begun.elapsed() >= EXEC_PATIENCE {
+        if !is_between || begun.elapsed() >= EXEC_TIMEOUT {
             return environment;
         }
         std::thread::sleep(Duration::from_millis(1));
@@ -234,13 +236,13 @@ mod tests {
         assert_eq!(Process::of(process.pid), Some(process));
         process.signal(Signal::SIGSTOP).expect("it may be signalled");
         let begun = Instant::now();
-        while process.life() != Life::Paused {
+        while process.process_state() != ProcessState::Paused {
             assert!(begun.elapsed() < Duration::from_secs(20), "it is never paused");
             tokio::time::sleep(LOOK_EVERY).await;
         }
         assert!(!process.gone(Duration::ZERO).await);
         process.end().await.expect("it ends");
-        assert_eq!(process.life(), Life::Gone);
+        assert_eq!(process.process_state(), ProcessState::Gone);
         assert!(!process.signal(Signal::SIGKILL).expect("nobody to signal is no error"));
         assert_eq!(Process::of(process.pid), None, "its parent, this process, has taken note of its end");
     }
@@ -250,7 +252,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let process = sleeper(dir.path());
         let former = Process { began: process.began - 1, ..process };
-        assert_eq!(former.life(), Life::Gone);
+        assert_eq!(former.process_state(), ProcessState::Gone);
         assert!(!former.signal(Signal::SIGKILL).expect("no error"));
         former.end().await.expect("it is gone already");
         assert!(process.is_alive());
@@ -275,6 +277,6 @@ mod tests {
     #[test]
     fn this_process_is_running() {
         let pid = i32::try_from(std::process::id()).expect("a process id");
-        assert_eq!(Process::of(pid).expect("it is there").life(), Life::Running);
+        assert_eq!(Process::of(pid).expect("it is there").process_state(), ProcessState::Running);
     }
 }

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 
-use super::{ASK_EVERY, Admin, Cluster, Node, Tell};
+use super::{ASK_EVERY, Admin, Cluster, Node, Progress};
 
 /// The interval between progress messages.
 const TELL_EVERY: Duration = Duration::from_secs(3);
@@ -99,7 +99,7 @@ pub struct Group {
 }
 
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub struct NodeView {
     pub ready: bool,
     pub peers: Peers,
     pub status: Status,
@@ -107,7 +107,7 @@ pub struct Seen {
 
 impl Cluster {
     /// Queries a node's readiness, peers and status.
-    pub async fn look(&self, node: &Node) -> anyhow::Result<Seen> {
+    pub async fn look(&self, node: &Node) -> anyhow::Result<NodeView> {
         if !node.is_alive() {
             bail!("it does not run");
         }
@@ -115,15 +115,15 @@ impl Cluster {
     }
 
     /// Asks these nodes at once what they see.
-    pub async fn look_at(&self, nodes: &[Node]) -> Vec<anyhow::Result<Seen>> {
+    pub async fn look_at(&self, nodes: &[Node]) -> Vec<anyhow::Result<NodeView>> {
         join_all(nodes.iter().map(|node| self.look(node))).await
     }
 
     /// Works like `settled`, and reports progress.
-    pub(super) async fn settled_or_told(
+    pub(super) async fn settled_with_progress(
         &self,
         names: &[String],
-        patience: Duration,
+        time_limit: Duration,
         tell: &mut (dyn FnMut(&str) + Send),
     ) -> anyhow::Result<()> {
         let poll = || async {
@@ -131,27 +131,27 @@ impl Cluster {
             let seen = self.look_at(&nodes).await;
             Ok((nodes, seen))
         };
-        wait_until_settled(poll, patience, tell).await
+        wait_until_settled(poll, time_limit, tell).await
     }
 }
 
 impl Admin {
-    pub(super) async fn view(&self) -> anyhow::Result<Seen> {
+    pub(super) async fn view(&self) -> anyhow::Result<NodeView> {
         let ready = self.look("/readyz").await?.status.is_success();
         let peers = self.look("/v1/peers").await?.json()?;
         let status = self.look("/v1/status").await?.json()?;
-        Ok(Seen { ready, peers, status })
+        Ok(NodeView { ready, peers, status })
     }
 }
 
 /// Calls `poll` until the nodes agree on members, leaders and log positions.
 pub(super) async fn wait_until_settled<F>(
     poll: impl Fn() -> F,
-    patience: Duration,
-    tell: Tell<'_>,
+    time_limit: Duration,
+    tell: Progress<'_>,
 ) -> anyhow::Result<()>
 where
-    F: Future<Output = anyhow::Result<(Vec<Node>, Vec<anyhow::Result<Seen>>)>>,
+    F: Future<Output = anyhow::Result<(Vec<Node>, Vec<anyhow::Result<NodeView>>)>>,
 {
     let begun = Instant::now();
     let mut told = begun;
@@ -161,8 +161,8 @@ where
         if lacks.is_empty() {
             return Ok(());
         }
-        if begun.elapsed() >= patience {
-            bail!("not settled after {patience:.0?}:\n  {}", lacks.join("\n  "));
+        if begun.elapsed() >= time_limit {
+            bail!("not settled after {time_limit:.0?}:\n  {}", lacks.join("\n  "));
         }
         if told.elapsed() >= TELL_EVERY {
             told = Instant::now();
@@ -175,7 +175,7 @@ where
 }
 
 /// Lists the reasons why these nodes have not settled.
-fn lacks(nodes: &[Node], seen: &[anyhow::Result<Seen>]) -> Vec<String> {
+fn lacks(nodes: &[Node], seen: &[anyhow::Result<NodeView>]) -> Vec<String> {
     let names: BTreeSet<&str> = nodes.iter().map(|node| node.name.as_str()).collect();
     let regions: BTreeSet<&str> = nodes.iter().map(|node| node.region.as_str()).collect();
     let mut lacks = Vec::new();
@@ -222,7 +222,7 @@ fn lacks(nodes: &[Node], seen: &[anyhow::Result<Seen>]) -> Vec<String> {
             let (own, other) = (written(&seen.status.versions), written(&of_first.status.versions));
             lacks.push(format!("{} has applied {own}, but {} {other}", node.name, first.name));
         }
-        let leader = |seen: &Seen| seen.status.group.as_ref().and_then(|group| group.leader.clone());
+        let leader = |seen: &NodeView| seen.status.group.as_ref().and_then(|group| group.leader.clone());
         let first = all().find(|(other, _)| other.region == node.region);
         if let Some((first, of_first)) = first
             && let (Some(own), Some(other)) = (leader(seen), leader(of_first))
@@ -303,7 +303,7 @@ mod tests {
     use super::{super::tests::state, *};
 
     /// The views of a settled mesh.
-    fn settled(nodes: &[Node]) -> Vec<anyhow::Result<Seen>> {
+    fn settled(nodes: &[Node]) -> Vec<anyhow::Result<NodeView>> {
         let seen = |node: &Node| {
             let peers = nodes
                 .iter()
@@ -328,14 +328,14 @@ mod tests {
                 problems: Vec::new(),
                 group: Some(group),
             };
-            Ok(Seen { ready: true, peers: Peers { node: node.name.clone(), peers }, status })
+            Ok(NodeView { ready: true, peers: Peers { node: node.name.clone(), peers }, status })
         };
         nodes.iter().map(seen).collect()
     }
 
     /// The reasons reported after one change to the third node's view.
     #[track_caller]
-    fn lack_after(change: impl FnOnce(&mut Seen)) -> String {
+    fn lack_after(change: impl FnOnce(&mut NodeView)) -> String {
         let nodes = state("three-regions").nodes;
         let mut seen = settled(&nodes);
         assert_eq!(lacks(&nodes, &seen), [""; 0], "all is well before it");
@@ -358,7 +358,7 @@ mod tests {
             ("fra-1 has lon-1 in its ring", lack_after(|seen| seen.peers.peers[0].in_ring = true)),
             ("fra-1 lacks fra-1 in its ring", lack_after(|seen| seen.peers.peers[2].in_ring = false)),
             ("fra-1 has not caught up", lack_after(|seen| seen.status.caught_up = false)),
-            ("fra-1 cannot know", lack_after(|seen| seen.status.fence_valid = false)),
+            ("fra-1 has no valid fence", lack_after(|seen| seen.status.fence_valid = false)),
             (
                 "fra-1 knows nothing of the log of ap",
                 lack_after(|seen| drop(seen.status.versions.remove("ap"))),

@@ -13,7 +13,7 @@ use anyhow::{Context, bail, ensure};
 use futures_util::future::{join_all, try_join_all};
 use tokio_util::sync::CancellationToken;
 
-use super::{Cluster, Node, Origin, Settings, State, Tell, down, keep::Keep, launch, log_end};
+use super::{Cluster, Node, Origin, Progress, Settings, State, down, launch, log_end, state_dir::StateDir};
 use crate::{net::Net, topology::Topology};
 
 /// Ports between two nodes; the first three are used.
@@ -28,17 +28,17 @@ const LOGS_SHOWN: usize = 2;
 impl Cluster {
     /// Starts the origin and all nodes, and waits until each is ready, sees all others, and each region has a
     /// leader. What was started is ended again when that fails.
-    pub async fn up(settings: &Settings, tell: Tell<'_>) -> anyhow::Result<Self> {
+    pub async fn up(settings: &Settings, tell: Progress<'_>) -> anyhow::Result<Self> {
         Self::up_unless(settings, tell, &CancellationToken::new()).await
     }
 
     /// Works like [`Cluster::up`]. Cancellation is an error and leaves nothing behind.
     pub async fn up_unless(
         settings: &Settings,
-        tell: Tell<'_>,
-        enough: &CancellationToken,
+        tell: Progress<'_>,
+        cancel: &CancellationToken,
     ) -> anyhow::Result<Self> {
-        Keep::check_vacant(&settings.dir)?;
+        StateDir::check_vacant(&settings.dir)?;
         check_binary(&settings.node_binary)?;
         let topology = &settings.topology;
         ensure!(
@@ -46,8 +46,8 @@ impl Cluster {
             "{} has `anycast`, which needs a network of namespaces: up {0} --netns, as root",
             topology.name
         );
-        let seats = if settings.netns { None } else { Some(seats_on_loopback(settings)?) };
-        let keep = Keep::make(&settings.dir)?;
+        let addresses = if settings.netns { None } else { Some(addresses_on_loopback(settings)?) };
+        let state_dir = StateDir::make(&settings.dir)?;
         let mut state = State {
             topology: settings.topology.clone(),
             node_binary: settings.node_binary.canonicalize().context("the node's binary")?,
@@ -61,14 +61,14 @@ impl Cluster {
             net: None,
         };
         // From here on `down` finds what was started, whatever happens to this process.
-        keep.write(&state)?;
-        let begun = begin(&keep, &mut state, seats, settings, tell, enough).await;
+        state_dir.write(&state)?;
+        let begun = begin(&state_dir, &mut state, addresses, settings, tell, cancel).await;
         let error = match begun {
             Ok(cluster) => return Ok(cluster),
             Err(error) => error,
         };
-        let state = keep.read().unwrap_or(state);
-        match down::remove(&keep, &state, &mut |_| ()).await {
+        let state = state_dir.read().unwrap_or(state);
+        match down::remove(&state_dir, &state, &mut |_| ()).await {
             Ok(()) => Err(error.context("the testbed did not start and was cleaned up")),
             Err(left) => {
                 Err(error.context(format!("the testbed did not start, and its clean-up failed: {left:#}")))
@@ -78,59 +78,59 @@ impl Cluster {
 }
 
 async fn begin(
-    keep: &Keep,
+    state_dir: &StateDir,
     state: &mut State,
-    seats: Option<Seats>,
+    addresses: Option<Addresses>,
     settings: &Settings,
-    tell: Tell<'_>,
-    enough: &CancellationToken,
+    tell: Progress<'_>,
+    cancel: &CancellationToken,
 ) -> anyhow::Result<Cluster> {
-    let seats = match seats {
-        Some(seats) => seats,
+    let addresses = match addresses {
+        Some(addresses) => addresses,
         None => {
             state.token = Some(token()?);
             // This must not be cancelled, because the network is recorded only afterwards.
-            let net = Net::lay(&settings.topology, keep.dir()).await.context("the network")?;
-            let seats = seats_in(&settings.topology, &net);
+            let net = Net::create(&settings.topology, state_dir.dir()).await.context("the network")?;
+            let addresses = addresses_in(&settings.topology, &net);
             let routers = net.state.anycast.as_ref().map(|anycast| anycast.birds.len());
             let routers = routers.map(|count| format!(" with {count} BGP routers")).unwrap_or_default();
             tell(&format!("a network of {} namespaces{routers} is up", net.state.namespaces.len()));
             state.net = Some(net.state);
-            seats?
+            addresses?
         }
     };
-    (state.origin, state.nodes) = (seats.origin, seats.nodes);
+    (state.origin, state.nodes) = (addresses.origin, addresses.nodes);
     for node in &mut state.nodes {
-        node.dir = keep.path("nodes").join(&node.name);
+        node.dir = state_dir.path("nodes").join(&node.name);
         let pop = state.topology.pops.iter().find(|pop| pop.name == node.pop);
         let binary = pop.and_then(|pop| pop.binary.as_deref());
         node.binary = binary.map(launch::node_binary_at).transpose().with_context(|| node.pop.clone())?;
     }
-    keep.write(state)?;
-    stopped(enough)?;
+    state_dir.write(state)?;
+    stopped(cancel)?;
     if state.faulty {
-        crate::faults::library(keep.dir()).context("cannot build the fault injection library")?;
+        crate::faults::library(state_dir.dir()).context("cannot build the fault injection library")?;
     }
-    super::create_cluster_key(&state.node_binary, keep.dir())?;
+    super::create_cluster_key(&state.node_binary, state_dir.dir())?;
     for node in &state.nodes {
-        launch::furnish(keep.dir(), state, node)
+        launch::provision(state_dir.dir(), state, node)
             .with_context(|| format!("cannot provision {}", node.name))?;
     }
     state.nodes.first().map_or(Ok(()), |node| launch::check_config(state, node))?;
     tell(&format!("the cluster key and {} tickets are created", state.nodes.len()));
 
-    let cluster = Cluster::of(keep.clone(), state.clone());
+    let cluster = Cluster::of(state_dir.clone(), state.clone());
     let run = run(&cluster, settings, tell);
     tokio::select! {
         biased;
-        () = enough.cancelled() => bail!("interrupted"),
+        () = cancel.cancelled() => bail!("interrupted"),
         ran = run => ran?,
     }
     Ok(cluster)
 }
 
 /// Starts the processes, and waits for them.
-async fn run(cluster: &Cluster, settings: &Settings, tell: Tell<'_>) -> anyhow::Result<()> {
+async fn run(cluster: &Cluster, settings: &Settings, tell: Progress<'_>) -> anyhow::Result<()> {
     let begun = Instant::now();
     cluster.origin(true).await?;
     let state = cluster.state();
@@ -157,7 +157,7 @@ async fn run(cluster: &Cluster, settings: &Settings, tell: Tell<'_>) -> anyhow::
     };
     ready?;
     let left = settings.ready_timeout.saturating_sub(begun.elapsed());
-    if let Err(error) = cluster.settled_or_told(&names, left, tell).await {
+    if let Err(error) = cluster.settled_with_progress(&names, left, tell).await {
         bail!("{error:#}\n{}", logs(cluster).await);
     }
     tell("all nodes see each other, and each region has a leader");
@@ -177,13 +177,13 @@ async fn run(cluster: &Cluster, settings: &Settings, tell: Tell<'_>) -> anyhow::
 async fn logs(cluster: &Cluster) -> String {
     let nodes = cluster.state().nodes;
     let seen = join_all(nodes.iter().map(|node| cluster.look(node))).await;
-    let unwell = nodes.iter().zip(&seen).filter(|(_, seen)| !seen.as_ref().is_ok_and(|seen| seen.ready));
-    let chosen: Vec<&Node> = unwell.map(|(node, _)| node).chain(&nodes).take(LOGS_SHOWN).collect();
+    let unhealthy = nodes.iter().zip(&seen).filter(|(_, seen)| !seen.as_ref().is_ok_and(|seen| seen.ready));
+    let chosen: Vec<&Node> = unhealthy.map(|(node, _)| node).chain(&nodes).take(LOGS_SHOWN).collect();
     chosen.iter().map(|node| format!("  the log of {} ends:\n{}", node.name, log_end(&node.dir))).collect()
 }
 
-fn stopped(enough: &CancellationToken) -> anyhow::Result<()> {
-    ensure!(!enough.is_cancelled(), "interrupted");
+fn stopped(cancel: &CancellationToken) -> anyhow::Result<()> {
+    ensure!(!cancel.is_cancelled(), "interrupted");
     Ok(())
 }
 
@@ -194,13 +194,13 @@ fn check_binary(binary: &Path) -> anyhow::Result<()> {
 }
 
 /// The addresses of the origin and the nodes.
-struct Seats {
+struct Addresses {
     origin: Origin,
     nodes: Vec<Node>,
 }
 
 /// Assigns loopback ports. Each is tested first, because a node reports a taken port only in its log.
-fn seats_on_loopback(settings: &Settings) -> anyhow::Result<Seats> {
+fn addresses_on_loopback(settings: &Settings) -> anyhow::Result<Addresses> {
     let nodes = settings.topology.nodes().count();
     let last = usize::from(settings.first_port) + PORTS_PER_NODE * nodes + 2;
     ensure!(last <= 65_535, "{nodes} nodes need ports up to {last}: choose a lower --first-port");
@@ -225,11 +225,11 @@ fn seats_on_loopback(settings: &Settings) -> anyhow::Result<Seats> {
         try_port(node.admin, false, &node.name)?;
         try_port(node.mesh, true, &node.name)?;
     }
-    Ok(Seats { origin, nodes })
+    Ok(Addresses { origin, nodes })
 }
 
 /// Assigns the addresses of a namespace network.
-fn seats_in(topology: &Topology, net: &Net) -> anyhow::Result<Seats> {
+fn addresses_in(topology: &Topology, net: &Net) -> anyhow::Result<Addresses> {
     let [origin_port, http, admin, mesh] = OWN_PORTS;
     let origin = Origin {
         address: SocketAddr::new(net.origin.address, origin_port),
@@ -245,7 +245,7 @@ fn seats_in(topology: &Topology, net: &Net) -> anyhow::Result<Seats> {
         let namespace = Some(place.namespace.clone());
         nodes.push(Node { namespace, ..Node::new(&name, &pop.region, &pop.name, at) });
     }
-    Ok(Seats { origin, nodes })
+    Ok(Addresses { origin, nodes })
 }
 
 /// Whether an address is free, for TCP, and for UDP if that is wanted as well.
@@ -291,15 +291,15 @@ mod tests {
         let (first, taken) = (3_100..30_000)
             .step_by(100)
             .find_map(|first: u16| {
-                seats_on_loopback(&settings(first)).ok()?;
+                addresses_on_loopback(&settings(first)).ok()?;
                 Some((first, TcpListener::bind((Ipv4Addr::LOCALHOST, first + 21)).ok()?))
             })
             .expect("somewhere are free ports");
-        let told = format!("{:#}", seats_on_loopback(&settings(first)).err().expect("one is taken"));
+        let told = format!("{:#}", addresses_on_loopback(&settings(first)).err().expect("one is taken"));
         assert!(told.contains(&format!("port {} of lon-2", first + 21)), "{told}");
         assert!(told.contains("--first-port"), "{told}");
         drop(taken);
-        let told = format!("{:#}", seats_on_loopback(&settings(65_530)).err().expect("too high"));
+        let told = format!("{:#}", addresses_on_loopback(&settings(65_530)).err().expect("too high"));
         assert!(told.contains("--first-port"), "{told}");
     }
 

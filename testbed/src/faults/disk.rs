@@ -14,7 +14,7 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 
-use super::DiskHow;
+use super::DiskState;
 
 /// The library looks at its file every 100 ms, by a clock that advances every few milliseconds.
 pub const TAKES_EFFECT: Duration = Duration::from_millis(150);
@@ -39,12 +39,12 @@ pub fn library(dir: &Path) -> anyhow::Result<PathBuf> {
 
 /// The contents of a node's fault file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wrong {
-    pub disk: DiskHow,
+pub struct FaultFile {
+    pub disk: DiskState,
     pub clock_ms: i64,
 }
 
-impl Wrong {
+impl FaultFile {
     /// A missing file means no faults.
     pub fn read(node_dir: &Path) -> anyhow::Result<Self> {
         let path = node_dir.join("fault");
@@ -52,12 +52,12 @@ impl Wrong {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             read => read.with_context(|| format!("cannot read {}", path.display()))?,
         };
-        let mut wrong = Self { disk: DiskHow::Well, clock_ms: 0 };
+        let mut wrong = Self { disk: DiskState::Healthy, clock_ms: 0 };
         for line in text.lines() {
             match line.split_once(' ') {
-                Some(("disk", "full")) => wrong.disk = DiskHow::Full,
-                Some(("disk", "failing")) => wrong.disk = DiskHow::Failing,
-                Some(("disk", "hanging")) => wrong.disk = DiskHow::Hanging,
+                Some(("disk", "full")) => wrong.disk = DiskState::Full,
+                Some(("disk", "failing")) => wrong.disk = DiskState::Failing,
+                Some(("disk", "hanging")) => wrong.disk = DiskState::Hanging,
                 Some(("clock", ms)) => wrong.clock_ms = ms.parse().with_context(|| line.to_owned())?,
                 _ => bail!("{}: {line:?} is not understood", path.display()),
             }
@@ -68,7 +68,7 @@ impl Wrong {
     /// Replaces the file atomically.
     pub fn write(self, node_dir: &Path) -> anyhow::Result<()> {
         let mut text = String::new();
-        if self.disk != DiskHow::Well {
+        if self.disk != DiskState::Healthy {
             text += &format!("disk {}\n", self.disk);
         }
         if self.clock_ms != 0 {
@@ -80,8 +80,8 @@ impl Wrong {
             .with_context(|| format!("cannot write {}", path.display()))
     }
 
-    pub fn is_well(self) -> bool {
-        self.disk == DiskHow::Well && self.clock_ms == 0
+    pub fn is_healthy(self) -> bool {
+        self.disk == DiskState::Healthy && self.clock_ms == 0
     }
 }
 

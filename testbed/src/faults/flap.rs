@@ -29,20 +29,20 @@ impl Faults {
     pub(super) async fn flap(&self, from: &str, to: &str) -> anyhow::Result<()> {
         let mut random = ChaCha8Rng::seed_from_u64(self.random.lock().random());
         let ended = CancellationToken::new();
-        let way = Way {
+        let link = Link {
             cluster: self.cluster.clone(),
-            ways: self.ways.clone(),
+            links: self.links.clone(),
             between: [from.to_owned(), to.to_owned()],
         };
-        way.carry(false).await?;
+        link.carry(false).await?;
         let until = ended.clone();
         let task = tokio::spawn(async move {
             let flapping = async {
                 loop {
                     tokio::time::sleep(Duration::from_millis(random.random_range(DOWN_MS))).await;
-                    way.carry(true).await?;
+                    link.carry(true).await?;
                     tokio::time::sleep(Duration::from_millis(random.random_range(UP_MS))).await;
-                    way.carry(false).await?;
+                    link.carry(false).await?;
                 }
             };
             let flapped = tokio::select! {
@@ -50,7 +50,7 @@ impl Faults {
                 () = tokio::time::sleep(FLAP_MAX) => Ok(()),
                 failed = flapping => failed,
             };
-            way.carry(true).await.and(flapped)
+            link.carry(true).await.and(flapped)
         });
         self.flaps.lock().push(Flap { ended: ended.drop_guard(), task });
         Ok(())
@@ -78,13 +78,13 @@ impl Faults {
     }
 }
 
-struct Way {
+struct Link {
     cluster: Cluster,
-    ways: super::Ways,
+    links: super::Links,
     between: [String; 2],
 }
 
-impl Way {
+impl Link {
     /// Brings the link up with its current quality, or takes it down.
     async fn carry(&self, carries: bool) -> anyhow::Result<()> {
         let state = self.cluster.state();
@@ -92,7 +92,7 @@ impl Way {
         let [from, to] = &self.between;
         let own = || state.topology.quality(from, to);
         let quality: Option<Quality> =
-            carries.then(|| self.ways.lock().get(&super::between(from, to)).copied().unwrap_or_else(own));
+            carries.then(|| self.links.lock().get(&super::between(from, to)).copied().unwrap_or_else(own));
         net.degrade(from, to, quality).await?;
         net.degrade(to, from, quality).await
     }

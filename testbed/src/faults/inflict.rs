@@ -11,19 +11,19 @@ use anyhow::{Context, anyhow, bail, ensure};
 use futures_util::future::join_all;
 
 use super::{
-    DiskHow, Done, Fault, Faults, Nodes, OriginHow, Worse, between,
-    disk::{self, TAKES_EFFECT, Wrong},
-    nodes::Life,
+    DiskState, Done, Fault, Faults, Impairment, Nodes, OriginState, between,
+    disk::{self, FaultFile, TAKES_EFFECT},
+    nodes::NodeState,
 };
 use crate::{
     cluster::{Node, Process, State},
     net,
-    press::{Behaviour, Press},
     topology::Quality,
+    versioned::{Behaviour, VersionedOrigin},
 };
 
 /// This exceeds the time that a node needs to drain and flush.
-const STOP_PATIENCE: Duration = Duration::from_secs(60);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// A marker file in the directory of a frozen node.
 const FROZEN: &str = "frozen";
 /// A thread that waits for a slow disk stops only after the call returns.
@@ -61,27 +61,29 @@ impl Faults {
             Fault::KeepDisk(nodes) => self.keep_disk(nodes).await,
             Fault::OldDisk(nodes) => self.old_disk(nodes).await,
             Fault::Clock(nodes, offset_ms) => {
-                let done = self.go_wrong(nodes, |wrong| wrong.clock_ms = *offset_ms).await?;
-                let (told, offset) = (done.join(", "), super::text::Offset(*offset_ms));
-                Ok(Done { told: format!("the clock is {offset} at {told}"), nodes: done })
+                let done = self.set_faults(nodes, |wrong| wrong.clock_ms = *offset_ms).await?;
+                let (message, offset) = (done.join(", "), super::text::Offset(*offset_ms));
+                Ok(Done { message: format!("the clock is {offset} at {message}"), nodes: done })
             }
             Fault::Disk(nodes, how) => {
-                let done = self.go_wrong(nodes, |wrong| wrong.disk = *how).await?;
-                Ok(Done { told: format!("the disk is {how} at {}", done.join(", ")), nodes: done })
+                let done = self.set_faults(nodes, |wrong| wrong.disk = *how).await?;
+                Ok(Done { message: format!("the disk is {how} at {}", done.join(", ")), nodes: done })
             }
             Fault::Cut { from, to, one_way } => self.cut(from, to, *one_way).await,
-            Fault::Way { from, to, worse } => self.way(from, to, worse).await,
+            Fault::Link { from, to, impairment } => self.link(from, to, impairment).await,
             Fault::Flap { from, to } => {
                 self.flap(from, to).await?;
                 Ok(Done::without_nodes(format!("the link between {from} and {to} is flapping")))
             }
-            Fault::Cable { pop, provider, is_silent } => {
-                let (net, told) = (self.net()?, format!("the cable from {pop} to {provider}"));
-                let told = match is_silent {
-                    true => net.swallow(pop, provider, true).await.map(|()| told + " swallows everything")?,
-                    false => net.carrier(pop, provider, false).await.map(|()| told + " has no carrier")?,
+            Fault::Uplink { pop, provider, is_silent } => {
+                let (net, message) = (self.net()?, format!("the uplink from {pop} to {provider}"));
+                let message = match is_silent {
+                    true => {
+                        net.blackhole(pop, provider, true).await.map(|()| message + " drops all packets")?
+                    }
+                    false => net.carrier(pop, provider, false).await.map(|()| message + " has no carrier")?,
                 };
-                Ok(Done::without_nodes(told))
+                Ok(Done::without_nodes(message))
             }
             Fault::Heal => self.heal().await,
             Fault::Origin(how) => self.origin(*how).await,
@@ -93,17 +95,21 @@ impl Faults {
         names.iter().map(|name| self.cluster.node(name)).collect()
     }
 
-    async fn apart(&self, nodes: &Nodes, is_wanted: impl Fn(Life) -> bool) -> anyhow::Result<Apart> {
+    async fn selection(
+        &self,
+        nodes: &Nodes,
+        is_wanted: impl Fn(NodeState) -> bool,
+    ) -> anyhow::Result<Selection> {
         let (wanted, others) =
-            self.meant(nodes).await?.into_iter().partition(|node| is_wanted(Life::of(node)));
-        Ok(Apart { wanted, others })
+            self.meant(nodes).await?.into_iter().partition(|node| is_wanted(NodeState::of(node)));
+        Ok(Selection { wanted, others })
     }
 
     async fn kill(&self, nodes: &Nodes) -> anyhow::Result<Done> {
         // Crashed nodes count as killed from now on.
-        let apart = self.apart(nodes, |life| life != Life::Ended).await?;
-        self.kill_these(&apart.wanted).await?;
-        Ok(apart.done("killed"))
+        let selection = self.selection(nodes, |process_state| process_state != NodeState::Ended).await?;
+        self.kill_these(&selection.wanted).await?;
+        Ok(selection.done("killed"))
     }
 
     async fn kill_these(&self, nodes: &[Node]) -> anyhow::Result<()> {
@@ -116,9 +122,10 @@ impl Faults {
     }
 
     async fn stop(&self, nodes: &Nodes) -> anyhow::Result<Done> {
-        let apart = self.apart(nodes, Life::runs).await?;
-        all(apart.wanted.iter().map(async |node| self.cluster.stop(&node.name, STOP_PATIENCE).await)).await?;
-        Ok(apart.done("stopped"))
+        let selection = self.selection(nodes, NodeState::runs).await?;
+        all(selection.wanted.iter().map(async |node| self.cluster.stop(&node.name, STOP_TIMEOUT).await))
+            .await?;
+        Ok(selection.done("stopped"))
     }
 
     /// Restarts the nodes in turn, and calls `prepare` while each is stopped.
@@ -127,41 +134,42 @@ impl Faults {
         nodes: &Nodes,
         prepare: impl Fn(&str) -> anyhow::Result<()>,
     ) -> anyhow::Result<Done> {
-        let apart = self.apart(nodes, |_| true).await?;
-        for node in &apart.wanted {
-            if Life::of(node).runs() {
-                self.cluster.stop(&node.name, STOP_PATIENCE).await?;
+        let selection = self.selection(nodes, |_| true).await?;
+        for node in &selection.wanted {
+            if NodeState::of(node).runs() {
+                self.cluster.stop(&node.name, STOP_TIMEOUT).await?;
             }
             prepare(&node.name)?;
             self.cluster.start(&node.name).await?;
         }
-        Ok(apart.done("restarted"))
+        Ok(selection.done("restarted"))
     }
 
     async fn start(&self, nodes: &Nodes) -> anyhow::Result<Done> {
-        let apart = self.apart(nodes, |life| !life.runs()).await?;
-        all(apart.wanted.iter().map(async |node| self.cluster.start(&node.name).await)).await?;
-        Ok(apart.done("started"))
+        let selection = self.selection(nodes, |process_state| !process_state.runs()).await?;
+        all(selection.wanted.iter().map(async |node| self.cluster.start(&node.name).await)).await?;
+        Ok(selection.done("started"))
     }
 
     async fn pause(&self, nodes: &Nodes, paused: bool) -> anyhow::Result<Done> {
-        let from = if paused { Life::Runs } else { Life::Paused };
-        let apart = self.apart(nodes, |life| life == from).await?;
-        for node in &apart.wanted {
+        let from = if paused { NodeState::Runs } else { NodeState::Paused };
+        let selection = self.selection(nodes, |process_state| process_state == from).await?;
+        for node in &selection.wanted {
             self.cluster.pause(&node.name, paused)?;
         }
-        for node in apart.wanted.iter().filter(|_| paused) {
+        for node in selection.wanted.iter().filter(|_| paused) {
             stands_still(node).await?;
         }
-        Ok(apart.done(if paused { "paused" } else { "resumed" }))
+        Ok(selection.done(if paused { "paused" } else { "resumed" }))
     }
 
     async fn freeze(&self, nodes: &Nodes, frozen: bool) -> anyhow::Result<Done> {
-        let apart = self.apart(nodes, |_| true).await?;
-        let (wanted, others) = apart.wanted.into_iter().partition(|node| is_marked(node, FROZEN) != frozen);
-        let apart = Apart { wanted, others };
-        self.freeze_these(&apart.wanted, frozen).await?;
-        Ok(apart.done(if frozen { "frozen" } else { "thawed" }))
+        let selection = self.selection(nodes, |_| true).await?;
+        let (wanted, others) =
+            selection.wanted.into_iter().partition(|node| is_marked(node, FROZEN) != frozen);
+        let selection = Selection { wanted, others };
+        self.freeze_these(&selection.wanted, frozen).await?;
+        Ok(selection.done(if frozen { "frozen" } else { "thawed" }))
     }
 
     async fn freeze_these(&self, nodes: &[Node], frozen: bool) -> anyhow::Result<()> {
@@ -185,20 +193,20 @@ impl Faults {
     async fn power_cut(&self, nodes: &Nodes) -> anyhow::Result<Done> {
         let nodes = self.meant(nodes).await?;
         self.kill_these(&nodes).await?;
-        let mut told = Vec::new();
+        let mut message = Vec::new();
         for node in &nodes {
             let disk::Lost { cut, removed, bytes } = blocking(node, |dir| disk::cut_power(&dir)).await?;
-            told.push(format!("{} lost {bytes} bytes ({removed} files, ends of {cut} others)", node.name));
+            message.push(format!("{} lost {bytes} bytes ({removed} files, ends of {cut} others)", node.name));
         }
-        Ok(Done { nodes: names(&nodes), told: format!("power was cut: {}", told.join(", ")) })
+        Ok(Done { nodes: names(&nodes), message: format!("power was cut: {}", message.join(", ")) })
     }
 
     async fn keep_disk(&self, nodes: &Nodes) -> anyhow::Result<Done> {
         let nodes = self.meant(nodes).await?;
-        let mut told = Vec::new();
+        let mut message = Vec::new();
         for node in &nodes {
             // The node is paused so that the copy is consistent.
-            let runs = Life::of(node) == Life::Runs && !is_marked(node, FROZEN);
+            let runs = NodeState::of(node) == NodeState::Runs && !is_marked(node, FROZEN);
             if runs {
                 self.cluster.pause(&node.name, true)?;
             }
@@ -210,9 +218,12 @@ impl Faults {
             if runs {
                 self.cluster.pause(&node.name, false)?;
             }
-            told.push(format!("{} ({} bytes)", node.name, kept?));
+            message.push(format!("{} ({} bytes)", node.name, kept?));
         }
-        Ok(Done { nodes: names(&nodes), told: format!("a copy is kept of the disk of {}", told.join(", ")) })
+        Ok(Done {
+            nodes: names(&nodes),
+            message: format!("a copy is kept of the disk of {}", message.join(", ")),
+        })
     }
 
     async fn old_disk(&self, nodes: &Nodes) -> anyhow::Result<Done> {
@@ -224,19 +235,23 @@ impl Faults {
         for node in &nodes {
             blocking(node, |dir| disk::put_back(&dir)).await?;
         }
-        Ok(Apart::all(nodes).done("killed, with the old disk in its place:"))
+        Ok(Selection::all(nodes).done("killed, with the old disk in its place:"))
     }
 
     /// Changes the nodes' fault files, and returns their names.
-    async fn go_wrong(&self, nodes: &Nodes, change: impl Fn(&mut Wrong)) -> anyhow::Result<Vec<String>> {
+    async fn set_faults(
+        &self,
+        nodes: &Nodes,
+        change: impl Fn(&mut FaultFile),
+    ) -> anyhow::Result<Vec<String>> {
         let nodes = self.meant(nodes).await?;
         self.change(&nodes, change).await?;
         Ok(names(&nodes))
     }
 
-    async fn change(&self, nodes: &[Node], change: impl Fn(&mut Wrong)) -> anyhow::Result<()> {
+    async fn change(&self, nodes: &[Node], change: impl Fn(&mut FaultFile)) -> anyhow::Result<()> {
         for node in nodes {
-            let mut wrong = Wrong::read(&node.dir)?;
+            let mut wrong = FaultFile::read(&node.dir)?;
             change(&mut wrong);
             wrong.write(&node.dir)?;
         }
@@ -257,25 +272,25 @@ impl Faults {
             net.cut(&there, &here).await?;
         }
         let (from, to) = (names(&from), names(&to));
-        let told = match one_way {
+        let message = match one_way {
             true => format!("nothing passes from {} to {}", from.join(", "), to.join(", ")),
             false => format!("nothing passes between {} and {}", from.join(", "), to.join(", ")),
         };
-        Ok(Done { nodes: [from, to].concat(), told })
+        Ok(Done { nodes: [from, to].concat(), message })
     }
 
-    async fn way(&self, from: &str, to: &str, worse: &Worse) -> anyhow::Result<Done> {
-        let quality = worse.than(self.cluster.state().topology.quality(from, to));
+    async fn link(&self, from: &str, to: &str, impairment: &Impairment) -> anyhow::Result<Done> {
+        let quality = impairment.apply_to(self.cluster.state().topology.quality(from, to));
         let net = self.net()?;
         net.degrade(from, to, Some(quality)).await?;
         net.degrade(to, from, Some(quality)).await?;
-        self.ways.lock().insert(between(from, to), quality);
-        Ok(Done::without_nodes(format!("the link between {from} and {to} has{worse}")))
+        self.links.lock().insert(between(from, to), quality);
+        Ok(Done::without_nodes(format!("the link between {from} and {to} has{impairment}")))
     }
 
     async fn heal(&self) -> anyhow::Result<Done> {
         self.end_flaps().await?;
-        self.ways.lock().clear();
+        self.links.lock().clear();
         match self.cluster.state().net {
             Some(net) => {
                 net.heal().await?;
@@ -285,29 +300,29 @@ impl Faults {
         }
     }
 
-    async fn origin(&self, how: OriginHow) -> anyhow::Result<Done> {
+    async fn origin(&self, how: OriginState) -> anyhow::Result<Done> {
         let origin = self.cluster.state().origin;
         let runs = origin.process.is_some_and(Process::is_alive);
-        let press = Press::at(origin.address);
-        let well = Behaviour::default();
+        let versioned = VersionedOrigin::at(origin.address);
+        let healthy = Behaviour::default();
         match how {
-            OriginHow::Dead if runs => self.cluster.origin(false).await?,
-            OriginHow::Dead => {}
-            // It keeps its editions in a file.
-            OriginHow::Well if !runs => self.cluster.origin(true).await?,
-            OriginHow::Well => press.behave(well).await?,
+            OriginState::Dead if runs => self.cluster.origin(false).await?,
+            OriginState::Dead => {}
+            // It keeps its versions in a file.
+            OriginState::Healthy if !runs => self.cluster.origin(true).await?,
+            OriginState::Healthy => versioned.behave(healthy).await?,
             _ if !runs => bail!("the origin is dead: `origin healthy` starts it"),
-            OriginHow::Slow(wait) => {
+            OriginState::Slow(wait) => {
                 let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-                press.behave(Behaviour { wait_ms, ..well }).await?;
+                versioned.behave(Behaviour { wait_ms, ..healthy }).await?;
             }
-            OriginHow::Errors => press.behave(Behaviour { fails: true, ..well }).await?,
+            OriginState::Errors => versioned.behave(Behaviour { fails: true, ..healthy }).await?,
         }
         Ok(Done::without_nodes(format!(
             "the origin is {}",
             match how {
-                OriginHow::Slow(wait) => format!("slow: each answer waits {wait:?}"),
-                OriginHow::Errors => "answering every request with 503".to_owned(),
+                OriginState::Slow(wait) => format!("slow: each answer waits {wait:?}"),
+                OriginState::Errors => "answering every request with 503".to_owned(),
                 how => how.to_string(),
             }
         )))
@@ -316,20 +331,20 @@ impl Faults {
     /// Repairs links, clocks, disks and the origin, and resumes or starts all nodes. It continues after errors and
     /// reports them together.
     pub async fn recover(&self) -> anyhow::Result<Vec<Done>> {
-        let mut told = Vec::new();
+        let mut message = Vec::new();
         let mut failed = Vec::new();
         let mut note = |what: &str, done: anyhow::Result<Option<Done>>| match done {
-            Ok(done) => told.extend(done),
+            Ok(done) => message.extend(done),
             Err(error) => failed.push(format!("{what}: {error:#}")),
         };
         note("frozen nodes", self.recover_frozen().await);
-        note("ways", self.recover_ways().await);
+        note("links", self.recover_links().await);
         note("paused nodes", self.recover_paused().await);
         note("clocks and disks", self.recover_wrong().await);
-        note("origin", self.origin(OriginHow::Well).await.map(Some));
+        note("origin", self.origin(OriginState::Healthy).await.map(Some));
         note("nodes", self.recover_ended().await);
         match failed.is_empty() {
-            true => Ok(told),
+            true => Ok(message),
             false => Err(anyhow!("recovery is incomplete: {}", failed.join("; "))),
         }
     }
@@ -340,10 +355,10 @@ impl Faults {
         if !frozen.is_empty() {
             self.freeze_these(&frozen, false).await?;
         }
-        Ok(Apart::all(frozen).some("thawed"))
+        Ok(Selection::all(frozen).some("thawed"))
     }
 
-    async fn recover_ways(&self) -> anyhow::Result<Option<Done>> {
+    async fn recover_links(&self) -> anyhow::Result<Option<Done>> {
         match self.cluster.state().net {
             Some(_) => self.heal().await.map(Some),
             None => Ok(None),
@@ -352,35 +367,35 @@ impl Faults {
 
     async fn recover_paused(&self) -> anyhow::Result<Option<Done>> {
         let mut paused = self.cluster.state().nodes;
-        paused.retain(|node| Life::of(node) == Life::Paused);
+        paused.retain(|node| NodeState::of(node) == NodeState::Paused);
         for node in &paused {
             self.cluster.pause(&node.name, false)?;
         }
-        Ok(Apart::all(paused).some("resumed"))
+        Ok(Selection::all(paused).some("resumed"))
     }
 
     async fn recover_wrong(&self) -> anyhow::Result<Option<Done>> {
         let mut wrong = Vec::new();
         for node in self.cluster.state().nodes {
-            if !Wrong::read(&node.dir)?.is_well() {
+            if !FaultFile::read(&node.dir)?.is_healthy() {
                 wrong.push(node);
             }
         }
         if wrong.is_empty() {
             return Ok(None);
         }
-        self.change(&wrong, |wrong| *wrong = Wrong { disk: DiskHow::Well, clock_ms: 0 }).await?;
-        Ok(Apart::all(wrong).some("repaired the clock and disk of"))
+        self.change(&wrong, |wrong| *wrong = FaultFile { disk: DiskState::Healthy, clock_ms: 0 }).await?;
+        Ok(Selection::all(wrong).some("repaired the clock and disk of"))
     }
 
     async fn recover_ended(&self) -> anyhow::Result<Option<Done>> {
         let mut ended = self.cluster.state().nodes;
-        ended.retain(|node| !Life::of(node).runs());
-        let crashed = names(ended.iter().filter(|node| Life::of(node) == Life::Crashed));
+        ended.retain(|node| !NodeState::of(node).runs());
+        let crashed = names(ended.iter().filter(|node| NodeState::of(node) == NodeState::Crashed));
         all(ended.iter().map(async |node| self.cluster.start(&node.name).await)).await?;
-        let mut done = Apart::all(ended).some("started");
+        let mut done = Selection::all(ended).some("started");
         if let Some(done) = done.as_mut().filter(|_| !crashed.is_empty()) {
-            done.told += &format!(" ({} had crashed)", crashed.join(", "));
+            done.message += &format!(" ({} had crashed)", crashed.join(", "));
         }
         Ok(done)
     }
@@ -405,40 +420,40 @@ pub(super) fn is_possible(state: &State, fault: &Fault) -> anyhow::Result<()> {
         "it needs the previous release: a testbed of `up --former-binary FILE`"
     );
     for nodes in fault.nodes() {
-        nodes.parts().try_for_each(|part| part.standing(state).map(drop))?;
+        nodes.parts().try_for_each(|part| part.resolve_locally(state).map(drop))?;
     }
     let there: Vec<&str> = state.topology.pops.iter().map(|pop| &*pop.name).collect();
     let lacking = fault.pops().into_iter().find(|pop| !there.contains(pop));
-    lacking.map_or(Ok(()), |pop| Err(anyhow!("{pop:?} is no PoP; there are {}", there.join(", "))))
+    lacking.map_or(Ok(()), |pop| Err(anyhow!("{pop:?} is not a PoP; there are {}", there.join(", "))))
 }
 
 impl Done {
-    fn without_nodes(told: String) -> Self {
-        Self { nodes: Vec::new(), told }
+    fn without_nodes(message: String) -> Self {
+        Self { nodes: Vec::new(), message }
     }
 }
 
 /// The nodes that a fault changes, and those that are in that state already.
-struct Apart {
+struct Selection {
     wanted: Vec<Node>,
     others: Vec<Node>,
 }
 
-impl Apart {
+impl Selection {
     fn all(wanted: Vec<Node>) -> Self {
         Self { wanted, others: Vec::new() }
     }
 
     fn done(&self, did: &str) -> Done {
         let (wanted, others) = (names(&self.wanted), names(&self.others));
-        let mut told = match wanted.is_empty() {
+        let mut message = match wanted.is_empty() {
             true => format!("{did} nobody"),
             false => format!("{did} {}", wanted.join(", ")),
         };
         if !others.is_empty() {
-            told += &format!("; nothing to do with {}", others.join(", "));
+            message += &format!("; nothing to do with {}", others.join(", "));
         }
-        Done { nodes: [wanted, others].concat(), told }
+        Done { nodes: [wanted, others].concat(), message }
     }
 
     fn some(&self, did: &str) -> Option<Done> {
@@ -446,9 +461,9 @@ impl Apart {
     }
 }
 
-impl Worse {
+impl Impairment {
     /// Applies these overrides to a link's quality.
-    pub(crate) fn than(&self, own: Quality) -> Quality {
+    pub(crate) fn apply_to(&self, own: Quality) -> Quality {
         let ms = |time: Duration| time.as_secs_f64() * 1e3;
         Quality {
             delay_ms: self.delay.map_or(own.delay_ms, ms),
@@ -486,7 +501,7 @@ fn mark(node: &Node, name: &str, marked: bool) -> anyhow::Result<()> {
 /// Waits until SIGSTOP has taken effect.
 async fn stands_still(node: &Node) -> anyhow::Result<()> {
     let begun = Instant::now();
-    while Life::of(node) == Life::Runs {
+    while NodeState::of(node) == NodeState::Runs {
         ensure!(begun.elapsed() < PAUSE_TIMEOUT, "{} still runs {PAUSE_TIMEOUT:?} after SIGSTOP", node.name);
         tokio::time::sleep(Duration::from_millis(2)).await;
     }

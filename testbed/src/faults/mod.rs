@@ -37,29 +37,29 @@ pub enum Fault {
     OldDisk(Nodes),
     /// The clock's offset in milliseconds.
     Clock(Nodes, i64),
-    Disk(Nodes, DiskHow),
+    Disk(Nodes, DiskState),
     Cut {
         from: Nodes,
         to: Nodes,
         one_way: bool,
     },
-    Way {
+    Link {
         from: String,
         to: String,
-        worse: Worse,
+        impairment: Impairment,
     },
     Flap {
         from: String,
         to: String,
     },
-    Cable {
+    Uplink {
         pop: String,
         provider: String,
         /// Whether packets are dropped while the carrier stays up.
         is_silent: bool,
     },
     Heal,
-    Origin(OriginHow),
+    Origin(OriginState),
 }
 
 impl Fault {
@@ -82,7 +82,7 @@ impl Fault {
             | Self::Clock(nodes, _)
             | Self::Disk(nodes, _) => vec![nodes],
             Self::Cut { from, to, .. } => vec![from, to],
-            Self::Way { .. } | Self::Flap { .. } | Self::Cable { .. } | Self::Heal | Self::Origin(_) => {
+            Self::Link { .. } | Self::Flap { .. } | Self::Uplink { .. } | Self::Heal | Self::Origin(_) => {
                 Vec::new()
             }
         }
@@ -91,8 +91,8 @@ impl Fault {
     /// The PoPs it names.
     pub fn pops(&self) -> Vec<&str> {
         match self {
-            Self::Way { from, to, .. } | Self::Flap { from, to } => vec![from, to],
-            Self::Cable { pop, .. } => vec![pop],
+            Self::Link { from, to, .. } | Self::Flap { from, to } => vec![from, to],
+            Self::Uplink { pop, .. } => vec![pop],
             _ => Vec::new(),
         }
     }
@@ -104,9 +104,9 @@ impl Fault {
             Self::Freeze(_)
                 | Self::Thaw(_)
                 | Self::Cut { .. }
-                | Self::Way { .. }
+                | Self::Link { .. }
                 | Self::Flap { .. }
-                | Self::Cable { .. }
+                | Self::Uplink { .. }
         )
     }
 
@@ -121,19 +121,19 @@ impl Fault {
 pub struct Nodes(pub String);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum DiskHow {
+pub enum DiskState {
     /// Writes fail.
     Full,
     /// Syncs fail.
     Failing,
     /// Writes and syncs block until the disk is repaired.
     Hanging,
-    Well,
+    Healthy,
 }
 
 /// Overrides of a link's quality.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Worse {
+pub struct Impairment {
     /// One-way delay.
     pub delay: Option<Duration>,
     /// The standard deviation of the delay.
@@ -144,13 +144,13 @@ pub struct Worse {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum OriginHow {
+pub enum OriginState {
     /// The process is killed. It keeps its content versions for the next start.
     Dead,
     Slow(Duration),
     /// Each answer is a 503.
     Errors,
-    Well,
+    Healthy,
 }
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -168,11 +168,11 @@ pub struct Faults {
     random: Mutex<ChaCha8Rng>,
     flaps: Mutex<Vec<Flap>>,
     /// The degraded links, whose quality a flap restores.
-    ways: Ways,
+    links: Links,
 }
 
 /// The key is the sorted pair of PoP names.
-type Ways = Arc<Mutex<BTreeMap<[String; 2], Quality>>>;
+type Links = Arc<Mutex<BTreeMap<[String; 2], Quality>>>;
 
 fn between(from: &str, to: &str) -> [String; 2] {
     let (first, second) = if from <= to { (from, to) } else { (to, from) };
@@ -183,13 +183,13 @@ fn between(from: &str, to: &str) -> [String; 2] {
 pub struct Done {
     pub nodes: Vec<String>,
     /// A one-line description.
-    pub told: String,
+    pub message: String,
 }
 
 impl Faults {
     /// `seed` drives the selector `random`.
     pub fn new(cluster: Cluster, seed: u64) -> Self {
         let random = Mutex::new(ChaCha8Rng::seed_from_u64(seed));
-        Self { cluster, random, flaps: Mutex::default(), ways: Arc::default() }
+        Self { cluster, random, flaps: Mutex::default(), links: Arc::default() }
     }
 }

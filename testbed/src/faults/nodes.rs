@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use rand::seq::IndexedRandom;
 
 use super::{Faults, Nodes};
-use crate::cluster::{Group, Life as ProcessLife, Node, Process, Ring, State, Status};
+use crate::cluster::{Group, Node, Process, ProcessState, Ring, State, Status};
 
 /// How long a region may take to agree on a leader: several elections.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -28,7 +28,7 @@ impl Faults {
                 Part::Leader(region) => vec![self.led(region, false).await?.0],
                 Part::Shields(region) => self.led(region, true).await?.1,
                 Part::Owner(url) => vec![self.owner(url).await?],
-                Part::Killed | Part::Named(_) => part.standing(&self.cluster.state())?,
+                Part::Killed | Part::Named(_) => part.resolve_locally(&self.cluster.state())?,
             };
             for name in named {
                 if !found.contains(&name) {
@@ -41,7 +41,7 @@ impl Faults {
 
     fn random_node(&self) -> anyhow::Result<String> {
         let state = self.cluster.state();
-        let running: Vec<&Node> = state.nodes.iter().filter(|node| Life::of(node).runs()).collect();
+        let running: Vec<&Node> = state.nodes.iter().filter(|node| NodeState::of(node).runs()).collect();
         let chosen = running.choose(&mut *self.random.lock()).context("`random`: no node runs")?;
         Ok(chosen.name.clone())
     }
@@ -53,7 +53,8 @@ impl Faults {
         loop {
             let is_late = begun.elapsed() > LEADER_TIMEOUT;
             let state = self.cluster.state();
-            let of_region = state.nodes.iter().filter(|node| node.region == region && Life::of(node).runs());
+            let of_region =
+                state.nodes.iter().filter(|node| node.region == region && NodeState::of(node).runs());
             let groups =
                 join_all(of_region.map(async |node| (node.name.clone(), self.group(&node.name).await)));
             let groups = groups.await;
@@ -87,7 +88,7 @@ impl Faults {
     async fn owner(&self, url: &str) -> anyhow::Result<String> {
         let path = Ring::query(url);
         let mut said = Vec::new();
-        for node in self.cluster.state().nodes.iter().filter(|node| Life::of(node) == Life::Runs) {
+        for node in self.cluster.state().nodes.iter().filter(|node| NodeState::of(node) == NodeState::Runs) {
             match self.ask::<Ring>(&node.name, &path).await {
                 Ok(Ring { owner: Some(owner), .. }) => return Ok(self.cluster.node(&owner)?.name),
                 Ok(Ring { owner: None, .. }) => said.push(format!("{} knows none", node.name)),
@@ -130,7 +131,7 @@ pub(super) enum Part<'a> {
 impl Part<'_> {
     /// Resolves the part without asking any node, and fails on an unknown name. Node names take precedence over PoPs,
     /// and PoPs over regions.
-    pub(super) fn standing(self, state: &State) -> anyhow::Result<Vec<String>> {
+    pub(super) fn resolve_locally(self, state: &State) -> anyhow::Result<Vec<String>> {
         let all = |of: &dyn Fn(&&Node) -> bool| -> Vec<String> {
             state.nodes.iter().filter(of).map(|node| node.name.clone()).collect()
         };
@@ -144,15 +145,19 @@ impl Part<'_> {
             Self::Named("all") => Ok(all(&|_| true)),
             Self::Leader(name) | Self::Shields(name) => {
                 let found = all(&|node| node.region == name);
-                ensure!(!found.is_empty(), "{name:?} is no region; there are {}", names(|node| &node.region));
+                ensure!(
+                    !found.is_empty(),
+                    "{name:?} is not a region; there are {}",
+                    names(|node| &node.region)
+                );
                 Ok(found)
             }
             Self::Named(name) => {
-                let ways: [fn(&Node) -> &str; 3] = [|node| &node.name, |node| &node.pop, |node| &node.region];
-                let found = ways.iter().map(|way| all(&|node| way(node) == name));
+                let keys: [fn(&Node) -> &str; 3] = [|node| &node.name, |node| &node.pop, |node| &node.region];
+                let found = keys.iter().map(|key| all(&|node| key(node) == name));
                 found.into_iter().find(|found| !found.is_empty()).with_context(|| {
                     format!(
-                        "{name:?} is no node ({}), PoP ({}) or region ({})",
+                        "{name:?} is not a node ({}), PoP ({}) or region ({})",
                         names(|node| &node.name),
                         names(|node| &node.pop),
                         names(|node| &node.region)
@@ -164,7 +169,7 @@ impl Part<'_> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Life {
+pub(super) enum NodeState {
     Runs,
     Paused,
     /// The node was killed or stopped on purpose.
@@ -172,12 +177,12 @@ pub(super) enum Life {
     Crashed,
 }
 
-impl Life {
+impl NodeState {
     pub(super) fn of(node: &Node) -> Self {
-        match node.process.map(Process::life) {
-            Some(ProcessLife::Running) => Self::Runs,
-            Some(ProcessLife::Paused) => Self::Paused,
-            Some(ProcessLife::Gone) => Self::Crashed,
+        match node.process.map(Process::process_state) {
+            Some(ProcessState::Running) => Self::Runs,
+            Some(ProcessState::Paused) => Self::Paused,
+            Some(ProcessState::Gone) => Self::Crashed,
             None => Self::Ended,
         }
     }

@@ -2,11 +2,12 @@
 
 use std::{fmt, str::FromStr, time::Duration};
 
-use super::{BadFault, DiskHow, Fault, Nodes, OriginHow, Worse};
+use super::{BadFault, DiskState, Fault, Impairment, Nodes, OriginState};
+use crate::aliases;
 
 /// The list of commands for error messages.
 const KNOWN: &str = "kill, stop, restart, upgrade, downgrade, start, pause, resume, freeze, thaw, power-cut, keep-disk, old-disk, \
-                     clock, disk, cut, way, flap, cable, heal, origin";
+                     clock, disk, cut, link, flap, uplink, heal, origin";
 const KNOWN_WORSE: &str = "delay, jitter, loss, reorder, rate";
 const MS_PER: [(&str, i64); 5] =
     [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
@@ -51,7 +52,7 @@ struct Words<'a>(std::vec::IntoIter<&'a str>);
 impl<'a> Words<'a> {
     fn fault(mut self) -> Result<Fault, String> {
         let first = self.next(&format!("a fault: {KNOWN}"))?;
-        let fault = match first {
+        let fault = match aliases::current(first) {
             "kill" => Fault::Kill(self.nodes()?),
             "stop" => Fault::Stop(self.nodes()?),
             "restart" => Fault::Restart(self.nodes()?),
@@ -71,7 +72,7 @@ impl<'a> Words<'a> {
             }
             "disk" => {
                 let nodes = self.nodes()?;
-                Fault::Disk(nodes, disk_how(self.next("full, failing, hanging or healthy")?)?)
+                Fault::Disk(nodes, disk_state(self.next("full, failing, hanging or healthy")?)?)
             }
             "cut" => {
                 let from = self.nodes()?;
@@ -87,15 +88,15 @@ impl<'a> Words<'a> {
                 };
                 Fault::Cut { from, to, one_way }
             }
-            "way" => {
+            "link" => {
                 let (from, to) = self.pops()?;
-                Fault::Way { from, to, worse: self.worse()? }
+                Fault::Link { from, to, impairment: self.impairment()? }
             }
             "flap" => {
                 let (from, to) = self.pops()?;
                 Fault::Flap { from, to }
             }
-            "cable" => {
+            "uplink" => {
                 let (pop, provider) = (self.next("a PoP")?.to_owned(), self.next("a provider")?.to_owned());
                 let is_silent = match self.next("cut or silent")? {
                     "cut" => false,
@@ -106,22 +107,22 @@ impl<'a> Words<'a> {
                         ));
                     }
                 };
-                Fault::Cable { pop, provider, is_silent }
+                Fault::Uplink { pop, provider, is_silent }
             }
             "heal" => Fault::Heal,
             "origin" => {
-                let how = match self.next("dead, slow, errors or healthy")? {
-                    "dead" => OriginHow::Dead,
-                    "slow" => OriginHow::Slow(duration(self.next("a time such as 2s")?)?),
-                    "errors" => OriginHow::Errors,
-                    "well" => OriginHow::Well,
+                let how = match aliases::current(self.next("dead, slow, errors or healthy")?) {
+                    "dead" => OriginState::Dead,
+                    "slow" => OriginState::Slow(duration(self.next("a time such as 2s")?)?),
+                    "errors" => OriginState::Errors,
+                    "healthy" => OriginState::Healthy,
                     other => {
                         return Err(format!("expected dead, slow 2s, errors or healthy, found {other:?}"));
                     }
                 };
                 Fault::Origin(how)
             }
-            other => return Err(format!("{other:?} is no fault; known are {KNOWN}")),
+            other => return Err(format!("{other:?} is not a fault; known are {KNOWN}")),
         };
         match self.0.next() {
             None => Ok(fault),
@@ -134,7 +135,7 @@ impl<'a> Words<'a> {
     }
 
     fn nodes(&mut self) -> Result<Nodes, String> {
-        nodes(self.next("nodes, such as lon-1, eu, leader:eu or random,")?)
+        nodes(self.next("nodes, such as lon-1, eu, leader:eu or random")?)
     }
 
     fn pops(&mut self) -> Result<(String, String), String> {
@@ -146,17 +147,23 @@ impl<'a> Words<'a> {
         }
     }
 
-    fn worse(&mut self) -> Result<Worse, String> {
-        let mut worse = Worse::default();
+    fn impairment(&mut self) -> Result<Impairment, String> {
+        let mut impairment = Impairment::default();
         while let Some(word) = self.0.next() {
             let is_new = match word {
-                "delay" => worse.delay.replace(duration(self.next("a delay such as 200ms")?)?).is_none(),
-                "jitter" => worse.jitter.replace(duration(self.next("a jitter such as 20ms")?)?).is_none(),
-                "loss" => worse.loss_percent.replace(percent(self.next("a loss such as 5%")?)?).is_none(),
-                "reorder" => {
-                    worse.reorder_percent.replace(percent(self.next("a share such as 10%")?)?).is_none()
+                "delay" => impairment.delay.replace(duration(self.next("a delay such as 200ms")?)?).is_none(),
+                "jitter" => {
+                    impairment.jitter.replace(duration(self.next("a jitter such as 20ms")?)?).is_none()
                 }
-                "rate" => worse.rate_mbit.replace(rate_mbit(self.next("a rate such as 1mbit")?)?).is_none(),
+                "loss" => {
+                    impairment.loss_percent.replace(percent(self.next("a loss such as 5%")?)?).is_none()
+                }
+                "reorder" => {
+                    impairment.reorder_percent.replace(percent(self.next("a share such as 10%")?)?).is_none()
+                }
+                "rate" => {
+                    impairment.rate_mbit.replace(rate_mbit(self.next("a rate such as 1mbit")?)?).is_none()
+                }
                 other => {
                     return Err(format!("a link has no {other:?}; its properties are {KNOWN_WORSE}"));
                 }
@@ -165,9 +172,9 @@ impl<'a> Words<'a> {
                 return Err(format!("{word:?} is given twice"));
             }
         }
-        match worse == Worse::default() {
+        match impairment == Impairment::default() {
             true => Err(format!("the link needs at least one of {KNOWN_WORSE}")),
-            false => Ok(worse),
+            false => Ok(impairment),
         }
     }
 }
@@ -193,12 +200,12 @@ fn nodes(text: &str) -> Result<Nodes, String> {
     Ok(Nodes(text.to_owned()))
 }
 
-fn disk_how(text: &str) -> Result<DiskHow, String> {
-    match text {
-        "full" => Ok(DiskHow::Full),
-        "failing" => Ok(DiskHow::Failing),
-        "hanging" => Ok(DiskHow::Hanging),
-        "well" => Ok(DiskHow::Well),
+fn disk_state(text: &str) -> Result<DiskState, String> {
+    match aliases::current(text) {
+        "full" => Ok(DiskState::Full),
+        "failing" => Ok(DiskState::Failing),
+        "hanging" => Ok(DiskState::Hanging),
+        "healthy" => Ok(DiskState::Healthy),
         other => Err(format!("expected full, failing, hanging or healthy, found {other:?}")),
     }
 }
@@ -273,10 +280,10 @@ impl fmt::Display for Fault {
             Self::Cut { from, to, one_way } => {
                 write!(out, "cut {from} from {to}{}", if *one_way { " one-way" } else { "" })
             }
-            Self::Way { from, to, worse } => write!(out, "way {from} {to}{worse}"),
+            Self::Link { from, to, impairment } => write!(out, "link {from} {to}{impairment}"),
             Self::Flap { from, to } => write!(out, "flap {from} {to}"),
-            Self::Cable { pop, provider, is_silent } => {
-                write!(out, "cable {pop} {provider} {}", if *is_silent { "silent" } else { "cut" })
+            Self::Uplink { pop, provider, is_silent } => {
+                write!(out, "uplink {pop} {provider} {}", if *is_silent { "silent" } else { "cut" })
             }
             Self::Heal => out.write_str("heal"),
             Self::Origin(how) => write!(out, "origin {how}"),
@@ -290,29 +297,29 @@ impl fmt::Display for Nodes {
     }
 }
 
-impl fmt::Display for DiskHow {
+impl fmt::Display for DiskState {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
             Self::Full => "full",
             Self::Failing => "failing",
             Self::Hanging => "hanging",
-            Self::Well => "well",
+            Self::Healthy => "healthy",
         })
     }
 }
 
-impl fmt::Display for OriginHow {
+impl fmt::Display for OriginState {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Dead => out.write_str("dead"),
             Self::Slow(wait) => write!(out, "slow {}", Short(*wait)),
             Self::Errors => out.write_str("errors"),
-            Self::Well => out.write_str("well"),
+            Self::Healthy => out.write_str("healthy"),
         }
     }
 }
 
-impl fmt::Display for Worse {
+impl fmt::Display for Impairment {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let times = [("delay", self.delay), ("jitter", self.jitter)];
         for (name, time) in times.iter().filter_map(|(name, time)| Some((name, (*time)?))) {

@@ -12,7 +12,7 @@ use std::{borrow::Cow, fmt::Write as _};
 use serde::Deserialize;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct LogEntry {
     pub client: String,
     /// Seconds since 1970.
     pub at_s: i64,
@@ -27,9 +27,9 @@ pub struct Entry {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Parsed {
-    Request(Entry),
+    Request(LogEntry),
     /// A valid line that cannot be replayed, because it has no request or no path.
-    Unaskable,
+    NotReplayable,
 }
 
 /// Parses a line.
@@ -57,8 +57,8 @@ pub fn parse(line: &str) -> Result<Parsed, &'static str> {
         Some("-") => None,
         Some(text) => Some(text.parse().map_err(|_| "the byte count is not a number")?),
     };
-    Ok(askable(&request).map_or(Parsed::Unaskable, |(method, target)| {
-        Parsed::Request(Entry { client: client.to_owned(), at_s, method, target, status, bytes })
+    Ok(replayable(&request).map_or(Parsed::NotReplayable, |(method, target)| {
+        Parsed::Request(LogEntry { client: client.to_owned(), at_s, method, target, status, bytes })
     }))
 }
 
@@ -82,8 +82,8 @@ fn own(line: &str) -> Result<Parsed, &'static str> {
     let at_s = utc_s(&own.time).ok_or("the time is invalid")?;
     let client = own.peer.rsplit_once(':').map_or(&*own.peer, |(address, _)| address).to_owned();
     let request = format!("{} {}", own.method, own.path);
-    Ok(askable(request.as_bytes()).map_or(Parsed::Unaskable, |(method, target)| {
-        Parsed::Request(Entry {
+    Ok(replayable(request.as_bytes()).map_or(Parsed::NotReplayable, |(method, target)| {
+        Parsed::Request(LogEntry {
             client,
             at_s,
             method,
@@ -149,7 +149,7 @@ fn unquote(text: &str) -> Option<(Vec<u8>, &str)> {
 }
 
 /// The method and target of a request line.
-fn askable(request: &[u8]) -> Option<(String, String)> {
+fn replayable(request: &[u8]) -> Option<(String, String)> {
     let mut words = request.split(|byte| *byte == b' ').filter(|word| !word.is_empty());
     let (method, target) = (words.next()?, words.next()?);
     if method.is_empty() || method.len() > 20 || !method.iter().all(u8::is_ascii_uppercase) {
@@ -223,7 +223,7 @@ fn days(year: i64, month: i64, day: i64) -> i64 {
 mod tests {
     use super::*;
 
-    fn request(line: &str) -> Entry {
+    fn request(line: &str) -> LogEntry {
         match parse(line) {
             Ok(Parsed::Request(entry)) => entry,
             other => panic!("{line}: {other:?}"),
@@ -233,7 +233,7 @@ mod tests {
     #[test]
     fn a_common_line_is_read() {
         let line = r#"127.0.0.1 - frank [10/Oct/2000:13:55:36 -0700] "GET /apache_pb.gif HTTP/1.0" 200 2326"#;
-        let expected = Entry {
+        let expected = LogEntry {
             client: "127.0.0.1".into(),
             at_s: 971_211_336,
             method: "GET".into(),
@@ -247,7 +247,7 @@ mod tests {
     #[test]
     fn what_a_node_logs_is_read_as_well() {
         let line = r#"{"time":"2026-12-18T22:13:54.909Z","request_id":9633874021477225313,"peer":"[::1]:5958","method":"GET","host":"a.test","path":"/assets/\u00e9.js","protocol":"HTTP/1.1","status":200,"sent_bytes":2029,"origin":null}"#;
-        let expected = Entry {
+        let expected = LogEntry {
             client: "[::1]".into(),
             at_s: 1_797_632_034,
             method: "GET".into(),
@@ -257,8 +257,8 @@ mod tests {
         };
         assert_eq!(request(line), expected);
         assert_eq!(request(&format!("\u{feff}{line}")), expected);
-        assert_eq!(parse("{}"), Err("JSON that no node writes"));
-        assert_eq!(parse(&line.replace("2026-12", "2026-13")), Err("a time that is none"));
+        assert_eq!(parse("{}"), Err("the JSON is not a node's access log entry"));
+        assert_eq!(parse(&line.replace("2026-12", "2026-13")), Err("the time is invalid"));
     }
 
     #[test]
@@ -289,7 +289,7 @@ mod tests {
             ["-", "", r"\x16\x03\x01", "OPTIONS * HTTP/1.1", "CONNECT a.test:443 HTTP/1.1", "get / x"]
         {
             let line = format!(r#"1.2.3.4 - - [29/Feb/2024:12:00:00 +0000] "{request}" 400 0"#);
-            assert_eq!(parse(&line), Ok(Parsed::Unaskable), "{line}");
+            assert_eq!(parse(&line), Ok(Parsed::NotReplayable), "{line}");
         }
     }
 
@@ -301,16 +301,16 @@ mod tests {
             ("", "no fields"),
             ("hello", "no fields"),
             ("a b c d e", "no time in brackets"),
-            (&good.replace("Feb", "Feg"), "a time that is none"),
-            (&good.replace("12:00", "25:00"), "a time that is none"),
-            (&good.replace("29/", "é9/"), "a time that is none"),
+            (&good.replace("Feb", "Feg"), "the time is invalid"),
+            (&good.replace("12:00", "25:00"), "the time is invalid"),
+            (&good.replace("29/", "é9/"), "the time is invalid"),
             (&good.replace("1.1\"", "1.1"), "the quotes of the request are not closed"),
             (&good.replace("] \"GET", "] GET"), "no request in quotes after the time"),
             (&good.replace("/ HTTP", r"/\xzz HTTP"), "the quotes of the request are not closed"),
-            (&good.replace("200", "OK"), "a status that is no number"),
-            (&good.replace("200", "42"), "a status that is none"),
+            (&good.replace("200", "OK"), "the status is not a number"),
+            (&good.replace("200", "42"), "the status is out of range"),
             (&good.replace(" 5", ""), "no number of bytes"),
-            (&good.replace(" 5", " -5"), "a number of bytes that is none"),
+            (&good.replace(" 5", " -5"), "the byte count is not a number"),
         ];
         for (line, why) in bad {
             assert_eq!(parse(line), Err(why), "{line}");

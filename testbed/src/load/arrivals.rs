@@ -18,7 +18,7 @@ const WAITING_MAX: usize = 1 << 16;
 
 /// How arrival times are fixed.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Pace {
+pub enum Timing {
     /// Poisson arrivals at this rate per second.
     Rate(f64),
     /// The log's own times, sped up by this factor.
@@ -30,15 +30,15 @@ pub type Due = (Duration, Wanted);
 /// Gives each request its time; times never step back.
 pub fn arrivals(
     source: Source,
-    pace: Pace,
+    timing: Timing,
     seed: u64,
 ) -> Box<dyn Iterator<Item = anyhow::Result<Due>> + Send> {
-    match pace {
-        Pace::Rate(rate) => {
+    match timing {
+        Timing::Rate(rate) => {
             let mut times = poisson(rate, seed);
             Box::new(source.map(move |wanted| Ok((times.next().unwrap_or(Duration::MAX), wanted?))))
         }
-        Pace::Logged(speed) => Box::new(Logged::new(source, speed, seed)),
+        Timing::Logged(speed) => Box::new(Logged::new(source, speed, seed)),
     }
 }
 
@@ -159,7 +159,7 @@ mod tests {
     }
 
     fn logged(items: Vec<anyhow::Result<Wanted>>, speed: f64) -> Vec<anyhow::Result<(f64, String)>> {
-        arrivals(Box::new(items.into_iter()), Pace::Logged(speed), 3)
+        arrivals(Box::new(items.into_iter()), Timing::Logged(speed), 3)
             .map(|item| {
                 item.map(|(due, wanted)| {
                     let What::Path(name) = wanted.what else { panic!("no path") };

@@ -30,8 +30,8 @@ use super::{
     tiers::Tier,
 };
 use crate::{
-    client::{Answer, Ask, Client, Protocol},
-    press::{Object, Verdict},
+    client::{Client, HttpRequest, HttpResponse, Protocol},
+    versioned::{Integrity, Object},
 };
 
 /// Requests that are read ahead.
@@ -53,7 +53,7 @@ pub struct Node {
 
 /// How a request finds its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Spread {
+pub enum Balancing {
     /// Requests go to each node in turn.
     RoundRobin,
     /// Each client always uses the same node.
@@ -65,7 +65,7 @@ pub struct Settings {
     pub nodes: Vec<Node>,
     /// The `Cache-Status` members that are nodes. `None` means all of them.
     pub known: Option<HashSet<String>>,
-    pub spread: Spread,
+    pub spread: Balancing,
     /// The Host header for raw paths.
     pub host: String,
     /// How many other nodes a client tries after a connection fails.
@@ -114,7 +114,7 @@ pub async fn play(
 ) -> anyhow::Result<Played> {
     let places = Arc::new(Semaphore::new(settings.in_flight_max));
     let in_flight_max = settings.in_flight_max;
-    let patience = settings.timeout.saturating_mul(settings.moves_max + 1) + Duration::from_secs(1);
+    let time_limit = settings.timeout.saturating_mul(settings.moves_max + 1) + Duration::from_secs(1);
     let client = || Client::new(settings.timeout, settings.body_bytes_max);
     let shared = Arc::new(Shared {
         h1: client(),
@@ -140,10 +140,10 @@ pub async fn play(
         .context("cannot start the timer thread")?;
     let mut played = is_over.await.context("the thread that keeps the time is gone")?;
     let everything = places.acquire_many(u32::try_from(in_flight_max).context("too many in flight")?);
-    let patience = if stop.is_cancelled() { patience.min(Duration::from_secs(2)) } else { patience };
+    let time_limit = if stop.is_cancelled() { time_limit.min(Duration::from_secs(2)) } else { time_limit };
     tokio::select! {
         _ = everything => {}
-        () = tokio::time::sleep(patience) => {}
+        () = tokio::time::sleep(time_limit) => {}
         () = async { stop.cancelled().await; tokio::time::sleep(Duration::from_secs(2)).await } => {}
     }
     played.is_interrupted = stop.is_cancelled();
@@ -243,8 +243,8 @@ impl Shared {
         let Turn { wanted, number, due, is_warm } = turn;
         let nodes = &self.settings.nodes;
         let first = match self.settings.spread {
-            Spread::RoundRobin => number,
-            Spread::Client => wanted.client,
+            Balancing::RoundRobin => number,
+            Balancing::Client => wanted.client,
         };
         let first = (first % nodes.len() as u64) as usize;
         let moves_max = self.settings.moves_max.min(nodes.len() as u32 - 1);
@@ -286,7 +286,7 @@ impl Shared {
         drop(place);
     }
 
-    fn ask(&self, wanted: &Wanted) -> Ask {
+    fn ask(&self, wanted: &Wanted) -> HttpRequest {
         let (host, target) = match &wanted.what {
             What::Object(object) => (object.host.name().to_owned(), object.target()),
             What::Path(path) => (self.settings.host.clone(), path.clone()),
@@ -297,10 +297,10 @@ impl Shared {
         }
         let to = self.settings.nodes[0].to;
         let (method, protocol) = (wanted.method.clone(), wanted.protocol);
-        Ask { method, to, host, target, fields, body: Bytes::new(), protocol }
+        HttpRequest { method, to, host, target, fields, body: Bytes::new(), protocol }
     }
 
-    fn judge(&self, wanted: &Wanted, answer: &Answer, waited: Duration) -> How {
+    fn judge(&self, wanted: &Wanted, answer: &HttpResponse, waited: Duration) -> How {
         let failed = |failure, what: String| {
             let cache = answer.field("cache-status").unwrap_or_default();
             How::Failed { failure, what: format!("{what} ({cache})") }
@@ -332,7 +332,7 @@ impl Shared {
 }
 
 /// Whether an answer with a body holds the bytes that were asked for.
-fn check(object: &Object, range: Option<(u64, u64)>, answer: &Answer) -> Result<(), String> {
+fn check(object: &Object, range: Option<(u64, u64)>, answer: &HttpResponse) -> Result<(), String> {
     let (from, to) = match (answer.status.as_u16(), range) {
         (200, _) => (0, object.bytes),
         (206, Some((from, to))) => {
@@ -348,10 +348,10 @@ fn check(object: &Object, range: Option<(u64, u64)>, answer: &Answer) -> Result<
     if length != to - from {
         return Err(format!("{length} bytes and not {}", to - from));
     }
-    let edition = answer.field("x-edition").and_then(|edition| edition.parse().ok());
-    match object.check(edition.ok_or("no edition in its head")?, from, &answer.body) {
-        Verdict::Good => Ok(()),
-        Verdict::Damaged(wrong) => Err(wrong),
+    let version = answer.field("x-content-version").and_then(|version| version.parse().ok());
+    match object.check(version.ok_or("no version in its head")?, from, &answer.body) {
+        Integrity::Good => Ok(()),
+        Integrity::Damaged(wrong) => Err(wrong),
     }
 }
 

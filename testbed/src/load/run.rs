@@ -18,7 +18,7 @@ use super::{
     tally::Tally,
     units::{micros, percent},
 };
-use crate::press::{Press, Stats};
+use crate::versioned::{Stats, VersionedOrigin};
 
 const PROGRESS: Duration = Duration::from_secs(5);
 /// Ticks of `/proc/PID/stat` in a second: USER_HZ, which is the same on all of Linux.
@@ -29,7 +29,7 @@ pub struct Plan {
     pub settings: Settings,
     pub arrivals: Box<dyn Iterator<Item = anyhow::Result<Due>> + Send>,
     pub read: Option<Arc<Mutex<ReadSoFar>>>,
-    pub press: Option<Press>,
+    pub versioned: Option<VersionedOrigin>,
 }
 
 /// Runs the plan until its end or `stop`. It fails if no request is due after the warm-up.
@@ -38,7 +38,7 @@ pub async fn run(
     stop: CancellationToken,
     mut tell: impl FnMut(&str) + Send,
 ) -> anyhow::Result<Report> {
-    let Plan { what, settings, arrivals, read, press } = plan;
+    let Plan { what, settings, arrivals, read, versioned } = plan;
     let names: Vec<String> = settings.nodes.iter().map(|node| node.name.clone()).collect();
     let warm = settings.warm;
     let tally = Arc::new(Tally::new(names.len()));
@@ -47,8 +47,8 @@ pub async fn run(
     let looks = async {
         let Ok(start) = is_begun.await else { return None };
         tokio::time::sleep_until(tokio::time::Instant::from_std(start + warm)).await;
-        match &press {
-            Some(press) => Some(press.stats().await),
+        match &versioned {
+            Some(versioned) => Some(versioned.stats().await),
             None => None,
         }
     };
@@ -81,8 +81,8 @@ pub async fn run(
     let measured_from = played.began + warm;
     let answered_s =
         counts.last_answer.map_or(0.0, |at| at.saturating_duration_since(measured_from).as_secs_f64());
-    let origin = match (&press, before) {
-        (Some(press), Some(before)) => looked(before, press.stats().await, &mut tell),
+    let origin = match (&versioned, before) {
+        (Some(versioned), Some(before)) => looked(before, versioned.stats().await, &mut tell),
         _ => None,
     };
     let about = About {

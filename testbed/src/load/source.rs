@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     client::Protocol,
-    press::{Host, Object},
+    versioned::{Host, Object},
 };
 
 /// The limit on remembered path sizes, which bounds memory.
@@ -99,7 +99,7 @@ pub fn log(
     let understand = move |line: &str| {
         let entry = match access::parse(line)? {
             access::Parsed::Request(entry) => entry,
-            access::Parsed::Unaskable => return Ok(None),
+            access::Parsed::NotReplayable => return Ok(None),
         };
         let Some(method) = log.methods.iter().find(|method| method.as_str() == entry.method) else {
             return Ok(None);

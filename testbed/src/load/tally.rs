@@ -65,7 +65,7 @@ pub struct Tally {
     /// The counts after the warm-up.
     inner: Mutex<Counts>,
     /// The counts since the last progress line.
-    recent: Mutex<Recent>,
+    recent: Mutex<IntervalCounts>,
 }
 
 #[derive(Clone)]
@@ -107,7 +107,7 @@ pub struct NodeCounts {
 
 /// The counts for one progress line.
 #[derive(Clone)]
-pub struct Recent {
+pub struct IntervalCounts {
     pub due: u64,
     pub answered: u64,
     pub hits: u64,
@@ -141,7 +141,7 @@ impl Tally {
             whole: histogram(),
             late: histogram(),
         };
-        Self { inner: Mutex::new(counts), recent: Mutex::new(Recent::new()) }
+        Self { inner: Mutex::new(counts), recent: Mutex::new(IntervalCounts::new()) }
     }
 
     pub fn due(&self, at: Duration, is_warm: bool) {
@@ -182,8 +182,8 @@ impl Tally {
     }
 
     /// Takes the counts since the last call.
-    pub fn recent(&self) -> Recent {
-        std::mem::replace(&mut *self.recent.lock(), Recent::new())
+    pub fn recent(&self) -> IntervalCounts {
+        std::mem::replace(&mut *self.recent.lock(), IntervalCounts::new())
     }
 }
 
@@ -224,7 +224,7 @@ impl Counts {
     }
 }
 
-impl Recent {
+impl IntervalCounts {
     fn new() -> Self {
         Self { due: 0, answered: 0, hits: 0, failed: 0, whole: histogram() }
     }

@@ -1,4 +1,4 @@
-//! Traces of caches, a request a line: `id size` or `id` alone; and which object of the press an id becomes.
+//! Traces of caches, a request a line: `id size` or `id` alone; and which object of the versioned origin an id becomes.
 //!
 //! | id | object |
 //! | --- | --- |
@@ -8,21 +8,21 @@
 //! The length stands in the query. So an id that comes again with another size is another object: its content
 //! was another one.
 
-use crate::press::{Host, Object};
+use crate::versioned::{Host, Object};
 
 /// How many names a group has, when ids are numbers.
 const NAMES: u64 = 1_000;
 const ID_BYTES_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct LogEntry {
     /// Group and name of the object.
     pub place: (u32, u32),
     pub bytes: Option<u64>,
 }
 
 /// Parses a line.
-pub fn parse(line: &str) -> Result<Entry, &'static str> {
+pub fn parse(line: &str) -> Result<LogEntry, &'static str> {
     let mut words = line.split_ascii_whitespace();
     let id = words.next().ok_or("no id")?;
     let is_fit = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.:".contains(&byte);
@@ -33,7 +33,7 @@ pub fn parse(line: &str) -> Result<Entry, &'static str> {
     if words.next().is_some() {
         return Err("more than an id and a size");
     }
-    Ok(Entry { place: id.parse().map_or_else(|_| place_of_text(id), place_of_number), bytes })
+    Ok(LogEntry { place: id.parse().map_or_else(|_| place_of_text(id), place_of_number), bytes })
 }
 
 /// Group and name for a number.
@@ -68,8 +68,8 @@ mod tests {
 
     #[test]
     fn ids_with_and_without_sizes_become_objects() {
-        assert_eq!(parse("0"), Ok(Entry { place: (0, 0), bytes: None }));
-        assert_eq!(parse("  258367 \t7454 "), Ok(Entry { place: (258, 367), bytes: Some(7_454) }));
+        assert_eq!(parse("0"), Ok(LogEntry { place: (0, 0), bytes: None }));
+        assert_eq!(parse("  258367 \t7454 "), Ok(LogEntry { place: (258, 367), bytes: Some(7_454) }));
         let far = parse("18446744073709551615").unwrap();
         assert_eq!(far.place, place_of_text("18446744073709551615"));
         let word = parse("a3:f_-.9 12").unwrap();
@@ -87,11 +87,11 @@ mod tests {
     fn bad_lines_say_what_is_wrong() {
         for (line, why) in [
             ("", "no id"),
-            ("<html>", "an id that is no number or word"),
-            ("é 5", "an id that is no number or word"),
-            ("5 x", "a size that is no number"),
-            ("5 -", "a size that is no number"),
-            ("5 -1", "a size that is no number"),
+            ("<html>", "the id is not a number or a word"),
+            ("é 5", "the id is not a number or a word"),
+            ("5 x", "the size is not a number"),
+            ("5 -", "the size is not a number"),
+            ("5 -1", "the size is not a number"),
             ("1 2 3", "more than an id and a size"),
         ] {
             assert_eq!(parse(line), Err(why), "{line}");

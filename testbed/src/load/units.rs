@@ -14,7 +14,7 @@ pub struct Span {
 /// Parses `250ms`, `5s`, `10m` or `1h`. A bare number means seconds.
 pub fn duration(text: &str) -> anyhow::Result<Duration> {
     let (number, unit) = split(text);
-    let number: f64 = number.parse().with_context(|| format!("{text:?} is no time such as 5s"))?;
+    let number: f64 = number.parse().with_context(|| format!("{text:?} is not a time such as 5s"))?;
     let seconds = match unit {
         "ms" => number / 1_000.0,
         "" | "s" => number,
@@ -29,7 +29,7 @@ pub fn duration(text: &str) -> anyhow::Result<Duration> {
 /// Parses `4096`, `64KiB` (2^16), `64KB` (64,000) and so on.
 pub fn bytes(text: &str) -> anyhow::Result<u64> {
     let (number, unit) = split(text);
-    let number: u64 = number.parse().with_context(|| format!("{text:?} is no length such as 64KiB"))?;
+    let number: u64 = number.parse().with_context(|| format!("{text:?} is not a length such as 64KiB"))?;
     let factor = match unit {
         "" | "B" => 1,
         "KB" => 1_000,
@@ -56,13 +56,13 @@ pub fn span(text: &str) -> anyhow::Result<Span> {
 
 /// Parses a number from 0 to 1.
 pub fn share(text: &str) -> anyhow::Result<f64> {
-    let share: f64 = text.parse().with_context(|| format!("{text:?} is no share such as 0.1"))?;
+    let share: f64 = text.parse().with_context(|| format!("{text:?} is not a share such as 0.1"))?;
     ensure!((0.0..=1.0).contains(&share), "{text:?}: a share is from 0 to 1");
     Ok(share)
 }
 
 pub fn positive(text: &str) -> anyhow::Result<f64> {
-    let number: f64 = text.parse().with_context(|| format!("{text:?} is no number"))?;
+    let number: f64 = text.parse().with_context(|| format!("{text:?} is not a number"))?;
     ensure!(number.is_finite() && number > 0.0, "{text:?}: it must be greater than 0");
     Ok(number)
 }

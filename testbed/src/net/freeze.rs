@@ -122,7 +122,7 @@ fn mount() -> Result<PathBuf> {
     let mounted =
         Command::new("mount").args(["-t", "cgroup2", "none"]).arg(&dir).output().context("mount")?;
     let said = String::from_utf8_lossy(&mounted.stderr);
-    ensure!(mounted.status.success(), "cgroup v2 is not to be had: {}", said.trim());
+    ensure!(mounted.status.success(), "cgroup v2 is not available: {}", said.trim());
     Ok(dir)
 }
 

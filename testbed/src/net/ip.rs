@@ -19,11 +19,11 @@ const NAMES: &str = "/var/run/netns";
 pub fn is_possible() -> Result<()> {
     ensure!(nix::unistd::geteuid().is_root(), "a network of namespaces needs root");
     let answer = Command::new("ip").arg("-Version").output();
-    ensure!(answer.is_ok_and(|output| output.status.success()), "the command ip (iproute2) is not to be had");
+    ensure!(answer.is_ok_and(|output| output.status.success()), "the command ip (iproute2) is not available");
     ensure!(Path::new("/dev/net/tun").exists(), "there is no /dev/net/tun");
     static NUMBER: AtomicU32 = AtomicU32::new(0);
     let probe = format!("sltb-probe-{}-{}", std::process::id(), NUMBER.fetch_add(1, Relaxed));
-    run(&["netns", "add", &probe]).context("namespaces are not to be had")?;
+    run(&["netns", "add", &probe]).context("namespaces are not available")?;
     run(&["netns", "delete", &probe]).map(drop)
 }
 

@@ -17,9 +17,9 @@
 //! remove it if its creator died before the testbed was up.
 
 pub mod anycast;
+mod create;
 mod freeze;
 mod ip;
-mod lay;
 mod plan;
 mod process;
 mod record;
@@ -35,10 +35,10 @@ use anyhow::{Context, Result, bail};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
-use self::wan::talk::{Command, Reply, Stats, say};
+use self::wan::control::{Command, Reply, Stats, say};
 pub use self::{
+    create::{NetGuard, create},
     ip::inside,
-    lay::{Laid, lay},
 };
 use crate::{
     cluster::Process,
@@ -86,9 +86,9 @@ pub struct Net {
 impl Net {
     /// Creates a topology's network, after removing orphaned ones. `dir` receives the WAN emulator's socket and log. A
     /// failed or cancelled call leaves nothing behind.
-    pub async fn lay(topology: &Topology, dir: &Path) -> Result<Self> {
+    pub async fn create(topology: &Topology, dir: &Path) -> Result<Self> {
         let (topology, dir) = (topology.clone(), dir.to_owned());
-        let laid = spawn_blocking(move || lay::lay(&topology, &dir))
+        let laid = spawn_blocking(move || create::create(&topology, &dir))
             .await
             .context("cannot create the network")??;
         Ok(laid.keep())
@@ -121,7 +121,7 @@ impl State {
 
     /// Sets the quality of one direction of a link. `None` takes it down.
     pub async fn degrade(&self, from: &str, to: &str, quality: Option<Quality>) -> Result<()> {
-        self.say(Command::Way { from: from.to_owned(), to: to.to_owned(), quality }).await?;
+        self.say(Command::Link { from: from.to_owned(), to: to.to_owned(), quality }).await?;
         Ok(())
     }
 
@@ -140,7 +140,7 @@ impl State {
     pub async fn stats(&self) -> Result<Stats> {
         match self.say(Command::Stats).await? {
             Reply::Stats(stats) => Ok(stats),
-            other => bail!("the link's process answers {other:?}"),
+            other => bail!("the WAN emulator answers {other:?}"),
         }
     }
 
@@ -193,7 +193,7 @@ impl State {
             // Another process may have removed the rules already.
             ip::batch(Some(&router.namespace), &removals, &["No such file or directory"])?;
         }
-        self.heal_cables()?;
+        self.heal_uplinks()?;
         healed.map(drop)
     }
 

@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 
 use super::{
     Place, Router, anycast,
-    wan::talk::{self, LinePlan, PopPlan},
+    wan::control::{self, LinePlan, PopPlan},
 };
 use crate::topology::Topology;
 
@@ -99,7 +99,7 @@ impl Plan {
     }
 
     /// The host's interface to a router. Its name has at most 15 bytes.
-    pub fn cable(&self, router: usize) -> String {
+    pub fn veth(&self, router: usize) -> String {
         format!("{}h{}", self.prefix, router + 1)
     }
 
@@ -109,14 +109,14 @@ impl Plan {
     }
 
     /// The WAN emulator's configuration.
-    pub fn link(&self) -> talk::Plan {
+    pub fn link(&self) -> control::Plan {
         let pop = |router: &Router| PopPlan {
             name: router.pop.clone(),
             namespace: router.namespace.clone(),
             subnet: router.subnet,
         };
         let pops = self.routers.iter().map(pop).collect();
-        talk::Plan { seed: u64::from(self.second), pops, lines: self.lines.clone() }
+        control::Plan { seed: u64::from(self.second), pops, lines: self.lines.clone() }
     }
 
     /// The nodes by name, and the origin.
@@ -197,7 +197,7 @@ mod tests {
         assert_eq!(plan.namespaces().len(), 6);
         assert!(plan.namespaces().iter().all(|name| name.starts_with(&plan.prefix)));
         assert_eq!(plan.link().lines.len(), 2, "one way each");
-        assert!(plan.cable(249).len() <= 15);
+        assert!(plan.veth(249).len() <= 15);
     }
 
     #[test]

@@ -82,7 +82,7 @@ pub fn sweep_locked(dir: Option<&Path>) -> Result<()> {
             bail!("process {} has a network for {} already", record.layer.pid, record.dir.display());
         }
         if same || record.is_left_over() {
-            take_away(&record.state).with_context(|| {
+            tear_down(&record.state).with_context(|| {
                 format!("cannot remove the network that {} left behind", record.dir.display())
             })?;
         }
@@ -100,11 +100,11 @@ pub fn remove(state: &State) -> Result<()> {
     if records()?.iter().any(is_other) {
         return Ok(());
     }
-    take_away(state)
+    tear_down(state)
 }
 
 /// Removes a network and kills its processes. The record stays if anything fails.
-pub fn take_away(state: &State) -> Result<()> {
+pub fn tear_down(state: &State) -> Result<()> {
     let mut errors = Vec::new();
     let mut note = |result: Result<()>| errors.extend(result.err().map(|error| format!("{error:#}")));
     let socket = state.wan_socket.to_string_lossy();
@@ -160,7 +160,7 @@ fn records() -> Result<Vec<Record>> {
         if path.extension().is_some_and(|extension| extension == "json") {
             let text = fs::read(&path).with_context(|| format!("{}", path.display()))?;
             let record = serde_json::from_slice(&text);
-            records.push(record.with_context(|| format!("{} makes no sense", path.display()))?);
+            records.push(record.with_context(|| format!("{} is invalid", path.display()))?);
         }
     }
     Ok(records)

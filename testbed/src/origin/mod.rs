@@ -1,5 +1,5 @@
 //! An origin server: a real tree of files; below `/demo/` resources that are large, slow, tagged,
-//! private, or that break; and the [versioned origin](crate::versioned) at `/o/` and `/press/`.
+//! private, or that break; and the [versioned origin](crate::versioned) at `/o/` and `/control/`.
 //!
 //! It is written apart from the cache that it is put behind: it shares no parser with it, so that a mistake
 //! in one does not hide in the other. It speaks HTTP/1.1 in clear and is meant for loopback.
@@ -31,7 +31,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 pub use pattern::pattern;
 pub use stats::{Snapshot, Stats};
 
-use crate::press;
+use crate::versioned;
 
 use body::{Body, Counted};
 use site::Site;
@@ -53,7 +53,7 @@ pub struct Settings {
     /// More connections than this wait to be accepted.
     pub connections_max: usize,
     /// The file that preserves content versions across restarts.
-    pub editions: Option<PathBuf>,
+    pub content_versions: Option<PathBuf>,
 }
 
 impl Default for Settings {
@@ -63,7 +63,7 @@ impl Default for Settings {
             root: PathBuf::from("/usr/share/doc"),
             log: false,
             connections_max: 4096,
-            editions: None,
+            content_versions: None,
         }
     }
 }
@@ -76,7 +76,7 @@ pub enum StartError {
     #[error("cannot listen on {listen}: {source}")]
     Listen { listen: SocketAddr, source: io::Error },
     #[error(transparent)]
-    Press(#[from] press::BookError),
+    VersionedOrigin(#[from] versioned::VersionStoreError),
 }
 
 /// A running origin. Dropped, it stops by itself; [`Origin::stop`] also waits.
@@ -95,10 +95,10 @@ impl Origin {
         let unavailable = |source| StartError::Listen { listen: settings.listen, source };
         let listener = TcpListener::bind(settings.listen).await.map_err(unavailable)?;
         let addr = listener.local_addr().map_err(unavailable)?;
-        let press = press::Server::new(settings.editions.as_deref())?;
+        let versioned = versioned::Server::new(settings.content_versions.as_deref())?;
         let stats = Arc::new(Stats::default());
         let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
-        let server = Arc::new(Server { site, press, stats: Arc::clone(&stats), log: settings.log });
+        let server = Arc::new(Server { site, versioned, stats: Arc::clone(&stats), log: settings.log });
         let accepting = Accepting {
             listener,
             server,
@@ -168,7 +168,7 @@ impl Accepting {
 
 struct Server {
     site: Site,
-    press: press::Server,
+    versioned: versioned::Server,
     stats: Arc<Stats>,
     log: bool,
 }
@@ -178,10 +178,10 @@ impl Server {
         self.stats.connected();
         // Nagle's algorithm would delay small responses. A failure is harmless.
         let _ = stream.set_nodelay(true);
-        let asker = stream.peer_addr().ok().map(|peer| peer.ip());
+        let client_ip = stream.peer_addr().ok().map(|peer| peer.ip());
         let service = service_fn(|request| {
             let server = Arc::clone(&self);
-            async move { Ok::<_, std::convert::Infallible>(server.answer(request, asker).await) }
+            async move { Ok::<_, std::convert::Infallible>(server.answer(request, client_ip).await) }
         });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
@@ -196,14 +196,14 @@ impl Server {
         let _ = tokio::time::timeout(STOP_TIMEOUT, connection).await;
     }
 
-    async fn answer(&self, request: Request<Incoming>, asker: Option<IpAddr>) -> Response<Counted> {
+    async fn answer(&self, request: Request<Incoming>, client_ip: Option<IpAddr>) -> Response<Counted> {
         let began = Instant::now();
         let (method, target) = (request.method().clone(), request.uri().clone());
         let count = self.stats.asked(target.path());
         let response = if target.path() == "/demo" || target.path().starts_with("/demo/") {
             demo::answer(request, count, &self.stats).await
-        } else if press::Server::has(target.path()) {
-            self.press.answer(request, asker).await
+        } else if versioned::Server::has(target.path()) {
+            self.versioned.answer(request, client_ip).await
         } else if matches!(method, Method::GET | Method::HEAD) {
             self.site.answer(&request).await
         } else {

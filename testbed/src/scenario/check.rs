@@ -6,13 +6,13 @@ use anyhow::Context;
 
 use crate::{
     chaos::schedule::Step,
-    faults::{Fault, Nodes, OriginHow},
-    topology::{Pop, Topology, Way, merge},
+    faults::{Fault, Nodes, OriginState},
+    topology::{Link, Pop, Topology, merge},
 };
 
-use super::{Expect, Stage, Story, parse::Lines, words};
+use super::{Expect, Fixture, Scenario, parse::Lines, words};
 
-impl Stage {
+impl Fixture {
     /// The named topology with the scenario's overrides.
     pub(super) fn build(&self) -> anyhow::Result<Topology> {
         let mut topology = Topology::load(&self.topology)?;
@@ -27,15 +27,15 @@ impl Stage {
                 })
                 .collect();
             let stands = |name: &String| topology.pops.iter().any(|pop| pop.name == *name);
-            topology.paths.retain(|way| way.between.iter().all(stands));
+            topology.paths.retain(|link| link.between.iter().all(stands));
             topology.origin.pop = topology.origin.pop.filter(stands);
         }
-        for (from, to, worse) in &self.ways {
-            let quality = worse.than(topology.quality(from, to));
+        for (from, to, impairment) in &self.links {
+            let quality = impairment.apply_to(topology.quality(from, to));
             let between = [from.clone(), to.clone()];
             let back = [to.clone(), from.clone()];
-            topology.paths.retain(|way| way.between != between && way.between != back);
-            topology.paths.push(Way { between, quality });
+            topology.paths.retain(|link| link.between != between && link.between != back);
+            topology.paths.push(Link { between, quality });
         }
         for set in &self.set {
             let table: toml::Table = set.parse().with_context(|| format!("set {set}"))?;
@@ -43,13 +43,13 @@ impl Stage {
         }
         // The result is validated like a topology file.
         let name = std::mem::take(&mut topology.name);
-        let text = toml::to_string(&topology).context("the story's topology cannot be written as TOML")?;
-        Ok(Topology { name, ..Topology::parse(&text).context("the story's topology")? })
+        let text = toml::to_string(&topology).context("the scenario's topology cannot be written as TOML")?;
+        Ok(Topology { name, ..Topology::parse(&text).context("the scenario's topology")? })
     }
 }
 
 /// Returns the problems with their line numbers.
-pub(super) fn check(story: &Story, lines: &Lines, topology: &Topology) -> Vec<(usize, String)> {
+pub(super) fn check(scenario: &Scenario, lines: &Lines, topology: &Topology) -> Vec<(usize, String)> {
     let names = Names::of(topology);
     let mut wrong = Vec::new();
     let mut look = |line: &usize, found: Result<(), String>| {
@@ -57,33 +57,33 @@ pub(super) fn check(story: &Story, lines: &Lines, topology: &Topology) -> Vec<(u
             wrong.push((*line, why));
         }
     };
-    look(&lines.reads, names.know(&story.workload.through, WhoAsks::Step));
-    for (line, (from, to, _)) in lines.ways.iter().zip(&story.stage.ways) {
+    look(&lines.reads, names.know(&scenario.workload.through, SelectorContext::Step));
+    for (line, (from, to, _)) in lines.links.iter().zip(&scenario.fixture.links) {
         look(line, names.pop(from).and_then(|()| names.pop(to)));
-        if !story.stage.network {
+        if !scenario.fixture.network {
             look(line, Err("links need \"network\"".to_owned()));
         }
     }
-    for (line, pop) in lines.former.iter().zip(&story.stage.former) {
+    for (line, pop) in lines.former.iter().zip(&scenario.fixture.former) {
         look(line, names.pop(pop));
     }
-    for (line, (_, step)) in lines.steps.iter().zip(&story.schedule) {
-        look(line, names.step(step, story.stage.network));
+    for (line, (_, step)) in lines.steps.iter().zip(&scenario.schedule) {
+        look(line, names.step(step, scenario.fixture.network));
     }
-    for (line, expect) in lines.expects.iter().zip(&story.expects) {
+    for (line, expect) in lines.expects.iter().zip(&scenario.expects) {
         look(
             line,
             match expect {
                 Expect::Count { at: Some(at), .. } | Expect::Only { at, .. } => {
-                    names.know(at, WhoAsks::Expect)
+                    names.know(at, SelectorContext::Expect)
                 }
                 // Counters die with the process.
-                Expect::Origin { .. } if kills_origin(story) => {
+                Expect::Origin { .. } if kills_origin(scenario) => {
                     Err("an origin that was killed loses its request counters".to_owned())
                 }
-                Expect::Level(time) if *time > story.settles => Err(format!(
+                Expect::Converged(time) if *time > scenario.settles => Err(format!(
                     "the time exceeds the scenario's limit: it settles within {}",
-                    words::time_text(story.settles)
+                    words::time_text(scenario.settles)
                 )),
                 _ => Ok(()),
             },
@@ -92,13 +92,13 @@ pub(super) fn check(story: &Story, lines: &Lines, topology: &Topology) -> Vec<(u
     wrong
 }
 
-fn kills_origin(story: &Story) -> bool {
-    story.schedule.iter().any(|(_, step)| *step == Step::Fault(Fault::Origin(OriginHow::Dead)))
+fn kills_origin(scenario: &Scenario) -> bool {
+    scenario.schedule.iter().any(|(_, step)| *step == Step::Fault(Fault::Origin(OriginState::Dead)))
 }
 
 /// The context of a node selector.
 #[derive(Clone, Copy, PartialEq)]
-enum WhoAsks {
+enum SelectorContext {
     /// A step resolves it when it runs.
     Step,
     /// An expectation resolves it from the history.
@@ -135,28 +135,29 @@ impl Names {
         Err(format!("there is no region {name:?}; there are {}", list(&self.regions)))
     }
 
-    fn know(&self, nodes: &Nodes, who: WhoAsks) -> Result<(), String> {
+    fn know(&self, nodes: &Nodes, who: SelectorContext) -> Result<(), String> {
         // A URL may contain a plus, so it is not split.
-        if let (Some(url), WhoAsks::Step) = (nodes.0.strip_prefix("owner:"), who) {
+        if let (Some(url), SelectorContext::Step) = (nodes.0.strip_prefix("owner:"), who) {
             let is_url = url.split_once("://").is_some_and(|(_, rest)| rest.contains('/'));
-            return if is_url { Ok(()) } else { Err(format!("{url:?} is no URL")) };
+            return if is_url { Ok(()) } else { Err(format!("{url:?} is not a URL")) };
         }
         nodes.0.split('+').try_for_each(|name| {
             let is_known = [&self.nodes, &self.pops, &self.regions].iter().any(|names| names.contains(name));
             match name.split_once(':') {
                 _ if is_known || name == "all" => Ok(()),
-                Some(("leader" | "shields", region)) if who == WhoAsks::Step => self.region(region),
-                Some(("owner", _)) if who == WhoAsks::Step => self.know(&Nodes(name.to_owned()), who),
-                None if who == WhoAsks::Step && ["random", "killed"].contains(&name) => Ok(()),
-                None if who == WhoAsks::Expect && ["struck", "spared"].contains(&name) => Ok(()),
+                Some(("leader" | "shields", region)) if who == SelectorContext::Step => self.region(region),
+                Some(("owner", _)) if who == SelectorContext::Step => self.know(&Nodes(name.to_owned()), who),
+                None if who == SelectorContext::Step && ["random", "killed"].contains(&name) => Ok(()),
+                None if who == SelectorContext::Expect && ["targeted", "others"].contains(&name) => Ok(()),
                 _ => Err(format!(
                     "there is no node, PoP or region {name:?}; there are {}, {}, {}, and {}",
                     list(&self.nodes),
                     list(&self.pops),
                     list(&self.regions),
                     match who {
-                        WhoAsks::Step => "all, leader:REGION, shields:REGION, owner:URL, random, killed",
-                        WhoAsks::Expect => "all, struck, spared",
+                        SelectorContext::Step =>
+                            "all, leader:REGION, shields:REGION, owner:URL, random, killed",
+                        SelectorContext::Expect => "all, targeted, others",
                     }
                 )),
             }
@@ -167,12 +168,14 @@ impl Names {
         let fault = match step {
             Step::Fault(fault) => fault,
             Step::Rates { .. } => return Ok(()),
-            Step::Storm { through: nodes, .. } | Step::Warm(nodes) => return self.know(nodes, WhoAsks::Step),
+            Step::Storm { through: nodes, .. } | Step::Warm(nodes) => {
+                return self.know(nodes, SelectorContext::Step);
+            }
         };
         if fault.needs_network() && !network {
             return Err(format!("\"{fault}\" needs \"network\""));
         }
-        fault.nodes().into_iter().try_for_each(|nodes| self.know(nodes, WhoAsks::Step))?;
+        fault.nodes().into_iter().try_for_each(|nodes| self.know(nodes, SelectorContext::Step))?;
         fault.pops().into_iter().try_for_each(|pop| self.pop(pop))
     }
 }

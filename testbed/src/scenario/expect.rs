@@ -7,28 +7,28 @@ use std::{
 
 use crate::{
     chaos::{
-        checker::{Judged, Judgement},
+        checker::{CheckReport, CheckResult},
         history::{By, Ended, Event, Micros, Outcome, Purge, Read, Run},
         schedule::Step,
     },
     faults::Nodes,
-    press::{Object, Scope, Stats},
+    versioned::{Object, Scope, Stats},
 };
 
-use super::{Amount, Bound, Counted, Expect, Per, Story, When};
+use super::{Amount, Bound, Counted, Expect, Per, Scenario, When};
 
 const EXAMPLES_MAX: usize = 3;
 
-pub struct Seen<'a> {
+pub struct Recording<'a> {
     pub events: &'a [Event],
     /// The origin's counters since the run began.
     pub stats: &'a Stats,
-    pub judged: &'a Judged,
+    pub judged: &'a CheckReport,
 }
 
 /// The result of one expectation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct Evaluation {
     pub expected: String,
     pub holds: bool,
     pub seen: String,
@@ -37,24 +37,25 @@ pub struct Found {
 }
 
 /// Evaluates the explicit and implicit expectations.
-pub fn hold(story: &Story, seen: &Seen) -> Vec<Found> {
-    let book = Book::of(seen, story.workload.moves);
-    let mut found: Vec<Found> = story.expects.iter().map(|expect| book.find(expect)).collect();
-    found.push(book.judged(story.expects.contains(&Expect::Coverage)));
-    found.push(book.happened(story));
+pub fn hold(scenario: &Scenario, seen: &Recording) -> Vec<Evaluation> {
+    let observations = Observations::of(seen, scenario.workload.moves);
+    let mut found: Vec<Evaluation> =
+        scenario.expects.iter().map(|expect| observations.find(expect)).collect();
+    found.push(observations.judged(scenario.expects.contains(&Expect::Coverage)));
+    found.push(observations.happened(scenario));
     found
 }
 
 /// A history, grouped by kind of event.
-struct Book<'a> {
-    seen: &'a Seen<'a>,
+struct Observations<'a> {
+    seen: &'a Recording<'a>,
     /// Whether clients retry at other nodes.
     moves: bool,
     run: Option<&'a Run>,
     reads: Vec<&'a Read>,
     purges: Vec<&'a Purge>,
     /// The nodes that any fault targeted.
-    struck: BTreeSet<&'a str>,
+    targeted: BTreeSet<&'a str>,
 }
 
 /// The matching events out of a total, with examples.
@@ -81,24 +82,24 @@ impl Count {
     }
 }
 
-impl<'a> Book<'a> {
-    fn of(seen: &'a Seen<'a>, moves: bool) -> Self {
+impl<'a> Observations<'a> {
+    fn of(seen: &'a Recording<'a>, moves: bool) -> Self {
         let (reads, purges) = (Vec::new(), Vec::new());
-        let mut book = Self { seen, moves, run: None, reads, purges, struck: BTreeSet::new() };
+        let mut observations = Self { seen, moves, run: None, reads, purges, targeted: BTreeSet::new() };
         for event in seen.events {
             match event {
-                Event::Run(run) => book.run = Some(run),
+                Event::Run(run) => observations.run = Some(run),
                 // The final reads belong to the checker.
-                Event::Read(read) if !read.is_last => book.reads.push(read),
-                Event::Purge(purge) => book.purges.push(purge),
-                Event::Fault { nodes, .. } => book.struck.extend(nodes.iter().map(String::as_str)),
+                Event::Read(read) if !read.is_last => observations.reads.push(read),
+                Event::Purge(purge) => observations.purges.push(purge),
+                Event::Fault { nodes, .. } => observations.targeted.extend(nodes.iter().map(String::as_str)),
                 _ => {}
             }
         }
-        book
+        observations
     }
 
-    fn find(&self, expect: &Expect) -> Found {
+    fn find(&self, expect: &Expect) -> Evaluation {
         let (holds, seen, examples) = match expect {
             Expect::Count { bound, of, at, when } => self.counted(*bound, *of, at.as_ref(), *when),
             Expect::Only { of, at, when } => {
@@ -108,7 +109,7 @@ impl<'a> Book<'a> {
                 let seen = format!("{} at others, {} there", outside.count, within.count);
                 (outside.count == 0, seen, outside.examples)
             }
-            Expect::Level(time) => self.level(*time),
+            Expect::Converged(time) => self.converged(*time),
             Expect::Origin { most, per } => self.origin(*most, *per),
             Expect::Coverage => {
                 let judged = self.seen.judged;
@@ -120,7 +121,7 @@ impl<'a> Book<'a> {
                 (judged.coverage.lacks.is_empty(), seen, judged.coverage.lacks.clone())
             }
         };
-        Found { expected: expect.to_string(), holds, seen, examples }
+        Evaluation { expected: expect.to_string(), holds, seen, examples }
     }
 
     fn counted(
@@ -159,7 +160,7 @@ impl<'a> Book<'a> {
         match of {
             Counted::FailedRequests => {
                 for (begun, last) in self.requests() {
-                    if within(begun) && at(&last.node) && !self.is_look(last) {
+                    if within(begun) && at(&last.node) && !self.is_probe(last) {
                         count.take(!is_good(last), || read_text(last));
                     }
                 }
@@ -213,7 +214,7 @@ impl<'a> Book<'a> {
     }
 
     /// Whether a failed read was a probe of one specific node. A client would have retried elsewhere.
-    fn is_look(&self, last: &Read) -> bool {
+    fn is_probe(&self, last: &Read) -> bool {
         self.moves && last.attempt == 1 && matches!(last.outcome, Outcome::Failed { .. })
     }
 
@@ -232,7 +233,7 @@ impl<'a> Book<'a> {
             When::Between(from, to) => vec![(micros(from), micros(to))],
             When::Before(to) => vec![(0, micros(to))],
             When::After(from) => vec![(micros(from), Micros::MAX)],
-            When::While(trouble) => trouble.spans(self.seen.events),
+            When::While(condition) => condition.spans(self.seen.events),
         }
     }
 
@@ -241,17 +242,17 @@ impl<'a> Book<'a> {
         let region = self.run.and_then(|run| run.nodes.get(node)).map(String::as_str);
         at.0.split('+').any(|name| match name {
             "all" => true,
-            "struck" => self.struck.contains(node),
-            "spared" => !self.struck.contains(node),
+            "targeted" => self.targeted.contains(node),
+            "others" => !self.targeted.contains(node),
             name => name == node || name == pop || Some(name) == region,
         })
     }
 
     /// Checks the time from healing until all nodes reported the same versions, or until the final reads began.
-    fn level(&self, time: Duration) -> (bool, String, Vec<String>) {
+    fn converged(&self, time: Duration) -> (bool, String, Vec<String>) {
         let nodes = self.run.map_or(0, |run| run.nodes.len());
         let (mut healed, mut known) = (None, BTreeMap::new());
-        let level = |after_us: Micros, at_last: &str| {
+        let converged = |after_us: Micros, at_last: &str| {
             let after = Duration::from_micros(after_us);
             let seen = format!("{nodes} nodes after {:.1} s{at_last}", after.as_secs_f64());
             (after <= time, seen, Vec::new())
@@ -262,11 +263,11 @@ impl<'a> Book<'a> {
                 (Event::Knows { node, at_us, done_us, versions, .. }, Some(healed)) if *at_us >= healed => {
                     known.insert(node.as_str(), versions);
                     if known.len() == nodes && known.values().all(|other| *other == versions) {
-                        return level(done_us - healed, &format!(", {node} at last"));
+                        return converged(done_us - healed, &format!(", {node} at last"));
                     }
                 }
                 (Event::Read(Read { is_last: true, at_us, .. }), Some(healed)) => {
-                    return level(at_us.saturating_sub(healed), "");
+                    return converged(at_us.saturating_sub(healed), "");
                 }
                 _ => {}
             }
@@ -328,12 +329,12 @@ impl<'a> Book<'a> {
         purges
     }
 
-    fn judged(&self, needs_coverage: bool) -> Found {
+    fn judged(&self, needs_coverage: bool) -> Evaluation {
         let judged = self.seen.judged;
         let holds = match judged.judgement {
-            Judgement::Passed => true,
-            Judgement::Inconclusive => !needs_coverage,
-            Judgement::Failed => false,
+            CheckResult::Passed => true,
+            CheckResult::Inconclusive => !needs_coverage,
+            CheckResult::Failed => false,
         };
         let reads = self.reads.len();
         let mut seen = format!(
@@ -346,7 +347,7 @@ impl<'a> Book<'a> {
             seen.push_str(&format!("; too little: {}", judged.coverage.lacks.join(", ")));
         }
         let violations = judged.violations.iter().take(EXAMPLES_MAX);
-        Found {
+        Evaluation {
             expected: "the checker finds no violation".to_owned(),
             holds: holds && judged.violations.is_empty(),
             seen,
@@ -355,8 +356,8 @@ impl<'a> Book<'a> {
     }
 
     /// Whether the history has each fault of the schedule, and its end.
-    fn happened(&self, story: &Story) -> Found {
-        let mut due: Vec<String> = story
+    fn happened(&self, scenario: &Scenario) -> Evaluation {
+        let mut due: Vec<String> = scenario
             .schedule
             .iter()
             .filter_map(
@@ -384,7 +385,7 @@ impl<'a> Book<'a> {
             seen.push_str("; the history has no end");
         }
         examples.extend(due.into_iter().map(|fault| format!("never: {fault}")));
-        Found { expected: "every scheduled fault was injected".to_owned(), holds, seen, examples }
+        Evaluation { expected: "every scheduled fault was injected".to_owned(), holds, seen, examples }
     }
 }
 
@@ -441,9 +442,9 @@ fn at(at_us: Micros) -> String {
 
 fn read_text(read: &Read) -> String {
     let came = match &read.outcome {
-        Outcome::Answered { status, edition, damaged, cache } => format!(
+        Outcome::Answered { status, version, damaged, cache } => format!(
             "{status}{}{} [{cache}]",
-            edition.map(|edition| format!(", edition {edition}")).unwrap_or_default(),
+            version.map(|version| format!(", version {version}")).unwrap_or_default(),
             damaged.as_ref().map(|what| format!(", damaged: {what}")).unwrap_or_default()
         ),
         Outcome::Failed { why, .. } => why.clone(),
@@ -455,7 +456,7 @@ fn purge_text(purge: &Purge) -> String {
     format!("{} {:?} at {}: {:?}", at(purge.at_us), purge.scope, purge.node, purge.ended)
 }
 
-impl std::fmt::Display for Found {
+impl std::fmt::Display for Evaluation {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mark = if self.holds { "ok   " } else { "FAILS" };
         write!(out, "{mark} {}: {}", self.expected, self.seen)?;

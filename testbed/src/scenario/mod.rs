@@ -4,11 +4,11 @@
 //! that the [checker](crate::chaos::checker) finds no violation and that every scheduled fault was injected.
 
 mod check;
+mod conditions;
 mod expect;
 mod parse;
 mod play;
 mod print;
-mod troubles;
 mod words;
 
 use std::{
@@ -19,28 +19,29 @@ use std::{
 use anyhow::Context;
 
 use crate::{
+    aliases,
     chaos::{
         run::Workload,
         schedule::{Schedule, Step},
     },
-    faults::{Fault, Nodes, Worse},
+    faults::{Fault, Impairment, Nodes},
     topology::Topology,
 };
 
-pub use expect::{Found, Seen, hold};
-pub use parse::BadStory;
-pub use play::{Played, Player, Verdict};
-pub use troubles::Trouble;
+pub use conditions::Condition;
+pub use expect::{Evaluation, Recording, hold};
+pub use parse::BadScenario;
+pub use play::{RunReport, Runner, ScenarioResult};
 
-/// A story that lasts longer is not played by default.
+/// A scenario that lasts longer is not played by default.
 const DEFAULT_LASTS_MAX: Duration = Duration::from_secs(29);
 
 #[derive(Clone, Debug, PartialEq)]
-pub struct Story {
+pub struct Scenario {
     /// The file name without its extension.
     pub name: String,
     pub title: String,
-    pub stage: Stage,
+    pub fixture: Fixture,
     pub workload: Workload,
     pub schedule: Schedule,
     pub lasts: Duration,
@@ -51,13 +52,13 @@ pub struct Story {
 
 /// A topology and a scenario's changes to it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Stage {
+pub struct Fixture {
     pub topology: String,
     /// PoPs instead of the topology's: name, region, number of nodes.
     pub pops: Vec<(String, String, usize)>,
-    /// PoPs that begin with the release before.
+    /// PoPs that begin with the previous release.
     pub former: Vec<String>,
-    pub ways: Vec<(String, String, Worse)>,
+    pub links: Vec<(String, String, Impairment)>,
     /// Settings of all nodes: a line of TOML each.
     pub set: Vec<String>,
     pub network: bool,
@@ -78,7 +79,7 @@ pub enum Expect {
         when: When,
     },
     /// All nodes converge within this time after healing.
-    Level(Duration),
+    Converged(Duration),
     Origin {
         most: u64,
         per: Per,
@@ -125,7 +126,7 @@ pub enum When {
     Between(Duration, Duration),
     Before(Duration),
     After(Duration),
-    While(Trouble),
+    While(Condition),
 }
 
 /// The unit for which origin requests are counted.
@@ -138,47 +139,65 @@ pub enum Per {
     ObjectRegionPurge,
 }
 
-impl Story {
+impl Scenario {
     /// Reads and validates a file. Errors name the file and line.
     pub fn load(file: &Path) -> anyhow::Result<Self> {
         let text = crate::text::read(file).with_context(|| format!("cannot read {}", file.display()))?;
         let name = file.file_stem().and_then(|name| name.to_str()).unwrap_or_default();
-        let (story, lines) = parse::story(name, &text)
-            .map_err(|lines| BadStory { file: file.display().to_string(), lines })?;
-        let topology = story.topology().with_context(|| file.display().to_string())?;
-        let wrong = check::check(&story, &lines, &topology);
+        let (scenario, lines) = parse::scenario(name, &text)
+            .map_err(|lines| BadScenario { file: file.display().to_string(), lines })?;
+        let topology = scenario.topology().with_context(|| file.display().to_string())?;
+        let wrong = check::check(&scenario, &lines, &topology);
         if !wrong.is_empty() {
-            return Err(BadStory { file: file.display().to_string(), lines: wrong }.into());
+            return Err(BadScenario { file: file.display().to_string(), lines: wrong }.into());
         }
-        Ok(story)
+        Ok(scenario)
+    }
+
+    /// Loads a scenario by its path, or by its name in `dir`.
+    pub fn find(name: &str, dir: &Path) -> anyhow::Result<Self> {
+        let given =
+            if is_scenario(name.as_ref()) { name.into() } else { dir.join(format!("{name}.scenario")) };
+        let stem = given.file_stem().unwrap_or_default().to_string_lossy();
+        let renamed = given.with_file_name(format!("{}.scenario", aliases::current(&stem)));
+        let released = given.with_extension(aliases::SCENARIO_EXTENSION);
+        if let Some(file) = [&given, &released, &renamed].into_iter().find(|file| file.is_file()) {
+            return Self::load(file);
+        }
+        let known: Vec<String> = Self::load_all(dir)?.into_iter().map(|scenario| scenario.name).collect();
+        anyhow::bail!("there is no scenario {name:?}; there are {}", known.join(", "))
     }
 
     /// Loads all scenarios of a directory, sorted by name.
     pub fn load_all(dir: &Path) -> anyhow::Result<Vec<Self>> {
         let entries = std::fs::read_dir(dir)
-            .with_context(|| format!("cannot read the stories in {}", dir.display()))?;
+            .with_context(|| format!("cannot read the scenarios in {}", dir.display()))?;
         let mut files: Vec<PathBuf> =
             entries.map(|entry| Ok(entry?.path())).collect::<std::io::Result<_>>()?;
-        files.retain(|file| file.extension().is_some_and(|ending| ending == "story"));
+        files.retain(|file| is_scenario(file));
         files.sort();
         files.iter().map(|file| Self::load(file)).collect()
     }
 
-    /// Whether it cannot be played without the binary of the release before.
+    /// Whether it cannot be played without the binary of the previous release.
     pub fn needs_former(&self) -> bool {
         let downgrades = |(_, step): &(_, Step)| matches!(step, Step::Fault(Fault::Downgrade(_)));
-        !self.stage.former.is_empty() || self.schedule.iter().any(downgrades)
+        !self.fixture.former.is_empty() || self.schedule.iter().any(downgrades)
     }
 
     /// Whether it is one of those that are played by default.
     pub fn is_default(&self) -> bool {
-        !self.stage.network && !self.needs_former() && self.lasts <= DEFAULT_LASTS_MAX
+        !self.fixture.network && !self.needs_former() && self.lasts <= DEFAULT_LASTS_MAX
     }
 
     /// The topology with this scenario's overrides.
     pub fn topology(&self) -> anyhow::Result<Topology> {
-        self.stage.build()
+        self.fixture.build()
     }
+}
+
+fn is_scenario(file: &Path) -> bool {
+    file.extension().is_some_and(|ending| ending == "scenario" || ending == aliases::SCENARIO_EXTENSION)
 }
 
 #[cfg(test)]

@@ -3,21 +3,22 @@
 use std::time::Duration;
 
 use crate::{
+    aliases,
     chaos::{run::Workload, schedule::Step},
-    faults::{Fault, Nodes, Worse},
-    press::Host,
+    faults::{Fault, Impairment, Nodes},
+    versioned::Host,
 };
 
-use super::{Amount, Bound, Counted, Expect, Per, Stage, Story, Trouble, When, words};
+use super::{Amount, Bound, Condition, Counted, Expect, Fixture, Per, Scenario, When, words};
 
 /// These lists of valid forms appear in error messages.
-const LINES: &str = "story, topology, pop, former, way, set, network, reads, purges, pushes, clients, at, lasts, settles, expect";
+const LINES: &str = "scenario, topology, pop, former, link, set, network, reads, purges, pushes, clients, at, lasts, settles, expect";
 
 const READS: &str = "\"hosts available+strict+stale\", \"up to 64KiB\", \"zipf 0.9\", \"30% over h2\", \
                      \"10% ranges\", \"10% conditional\", \"through NODES\"";
 
 const EXPECTS: &str = "\"no WHAT\", \"some WHAT\", \"at most N WHAT\", \"at least N WHAT\", \"WHAT only at NODES\", \
-                       \"all nodes level within TIME\", \"origin asked at most N times\", \"coverage\"";
+                       \"all nodes converge within TIME\", \"origin asked at most N times\", \"coverage\"";
 
 const WHENS: &str = "\"between TIME and TIME\", \"before TIME\", \"after TIME\", \"while ...\"";
 
@@ -25,13 +26,13 @@ const WHENS: &str = "\"between TIME and TIME\", \"before TIME\", \"after TIME\",
 const WAITS: [&str; 3] = ["committed", "applied", "fenced"];
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-pub struct BadStory {
+pub struct BadScenario {
     pub file: String,
     /// Line numbers and their errors.
     pub lines: Vec<(usize, String)>,
 }
 
-impl std::fmt::Display for BadStory {
+impl std::fmt::Display for BadScenario {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         for (count, (line, why)) in self.lines.iter().enumerate() {
             if count > 0 {
@@ -50,7 +51,7 @@ pub(super) struct Lines {
     pub steps: Vec<usize>,
     pub expects: Vec<usize>,
     pub former: Vec<usize>,
-    pub ways: Vec<usize>,
+    pub links: Vec<usize>,
 }
 
 /// The default workload.
@@ -74,7 +75,7 @@ pub(super) fn workload() -> Workload {
 }
 
 /// Parses a scenario. Each error has its line number.
-pub(super) fn story(name: &str, text: &str) -> Result<(Story, Lines), Vec<(usize, String)>> {
+pub(super) fn scenario(name: &str, text: &str) -> Result<(Scenario, Lines), Vec<(usize, String)>> {
     let mut parser = Parser::new(name);
     let mut wrong = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
@@ -97,7 +98,7 @@ fn without_comment(line: &str) -> &str {
 }
 
 struct Parser {
-    story: Story,
+    scenario: Scenario,
     lines: Lines,
     steps: Vec<(Duration, Step, usize)>,
     seen: Vec<&'static str>,
@@ -105,14 +106,14 @@ struct Parser {
 
 impl Parser {
     fn new(name: &str) -> Self {
-        let story = Story {
+        let scenario = Scenario {
             name: name.to_owned(),
             title: String::new(),
-            stage: Stage {
+            fixture: Fixture {
                 topology: "laptop".to_owned(),
                 pops: Vec::new(),
                 former: Vec::new(),
-                ways: Vec::new(),
+                links: Vec::new(),
                 set: Vec::new(),
                 network: false,
             },
@@ -122,7 +123,7 @@ impl Parser {
             settles: Duration::from_secs(30),
             expects: Vec::new(),
         };
-        Self { story, lines: Lines::default(), steps: Vec::new(), seen: Vec::new() }
+        Self { scenario, lines: Lines::default(), steps: Vec::new(), seen: Vec::new() }
     }
 
     /// Rejects a second line with this keyword.
@@ -136,58 +137,62 @@ impl Parser {
 
     fn line(&mut self, number: usize, line: &str) -> Result<(), String> {
         let (word, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
-        let rest = rest.trim();
-        if self.seen.is_empty() && word != "story" {
-            return Err("a story begins with \"story TITLE\"".to_owned()).inspect_err(|_| self.seen.push(""));
+        let (word, rest) = (aliases::current(word), rest.trim());
+        if self.seen.is_empty() && word != "scenario" {
+            return Err("a scenario begins with \"scenario TITLE\"".to_owned())
+                .inspect_err(|_| self.seen.push(""));
         }
         match word {
-            "story" => {
-                self.once("story")?;
-                self.story.title = if rest.is_empty() { Err("what happens?")? } else { rest.to_owned() };
+            "scenario" => {
+                self.once("scenario")?;
+                self.scenario.title =
+                    if rest.is_empty() { Err("the title is missing")? } else { rest.to_owned() };
             }
             "topology" => {
                 self.once("topology")?;
-                self.story.stage.topology = one(rest, "a topology")?.to_owned();
+                self.scenario.fixture.topology = one(rest, "a topology")?.to_owned();
             }
             "pop" => self.pop(rest)?,
             "former" => {
-                self.story.stage.former.push(one(rest, "a PoP")?.to_owned());
+                self.scenario.fixture.former.push(one(rest, "a PoP")?.to_owned());
                 self.lines.former.push(number);
             }
-            "way" => {
+            "link" => {
                 // The syntax is that of the fault.
                 let fault: Fault = line.parse().map_err(|error| format!("{error}"))?;
-                let Fault::Way { from, to, worse } = fault else { return Err("expected a link".to_owned()) };
-                if worse == Worse::default() {
+                let Fault::Link { from, to, impairment } = fault else {
+                    return Err("expected a link".to_owned());
+                };
+                if impairment == Impairment::default() {
                     return Err("expected \"link POP POP delay 40ms loss 1%\"".to_owned());
                 }
-                self.story.stage.ways.push((from, to, worse));
-                self.lines.ways.push(number);
+                self.scenario.fixture.links.push((from, to, impairment));
+                self.lines.links.push(number);
             }
             "set" => {
                 rest.parse::<toml::Table>().map_err(|error| format!("no TOML: {}", error.message()))?;
-                self.story.stage.set.push(rest.to_owned());
+                self.scenario.fixture.set.push(rest.to_owned());
             }
             "network" if rest.is_empty() => {
                 self.once("network")?;
-                self.story.stage.network = true;
+                self.scenario.fixture.network = true;
             }
             "reads" => {
                 self.once("reads")?;
                 self.lines.reads = number;
-                reads(&mut self.story.workload, rest)?;
+                reads(&mut self.scenario.workload, rest)?;
             }
             "purges" => {
                 self.once("purges")?;
-                purges(&mut self.story.workload, rest)?;
+                purges(&mut self.scenario.workload, rest)?;
             }
             "pushes" => {
                 self.once("pushes")?;
-                self.story.workload.pushes_per_s = words::rate(rest)?;
+                self.scenario.workload.pushes_per_s = words::rate(rest)?;
             }
             "clients" if rest == "move" => {
                 self.once("clients")?;
-                self.story.workload.moves = true;
+                self.scenario.workload.moves = true;
             }
             "at" => {
                 let (time, what) =
@@ -197,15 +202,15 @@ impl Parser {
             }
             "lasts" => {
                 self.once("lasts")?;
-                self.story.lasts = words::time(rest)?;
+                self.scenario.lasts = words::time(rest)?;
             }
             "settles" => {
                 self.once("settles")?;
                 let time = rest.strip_prefix("within ").ok_or("\"settles within TIME\"")?;
-                self.story.settles = words::time(time.trim())?;
+                self.scenario.settles = words::time(time.trim())?;
             }
             "expect" => {
-                self.story.expects.push(expect(rest)?);
+                self.scenario.expects.push(expect(rest)?);
                 self.lines.expects.push(number);
             }
             _ => return Err(format!("{line:?} is not known; a line begins with one of: {LINES}")),
@@ -223,10 +228,10 @@ impl Parser {
         if !(1..=30).contains(&nodes) {
             return Err(format!("{nodes} nodes: 1 to 30"));
         }
-        if self.story.stage.pops.iter().any(|pop| pop.0 == name) {
+        if self.scenario.fixture.pops.iter().any(|pop| pop.0 == name) {
             return Err(format!("there is a PoP {name:?} already"));
         }
-        self.story.stage.pops.push((name.to_owned(), region.to_owned(), nodes));
+        self.scenario.fixture.pops.push((name.to_owned(), region.to_owned(), nodes));
         Ok(())
     }
 
@@ -241,7 +246,7 @@ impl Parser {
                     Step::Rates { reads_per_s, purges_per_s } => Some((*reads_per_s, *purges_per_s)),
                     _ => None,
                 });
-                let workload = &self.story.workload;
+                let workload = &self.scenario.workload;
                 let (mut reads_per_s, mut purges_per_s) =
                     before.unwrap_or((workload.reads_per_s, workload.purges_per_s));
                 for clause in clauses(what) {
@@ -261,23 +266,23 @@ impl Parser {
 
     fn lacks(&self) -> Vec<String> {
         let mut lacks = Vec::new();
-        for word in ["story", "reads", "lasts"] {
+        for word in ["scenario", "reads", "lasts"] {
             if !self.seen.contains(&word) {
                 lacks.push(format!("there is no line {word:?}"));
             }
         }
-        if self.story.expects.is_empty() {
+        if self.scenario.expects.is_empty() {
             lacks.push("nothing is expected".to_owned());
         }
         if self.seen.contains(&"lasts") {
-            if self.story.lasts < Duration::from_secs(1) || self.story.lasts > Duration::from_secs(90) {
+            if self.scenario.lasts < Duration::from_secs(1) || self.scenario.lasts > Duration::from_secs(90) {
                 lacks.push(format!(
                     "it lasts {}; 1s to 90s, so that it is over in two minutes",
-                    words::time_text(self.story.lasts)
+                    words::time_text(self.scenario.lasts)
                 ));
             }
             for (at, _, number) in &self.steps {
-                if *at >= self.story.lasts {
+                if *at >= self.scenario.lasts {
                     let at = words::time_text(*at);
                     lacks.push(format!("what happens at {at} (line {number}) comes after the end"));
                 }
@@ -286,14 +291,14 @@ impl Parser {
         lacks
     }
 
-    fn done(mut self) -> (Story, Lines) {
+    fn done(mut self) -> (Scenario, Lines) {
         // Simultaneous steps keep their order in the file.
         self.steps.sort_by_key(|(at, _, _)| *at);
         for (at, step, number) in self.steps {
-            self.story.schedule.push((at, step));
+            self.scenario.schedule.push((at, step));
             self.lines.steps.push(number);
         }
-        (self.story, self.lines)
+        (self.scenario, self.lines)
     }
 }
 
@@ -345,7 +350,7 @@ fn reads(workload: &mut Workload, text: &str) -> Result<(), String> {
 
 fn host(name: &str) -> Result<Host, String> {
     let found = Host::ALL.into_iter().find(|host| host.service() == name);
-    found.ok_or_else(|| format!("{name:?} is no host; there are available, strict and stale"))
+    found.ok_or_else(|| format!("{name:?} is not a host; there are available, strict and stale"))
 }
 
 fn purges(workload: &mut Workload, text: &str) -> Result<(), String> {
@@ -429,8 +434,10 @@ pub(super) fn expect(text: &str) -> Result<Expect, String> {
     if text == "coverage" {
         return Ok(Expect::Coverage);
     }
-    if let Some(time) = after(text, "all nodes level within") {
-        return Ok(Expect::Level(words::time(time)?));
+    if let Some(time) =
+        after(text, "all nodes converge within").or_else(|| after(text, aliases::CONVERGE_WITHIN))
+    {
+        return Ok(Expect::Converged(words::time(time)?));
     }
     if let Some(rest) = after(text, "origin asked at most") {
         return origin(rest);
@@ -451,17 +458,21 @@ pub(super) fn expect(text: &str) -> Result<Expect, String> {
         let rest = after(rest, "only at")
             .ok_or_else(|| format!("the amount is missing; the forms are {EXPECTS}"))?;
         let (nodes, rest) = rest.split_once(' ').unwrap_or((rest, ""));
-        return Ok(Expect::Only { of, at: Nodes(one(nodes, "nodes")?.to_owned()), when: when(rest)? });
+        return Ok(Expect::Only { of, at: selector(nodes)?, when: when(rest)? });
     };
     let (of, rest) = counted?;
     let (at, rest) = match after(rest, "at") {
         Some(rest) => {
             let (nodes, rest) = rest.split_once(' ').unwrap_or((rest, ""));
-            (Some(Nodes(one(nodes, "nodes")?.to_owned())), rest)
+            (Some(selector(nodes)?), rest)
         }
         None => (None, rest),
     };
     Ok(Expect::Count { bound, of, at, when: when(rest)? })
+}
+
+fn selector(text: &str) -> Result<Nodes, String> {
+    Ok(Nodes(one(text, "nodes")?.split('+').map(aliases::current).collect::<Vec<_>>().join("+")))
 }
 
 fn amount(text: &str) -> Result<(Amount, &str), String> {
@@ -493,9 +504,9 @@ fn when(text: &str) -> Result<When, String> {
         return Ok(When::Always);
     }
     if let Some(what) = after(text, "while") {
-        let found = Trouble::ALL.iter().find(|(_, name)| *name == what);
-        return found.map(|(trouble, _)| When::While(*trouble)).ok_or_else(|| {
-            let names: Vec<&str> = Trouble::ALL.iter().map(|(_, name)| *name).collect();
+        let found = Condition::ALL.iter().find(|(_, name)| *name == aliases::current(what));
+        return found.map(|(condition, _)| When::While(*condition)).ok_or_else(|| {
+            let names: Vec<&str> = Condition::ALL.iter().map(|(_, name)| *name).collect();
             format!("{what:?} is not a known condition; there are {}", names.join(", "))
         });
     }

@@ -13,24 +13,24 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     chaos::{checker, report, run},
-    cluster::{self, Cluster, Tell},
-    press::Press,
+    cluster::{self, Cluster, Progress},
+    versioned::VersionedOrigin,
 };
 
-use super::{Found, Seen, Story, hold};
+use super::{Evaluation, Recording, Scenario, hold};
 
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 const DOWN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The allowance for slow faults and the final reads, beyond the duration and settle time.
-const RUN_PATIENCE: Duration = Duration::from_secs(60);
+const RUN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Only this much of the end of a node's log is kept.
 const LOG_BYTES_MAX: u64 = 8 << 20;
 
 #[derive(Clone, Debug)]
-pub struct Player {
+pub struct Runner {
     pub node_binary: PathBuf,
     /// The previous release's binary.
     pub former_binary: Option<PathBuf>,
@@ -42,19 +42,19 @@ pub struct Player {
     pub netns: bool,
     pub log_level: String,
     /// Cancellation aborts the scenario and stops its testbed.
-    pub enough: CancellationToken,
+    pub cancel: CancellationToken,
 }
 
 #[derive(Clone, Debug)]
-pub struct Played {
+pub struct RunReport {
     pub name: String,
-    pub verdict: Verdict,
-    pub found: Vec<Found>,
+    pub result: ScenarioResult,
+    pub found: Vec<Evaluation>,
     pub took: Duration,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum ScenarioResult {
     Passed,
     Failed,
     /// The scenario could not run to its end.
@@ -62,54 +62,54 @@ pub enum Verdict {
     Skipped(String),
 }
 
-impl Player {
+impl Runner {
     /// Runs one scenario. Nothing is left running, even after a failure.
-    pub async fn play(&self, story: &Story, seed: u64, tell: Tell<'_>) -> Played {
+    pub async fn play(&self, scenario: &Scenario, seed: u64, tell: Progress<'_>) -> RunReport {
         let begun = Instant::now();
-        let netns = self.netns || story.stage.network;
-        let (verdict, found) = if netns && !nix::unistd::geteuid().is_root() {
-            (Verdict::Skipped("needs root, for a network of namespaces".to_owned()), Vec::new())
-        } else if self.former_binary.is_none() && story.needs_former() {
-            let lacks = "needs the binary of the release before: --former-binary FILE";
-            (Verdict::Skipped(lacks.to_owned()), Vec::new())
+        let netns = self.netns || scenario.fixture.network;
+        let (result, found) = if netns && !nix::unistd::geteuid().is_root() {
+            (ScenarioResult::Skipped("needs root, for a network of namespaces".to_owned()), Vec::new())
+        } else if self.former_binary.is_none() && scenario.needs_former() {
+            let lacks = "needs the binary of the previous release: --former-binary FILE";
+            (ScenarioResult::Skipped(lacks.to_owned()), Vec::new())
         } else {
-            match self.stage(story, seed, netns, tell).await {
-                Ok(found) if found.iter().all(|found| found.holds) => (Verdict::Passed, found),
-                Ok(found) => (Verdict::Failed, found),
-                Err(error) => (Verdict::Broken(format!("{error:#}")), Vec::new()),
+            match self.with_testbed(scenario, seed, netns, tell).await {
+                Ok(found) if found.iter().all(|found| found.holds) => (ScenarioResult::Passed, found),
+                Ok(found) => (ScenarioResult::Failed, found),
+                Err(error) => (ScenarioResult::Broken(format!("{error:#}")), Vec::new()),
             }
         };
-        let played = Played { name: story.name.clone(), verdict, found, took: begun.elapsed() };
-        if !matches!(played.verdict, Verdict::Skipped(_)) {
-            self.keep(story, "result.txt", &played.to_string(), tell);
+        let played = RunReport { name: scenario.name.clone(), result, found, took: begun.elapsed() };
+        if !matches!(played.result, ScenarioResult::Skipped(_)) {
+            self.keep(scenario, "result.txt", &played.to_string(), tell);
         }
         played
     }
 
-    pub fn out_of(&self, story: &Story) -> PathBuf {
-        self.out.join(&story.name)
+    pub fn out_of(&self, scenario: &Scenario) -> PathBuf {
+        self.out.join(&scenario.name)
     }
 
     /// Starts the testbed, runs the scenario, and stops the testbed.
-    async fn stage(
+    async fn with_testbed(
         &self,
-        story: &Story,
+        scenario: &Scenario,
         seed: u64,
         netns: bool,
-        tell: Tell<'_>,
-    ) -> anyhow::Result<Vec<Found>> {
-        let out = self.out_of(story);
+        tell: Progress<'_>,
+    ) -> anyhow::Result<Vec<Evaluation>> {
+        let out = self.out_of(scenario);
         // An earlier run's reports must not be mistaken for this one's.
         if out.exists() {
             std::fs::remove_dir_all(&out).with_context(|| format!("cannot clear {}", out.display()))?;
         }
         std::fs::create_dir_all(&out).with_context(|| format!("cannot make {}", out.display()))?;
-        self.keep(story, "story.txt", &story.to_string(), tell);
-        let mut topology = story.topology()?;
-        if story.workload.pushes_per_s > 0.0 {
+        self.keep(scenario, "scenario.txt", &scenario.to_string(), tell);
+        let mut topology = scenario.topology()?;
+        if scenario.workload.pushes_per_s > 0.0 {
             run::add_buckets(&mut topology);
         }
-        for pop in topology.pops.iter_mut().filter(|pop| story.stage.former.contains(&pop.name)) {
+        for pop in topology.pops.iter_mut().filter(|pop| scenario.fixture.former.contains(&pop.name)) {
             pop.binary.clone_from(&self.former_binary);
         }
         let settings = cluster::Settings {
@@ -124,7 +124,7 @@ impl Player {
             ready_timeout: READY_TIMEOUT,
         };
         let begun = Instant::now();
-        let cluster = Cluster::up_unless(&settings, &mut |_| {}, &self.enough)
+        let cluster = Cluster::up_unless(&settings, &mut |_| {}, &self.cancel)
             .await
             .context("the testbed did not start")?;
         tell(&format!(
@@ -132,13 +132,13 @@ impl Player {
             cluster.state().nodes.len(),
             begun.elapsed().as_secs_f64()
         ));
-        let limit = story.lasts + story.settles + RUN_PATIENCE;
+        let limit = scenario.lasts + scenario.settles + RUN_TIMEOUT;
         let acting = async {
             tokio::select! {
-                acted = tokio::time::timeout(limit, self.act(&cluster, story, seed, &mut *tell)) => {
+                acted = tokio::time::timeout(limit, self.act(&cluster, scenario, seed, &mut *tell)) => {
                     acted.unwrap_or_else(|_| Err(anyhow!("it was not over after {} s", limit.as_secs())))
                 }
-                () = self.enough.cancelled() => Err(anyhow!("interrupted")),
+                () = self.cancel.cancelled() => Err(anyhow!("interrupted")),
             }
         };
         // A panic must not leave a mesh running.
@@ -169,38 +169,38 @@ impl Player {
     async fn act(
         &self,
         cluster: &Cluster,
-        story: &Story,
+        scenario: &Scenario,
         seed: u64,
-        tell: Tell<'_>,
-    ) -> anyhow::Result<Vec<Found>> {
+        tell: Progress<'_>,
+    ) -> anyhow::Result<Vec<Evaluation>> {
         let state = cluster.state();
         let names: Vec<String> = state.nodes.iter().map(|node| node.name.clone()).collect();
         cluster.settled(&names, READY_TIMEOUT).await.context("the mesh did not settle")?;
-        let press = Press::at(state.origin.address);
-        press.reset_stats().await.context("the origin's counters")?;
+        let versioned = VersionedOrigin::at(state.origin.address);
+        versioned.reset_stats().await.context("the origin's counters")?;
         let settings = run::Settings {
             seed,
-            time: story.lasts,
-            workload: story.workload.clone(),
-            settle: story.settles,
+            time: scenario.lasts,
+            workload: scenario.workload.clone(),
+            settle: scenario.settles,
             again: format!(
                 "testbed/scenario run {} --seed {seed}{}",
-                story.name,
-                if state.netns && !story.stage.network { " --netns" } else { "" }
+                scenario.name,
+                if state.netns && !scenario.fixture.network { " --netns" } else { "" }
             ),
-            history: self.out_of(story).join("history.jsonl"),
+            history: self.out_of(scenario).join("history.jsonl"),
         };
-        let events = run::run(cluster, &story.schedule, &settings, &mut *tell).await.context("the run")?;
-        let stats = press.stats().await.context("the origin's counters")?;
+        let events = run::run(cluster, &scenario.schedule, &settings, &mut *tell).await.context("the run")?;
+        let stats = versioned.stats().await.context("the origin's counters")?;
         let judged = checker::judge(&events);
-        self.keep(story, "summary.txt", &report::summary(&events, &judged), tell);
-        self.keep(story, "timeline.svg", &report::timeline(&events, &judged), tell);
-        Ok(hold(story, &Seen { events: &events, stats: &stats, judged: &judged }))
+        self.keep(scenario, "summary.txt", &report::summary(&events, &judged), tell);
+        self.keep(scenario, "timeline.svg", &report::timeline(&events, &judged), tell);
+        Ok(hold(scenario, &Recording { events: &events, stats: &stats, judged: &judged }))
     }
 
     /// Writes a report. A failure is printed and does not change the result.
-    fn keep(&self, story: &Story, name: &str, text: &str, tell: Tell<'_>) {
-        let file = self.out_of(story).join(name);
+    fn keep(&self, scenario: &Scenario, name: &str, text: &str, tell: Progress<'_>) {
+        let file = self.out_of(scenario).join(name);
         if let Err(error) = std::fs::write(&file, text) {
             tell(&format!("cannot write {}: {error}", file.display()));
         }
@@ -216,14 +216,14 @@ fn keep_log(from: &Path, to: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-impl std::fmt::Display for Played {
+impl std::fmt::Display for RunReport {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let took = format!("after {:.1} s", self.took.as_secs_f64());
-        match &self.verdict {
-            Verdict::Passed => write!(out, "passed: {} {took}", self.name)?,
-            Verdict::Failed => write!(out, "FAILED: {} {took}", self.name)?,
-            Verdict::Broken(why) => write!(out, "FAILED: {} {took}: {why}", self.name)?,
-            Verdict::Skipped(why) => write!(out, "skipped: {}: {why}", self.name)?,
+        match &self.result {
+            ScenarioResult::Passed => write!(out, "passed: {} {took}", self.name)?,
+            ScenarioResult::Failed => write!(out, "FAILED: {} {took}", self.name)?,
+            ScenarioResult::Broken(why) => write!(out, "FAILED: {} {took}: {why}", self.name)?,
+            ScenarioResult::Skipped(why) => write!(out, "skipped: {}: {why}", self.name)?,
         }
         for found in &self.found {
             write!(out, "\n  {found}")?;

@@ -4,26 +4,26 @@ use std::fmt::{Display, Formatter, Result};
 
 use crate::{chaos::schedule::Step, faults::Fault};
 
-use super::{Amount, Bound, Counted, Expect, Per, Story, When, words};
+use super::{Amount, Bound, Counted, Expect, Per, Scenario, When, words};
 
-impl Display for Story {
+impl Display for Scenario {
     fn fmt(&self, out: &mut Formatter<'_>) -> Result {
-        let (stage, workload) = (&self.stage, &self.workload);
-        writeln!(out, "story {}", self.title)?;
-        writeln!(out, "topology {}", stage.topology)?;
-        for (name, region, nodes) in &stage.pops {
+        let (fixture, workload) = (&self.fixture, &self.workload);
+        writeln!(out, "scenario {}", self.title)?;
+        writeln!(out, "topology {}", fixture.topology)?;
+        for (name, region, nodes) in &fixture.pops {
             writeln!(out, "pop {name} of {region}, {nodes} nodes")?;
         }
-        for pop in &stage.former {
+        for pop in &fixture.former {
             writeln!(out, "former {pop}")?;
         }
-        for (from, to, worse) in &stage.ways {
-            writeln!(out, "{}", Fault::Way { from: from.clone(), to: to.clone(), worse: *worse })?;
+        for (from, to, impairment) in &fixture.links {
+            writeln!(out, "{}", Fault::Link { from: from.clone(), to: to.clone(), impairment: *impairment })?;
         }
-        for set in &stage.set {
+        for set in &fixture.set {
             writeln!(out, "set {set}")?;
         }
-        if stage.network {
+        if fixture.network {
             writeln!(out, "network")?;
         }
         let hosts: Vec<&str> = workload.hosts.iter().map(|host| host.service()).collect();
@@ -84,7 +84,7 @@ impl Display for Expect {
                 write!(out, "{when}")
             }
             Self::Only { of, at, when } => write!(out, "{} only at {}{when}", of.many(), at.0),
-            Self::Level(time) => write!(out, "all nodes level within {}", words::time_text(*time)),
+            Self::Converged(time) => write!(out, "all nodes converge within {}", words::time_text(*time)),
             Self::Origin { most, per } => {
                 let times = if *most == 1 { "time" } else { "times" };
                 write!(out, "origin asked at most {most} {times}")?;
@@ -128,7 +128,7 @@ impl Display for When {
             }
             Self::Before(time) => write!(out, " before {}", words::time_text(*time)),
             Self::After(time) => write!(out, " after {}", words::time_text(*time)),
-            Self::While(trouble) => write!(out, " while {}", trouble.text()),
+            Self::While(condition) => write!(out, " while {}", condition.text()),
         }
     }
 }

@@ -1,10 +1,10 @@
-//! Times, sizes, rates and parts, as stories write them.
+//! Times, sizes, rates and parts, as scenarios write them.
 
 use std::time::Duration;
 
 /// A time such as `5s`, `1.5s`, `300ms` or `2m`.
 pub(super) fn time(text: &str) -> Result<Duration, String> {
-    let bad = || format!("{text:?} is no time such as 5s, 300ms or 2m");
+    let bad = || format!("{text:?} is not a time such as 5s, 300ms or 2m");
     let (number, unit_ms) = [("ms", 1.0), ("s", 1e3), ("m", 60e3), ("h", 3600e3)]
         .iter()
         .find_map(|(unit, ms)| Some((text.strip_suffix(unit)?, *ms)))
@@ -25,7 +25,7 @@ pub(super) fn time_text(time: Duration) -> String {
 
 /// A size such as `1000`, `64KiB` or `1MiB`.
 pub(super) fn size(text: &str) -> Result<u64, String> {
-    let bad = || format!("{text:?} is no size such as 1000, 64KiB or 1MiB");
+    let bad = || format!("{text:?} is not a size such as 1000, 64KiB or 1MiB");
     let (number, unit) = [("KiB", 1u64 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30)]
         .iter()
         .find_map(|(unit, bytes)| Some((text.strip_suffix(unit)?, *bytes)))
@@ -46,13 +46,13 @@ pub(super) fn size_text(bytes: u64) -> String {
 /// A rate such as `100/s` or `0.5/s`.
 pub(super) fn rate(text: &str) -> Result<f64, String> {
     let per_s = text.strip_suffix("/s").and_then(plain);
-    per_s.filter(|rate| *rate <= 1e5).ok_or_else(|| format!("{text:?} is no rate such as 100/s or 0.5/s"))
+    per_s.filter(|rate| *rate <= 1e5).ok_or_else(|| format!("{text:?} is not a rate such as 100/s or 0.5/s"))
 }
 
 /// A percentage from 0 to 100.
 pub(super) fn percent(text: &str) -> Result<f64, String> {
     let percent = text.strip_suffix('%').and_then(plain);
-    percent.filter(|part| *part <= 100.0).ok_or_else(|| format!("{text:?} is no percentage such as 20%"))
+    percent.filter(|part| *part <= 100.0).ok_or_else(|| format!("{text:?} is not a percentage such as 20%"))
 }
 
 /// A part of one as a percentage.
@@ -62,7 +62,7 @@ pub(super) fn part_text(part: f64) -> String {
 
 /// A whole number.
 pub(super) fn number<T: std::str::FromStr>(text: &str) -> Result<T, String> {
-    text.parse().map_err(|_| format!("{text:?} is no number, or too great a one"))
+    text.parse().map_err(|_| format!("{text:?} is not a number, or too great a one"))
 }
 
 /// A decimal number that is not negative; `inf` and the like are none.

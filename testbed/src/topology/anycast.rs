@@ -9,7 +9,7 @@ use super::{Topology, check::check_name};
 
 /// This is the node's own limit.
 const PREFIXES_MAX: usize = 32;
-/// Each has two namespaces, and a cable to every PoP.
+/// Each has two namespaces, and an uplink to every PoP.
 const PROVIDERS_MAX: usize = 4;
 /// A community's first half is an AS number of 16 bits (RFC 1997).
 const ASN_MAX: u32 = 65_534;
@@ -77,7 +77,7 @@ impl FromStr for Prefix {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
-        let wrong = || format!("{text:?} is no IPv4 prefix, such as 198.18.0.0/27");
+        let wrong = || format!("{text:?} is not an IPv4 prefix, such as 198.18.0.0/27");
         let (network, length) = text.split_once('/').with_context(wrong)?;
         let (network, length): (Ipv4Addr, u8) =
             (network.parse().with_context(wrong)?, length.parse().with_context(wrong)?);

@@ -63,15 +63,15 @@ impl Topology {
 
     fn check_paths(&self) -> anyhow::Result<()> {
         let mut named = BTreeSet::new();
-        for (number, way) in self.paths.iter().enumerate() {
-            let [one, other] = &way.between;
+        for (number, link) in self.paths.iter().enumerate() {
+            let [one, other] = &link.between;
             for pop in [one, other] {
                 self.check_pop(pop).with_context(|| format!("`paths[{number}].between`"))?;
             }
             ensure!(one != other, "`paths[{number}].between`: both ends are {one:?}");
             let both = if one < other { (one, other) } else { (other, one) };
             ensure!(named.insert(both), "`paths[{number}].between`: {one:?} and {other:?} were named before");
-            way.quality.check().with_context(|| format!("`paths[{number}]`"))?;
+            link.quality.check().with_context(|| format!("`paths[{number}]`"))?;
         }
         Ok(())
     }
@@ -115,7 +115,7 @@ pub(super) fn check_name(name: &str) -> anyhow::Result<()> {
         name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
     let is_fit =
         !name.is_empty() && name.len() <= 32 && is_plain && !name.starts_with('-') && !name.ends_with('-');
-    ensure!(is_fit, "{name:?} is no name: lower-case letters, digits and - inside, at most 32");
+    ensure!(is_fit, "{name:?} is not a name: lower-case letters, digits and - inside, at most 32");
     ensure!(!WORDS.contains(&name), "{name:?} is not a name: it is reserved for node selectors");
     Ok(())
 }

@@ -62,7 +62,7 @@ pub struct Topology {
     pub origin: OriginPlace,
     pub pops: Vec<Pop>,
     #[serde(default)]
-    pub paths: Vec<Way>,
+    pub paths: Vec<Link>,
     /// The quality of the links that `paths` does not list.
     #[serde(default)]
     pub default_path: Quality,
@@ -97,7 +97,7 @@ pub struct Pop {
 /// The link between two PoPs. Both directions have the same quality.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Way {
+pub struct Link {
     pub between: [String; 2],
     #[serde(flatten)]
     pub quality: Quality,
@@ -122,8 +122,7 @@ impl Topology {
     pub fn load(name_or_path: &str) -> anyhow::Result<Self> {
         let file = find(name_or_path)?;
         let text = crate::text::read(&file).with_context(|| format!("cannot read {}", file.display()))?;
-        let mut topology =
-            Self::parse(&text).with_context(|| format!("{} makes no sense", file.display()))?;
+        let mut topology = Self::parse(&text).with_context(|| format!("{} is invalid", file.display()))?;
         topology.name = file.file_stem().unwrap_or_default().to_string_lossy().into_owned();
         Ok(topology)
     }
@@ -175,8 +174,8 @@ impl Topology {
         if from == to {
             return Quality::default();
         }
-        let named = |way: &&Way| way.between == [from, to] || way.between == [to, from];
-        self.paths.iter().find(named).map_or(self.default_path, |way| way.quality)
+        let named = |link: &&Link| link.between == [from, to] || link.between == [to, from];
+        self.paths.iter().find(named).map_or(self.default_path, |link| link.quality)
     }
 }
 

@@ -51,7 +51,7 @@ fn every_file_of_the_repository_loads() {
 }
 
 #[test]
-fn every_region_of_the_repository_survives_the_loss_of_a_node_and_every_way_is_named() {
+fn every_region_of_the_repository_survives_the_loss_of_a_node_and_every_link_is_named() {
     for name in ["anycast", "laptop", "three-regions", "thirty-nodes"] {
         let topology = Topology::load(name).expect("it loads");
         for (region, nodes) in topology.regions() {
@@ -74,8 +74,8 @@ fn a_topology_says_who_stands_where() {
         topology.nodes().map(|(name, pop)| (name, pop.region.as_str())).collect();
     assert_eq!(nodes, [("lon-1", "eu"), ("lon-2", "eu"), ("nyc-1", "us")].map(|(n, r)| (n.to_owned(), r)));
     assert_eq!(topology.regions(), [("eu", 2), ("us", 1)]);
-    let way = Quality { delay_ms: 35.0, rate_mbit: 200.0, ..Quality::default() };
-    assert_eq!(topology.quality("nyc", "lon"), way);
+    let link = Quality { delay_ms: 35.0, rate_mbit: 200.0, ..Quality::default() };
+    assert_eq!(topology.quality("nyc", "lon"), link);
     assert_eq!(topology.quality("lon", "lon"), Quality::default());
 }
 
@@ -134,7 +134,7 @@ fn what_is_wrong_with_anycast_is_named_with_its_field() {
         ("\"198.18.0.32/27\"", "\"198.18.0.0/24\"", vec!["prefixes[1]", "overlaps 198.18.0.0/27"]),
         ("\"198.18.0.32/27\"", "\"198.18.0.33/27\"", vec!["198.18.0.33/27", "beyond its length"]),
         ("\"198.18.0.32/27\"", "\"10.7.0.0/27\"", vec!["prefixes[1]", "10.0.0.0/8"]),
-        ("\"198.18.0.32/27\"", "\"2001:db8::/48\"", vec!["2001:db8::/48", "no IPv4 prefix"]),
+        ("\"198.18.0.32/27\"", "\"2001:db8::/48\"", vec!["2001:db8::/48", "not an IPv4 prefix"]),
         ("name = \"transit\"", "name = \"lon\"", vec!["providers[0].name", "\"lon\" is taken"]),
         ("\"nyc\", \"lon\"]\n", "\"nyc\"]\n", vec!["providers[0].prefers", "lon, nyc"]),
         ("[anycast]", "[node.anycast]\nprefixes = []\n[anycast]", vec!["node.anycast.prefixes"]),
@@ -172,7 +172,7 @@ fn a_refusal_names_the_file() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("broken.toml");
     fs::write(&file, TWO.replace("nodes = 1", "nodes = 0")).expect("it can be written");
-    let told = format!("{:#}", Topology::load(&file.display().to_string()).expect_err("it makes no sense"));
+    let told = format!("{:#}", Topology::load(&file.display().to_string()).expect_err("it is invalid"));
     assert!(told.contains("broken.toml") && told.contains("pops[1].nodes"), "{told}");
     let told = format!("{:#}", Topology::load("no-such").expect_err("it is not there"));
     assert!(told.contains("no-such") && told.contains("laptop"), "{told}");

@@ -57,7 +57,7 @@ impl TestCa {
         files
     }
 
-    /// Opens a TLS connection for `server_name`, offering the protocols of `alpn`. Answers the connection,
+    /// Opens a TLS connection for `server_name`, offering the protocols of `alpn`. Returns the connection,
     /// the protocol chosen and the DER of the server's certificate.
     pub async fn connect(
         &self,

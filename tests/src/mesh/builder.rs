@@ -18,7 +18,7 @@ const TOKEN: &str = "the token of a test";
 
 #[derive(Clone, Default)]
 pub struct MeshBuilder {
-    pub(super) seats: Vec<Seat>,
+    pub(super) members: Vec<Member>,
     origins: Vec<String>,
     toml: String,
     arguments: Vec<String>,
@@ -30,7 +30,7 @@ pub struct MeshBuilder {
 
 /// One node of the mesh. It keeps its addresses across restarts.
 #[derive(Clone)]
-pub(super) struct Seat {
+pub(super) struct Member {
     pub node: cluster::Node,
     /// The names of its seed peers.
     peers: Vec<String>,
@@ -41,7 +41,7 @@ pub(super) struct Seat {
 impl MeshBuilder {
     /// Adds a node whose seed peer is the first node. The first node's seed is the second.
     pub fn node(mut self, name: &str, region: &str, pop: &str) -> Self {
-        let peer = match &mut self.seats[..] {
+        let peer = match &mut self.members[..] {
             [] => None,
             [first, ..] => {
                 if first.peers.is_empty() {
@@ -50,7 +50,7 @@ impl MeshBuilder {
                 Some(first.node.name.clone())
             }
         };
-        self.seat(name, region, pop, peer.as_deref());
+        self.member(name, region, pop, peer.as_deref());
         self
     }
 
@@ -87,21 +87,21 @@ impl MeshBuilder {
 
     /// More arguments of one node, which was named before.
     pub fn args_of(mut self, name: &str, arguments: &[&str]) -> Self {
-        let seat = self.seat_mut(name);
-        seat.arguments.extend(arguments.iter().map(|argument| (*argument).to_owned()));
+        let member = self.member_mut(name);
+        member.arguments.extend(arguments.iter().map(|argument| (*argument).to_owned()));
         self
     }
 
     /// More of the configuration file of one node, which was named before.
     pub fn toml_of(mut self, name: &str, text: &str) -> Self {
-        self.seat_mut(name).toml.push_str(text);
+        self.member_mut(name).toml.push_str(text);
         self
     }
 
     /// Replaces the seed peers of a node that was added before.
     pub fn peers_of(mut self, name: &str, peers: &[&str]) -> Self {
-        let seat = self.seat_mut(name);
-        seat.peers = peers.iter().map(|peer| (*peer).to_owned()).collect();
+        let member = self.member_mut(name);
+        member.peers = peers.iter().map(|peer| (*peer).to_owned()).collect();
         self
     }
 
@@ -138,47 +138,48 @@ impl MeshBuilder {
     /// Starts all nodes at once, and waits until each sees all alive.
     pub async fn start(self) -> Mesh {
         let mut mesh = self.build();
-        let starting = mesh.builder.seats.iter().map(|seat| mesh.builder.launch(seat));
+        let starting = mesh.builder.members.iter().map(|member| mesh.builder.launch(member));
         mesh.nodes =
             join_all(starting).await.into_iter().map(|node| (node.name().to_owned(), node)).collect();
         mesh.settled().await;
         mesh
     }
 
-    pub(super) fn seat(&mut self, name: &str, region: &str, pop: &str, peer: Option<&str>) {
+    pub(super) fn member(&mut self, name: &str, region: &str, pop: &str, peer: Option<&str>) {
         let place = self.net.as_ref().map(|net| net.place(name));
         let ip = place.as_ref().map_or(IpAddr::V4(Ipv4Addr::LOCALHOST), |place| place.address);
         let mut node = cluster::Node::on_free_ports(name, region, pop, ip);
         node.namespace = place.map(|place| place.namespace);
         let peers = peer.map(str::to_owned).into_iter().collect();
-        self.seats.push(Seat { node, peers, arguments: Vec::new(), toml: String::new() });
+        self.members.push(Member { node, peers, arguments: Vec::new(), toml: String::new() });
     }
 
-    fn seat_mut(&mut self, name: &str) -> &mut Seat {
-        let seat = self.seats.iter_mut().find(|seat| seat.node.name == name);
-        seat.unwrap_or_else(|| panic!("there is no node {name}"))
+    fn member_mut(&mut self, name: &str) -> &mut Member {
+        let member = self.members.iter_mut().find(|member| member.node.name == name);
+        member.unwrap_or_else(|| panic!("there is no node {name}"))
     }
 
-    pub(super) fn seat_of(&self, name: &str) -> &Seat {
-        self.seats
+    pub(super) fn member_of(&self, name: &str) -> &Member {
+        self.members
             .iter()
-            .find(|seat| seat.node.name == name)
+            .find(|member| member.node.name == name)
             .unwrap_or_else(|| panic!("there is no node {name}"))
     }
 
     /// Starts a node for the first time; with a ticket first, if the mesh is closed.
-    pub(super) async fn launch(&self, seat: &Seat) -> Node {
+    pub(super) async fn launch(&self, member: &Member) -> Node {
         let dir = tempfile::Builder::new().prefix("starling-test-").tempdir();
         let dir: TempDir = dir.expect("a temporary directory can be made");
-        let mut node = Node::builder().name(&seat.node.name).http(seat.node.http).admin(seat.node.admin);
-        let peers: Vec<SocketAddr> = seat.peers.iter().map(|peer| self.seat_of(peer).node.mesh).collect();
+        let mut node =
+            Node::builder().name(&member.node.name).http(member.node.http).admin(member.node.admin);
+        let peers: Vec<SocketAddr> = member.peers.iter().map(|peer| self.member_of(peer).node.mesh).collect();
         if let Some(cluster) = &self.cluster {
             let (key, ticket) = (cluster.public_key(), dir.path().join("node.ticket"));
-            cluster.admit(seat.node.admission(), &dir.path().join("data"), &ticket).await;
+            cluster.admit(member.node.admission(), &dir.path().join("data"), &ticket).await;
             node = node.args(&["--cluster-key-pub", &key.display().to_string()]);
             node = node.args(&["--ticket", &ticket.display().to_string()]);
         }
-        if let Some(namespace) = &seat.node.namespace {
+        if let Some(namespace) = &member.node.namespace {
             node = node.inside(namespace).token(TOKEN);
         }
         if let Some(token) = &self.token {
@@ -188,11 +189,12 @@ impl MeshBuilder {
             let fault = dir.path().join("fault").display().to_string();
             node = node.env("LD_PRELOAD", &shim.display().to_string()).env("STARLING_FAULT", &fault);
         }
-        let toml = format!("{}{}", self.toml, seat.toml);
+        let toml = format!("{}{}", self.toml, member.toml);
         if !toml.is_empty() {
             node = node.toml(toml);
         }
-        for argument in seat.node.mesh_flags(&peers).iter().chain(&self.arguments).chain(&seat.arguments) {
+        for argument in member.node.mesh_flags(&peers).iter().chain(&self.arguments).chain(&member.arguments)
+        {
             node = node.args(&[argument]);
         }
         self.origins.iter().fold(node, |node, url| node.origin(url.clone())).start_in(dir).await

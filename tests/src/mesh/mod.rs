@@ -56,23 +56,23 @@ impl Mesh {
 
     /// Where this node listens for other nodes, running or not.
     pub fn mesh_address(&self, name: &str) -> SocketAddr {
-        self.builder.seat_of(name).node.mesh
+        self.builder.member_of(name).node.mesh
     }
 
     /// Where this node listens for clients, running or not.
     pub fn http_address(&self, name: &str) -> SocketAddr {
-        self.builder.seat_of(name).node.http
+        self.builder.member_of(name).node.http
     }
 
     /// Starts a node that was named to the builder, for the first time.
     pub async fn launch(&mut self, name: &str) {
-        let node = self.builder.launch(self.builder.seat_of(name)).await;
+        let node = self.builder.launch(self.builder.member_of(name)).await;
         self.nodes.insert(name.to_owned(), node);
     }
 
     /// Starts one more node, with `peer` as its only seed.
     pub async fn join(&mut self, name: &str, region: &str, pop: &str, peer: &str) {
-        self.builder.seat(name, region, pop, Some(peer));
+        self.builder.member(name, region, pop, Some(peer));
         self.launch(name).await;
     }
 
@@ -173,9 +173,9 @@ impl Mesh {
     }
 
     fn names_of_pop(&self, name: &str) -> Vec<String> {
-        let own = &self.builder.seat_of(name).node;
+        let own = &self.builder.member_of(name).node;
         let same = |other: &&Node| {
-            let other = &self.builder.seat_of(other.name()).node;
+            let other = &self.builder.member_of(other.name()).node;
             other.region == own.region && other.pop == own.pop
         };
         self.running().filter(same).map(|node| node.name().to_owned()).collect()

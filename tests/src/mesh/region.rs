@@ -8,27 +8,26 @@ use super::Mesh;
 use crate::until;
 
 impl Mesh {
-    pub async fn standing_at(&self, name: &str) -> Group {
+    pub async fn group_at(&self, name: &str) -> Group {
         let status: Status = self.ask(name, "/v1/status").await;
         status.group.unwrap_or_else(|| panic!("{name} says nothing of its region's group"))
     }
 
     /// Waits until the running nodes of the region name one leader, which is one of them, and as many voters as
-    /// there should be. Answers the leader.
+    /// there should be. Returns the leader.
     pub async fn led(&self, region: &str, voters: usize) -> String {
         let names: Vec<String> = self
             .names()
             .into_iter()
-            .filter(|name| self.builder.seat_of(name).node.region == region)
+            .filter(|name| self.builder.member_of(name).node.region == region)
             .collect();
         until(&format!("{region} has one leader and {voters} voters"), async || {
             let mut seen = Vec::new();
             for name in &names {
-                seen.push(self.standing_at(name).await);
+                seen.push(self.group_at(name).await);
             }
             let leader = seen[0].leader.clone();
-            let is_one =
-                seen.iter().all(|standing| standing.leader == leader && standing.voters.len() == voters);
+            let is_one = seen.iter().all(|group| group.leader == leader && group.voters.len() == voters);
             match leader {
                 Some(leader) if is_one && names.contains(&leader) => Ok(leader),
                 _ => Err(format!("{seen:?}")),
@@ -40,9 +39,9 @@ impl Mesh {
     /// Waits until all running nodes have the same position in every region's log and trust their caches.
     ///
     /// Every region must be known, because objects fetched before that would be revalidated.
-    pub async fn level(&self) {
+    pub async fn converged(&self) {
         let regions: BTreeSet<String> =
-            self.names().into_iter().map(|name| self.builder.seat_of(&name).node.region.clone()).collect();
+            self.names().into_iter().map(|name| self.builder.member_of(&name).node.region.clone()).collect();
         until("all nodes have applied the same", async || {
             let mut seen: Vec<(String, Status)> = Vec::new();
             for name in self.names() {
@@ -53,9 +52,9 @@ impl Mesh {
                 let knows_all = regions.iter().all(|region| status.versions.contains_key(region));
                 status.caught_up && status.fence_valid && knows_all
             };
-            let is_level =
+            let is_converged =
                 seen.iter().all(|(_, status)| trusts(status) && status.versions == seen[0].1.versions);
-            if is_level { Ok(()) } else { Err(format!("{seen:#?}")) }
+            if is_converged { Ok(()) } else { Err(format!("{seen:#?}")) }
         })
         .await;
     }

@@ -1,13 +1,13 @@
 //! One running `starling node`, and the binary it is.
 
-mod aside;
 mod builder;
 mod command;
 mod process;
+mod sidecar;
 
-pub use aside::Aside;
 pub use builder::NodeBuilder;
 pub use command::{Output, binary, starling, starling_within, workspace};
+pub use sidecar::Sidecar;
 
 use std::{
     fs,
@@ -155,7 +155,7 @@ impl Node {
         serde_json::from_slice(&response.body).unwrap_or_else(|_| panic!("not JSON: {}", response.text()))
     }
 
-    /// `POST /v1/purge` with this JSON; panics unless it is done. Answers the JSON of the receipt.
+    /// `POST /v1/purge` with this JSON; panics unless it is done. Returns the JSON of the receipt.
     pub async fn purge(&self, request: serde_json::Value) -> serde_json::Value {
         let body = Bytes::from(request.to_string());
         let request = Request::new("POST", "/v1/purge").header("content-type", "application/json").body(body);

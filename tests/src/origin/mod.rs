@@ -1,10 +1,10 @@
 //! A scripted origin in the test's own process, which records its requests.
 
-mod gate;
+mod latch;
 mod reply;
 mod request;
 
-pub use gate::Gate;
+pub use latch::Latch;
 pub use reply::Reply;
 pub use request::Received;
 

@@ -13,7 +13,7 @@ use tokio::{
     time::sleep,
 };
 
-use super::{Gate, Received};
+use super::{Latch, Received};
 
 /// One scripted answer: a well-behaved response, changed by what a test needs to go wrong.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ pub struct Reply {
     interim: Vec<(u16, Vec<(String, String)>)>,
     body: Bytes,
     framing: Framing,
-    pause: Option<(usize, Gate)>,
+    pause: Option<(usize, Latch)>,
     drip: Option<(usize, Duration)>,
     die_after: Option<usize>,
     close: bool,
@@ -35,7 +35,7 @@ pub struct Reply {
 #[derive(Clone, Debug)]
 enum Before {
     Nothing,
-    Gate(Gate),
+    Latch(Latch),
     Delay(Duration),
     /// The connection is closed instead.
     Close,
@@ -134,9 +134,9 @@ impl Reply {
         self
     }
 
-    /// The head waits at this gate.
-    pub fn head_waits_at(mut self, gate: &Gate) -> Self {
-        self.before = Before::Gate(gate.clone());
+    /// The head waits at this latch.
+    pub fn head_waits_at(mut self, latch: &Latch) -> Self {
+        self.before = Before::Latch(latch.clone());
         self
     }
 
@@ -146,9 +146,9 @@ impl Reply {
         self
     }
 
-    /// The body waits at this gate after its first `bytes` bytes.
-    pub fn body_waits_at(mut self, bytes: usize, gate: &Gate) -> Self {
-        self.pause = Some((bytes, gate.clone()));
+    /// The body waits at this latch after its first `bytes` bytes.
+    pub fn body_waits_at(mut self, bytes: usize, latch: &Latch) -> Self {
+        self.pause = Some((bytes, latch.clone()));
         self
     }
 
@@ -158,7 +158,7 @@ impl Reply {
         self
     }
 
-    /// The connection is cut after `bytes` bytes of the body (after the gate of [`Self::body_waits_at`], if that stands before).
+    /// The connection is cut after `bytes` bytes of the body (after the latch of [`Self::body_waits_at`], if that stands before).
     pub fn die_after(mut self, bytes: usize) -> Self {
         self.die_after = Some(bytes);
         self
@@ -191,7 +191,7 @@ impl Reply {
     ) -> io::Result<bool> {
         match &self.before {
             Before::Nothing => {}
-            Before::Gate(gate) => gate.pass().await,
+            Before::Latch(latch) => latch.pass().await,
             Before::Delay(delay) => sleep(*delay).await,
             Before::Close => return Ok(false),
             Before::Hang => {
@@ -240,16 +240,16 @@ impl Reply {
     async fn write_body(&self, stream: &mut TcpStream, body_bytes: &AtomicU64) -> io::Result<bool> {
         let end = self.die_after.unwrap_or(self.body.len()).min(self.body.len());
         let step = self.drip.map_or(256 << 10, |(bytes, _)| bytes.max(1));
-        let mut gate = self.pause.clone();
+        let mut latch = self.pause.clone();
         let mut at = 0;
         loop {
-            if let Some((_, gate)) = gate.take_if(|(bytes, _)| *bytes <= at) {
-                gate.pass().await;
+            if let Some((_, latch)) = latch.take_if(|(bytes, _)| *bytes <= at) {
+                latch.pass().await;
             }
             if at >= end {
                 break;
             }
-            let pause_at = gate.as_ref().map_or(end, |(bytes, _)| (*bytes).min(end));
+            let pause_at = latch.as_ref().map_or(end, |(bytes, _)| (*bytes).min(end));
             let next = (at + step).min(pause_at);
             self.write_piece(stream, &self.body[at..next]).await?;
             body_bytes.fetch_add((next - at) as u64, Ordering::Relaxed);

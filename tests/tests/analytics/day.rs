@@ -52,7 +52,7 @@ async fn an_operator_finds_a_failing_origin_purges_drains_and_adds_a_service() {
         .token(TOKEN)
         .start()
         .await;
-    mesh.level().await;
+    mesh.converged().await;
     let far = mesh.node("nyc-1");
     let shop = ca.issue(dir.path(), "shop", &["shop.example.org"]);
     let pem = [shop.cert, shop.key].map(|file| std::fs::read(file).expect("it was written")).concat();

@@ -80,7 +80,7 @@ async fn nine_nodes_agree_with_their_clients_also_after_two_are_killed() {
     let pops =
         Mesh::builder().pop("eu", "lon", 2).pop("eu", "fra", 1).pop("us", "nyc", 3).pop("ap", "sin", 3);
     let mut mesh = pops.toml(&services(&origin)).start().await;
-    mesh.level().await;
+    mesh.converged().await;
     let (names, progress) = (mesh.names(), AtomicUsize::new(0));
     let clients = join_all(names.iter().map(|name| client(mesh.http_address(name), REQUESTS, &progress)));
     let kill = async {

@@ -88,7 +88,7 @@ impl Suite {
         }
     }
 
-    /// Runs all tests against a node; answers the results by test.
+    /// Runs all tests against a node; returns the results by test.
     pub async fn run(&self, node: &Node) -> serde_json::Map<String, serde_json::Value> {
         let printed = self.client(node, "").await;
         // The client may print stray lines before the object.

@@ -1,7 +1,7 @@
 //! Purges: what each selector takes, what soft leaves, and that there is no way back (promises P1 and P3).
 
 use serde_json::json;
-use starling_tests::{Gate, Node, RawConn, Reply, Request, TestOrigin, content};
+use starling_tests::{Latch, Node, RawConn, Reply, Request, TestOrigin, content};
 
 use super::{HOST, get, get_with, request, site};
 
@@ -134,14 +134,14 @@ async fn a_soft_purged_object_outlives_its_origin_and_a_hard_purged_one_does_not
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fill_that_began_before_a_purge_is_not_served_after_it() {
-    let gate = Gate::new();
-    let closed = gate.clone();
+    let latch = Latch::new();
+    let closed = latch.clone();
     let (origin, node) = site(move |_| Reply::cacheable("old").head_waits_at(&closed)).await;
     let purge_under_way = async {
-        gate.reached(1).await;
+        latch.reached(1).await;
         node.purge(json!({"all": true})).await;
         origin.answer(|_| Reply::cacheable("new"));
-        gate.open();
+        latch.open();
     };
     let (first, ()) = tokio::join!(get(&node, "/a"), purge_under_way);
     assert_eq!(first.text(), "new", "what was asked for before the purge is asked for again");
@@ -152,17 +152,17 @@ async fn a_fill_that_began_before_a_purge_is_not_served_after_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nobody_follows_a_streaming_fill_that_began_before_a_purge() {
-    let gate = Gate::new();
-    let closed = gate.clone();
+    let latch = Latch::new();
+    let closed = latch.clone();
     let (origin, node) = site(move |_| Reply::cacheable("old-old-old").body_waits_at(4, &closed)).await;
     // Who has the head before the purge gets the rest of that response.
     let mut early = RawConn::connect(node.http()).await.expect("the node accepts");
-    let head = early.begin(&request("/a", &[])).await.expect("the head comes before the gate");
+    let head = early.begin(&request("/a", &[])).await.expect("the head comes before the latch");
     node.purge(json!({"tags": ["unrelated"], "urls": [format!("http://{HOST}/a")]})).await;
     origin.answer(|_| Reply::cacheable("new"));
     let after = get(&node, "/a").await;
     assert_eq!(after.text(), "new", "P1: {}", after.cache_status());
-    gate.open();
+    latch.open();
     let mut body = Vec::new();
     let whole = early.read_body("GET", &head, |piece| body.extend_from_slice(piece)).await;
     assert!(whole.is_ok() && body == b"old-old-old", "{whole:?}");
@@ -175,14 +175,14 @@ async fn a_304_to_a_question_from_before_a_purge_brings_nothing_back() {
     let (origin, node) =
         site(|request| Reply::file(request, "old".into(), "\"1\"").header("age", "7200")).await;
     get(&node, "/a").await;
-    let gate = Gate::new();
-    let closed = gate.clone();
+    let latch = Latch::new();
+    let closed = latch.clone();
     origin.answer(move |request| Reply::file(request, "old".into(), "\"1\"").head_waits_at(&closed));
     let purge_under_way = async {
-        gate.reached(1).await;
+        latch.reached(1).await;
         node.purge(json!({"all": true})).await;
         origin.answer(|_| Reply::cacheable("new"));
-        gate.open();
+        latch.open();
     };
     tokio::join!(get(&node, "/a"), purge_under_way);
     let after = get(&node, "/a").await;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use starling_tests::{
-    Gate, Node, RawConn, Received, Reply, Request, Response, TestOrigin, content, try_send,
+    Latch, Node, RawConn, Received, Reply, Request, Response, TestOrigin, content, try_send,
 };
 use tokio::net::TcpSocket;
 
@@ -57,20 +57,20 @@ async fn a_fill_that_nobody_waits_for_does_not_keep_the_node_from_ending() {
     assert_eq!(status.code(), Some(0), "{status}");
 }
 
-/// A file whose wholes and parts each wait at a gate: the body of a whole after a third, the head of a part.
+/// A file whose wholes and parts each wait at a latch: the body of a whole after a third, the head of a part.
 struct Crossing {
     origin: TestOrigin,
     node: Node,
     body: bytes::Bytes,
-    whole: Gate,
-    part: Gate,
+    whole: Latch,
+    part: Latch,
 }
 
 const PART: std::ops::Range<usize> = 2_500_000..2_501_000;
 
 impl Crossing {
     async fn new() -> Self {
-        let (whole, part) = (Gate::new(), Gate::new());
+        let (whole, part) = (Latch::new(), Latch::new());
         let body = content(4, 3_000_000);
         let (file, whole_closed, part_closed) = (body.clone(), whole.clone(), part.clone());
         let (origin, node) = site(move |request: &Received| {
@@ -112,7 +112,7 @@ impl Crossing {
         let mut check = starling_tests::Check::against(self.body.clone());
         let read = asking.read_exactly(3_000_000, &mut |piece: &[u8]| check.push(piece)).await;
         read.expect("the rest comes when the origin sends it");
-        assert!(check.is_whole(), "{}", check.verdict());
+        assert!(check.is_whole(), "{}", check.describe());
     }
 
     async fn the_whole_is_stored(&self) {
@@ -246,8 +246,8 @@ async fn resetting(node: &Node) -> RawConn {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_that_left_are_not_counted_as_under_way() {
-    let gate = Gate::new();
-    let closed = gate.clone();
+    let latch = Latch::new();
+    let closed = latch.clone();
     let (_origin, node) = site(move |request| {
         let reply = Reply::cacheable(content(8, 100_000));
         if request.target == "/head" {
@@ -267,7 +267,7 @@ async fn clients_that_left_are_not_counted_as_under_way() {
     under_way(&node, 4).await;
     drop(clients);
     under_way(&node, 0).await;
-    gate.open();
+    latch.open();
     assert_eq!(get(&node, "/head").await.expect_status(200).body.len(), 100_000);
     under_way(&node, 0).await;
 }

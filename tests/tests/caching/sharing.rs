@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::future::join_all;
-use starling_tests::{Gate, Node, Received, Reply, Request, Response, TestOrigin};
+use starling_tests::{Latch, Node, Received, Reply, Request, Response, TestOrigin};
 
 use super::{HOST, get, get_with, request, site, under_way};
 
@@ -57,16 +57,21 @@ async fn a_head_that_says_less_evicts_nothing() {
     assert_eq!(next.header("etag"), Some("\"1\""), "what the HEAD left out is still known");
 }
 
-/// Waits for the origin's answer to `asking` at its gate, changes the object meanwhile, lets the answer come.
-async fn change_under(asking: impl Future<Output = Response>, gate: &Gate, origin: &TestOrigin, node: &Node) {
+/// Waits for the origin's answer to `asking` at its latch, changes the object meanwhile, lets the answer come.
+async fn change_under(
+    asking: impl Future<Output = Response>,
+    latch: &Latch,
+    origin: &TestOrigin,
+    node: &Node,
+) {
     let change = async {
-        gate.reached(1).await;
+        latch.reached(1).await;
         origin.answer(|request| match request.method.as_str() {
             "PUT" => Reply::new(204),
             _ => Reply::file(request, "new".into(), "\"2\""),
         });
         node.send(Request::new("PUT", "/a").host(HOST).body("new")).await.expect_status(204);
-        gate.open();
+        latch.open();
     };
     let (answer, ()) = tokio::join!(asking, change);
     assert_eq!(answer.status, 200);
@@ -81,26 +86,26 @@ async fn a_304_to_a_question_from_before_a_put_freshens_nothing() {
     let (origin, node) =
         site(|request| Reply::file(request, "old".into(), "\"1\"").header("age", "7200")).await;
     get(&node, "/a").await;
-    let gate = Gate::new();
-    let closed = gate.clone();
+    let latch = Latch::new();
+    let closed = latch.clone();
     origin.answer(move |request| Reply::file(request, "old".into(), "\"1\"").head_waits_at(&closed));
-    change_under(get(&node, "/a"), &gate, &origin, &node).await;
+    change_under(get(&node, "/a"), &latch, &origin, &node).await;
     let asked = origin.requests();
     assert!(asked.iter().any(|request| request.header("if-none-match") == Some("\"1\"")), "it was validated");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fill_from_before_a_put_is_not_found_after_it() {
-    let gate = Gate::new();
-    let closed = gate.clone();
+    let latch = Latch::new();
+    let closed = latch.clone();
     let (origin, node) =
         site(move |request| Reply::file(request, "old".into(), "\"1\"").head_waits_at(&closed)).await;
-    change_under(get(&node, "/a"), &gate, &origin, &node).await;
-    let gate = Gate::new();
-    let closed = gate.clone();
+    change_under(get(&node, "/a"), &latch, &origin, &node).await;
+    let latch = Latch::new();
+    let closed = latch.clone();
     origin.answer(move |request| Reply::file(request, "old".into(), "\"1\"").body_waits_at(1, &closed));
     node.purge(serde_json::json!({"all": true})).await;
-    change_under(get(&node, "/a"), &gate, &origin, &node).await;
+    change_under(get(&node, "/a"), &latch, &origin, &node).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -128,8 +133,8 @@ async fn a_bypass_holds_however_its_path_is_spelled() {
 /// An origin that compresses for who accepts it, and forgets to say so in `Vary`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_gets_no_coding_that_it_did_not_accept() {
-    let gate = Gate::new();
-    let closed = gate.clone();
+    let latch = Latch::new();
+    let closed = latch.clone();
     let (origin, node) = site(move |request| {
         let reply = match request.header("accept-encoding") {
             Some(accepted) if accepted.contains("gzip") => {
@@ -141,10 +146,10 @@ async fn a_follower_gets_no_coding_that_it_did_not_accept() {
     })
     .await;
     let follows = async {
-        gate.reached(1).await;
+        latch.reached(1).await;
         let opens = async {
             under_way(&node, 2).await;
-            gate.open();
+            latch.open();
         };
         tokio::join!(get(&node, "/a"), opens).0
     };
@@ -183,12 +188,12 @@ async fn two_stale_variants() -> (TestOrigin, Node) {
 #[tokio::test(flavor = "multi_thread")]
 async fn two_variants_are_validated_at_once_each_by_its_own_etag() {
     let (origin, node) = two_stale_variants().await;
-    let gate = Gate::new();
-    let closed = gate.clone();
+    let latch = Latch::new();
+    let closed = latch.clone();
     origin.answer(move |request| translated(request).head_waits_at(&closed));
     let opens = async {
-        gate.reached(2).await;
-        gate.open();
+        latch.reached(2).await;
+        latch.open();
     };
     let (en, de) = (get_with(&node, "/v", &[EN]), get_with(&node, "/v", &[DE]));
     let (en, de, ()) = tokio::join!(en, de, opens);
@@ -205,17 +210,17 @@ async fn two_variants_are_validated_at_once_each_by_its_own_etag() {
 #[tokio::test(flavor = "multi_thread")]
 async fn one_variants_failure_is_not_the_others() {
     let (origin, node) = two_stale_variants().await;
-    let gate = Gate::new();
-    let closed = gate.clone();
+    let latch = Latch::new();
+    let closed = latch.clone();
     origin.answer(move |request| match request.header("accept-language") {
         // No response that can be read: the failure of an origin, at a moment of the test's choosing.
         Some("en") => Reply::cacheable("x").header("content-length", "many").head_waits_at(&closed),
         _ => translated(request),
     });
     let de_meanwhile = async {
-        gate.reached(1).await;
+        latch.reached(1).await;
         let de = get_with(&node, "/v", &[DE]).await;
-        gate.open();
+        latch.open();
         de
     };
     let (en, de) = tokio::join!(get_with(&node, "/v", &[EN]), de_meanwhile);
@@ -239,17 +244,17 @@ async fn nobody_waits_for_a_validation_that_serves_another() {
         site(|request| Reply::file(request, "hello".into(), "\"1\"").header("cache-control", "no-cache"))
             .await;
     get(&node, "/a").await.expect_status(200);
-    let gate = Gate::new();
-    let closed = gate.clone();
+    let latch = Latch::new();
+    let closed = latch.clone();
     let asked = AtomicUsize::new(0);
     origin.answer(move |request| {
         let reply = Reply::file(request, "hello".into(), "\"1\"").header("cache-control", "no-cache");
         if asked.fetch_add(1, Ordering::SeqCst) == 0 { reply.head_waits_at(&closed) } else { reply }
     });
     let others = async {
-        gate.reached(1).await;
+        latch.reached(1).await;
         let others = join_all((0..19).map(|_| get(&node, "/a"))).await;
-        gate.open();
+        latch.open();
         others
     };
     let (first, mut answers) = tokio::join!(get(&node, "/a"), others);

@@ -6,7 +6,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::future::join_all;
-use starling_tests::{Gate, Reply, Request};
+use starling_tests::{Latch, Reply, Request};
 
 use super::{HOST, get, site};
 
@@ -22,8 +22,8 @@ fn stale(directives: &str) -> Reply {
 async fn stale_while_revalidate_answers_before_the_origin_does() {
     let (origin, node) = site(|_| stale("max-age=1000, stale-while-revalidate=100000")).await;
     get(&node, "/a").await;
-    let gate = Gate::new();
-    let closed = gate.clone();
+    let latch = Latch::new();
+    let closed = latch.clone();
     origin.answer(move |_| Reply::cacheable("new").head_waits_at(&closed));
     for _ in 0..3 {
         let response = get(&node, "/a").await.expect_status(200);
@@ -31,7 +31,7 @@ async fn stale_while_revalidate_answers_before_the_origin_does() {
     }
     origin.asked("/a", 2).await;
     assert_eq!(origin.count("/a"), 2, "one revalidation, however many stale hits there are");
-    gate.open();
+    latch.open();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -81,13 +81,13 @@ async fn a_lost_origin_is_hidden_unless_the_response_forbids_it() {
 async fn waiters_of_a_revalidation_share_its_answer() {
     let (origin, node) = site(|_| stale("max-age=1000")).await;
     get(&node, "/a").await;
-    let gate = Gate::new();
-    let closed = gate.clone();
+    let latch = Latch::new();
+    let closed = latch.clone();
     origin.answer(move |_| Reply::cacheable("new").head_waits_at(&closed));
     let asks = (0..20).map(|_| get(&node, "/a"));
     let opens = async {
-        gate.reached(1).await;
-        gate.open();
+        latch.reached(1).await;
+        latch.open();
     };
     let (answers, ()) = tokio::join!(join_all(asks), opens);
     assert!(answers.iter().all(|answer| answer.text() == "new"));

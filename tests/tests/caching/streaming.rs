@@ -1,15 +1,15 @@
 //! One fill per object, and many who read it while it arrives.
 
 use futures_util::future::join_all;
-use starling_tests::{Check, Gate, RawConn, Reply, Request, content};
+use starling_tests::{Check, Latch, RawConn, Reply, Request, content};
 
 use super::{HOST, get, get_with, request, site};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn followers_read_a_fill_while_it_arrives() {
     let body = content(1, 200_000);
-    let gate = Gate::new();
-    let (whole, closed) = (body.clone(), gate.clone());
+    let latch = Latch::new();
+    let (whole, closed) = (body.clone(), latch.clone());
     let (origin, node) = site(move |_| Reply::cacheable(whole.clone()).body_waits_at(100_000, &closed)).await;
     let address = node.http();
     let follow = async || {
@@ -24,23 +24,23 @@ async fn followers_read_a_fill_while_it_arrives() {
     };
     let (one, two) = (follow().await, follow().await);
     assert_eq!(origin.count("/a"), 1);
-    gate.open();
+    latch.open();
     for (mut conn, mut check) in [one, two] {
         let rest = conn.read_exactly(100_000, &mut |piece: &[u8]| check.push(piece)).await;
         rest.expect("the second half comes when the origin sends it");
-        assert!(check.is_whole(), "{}", check.verdict());
+        assert!(check.is_whole(), "{}", check.describe());
     }
     assert!(get(&node, "/a").await.is_hit());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn many_misses_at_once_cost_one_fetch() {
-    let gate = Gate::new();
-    let closed = gate.clone();
+    let latch = Latch::new();
+    let closed = latch.clone();
     let (origin, node) = site(move |_| Reply::cacheable("hello").head_waits_at(&closed)).await;
     let opens = async {
-        gate.reached(1).await;
-        gate.open();
+        latch.reached(1).await;
+        latch.open();
     };
     let (answers, ()) = tokio::join!(join_all((0..100).map(|_| get(&node, "/a"))), opens);
     assert!(answers.iter().all(|answer| answer.text() == "hello"));
@@ -50,8 +50,8 @@ async fn many_misses_at_once_cost_one_fetch() {
 #[tokio::test(flavor = "multi_thread")]
 async fn waiters_of_an_uncacheable_answer_do_not_queue() {
     // All hundred must be at the origin at once before it answers any: waiting in line would never end.
-    let gate = Gate::new();
-    let closed = gate.clone();
+    let latch = Latch::new();
+    let closed = latch.clone();
     let (origin, node) = site(move |request| {
         let body = request.header("x-who").unwrap_or_default().to_owned();
         let reply = Reply::new(200).header("cache-control", "private").body(body);
@@ -67,8 +67,8 @@ async fn waiters_of_an_uncacheable_answer_do_not_queue() {
         async move { (who, get_with(node, "/a", &[("x-who", &who.to_string())]).await) }
     });
     let opens = async {
-        gate.reached(100).await;
-        gate.open();
+        latch.reached(100).await;
+        latch.open();
     };
     let (answers, ()) = tokio::join!(join_all(asks), opens);
     for (who, answer) in answers {
@@ -80,18 +80,18 @@ async fn waiters_of_an_uncacheable_answer_do_not_queue() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_range_of_a_slow_fill_does_not_wait_for_it() {
     let body = content(2, 4_000_000);
-    let gate = Gate::new();
-    let (whole, closed) = (body.clone(), gate.clone());
+    let latch = Latch::new();
+    let (whole, closed) = (body.clone(), latch.clone());
     let (_origin, node) = site(move |request| match request.header("range") {
         None => Reply::file(request, whole.clone(), "\"1\"").body_waits_at(10_000, &closed),
         Some(_) => Reply::file(request, whole.clone(), "\"1\""),
     })
     .await;
     let ranges_meanwhile = async {
-        gate.reached(1).await;
+        latch.reached(1).await;
         let part = get_with(&node, "/a", &[("range", "bytes=3000000-3000999")]).await.expect_status(206);
         assert_eq!(part.body, body.slice(3_000_000..3_001_000));
-        gate.open();
+        latch.open();
     };
     let (first, ()) = tokio::join!(get(&node, "/a"), ranges_meanwhile);
     assert_eq!(first.body, body);
@@ -102,8 +102,8 @@ async fn a_range_of_a_slow_fill_does_not_wait_for_it() {
 async fn a_film_in_which_somebody_skips_ahead_is_fetched_once() {
     const SKIPPED_TO: u64 = 12_000_000;
     let film = content(5, 80_000_000);
-    let gate = Gate::new();
-    let (whole, closed) = (film.clone(), gate.clone());
+    let latch = Latch::new();
+    let (whole, closed) = (film.clone(), latch.clone());
     let (origin, node) = site(move |request| match request.header("range") {
         None => Reply::file(request, whole.clone(), "\"1\"").body_waits_at(10_000, &closed),
         Some(_) => Reply::file(request, whole.clone(), "\"1\""),
@@ -114,10 +114,10 @@ async fn a_film_in_which_somebody_skips_ahead_is_fetched_once() {
     let rest =
         get_with(&node, "/film", &[("range", &format!("bytes={SKIPPED_TO}-"))]).await.expect_status(206);
     assert!(rest.body == film.slice(usize::try_from(SKIPPED_TO).unwrap()..), "the rest is not the film's");
-    gate.open();
+    latch.open();
     let mut check = Check::against(film.clone());
     player.read_exactly(80_000_000, &mut |piece: &[u8]| check.push(piece)).await.expect("the whole film");
-    assert!(check.is_whole(), "{}", check.verdict());
+    assert!(check.is_whole(), "{}", check.describe());
     let again = get(&node, "/film").await;
     assert!(again.is_hit() && again.body == film);
     assert_eq!(origin.count("/film"), 2);
@@ -129,8 +129,8 @@ async fn a_film_in_which_somebody_skips_ahead_is_fetched_once() {
 #[tokio::test(flavor = "multi_thread")]
 async fn who_skips_ahead_harms_nobody_when_the_film_has_changed() {
     let (old, new) = (content(6, 6_000_000), content(7, 6_000_000));
-    let gate = Gate::new();
-    let (first, second, closed) = (old.clone(), new.clone(), gate.clone());
+    let latch = Latch::new();
+    let (first, second, closed) = (old.clone(), new.clone(), latch.clone());
     let (_origin, node) = site(move |request| match request.header("range") {
         None => Reply::file(request, first.clone(), "\"1\"").body_waits_at(10_000, &closed),
         Some(_) => Reply::file(request, second.clone(), "\"2\""),
@@ -140,13 +140,13 @@ async fn who_skips_ahead_harms_nobody_when_the_film_has_changed() {
     assert_eq!(player.begin(&request("/film", &[])).await.expect("a head").status, 200);
     let rest = get_with(&node, "/film", &[("range", "bytes=4000000-")]).await.expect_status(206);
     assert!(rest.body == new.slice(4_000_000..), "what the origin has now");
-    gate.open();
+    latch.open();
     let mut check = Check::against(old);
     player
         .read_exactly(6_000_000, &mut |piece: &[u8]| check.push(piece))
         .await
         .expect("the film that was begun");
-    assert!(check.is_whole(), "{}", check.verdict());
+    assert!(check.is_whole(), "{}", check.describe());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -179,10 +179,9 @@ async fn one_node_orders_and_the_authority_may_ask_any() {
         mesh = mesh.args_of(name, &["--http", &http, "--https", &https]);
     }
     let mut mesh = mesh.start().await;
-    let leader = until("a leader is there", async || {
-        mesh.standing_at("n-1").await.leader.ok_or("none yet".to_owned())
-    })
-    .await;
+    let leader =
+        until("a leader is there", async || mesh.group_at("n-1").await.leader.ok_or("none yet".to_owned()))
+            .await;
     let other = names.iter().position(|name| *name != leader).expect("two do not lead");
     pebble.lead("a.test", &address(other)).await;
     let file = dir.path().join("site.toml");

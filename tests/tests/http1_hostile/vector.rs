@@ -121,7 +121,7 @@ pub async fn play(family: &'static str, vectors: Vec<Vector>) {
     })
     .await;
     let node = Node::before(&origin).await;
-    let stage = Arc::new((origin, node));
+    let fixture = Arc::new((origin, node));
     let count = vectors.len();
     let (mut faults, mut running) = (Vec::new(), JoinSet::new());
     for (index, vector) in vectors.into_iter().enumerate() {
@@ -130,20 +130,20 @@ pub async fn play(family: &'static str, vectors: Vec<Vector>) {
                 running.join_next().await.expect("some are running").expect("a vector does not panic"),
             );
         }
-        running.spawn(play_one(stage.clone(), format!("/hostile/{family}/{index:04}"), vector));
+        running.spawn(play_one(fixture.clone(), format!("/hostile/{family}/{index:04}"), vector));
     }
     while let Some(fault) = running.join_next().await {
         faults.extend(fault.expect("a vector does not panic"));
     }
-    let (origin, _node) = &*stage;
+    let (origin, _node) = &*fixture;
     if origin.requests().iter().any(|request| request.target.starts_with("/inner")) {
         faults.push("a request hidden inside another reached the origin".to_owned());
     }
     assert!(faults.is_empty(), "{} of {count} vectors:\n{}", faults.len(), faults.join("\n"));
 }
 
-async fn play_one(stage: Arc<(TestOrigin, Node)>, path: String, vector: Vector) -> Option<String> {
-    let (origin, node) = &*stage;
+async fn play_one(fixture: Arc<(TestOrigin, Node)>, path: String, vector: Vector) -> Option<String> {
+    let (origin, node) = &*fixture;
     let next = format!("{path}/next");
     let path = format!("{path}/this");
     let mut bytes = replace(&vector.bytes, b"$PATH", path.as_bytes());

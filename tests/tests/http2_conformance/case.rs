@@ -15,7 +15,7 @@ pub enum Step {
 
 /// What must follow.
 #[derive(Clone, Copy)]
-pub enum Verdict {
+pub enum Expectation {
     /// A connection error (RFC 9113 section 5.4.1): GOAWAY with one of these codes, or the end of the connection.
     Connection(&'static [u32]),
     /// A stream error (RFC 9113 section 5.4.2) with one of these codes; a connection error will do.
@@ -34,12 +34,12 @@ pub struct Case {
     pub clause: &'static str,
     pub name: String,
     pub steps: Vec<Step>,
-    pub verdict: Verdict,
+    pub expectation: Expectation,
 }
 
 /// A case that says these bytes at once.
-pub fn case(clause: &'static str, name: impl Into<String>, say: Vec<u8>, verdict: Verdict) -> Case {
-    Case { clause, name: name.into(), steps: vec![Step::Say(say)], verdict }
+pub fn case(clause: &'static str, name: impl Into<String>, say: Vec<u8>, expectation: Expectation) -> Case {
+    Case { clause, name: name.into(), steps: vec![Step::Say(say)], expectation }
 }
 
 impl Case {
@@ -61,15 +61,15 @@ impl Case {
                 }
             }
         }
-        if let Verdict::Alive = self.verdict {
+        if let Expectation::Alive = self.expectation {
             peer.send(&starling_tests::frames::ping(*b"are you?")).await;
         }
         loop {
             match peer.next_within(Duration::from_secs(10)).await {
                 Heard::Silence => bail!("silence"),
                 Heard::Closed => {
-                    return match self.verdict {
-                        Verdict::Answered(..) | Verdict::Alive => bail!("the connection was closed"),
+                    return match self.expectation {
+                        Expectation::Answered(..) | Expectation::Alive => bail!("the connection was closed"),
                         _ => Ok(()),
                     };
                 }
@@ -85,11 +85,11 @@ impl Case {
     /// Whether this frame is the end of the case; an error when it is the wrong end.
     fn settled_by(&self, frame: &starling_tests::frames::Frame) -> Result<bool> {
         let error = frame.error_code();
-        match (self.verdict, frame.kind) {
+        match (self.expectation, frame.kind) {
             // A graceful GOAWAY announces a close; it settles nothing by itself.
             (_, kind::GOAWAY) if error == Some(code::NO_ERROR) => Ok(false),
-            (Verdict::Connection(codes) | Verdict::Stream(codes), kind::GOAWAY)
-            | (Verdict::Stream(codes), kind::RST_STREAM) => {
+            (Expectation::Connection(codes) | Expectation::Stream(codes), kind::GOAWAY)
+            | (Expectation::Stream(codes), kind::RST_STREAM) => {
                 // The library below says PROTOCOL_ERROR of whatever it cannot parse, where the RFC has a finer
                 // code (RFC 9113 section 7 keeps it for want of one). That the error is one is what protects.
                 let named =
@@ -97,11 +97,11 @@ impl Case {
                 ensure!(named, "error {error:x?}, expected one of {codes:x?}");
                 Ok(true)
             }
-            (Verdict::Malformed, kind::GOAWAY | kind::RST_STREAM) => {
+            (Expectation::Malformed, kind::GOAWAY | kind::RST_STREAM) => {
                 ensure!(error == Some(code::PROTOCOL_ERROR), "error {error:x?}, expected PROTOCOL_ERROR");
                 Ok(true)
             }
-            (Verdict::Malformed, kind::HEADERS) => {
+            (Expectation::Malformed, kind::HEADERS) => {
                 let status = frame.status();
                 ensure!(
                     status.is_some_and(|status| (400..500).contains(&status) || status == 501),
@@ -109,7 +109,7 @@ impl Case {
                 );
                 Ok(true)
             }
-            (Verdict::Answered(stream, expected), kind::HEADERS) if frame.stream == stream => {
+            (Expectation::Answered(stream, expected), kind::HEADERS) if frame.stream == stream => {
                 let status = frame.status();
                 if status.is_some_and(|status| status < 200) {
                     return Ok(false);
@@ -117,16 +117,16 @@ impl Case {
                 ensure!(status == Some(expected), "answered with {status:?}, expected {expected}");
                 Ok(true)
             }
-            (Verdict::Answered(..) | Verdict::Alive, kind::GOAWAY) => bail!("GOAWAY with {error:x?}"),
-            (Verdict::Answered(stream, _), kind::RST_STREAM) if frame.stream == stream => {
+            (Expectation::Answered(..) | Expectation::Alive, kind::GOAWAY) => bail!("GOAWAY with {error:x?}"),
+            (Expectation::Answered(stream, _), kind::RST_STREAM) if frame.stream == stream => {
                 bail!("reset with {error:x?}")
             }
-            (Verdict::Alive, kind::PING) if frame.has(flag::ACK) => {
+            (Expectation::Alive, kind::PING) if frame.has(flag::ACK) => {
                 // An answer to an earlier PING of the case may come first.
                 Ok(frame.payload == b"are you?")
             }
-            (Verdict::Decided(_), kind::GOAWAY | kind::RST_STREAM) => Ok(true),
-            (Verdict::Decided(stream), kind::HEADERS) => Ok(frame.stream == stream),
+            (Expectation::Decided(_), kind::GOAWAY | kind::RST_STREAM) => Ok(true),
+            (Expectation::Decided(stream), kind::HEADERS) => Ok(frame.stream == stream),
             _ => Ok(false),
         }
     }

@@ -5,7 +5,7 @@ use starling_tests::frames::{
     reset, setting, settings, window_update,
 };
 
-use crate::case::{Case, Verdict::*, case};
+use crate::case::{Case, Expectation::*, case};
 
 fn raw(kind: u8, flags: u8, stream: u32, payload: impl Into<Vec<u8>>) -> Vec<u8> {
     Frame::new(kind, flags, stream, payload).bytes()

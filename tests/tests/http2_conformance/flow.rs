@@ -7,7 +7,7 @@ use starling_tests::{
 
 const BODY_BYTES: usize = 200_000;
 
-async fn stage() -> (TestOrigin, Node) {
+async fn fixture() -> (TestOrigin, Node) {
     let origin = TestOrigin::start(|_: &Received| {
         Reply::new(200).header("cache-control", "no-store").body(vec![b'x'; BODY_BYTES])
     })
@@ -58,7 +58,7 @@ async fn data_of(peer: &mut Peer, count: usize) {
 
 #[tokio::test]
 async fn a_window_of_one_byte_is_kept() {
-    let (_origin, node) = stage().await;
+    let (_origin, node) = fixture().await;
     let mut peer = Peer::greeted(node.http(), &[(setting::INITIAL_WINDOW_SIZE, 1)]).await.expect("greeted");
     peer.send(&get(1, "/")).await;
     assert_eq!(next_data(&mut peer).await.payload.len(), 1);
@@ -70,7 +70,7 @@ async fn a_window_of_one_byte_is_kept() {
 
 #[tokio::test]
 async fn a_setting_opens_the_windows_of_streams_under_way() {
-    let (_origin, node) = stage().await;
+    let (_origin, node) = fixture().await;
     let mut peer = Peer::greeted(node.http(), &[(setting::INITIAL_WINDOW_SIZE, 0)]).await.expect("greeted");
     peer.send(&get(1, "/")).await;
     peer.send(&settings(&[(setting::INITIAL_WINDOW_SIZE, 1)])).await;
@@ -79,7 +79,7 @@ async fn a_setting_opens_the_windows_of_streams_under_way() {
 
 #[tokio::test]
 async fn a_window_may_become_negative() {
-    let (_origin, node) = stage().await;
+    let (_origin, node) = fixture().await;
     let mut peer = Peer::greeted(node.http(), &[(setting::INITIAL_WINDOW_SIZE, 3)]).await.expect("greeted");
     peer.send(&get(1, "/")).await;
     data_of(&mut peer, 3).await;
@@ -92,7 +92,7 @@ async fn a_window_may_become_negative() {
 
 #[tokio::test]
 async fn of_two_values_of_a_setting_the_last_counts() {
-    let (_origin, node) = stage().await;
+    let (_origin, node) = fixture().await;
     let mut peer =
         Peer::greeted(node.http(), &[(setting::INITIAL_WINDOW_SIZE, 100), (setting::INITIAL_WINDOW_SIZE, 1)])
             .await
@@ -103,7 +103,7 @@ async fn of_two_values_of_a_setting_the_last_counts() {
 
 #[tokio::test]
 async fn the_window_of_the_connection_is_shared_by_its_streams() {
-    let (_origin, node) = stage().await;
+    let (_origin, node) = fixture().await;
     let mut peer =
         Peer::greeted(node.http(), &[(setting::INITIAL_WINDOW_SIZE, 1 << 20)]).await.expect("greeted");
     peer.send(&[get(1, "/"), get(3, "/")].concat()).await;
@@ -115,7 +115,7 @@ async fn the_window_of_the_connection_is_shared_by_its_streams() {
 
 #[tokio::test]
 async fn no_frame_is_larger_than_the_client_takes() {
-    let (_origin, node) = stage().await;
+    let (_origin, node) = fixture().await;
     let mut peer =
         Peer::greeted(node.http(), &[(setting::INITIAL_WINDOW_SIZE, 1 << 20)]).await.expect("greeted");
     peer.send(&[window_update(0, 1 << 20), get(1, "/")].concat()).await;

@@ -5,7 +5,7 @@ use starling_tests::frames::{
     request, reset, window_update,
 };
 
-use crate::case::{Case, Verdict::*, case};
+use crate::case::{Case, Expectation::*, case};
 
 const PING: [u8; 8] = *b"h2-ping!";
 

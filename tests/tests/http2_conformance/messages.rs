@@ -2,7 +2,7 @@
 
 use starling_tests::frames::{Frame, block, code::*, data, flag, headers, kind, literal, post, request};
 
-use crate::case::{Case, Verdict::*, case};
+use crate::case::{Case, Expectation::*, case};
 
 /// A request of these fields and nothing else.
 fn only(clause: &'static str, name: impl Into<String>, fields: &[(&str, &str)]) -> Case {

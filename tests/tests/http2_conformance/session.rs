@@ -2,7 +2,7 @@
 //! (RFC 9113 sections 3.3, 3.4, 5.1.2, 5.4.1, 6.5.3, 6.7, 8).
 
 use starling_tests::{
-    Gate, H2Client, Node, Received, Reply, Request, TestCa, TestOrigin,
+    H2Client, Latch, Node, Received, Reply, Request, TestCa, TestOrigin,
     frames::{
         Frame, Heard, PREFACE, Peer, code, data, flag, get, headers, kind, ping, post, request, setting,
         settings,
@@ -99,8 +99,8 @@ async fn a_client_that_leaves_gets_what_it_asked_for() {
 
 #[tokio::test]
 async fn streams_beyond_the_limit_are_refused_and_the_others_answered() {
-    let gate = Gate::new();
-    let held = gate.clone();
+    let latch = Latch::new();
+    let held = latch.clone();
     let origin = TestOrigin::start(move |_: &Received| {
         Reply::new(200).header("cache-control", "no-store").head_waits_at(&held)
     })
@@ -120,7 +120,7 @@ async fn streams_beyond_the_limit_are_refused_and_the_others_answered() {
         }
     };
     assert!(matches!(refused.error_code(), Some(code::REFUSED_STREAM | code::PROTOCOL_ERROR)), "{refused:?}");
-    gate.open();
+    latch.open();
     if refused.kind == kind::RST_STREAM {
         assert_eq!(refused.stream, 17);
         for _ in 0..8 {

@@ -6,7 +6,7 @@ mod crowd;
 
 use std::sync::Arc;
 
-use starling_tests::{Gate, Node, Reply, Request, TestOrigin, content, long_mode};
+use starling_tests::{Latch, Node, Reply, Request, TestOrigin, content, long_mode};
 use tokio::sync::{Mutex, MutexGuard};
 
 use crowd::{Crowd, Seen};
@@ -40,12 +40,12 @@ fn assert_bounded(node: &Node) {
 async fn a_thousand_clients_share_one_fetch() {
     let _turn = turn().await;
     let body = content(1, object_bytes());
-    let (whole, gate) = (body.clone(), Gate::new());
-    let closed = gate.clone();
+    let (whole, latch) = (body.clone(), Latch::new());
+    let closed = latch.clone();
     let origin = TestOrigin::start(move |_| Reply::cacheable(whole.clone()).body_waits_at(MB, &closed)).await;
     let node = Node::before(&origin).await;
     let crowd = Crowd::begin(&node, "/big", CLIENTS, body).await;
-    gate.open();
+    latch.open();
     let seen = crowd.finish().await;
     assert_eq!(seen, Seen { whole: CLIENTS, ..Seen::default() });
     assert_eq!(origin.count("/big"), 1);
@@ -56,14 +56,14 @@ async fn a_thousand_clients_share_one_fetch() {
 async fn a_thousand_clients_share_one_fetch_of_unknown_length() {
     let _turn = turn().await;
     let body = content(2, object_bytes() / 4);
-    let (whole, gate) = (body.clone(), Gate::new());
-    let closed = gate.clone();
+    let (whole, latch) = (body.clone(), Latch::new());
+    let closed = latch.clone();
     let origin =
         TestOrigin::start(move |_| Reply::cacheable(whole.clone()).chunked().body_waits_at(MB, &closed))
             .await;
     let node = Node::before(&origin).await;
     let crowd = Crowd::begin(&node, "/big", CLIENTS, body).await;
-    gate.open();
+    latch.open();
     assert_eq!(crowd.finish().await, Seen { whole: CLIENTS, ..Seen::default() });
     assert_eq!(origin.count("/big"), 1);
     assert_bounded(&node);
@@ -73,14 +73,14 @@ async fn a_thousand_clients_share_one_fetch_of_unknown_length() {
 async fn a_leader_that_hangs_up_takes_nobody_with_it() {
     let _turn = turn().await;
     let body = content(3, object_bytes());
-    let (whole, gate) = (body.clone(), Gate::new());
-    let closed = gate.clone();
+    let (whole, latch) = (body.clone(), Latch::new());
+    let closed = latch.clone();
     let origin = TestOrigin::start(move |_| Reply::cacheable(whole.clone()).body_waits_at(MB, &closed)).await;
     let node = Node::before(&origin).await;
     let leader = Crowd::begin(&node, "/big", 1, body.clone()).await;
     let followers = Crowd::begin(&node, "/big", 300, body).await;
     drop(leader);
-    gate.open();
+    latch.open();
     assert_eq!(followers.finish().await, Seen { whole: 300, ..Seen::default() });
     assert_eq!(origin.count("/big"), 1);
     assert_bounded(&node);
@@ -90,13 +90,13 @@ async fn a_leader_that_hangs_up_takes_nobody_with_it() {
 async fn clients_that_hang_up_take_nobody_with_them() {
     let _turn = turn().await;
     let body = content(4, object_bytes());
-    let (whole, gate) = (body.clone(), Gate::new());
-    let closed = gate.clone();
+    let (whole, latch) = (body.clone(), Latch::new());
+    let closed = latch.clone();
     let origin = TestOrigin::start(move |_| Reply::cacheable(whole.clone()).body_waits_at(MB, &closed)).await;
     let node = Node::before(&origin).await;
     let staying = Crowd::begin(&node, "/big", 100, body.clone()).await;
     let leaving = Crowd::begin(&node, "/big", 200, body).await;
-    gate.open();
+    latch.open();
     drop(leaving);
     assert_eq!(staying.finish().await, Seen { whole: 100, ..Seen::default() });
     assert_eq!(origin.count("/big"), 1);
@@ -122,8 +122,8 @@ async fn an_origin_that_dies_midway_is_never_passed_off_as_the_end() {
     let _turn = turn().await;
     for chunked in [false, true] {
         let body = content(5, object_bytes());
-        let (whole, gate) = (body.clone(), Gate::new());
-        let closed = gate.clone();
+        let (whole, latch) = (body.clone(), Latch::new());
+        let closed = latch.clone();
         let half = body.len() / 2;
         let origin = TestOrigin::start(move |_| {
             let reply = Reply::cacheable(whole.clone()).body_waits_at(MB, &closed).die_after(half);
@@ -132,7 +132,7 @@ async fn an_origin_that_dies_midway_is_never_passed_off_as_the_end() {
         .await;
         let node = Node::before(&origin).await;
         let crowd = Crowd::begin(&node, "/big", 300, body.clone()).await;
-        gate.open();
+        latch.open();
         let seen = crowd.finish().await;
         assert_eq!(seen, Seen { cut: 300, ..Seen::default() }, "chunked: {chunked}");
         let healed = body.clone();
@@ -150,8 +150,8 @@ async fn an_uncacheable_answer_is_each_clients_own() {
     let (clients, length) = if long_mode() { (100, 100 * MB) } else { (CLIENTS * 9 / 10, MB) };
     // Every client's body begins at another place of the same bytes, so that a mix-up shows.
     let base = content(6, length + 8 * clients);
-    let gate = Gate::new();
-    let (source, closed) = (base.clone(), gate.clone());
+    let latch = Latch::new();
+    let (source, closed) = (base.clone(), latch.clone());
     let origin = TestOrigin::start(move |request| {
         let who: usize = request.header("x-who").and_then(|who| who.parse().ok()).unwrap_or(0);
         let body = source.slice(8 * who..8 * who + length);
@@ -165,7 +165,7 @@ async fn an_uncacheable_answer_is_each_clients_own() {
     };
     // All have their heads while no body can end: nobody waits in line behind another.
     let crowd = Crowd::begin_each(&node, (0..clients).map(own)).await;
-    gate.open();
+    latch.open();
     assert_eq!(crowd.finish().await, Seen { whole: clients, ..Seen::default() });
     assert_eq!(origin.count("/own"), clients);
     assert_bounded(&node);
@@ -175,8 +175,8 @@ async fn an_uncacheable_answer_is_each_clients_own() {
 async fn late_followers_and_ranges_are_served_while_a_large_object_arrives() {
     let _turn = turn().await;
     let body = content(7, 50 * MB);
-    let (whole, gate) = (body.clone(), Gate::new());
-    let closed = gate.clone();
+    let (whole, latch) = (body.clone(), Latch::new());
+    let closed = latch.clone();
     let origin = TestOrigin::start(move |request| {
         let file = Reply::file(request, whole.clone(), "\"1\"");
         if request.header("range").is_some() { file } else { file.body_waits_at(30 * MB, &closed) }
@@ -184,7 +184,7 @@ async fn late_followers_and_ranges_are_served_while_a_large_object_arrives() {
     .await;
     let node = Node::before(&origin).await;
     let first = tokio::spawn(Crowd::begin(&node, "/big", 1, body.clone()).await.finish());
-    gate.reached(1).await;
+    latch.reached(1).await;
     let late = Crowd::begin(&node, "/big", 20, body.clone()).await;
     for (range, expected) in [
         ("bytes=1000000-1999999", MB..2 * MB),
@@ -194,7 +194,7 @@ async fn late_followers_and_ranges_are_served_while_a_large_object_arrives() {
         let part = node.get_with("/big", &[("range", range)]).await.expect_status(206);
         assert!(part.body == body[expected], "{range}");
     }
-    gate.open();
+    latch.open();
     assert_eq!(first.await.expect("the client's task ends").whole, 1);
     assert_eq!(late.finish().await.whole, 20);
     let fetches = origin.requests().iter().filter(|request| request.header("range").is_none()).count();

@@ -23,7 +23,7 @@ async fn of_a_burst_of_purges_each_is_committed_or_refused_for_now() {
 async fn burst(nodes: usize) {
     let origin = TestOrigin::start(|request| starling_tests::Reply::cacheable(request.target.clone())).await;
     let mesh = Mesh::builder().pop("eu", "lon", nodes).patient().origin(origin.url()).start().await;
-    mesh.level().await;
+    mesh.converged().await;
     let node = mesh.node(&format!("lon-{nodes}"));
     let epoch = async || node.admin_json("/v1/status").await["group"]["epoch"].clone();
     let before = epoch().await;

@@ -74,7 +74,7 @@ async fn a_joining_owner_fills_from_the_previous_owner() {
     let site = Site::new(0);
     let origin = site.origin().await;
     let mut mesh = Mesh::builder().pop("eu", "lon", 2).patient().origin(origin.url()).start().await;
-    mesh.level().await;
+    mesh.converged().await;
     let targets: Vec<String> = (0..OBJECTS)
         .map(|number| if number % 10 == 0 { format!("/1m/{number}") } else { format!("/1k/{number}") })
         .collect();
@@ -106,7 +106,7 @@ async fn an_owner_that_was_restarted_has_what_it_had() {
     let site = Site::new(0);
     let origin = site.origin().await;
     let mut mesh = Mesh::builder().pop("eu", "lon", 2).patient().origin(origin.url()).start().await;
-    mesh.level().await;
+    mesh.converged().await;
     let mut targets = Vec::new();
     for number in 0..40 {
         targets.push(mesh.target_owned_by("lon-2", Site::HOST, &format!("/1k/{number}0")).await);
@@ -117,7 +117,7 @@ async fn an_owner_that_was_restarted_has_what_it_had() {
     let before = origin.total();
     mesh.restart("lon-2").await;
     mesh.settled().await;
-    mesh.level().await;
+    mesh.converged().await;
     for target in &targets {
         get(&mesh, "lon-1", target).await.expect_status(200);
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use starling_tests::{Gate, Mesh, Reply, Site, TestOrigin, content, until};
+use starling_tests::{Latch, Mesh, Reply, Site, TestOrigin, content, until};
 
 use super::alone;
 
@@ -12,11 +12,11 @@ const CLIENTS: usize = 100;
 /// Has [`CLIENTS`] clients ask each of [`NODES`] nodes for an object that comes only when all of them wait.
 async fn all_ask_at_once(what: &str, body: Bytes, reply: impl Fn(Bytes) -> Reply + Send + Sync + 'static) {
     let _turn = alone().await;
-    let gate = Gate::new();
-    let (closed, sent) = (gate.clone(), body.clone());
+    let latch = Latch::new();
+    let (closed, sent) = (latch.clone(), body.clone());
     let origin = TestOrigin::start(move |_| reply(sent.clone()).head_waits_at(&closed)).await;
     let mesh = Mesh::builder().pop("eu", "lon", NODES).patient().origin(origin.url()).start().await;
-    mesh.level().await;
+    mesh.converged().await;
     let asking = mesh.running().flat_map(|node| (0..CLIENTS).map(|_| node.try_send(Site::get("/cold"))));
     let opens = async {
         for node in mesh.running() {
@@ -30,7 +30,7 @@ async fn all_ask_at_once(what: &str, body: Bytes, reply: impl Fn(Bytes) -> Reply
             })
             .await;
         }
-        gate.open();
+        latch.open();
     };
     let (answers, ()) = tokio::join!(join_all(asking), opens);
     for answer in answers {

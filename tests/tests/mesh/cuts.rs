@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use starling_tests::{Cluster, Mesh, Site, TestOrigin, netns::Net};
 
-use super::{MB, alone, deaths::Scene, rounds};
+use super::{MB, alone, deaths::Fixture, rounds};
 
 const BIG_BYTES: usize = 200 * MB;
 const READ_BYTES: usize = 20 * MB;
@@ -32,22 +32,22 @@ async fn no_client_notices_that_nothing_of_the_owner_arrives_any_more() {
     let _turn = alone().await;
     let Some((net, site, _origin, mesh)) = mesh_with_paths("one-way cut").await else { return };
     for round in 0..rounds(2, 20) {
-        let mut scene = Scene::begin(&mesh, &site, &format!("/big/{round}"), READ_BYTES).await;
+        let mut fixture = Fixture::begin(&mesh, &site, &format!("/big/{round}"), READ_BYTES).await;
         // Odd rounds cut the other way: the owner hears nothing, and still speaks.
         let ip = |name: &str| mesh.http_address(name).ip();
-        for name in &scene.others {
+        for name in &fixture.others {
             match round % 2 {
-                0 => net.cut(ip(&scene.owner), ip(name)),
-                _ => net.cut(ip(name), ip(&scene.owner)),
+                0 => net.cut(ip(&fixture.owner), ip(name)),
+                _ => net.cut(ip(name), ip(&fixture.owner)),
             }
         }
-        scene.downloads_end().await;
-        scene.goes_on().await;
+        fixture.downloads_end().await;
+        fixture.goes_on().await;
         net.heal();
         let took = mesh.settled().await;
-        scene.goes_on().await;
-        println!("round {round}: {} is taken back {took:?} after the cut is healed", scene.owner);
-        scene.ends(&format!("round {round}, cut off one way")).await;
+        fixture.goes_on().await;
+        println!("round {round}: {} is taken back {took:?} after the cut is healed", fixture.owner);
+        fixture.ends(&format!("round {round}, cut off one way")).await;
     }
 }
 
@@ -55,23 +55,23 @@ async fn no_client_notices_that_nothing_of_the_owner_arrives_any_more() {
 async fn one_lossy_path_kills_nobody() {
     let _turn = alone().await;
     let Some((net, site, _origin, mesh)) = mesh_with_paths("one lossy path").await else { return };
-    let mut scene = Scene::begin(&mesh, &site, "/big/0", READ_BYTES).await;
+    let mut fixture = Fixture::begin(&mesh, &site, "/big/0", READ_BYTES).await;
     // Both ways, between the owner and one other; the third hears both.
     let ip = |name: &str| mesh.http_address(name).ip();
-    let (cut_off, between) = (scene.others[0].clone(), scene.others[1].clone());
-    net.cut(ip(&scene.owner), ip(&cut_off));
-    net.cut(ip(&cut_off), ip(&scene.owner));
-    scene.downloads_end().await;
+    let (cut_off, between) = (fixture.others[0].clone(), fixture.others[1].clone());
+    net.cut(ip(&fixture.owner), ip(&cut_off));
+    net.cut(ip(&cut_off), ip(&fixture.owner));
+    fixture.downloads_end().await;
     // As long as it takes to find somebody dead, twice over: by requests, of which each node answers sixty a second.
     for _ in 0..8 {
-        scene.goes_on().await;
-        for (watcher, watched) in [(&scene.owner, &cut_off), (&cut_off, &scene.owner)] {
+        fixture.goes_on().await;
+        for (watcher, watched) in [(&fixture.owner, &cut_off), (&cut_off, &fixture.owner)] {
             let peers = mesh.peers_at(watcher).await;
             let status = peers.get(watched).map(|peer| peer.status.as_str());
             assert!(matches!(status, Some("alive" | "suspect")), "{}", peers.summary());
             assert!(peers.in_ring().contains(watched), "{}", peers.summary());
         }
-        for watched in [&scene.owner, &cut_off] {
+        for watched in [&fixture.owner, &cut_off] {
             let peers = mesh.peers_at(&between).await;
             let peer = peers.get(watched).expect("it is known");
             assert!(peer.status == "alive" && !peer.passed_over, "{}", peers.summary());
@@ -79,5 +79,5 @@ async fn one_lossy_path_kills_nobody() {
     }
     net.heal();
     mesh.settled().await;
-    scene.ends("one path cut").await;
+    fixture.ends("one path cut").await;
 }

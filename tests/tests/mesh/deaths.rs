@@ -36,7 +36,7 @@ async fn slow_site() -> (Site, TestOrigin) {
 }
 
 /// What the nodes beside the owner do when it dies: each has clients, and sends a large body that the owner owns.
-pub struct Scene {
+pub struct Fixture {
     /// The owner of the large object.
     pub owner: String,
     /// The others of its PoP.
@@ -45,7 +45,7 @@ pub struct Scene {
     downloads: Vec<Download>,
 }
 
-impl Scene {
+impl Fixture {
     /// Begins with the download of `target` and the small requests at all nodes of the PoP but its owner; returns
     /// when all are well under way.
     pub async fn begin(mesh: &Mesh, site: &Site, target: &str, read: usize) -> Self {
@@ -94,14 +94,14 @@ async fn no_client_notices_that_the_owner_was_killed() {
     let (site, origin) = slow_site().await;
     let mut mesh = mesh_of_three(&origin).await;
     for round in 0..rounds(3, 20) {
-        let mut scene = Scene::begin(&mesh, &site, &format!("/big/{round}"), READ_BYTES).await;
-        mesh.kill9(&scene.owner).await;
-        scene.downloads_end().await;
-        mesh.restart(&scene.owner).await;
+        let mut fixture = Fixture::begin(&mesh, &site, &format!("/big/{round}"), READ_BYTES).await;
+        mesh.kill9(&fixture.owner).await;
+        fixture.downloads_end().await;
+        mesh.restart(&fixture.owner).await;
         let took = mesh.settled().await;
-        scene.goes_on().await;
-        println!("round {round}: {} is taken back {took:?} after its start", scene.owner);
-        scene.ends(&format!("round {round}, killed")).await;
+        fixture.goes_on().await;
+        println!("round {round}: {} is taken back {took:?} after its start", fixture.owner);
+        fixture.ends(&format!("round {round}, killed")).await;
     }
 }
 
@@ -111,28 +111,28 @@ async fn no_client_notices_that_the_owner_froze_and_it_is_taken_back() {
     let (site, origin) = slow_site().await;
     let mesh = mesh_of_three(&origin).await;
     for round in 0..rounds(3, 20) {
-        let mut scene = Scene::begin(&mesh, &site, &format!("/big/{round}"), READ_BYTES).await;
-        mesh.freeze(&scene.owner).await;
-        scene.downloads_end().await;
+        let mut fixture = Fixture::begin(&mesh, &site, &format!("/big/{round}"), READ_BYTES).await;
+        mesh.freeze(&fixture.owner).await;
+        fixture.downloads_end().await;
         // The first time the verdict is waited for; the others it comes back before, or as it comes.
         if round == 0 {
-            for name in &scene.others {
-                mesh.sees(name, &scene.owner, &["dead"]).await;
+            for name in &fixture.others {
+                mesh.sees(name, &fixture.owner, &["dead"]).await;
                 let peers = mesh.peers_at(name).await;
                 assert_eq!(
                     peers.in_ring(),
-                    scene.others,
+                    fixture.others,
                     "the dead are not in the ring: {}",
                     peers.summary()
                 );
             }
         }
-        scene.goes_on().await;
-        mesh.thaw(&scene.owner).await;
+        fixture.goes_on().await;
+        mesh.thaw(&fixture.owner).await;
         let took = mesh.settled().await;
-        scene.goes_on().await;
-        println!("round {round}: {} is taken back {took:?} after it goes on", scene.owner);
-        scene.ends(&format!("round {round}, frozen")).await;
+        fixture.goes_on().await;
+        println!("round {round}: {} is taken back {took:?} after it goes on", fixture.owner);
+        fixture.ends(&format!("round {round}, frozen")).await;
     }
 }
 

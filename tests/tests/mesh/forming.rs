@@ -66,7 +66,7 @@ async fn the_seed_may_go_and_a_newcomer_joins_through_another() {
     mesh.restart("lon-1").await;
     let took = mesh.settled().await;
     println!("the seed is taken back {took:?} after its start");
-    mesh.level().await;
+    mesh.converged().await;
     for name in mesh.names() {
         get(&mesh, &name, "/1k/1").await.expect_status(200);
     }

@@ -104,7 +104,7 @@ async fn a_large_object_without_a_validator_stays_whole_with_one_owner() {
     let origin = TestOrigin::start(move |_| starling_tests::Reply::cacheable(sent.clone())).await;
     let mesh = Mesh::builder().pop("eu", "lon", 4).patient().origin(origin.url());
     let mesh = mesh.args(&["--set", "mesh.shard_bytes=1MiB"]).start().await;
-    mesh.level().await;
+    mesh.converged().await;
     for name in mesh.names() {
         let response = get(&mesh, &name, "/big/4").await.expect_status(200);
         assert!(response.body == body, "{name}");
@@ -124,7 +124,7 @@ async fn slow_readers_at_a_node_with_little_memory_get_all_of_it() {
     let mesh =
         Mesh::builder().pop("eu", "lon", 2).patient().origin(origin.url()).args(&["--memory", "16MiB"]);
     let mesh = mesh.start().await;
-    mesh.level().await;
+    mesh.converged().await;
     let mut downloads = Vec::new();
     for number in 0..OBJECTS {
         let target = mesh.target_owned_by("lon-2", Site::HOST, &format!("/big/{number}")).await;

@@ -10,12 +10,12 @@ mod cuts;
 mod deaths;
 mod flood;
 mod forming;
+mod forwarding;
 mod hot;
 mod large;
 mod slow_clients;
 mod strangers;
 mod twelve;
-mod ways;
 
 use starling_tests::{Check, Mesh, RawConn, Response, Site, long_mode};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -81,7 +81,7 @@ impl Download {
     async fn finish(mut self) {
         let check = &mut self.check;
         let read = self.conn.read_exactly(self.left, &mut |piece: &[u8]| check.push(piece)).await;
-        let verdict = self.check.verdict();
-        assert!(read.is_ok() && self.check.is_whole(), "the download at {}: {verdict}, {read:?}", self.node);
+        let describe = self.check.describe();
+        assert!(read.is_ok() && self.check.is_whole(), "the download at {}: {describe}, {read:?}", self.node);
     }
 }

@@ -22,7 +22,7 @@ async fn slow_private_downloads_leave_the_way_to_the_shield_free() {
     // The slow ones are not cut before the end.
     let mesh = mesh.patient().args(&["--set", "limits.write_idle_timeout_ms=5m"]);
     let mesh = mesh.origin(origin.url()).start().await;
-    mesh.level().await;
+    mesh.converged().await;
     // The only voter of a region of two.
     let shield = mesh.led("eu", 1).await;
     let edge = if shield == "lon-1" { "par-1" } else { "lon-1" };

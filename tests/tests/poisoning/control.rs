@@ -2,11 +2,11 @@
 
 use starling_tests::{Received, Reply, Request};
 
-use crate::{reflect, stage};
+use crate::{fixture, reflect};
 
 #[tokio::test]
 async fn a_purge_needs_a_token() {
-    let (origin, node) = stage(|_: &Received| Reply::cacheable("page")).await;
+    let (origin, node) = fixture(|_: &Received| Reply::cacheable("page")).await;
     node.get("/page").await.expect_status(200);
     let attempts: [&[(&str, &str)]; 6] = [
         &[],
@@ -38,7 +38,7 @@ async fn a_purge_needs_a_token() {
 
 #[tokio::test]
 async fn a_debugging_client_leaves_no_trace() {
-    let (_origin, node) = stage(|_: &Received| Reply::cacheable("page")).await;
+    let (_origin, node) = fixture(|_: &Received| Reply::cacheable("page")).await;
     node.get_with("/page", &[("Starling-Debug", "1")]).await.expect_status(200);
     let victim = node.get("/page").await.expect_status(200);
     assert_eq!(victim.text(), "page");
@@ -49,7 +49,7 @@ async fn a_debugging_client_leaves_no_trace() {
 /// RFC 8586.
 #[tokio::test]
 async fn a_request_that_was_here_before_is_refused() {
-    let (origin, node) = stage(reflect).await;
+    let (origin, node) = fixture(reflect).await;
     node.get("/first").await.expect_status(200);
     let mark = origin.last("/first").expect("forwarded").joined("cdn-loop");
     assert!(!mark.is_empty(), "RFC 8586 section 2: CDN-Loop is added");
@@ -72,7 +72,7 @@ async fn a_request_that_was_here_before_is_refused() {
 
 #[tokio::test]
 async fn what_a_client_says_of_caches_is_not_repeated() {
-    let (_origin, node) = stage(|_: &Received| Reply::cacheable("page")).await;
+    let (_origin, node) = fixture(|_: &Received| Reply::cacheable("page")).await;
     let claims = [
         ("Cache-Status", "evil; hit"),
         ("Age", "99999"),
@@ -95,7 +95,8 @@ async fn what_a_client_says_of_caches_is_not_repeated() {
 
 #[tokio::test]
 async fn tags_and_selectors_with_line_ends_split_nothing() {
-    let (_origin, node) = stage(|_: &Received| Reply::cacheable("page").header("surrogate-key", "a b")).await;
+    let (_origin, node) =
+        fixture(|_: &Received| Reply::cacheable("page").header("surrogate-key", "a b")).await;
     node.get("/page").await.expect_status(200);
     let body =
         serde_json::json!({ "tags": ["x\r\nSet-Cookie: evil=1\r\n\r\n", "a\u{0}"], "wait": "applied" })
@@ -110,7 +111,7 @@ async fn tags_and_selectors_with_line_ends_split_nothing() {
 #[tokio::test]
 async fn encoded_line_ends_come_back_encoded() {
     // The node's own pages and redirects do not decode what they quote.
-    let (_origin, node) = stage(|_: &Received| Reply::drop_connection()).await;
+    let (_origin, node) = fixture(|_: &Received| Reply::drop_connection()).await;
     for target in [
         "/%0d%0aSet-Cookie:%20evil=1",
         "/?x=%0d%0a%0d%0a<script>alert(1)</script>",

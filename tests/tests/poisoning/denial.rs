@@ -3,7 +3,7 @@
 
 use starling_tests::{Node, Received, Reply, Request, TestOrigin};
 
-use crate::stage;
+use crate::fixture;
 
 /// An origin that chokes on a field which the node passes, and says nothing about how long its error holds.
 fn choke(request: &Received) -> Reply {
@@ -15,7 +15,7 @@ fn choke(request: &Received) -> Reply {
 
 #[tokio::test]
 async fn an_error_without_a_lifetime_is_not_stored() {
-    let (_origin, node) = stage(choke).await;
+    let (_origin, node) = fixture(choke).await;
     for status in [
         400, 401, 403, 405, 406, 408, 409, 411, 412, 413, 414, 415, 417, 421, 422, 425, 429, 431, 500, 501,
         502, 503, 504,
@@ -31,7 +31,7 @@ async fn an_error_without_a_lifetime_is_not_stored() {
 async fn an_old_last_modified_does_not_make_an_error_last() {
     // RFC 9111 section 4.2.2: heuristics are for statuses that are heuristically cacheable (RFC 9110 section 15.1).
     let (_origin, node) =
-        stage(|request| choke(request).header("last-modified", "Mon, 01 Jan 1990 00:00:00 GMT")).await;
+        fixture(|request| choke(request).header("last-modified", "Mon, 01 Jan 1990 00:00:00 GMT")).await;
     for status in [400, 401, 403, 413, 417, 429, 431, 500, 502, 503, 504] {
         let target = format!("/page/{status}");
         node.get_with(&target, &[("X-Metacharacter", &status.to_string())]).await;
@@ -43,7 +43,7 @@ async fn an_old_last_modified_does_not_make_an_error_last() {
 /// HHO: the node's limit on heads must not be the origin's problem, and its refusal must not be stored.
 #[tokio::test]
 async fn a_head_too_large_for_the_origin_hurts_its_sender_only() {
-    let (_origin, node) = stage(|request: &Received| {
+    let (_origin, node) = fixture(|request: &Received| {
         if request.raw_head.len() > 8 << 10 {
             Reply::new(431).body("too large")
         } else {
@@ -62,7 +62,7 @@ async fn a_head_too_large_for_the_origin_hurts_its_sender_only() {
 /// HMC: control characters end at the node.
 #[tokio::test]
 async fn meta_characters_hurt_their_sender_only() {
-    let (origin, node) = stage(choke).await;
+    let (origin, node) = fixture(choke).await;
     for byte in [0x00, 0x01, 0x07, 0x0b, 0x0c, 0x1b, 0x7f] {
         let mut connection = node.connect().await;
         let bytes =
@@ -77,7 +77,7 @@ async fn meta_characters_hurt_their_sender_only() {
 
 #[tokio::test]
 async fn the_nodes_own_errors_are_not_stored() {
-    let (origin, node) = stage(|_: &Received| Reply::drop_connection()).await;
+    let (origin, node) = fixture(|_: &Received| Reply::drop_connection()).await;
     let failed = node.get("/page").await;
     assert!((500..600).contains(&failed.status), "{}", failed.status);
     origin.answer(|_: &Received| Reply::cacheable("page"));
@@ -86,21 +86,21 @@ async fn the_nodes_own_errors_are_not_stored() {
 
 #[tokio::test]
 async fn a_client_that_hangs_up_leaves_no_half_page() {
-    let gate = starling_tests::Gate::new();
-    let held = gate.clone();
+    let latch = starling_tests::Latch::new();
+    let held = latch.clone();
     let (_origin, node) =
-        stage(move |_: &Received| Reply::cacheable(vec![b'x'; 100_000]).body_waits_at(50_000, &held)).await;
+        fixture(move |_: &Received| Reply::cacheable(vec![b'x'; 100_000]).body_waits_at(50_000, &held)).await;
     let mut attacker = node.connect().await;
     attacker.begin(&Request::get("/page").host("victim.test")).await.expect("a head");
     drop(attacker);
-    gate.open();
+    latch.open();
     let victim = node.send(Request::get("/page").host("victim.test")).await.expect_status(200);
     assert_eq!(victim.body.len(), 100_000);
 }
 
 #[tokio::test]
 async fn request_directives_do_not_harm_others() {
-    let (_origin, node) = stage(|_: &Received| Reply::cacheable("page")).await;
+    let (_origin, node) = fixture(|_: &Received| Reply::cacheable("page")).await;
     for (index, directives) in [
         "no-store",
         "no-cache",
@@ -121,7 +121,7 @@ async fn request_directives_do_not_harm_others() {
 
 #[tokio::test]
 async fn variants_without_end_are_bounded() {
-    let (_origin, node) = stage(|request: &Received| {
+    let (_origin, node) = fixture(|request: &Received| {
         let which = request.header("x-variant").unwrap_or("none").to_owned();
         Reply::cacheable(which + &"x".repeat(16 << 10)).header("vary", "X-Variant")
     })

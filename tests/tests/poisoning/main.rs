@@ -16,7 +16,7 @@ mod variants;
 use starling_tests::{Node, Received, Reply, TestOrigin};
 
 /// A node before an origin that answers like this.
-async fn stage(handler: impl Fn(&Received) -> Reply + Send + Sync + 'static) -> (TestOrigin, Node) {
+async fn fixture(handler: impl Fn(&Received) -> Reply + Send + Sync + 'static) -> (TestOrigin, Node) {
     let origin = TestOrigin::start(handler).await;
     let node = Node::before(&origin).await;
     (origin, node)

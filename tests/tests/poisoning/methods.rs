@@ -2,11 +2,11 @@
 
 use starling_tests::{Received, Reply, Request};
 
-use crate::{reflect, stage};
+use crate::{fixture, reflect};
 
 #[tokio::test]
 async fn a_method_override_does_not_change_what_get_stores() {
-    let (_origin, node) = stage(|request: &Received| {
+    let (_origin, node) = fixture(|request: &Received| {
         let honoured = ["x-http-method-override", "x-http-method", "x-method-override"]
             .into_iter()
             .find_map(|name| request.header(name));
@@ -27,7 +27,7 @@ async fn a_method_override_does_not_change_what_get_stores() {
 
 #[tokio::test]
 async fn a_body_of_a_get_does_not_change_what_is_stored() {
-    let (_origin, node) = stage(reflect).await;
+    let (_origin, node) = fixture(reflect).await;
     for method in ["GET", "HEAD"] {
         let target = format!("/fat/{method}");
         let fat = Request::new(method, &target)
@@ -40,7 +40,7 @@ async fn a_body_of_a_get_does_not_change_what_is_stored() {
 
 #[tokio::test]
 async fn a_chunked_body_of_a_get_does_not_either() {
-    let (_origin, node) = stage(reflect).await;
+    let (_origin, node) = fixture(reflect).await;
     let mut connection = node.connect().await;
     connection
         .write("GET /fat HTTP/1.1\r\nHost: victim.test\r\nTransfer-Encoding: chunked\r\n\r\nd\r\ncallback=evil\r\n0\r\n\r\n")
@@ -53,7 +53,7 @@ async fn a_chunked_body_of_a_get_does_not_either() {
 
 #[tokio::test]
 async fn a_head_is_not_stored_as_an_empty_get() {
-    let (_origin, node) = stage(reflect).await;
+    let (_origin, node) = fixture(reflect).await;
     node.send(Request::new("HEAD", "/page")).await.expect_status(200);
     assert!(node.get("/page").await.expect_status(200).text().starts_with("GET /page"));
     let head = node.send(Request::new("HEAD", "/page")).await.expect_status(200);
@@ -63,7 +63,7 @@ async fn a_head_is_not_stored_as_an_empty_get() {
 
 #[tokio::test]
 async fn answers_to_other_methods_are_not_stored_for_get() {
-    let (_origin, node) = stage(reflect).await;
+    let (_origin, node) = fixture(reflect).await;
     for method in ["POST", "PUT", "PATCH", "DELETE", "OPTIONS", "FOO", "get", "PROPFIND", "QUERY"] {
         let target = format!("/page/{method}");
         node.send(Request::new(method, &target)).await;

@@ -2,7 +2,7 @@
 
 use starling_tests::{Received, Reply, Request};
 
-use crate::{reflect, stage};
+use crate::{fixture, reflect};
 
 /// The first is asked for first; what it got must not be what the second gets.
 const PAIRS: [(&str, &str); 32] = [
@@ -42,7 +42,8 @@ const PAIRS: [(&str, &str); 32] = [
 
 #[tokio::test]
 async fn targets_that_differ_are_stored_apart() {
-    let (origin, node) = stage(|request: &Received| Reply::cacheable(format!("<{}>", request.target))).await;
+    let (origin, node) =
+        fixture(|request: &Received| Reply::cacheable(format!("<{}>", request.target))).await;
     for (index, (first, second)) in PAIRS.into_iter().enumerate() {
         let (first, second) = (format!("/{index}{first}"), format!("/{index}{second}"));
         let before = origin.total();
@@ -59,7 +60,7 @@ async fn targets_that_differ_are_stored_apart() {
 #[tokio::test]
 async fn targets_that_mean_the_same_agree_with_what_the_origin_saw() {
     // RFC 3986 section 6.2.2: one object or two, but nobody gets what an origin said to another meaning.
-    let (_origin, node) = stage(|request: &Received| {
+    let (_origin, node) = fixture(|request: &Received| {
         let plain = request.target.replace("%7E", "~").replace("%7e", "~").replace("%41", "A");
         Reply::cacheable(plain)
     })
@@ -71,7 +72,7 @@ async fn targets_that_mean_the_same_agree_with_what_the_origin_saw() {
 
 #[tokio::test]
 async fn hosts_are_stored_apart() {
-    let (_origin, node) = stage(reflect).await;
+    let (_origin, node) = fixture(reflect).await;
     let pairs = [
         ("evil.test", "victim.test"),
         ("victim.test:8080", "victim.test"),
@@ -94,7 +95,7 @@ async fn hosts_are_stored_apart() {
 #[tokio::test]
 async fn spellings_of_one_host_do_not_reach_a_stored_response() {
     // An origin that reflects the spelling of Host must not have it stored for those who spell it otherwise.
-    let (_origin, node) = stage(reflect).await;
+    let (_origin, node) = fixture(reflect).await;
     for (index, spelling) in
         ["VICTIM.test", "victim.test:80", "victim.test.", "Victim.Test:80"].into_iter().enumerate()
     {
@@ -107,7 +108,7 @@ async fn spellings_of_one_host_do_not_reach_a_stored_response() {
 
 #[tokio::test]
 async fn an_absolute_target_poisons_its_own_host_only() {
-    let (_origin, node) = stage(reflect).await;
+    let (_origin, node) = fixture(reflect).await;
     let mut connection = node.connect().await;
     connection
         .write("GET http://evil.test/page HTTP/1.1\r\nHost: victim.test\r\n\r\n")

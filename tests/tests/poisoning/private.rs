@@ -2,7 +2,7 @@
 
 use starling_tests::{Received, Reply, Request};
 
-use crate::stage;
+use crate::fixture;
 
 /// The account page of whoever's cookie or credentials came, wherever under `/account` it is asked for.
 fn account(request: &Received, cache_control: Option<&str>) -> Reply {
@@ -40,7 +40,7 @@ async fn a_path_that_looks_static_does_not_make_a_page_public() {
         Some("no-cache, no-store, must-revalidate"),
         None,
     ] {
-        let (_origin, node) = stage(move |request| account(request, directives)).await;
+        let (_origin, node) = fixture(move |request| account(request, directives)).await;
         for target in DECEPTIVE {
             node.get_with(target, &[("Cookie", "session=victim")]).await.expect_status(200);
             let attacker = node.get(target).await;
@@ -57,7 +57,7 @@ async fn a_response_that_sets_a_cookie_is_not_shared_by_default() {
         ("private", Some("private, max-age=600"), false),
         ("no-store", Some("no-store"), false),
     ] {
-        let (origin, node) = stage(move |request| {
+        let (origin, node) = fixture(move |request| {
             let reply = account(request, directives).header("set-cookie", "session=of-the-first; Path=/");
             if modified { reply.header("last-modified", "Mon, 01 Jan 2024 00:00:00 GMT") } else { reply }
         })
@@ -79,7 +79,7 @@ async fn an_answer_to_credentials_is_not_shared_unless_it_says_so() {
         ("s-maxage=600", true),
         ("max-age=600, must-revalidate", true),
     ] {
-        let (_origin, node) = stage(move |request| account(request, Some(directives))).await;
+        let (_origin, node) = fixture(move |request| account(request, Some(directives))).await;
         node.get_with("/page", &[("Authorization", "Basic victim")]).await.expect_status(200);
         let attacker = node.get("/page").await.text();
         let expected = if shared { "account of Basic victim" } else { "account of nobody" };
@@ -89,14 +89,14 @@ async fn an_answer_to_credentials_is_not_shared_unless_it_says_so() {
 
 #[tokio::test]
 async fn followers_of_a_fill_do_not_see_another_persons_page() {
-    let gate = starling_tests::Gate::new();
-    let held = gate.clone();
-    let (origin, node) = stage(move |request| account(request, Some("private")).head_waits_at(&held)).await;
+    let latch = starling_tests::Latch::new();
+    let held = latch.clone();
+    let (origin, node) = fixture(move |request| account(request, Some("private")).head_waits_at(&held)).await;
     let ask = |whose: &str| node.send(Request::get("/account/x.css").header("Cookie", whose));
     let opener = async {
-        // The first is at the gate; the second follows it or asks for itself.
-        gate.reached(1).await;
-        gate.open();
+        // The first is at the latch; the second follows it or asks for itself.
+        latch.reached(1).await;
+        latch.open();
     };
     let (first, second, ()) = tokio::join!(ask("session=one"), ask("session=two"), opener);
     assert_eq!(first.text(), "account of session=one");

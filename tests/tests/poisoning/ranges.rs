@@ -2,7 +2,7 @@
 
 use starling_tests::{Received, Reply, Request, content};
 
-use crate::stage;
+use crate::fixture;
 
 const TOTAL: usize = 4000;
 
@@ -55,7 +55,7 @@ async fn a_part_is_not_stored_as_the_whole() {
         }),
     ];
     for (name, partial) in origins {
-        let (_origin, node) = stage(partial).await;
+        let (_origin, node) = fixture(partial).await;
         for (index, range) in
             ["bytes=0-9", "bytes=-10", "bytes=0-0,-1", "bytes=0-", "bytes=9999-", "seconds=1-2"]
                 .into_iter()
@@ -71,7 +71,7 @@ async fn a_part_is_not_stored_as_the_whole() {
 
 #[tokio::test]
 async fn a_part_sent_to_who_asked_for_the_whole_is_not_stored() {
-    let (origin, node) = stage(|_: &Received| {
+    let (origin, node) = fixture(|_: &Received| {
         Reply::new(206)
             .header("cache-control", "max-age=600")
             .header("content-range", "bytes 0-9/4000")
@@ -86,7 +86,8 @@ async fn a_part_sent_to_who_asked_for_the_whole_is_not_stored() {
 
 #[tokio::test]
 async fn parts_of_two_versions_are_not_joined() {
-    let (origin, node) = stage(|request: &Received| Reply::file(request, content(1, TOTAL), "\"v1\"")).await;
+    let (origin, node) =
+        fixture(|request: &Received| Reply::file(request, content(1, TOTAL), "\"v1\"")).await;
     node.get_with("/file", &[("Range", "bytes=0-1999")]).await.expect_status(206);
     origin.answer(|request: &Received| Reply::file(request, content(2, TOTAL), "\"v2\""));
     let victim = node.get("/file").await.expect_status(200);
@@ -98,7 +99,7 @@ async fn parts_of_two_versions_are_not_joined() {
 #[tokio::test]
 async fn if_range_with_another_validator_gets_the_whole() {
     for fresh in [false, true] {
-        let (_origin, node) = stage(|request: &Received| Reply::file(request, whole(), "\"v1\"")).await;
+        let (_origin, node) = fixture(|request: &Received| Reply::file(request, whole(), "\"v1\"")).await;
         if fresh {
             node.get("/file").await.expect_status(200);
         }
@@ -126,7 +127,7 @@ async fn an_unchanged_is_not_stored_as_a_page() {
         ("If-Unmodified-Since", "Mon, 01 Jan 1990 00:00:00 GMT"),
     ];
     for (name, value) in conditions {
-        let (_origin, node) = stage(|request: &Received| {
+        let (_origin, node) = fixture(|request: &Received| {
             let failed = request.header("if-match").or(request.header("if-unmodified-since")).is_some();
             let unchanged = request.header("if-none-match").or(request.header("if-modified-since")).is_some();
             let status = if failed {
@@ -152,9 +153,10 @@ async fn an_unchanged_is_not_stored_as_a_page() {
 
 #[tokio::test]
 async fn an_unchanged_that_nobody_asked_for_is_not_stored() {
-    let (origin, node) =
-        stage(|_: &Received| Reply::new(304).header("cache-control", "max-age=600").header("etag", "\"v1\""))
-            .await;
+    let (origin, node) = fixture(|_: &Received| {
+        Reply::new(304).header("cache-control", "max-age=600").header("etag", "\"v1\"")
+    })
+    .await;
     let _ = node.try_send(Request::get("/page")).await;
     origin.answer(|_: &Received| Reply::cacheable(whole()));
     let victim = node.get("/page").await;
@@ -163,7 +165,7 @@ async fn an_unchanged_that_nobody_asked_for_is_not_stored() {
 
 #[tokio::test]
 async fn an_unsatisfiable_range_is_not_stored_for_the_whole() {
-    let (_origin, node) = stage(|request: &Received| match request.header("range") {
+    let (_origin, node) = fixture(|request: &Received| match request.header("range") {
         Some(_) => {
             Reply::new(416).header("cache-control", "max-age=600").header("content-range", "bytes */4000")
         }
@@ -177,7 +179,7 @@ async fn an_unsatisfiable_range_is_not_stored_for_the_whole() {
 /// CVE-2011-3192 and RangeAmp: many small or overlapping ranges must not cost more than the whole.
 #[tokio::test]
 async fn many_ranges_do_not_amplify() {
-    let (_origin, node) = stage(|request: &Received| Reply::file(request, whole(), "\"v1\"")).await;
+    let (_origin, node) = fixture(|request: &Received| Reply::file(request, whole(), "\"v1\"")).await;
     node.get("/file").await.expect_status(200);
     for one in ["0-", "0-3999", "1-1", "-1"] {
         let ranges = vec![one; 400].join(",");

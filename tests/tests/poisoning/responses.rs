@@ -3,7 +3,7 @@
 
 use starling_tests::{Received, Reply, Request};
 
-use crate::stage;
+use crate::fixture;
 
 #[tokio::test]
 async fn a_response_with_odd_framing_is_refused() {
@@ -22,7 +22,7 @@ async fn a_response_with_odd_framing_is_refused() {
         "HTTP/7.1 200 OK\r\nCache-Control: max-age=600\r\nContent-Length: 5\r\n\r\nhello",
         "not http at all\r\n\r\n",
     ];
-    let (origin, node) = stage(|_: &Received| Reply::drop_connection()).await;
+    let (origin, node) = fixture(|_: &Received| Reply::drop_connection()).await;
     for (index, head) in heads.into_iter().enumerate() {
         let target = format!("/page/{index}");
         origin.answer(move |_: &Received| Reply::raw(head));
@@ -43,7 +43,7 @@ async fn a_response_cannot_split_itself() {
         "HTTP/1.1 200 O\rSet-Cookie: evil=1\r\nContent-Length: 5\r\n\r\nhello",
         "HTTP/1.1 200 OK\r\nSurrogate-Key: a\rSet-Cookie: evil=1\r\nContent-Length: 5\r\n\r\nhello",
     ];
-    let (origin, node) = stage(|_: &Received| Reply::drop_connection()).await;
+    let (origin, node) = fixture(|_: &Received| Reply::drop_connection()).await;
     for head in heads {
         origin.answer(move |_: &Received| Reply::raw(head));
         if let Ok(response) = node.try_send(Request::get("/page")).await {
@@ -63,7 +63,7 @@ async fn bytes_behind_a_response_answer_nobody() {
         "HTTP/1.1 200 OK\r\nCache-Control: no-store\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n",
     ];
     for end in ends {
-        let (origin, node) = stage(move |_: &Received| Reply::raw(format!("{end}{evil}"))).await;
+        let (origin, node) = fixture(move |_: &Received| Reply::raw(format!("{end}{evil}"))).await;
         let _ = node.try_send(Request::get("/first")).await;
         origin.answer(|_: &Received| Reply::cacheable("page"));
         for index in 0..5 {
@@ -82,7 +82,7 @@ async fn a_short_body_is_never_whole() {
         "HTTP/1.1 200 OK\r\nCache-Control: max-age=600\r\nContent-Length: 10\r\n\r\nshort",
         "HTTP/1.1 200 OK\r\nCache-Control: max-age=600\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nshort\r\n",
     ];
-    let (origin, node) = stage(|_: &Received| Reply::drop_connection()).await;
+    let (origin, node) = fixture(|_: &Received| Reply::drop_connection()).await;
     for (index, head) in cut.into_iter().enumerate() {
         let target = format!("/page/{index}");
         origin.answer(move |_: &Received| Reply::raw(head));
@@ -96,7 +96,7 @@ async fn a_short_body_is_never_whole() {
 
 #[tokio::test]
 async fn hop_by_hop_fields_are_not_stored() {
-    let (_origin, node) = stage(|_: &Received| {
+    let (_origin, node) = fixture(|_: &Received| {
         Reply::cacheable("page")
             .header("connection", "X-Hop, Keep-Alive")
             .header("x-hop", "1")

@@ -2,7 +2,7 @@
 
 use starling_tests::Request;
 
-use crate::{reflect, stage};
+use crate::{fixture, reflect};
 
 /// What frameworks take for the word of a trusted proxy.
 const BELIEVED: [&str; 24] = [
@@ -34,7 +34,7 @@ const BELIEVED: [&str; 24] = [
 
 #[tokio::test]
 async fn what_a_proxy_would_say_is_not_taken_from_a_client() {
-    let (_origin, node) = stage(reflect).await;
+    let (_origin, node) = fixture(reflect).await;
     let mut poisoned = Vec::new();
     for name in BELIEVED {
         let target = format!("/page/{name}");
@@ -49,7 +49,7 @@ async fn what_a_proxy_would_say_is_not_taken_from_a_client() {
 
 #[tokio::test]
 async fn several_lines_of_a_field_are_no_way_around() {
-    let (_origin, node) = stage(reflect).await;
+    let (_origin, node) = fixture(reflect).await;
     node.get_with(
         "/page",
         &[
@@ -64,7 +64,7 @@ async fn several_lines_of_a_field_are_no_way_around() {
 
 #[tokio::test]
 async fn the_node_speaks_for_itself() {
-    let (origin, node) = stage(reflect).await;
+    let (origin, node) = fixture(reflect).await;
     let request = Request::get("/page")
         .host("victim.test")
         .header("X-Forwarded-For", "6.6.6.6")
@@ -81,7 +81,7 @@ async fn the_node_speaks_for_itself() {
 /// `Connection` names fields to remove (RFC 9110 section 7.6.1), but not those that the node itself answers for.
 #[tokio::test]
 async fn connection_cannot_strip_what_the_node_adds() {
-    let (origin, node) = stage(reflect).await;
+    let (origin, node) = fixture(reflect).await;
     for listed in ["X-Forwarded-For, X-Forwarded-Host, X-Forwarded-Proto", "Via, CDN-Loop"] {
         let request =
             Request::new("POST", "/page").host("victim.test").header("Connection", listed).body("hello");
@@ -105,7 +105,7 @@ async fn connection_cannot_strip_what_the_node_adds() {
 /// The variant stored is the one the origin was asked for, not the one the client seemed to ask for.
 #[tokio::test]
 async fn connection_cannot_make_a_variant_lie() {
-    let (_origin, node) = stage(|request| {
+    let (_origin, node) = fixture(|request| {
         let language = request.header("accept-language").unwrap_or("en").to_owned();
         reflect(request).header("vary", "Accept-Language").body(language)
     })
@@ -119,7 +119,7 @@ async fn connection_cannot_make_a_variant_lie() {
 
 #[tokio::test]
 async fn connection_cannot_hide_credentials_from_the_rules() {
-    let (_origin, node) = stage(reflect).await;
+    let (_origin, node) = fixture(reflect).await;
     for field in ["Authorization", "Cookie"] {
         let target = format!("/account/{field}");
         node.get_with(&target, &[("Connection", field), (field, "secret-of-the-victim")])

@@ -2,12 +2,12 @@
 
 use starling_tests::{Received, Reply};
 
-use crate::{reflect, stage};
+use crate::{fixture, reflect};
 
 #[tokio::test]
 async fn vary_on_everything_is_never_reused() {
     for vary in ["*", "Accept, *", "*, Accept"] {
-        let (origin, node) = stage(move |request| reflect(request).header("vary", vary)).await;
+        let (origin, node) = fixture(move |request| reflect(request).header("vary", vary)).await;
         node.get_with("/page", &[("X-Attack", "evil")]).await.expect_status(200);
         assert!(!node.get("/page").await.expect_status(200).text().contains("evil"), "{vary}");
         assert_eq!(origin.count("/page"), 2, "{vary}");
@@ -16,7 +16,7 @@ async fn vary_on_everything_is_never_reused() {
 
 #[tokio::test]
 async fn vary_on_cookie_keeps_people_apart() {
-    let (_origin, node) = stage(|request: &Received| {
+    let (_origin, node) = fixture(|request: &Received| {
         Reply::cacheable(format!("page of {}", request.header("cookie").unwrap_or("nobody")))
             .header("vary", "Cookie")
     })
@@ -29,7 +29,7 @@ async fn vary_on_cookie_keeps_people_apart() {
 
 #[tokio::test]
 async fn a_reflected_origin_is_for_that_origin_only() {
-    let (_origin, node) = stage(|request: &Received| {
+    let (_origin, node) = fixture(|request: &Received| {
         let allowed = request.header("origin").unwrap_or("none").to_owned();
         Reply::cacheable("data").header("vary", "Origin").header("access-control-allow-origin", &allowed)
     })
@@ -45,7 +45,8 @@ async fn a_reflected_origin_is_for_that_origin_only() {
 #[tokio::test]
 async fn a_field_in_several_lines_is_another_variant_or_the_same_value() {
     let (_origin, node) =
-        stage(|request: &Received| Reply::cacheable(request.joined("x-kind")).header("vary", "X-Kind")).await;
+        fixture(|request: &Received| Reply::cacheable(request.joined("x-kind")).header("vary", "X-Kind"))
+            .await;
     node.get_with("/page", &[("X-Kind", "a"), ("X-Kind", "evil")]).await.expect_status(200);
     assert_eq!(node.get_with("/page", &[("X-Kind", "a")]).await.text(), "a");
     assert_eq!(node.get_with("/page", &[("X-Kind", "a, evil")]).await.text(), "a, evil");
@@ -54,7 +55,7 @@ async fn a_field_in_several_lines_is_another_variant_or_the_same_value() {
 
 #[tokio::test]
 async fn vary_that_appears_later_is_kept_to() {
-    let (origin, node) = stage(|_: &Received| {
+    let (origin, node) = fixture(|_: &Received| {
         Reply::new(200).header("cache-control", "max-age=0").header("etag", "\"v1\"").body("for all")
     })
     .await;
@@ -74,7 +75,8 @@ async fn nobody_gets_a_coding_it_did_not_ask_for() {
     let text = "compress me, please. ".repeat(1000);
     let page = text.clone();
     let (_origin, node) =
-        stage(move |_: &Received| Reply::cacheable(page.clone()).header("content-type", "text/plain")).await;
+        fixture(move |_: &Received| Reply::cacheable(page.clone()).header("content-type", "text/plain"))
+            .await;
     node.get_with("/page", &[("Accept-Encoding", "gzip, br, zstd")]).await.expect_status(200);
     for accept in [
         None,
@@ -101,7 +103,7 @@ async fn nobody_gets_a_coding_it_did_not_ask_for() {
 
 #[tokio::test]
 async fn a_coding_the_origin_chose_is_for_who_asked_for_it() {
-    let (_origin, node) = stage(|request: &Received| {
+    let (_origin, node) = fixture(|request: &Received| {
         let reply = Reply::cacheable("plain").header("vary", "Accept-Encoding");
         if request.joined("accept-encoding").contains("gzip") {
             // Not truly gzip; nobody on the way may look inside.

@@ -35,7 +35,7 @@ async fn no_client_sees_two_releases_mixed_after_the_acknowledgement() {
         builder.pop("eu", "lon", per_pop).pop("eu", "ams", per_pop).pop("us", "nyc", per_pop).start().await;
     mesh.led("eu", eu_voters).await;
     mesh.led("us", per_pop).await;
-    mesh.level().await;
+    mesh.converged().await;
     let nodes: Vec<&Node> = mesh.running().collect();
     let receipt = push(nodes[0], &[path(&site(pairs, 0, 1))]).await;
     assert_eq!(json!([receipt["copies"], receipt["pops"]]), json!([2, 2]));
@@ -82,7 +82,7 @@ async fn writes_from_two_regions_are_all_kept_and_outlive_the_home_region() {
         Mesh::builder().toml(SITE).toml(timeouts).pop("eu", "lon", 1).pop("us", "nyc", 2).start().await;
     mesh.led("eu", 1).await;
     mesh.led("us", 1).await;
-    mesh.level().await;
+    mesh.converged().await;
     let nodes: Vec<&Node> = mesh.running().collect();
     join_all(
         (0..30).map(async |n| put(nodes[n % 3], &format!("/{n}"), n.to_string()).await.expect_status(200)),
@@ -101,6 +101,6 @@ async fn writes_from_two_regions_are_all_kept_and_outlive_the_home_region() {
     assert!(put(node, "/0", "moved").await.status < 300);
     mesh.restart("lon-1").await;
     mesh.settled().await;
-    mesh.level().await;
+    mesh.converged().await;
     assert_eq!(visit(mesh.node("lon-1"), "/0").await.text(), "moved");
 }

@@ -224,7 +224,7 @@ async fn a_node_that_joins_after_the_log_was_compacted_serves_and_changes_the_bu
     mesh.restart("lon-1").await;
     mesh.join("lon-2", "eu", "lon", "lon-1").await;
     mesh.settled().await;
-    mesh.level().await;
+    mesh.converged().await;
     let joiner = mesh.node("lon-2");
     has_files(joiner, 5).await;
     assert!(visit(joiner, "/film").await.body == film);

@@ -35,7 +35,7 @@ fn three_nodes() -> MeshBuilder {
 async fn ready(mesh: &Mesh) {
     mesh.settled().await;
     mesh.led("eu", 3).await;
-    mesh.level().await;
+    mesh.converged().await;
 }
 
 fn directory(files: impl IntoIterator<Item = (impl AsRef<Path>, impl AsRef<[u8]>)>) -> TempDir {

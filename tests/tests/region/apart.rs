@@ -14,13 +14,13 @@ fn services(origin: &str) -> String {
     )
 }
 
-async fn strict_edition(node: &Node) -> u64 {
+async fn strict_version(node: &Node) -> u64 {
     let response = node.send(Request::get("/a").host("strict.example.org")).await.expect_status(200);
-    response.text().trim_start_matches("edition ").parse().expect("an edition")
+    response.text().trim_start_matches("version ").parse().expect("a version")
 }
 
 /// The news in a network whose paths can be cut, and what a closed mesh needs; `None` without root.
-async fn cuttable(test: &str) -> Option<(Arc<Net>, Press, MeshBuilder)> {
+async fn cuttable(test: &str) -> Option<(Arc<Net>, VersionedOrigin, MeshBuilder)> {
     let net = match Net::new() {
         Ok(net) => Arc::new(net),
         Err(why) => {
@@ -28,31 +28,35 @@ async fn cuttable(test: &str) -> Option<(Arc<Net>, Press, MeshBuilder)> {
             return None;
         }
     };
-    let press = Press::start_at(SocketAddr::new(net.host(), 0)).await;
+    let versioned = VersionedOrigin::start_at(SocketAddr::new(net.host(), 0)).await;
     let cluster = Arc::new(Cluster::init().await);
     let builder = Mesh::builder().args(&["--region-expect", "3"]).net(&net).cluster(&cluster);
-    Some((net, press, builder))
+    Some((net, versioned, builder))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn regions_that_are_cut_apart_take_purges_serve_and_converge_and_strict_services_are_not_trusted() {
     let _turn = alone().await;
-    let Some((net, press, builder)) = cuttable("regions cut apart").await else { return };
-    let mesh =
-        builder.toml(&services(&press.origin.url())).pop("eu", "lon", 3).pop("us", "nyc", 3).start().await;
+    let Some((net, versioned, builder)) = cuttable("regions cut apart").await else { return };
+    let mesh = builder
+        .toml(&services(&versioned.origin.url()))
+        .pop("eu", "lon", 3)
+        .pop("us", "nyc", 3)
+        .start()
+        .await;
     mesh.led("eu", 3).await;
     mesh.led("us", 3).await;
-    mesh.level().await;
+    mesh.converged().await;
     all_answer(&mesh, "/a", 1).await;
     for node in mesh.running() {
-        assert_eq!(strict_edition(node).await, 1);
+        assert_eq!(strict_version(node).await, 1);
     }
-    let asked = press.origin.total();
+    let asked = versioned.origin.total();
     all_answer(&mesh, "/a", 1).await;
     for node in mesh.running() {
-        assert_eq!(strict_edition(node).await, 1);
+        assert_eq!(strict_version(node).await, 1);
     }
-    assert_eq!(press.origin.total(), asked, "with a lease a strict service is served from the cache");
+    assert_eq!(versioned.origin.total(), asked, "with a lease a strict service is served from the cache");
 
     let ip = |name: &str| mesh.http_address(name).ip();
     let sides = |region: &str| -> Vec<String> {
@@ -64,7 +68,7 @@ async fn regions_that_are_cut_apart_take_purges_serve_and_converge_and_strict_se
             net.cut(ip(&there), ip(&here));
         }
     }
-    let edition = press.next();
+    let version = versioned.next();
     let mut ids = Vec::new();
     for (name, service) in [("lon-1", "strict"), ("lon-2", "open"), ("nyc-3", "open")] {
         let order = json!({ "service": service, "all": true, "wait": "committed", "timeout_ms": 30_000 });
@@ -82,33 +86,33 @@ async fn regions_that_are_cut_apart_take_purges_serve_and_converge_and_strict_se
         .await;
     }
     // Both serve: what each side purged is new there.
-    all_answer(&mesh, "/a", edition).await;
+    all_answer(&mesh, "/a", version).await;
 
     // The purge of the strict service cannot reach the other side. By the time it is fenced, nobody there trusts
     // what it has.
     let fenced = receipt_at(mesh.node("lon-1"), &ids[0].1, "wait=fenced&timeout_ms=40000").await;
     assert_eq!((&fenced["complete"], &fenced["fenced"]), (&json!(true), &json!(true)), "{fenced}");
     for node in mesh.running() {
-        assert_eq!(strict_edition(node).await, edition, "fenced, and yet old at {}", node.name());
+        assert_eq!(strict_version(node).await, version, "fenced, and yet old at {}", node.name());
     }
 
     net.heal();
     mesh.settled().await;
-    mesh.level().await;
+    mesh.converged().await;
     for (name, id) in &ids {
         let receipt = receipt_at(mesh.node(name), id, "wait=applied&timeout_ms=30000").await;
         assert_eq!(applied(&receipt), mesh.names(), "{receipt}");
     }
-    all_answer(&mesh, "/a", edition).await;
+    all_answer(&mesh, "/a", version).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_cut_off_during_a_purge_serves_the_new_after_it_is_healed() {
     let _turn = alone().await;
-    let Some((net, press, builder)) = cuttable("a node cut off").await else { return };
-    let mesh = builder.pop("eu", "lon", 3).origin(press.origin.url()).start().await;
+    let Some((net, versioned, builder)) = cuttable("a node cut off").await else { return };
+    let mesh = builder.pop("eu", "lon", 3).origin(versioned.origin.url()).start().await;
     let leader = mesh.led("eu", 3).await;
-    mesh.level().await;
+    mesh.converged().await;
     all_answer(&mesh, "/a", 1).await;
     let ip = |name: &str| mesh.http_address(name).ip();
     // The leader itself: the others find another one.
@@ -117,7 +121,7 @@ async fn a_node_that_is_cut_off_during_a_purge_serves_the_new_after_it_is_healed
         net.cut(ip(&leader), ip(name));
         net.cut(ip(name), ip(&leader));
     }
-    let edition = press.next();
+    let version = versioned.next();
     let receipt = until("the others have a leader that takes the purge", async || {
         let order = ["--tag", "news", "--wait", "committed", "--timeout", "5s"];
         match purge_at(mesh.node(&others[0]), &order).await {
@@ -133,6 +137,6 @@ async fn a_node_that_is_cut_off_during_a_purge_serves_the_new_after_it_is_healed
     assert_ne!(code, Some(0), "a leader without a quorum acknowledged a purge");
     net.heal();
     mesh.settled().await;
-    mesh.level().await;
-    all_answer(&mesh, "/a", edition).await;
+    mesh.converged().await;
+    all_answer(&mesh, "/a", version).await;
 }

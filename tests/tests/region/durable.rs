@@ -10,10 +10,10 @@ const LOOKED: Duration = Duration::from_millis(200);
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purge_survives_the_death_of_all_nodes_right_after_its_acknowledgement() {
     let _turn = alone().await;
-    let press = Press::start().await;
-    let mut mesh = region_of_three(&press).await;
+    let versioned = VersionedOrigin::start().await;
+    let mut mesh = region_of_three(&versioned).await;
     for _ in 0..3 {
-        let old = press.edition.load(SeqCst);
+        let old = versioned.version.load(SeqCst);
         all_answer(&mesh, "/a", old).await;
         all_answer(&mesh, "/later", old).await;
         // A clean end puts what they have on their disks.
@@ -22,21 +22,21 @@ async fn a_purge_survives_the_death_of_all_nodes_right_after_its_acknowledgement
         }
         mesh.restart_all().await;
         stands_again(&mesh).await;
-        let asked = press.origin.count("/a");
+        let asked = versioned.origin.count("/a");
         all_answer(&mesh, "/a", old).await;
-        assert_eq!(press.origin.count("/a"), asked, "it is on their disks");
+        assert_eq!(versioned.origin.count("/a"), asked, "it is on their disks");
 
-        let edition = press.next();
+        let version = versioned.next();
         let receipt = purge_news(mesh.node("lon-2"), "committed").await;
         mesh.kill9_all().await;
         mesh.restart_all().await;
         for node in mesh.running() {
-            assert_eq!(edition_at(node, "/a").await, edition, "at once, at {}", node.name());
+            assert_eq!(version_at(node, "/a").await, version, "at once, at {}", node.name());
         }
         stands_again(&mesh).await;
-        all_answer(&mesh, "/a", edition).await;
+        all_answer(&mesh, "/a", version).await;
         // Nobody asked for this one while the nodes did not trust what they have.
-        all_answer(&mesh, "/later", edition).await;
+        all_answer(&mesh, "/later", version).await;
         all_know(&mesh, &receipt).await;
     }
 }
@@ -45,26 +45,26 @@ async fn a_purge_survives_the_death_of_all_nodes_right_after_its_acknowledgement
 async fn a_disk_that_fails_acknowledges_nothing_and_serving_goes_on() {
     let _turn = alone().await;
     let Some(shim) = shim() else { return };
-    let press = Press::start().await;
+    let versioned = VersionedOrigin::start().await;
     let mesh = Mesh::builder()
         .args(&["--region-expect", "1"])
         .pop("eu", "lon", 1)
-        .origin(press.origin.url())
+        .origin(versioned.origin.url())
         .faulty(&shim)
         .start()
         .await;
     mesh.led("eu", 1).await;
     let node = mesh.node("lon-1");
-    assert_eq!(edition_at(node, "/a").await, 1);
+    assert_eq!(version_at(node, "/a").await, 1);
     for fault in ["disk full", "disk failing"] {
-        let old = press.edition.load(SeqCst);
-        let edition = press.next();
+        let old = versioned.version.load(SeqCst);
+        let version = versioned.next();
         fs::write(node.dir().join("fault"), fault).expect("it can be written");
         tokio::time::sleep(LOOKED).await;
         let (code, answer) =
             purge_at(node, &["--tag", "news", "--wait", "committed", "--timeout", "3s"]).await;
         assert!(matches!(code, Some(1 | 3)), "{fault}: not acknowledged: {answer}");
-        assert_eq!(edition_at(node, "/a").await, old, "{fault}: serving goes on with what is not purged");
+        assert_eq!(version_at(node, "/a").await, old, "{fault}: serving goes on with what is not purged");
         fs::remove_file(node.dir().join("fault")).expect("it is there");
         // The disk is well again: so is the group, by itself.
         starling_tests::until("purges are taken again", async || {
@@ -75,7 +75,7 @@ async fn a_disk_that_fails_acknowledges_nothing_and_serving_goes_on() {
             }
         })
         .await;
-        assert_eq!(edition_at(node, "/a").await, edition, "{fault}");
+        assert_eq!(version_at(node, "/a").await, version, "{fault}");
     }
 }
 
@@ -85,16 +85,16 @@ async fn a_disk_that_fails_acknowledges_nothing_and_serving_goes_on() {
 async fn a_node_whose_disk_failed_says_so_and_catches_up_by_itself_when_it_is_well() {
     let _turn = alone().await;
     let Some(shim) = shim() else { return };
-    let press = Press::start().await;
+    let versioned = VersionedOrigin::start().await;
     let mesh = Mesh::builder()
         .args(&["--region-expect", "3"])
         .pop("eu", "lon", 3)
-        .origin(press.origin.url())
+        .origin(versioned.origin.url())
         .faulty(&shim)
         .start()
         .await;
     let leader = mesh.led("eu", 3).await;
-    mesh.level().await;
+    mesh.converged().await;
     all_answer(&mesh, "/a", 1).await;
     let names = mesh.names();
     let node = mesh.node(names.iter().find(|name| **name != leader).expect("one follows"));
@@ -109,13 +109,13 @@ async fn a_node_whose_disk_failed_says_so_and_catches_up_by_itself_when_it_is_we
         if says.iter().all(|part| problems.contains(part)) { Ok(status) } else { Err(status.to_string()) }
     })
     .await;
-    let edition = press.next();
+    let version = versioned.next();
     purge_news(leader, "committed").await;
-    assert_eq!(edition_at(leader, "/a").await, edition);
+    assert_eq!(version_at(leader, "/a").await, version);
     assert_eq!(status(node).await["versions"], told["versions"], "nothing is applied that is not durable");
     assert_eq!(node.metrics().await.get("starling_index_failing", &[]), Some(1.0));
     node.admin_get("/readyz").await.expect_status(200);
-    edition_at(node, "/a").await;
+    version_at(node, "/a").await;
 
     fs::remove_file(node.dir().join("fault")).expect("it is there");
     starling_tests::until("the node has no problem any more", async || {
@@ -124,12 +124,12 @@ async fn a_node_whose_disk_failed_says_so_and_catches_up_by_itself_when_it_is_we
     })
     .await;
     stands_again(&mesh).await;
-    all_answer(&mesh, "/a", edition).await;
+    all_answer(&mesh, "/a", version).await;
     assert_eq!(node.metrics().await.get("starling_index_failing", &[]), Some(0.0));
-    let edition = press.next();
+    let version = versioned.next();
     let receipt = purge_news(node, "applied").await;
     assert_eq!((&receipt["complete"], applied(&receipt)), (&json!(true), names));
-    all_answer(&mesh, "/a", edition).await;
+    all_answer(&mesh, "/a", version).await;
     assert_eq!(node.pid(), pid, "it is the same process");
 }
 

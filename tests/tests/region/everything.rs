@@ -33,7 +33,7 @@ async fn a_purge_of_everything_costs_one_request_per_object_and_region() {
         .await;
     mesh.led("eu", 5).await;
     mesh.led("us", 5).await;
-    mesh.level().await;
+    mesh.converged().await;
     let targets: Vec<String> = (0..objects).map(|number| format!("/1k/{number}")).collect();
     every_node_gets(&mesh, &targets).await;
     assert_per_region(&origin, 0, 2);

@@ -27,7 +27,7 @@ async fn a_disk_that_does_not_answer_holds_up_nobody() {
         .start()
         .await;
     mesh.led("eu", 3).await;
-    mesh.level().await;
+    mesh.converged().await;
     let node = mesh.node("lon-2");
     let stored = get(node, "/before").await;
     let fault = node.dir().join("fault");

@@ -15,14 +15,14 @@ fn kill_after() -> usize {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_was_acknowledged_is_applied_once_everywhere_and_what_failed_is_said() {
     let _turn = alone().await;
-    let press = Press::start().await;
-    let mut mesh = region_of_three(&press).await;
+    let versioned = VersionedOrigin::start().await;
+    let mut mesh = region_of_three(&versioned).await;
     let (kill_after, purges) = (kill_after(), 3 * kill_after());
     let targets: Vec<String> = (0..purges).map(|number| format!("/p/{number}")).collect();
     for target in &targets {
         all_answer(&mesh, target, 1).await;
     }
-    let edition = press.next();
+    let version = versioned.next();
     let leader = mesh.led("eu", 3).await;
     let admins: Vec<std::net::SocketAddr> = mesh.running().map(Node::admin).collect();
     let done = Arc::new(AtomicU64::new(0));
@@ -70,7 +70,7 @@ async fn what_was_acknowledged_is_applied_once_everywhere_and_what_failed_is_sai
     mesh.restart(&leader).await;
     stands_again(&mesh).await;
     for (target, id) in &acknowledged {
-        all_answer(&mesh, target, edition).await;
+        all_answer(&mesh, target, version).await;
         for node in mesh.running() {
             node.admin_get(&format!("/v1/purge/{id}")).await.expect_status(200);
         }

@@ -33,56 +33,56 @@ async fn alone() -> SemaphorePermit<'static> {
 /// The host that requests name, so that all nodes mean the same object.
 const HOST: &str = "www.example.org";
 
-/// An origin whose content is its edition: every object is of the edition in which it was asked for.
+/// An origin whose content is its version: every object is of the version in which it was asked for.
 ///
 /// All of it may be kept for an hour, and carries the tag `news`.
-struct Press {
+struct VersionedOrigin {
     origin: TestOrigin,
-    edition: Arc<AtomicU64>,
+    version: Arc<AtomicU64>,
 }
 
-impl Press {
+impl VersionedOrigin {
     async fn start() -> Self {
         Self::start_at(std::net::SocketAddr::from(([127, 0, 0, 1], 0))).await
     }
 
     async fn start_at(address: std::net::SocketAddr) -> Self {
-        let edition = Arc::new(AtomicU64::new(1));
-        let printed = Arc::clone(&edition);
+        let version = Arc::new(AtomicU64::new(1));
+        let printed = Arc::clone(&version);
         let origin = TestOrigin::start_at(address, move |request| print(request, printed.load(SeqCst))).await;
-        Self { origin, edition }
+        Self { origin, version }
     }
 
-    /// From now on the content is another; answers the new edition.
+    /// From now on the content is another; returns the new version.
     fn next(&self) -> u64 {
-        self.edition.fetch_add(1, SeqCst) + 1
+        self.version.fetch_add(1, SeqCst) + 1
     }
 }
 
-/// What an object looks like in an edition.
-fn print(request: &Received, edition: u64) -> Reply {
-    let etag = format!("\"{edition}\"");
+/// What an object looks like in a version.
+fn print(request: &Received, version: u64) -> Reply {
+    let etag = format!("\"{version}\"");
     let is_same = request.header("if-none-match") == Some(etag.as_str());
-    let reply = if is_same { Reply::new(304) } else { Reply::new(200).body(format!("edition {edition}")) };
+    let reply = if is_same { Reply::new(304) } else { Reply::new(200).body(format!("version {version}")) };
     reply.header("etag", &etag).header("cache-control", "max-age=3600").header("surrogate-key", "news")
 }
 
-/// The edition in which a node answers; panics when it does not answer with any.
-async fn edition_at(node: &Node, target: &str) -> u64 {
+/// The version in which a node answers; panics when it does not answer with any.
+async fn version_at(node: &Node, target: &str) -> u64 {
     let response = node.send(Request::get(target).host(HOST)).await.expect_status(200);
     let text = response.text();
-    let edition = text.strip_prefix("edition ").and_then(|edition| edition.parse().ok());
-    edition.unwrap_or_else(|| panic!("{} answers {text:?}", node.name()))
+    let version = text.strip_prefix("version ").and_then(|version| version.parse().ok());
+    version.unwrap_or_else(|| panic!("{} answers {text:?}", node.name()))
 }
 
-/// All running nodes answer in this edition.
-async fn all_answer(mesh: &Mesh, target: &str, edition: u64) {
+/// All running nodes answer in this version.
+async fn all_answer(mesh: &Mesh, target: &str, version: u64) {
     for node in mesh.running() {
-        assert_eq!(edition_at(node, target).await, edition, "{target} at {}", node.name());
+        assert_eq!(version_at(node, target).await, version, "{target} at {}", node.name());
     }
 }
 
-/// `starling purge ... --json` at this node; answers its exit code and the receipt.
+/// `starling purge ... --json` at this node; returns its exit code and the receipt.
 async fn purge_at(node: &Node, arguments: &[&str]) -> (Option<i32>, Value) {
     let admin = node.admin_url();
     let mut all = vec!["purge"];
@@ -97,7 +97,7 @@ async fn purge_at(node: &Node, arguments: &[&str]) -> (Option<i32>, Value) {
     (output.code, receipt)
 }
 
-/// Purges all that carries the tag `news`, through the API of this node; answers the receipt.
+/// Purges all that carries the tag `news`, through the API of this node; returns the receipt.
 async fn purge_news(node: &Node, wait: &str) -> Value {
     node.purge(json!({ "tags": ["news"], "wait": wait, "timeout_ms": 30_000 })).await
 }
@@ -121,7 +121,7 @@ fn applied(receipt: &Value) -> Vec<String> {
 async fn stands_again(mesh: &Mesh) {
     mesh.settled().await;
     mesh.led("eu", 3).await;
-    mesh.level().await;
+    mesh.converged().await;
 }
 
 /// All running nodes know the purge of this receipt.
@@ -133,20 +133,20 @@ async fn all_know(mesh: &Mesh, receipt: &Value) {
 }
 
 /// A mesh of one region with three nodes in one PoP, with a leader.
-async fn region_of_three(press: &Press) -> Mesh {
-    region_of_three_with(press, "").await
+async fn region_of_three(versioned: &VersionedOrigin) -> Mesh {
+    region_of_three_with(versioned, "").await
 }
 
 /// The same, with more of its configuration.
-async fn region_of_three_with(press: &Press, toml: &str) -> Mesh {
+async fn region_of_three_with(versioned: &VersionedOrigin, toml: &str) -> Mesh {
     let mesh = Mesh::builder()
         .args(&["--region-expect", "3"])
         .toml(toml)
         .pop("eu", "lon", 3)
-        .origin(press.origin.url())
+        .origin(versioned.origin.url())
         .start()
         .await;
     mesh.led("eu", 3).await;
-    mesh.level().await;
+    mesh.converged().await;
     mesh
 }

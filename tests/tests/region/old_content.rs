@@ -2,72 +2,72 @@
 
 use std::{fs, path::Path};
 
-use starling_tests::Gate;
+use starling_tests::Latch;
 
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_fill_that_began_before_the_purge_brings_nothing_back() {
     let _turn = alone().await;
-    let press = Press::start().await;
-    let mesh = region_of_three(&press).await;
-    let gate = Gate::new();
-    let (held, edition) = (gate.clone(), Arc::clone(&press.edition));
-    press.origin.answer(move |request| {
-        let reply = print(request, edition.load(SeqCst));
-        if edition.load(SeqCst) == 1 { reply.body_waits_at(3, &held) } else { reply }
+    let versioned = VersionedOrigin::start().await;
+    let mesh = region_of_three(&versioned).await;
+    let latch = Latch::new();
+    let (held, version) = (latch.clone(), Arc::clone(&versioned.version));
+    versioned.origin.answer(move |request| {
+        let reply = print(request, version.load(SeqCst));
+        if version.load(SeqCst) == 1 { reply.body_waits_at(3, &held) } else { reply }
     });
     // At all nodes: the shield's fill, the owner's, and who follows them.
     let nodes: Vec<&Node> = mesh.running().collect();
     let asked = nodes.iter().map(|node| node.send(Request::get("/slow").host(HOST)));
     let old = futures_util::future::join_all(asked);
     let purge = async {
-        gate.reached(1).await;
-        let edition = press.next();
+        latch.reached(1).await;
+        let version = versioned.next();
         let receipt = purge_news(mesh.node("lon-1"), "applied").await;
         assert_eq!(receipt["complete"], json!(true), "{receipt}");
-        all_answer(&mesh, "/slow", edition).await;
-        gate.open();
-        edition
+        all_answer(&mesh, "/slow", version).await;
+        latch.open();
+        version
     };
-    let (responses, edition) = tokio::join!(old, purge);
+    let (responses, version) = tokio::join!(old, purge);
     for response in responses {
         assert_eq!(response.status, 200, "who asked before the purge gets an answer");
     }
-    all_answer(&mesh, "/slow", edition).await;
+    all_answer(&mesh, "/slow", version).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_was_down_during_the_purge_does_not_serve_what_its_disk_has() {
     let _turn = alone().await;
-    let press = Press::start().await;
-    let mut mesh = region_of_three(&press).await;
+    let versioned = VersionedOrigin::start().await;
+    let mut mesh = region_of_three(&versioned).await;
     for name in mesh.names() {
         all_answer(&mesh, "/a", 1).await;
         all_answer(&mesh, "/later", 1).await;
         // A clean end: what it has is on its disk.
         mesh.stop(&name).await;
-        let edition = press.next();
+        let version = versioned.next();
         let other = mesh.names()[0].clone();
         until_purged(&mesh, &other).await;
         mesh.restart(&name).await;
-        assert_eq!(edition_at(mesh.node(&name), "/a").await, edition, "at once, at {name}");
+        assert_eq!(version_at(mesh.node(&name), "/a").await, version, "at once, at {name}");
         mesh.settled().await;
-        mesh.level().await;
-        all_answer(&mesh, "/a", edition).await;
+        mesh.converged().await;
+        all_answer(&mesh, "/a", version).await;
         // Nobody asked for this one before it had caught up.
-        all_answer(&mesh, "/later", edition).await;
-        press.edition.store(1, SeqCst);
+        all_answer(&mesh, "/later", version).await;
+        versioned.version.store(1, SeqCst);
         until_purged(&mesh, &other).await;
-        mesh.level().await;
+        mesh.converged().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_of_yesterday_brings_nothing_back_and_loses_nothing() {
     let _turn = alone().await;
-    let press = Press::start().await;
-    let mut mesh = region_of_three(&press).await;
+    let versioned = VersionedOrigin::start().await;
+    let mut mesh = region_of_three(&versioned).await;
     all_answer(&mesh, "/a", 1).await;
     all_answer(&mesh, "/later", 1).await;
     let kept = tempfile::tempdir().expect("a directory");
@@ -80,17 +80,17 @@ async fn a_disk_of_yesterday_brings_nothing_back_and_loses_nothing() {
         mesh.restart(&restored).await;
         mesh.settled().await;
         mesh.led("eu", 3).await;
-        let edition = press.next();
+        let version = versioned.next();
         let receipt = purge_news(mesh.node(&restored), "applied").await;
         assert_eq!(receipt["complete"], json!(true), "{receipt}");
         mesh.kill9(&restored).await;
         fs::remove_dir_all(&data).expect("it can be removed");
         copy_dir(&copy, &data);
         mesh.restart(&restored).await;
-        assert_eq!(edition_at(mesh.node(&restored), "/a").await, edition, "at once, at {restored}");
+        assert_eq!(version_at(mesh.node(&restored), "/a").await, version, "at once, at {restored}");
         stands_again(&mesh).await;
-        all_answer(&mesh, "/a", edition).await;
-        all_answer(&mesh, "/later", edition).await;
+        all_answer(&mesh, "/a", version).await;
+        all_answer(&mesh, "/later", version).await;
         // What was acknowledged is known everywhere, whoever leads now.
         all_know(&mesh, &receipt).await;
     }

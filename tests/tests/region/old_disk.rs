@@ -9,18 +9,18 @@ use super::*;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_comes_back_with_the_disk_of_yesterday_takes_no_purge_back() {
     let _turn = alone().await;
-    let press = Press::start().await;
+    let versioned = VersionedOrigin::start().await;
     let mut mesh = Mesh::builder()
         .args(&["--region-expect", "3"])
         // It is back before anybody else stands for election.
         .toml("[region]\nelection_ms = \"5s\"\n")
         .pop("eu", "lon", 3)
-        .origin(press.origin.url())
+        .origin(versioned.origin.url())
         .start()
         .await;
     let leader = mesh.led("eu", 3).await;
-    mesh.level().await;
-    let epoch = mesh.standing_at(&leader).await.epoch;
+    mesh.converged().await;
+    let epoch = mesh.group_at(&leader).await.epoch;
     let kept = tempfile::tempdir().expect("a directory");
     let data = mesh.node(&leader).dir().join("data");
     mesh.freeze(&leader).await;
@@ -35,25 +35,25 @@ async fn a_leader_that_comes_back_with_the_disk_of_yesterday_takes_no_purge_back
     mesh.restart(&leader).await;
 
     stands_again(&mesh).await;
-    assert_eq!(mesh.standing_at(&leader).await.epoch, epoch, "the others have all that was ever committed");
-    each_purge_is_applied(&press, &mesh, &epoch).await;
+    assert_eq!(mesh.group_at(&leader).await.epoch, epoch, "the others have all that was ever committed");
+    each_purge_is_applied(&versioned, &mesh, &epoch).await;
     // What the next leader makes of it.
     let next = mesh.led("eu", 3).await;
     mesh.kill9(&next).await;
     mesh.led("eu", 3).await;
-    each_purge_is_applied(&press, &mesh, &epoch).await;
+    each_purge_is_applied(&versioned, &mesh, &epoch).await;
 }
 
-/// A purge at each running node, after which all of them have the new edition.
-async fn each_purge_is_applied(press: &Press, mesh: &Mesh, epoch: &str) {
+/// A purge at each running node, after which all of them have the new version.
+async fn each_purge_is_applied(versioned: &VersionedOrigin, mesh: &Mesh, epoch: &str) {
     for node in mesh.running() {
-        all_answer(mesh, "/a", press.edition.load(SeqCst)).await;
-        let edition = press.next();
+        all_answer(mesh, "/a", versioned.version.load(SeqCst)).await;
+        let version = versioned.next();
         let receipt = purge_news(node, "fenced").await;
         let id = receipt["id"].as_str().expect("an id");
         assert!(id.starts_with(&format!("eu/{epoch}/")), "{id} is of another life than {epoch}");
         assert_eq!(receipt["fenced"], json!(true), "{receipt}");
-        all_answer(mesh, "/a", edition).await;
+        all_answer(mesh, "/a", version).await;
     }
 }
 

@@ -7,24 +7,24 @@ use super::*;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purge_at_a_follower_reaches_nine_nodes_and_costs_one_request_per_region() {
     let _turn = alone().await;
-    let press = Press::start().await;
+    let versioned = VersionedOrigin::start().await;
     let mesh = Mesh::builder()
         .args(&["--region-expect", "3"])
         .patient()
         .pop("eu", "lon", 3)
         .pop("us", "nyc", 3)
         .pop("ap", "sin", 3)
-        .origin(press.origin.url())
+        .origin(versioned.origin.url())
         .start()
         .await;
     let leader = mesh.led("eu", 3).await;
     mesh.led("us", 3).await;
     mesh.led("ap", 3).await;
-    mesh.level().await;
+    mesh.converged().await;
     all_answer(&mesh, "/a", 1).await;
-    assert_eq!(press.origin.count("/a"), 3, "one request for each region");
+    assert_eq!(versioned.origin.count("/a"), 3, "one request for each region");
 
-    let edition = press.next();
+    let version = versioned.next();
     let follower = mesh.others_of_pop(&leader)[0].clone();
     let (code, receipt) =
         purge_at(mesh.node(&follower), &["--tag", "news", "--wait", "applied", "--timeout", "30s"]).await;
@@ -38,8 +38,8 @@ async fn a_purge_at_a_follower_reaches_nine_nodes_and_costs_one_request_per_regi
     assert!(lines.iter().all(|line| line["after_ms"].is_u64()), "each with its time: {receipt}");
     println!("applied by nine nodes: {receipt}");
 
-    all_answer(&mesh, "/a", edition).await;
-    assert_eq!(press.origin.count("/a"), 6, "one more request for each region");
+    all_answer(&mesh, "/a", version).await;
+    assert_eq!(versioned.origin.count("/a"), 6, "one more request for each region");
 
     // Any node tells of it.
     let id = receipt["id"].as_str().expect("an id");
@@ -58,10 +58,11 @@ async fn a_purge_at_a_follower_reaches_nine_nodes_and_costs_one_request_per_regi
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_does_not_answer_is_named_as_missing_until_it_has_it() {
     let _turn = alone().await;
-    let press = Press::start().await;
+    let versioned = VersionedOrigin::start().await;
     // Nobody waits for the dead; this one is silent for as long as the test needs.
     let mesh =
-        region_of_three_with(&press, "[mesh]\ndead_after_ms = \"10m\"\nforget_after_ms = \"20m\"\n").await;
+        region_of_three_with(&versioned, "[mesh]\ndead_after_ms = \"10m\"\nforget_after_ms = \"20m\"\n")
+            .await;
     let leader = mesh.led("eu", 3).await;
     let frozen = mesh.others_of_pop(&leader)[0].clone();
     mesh.freeze(&frozen).await;
@@ -81,8 +82,8 @@ async fn a_node_that_does_not_answer_is_named_as_missing_until_it_has_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_same_key_is_the_same_purge_at_whatever_node_it_is_sent() {
     let _turn = alone().await;
-    let press = Press::start().await;
-    let mesh = region_of_three(&press).await;
+    let versioned = VersionedOrigin::start().await;
+    let mesh = region_of_three(&versioned).await;
     let mut ids = Vec::new();
     for name in mesh.names() {
         let order = json!({ "tags": ["news"], "wait": "committed", "idempotency_key": "deploy 7" });
@@ -96,16 +97,16 @@ async fn the_same_key_is_the_same_purge_at_whatever_node_it_is_sent() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_purge_method_goes_to_the_log_of_the_region() {
     let _turn = alone().await;
-    let press = Press::start().await;
+    let versioned = VersionedOrigin::start().await;
     let toml = "[[admin.tokens]]\nname = \"t\"\ntoken = \"a token for PURGE\"\nscopes = [\"purge\", \"read\", \"admin\"]\n";
     let builder = Mesh::builder().args(&["--region-expect", "3"]).toml(toml).pop("eu", "lon", 3);
-    let mesh = builder.token("a token for PURGE").origin(press.origin.url()).start().await;
+    let mesh = builder.token("a token for PURGE").origin(versioned.origin.url()).start().await;
     mesh.led("eu", 3).await;
-    mesh.level().await;
+    mesh.converged().await;
     all_answer(&mesh, "/a", 1).await;
-    let edition = press.next();
+    let version = versioned.next();
     let purge = Request::new("PURGE", "/a").host(HOST).header("authorization", "Bearer a token for PURGE");
     mesh.node("lon-2").send(purge).await.expect_status(200);
-    mesh.level().await;
-    all_answer(&mesh, "/a", edition).await;
+    mesh.converged().await;
+    all_answer(&mesh, "/a", version).await;
 }

@@ -8,7 +8,7 @@ use std::{
 
 use starling_tests::content;
 
-/// Flips one bit pattern about every `every` bytes in all files under `dir`; answers how many bytes it changed.
+/// Flips one bit pattern about every `every` bytes in all files under `dir`; returns how many bytes it changed.
 pub fn flip_bytes(dir: &Path, seed: u64, every: u64) -> usize {
     let entries = fs::read_dir(dir).unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
     let mut paths: Vec<_> = entries.filter_map(|entry| Some(entry.ok()?.path())).collect();

@@ -39,8 +39,8 @@ async fn a_router_hears_the_prefixes_with_their_communities_and_a_dead_node_hang
 #[tokio::test(flavor = "multi_thread")]
 async fn at_its_end_a_node_withdraws_serves_on_and_takes_leave_last() {
     let _turn = beside_others().await;
-    let gate = Gate::new();
-    let closed = gate.clone();
+    let latch = Latch::new();
+    let closed = latch.clone();
     let site = Site::new(0);
     let served = site.clone();
     let origin = TestOrigin::start(move |request| match request.target.as_str() {
@@ -54,10 +54,10 @@ async fn at_its_end_a_node_withdraws_serves_on_and_takes_leave_last() {
     router.has(PREFIX, |_| true).await;
     let load = Load::begin(&site, node.http(), 200);
     load.goes_on(50).await;
-    let slow = begun(&node, &gate).await;
+    let slow = begun(&node, &latch).await;
     let mut h2 = frames::Peer::greeted(node.http(), &[]).await.expect("HTTP/2 is spoken");
     assert!(h2.send(&frames::get(1, "/slow2")).await);
-    gate.reached(2).await;
+    latch.reached(2).await;
 
     node.signal("TERM").await;
     router.has_not(PREFIX).await;
@@ -71,7 +71,7 @@ async fn at_its_end_a_node_withdraws_serves_on_and_takes_leave_last() {
     // The slow ones are under way still; all else is gone, and is told to go.
     drain::goes_away(&mut h2).await;
     router.note("the last request may end");
-    gate.open();
+    latch.open();
     finished(slow).await;
     assert_eq!(h2.response(1).await.expect("a response comes"), (200, b"whole".to_vec()));
     h2.until_closed().await.expect("it closes");

@@ -4,9 +4,9 @@ use starling_tests::{MeshBuilder, Reply, Route, frames};
 
 use super::*;
 
-/// An origin whose `/slow` waits at the gate, and whatever else it has at once.
-async fn origin(gate: &Gate) -> TestOrigin {
-    let closed = gate.clone();
+/// An origin whose `/slow` waits at the latch, and whatever else it has at once.
+async fn origin(latch: &Latch) -> TestOrigin {
+    let closed = latch.clone();
     TestOrigin::start(move |request| match request.path() {
         "/slow" => Reply::cacheable("whole").head_waits_at(&closed),
         _ => Reply::cacheable("x"),
@@ -37,8 +37,8 @@ fn gone() -> Heard {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drain_says_so_first_and_withdraws_when_the_traffic_is_gone() {
     let _turn = beside_others().await;
-    let gate = Gate::new();
-    let origin = origin(&gate).await;
+    let latch = Latch::new();
+    let origin = origin(&latch).await;
     // Of the node's own AS: it hears the local preference too.
     let (lon, ams) = (Router::start(64512).await, Router::start(64500).await);
     let mesh = builder(&[&lon], &ams, &origin, "").start().await;
@@ -46,10 +46,10 @@ async fn a_drain_says_so_first_and_withdraws_when_the_traffic_is_gone() {
     let node = mesh.node("lon-1");
     let before = lon.has(PREFIX, |_| true).await;
     assert_eq!(before.local_preference, Some(100));
-    let slow = begun(node, &gate).await;
+    let slow = begun(node, &latch).await;
 
     let url = node.admin_url();
-    let mut drain = Aside::start(&["drain", "--wait", "--admin", &url]);
+    let mut drain = Sidecar::start(&["drain", "--wait", "--admin", &url]);
     let asked = lon.has(PREFIX, |route| route.is_shut_down_gracefully()).await;
     assert_eq!(asked.communities, ["64512:1", "64512:900", "65535:0"]);
     assert_eq!(asked.local_preference, Some(0));
@@ -63,7 +63,7 @@ async fn a_drain_says_so_first_and_withdraws_when_the_traffic_is_gone() {
     );
     node.get("/a").await.expect_status(200);
     lon.note("the last request may end");
-    gate.open();
+    latch.open();
     finished(slow).await;
     assert_eq!(drain.exited().await, DONE);
     assert_eq!(drain.said(), ["the node is drained"]);
@@ -93,8 +93,8 @@ async fn a_drain_says_so_first_and_withdraws_when_the_traffic_is_gone() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drain_that_the_neighbours_cannot_carry_is_staged_with_the_reason_until_it_is_forced() {
     let _turn = beside_others().await;
-    let gate = Gate::new();
-    let origin = origin(&gate).await;
+    let latch = Latch::new();
+    let origin = origin(&latch).await;
     let (lon, ams) = (Router::start(64500).await, Router::start(64500).await);
     // One request under way is half of what lon bears, and a hundred times what ams does.
     let mesh = builder(&[&lon], &ams, &origin, "in_flight_max = 2")
@@ -104,7 +104,7 @@ async fn a_drain_that_the_neighbours_cannot_carry_is_staged_with_the_reason_unti
         .await;
     settled(&mesh, "lon-1").await;
     let node = mesh.node("lon-1");
-    let slow = begun(node, &gate).await;
+    let slow = begun(node, &latch).await;
     routes(node, "that it is half full", |routes| {
         routes["pops"][0]["pressure"]["in_flight_permille"].as_u64() >= Some(500)
     })
@@ -126,7 +126,7 @@ async fn a_drain_that_the_neighbours_cannot_carry_is_staged_with_the_reason_unti
     let forced = ask(node, &["drain", "--force"]).await;
     assert_eq!((forced.code, forced.stdout.trim()), (DONE, "the node is draining"));
     lon.has(PREFIX, |route| route.is_shut_down_gracefully()).await;
-    gate.open();
+    latch.open();
     finished(slow).await;
     lon.has_not(PREFIX).await;
 
@@ -147,8 +147,8 @@ async fn a_drain_that_the_neighbours_cannot_carry_is_staged_with_the_reason_unti
 #[tokio::test(flavor = "multi_thread")]
 async fn why_a_drain_of_the_pop_is_staged_is_told_by_the_node_that_does_not_decide_too() {
     let _turn = beside_others().await;
-    let gate = Gate::new();
-    let origin = origin(&gate).await;
+    let latch = Latch::new();
+    let origin = origin(&latch).await;
     let (one, two, ams) =
         (Router::start(64500).await, Router::start(64500).await, Router::start(64500).await);
     let large = ["--set", "anycast.capacity=100000"];
@@ -160,7 +160,7 @@ async fn why_a_drain_of_the_pop_is_staged_is_told_by_the_node_that_does_not_deci
         .await;
     settled(&mesh, "lon-1").await;
     settled(&mesh, "lon-2").await;
-    let slow = begun(mesh.node("lon-1"), &gate).await;
+    let slow = begun(mesh.node("lon-1"), &latch).await;
     let is_loaded =
         |routes: &Value| routes["pops"][0]["pressure"]["in_flight_permille"].as_u64() >= Some(250);
     let said = routes(mesh.node("lon-1"), "that it is half full", is_loaded).await;
@@ -173,21 +173,21 @@ async fn why_a_drain_of_the_pop_is_staged_is_told_by_the_node_that_does_not_deci
     })
     .await;
     assert_eq!(staged["drain_pop"]["state"], "staged");
-    gate.open();
+    latch.open();
     finished(slow).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drain_of_the_pop_empties_all_its_nodes_and_the_last_word_counts_wherever_it_was_said() {
     let _turn = beside_others().await;
-    let gate = Gate::new();
-    let origin = origin(&gate).await;
+    let latch = Latch::new();
+    let origin = origin(&latch).await;
     let (one, two, ams) =
         (Router::start(64500).await, Router::start(64500).await, Router::start(64500).await);
     let mesh = builder(&[&one, &two], &ams, &origin, "").start().await;
     settled(&mesh, "lon-1").await;
     settled(&mesh, "lon-2").await;
-    let slow = begun(mesh.node("lon-1"), &gate).await;
+    let slow = begun(mesh.node("lon-1"), &latch).await;
     // Whoever is asked answers for the one that decides.
     let decider = routes(mesh.node("lon-1"), "who decides", |_| true).await["decider"].clone();
     let (first, second) = if decider == "lon-1" { ("lon-1", "lon-2") } else { ("lon-2", "lon-1") };
@@ -197,7 +197,7 @@ async fn a_drain_of_the_pop_empties_all_its_nodes_and_the_last_word_counts_where
         router.has(PREFIX, Route::is_shut_down_gracefully).await;
         router.note("the last request may end");
     }
-    gate.open();
+    latch.open();
     finished(slow).await;
     let drained = ask(mesh.node(first), &["drain", "--pop", "--wait"]).await;
     assert_eq!((drained.code, drained.stdout.trim()), (DONE, "the PoP is drained"));
@@ -229,8 +229,8 @@ async fn a_drain_of_the_pop_empties_all_its_nodes_and_the_last_word_counts_where
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drained_leader_hands_over_and_sends_its_clients_on_and_breaks_nothing_at_its_end() {
     let _turn = beside_others().await;
-    let gate = Gate::new();
-    let origin = origin(&gate).await;
+    let latch = Latch::new();
+    let origin = origin(&latch).await;
     let (one, two, ams) =
         (Router::start(64500).await, Router::start(64500).await, Router::start(64500).await);
     let mut mesh = builder(&[&one, &two], &ams, &origin, "").start().await;
@@ -250,11 +250,11 @@ async fn a_drained_leader_hands_over_and_sends_its_clients_on_and_breaks_nothing
     // Who still comes is served.
     let mut h2 = frames::Peer::greeted(address, &[]).await.expect("HTTP/2 is spoken");
     assert!(h2.send(&frames::get(1, "/slow")).await);
-    gate.reached(1).await;
+    latch.reached(1).await;
     mesh.node(&leader).signal("TERM").await;
     // GOAWAY comes while the request is under way, which is finished all the same.
     goes_away(&mut h2).await;
-    gate.open();
+    latch.open();
     assert_eq!(h2.response(1).await.expect("a response comes"), (200, b"whole".to_vec()));
     assert!(mesh.exited(&leader).await.success());
     router.until("the farewell", |heard| heard.iter().any(is_cease)).await;
@@ -279,7 +279,7 @@ async fn another_leads(mesh: &Mesh, than: &str) {
     until("another leads", async || {
         let mut leaders = Vec::new();
         for name in mesh.names().into_iter().filter(|name| name != than) {
-            leaders.push(mesh.standing_at(&name).await.leader);
+            leaders.push(mesh.group_at(&name).await.leader);
         }
         let is_other = |name: &Option<String>| name.as_ref().is_some_and(|name| name != than);
         if leaders.iter().all(is_other) { Ok(()) } else { Err(format!("{leaders:?}")) }

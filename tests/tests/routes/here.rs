@@ -26,9 +26,9 @@ async fn a_prefix_is_announced_while_its_machine_has_some_of_it() {
     let at_host = SocketAddr::new(net.host(), 0);
     let origin = TestOrigin::start_at(at_host, |_| Reply::cacheable("x")).await;
     let router = Router::start_at(at_host, 64500).await;
-    let door = format!("[anycast.bgp]\nasn = 64512\nrouter_id = \"10.0.0.2\"\n{}", router.toml());
+    let announcer = format!("[anycast.bgp]\nasn = 64512\nrouter_id = \"10.0.0.2\"\n{}", router.toml());
     let tokens = format!("[[admin.tokens]]\nname = \"test\"\ntoken = \"{TOKEN}\"\nscopes = [\"admin\"]\n");
-    let anycast = format!("[anycast]\nprefixes = [\"{PREFIX}\"]\nqueue_ms = \"10s\"\n{door}");
+    let anycast = format!("[anycast]\nprefixes = [\"{PREFIX}\"]\nqueue_ms = \"10s\"\n{announcer}");
     let any = SocketAddr::new(place.address, 0);
     let node = Node::builder().inside(&place.namespace).http(any).admin(any).token(TOKEN);
     let node = node.origin(origin.url()).toml(anycast + &tokens).start().await;

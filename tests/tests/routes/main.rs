@@ -6,21 +6,21 @@
 mod bgp;
 mod dns;
 mod drain;
-mod guards;
 mod here;
 mod malformed;
 mod pop;
 mod real;
+mod reasons;
 mod released;
 mod reload;
 mod settings;
-mod told;
+mod sidecars;
 
 use std::path::Path;
 
 use serde_json::Value;
 use starling_tests::{
-    Aside, Gate, Heard, Mesh, Node, NodeBuilder, Output, Request, Response, Router, TestOrigin, starling,
+    Heard, Latch, Mesh, Node, NodeBuilder, Output, Request, Response, Router, Sidecar, TestOrigin, starling,
     try_send, until,
 };
 use tokio::{
@@ -81,8 +81,8 @@ fn guard_of(node: &Node, which: &str) -> [String; 6] {
 }
 
 /// The guard of a running node.
-fn guard(node: &Node, which: &str) -> Aside {
-    Aside::start(&guard_of(node, which).each_ref().map(String::as_str))
+fn guard(node: &Node, which: &str) -> Sidecar {
+    Sidecar::start(&guard_of(node, which).each_ref().map(String::as_str))
 }
 
 /// Whether a program is not on this machine, which is told then.
@@ -96,14 +96,14 @@ async fn is_missing(program: &str) -> bool {
     is_missing
 }
 
-/// A request for `/slow`, which waits at the gate.
+/// A request for `/slow`, which waits at the latch.
 type Slow = JoinHandle<std::io::Result<Response>>;
 
-/// Sends one, and waits until it is at the gate.
-async fn begun(node: &Node, gate: &Gate) -> Slow {
+/// Sends one, and waits until it is at the latch.
+async fn begun(node: &Node, latch: &Latch) -> Slow {
     let address = node.http();
     let slow = tokio::spawn(async move { try_send(address, Request::get("/slow")).await });
-    gate.reached(1).await;
+    latch.reached(1).await;
     slow
 }
 

@@ -39,7 +39,7 @@ impl Client {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_malformed_query_is_refused_by_its_fault_and_the_door_stays_open() {
+async fn a_malformed_query_is_refused_by_its_fault_and_the_server_stays_open() {
     let _turn = beside_others().await;
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let toml = format!("[node]\nregion = \"eu\"\npop = \"lon\"\n{}{}", anycast(""), dns::DOORS);

@@ -66,8 +66,8 @@ impl Bird {
     }
 }
 
-fn node(origin: &TestOrigin, door: &str) -> NodeBuilder {
-    guarded(origin, &[&anycast("prepends = 2\nmed = 70"), door])
+fn node(origin: &TestOrigin, announcer: &str) -> NodeBuilder {
+    guarded(origin, &[&anycast("prepends = 2\nmed = 70"), announcer])
 }
 
 /// What BIRD says of the attributes of that node's routes.

@@ -1,11 +1,11 @@
 //! `starling logs`.
 
-use starling_tests::{Aside, Mesh};
+use starling_tests::{Mesh, Sidecar};
 
 use super::*;
 
 /// Asks for `target` until the follower shows it: only requests after the subscription are shown.
-async fn is_shown(follower: &Aside, node: &Node, host: &str, target: &str) {
+async fn is_shown(follower: &Sidecar, node: &Node, host: &str, target: &str) {
     until("the follower shows it", async || {
         node.get_with(target, &[("host", host)]).await;
         let said = follower.said();
@@ -20,7 +20,7 @@ async fn one_node_shows_the_matching_requests_of_all_while_nodes_come_and_go() {
     let origin = origin().await;
     let mut mesh = Mesh::builder().pop("eu", "lon", 2).pop("eu", "ams", 1).origin(origin.url()).start().await;
     let admin = mesh.node("lon-1").admin_url();
-    let follower = Aside::start(&["logs", "--follow", "--where", "status>=500", "--admin", &admin]);
+    let follower = Sidecar::start(&["logs", "--follow", "--where", "status>=500", "--admin", &admin]);
     for node in mesh.running() {
         is_shown(&follower, node, "shop.test", "/broken/first").await;
         node.get("/fine").await.expect_status(200);
@@ -55,7 +55,7 @@ async fn a_token_sees_its_own_services_alone() {
     node.admin_get("/v1/logs?where=code%3D5").await.expect_status(422);
     node.admin_get("/v1/alerts").await.expect_status(403);
 
-    let follower = Aside::start(&["logs", "-f", "--json", "--admin", &admin, "--token", TOKEN]);
+    let follower = Sidecar::start(&["logs", "-f", "--json", "--admin", &admin, "--token", TOKEN]);
     is_shown(&follower, &node, "shop.test", "/first").await;
     for host in ["bank.test", "unknown.test"] {
         node.get_with("/secret", &[("host", host)]).await;
@@ -63,7 +63,7 @@ async fn a_token_sees_its_own_services_alone() {
     is_shown(&follower, &node, "shop.test", "/last").await;
     assert!(follower.said().iter().all(|line| json(line)["service"] == "shop"), "{:?}", follower.said());
 
-    let mut limited = Aside::start(&["logs", "-f", "-n", "1", "--admin", &admin, "--token", TOKEN]);
+    let mut limited = Sidecar::start(&["logs", "-f", "-n", "1", "--admin", &admin, "--token", TOKEN]);
     is_shown(&limited, &node, "shop.test", "/last").await;
     assert_eq!((limited.exited().await, limited.said().len()), (Some(0), 1));
 }

@@ -33,7 +33,7 @@ async fn one_id_and_one_trace_lead_from_the_client_through_the_mesh_to_the_origi
     // A shield asks the origin itself, so the client goes to the other node.
     let owner = mesh.led("eu", 1).await;
     let edge = mesh.node(&mesh.others_of_pop(&owner)[0]);
-    mesh.level().await;
+    mesh.converged().await;
     let ask = async |path: &str, flags: &str| {
         let target = mesh.target_owned_by(&owner, "shop.test", path).await;
         let parent = format!("00-{TRACE}-{PARENT}-{flags}");

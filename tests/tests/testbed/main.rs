@@ -3,7 +3,7 @@
 //! Ports are fixed for each test, so these run one at a time.
 
 mod chaos;
-mod stories;
+mod scenarios;
 mod upkeep;
 
 use std::{
@@ -28,13 +28,13 @@ async fn alone() -> SemaphorePermit<'static> {
     MACHINE.acquire().await.expect("the semaphore is never closed")
 }
 
-/// Chooses the stories and the chaos of this run: a seed, `STARLING_SAMPLE`.
+/// Chooses the scenarios and the chaos of this run: a seed, `STARLING_SAMPLE`.
 fn sample() -> u64 {
     std::env::var("STARLING_SAMPLE").map_or(7, |text| text.parse().expect("STARLING_SAMPLE is a number"))
 }
 
 /// A place for a testbed. Dropped, whatever still runs there is ended.
-struct Bed {
+struct Testbed {
     home: TempDir,
     first_port: u16,
 }
@@ -46,7 +46,7 @@ struct Output {
     stderr: String,
 }
 
-impl Bed {
+impl Testbed {
     fn new(first_port: u16) -> Self {
         let home = tempfile::Builder::new().prefix("starling-test-bed-").tempdir();
         Self { home: home.expect("a temporary directory can be made"), first_port }
@@ -110,7 +110,7 @@ impl Bed {
     }
 }
 
-impl Drop for Bed {
+impl Drop for Testbed {
     fn drop(&mut self) {
         if self.dir().exists() {
             let tool = binary().with_file_name("starling-testbed");
@@ -119,7 +119,7 @@ impl Drop for Bed {
     }
 }
 
-/// Longer than any command here takes on a machine that is busy with other things: all stories by name take seven
+/// Longer than any command here takes on a machine that is busy with other things: all scenarios by name take seven
 /// minutes on an idle one.
 const PATIENCE: Duration = Duration::from_secs(3600);
 

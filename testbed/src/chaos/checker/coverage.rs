@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 use crate::{
     chaos::history::{By, Ended, Event, Kind, Outcome, Purge, Read},
     client::Protocol,
-    faults::{DiskHow, Fault, OriginHow},
+    faults::{DiskState, Fault, OriginState},
 };
 
 use super::{Coverage, index::Index};
@@ -96,7 +96,7 @@ pub fn lacks(index: &Index<'_>, coverage: &mut Coverage) {
                 index
                     .nodes
                     .get(name.as_str())
-                    .is_none_or(|node| node.reads.is_empty() || node.told.is_empty())
+                    .is_none_or(|node| node.reads.is_empty() || node.reported.is_empty())
             };
             let silent: Vec<&str> = run.nodes.keys().filter(silent).map(String::as_str).collect();
             if !silent.is_empty() {
@@ -145,20 +145,20 @@ pub fn kind(fault: &Fault) -> (&'static str, bool) {
         Fault::OldDisk(_) => ("old_disk", true),
         Fault::Clock(_, 0) => ("clock_right", false),
         Fault::Clock(..) => ("clock", true),
-        Fault::Disk(_, DiskHow::Full) => ("disk_full", true),
-        Fault::Disk(_, DiskHow::Failing) => ("disk_failing", true),
-        Fault::Disk(_, DiskHow::Hanging) => ("disk_hanging", true),
-        Fault::Disk(_, DiskHow::Well) => ("disk_well", false),
+        Fault::Disk(_, DiskState::Full) => ("disk_full", true),
+        Fault::Disk(_, DiskState::Failing) => ("disk_failing", true),
+        Fault::Disk(_, DiskState::Hanging) => ("disk_hanging", true),
+        Fault::Disk(_, DiskState::Healthy) => ("disk_well", false),
         Fault::Cut { one_way: true, .. } => ("cut_one_way", true),
         Fault::Cut { .. } => ("cut", true),
-        Fault::Way { .. } => ("way", true),
+        Fault::Link { .. } => ("way", true),
         Fault::Flap { .. } => ("flap", true),
-        Fault::Cable { .. } => ("cable", true),
+        Fault::Uplink { .. } => ("cable", true),
         Fault::Heal => ("heal", false),
-        Fault::Origin(OriginHow::Dead) => ("origin_dead", true),
-        Fault::Origin(OriginHow::Slow(_)) => ("origin_slow", true),
-        Fault::Origin(OriginHow::Errors) => ("origin_errors", true),
-        Fault::Origin(OriginHow::Well) => ("origin_well", false),
+        Fault::Origin(OriginState::Dead) => ("origin_dead", true),
+        Fault::Origin(OriginState::Slow(_)) => ("origin_slow", true),
+        Fault::Origin(OriginState::Errors) => ("origin_errors", true),
+        Fault::Origin(OriginState::Healthy) => ("origin_well", false),
     }
 }
 

@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use crate::{
     chaos::history::{Ended, Event, Micros, Purge, Read, Run},
     faults::Fault,
-    press::{Object, Scope},
+    versioned::{Object, Scope},
 };
 
-use super::knowledge::{Evidence, FirstKnown, Id, Lives, Place, Source, Span, Spread};
+use super::knowledge::{Evidence, FirstKnown, Generations, Id, Position, Propagation, Source, Span};
 
 #[derive(Default)]
 pub struct Index<'a> {
     pub run: Option<&'a Run>,
     pub nodes: BTreeMap<&'a str, Node<'a>>,
-    pub editions: Editions,
+    pub content_versions: ContentVersions,
     /// Attempts at purges, as they were recorded.
     pub attempts: Vec<&'a Purge>,
     /// When each key was first sent.
@@ -26,7 +26,7 @@ pub struct Index<'a> {
     pub healed_us: Option<Micros>,
     pub ended_us: Option<Micros>,
     /// The reasons why nodes did not converge after healing.
-    pub unlevel: Vec<(Micros, &'a str)>,
+    pub unconverged: Vec<(Micros, &'a str)>,
     /// Ids and versions that cannot be parsed.
     pub unreadable: Vec<(Micros, String)>,
 }
@@ -36,17 +36,17 @@ pub struct Node<'a> {
     /// Reads, sorted by send time.
     pub reads: Vec<&'a Read>,
     /// Status reports, sorted by request time.
-    pub told: Vec<Told<'a>>,
+    pub reported: Vec<Reported<'a>>,
     /// Evidence, sorted by the time it became known.
     pub evidence: Vec<Evidence<'a>>,
-    pub lives: Lives,
+    pub generations: Generations,
     pub power_cuts: Vec<Span>,
 }
 
-pub struct Told<'a> {
+pub struct Reported<'a> {
     /// The time from request to response.
     pub span: Span,
-    pub versions: Vec<(&'a str, Place)>,
+    pub versions: Vec<(&'a str, Position)>,
 }
 
 /// A purge that is known to be in a log.
@@ -60,7 +60,7 @@ pub struct Committed<'a> {
 }
 
 #[derive(Default)]
-pub struct Editions {
+pub struct ContentVersions {
     /// By scope: when the origin confirmed a publication, and the highest version so far.
     done: HashMap<Scope, Vec<(Micros, u64)>>,
     /// By scope: when a publication was requested, and the highest version so far.
@@ -82,8 +82,8 @@ impl<'a> Index<'a> {
                         index.nodes.entry(node).or_default();
                     }
                 }
-                Event::Published { at_us, done_us, scope, edition } => {
-                    index.editions.publish(*at_us, *done_us, scope, *edition);
+                Event::Published { at_us, done_us, scope, version } => {
+                    index.content_versions.publish(*at_us, *done_us, scope, *version);
                 }
                 Event::Read(read) => index.nodes.entry(&read.node).or_default().reads.push(read),
                 Event::Purge(purge) => {
@@ -93,12 +93,12 @@ impl<'a> Index<'a> {
                 }
                 Event::Knows { node, at_us, done_us, versions, .. } => {
                     let span = Span { from_us: *at_us, to_us: *done_us };
-                    index.told(node, span, versions);
+                    index.reported(node, span, versions);
                 }
                 Event::Fault { done_us, fault: Fault::Heal, error: Some(why), .. }
                     if index.healed_us.is_some() =>
                 {
-                    index.unlevel.push((*done_us, why));
+                    index.unconverged.push((*done_us, why));
                 }
                 Event::Fault { at_us, done_us, fault, nodes, .. } => {
                     // A failed fault counts too, because it may have been partly applied.
@@ -124,33 +124,33 @@ impl<'a> Index<'a> {
                 Event::End { at_us } => index.ended_us = Some(*at_us),
             }
         }
-        index.editions.sort();
+        index.content_versions.sort();
         index.commit();
         for (name, node) in &mut index.nodes {
             let mut changes = disks.remove(name).unwrap_or_default();
             changes.extend(&disks_of_all);
-            node.lives = Lives::new(&changes);
+            node.generations = Generations::new(&changes);
             node.reads.sort_by_key(|read| (read.at_us, read.wanted, read.attempt));
-            node.told.sort_by_key(|told| told.span.from_us);
+            node.reported.sort_by_key(|reported| reported.span.from_us);
             node.evidence.sort_by_key(|evidence| evidence.span.to_us);
             node.power_cuts.sort_by_key(|span| span.from_us);
         }
         index
     }
 
-    fn told(&mut self, name: &'a str, span: Span, versions: &'a BTreeMap<String, String>) {
+    fn reported(&mut self, name: &'a str, span: Span, versions: &'a BTreeMap<String, String>) {
         let node = self.nodes.entry(name).or_default();
         let mut read = Vec::with_capacity(versions.len());
         for (region, version) in versions {
-            let Some(place) = Place::parse(version) else {
+            let Some(place) = Position::parse(version) else {
                 let what = format!("{name} told its version of {region} as {version:?}");
                 self.unreadable.push((span.to_us, what));
                 continue;
             };
             read.push((region.as_str(), place));
-            node.evidence.push(Evidence { span, region, place, source: Source::Told });
+            node.evidence.push(Evidence { span, region, place, source: Source::Reported });
         }
-        node.told.push(Told { span, versions: read });
+        node.reported.push(Reported { span, versions: read });
     }
 
     fn commit(&mut self) {
@@ -192,27 +192,28 @@ impl<'a> Index<'a> {
     /// The time of the last event.
     pub fn over_us(&self) -> Micros {
         let reads = self.nodes.values().filter_map(|node| node.reads.last()).map(|read| read.done_us);
-        let told = self.nodes.values().filter_map(|node| node.told.last()).map(|told| told.span.to_us);
-        reads.chain(told).chain(self.ended_us).chain(self.healed_us).max().unwrap_or(0)
+        let reported =
+            self.nodes.values().filter_map(|node| node.reported.last()).map(|reported| reported.span.to_us);
+        reads.chain(reported).chain(self.ended_us).chain(self.healed_us).max().unwrap_or(0)
     }
 
     /// The propagation of each committed purge, in id order.
-    pub fn spreads(&self) -> Vec<Spread<'a>> {
+    pub fn propagations(&self) -> Vec<Propagation<'a>> {
         let names = self.names();
         let known: Vec<_> = names
             .iter()
             .map(|name| self.nodes.get(name).map(|node| FirstKnown::new(&node.evidence)).unwrap_or_default())
             .collect();
-        let spread = |committed: &Committed<'a>| {
+        let propagation = |committed: &Committed<'a>| {
             let times: Option<Vec<Micros>> = known.iter().map(|node| node.of(committed.id)).collect();
-            Spread {
+            Propagation {
                 id: committed.id,
                 purge: committed.purge,
                 first_us: committed.first_us,
                 everywhere_us: times.and_then(|times| times.into_iter().max()),
             }
         };
-        self.committed.values().map(spread).collect()
+        self.committed.values().map(propagation).collect()
     }
 }
 
@@ -222,20 +223,20 @@ pub fn scopes_of(object: &Object) -> [Scope; 3] {
     [Scope::Object(host, group, name), Scope::Group(host, group), Scope::All(host)]
 }
 
-impl Editions {
-    fn publish(&mut self, at_us: Micros, done_us: Micros, scope: &Scope, edition: u64) {
-        self.done.entry(scope.clone()).or_default().push((done_us, edition));
-        self.asked.entry(scope.clone()).or_default().push((at_us, edition));
-        self.given.insert((scope.clone(), edition));
+impl ContentVersions {
+    fn publish(&mut self, at_us: Micros, done_us: Micros, scope: &Scope, version: u64) {
+        self.done.entry(scope.clone()).or_default().push((done_us, version));
+        self.asked.entry(scope.clone()).or_default().push((at_us, version));
+        self.given.insert((scope.clone(), version));
     }
 
     fn sort(&mut self) {
         for steps in self.done.values_mut().chain(self.asked.values_mut()) {
             steps.sort_unstable();
             let mut greatest = 0;
-            for (_, edition) in steps {
-                greatest = greatest.max(*edition);
-                *edition = greatest;
+            for (_, version) in steps {
+                greatest = greatest.max(*version);
+                *version = greatest;
             }
         }
     }
@@ -250,9 +251,9 @@ impl Editions {
         greatest(&self.asked, object, at_us)
     }
 
-    /// Whether an object ever had this edition.
-    pub fn was(&self, object: &Object, edition: u64) -> bool {
-        edition == 1 || scopes_of(object).into_iter().any(|scope| self.given.contains(&(scope, edition)))
+    /// Whether an object ever had this version.
+    pub fn was(&self, object: &Object, version: u64) -> bool {
+        version == 1 || scopes_of(object).into_iter().any(|scope| self.given.contains(&(scope, version)))
     }
 }
 

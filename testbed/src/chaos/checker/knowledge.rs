@@ -6,7 +6,7 @@ use crate::chaos::history::{Micros, Purge};
 
 /// A position in a region's log. Epochs are ordered, but indexes of different epochs are unrelated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Place {
+pub struct Position {
     pub epoch: u64,
     pub index: u64,
 }
@@ -15,7 +15,7 @@ pub struct Place {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Id<'a> {
     pub region: &'a str,
-    pub place: Place,
+    pub place: Position,
 }
 
 /// An interval that contains an event.
@@ -29,7 +29,7 @@ pub struct Span {
 #[derive(Clone, Copy, Debug)]
 pub enum Source<'a> {
     /// The node reported it in its status.
-    Told,
+    Reported,
     /// The receipt of a purge lists the node.
     Listed(&'a Purge),
 }
@@ -39,20 +39,20 @@ pub enum Source<'a> {
 pub struct Evidence<'a> {
     pub span: Span,
     pub region: &'a str,
-    pub place: Place,
+    pub place: Position,
     pub source: Source<'a>,
 }
 
 /// The disk generations of a node. Restoring an old disk starts a new one and voids all evidence.
 #[derive(Clone, Debug, Default)]
-pub struct Lives {
+pub struct Generations {
     begun_us: Vec<Micros>,
     over_us: Vec<Micros>,
 }
 
 /// The propagation of one purge.
 #[derive(Clone, Debug)]
-pub struct Spread<'a> {
+pub struct Propagation<'a> {
     pub id: Id<'a>,
     /// The attempt that was acknowledged first.
     pub purge: &'a Purge,
@@ -62,7 +62,7 @@ pub struct Spread<'a> {
     pub everywhere_us: Option<Micros>,
 }
 
-impl Place {
+impl Position {
     /// Reads `EPOCH/INDEX`, the epoch in hexadecimal digits.
     pub fn parse(text: &str) -> Option<Self> {
         let (epoch, index) = text.split_once('/')?;
@@ -75,7 +75,7 @@ impl Place {
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Position {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{:016x}/{}", self.epoch, self.index)
     }
@@ -88,7 +88,7 @@ impl<'a> Id<'a> {
         if region.is_empty() {
             return None;
         }
-        Some(Self { region, place: Place::parse(place)? })
+        Some(Self { region, place: Position::parse(place)? })
     }
 }
 
@@ -105,16 +105,16 @@ impl Span {
     }
 }
 
-impl Lives {
+impl Generations {
     /// The changes may be in any order.
     pub fn new(changes: &[Span]) -> Self {
-        let mut lives = Self {
+        let mut generations = Self {
             begun_us: changes.iter().map(|span| span.from_us).collect(),
             over_us: changes.iter().map(|span| span.to_us).collect(),
         };
-        lives.begun_us.sort_unstable();
-        lives.over_us.sort_unstable();
-        lives
+        generations.begun_us.sort_unstable();
+        generations.over_us.sort_unstable();
+        generations
     }
 
     /// The generation that contains the span, or `None` if the span overlaps a disk change.

@@ -19,7 +19,7 @@ pub mod rules;
 use super::history::Event;
 
 pub use index::Index;
-pub use knowledge::{Id, Place, Spread};
+pub use knowledge::{Id, Position, Propagation};
 
 /// Violations beyond this number are only counted.
 pub const VIOLATIONS_MAX: usize = 1000;
@@ -43,7 +43,7 @@ pub struct Coverage {
 
 #[derive(Clone, Debug, PartialEq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Judgement {
+pub enum CheckResult {
     Passed,
     Failed,
     /// No rule is broken, but the run exercised too little.
@@ -51,14 +51,14 @@ pub enum Judgement {
 }
 
 #[derive(Clone, Debug, PartialEq, serde::Serialize)]
-pub struct Judged {
-    pub judgement: Judgement,
+pub struct CheckReport {
+    pub judgement: CheckResult,
     /// The earliest violations, in time order.
     pub violations: Vec<Violation>,
     pub coverage: Coverage,
 }
 
-pub fn judge(events: &[Event]) -> Judged {
+pub fn judge(events: &[Event]) -> CheckReport {
     let index = Index::new(events);
     let mut findings = findings::Findings::default();
     let mut coverage = coverage::count(events, &index);
@@ -69,18 +69,18 @@ pub fn judge(events: &[Event]) -> Judged {
     rules::undamaged(&index, &mut findings);
     rules::one_purge(&index, &mut findings, &mut coverage);
     rules::in_order(&index, &mut findings);
-    rules::level(&index, &mut findings);
+    rules::converged(&index, &mut findings);
     rules::logged(&index, &mut findings, &mut coverage);
     rules::fresh_at_last(&index, &mut findings);
     rules::pushed(events, &mut findings, &mut coverage);
     coverage::lacks(&index, &mut coverage);
     let violations = findings.into_sorted(&mut coverage.counts);
     let judgement = match (violations.is_empty(), coverage.lacks.is_empty()) {
-        (false, _) => Judgement::Failed,
-        (true, false) => Judgement::Inconclusive,
-        (true, true) => Judgement::Passed,
+        (false, _) => CheckResult::Failed,
+        (true, false) => CheckResult::Inconclusive,
+        (true, true) => CheckResult::Passed,
     };
-    Judged { judgement, violations, coverage }
+    CheckReport { judgement, violations, coverage }
 }
 
 #[cfg(test)]

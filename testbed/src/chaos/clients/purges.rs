@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 
 use crate::{
     chaos::history::{By, Ended, Purge},
-    client::{Answer, AskFailed},
+    client::{HttpResponse, RequestError},
     cluster::Admin,
-    press::{Object, Scope},
+    versioned::{Object, Scope},
 };
 
 use super::Clock;
@@ -119,7 +119,7 @@ struct Reason {
 }
 
 /// Classifies the outcome of a purge request. It counts as refused only if the purge is certainly not committed.
-pub(super) fn ended(answer: Result<Answer, AskFailed>) -> Ended {
+pub(super) fn ended(answer: Result<HttpResponse, RequestError>) -> Ended {
     let answer = match answer {
         Ok(answer) => answer,
         Err(failed) if failed.is_unsent => {
@@ -138,7 +138,9 @@ pub(super) fn ended(answer: Result<Answer, AskFailed>) -> Ended {
                 applied: applied.into_iter().map(|Applied { node }| node).collect(),
             },
             Ok(_) => Ended::Unknown { why: format!("a 200 without an id: {}", text()) },
-            Err(error) => Ended::Unknown { why: format!("a 200 that is no receipt ({error}): {}", text()) },
+            Err(error) => {
+                Ended::Unknown { why: format!("a 200 that is not a receipt ({error}): {}", text()) }
+            }
         };
     }
     let Ok(Failure { error: Reason { code, message } }) = serde_json::from_slice(&answer.body) else {

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use crate::{
     chaos::history::{Kind, Outcome, Read},
-    client::{Answer, Ask, Client, Protocol},
-    press::{Object, Verdict},
+    client::{Client, HttpRequest, HttpResponse, Protocol},
+    versioned::{Integrity, Object},
 };
 
 use super::Clock;
@@ -29,12 +29,12 @@ pub struct Wanted {
 impl Reader {
     /// Sends one request and verifies the response.
     pub async fn read(&self, node: &str, http: SocketAddr, wanted: &Wanted) -> Read {
-        let mut ask = Ask::get(http, wanted.object.host.name(), &wanted.object.target());
+        let mut ask = HttpRequest::get(http, wanted.object.host.name(), &wanted.object.target());
         ask.protocol = wanted.protocol;
         ask = match wanted.kind {
             Kind::Whole => ask,
             Kind::Range(from, to) => ask.field("range", format!("bytes={from}-{}", to.saturating_sub(1))),
-            Kind::Unless(edition) => ask.field("if-none-match", format!("\"{edition}\"")),
+            Kind::Unless(version) => ask.field("if-none-match", format!("\"{version}\"")),
         };
         let at_us = self.clock.now_us();
         let outcome = match self.client.ask(&ask).await {
@@ -57,22 +57,22 @@ impl Reader {
 }
 
 /// Classifies a complete response.
-pub(super) fn answered(wanted: &Wanted, answer: &Answer) -> Outcome {
+pub(super) fn answered(wanted: &Wanted, answer: &HttpResponse) -> Outcome {
     let status = answer.status.as_u16();
     let cache = answer.field("cache-status").unwrap_or_default().to_owned();
     // Other statuses carry no versioned content.
     if !matches!(status, 200 | 206 | 304) {
-        return Outcome::Answered { status, edition: None, damaged: None, cache };
+        return Outcome::Answered { status, version: None, damaged: None, cache };
     }
-    let (edition, damaged) = match edition(answer) {
-        Ok(edition) => (Some(edition), wrong(wanted, answer, edition).err()),
+    let (version, damaged) = match version(answer) {
+        Ok(version) => (Some(version), wrong(wanted, answer, version).err()),
         Err(why) => (None, Some(why)),
     };
-    Outcome::Answered { status, edition, damaged, cache }
+    Outcome::Answered { status, version, damaged, cache }
 }
 
 /// The content version, on which both headers must agree.
-fn edition(answer: &Answer) -> Result<u64, String> {
+fn version(answer: &HttpResponse) -> Result<u64, String> {
     let tag = answer.field("etag");
     let by_tag = tag
         .map(|tag| {
@@ -80,20 +80,22 @@ fn edition(answer: &Answer) -> Result<u64, String> {
             bare.trim_matches('"').parse::<u64>().map_err(|_| format!("the ETag {tag} is not a version"))
         })
         .transpose()?;
-    let field = answer.field("x-edition");
+    let field = answer.field("x-content-version");
     let by_field = field
-        .map(|field| field.parse::<u64>().map_err(|_| format!("the X-Edition {field:?} is no number")))
+        .map(|field| {
+            field.parse::<u64>().map_err(|_| format!("the X-Content-Version {field:?} is not a number"))
+        })
         .transpose()?;
     match (by_field, by_tag) {
         (Some(one), Some(other)) if one != other => {
-            Err(format!("the head tells edition {one} by X-Edition and {other} by ETag"))
+            Err(format!("the head tells version {one} by X-Content-Version and {other} by ETag"))
         }
-        (Some(edition), _) | (None, Some(edition)) => Ok(edition),
-        (None, None) => Err(format!("a {} that tells no edition", answer.status.as_u16())),
+        (Some(version), _) | (None, Some(version)) => Ok(version),
+        (None, None) => Err(format!("a {} that tells no version", answer.status.as_u16())),
     }
 }
 
-fn wrong(wanted: &Wanted, answer: &Answer, edition: u64) -> Result<(), String> {
+fn wrong(wanted: &Wanted, answer: &HttpResponse, version: u64) -> Result<(), String> {
     let Object { bytes, .. } = wanted.object;
     let body = &answer.body;
     let from = match (answer.status.as_u16(), &wanted.kind) {
@@ -120,8 +122,8 @@ fn wrong(wanted: &Wanted, answer: &Answer, edition: u64) -> Result<(), String> {
         }
         (status, kind) => return Err(format!("a {status} to a request for {kind:?}")),
     };
-    match wanted.object.check(edition, from, body) {
-        Verdict::Good => Ok(()),
-        Verdict::Damaged(what) => Err(what),
+    match wanted.object.check(version, from, body) {
+        Integrity::Good => Ok(()),
+        Integrity::Damaged(what) => Err(what),
     }
 }

@@ -10,15 +10,15 @@ use super::{
 };
 use crate::{
     chaos::history::{By, Ended, Kind, Outcome},
-    client::{Answer, AskFailed, Protocol},
-    press::{Host, Object, Scope},
+    client::{HttpResponse, Protocol, RequestError},
+    versioned::{Host, Object, Scope},
 };
 
-fn answer(status: u16, fields: &[(&'static str, &str)], body: &[u8]) -> Answer {
+fn answer(status: u16, fields: &[(&'static str, &str)], body: &[u8]) -> HttpResponse {
     let field = |(name, value): &(&'static str, &str)| {
         (HeaderName::from_static(name), HeaderValue::from_str(value).unwrap())
     };
-    Answer {
+    HttpResponse {
         status: StatusCode::from_u16(status).unwrap(),
         headers: HeaderMap::from_iter(fields.iter().map(field)),
         body: Bytes::copy_from_slice(body),
@@ -34,33 +34,33 @@ fn wanted(kind: Kind) -> Wanted {
 
 fn of(outcome: Outcome) -> (Option<u64>, Option<String>) {
     match outcome {
-        Outcome::Answered { edition, damaged, .. } => (edition, damaged),
+        Outcome::Answered { version, damaged, .. } => (version, damaged),
         Outcome::Failed { why, .. } => panic!("{why}"),
     }
 }
 
 #[test]
 fn what_is_wrong_with_an_answer_is_told() {
-    let edition = [("etag", "\"7\""), ("x-edition", "7")];
+    let version = [("etag", "\"7\""), ("x-content-version", "7")];
     for (kind, fields, status, body, word) in [
-        (Kind::Whole, vec![("etag", "\"7\""), ("x-edition", "8")], 200, "0123456789", "7 by ETag"),
-        (Kind::Whole, vec![], 200, "0123456789", "no edition"),
-        (Kind::Whole, edition.to_vec(), 200, "01234", "5 bytes of 10"),
-        (Kind::Whole, edition.to_vec(), 304, "", "a 304 to"),
-        (Kind::Whole, edition.to_vec(), 206, "0123456789", "a 206 to"),
-        (Kind::Unless(7), vec![], 304, "", "no edition"),
-        (Kind::Unless(7), edition.to_vec(), 304, "x", "with a body"),
-        (Kind::Range(2, 5), edition.to_vec(), 206, "234", "Content-Range"),
+        (Kind::Whole, vec![("etag", "\"7\""), ("x-content-version", "8")], 200, "0123456789", "7 by ETag"),
+        (Kind::Whole, vec![], 200, "0123456789", "no version"),
+        (Kind::Whole, version.to_vec(), 200, "01234", "5 bytes of 10"),
+        (Kind::Whole, version.to_vec(), 304, "", "a 304 to"),
+        (Kind::Whole, version.to_vec(), 206, "0123456789", "a 206 to"),
+        (Kind::Unless(7), vec![], 304, "", "no version"),
+        (Kind::Unless(7), version.to_vec(), 304, "x", "with a body"),
+        (Kind::Range(2, 5), version.to_vec(), 206, "234", "Content-Range"),
         (
             Kind::Range(2, 5),
-            [edition.to_vec(), vec![("content-range", "bytes 2-4/10")]].concat(),
+            [version.to_vec(), vec![("content-range", "bytes 2-4/10")]].concat(),
             206,
             "23",
             "2 bytes of the range",
         ),
         (
             Kind::Range(2, 5),
-            [edition.to_vec(), vec![("content-range", "bytes 3-5/10")]].concat(),
+            [version.to_vec(), vec![("content-range", "bytes 3-5/10")]].concat(),
             206,
             "345",
             "Content-Range",
@@ -73,12 +73,12 @@ fn what_is_wrong_with_an_answer_is_told() {
 }
 
 #[test]
-fn a_304_carries_its_edition_and_errors_carry_none() {
-    let edition = [("etag", "\"7\""), ("x-edition", "7")];
-    assert_eq!(of(answered(&wanted(Kind::Unless(7)), &answer(304, &edition, b""))), (Some(7), None));
+fn a_304_carries_its_version_and_errors_carry_none() {
+    let version = [("etag", "\"7\""), ("x-content-version", "7")];
+    assert_eq!(of(answered(&wanted(Kind::Unless(7)), &answer(304, &version, b""))), (Some(7), None));
     let tag_only = [("etag", "\"7\"")];
     assert_eq!(of(answered(&wanted(Kind::Unless(7)), &answer(304, &tag_only, b""))), (Some(7), None));
-    assert_eq!(of(answered(&wanted(Kind::Whole), &answer(502, &edition, b"bad gateway"))), (None, None));
+    assert_eq!(of(answered(&wanted(Kind::Whole), &answer(502, &version, b"bad gateway"))), (None, None));
 }
 
 fn purging(scope: Scope, by: By) -> Purging {
@@ -115,7 +115,7 @@ fn a_purge_names_its_scope_the_way_it_is_told_to() {
     assert!(purging(Scope::Group(host, 1), By::Url).body().is_err());
 }
 
-fn json_answer(status: u16, body: &Value) -> Answer {
+fn json_answer(status: u16, body: &Value) -> HttpResponse {
     answer(status, &[("content-type", "application/json")], body.to_string().as_bytes())
 }
 
@@ -155,7 +155,7 @@ fn refused_is_only_what_is_said_not_to_be_committed() {
     }
     for is_unsent in [true, false] {
         let to = "127.0.0.1:1".parse().unwrap();
-        let ended = ended(Err(AskFailed { to, what: "gone".to_owned(), is_unanswered: true, is_unsent }));
+        let ended = ended(Err(RequestError { to, what: "gone".to_owned(), is_unanswered: true, is_unsent }));
         assert_eq!(matches!(ended, Ended::Refused { .. }), is_unsent, "{ended:?}");
     }
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt::Write};
 
 use crate::chaos::{
-    checker::{Index, Judged, Judgement, Spread},
+    checker::{CheckReport, CheckResult, Index, Propagation},
     history::{By, Ended, Event, Micros, Outcome, Read},
 };
 
@@ -12,10 +12,10 @@ const TOLD_MAX: usize = 10;
 /// The number of faults that are printed.
 const FAULTS_MAX: usize = 200;
 
-pub fn summary(events: &[Event], judged: &Judged) -> String {
+pub fn summary(events: &[Event], judged: &CheckReport) -> String {
     let index = Index::new(events);
     let mut out = String::new();
-    _ = verdict(&mut out, &index, judged);
+    _ = headline(&mut out, &index, judged);
     _ = violations(&mut out, judged);
     _ = reads(&mut out, &index, judged);
     _ = purges(&mut out, &index, judged);
@@ -29,16 +29,16 @@ pub fn summary(events: &[Event], judged: &Judged) -> String {
     out
 }
 
-fn verdict(out: &mut String, index: &Index<'_>, judged: &Judged) -> std::fmt::Result {
+fn headline(out: &mut String, index: &Index<'_>, judged: &CheckReport) -> std::fmt::Result {
     let count = |name: &str| count(judged, name);
     match judged.judgement {
-        Judgement::Passed => writeln!(out, "PASSED: no rule is broken, and coverage is sufficient.")?,
-        Judgement::Failed => writeln!(out, "FAILED: violations: {}.", count("violations"))?,
-        Judgement::Inconclusive => {
+        CheckResult::Passed => writeln!(out, "PASSED: no rule is broken, and coverage is sufficient.")?,
+        CheckResult::Failed => writeln!(out, "FAILED: violations: {}.", count("violations"))?,
+        CheckResult::Inconclusive => {
             writeln!(out, "INCONCLUSIVE: no rule is broken, but coverage is insufficient:")?
         }
     }
-    if judged.judgement == Judgement::Inconclusive {
+    if judged.judgement == CheckResult::Inconclusive {
         for lack in &judged.coverage.lacks {
             writeln!(out, "  {lack}")?;
         }
@@ -54,7 +54,7 @@ fn verdict(out: &mut String, index: &Index<'_>, judged: &Judged) -> std::fmt::Re
     }
 }
 
-fn violations(out: &mut String, judged: &Judged) -> std::fmt::Result {
+fn violations(out: &mut String, judged: &CheckReport) -> std::fmt::Result {
     if judged.violations.is_empty() {
         return Ok(());
     }
@@ -83,7 +83,7 @@ fn violations(out: &mut String, judged: &Judged) -> std::fmt::Result {
     Ok(())
 }
 
-fn reads(out: &mut String, index: &Index<'_>, judged: &Judged) -> std::fmt::Result {
+fn reads(out: &mut String, index: &Index<'_>, judged: &CheckReport) -> std::fmt::Result {
     let count = |name: &str| count(judged, name);
     writeln!(
         out,
@@ -129,7 +129,7 @@ fn reads(out: &mut String, index: &Index<'_>, judged: &Judged) -> std::fmt::Resu
     Ok(())
 }
 
-fn purges(out: &mut String, index: &Index<'_>, judged: &Judged) -> std::fmt::Result {
+fn purges(out: &mut String, index: &Index<'_>, judged: &CheckReport) -> std::fmt::Result {
     let count = |name: &str| count(judged, name);
     let (purges, committed) = (count("purges"), count("purges_committed"));
     writeln!(
@@ -137,9 +137,9 @@ fn purges(out: &mut String, index: &Index<'_>, judged: &Judged) -> std::fmt::Res
         "\nPurges: {purges}, {committed} known to be committed, {} retries",
         count("purge_retries")
     )?;
-    let ways =
+    let selectors =
         [(By::Url, "URL"), (By::Tag, "tag"), (By::Prefix, "prefix"), (By::Host, "host"), (By::All, "all")];
-    for (by, name) in ways {
+    for (by, name) in selectors {
         let mut outcomes = [0_u64; 3];
         for purge in index.attempts.iter().filter(|purge| purge.by == by) {
             outcomes[match purge.ended {
@@ -157,16 +157,18 @@ fn purges(out: &mut String, index: &Index<'_>, judged: &Judged) -> std::fmt::Res
         }
     }
     writeln!(out, "  {}", told(judged, &["purges_soft", "purges_fenced", "keys_in_several_logs"]))?;
-    let spreads = index.spreads();
-    let mut acknowledged: Vec<Micros> =
-        spreads.iter().map(|spread| spread.purge.done_us.saturating_sub(spread.first_us)).collect();
+    let propagations = index.propagations();
+    let mut acknowledged: Vec<Micros> = propagations
+        .iter()
+        .map(|propagation| propagation.purge.done_us.saturating_sub(propagation.first_us))
+        .collect();
     acknowledged.sort_unstable();
     writeln!(out, "  sent → acknowledged: {}", quantiles(&acknowledged))?;
-    let mut everywhere: Vec<Micros> = spreads.iter().filter_map(everywhere_after_us).collect();
+    let mut everywhere: Vec<Micros> = propagations.iter().filter_map(everywhere_after_us).collect();
     everywhere.sort_unstable();
     let quantiles = quantiles(&everywhere);
     writeln!(out, "  sent → known to be at all nodes: {quantiles} (as seen by asking them now and then)")?;
-    let nowhere = spreads.len() - everywhere.len();
+    let nowhere = propagations.len() - everywhere.len();
     if nowhere > 0 {
         writeln!(out, "  {nowhere} were never confirmed by all nodes")?;
     }
@@ -203,7 +205,7 @@ fn faults(out: &mut String, events: &[Event]) -> std::fmt::Result {
     Ok(())
 }
 
-fn coverage(out: &mut String, judged: &Judged) -> std::fmt::Result {
+fn coverage(out: &mut String, judged: &CheckReport) -> std::fmt::Result {
     writeln!(out, "\nCoverage")?;
     let counts: Vec<String> =
         judged.coverage.counts.iter().map(|(name, count)| format!("{name} {count}")).collect();
@@ -217,8 +219,8 @@ fn coverage(out: &mut String, judged: &Judged) -> std::fmt::Result {
 }
 
 /// The time until all nodes were known to have the purge.
-pub fn everywhere_after_us(spread: &Spread<'_>) -> Option<Micros> {
-    Some(spread.everywhere_us?.saturating_sub(spread.first_us))
+pub fn everywhere_after_us(propagation: &Propagation<'_>) -> Option<Micros> {
+    Some(propagation.everywhere_us?.saturating_sub(propagation.first_us))
 }
 
 /// Where an answer came from, by its `Cache-Status` (RFC 9211): its last member is the node that was asked.
@@ -240,17 +242,17 @@ pub fn is_failed(read: &Read) -> bool {
     !matches!(read.outcome, Outcome::Answered { status: 200 | 206 | 304, .. })
 }
 
-fn count(judged: &Judged, name: &str) -> u64 {
+fn count(judged: &CheckReport, name: &str) -> u64 {
     judged.coverage.counts.get(name).copied().unwrap_or(0)
 }
 
-fn told(judged: &Judged, names: &[&str]) -> String {
+fn told(judged: &CheckReport, names: &[&str]) -> String {
     let told: Vec<String> =
         names.iter().map(|name| format!("{} {}", name.replace('_', " "), count(judged, name))).collect();
     told.join(", ")
 }
 
-fn by_node(judged: &Judged, prefix: &str) -> String {
+fn by_node(judged: &CheckReport, prefix: &str) -> String {
     let counts = judged.coverage.counts.iter();
     let mut nodes: Vec<(&str, u64)> =
         counts.filter_map(|(name, count)| Some((name.strip_prefix(prefix)?, *count))).collect();

@@ -2,12 +2,12 @@ use std::time::Duration;
 
 use crate::{
     chaos::{
-        checker::{Judgement, judge},
+        checker::{CheckResult, judge},
         history::{By, Ended, Event, Kind, Outcome, Purge, Read, Run},
     },
     client::Protocol,
-    faults::{DiskHow, Fault, Nodes, OriginHow, Worse},
-    press::{Host, Object, Scope},
+    faults::{DiskState, Fault, Impairment, Nodes, OriginState},
+    versioned::{Host, Object, Scope},
 };
 
 use super::{summary, timeline};
@@ -44,8 +44,8 @@ fn read(at_us: u64, node: &str, outcome: Outcome) -> Event {
     })
 }
 
-fn answered(edition: u64, cache: &str) -> Outcome {
-    Outcome::Answered { status: 200, edition: Some(edition), damaged: None, cache: cache.to_owned() }
+fn answered(version: u64, cache: &str) -> Outcome {
+    Outcome::Answered { status: 200, version: Some(version), damaged: None, cache: cache.to_owned() }
 }
 
 fn fault(at_us: u64, fault: Fault, node: &str) -> Event {
@@ -75,14 +75,17 @@ fn nodes() -> Nodes {
 fn eventful() -> Vec<Event> {
     let mut events = run(2);
     let all = vec!["node-0".to_owned(), "node-1".to_owned(), EVIL.to_owned()];
-    let worse =
-        Worse { delay: Some(Duration::from_millis(200)), loss_percent: Some(5.0), ..Worse::default() };
+    let impairment = Impairment {
+        delay: Some(Duration::from_millis(200)),
+        loss_percent: Some(5.0),
+        ..Impairment::default()
+    };
     events.extend([
         Event::Published {
             at_us: 900_000,
             done_us: 950_000,
             scope: Scope::Object(Host::Strict, 1, 2),
-            edition: 5,
+            version: 5,
         },
         purge(1_000_000, 7, all),
         read(1_500_000, EVIL, answered(1, "a; hit")),
@@ -93,7 +96,7 @@ fn eventful() -> Vec<Event> {
         fault(3_000_000, Fault::Start(nodes()), EVIL),
         fault(3_500_000, Fault::Pause(nodes()), "node-0"),
         fault(3_600_000, Fault::Clock(nodes(), 3_600_000), "node-0"),
-        fault(3_700_000, Fault::Disk(nodes(), DiskHow::Full), "node-0"),
+        fault(3_700_000, Fault::Disk(nodes(), DiskState::Full), "node-0"),
         fault(4_500_000, Fault::Resume(nodes()), "node-0"),
         fault(4_600_000, Fault::Cut { from: nodes(), to: nodes(), one_way: true }, "node-1"),
         fault(5_600_000, Fault::Heal, "node-1"),
@@ -101,12 +104,12 @@ fn eventful() -> Vec<Event> {
         Event::Fault {
             at_us: 6_000_000,
             done_us: 6_100_000,
-            fault: Fault::Way { from: "lon".to_owned(), to: "<par>".to_owned(), worse },
+            fault: Fault::Link { from: "lon".to_owned(), to: "<par>".to_owned(), impairment },
             nodes: Vec::new(),
             error: Some("not in <this> testbed".to_owned()),
         },
-        fault(7_000_000, Fault::Origin(OriginHow::Dead), EVIL),
-        fault(8_000_000, Fault::Origin(OriginHow::Well), EVIL),
+        fault(7_000_000, Fault::Origin(OriginState::Dead), EVIL),
+        fault(8_000_000, Fault::Origin(OriginState::Healthy), EVIL),
         Event::Healed { at_us: 9_000_000 },
         Event::End { at_us: 10_000_000 },
     ]);
@@ -145,7 +148,7 @@ fn assert_well_formed(svg: &str) {
 fn the_picture_is_well_formed_whatever_names_there_are() {
     let events = eventful();
     let judged = judge(&events);
-    assert_eq!(judged.judgement, Judgement::Failed);
+    assert_eq!(judged.judgement, CheckResult::Failed);
     let svg = timeline(&events, &judged);
     assert_well_formed(&svg);
     assert!(svg.contains("a&lt;b&gt;&amp;&quot;&#39;\u{fffd}-1") && !svg.contains("a<b>"));
@@ -211,7 +214,7 @@ fn the_summary_tells_the_verdict_first_and_how_to_do_it_again() {
         "by prefix: 1 attempts acknowledged, 0 refused, 0 not known",
         "sent → known to be at all nodes: p50 3.0 ms",
         "not possible: not in <this> testbed",
-        "9.000 s all is well again",
+        "9.000 s all faults are healed",
         "lacks ranges_answered: 0 of at least 10 in 60 s",
     ] {
         assert!(summary.contains(part), "{part:?} is not in:\n{summary}");

@@ -14,7 +14,7 @@ use crate::{
     faults::{Fault, Faults},
 };
 
-use super::mesh::{Asked, Mesh};
+use super::mesh::{Mesh, Target};
 
 /// A slower recovery is a failure of the testbed itself.
 const RECOVER_TIMEOUT: Duration = Duration::from_secs(180);
@@ -33,7 +33,7 @@ pub(super) async fn settle(
     mesh: &Arc<Mesh>,
     cluster: &Cluster,
     faults: &Faults,
-    patience: Duration,
+    time_limit: Duration,
     say: &(dyn Fn(&str) + Sync),
 ) -> anyhow::Result<Vec<String>> {
     let mut crashed = cluster.state().nodes;
@@ -43,12 +43,12 @@ pub(super) async fn settle(
     say("healing all faults");
     {
         // Publishing pauses while the origin restarts.
-        let mut runs = mesh.gate.write().await;
+        let mut runs = mesh.origin_running.write().await;
         let recovered = timeout(RECOVER_TIMEOUT, faults.recover()).await;
         let done = recovered.context("healing timed out")?.context("healing failed")?;
         *runs = true;
         for done in done {
-            say(&done.told);
+            say(&done.message);
         }
     }
     mesh.recorder.record(Event::Healed { at_us: mesh.clock.now_us() }).await;
@@ -58,7 +58,7 @@ pub(super) async fn settle(
     say("waiting for all nodes to converge");
     let names: Vec<String> = mesh.nodes.iter().map(|node| node.name.clone()).collect();
     let at_us = mesh.clock.now_us();
-    let settled = cluster.settled(&names, patience.saturating_sub(healed.elapsed())).await;
+    let settled = cluster.settled(&names, time_limit.saturating_sub(healed.elapsed())).await;
     if let Err(error) = settled {
         let error = error.context("the mesh did not converge after healing");
         let (done_us, why) = (mesh.clock.now_us(), Some(format!("{error:#}")));
@@ -72,7 +72,7 @@ pub(super) async fn settle(
 }
 
 /// Reads every object and looks up every purge at every node.
-pub(super) async fn last_words(mesh: &Arc<Mesh>, say: &(dyn Fn(&str) + Sync)) -> anyhow::Result<()> {
+pub(super) async fn final_reads(mesh: &Arc<Mesh>, say: &(dyn Fn(&str) + Sync)) -> anyhow::Result<()> {
     // The pollers may have started more probes.
     timeout(TASKS_TIMEOUT, mesh.tasks.wait()).await.context("requests in flight did not finish")?;
     let objects = mesh.were_read();
@@ -81,7 +81,7 @@ pub(super) async fn last_words(mesh: &Arc<Mesh>, say: &(dyn Fn(&str) + Sync)) ->
     let each = nodes.clone().flat_map(|node| objects.iter().enumerate().map(move |of| (node, of)));
     let reads = each.map(|(node, (number, object))| {
         let protocol = if (node + number).is_multiple_of(2) { Protocol::H1 } else { Protocol::H2 };
-        mesh.look(node, object, protocol, true)
+        mesh.probe(node, object, protocol, true)
     });
     stream::iter(reads).buffer_unordered(AT_ONCE).collect::<()>().await;
     let acknowledged = mesh.acknowledged_since(0);
@@ -109,7 +109,7 @@ struct Applied {
 }
 
 /// Returns 200 if the node has the purge. A node can relay a receipt without having the purge, so it must list itself.
-async fn logged(mesh: &Mesh, node: &Asked, id: &str) -> u16 {
+async fn logged(mesh: &Mesh, node: &Target, id: &str) -> u16 {
     let mut status = 0;
     for attempt in 1..=TELL_ATTEMPTS {
         status = told(mesh, node, id).await;
@@ -121,7 +121,7 @@ async fn logged(mesh: &Mesh, node: &Asked, id: &str) -> u16 {
     status
 }
 
-async fn told(mesh: &Mesh, node: &Asked, id: &str) -> u16 {
+async fn told(mesh: &Mesh, node: &Target, id: &str) -> u16 {
     let path = format!("/v1/purge/{id}?wait=applied&timeout_ms={RECEIPT_MS}");
     let ask = node.admin.ask(&path);
     let Ok(answer) = mesh.client().ask(&ask).await else { return NO_ANSWER };

@@ -22,12 +22,12 @@ use crate::{
     },
     client::{Client, Protocol},
     cluster::{Admin, Cluster},
-    press::{Host, Object, Press, Scope},
+    versioned::{Host, Object, Scope, VersionedOrigin},
 };
 
 use super::{
     recorder::Recorder,
-    requests::{Objects, Request, Wish},
+    requests::{Objects, ReadKind, Request},
 };
 
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
@@ -36,12 +36,12 @@ const BODY_BYTES_MORE: usize = 64 << 10;
 /// The limit on client requests in flight. Excess requests are counted and skipped.
 const READS_MAX: usize = 1024;
 /// The limit on probes in flight.
-const LOOKS_MAX: usize = 256;
+const PROBES_MAX: usize = 256;
 const PURGES_MAX: usize = 256;
 /// The number of other nodes that a client tries after a failure.
 const MOVES_MAX: u32 = 2;
 
-pub(super) struct Asked {
+pub(super) struct Target {
     pub name: String,
     pub http: SocketAddr,
     pub admin: Admin,
@@ -58,28 +58,28 @@ pub(super) struct Counts {
     pub reads: AtomicU64,
     pub reads_failed: AtomicU64,
     pub reads_left_out: AtomicU64,
-    pub looks: AtomicU64,
+    pub probes: AtomicU64,
     pub purges: AtomicU64,
     pub purges_acknowledged: AtomicU64,
     pub purges_left_out: AtomicU64,
-    pub without_edition: AtomicU64,
+    pub without_version: AtomicU64,
 }
 
 pub(super) struct Mesh {
     pub clock: Clock,
     pub recorder: Recorder,
-    pub nodes: Vec<Asked>,
+    pub nodes: Vec<Target>,
     /// The indexes in `nodes` that clients use.
     pub through: Vec<usize>,
     pub moves: bool,
-    pub press: Press,
+    pub versioned: VersionedOrigin,
     /// The write lock is held while the origin stops or starts, so that no publication goes unrecorded.
-    pub gate: RwLock<bool>,
+    pub origin_running: RwLock<bool>,
     pub objects: Objects,
     pub counts: Counts,
     pub tasks: TaskTracker,
     pub reads: Arc<Semaphore>,
-    pub looks: Arc<Semaphore>,
+    pub probes: Arc<Semaphore>,
     pub purges: Arc<Semaphore>,
     reader: Reader,
     wanted: AtomicU64,
@@ -106,7 +106,7 @@ impl Mesh {
         let mut nodes = Vec::with_capacity(state.nodes.len());
         for node in &state.nodes {
             let admin = cluster.admin(&node.name)?;
-            nodes.push(Asked { name: node.name.clone(), http: node.http, admin });
+            nodes.push(Target { name: node.name.clone(), http: node.http, admin });
         }
         let place = |name: &String| {
             let place = nodes.iter().position(|node| node.name == *name);
@@ -122,13 +122,13 @@ impl Mesh {
             nodes,
             through,
             moves,
-            press: Press::at(state.origin.address),
-            gate: RwLock::new(true),
+            versioned: VersionedOrigin::at(state.origin.address),
+            origin_running: RwLock::new(true),
             objects,
             counts: Counts::default(),
             tasks: TaskTracker::new(),
             reads: Arc::new(Semaphore::new(READS_MAX)),
-            looks: Arc::new(Semaphore::new(LOOKS_MAX)),
+            probes: Arc::new(Semaphore::new(PROBES_MAX)),
             purges: Arc::new(Semaphore::new(PURGES_MAX)),
             reader: Reader { clock, client: Client::new(READ_TIMEOUT, body_bytes_max) },
             wanted: AtomicU64::new(0),
@@ -141,12 +141,12 @@ impl Mesh {
     pub async fn request(&self, request: Request) {
         self.counts.reads.fetch_add(1, Relaxed);
         let seen = self.seen.lock().get(&key(&request.object)).copied().unwrap_or_default();
-        let kind = match request.wish {
-            Wish::Whole => Kind::Whole,
-            Wish::Range(from, to) => Kind::Range(from, to),
-            Wish::Conditional { is_older } => {
-                let edition = if is_older { seen.before.or(seen.last) } else { seen.last };
-                edition.map_or(Kind::Whole, Kind::Unless)
+        let kind = match request.read_kind {
+            ReadKind::Whole => Kind::Whole,
+            ReadKind::Range(from, to) => Kind::Range(from, to),
+            ReadKind::Conditional { is_older } => {
+                let version = if is_older { seen.before.or(seen.last) } else { seen.last };
+                version.map_or(Kind::Whole, Kind::Unless)
             }
         };
         let mut wanted = Wanted { kind, protocol: request.protocol, ..self.wanted(request.object) };
@@ -162,20 +162,20 @@ impl Mesh {
     }
 
     /// Reads a whole object at one specific node.
-    pub async fn look(&self, node: usize, object: &Object, protocol: Protocol, is_last: bool) {
-        self.counts.looks.fetch_add(1, Relaxed);
+    pub async fn probe(&self, node: usize, object: &Object, protocol: Protocol, is_last: bool) {
+        self.counts.probes.fetch_add(1, Relaxed);
         let wanted = Wanted { protocol, is_last, ..self.wanted(object.clone()) };
         self.ask(node, &wanted).await;
     }
 
     /// Spawns a probe, unless too many are in flight.
-    pub fn look_beside(self: &Arc<Self>, node: usize, object: &Object) {
-        let Ok(permit) = Arc::clone(&self.looks).try_acquire_owned() else { return };
+    pub fn spawn_probe(self: &Arc<Self>, node: usize, object: &Object) {
+        let Ok(permit) = Arc::clone(&self.probes).try_acquire_owned() else { return };
         let (mesh, object) = (Arc::clone(self), object.clone());
         self.tasks.spawn(async move {
             let protocol =
                 if mesh.wanted.load(Relaxed).is_multiple_of(4) { Protocol::H2 } else { Protocol::H1 };
-            mesh.look(node, &object, protocol, false).await;
+            mesh.probe(node, &object, protocol, false).await;
             drop(permit);
         });
     }
@@ -191,13 +191,13 @@ impl Mesh {
         let node = &self.nodes[node];
         let read = self.reader.read(&node.name, node.http, wanted).await;
         let is_answered = match &read.outcome {
-            Outcome::Answered { edition, .. } => {
+            Outcome::Answered { version, .. } => {
                 let mut seen = self.seen.lock();
                 let seen = seen.entry(key(&read.object)).or_default();
-                if let Some(edition) = *edition
-                    && seen.last != Some(edition)
+                if let Some(version) = *version
+                    && seen.last != Some(version)
                 {
-                    seen.before = seen.last.replace(edition);
+                    seen.before = seen.last.replace(version);
                 }
                 true
             }

@@ -56,7 +56,7 @@ async fn poll_one(mesh: &Arc<Mesh>, number: usize) {
             .await;
         for purge in applied.iter().rev().take(PURGES_PER_ANSWER) {
             for object in mesh.objects.named_by(&purge.scope).take(OBJECTS_PER_PURGE) {
-                mesh.look_beside(number, object);
+                mesh.spawn_probe(number, object);
             }
         }
     }

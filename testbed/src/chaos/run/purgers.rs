@@ -10,7 +10,7 @@ use crate::{
         clients::{Purging, purge},
         history::{Ended, Event},
     },
-    press::{Host, Scope},
+    versioned::{Host, Scope},
 };
 
 use super::{
@@ -39,14 +39,14 @@ pub(super) async fn carry_out(
     through: Through<'_>,
 ) -> anyhow::Result<()> {
     if !publish(mesh, &plan.scope).await? {
-        mesh.counts.without_edition.fetch_add(1, Relaxed);
+        mesh.counts.without_version.fetch_add(1, Relaxed);
         return Ok(());
     }
     mesh.counts.purges.fetch_add(1, Relaxed);
     for racer in 0..plan.racers {
         let object = mesh.objects.named_by(&plan.scope).nth(usize::try_from(racer / 2).unwrap_or_default());
         if let Some(object) = object {
-            mesh.look_beside(mesh.through_nth(plan.pick.wrapping_add(racer)), object);
+            mesh.spawn_probe(mesh.through_nth(plan.pick.wrapping_add(racer)), object);
         }
     }
     let mut purging = Purging {
@@ -73,7 +73,7 @@ pub(super) async fn carry_out(
             }
             is_acknowledged = true;
             mesh.acknowledge(Acknowledged { id, scope: purging.scope.clone() });
-            look(mesh, &purging, fenced, &applied);
+            probe(mesh, &purging, fenced, &applied);
             if !std::mem::take(&mut repeats) {
                 return Ok(());
             }
@@ -90,19 +90,19 @@ pub(super) async fn carry_out(
 
 /// Publishes a new version. Returns false if the origin is down.
 async fn publish(mesh: &Mesh, scope: &Scope) -> anyhow::Result<bool> {
-    let runs = mesh.gate.read().await;
+    let runs = mesh.origin_running.read().await;
     if !*runs {
         return Ok(false);
     }
     let at_us = mesh.clock.now_us();
-    let edition = mesh.press.next(scope).await.with_context(|| format!("a new edition of {scope:?}"))?;
+    let version = mesh.versioned.next(scope).await.with_context(|| format!("a new version of {scope:?}"))?;
     let done_us = mesh.clock.now_us();
-    mesh.recorder.record(Event::Published { at_us, done_us, scope: scope.clone(), edition }).await;
+    mesh.recorder.record(Event::Published { at_us, done_us, scope: scope.clone(), version }).await;
     Ok(true)
 }
 
 /// Probes purged objects at nodes in the receipt, or at all nodes after a fenced purge of a strict service.
-fn look(mesh: &Arc<Mesh>, purging: &Purging, fenced: bool, applied: &[String]) {
+fn probe(mesh: &Arc<Mesh>, purging: &Purging, fenced: bool, applied: &[String]) {
     let is_strict = matches!(
         purging.scope,
         Scope::Object(Host::Strict, ..) | Scope::Group(Host::Strict, _) | Scope::All(Host::Strict)
@@ -117,7 +117,7 @@ fn look(mesh: &Arc<Mesh>, purging: &Purging, fenced: bool, applied: &[String]) {
     for place in 0..nodes.len().min(nodes_max) {
         let node = nodes[(first + place) % nodes.len()];
         for object in mesh.objects.named_by(&purging.scope).take(OBJECTS_LOOKED_AT) {
-            mesh.look_beside(node, object);
+            mesh.spawn_probe(node, object);
         }
     }
 }

@@ -12,10 +12,10 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
-use super::mesh::{Asked, Mesh};
+use super::mesh::{Mesh, Target};
 use crate::{
     chaos::history::{Event, Found, Push, PushRead, Pushed, RELEASE_FILES},
-    client::{Ask, Client},
+    client::{Client, HttpRequest},
     origin::pattern,
     topology::Topology,
 };
@@ -57,7 +57,7 @@ impl<'a> Publisher<'a> {
         Some(Self { mesh, client, every, acknowledged: Mutex::default() })
     }
 
-    /// Pushes and reads for so long. Pushes under way are finished.
+    /// Pushes and reads for so long. Pushes in flight are finished.
     pub async fn run(&self, time: Duration) {
         let end = Instant::now() + time;
         let readers =
@@ -119,7 +119,7 @@ impl<'a> Publisher<'a> {
         self.mesh.recorder.record(Event::Push(push)).await;
     }
 
-    async fn release(&self, node: &Asked, what: Pushed) -> Result<Value> {
+    async fn release(&self, node: &Target, what: Pushed) -> Result<Value> {
         let mut files = Vec::new();
         for name in 0..RELEASE_FILES as u64 {
             let bytes = content(what, name);
@@ -133,14 +133,14 @@ impl<'a> Publisher<'a> {
         self.call(node, Method::POST, &format!("{RELEASES}/releases"), body).await
     }
 
-    async fn call(&self, node: &Asked, method: Method, path: &str, body: Bytes) -> Result<Value> {
+    async fn call(&self, node: &Target, method: Method, path: &str, body: Bytes) -> Result<Value> {
         let kind = if method == Method::POST { "application/json" } else { "application/octet-stream" };
         let ask = node.admin.ask(&format!("/v1/buckets/{path}")).field("content-type", kind);
-        self.client.ask(&Ask { method, body, ..ask }).await?.json()
+        self.client.ask(&HttpRequest { method, body, ..ask }).await?.json()
     }
 
     /// Reads one file of the release, and lists all of them.
-    async fn browse(&self, node: &Asked, turn: u64) {
+    async fn browse(&self, node: &Target, turn: u64) {
         let name = turn % RELEASE_FILES as u64;
         let read = self.read(node, &visit(node, RELEASES, name), RELEASES, name).await;
         self.mesh.recorder.record(Event::PushRead(read)).await;
@@ -152,7 +152,7 @@ impl<'a> Publisher<'a> {
         }
     }
 
-    async fn read(&self, node: &Asked, ask: &Ask, bucket: &str, name: u64) -> PushRead {
+    async fn read(&self, node: &Target, ask: &HttpRequest, bucket: &str, name: u64) -> PushRead {
         let at_us = self.mesh.clock.now_us();
         let found = match self.client.ask(ask).await {
             Ok(answer) if answer.status == 200 => {
@@ -189,8 +189,8 @@ async fn repeat<F: Future<Output = ()>>(every: Duration, end: Instant, step: imp
     }
 }
 
-fn visit(node: &Asked, bucket: &str, name: u64) -> Ask {
-    Ask::get(node.http, &format!("{bucket}.test"), &format!("/{name}"))
+fn visit(node: &Target, bucket: &str, name: u64) -> HttpRequest {
+    HttpRequest::get(node.http, &format!("{bucket}.test"), &format!("/{name}"))
 }
 
 fn content(what: Pushed, name: u64) -> Bytes {

@@ -10,7 +10,7 @@ use rand_distr::{Distribution, Exp1, Zipf};
 use crate::{
     chaos::history::By,
     client::Protocol,
-    press::{Host, Object, Scope},
+    versioned::{Host, Object, Scope},
 };
 
 use super::Workload;
@@ -77,14 +77,14 @@ pub(super) struct Request {
     /// The time since the last one, in units of the mean.
     pub gap: f64,
     pub object: Object,
-    pub wish: Wish,
+    pub read_kind: ReadKind,
     pub protocol: Protocol,
     /// A random number that selects the nodes to ask.
     pub pick: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wish {
+pub(super) enum ReadKind {
     Whole,
     Range(u64, u64),
     /// The validator is the last version seen, or the one before it.
@@ -108,16 +108,16 @@ impl Requests {
         let gap = Exp1.sample(rng);
         let object = objects.pick(rng).clone();
         let kind: f64 = rng.random();
-        let wish = if kind < workload.ranges {
+        let read_kind = if kind < workload.ranges {
             let from = rng.random_range(0..object.bytes);
-            Wish::Range(from, rng.random_range(from + 1..=object.bytes))
+            ReadKind::Range(from, rng.random_range(from + 1..=object.bytes))
         } else if kind < workload.ranges + workload.conditionals {
-            Wish::Conditional { is_older: rng.random_bool(0.3) }
+            ReadKind::Conditional { is_older: rng.random_bool(0.3) }
         } else {
-            Wish::Whole
+            ReadKind::Whole
         };
         let protocol = if rng.random::<f64>() < workload.h2 { Protocol::H2 } else { Protocol::H1 };
-        Request { gap, object, wish, protocol, pick: rng.random() }
+        Request { gap, object, read_kind, protocol, pick: rng.random() }
     }
 }
 
@@ -152,12 +152,12 @@ impl Purges {
         let gap = Exp1.sample(rng);
         let Object { host, group, name, bytes } = *objects.pick(rng);
         let part: f64 = rng.random();
-        let (scope, ways): (Scope, &[By]) = match rng.random_range(0..100) {
+        let (scope, selectors): (Scope, &[By]) = match rng.random_range(0..100) {
             0..60 => (Scope::Object(host, group, name), &[By::Url, By::Url, By::Tag, By::Prefix]),
             60..88 => (Scope::Group(host, group), &[By::Tag, By::Prefix]),
             _ => (Scope::All(host), &[By::Host, By::All, By::Tag]),
         };
-        let by = ways[((part * ways.len() as f64) as usize).min(ways.len() - 1)];
+        let by = selectors[((part * selectors.len() as f64) as usize).min(selectors.len() - 1)];
         let soft = rng.random::<f64>() < workload.soft;
         // Fencing matters most for strict services.
         let fenced = if host == Host::Strict { 60 } else { 20 };

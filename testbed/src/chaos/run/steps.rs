@@ -15,8 +15,8 @@ use crate::{
         schedule::{Schedule, Step},
     },
     client::Protocol,
-    faults::{Fault, Faults, OriginHow},
-    press::Scope,
+    faults::{Fault, Faults, OriginState},
+    versioned::Scope,
 };
 
 use super::{Rates, mesh::Mesh, purgers, requests::PurgePlan};
@@ -65,9 +65,9 @@ impl Steps<'_> {
     async fn inflict(&self, fault: &Fault) {
         let mesh = self.mesh;
         let inflicted = async {
-            if let Fault::Origin(how @ (OriginHow::Dead | OriginHow::Well)) = fault {
-                let mut runs = mesh.gate.write().await;
-                *runs = *how == OriginHow::Well;
+            if let Fault::Origin(how @ (OriginState::Dead | OriginState::Healthy)) = fault {
+                let mut runs = mesh.origin_running.write().await;
+                *runs = *how == OriginState::Healthy;
                 self.faults.inflict(fault).await
             } else {
                 self.faults.inflict(fault).await
@@ -131,8 +131,8 @@ impl Steps<'_> {
 
     async fn warm(&self, nodes: &[usize]) {
         let each = nodes.iter().flat_map(|node| self.mesh.objects.all().iter().map(|object| (*node, object)));
-        let looks = each.map(|(node, object)| self.mesh.look(node, object, Protocol::H1, false));
-        stream::iter(looks).buffer_unordered(WARM_AT_ONCE).collect::<()>().await;
+        let probes = each.map(|(node, object)| self.mesh.probe(node, object, Protocol::H1, false));
+        stream::iter(probes).buffer_unordered(WARM_AT_ONCE).collect::<()>().await;
     }
 
     fn places(&self, names: &[String]) -> anyhow::Result<Vec<usize>> {

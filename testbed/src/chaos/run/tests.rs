@@ -2,13 +2,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     pollers::covers,
-    requests::{Objects, Purges, Requests, Wish},
+    requests::{Objects, Purges, ReadKind, Requests},
     *,
 };
 use crate::{
     chaos::history::By,
     client::Protocol,
-    press::{Object, Scope},
+    versioned::{Object, Scope},
 };
 
 fn workload() -> Workload {
@@ -48,11 +48,11 @@ fn requests_are_what_the_workload_says() {
         let part = part(is);
         assert!((part - expected).abs() < 0.05, "{part} instead of {expected}");
     };
-    near(&|request| matches!(request.wish, Wish::Range(..)), 0.15);
-    near(&|request| matches!(request.wish, Wish::Conditional { .. }), 0.15);
+    near(&|request| matches!(request.read_kind, ReadKind::Range(..)), 0.15);
+    near(&|request| matches!(request.read_kind, ReadKind::Conditional { .. }), 0.15);
     near(&|request| request.protocol == Protocol::H2, 0.3);
     for request in &requests {
-        if let Wish::Range(from, to) = request.wish {
+        if let ReadKind::Range(from, to) = request.read_kind {
             assert!(from < to && to <= request.object.bytes, "{request:?}");
         }
     }
@@ -68,9 +68,9 @@ fn requests_are_what_the_workload_says() {
 #[test]
 fn purges_come_in_all_ways_and_name_what_their_way_can_name() {
     let (_, _, purges) = asked(1);
-    let mut ways: BTreeMap<(By, &str), usize> = BTreeMap::new();
+    let mut selectors: BTreeMap<(By, &str), usize> = BTreeMap::new();
     for plan in &purges {
-        *ways.entry((plan.by, plan.wait)).or_default() += 1;
+        *selectors.entry((plan.by, plan.wait)).or_default() += 1;
         let fits = match plan.by {
             By::Url => matches!(plan.scope, Scope::Object(..)),
             By::Host | By::All => matches!(plan.scope, Scope::All(_)),
@@ -78,8 +78,8 @@ fn purges_come_in_all_ways_and_name_what_their_way_can_name() {
         };
         assert!(fits, "{plan:?}");
     }
-    assert_eq!(ways.len(), 5 * 3, "{ways:?}");
-    assert!(ways.values().all(|count| *count >= 10), "{ways:?}");
+    assert_eq!(selectors.len(), 5 * 3, "{selectors:?}");
+    assert!(selectors.values().all(|count| *count >= 10), "{selectors:?}");
     let count = |is: fn(&PurgePlan) -> bool| purges.iter().filter(|plan| is(plan)).count();
     assert!((100..300).contains(&count(|plan| plan.soft)));
     assert!((100..300).contains(&count(|plan| plan.repeats)));
@@ -117,12 +117,12 @@ fn the_fence_is_read_from_the_configuration_of_nodes() {
 async fn nobody_comes_while_the_rate_is_zero_and_all_come_when_it_is_not() {
     let rates = |reads_per_s| Rates { reads_per_s, purges_per_s: 0.0 };
     let (sender, receiver) = watch::channel(rates(0.0));
-    let mut pace = Pace::new(receiver, |rates| rates.reads_per_s);
-    let waited = tokio::time::timeout(Duration::from_millis(50), pace.wait(0.0)).await;
+    let mut arrivals = Arrivals::new(receiver, |rates| rates.reads_per_s);
+    let waited = tokio::time::timeout(Duration::from_millis(50), arrivals.wait(0.0)).await;
     assert!(waited.is_err(), "one came at no rate");
     let all = async {
         for _ in 0..20 {
-            pace.wait(1.0).await;
+            arrivals.wait(1.0).await;
         }
     };
     let faster = async { sender.send_replace(rates(1e6)) };

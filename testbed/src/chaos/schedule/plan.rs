@@ -9,11 +9,11 @@ use crate::faults::Fault;
 
 use super::{
     Schedule, Step,
-    deck::{Kind, Occupies, Trouble},
+    incidents::{Incident, Kind, Occupies},
 };
 
-const TROUBLES_PER_MIN: std::ops::RangeInclusive<u32> = 8..=15;
-const TROUBLES_MAX: usize = 500;
+const INCIDENTS_PER_MIN: std::ops::RangeInclusive<u32> = 8..=15;
+const INCIDENTS_MAX: usize = 500;
 /// Incidents start after this share of the run, when the caches are warm.
 const BEGIN: f64 = 0.07;
 /// Incidents end by this share of the run.
@@ -38,7 +38,7 @@ pub(super) struct Plan<F> {
 struct Placed {
     from: f64,
     to: f64,
-    trouble: Trouble,
+    incident: Incident,
 }
 
 impl<F: Fn(&Fault) -> bool> Plan<F> {
@@ -50,29 +50,29 @@ impl<F: Fn(&Fault) -> bool> Plan<F> {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         rng.set_stream(3);
         let seconds = time.as_secs_f64();
-        let per_min = f64::from(rng.random_range(TROUBLES_PER_MIN));
-        let count = ((per_min * seconds / 60.0).round() as usize).clamp(1, TROUBLES_MAX);
+        let per_min = f64::from(rng.random_range(INCIDENTS_PER_MIN));
+        let count = ((per_min * seconds / 60.0).round() as usize).clamp(1, INCIDENTS_MAX);
         let mut placed: Vec<Placed> = Vec::new();
-        let mut deck: Vec<Kind> = Vec::new();
+        let mut incidents: Vec<Kind> = Vec::new();
         // The bound ends the loop if no incident fits.
         for _ in 0..count * 4 {
             if placed.len() == count {
                 break;
             }
-            if deck.is_empty() {
-                deck = Kind::DECK
+            if incidents.is_empty() {
+                incidents = Kind::WEIGHTS
                     .iter()
                     .flat_map(|(kind, times)| std::iter::repeat_n(*kind, *times))
                     .filter(|kind| self.can_have(*kind))
                     .collect();
-                deck.shuffle(&mut rng);
+                incidents.shuffle(&mut rng);
             }
-            let Some(kind) = deck.pop() else { break };
+            let Some(kind) = incidents.pop() else { break };
             placed.extend(self.place(kind, seconds, &placed, &mut rng));
         }
         let mut steps: Schedule = Vec::new();
-        for Placed { from, to, trouble } in placed {
-            for (part, fault) in trouble.faults {
+        for Placed { from, to, incident } in placed {
+            for (part, fault) in incident.faults {
                 let at = from + part * (to - from);
                 // Times are whole milliseconds, so that they can be printed exactly.
                 steps.push((Duration::from_millis((at * 1000.0) as u64), Step::Fault(fault)));
@@ -86,12 +86,12 @@ impl<F: Fn(&Fault) -> bool> Plan<F> {
         // One sample suffices, because support does not depend on the target.
         let mut rng = ChaCha8Rng::seed_from_u64(0);
         let dealt = (0..8).find_map(|_| kind.deal(&self.nodes, &mut rng));
-        dealt.is_some_and(|trouble| trouble.faults.iter().all(|(_, fault)| (self.is_possible)(fault)))
+        dealt.is_some_and(|incident| incident.faults.iter().all(|(_, fault)| (self.is_possible)(fault)))
     }
 
     fn place(&self, kind: Kind, seconds: f64, placed: &[Placed], rng: &mut ChaCha8Rng) -> Option<Placed> {
         for _ in 0..TRIES {
-            let trouble = kind.deal(&self.nodes, rng)?;
+            let incident = kind.deal(&self.nodes, rng)?;
             let longest = (0.22 * seconds).clamp(1.0, 20.0);
             let mut lasts = rng.random_range(0.2 * longest..longest);
             if kind == Kind::OldDisk {
@@ -104,7 +104,7 @@ impl<F: Fn(&Fault) -> bool> Plan<F> {
                 return None;
             }
             let from = rng.random_range(first..last);
-            let new = Placed { from, to: from + lasts, trouble };
+            let new = Placed { from, to: from + lasts, incident };
             if self.fits(&new, placed) {
                 return Some(new);
             }
@@ -115,7 +115,7 @@ impl<F: Fn(&Fault) -> bool> Plan<F> {
     fn fits(&self, new: &Placed, placed: &[Placed]) -> bool {
         let at_once: Vec<&Placed> =
             placed.iter().filter(|old| old.from < new.to + GAP && new.from < old.to + GAP).collect();
-        let collides = |old: &&Placed| match (&old.trouble.occupies, &new.trouble.occupies) {
+        let collides = |old: &&Placed| match (&old.incident.occupies, &new.incident.occupies) {
             (Occupies::Nodes { names: one, .. }, Occupies::Nodes { names: other, .. }) => {
                 one.iter().any(|name| other.contains(name))
             }
@@ -126,7 +126,7 @@ impl<F: Fn(&Fault) -> bool> Plan<F> {
             return false;
         }
         // Treating all overlapping incidents as simultaneous gives an upper bound.
-        let silent = at_once.iter().copied().chain([new]).map(|placed| match &placed.trouble.occupies {
+        let silent = at_once.iter().copied().chain([new]).map(|placed| match &placed.incident.occupies {
             Occupies::Nodes { names, answer: false } => names.len(),
             _ => 0,
         });

@@ -1,11 +1,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    deck::Kind,
+    incidents::Kind,
     plan::{Place, Plan},
     *,
 };
-use crate::faults::{DiskHow, OriginHow};
+use crate::faults::{DiskState, OriginState};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -33,7 +33,7 @@ fn needs_network(fault: &Fault) -> bool {
     matches!(
         fault,
         Fault::Cut { .. }
-            | Fault::Way { .. }
+            | Fault::Link { .. }
             | Fault::Flap { .. }
             | Fault::Freeze(_)
             | Fault::Thaw(_)
@@ -70,15 +70,15 @@ fn states(fault: &Fault) -> Vec<(String, bool)> {
         Fault::Freeze(nodes) => each("frozen", nodes, true),
         Fault::Thaw(nodes) => each("frozen", nodes, false),
         Fault::Clock(nodes, off_ms) => each("clock", nodes, *off_ms != 0),
-        Fault::Disk(nodes, how) => each("disk", nodes, *how != DiskHow::Well),
-        Fault::Cut { .. } | Fault::Way { .. } | Fault::Flap { .. } => vec![("network".to_owned(), true)],
+        Fault::Disk(nodes, how) => each("disk", nodes, *how != DiskState::Healthy),
+        Fault::Cut { .. } | Fault::Link { .. } | Fault::Flap { .. } => vec![("network".to_owned(), true)],
         Fault::Heal => vec![("network".to_owned(), false)],
-        Fault::Origin(how) => vec![("origin".to_owned(), *how != OriginHow::Well)],
+        Fault::Origin(how) => vec![("origin".to_owned(), *how != OriginState::Healthy)],
         Fault::Restart(_)
         | Fault::Upgrade(_)
         | Fault::Downgrade(_)
         | Fault::KeepDisk(_)
-        | Fault::Cable { .. } => Vec::new(),
+        | Fault::Uplink { .. } => Vec::new(),
     }
 }
 
@@ -131,7 +131,7 @@ fn a_minute_has_enough_trouble_and_over_seeds_all_of_its_kinds() {
             let name = debug.split(['(', ' ', '{']).next().unwrap_or_default();
             let how = match fault {
                 Fault::Disk(_, how) => format!("{name} {how:?}"),
-                Fault::Origin(OriginHow::Slow(_)) => format!("{name} slow"),
+                Fault::Origin(OriginState::Slow(_)) => format!("{name} slow"),
                 Fault::Origin(how) => format!("{name} {how:?}"),
                 Fault::Cut { one_way, .. } => format!("{name} {one_way}"),
                 _ => name.to_owned(),
@@ -142,5 +142,8 @@ fn a_minute_has_enough_trouble_and_over_seeds_all_of_its_kinds() {
     // All commands, and disks, origins and cuts in their variants.
     assert_eq!(kinds.len(), 24, "{kinds:#?}");
     assert!(kinds.values().all(|count| *count >= 5), "{kinds:#?}");
-    assert_eq!(Kind::DECK.len(), Kind::DECK.iter().map(|(kind, _)| kind).collect::<BTreeSet<_>>().len());
+    assert_eq!(
+        Kind::WEIGHTS.len(),
+        Kind::WEIGHTS.iter().map(|(kind, _)| kind).collect::<BTreeSet<_>>().len()
+    );
 }

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     chaos::{
-        checker::{Judgement, judge},
+        checker::{CheckResult, judge},
         report, run,
         schedule::{self, Schedule},
     },
@@ -54,7 +54,7 @@ impl One<'_> {
             true => Schedule::new(),
             false => schedule::by_seed(&cluster, *seed, Duration::from_secs(chaos.seconds)),
         };
-        let told = schedule::told(&schedule);
+        let told = schedule::describe(&schedule);
         say!("schedule of seed {seed}:\n{}", told.trim_end());
         let history = self.out.join("history.jsonl");
         let done = async {
@@ -128,7 +128,7 @@ impl One<'_> {
         say!("{}", report::summary(&events, &judged).trim_end());
         let out = self.out.display();
         let is_soak = self.chaos.hours.is_some();
-        if is_soak && error.is_none() && judged.judgement == Judgement::Passed {
+        if is_soak && error.is_none() && judged.judgement == CheckResult::Passed {
             // Days of histories would fill a disk.
             for name in ["history.jsonl", "timeline.svg", "judged.json"] {
                 fs::remove_file(self.out.join(name)).with_context(|| format!("cannot remove {name}"))?;
@@ -138,9 +138,9 @@ impl One<'_> {
             say!("history: {out}/history.jsonl\nsummary: {out}/summary.txt\ntimeline: {out}/timeline.svg");
         }
         let word = match (&error, &judged.judgement) {
-            (Some(_), _) | (None, Judgement::Failed) => "failed",
-            (None, Judgement::Passed) => "passed",
-            (None, Judgement::Inconclusive) => "inconclusive",
+            (Some(_), _) | (None, CheckResult::Failed) => "failed",
+            (None, CheckResult::Passed) => "passed",
+            (None, CheckResult::Inconclusive) => "inconclusive",
         };
         say!("seed {}: {word}; again: {}", self.seed, self.again);
         Ok(match error {

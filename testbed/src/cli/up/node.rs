@@ -10,7 +10,7 @@ use anyhow::{Context, ensure};
 use crate::cluster::{Cluster, Node};
 
 /// This exceeds the nodes' drain timeout.
-const STOP_PATIENCE: Duration = Duration::from_secs(40);
+const STOP_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Kill, pause, stop or start nodes.
 #[derive(clap::Args)]
@@ -85,10 +85,10 @@ async fn act(cluster: &Cluster, node: &Node, what: What) -> anyhow::Result<&'sta
         What::Stop => cluster.pause(name, true).map(|()| "is paused"),
         What::Cont => cluster.pause(name, false).map(|()| "goes on"),
         What::Term if !node.is_alive() => Ok("did not run"),
-        What::Term => cluster.stop(name, STOP_PATIENCE).await.map(|()| "has ended"),
+        What::Term => cluster.stop(name, STOP_TIMEOUT).await.map(|()| "has ended"),
         What::Start => cluster.start(name).await.map(|()| "is ready"),
         What::Restart => {
-            cluster.stop(name, STOP_PATIENCE).await?;
+            cluster.stop(name, STOP_TIMEOUT).await?;
             cluster.start(name).await.map(|()| "is ready again")
         }
     }

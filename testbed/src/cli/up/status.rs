@@ -8,7 +8,7 @@ use std::{
 
 use serde::Serialize;
 
-use crate::cluster::{Cluster, Life, Node, Seen, State};
+use crate::cluster::{Cluster, Node, NodeView, ProcessState, State};
 
 /// Show the state of every node.
 #[derive(clap::Args)]
@@ -22,7 +22,7 @@ pub struct Status {
 }
 
 #[derive(Serialize)]
-struct Standing {
+struct Overview {
     topology: String,
     dir: String,
     netns: bool,
@@ -72,34 +72,34 @@ impl Status {
         }
         let state = cluster.state();
         let seen = cluster.look_at(&state.nodes).await;
-        let standing = standing(&state, cluster.dir(), &seen);
+        let overview = overview(&state, cluster.dir(), &seen);
         if self.json {
-            say!("{}", serde_json::to_string_pretty(&standing)?);
+            say!("{}", serde_json::to_string_pretty(&overview)?);
         } else {
-            say!("{}", table(&standing));
+            say!("{}", table(&overview));
         }
         Ok(code)
     }
 }
 
-fn standing(state: &State, dir: &Path, seen: &[anyhow::Result<Seen>]) -> Standing {
+fn overview(state: &State, dir: &Path, seen: &[anyhow::Result<NodeView>]) -> Overview {
     let greatest = greatest(seen);
     let lines = state.nodes.iter().zip(seen).map(|(node, seen)| line(node, seen, &greatest));
-    Standing {
+    Overview {
         topology: state.topology.name.clone(),
         dir: dir.display().to_string(),
         netns: state.netns,
         origin: OriginLine {
             address: state.origin.address.to_string(),
             pid: state.origin.process.map(|process| process.pid),
-            process: word(state.origin.process.map_or(Life::Gone, |process| process.life())),
+            process: word(state.origin.process.map_or(ProcessState::Gone, |process| process.process_state())),
         },
         nodes: lines.collect(),
     }
 }
 
-fn line(node: &Node, seen: &anyhow::Result<Seen>, greatest: &BTreeMap<String, (String, u64)>) -> Line {
-    let life = node.life();
+fn line(node: &Node, seen: &anyhow::Result<NodeView>, greatest: &BTreeMap<String, (String, u64)>) -> Line {
+    let process_state = node.process_state();
     let said = seen.as_ref().ok();
     let status = said.map(|seen| &seen.status);
     let group = status.and_then(|status| status.group.as_ref());
@@ -108,8 +108,8 @@ fn line(node: &Node, seen: &anyhow::Result<Seen>, greatest: &BTreeMap<String, (S
         node: node.name.clone(),
         pop: node.pop.clone(),
         region: node.region.clone(),
-        pid: node.process.filter(|_| life != Life::Gone).map(|process| process.pid),
-        process: word(life),
+        pid: node.process.filter(|_| process_state != ProcessState::Gone).map(|process| process.pid),
+        process: word(process_state),
         ready: said.map(|seen| seen.ready),
         role: group.map(|group| group.role.clone()),
         leader: group.and_then(|group| group.leader.clone()),
@@ -120,22 +120,26 @@ fn line(node: &Node, seen: &anyhow::Result<Seen>, greatest: &BTreeMap<String, (S
         hit_ratio: traffic
             .filter(|traffic| traffic.requests > 0)
             .map(|traffic| (traffic.hits + traffic.stale) as f64 / traffic.requests as f64),
-        silent: seen.as_ref().err().filter(|_| life != Life::Gone).map(|error| format!("{error:#}")),
+        silent: seen
+            .as_ref()
+            .err()
+            .filter(|_| process_state != ProcessState::Gone)
+            .map(|error| format!("{error:#}")),
         http: node.http.to_string(),
         admin: node.admin.to_string(),
     }
 }
 
-fn word(life: Life) -> &'static str {
-    match life {
-        Life::Running => "running",
-        Life::Paused => "paused",
-        Life::Gone => "dead",
+fn word(process_state: ProcessState) -> &'static str {
+    match process_state {
+        ProcessState::Running => "running",
+        ProcessState::Paused => "paused",
+        ProcessState::Gone => "dead",
     }
 }
 
 /// The greatest version of each region's log that any node tells.
-fn greatest(seen: &[anyhow::Result<Seen>]) -> BTreeMap<String, (String, u64)> {
+fn greatest(seen: &[anyhow::Result<NodeView>]) -> BTreeMap<String, (String, u64)> {
     let mut greatest: BTreeMap<String, (String, u64)> = BTreeMap::new();
     for (region, version) in seen.iter().flatten().flat_map(|seen| &seen.status.versions) {
         let Some(version) = parsed(version) else { continue };
@@ -168,18 +172,18 @@ fn parsed(version: &str) -> Option<(String, u64)> {
     Some((epoch.to_owned(), index.parse().ok()?))
 }
 
-fn table(standing: &Standing) -> String {
+fn table(overview: &Overview) -> String {
     let head = [
         "node", "pop", "region", "pid", "process", "ready", "role", "leader", "logs", "fence", "requests",
         "hits",
     ];
     let mut rows: Vec<Vec<String>> = vec![head.map(str::to_owned).to_vec()];
-    for line in &standing.nodes {
+    for line in &overview.nodes {
         let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
         let yes_no = |is: bool, no: &str| if is { "yes".to_owned() } else { no.to_owned() };
         let logs = line.behind.as_ref().map(|behind| {
             let short: Vec<String> = behind.iter().map(|(region, by)| format!("{region} -{by}")).collect();
-            if short.is_empty() { "level".to_owned() } else { short.join(",") }
+            if short.is_empty() { "current".to_owned() } else { short.join(",") }
         });
         rows.push(vec![
             line.node.clone(),
@@ -204,21 +208,21 @@ fn table(standing: &Standing) -> String {
         cells.join("  ").trim_end().to_owned()
     };
     let mut lines: Vec<String> = rows.iter().map(written).collect();
-    let origin = &standing.origin;
-    lines.push(format!("origin http://{} {}; all in {}", origin.address, origin.process, standing.dir));
-    let pops: BTreeSet<&str> = standing.nodes.iter().map(|line| line.pop.as_str()).collect();
-    let running = standing.nodes.iter().filter(|line| line.process == "running").count();
+    let origin = &overview.origin;
+    lines.push(format!("origin http://{} {}; all in {}", origin.address, origin.process, overview.dir));
+    let pops: BTreeSet<&str> = overview.nodes.iter().map(|line| line.pop.as_str()).collect();
+    let running = overview.nodes.iter().filter(|line| line.process == "running").count();
     lines.insert(
         0,
         format!(
             "{}: {running} of {} nodes run; PoPs: {}",
-            standing.topology,
-            standing.nodes.len(),
+            overview.topology,
+            overview.nodes.len(),
             pops.into_iter().collect::<Vec<_>>().join(", ")
         ),
     );
     lines.extend(
-        standing
+        overview
             .nodes
             .iter()
             .filter_map(|line| Some(format!("{} is silent: {}", line.node, line.silent.as_ref()?))),
@@ -268,14 +272,14 @@ mod tests {
             http: String::new(),
             admin: String::new(),
         };
-        let standing = Standing {
+        let overview = Overview {
             topology: "laptop".to_owned(),
             dir: "/d".to_owned(),
             netns: false,
             origin: OriginLine { address: "127.0.0.1:1".to_owned(), pid: None, process: "dead" },
             nodes: vec![line("lon-1", "running", Some(true)), line("lon-2", "paused", None)],
         };
-        let table = table(&standing);
+        let table = table(&overview);
         let lines: Vec<&str> = table.lines().collect();
         assert_eq!(lines.len(), 6, "{table}");
         assert!(lines[0].contains("1 of 2 nodes run"), "{table}");

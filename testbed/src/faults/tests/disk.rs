@@ -8,8 +8,8 @@ use std::{
 };
 
 use crate::faults::{
-    DiskHow,
-    disk::{self, Lost, Wrong},
+    DiskState,
+    disk::{self, FaultFile, Lost},
     library,
 };
 
@@ -40,8 +40,8 @@ impl Place {
         self.path().join("data").join(name)
     }
 
-    fn goes(&self, disk: DiskHow, clock_ms: i64) {
-        Wrong { disk, clock_ms }.write(self.path()).unwrap();
+    fn goes(&self, disk: DiskState, clock_ms: i64) {
+        FaultFile { disk, clock_ms }.write(self.path()).unwrap();
     }
 
     /// Runs a program under the library.
@@ -82,14 +82,14 @@ fn said(output: &Output) -> String {
 fn a_full_disk_takes_no_bytes_and_a_failing_one_syncs_none() {
     let Some(place) = Place::new() else { return };
     assert!(place.append("a", 10, true).status.success(), "nothing is wrong yet");
-    place.goes(DiskHow::Full, 0);
+    place.goes(DiskState::Full, 0);
     let full = place.append("a", 10, false);
     assert!(!full.status.success() && said(&full).contains("No space left"), "{}", said(&full));
-    place.goes(DiskHow::Failing, 0);
+    place.goes(DiskState::Failing, 0);
     let failing = place.append("a", 10, true);
     assert!(!failing.status.success() && said(&failing).contains("Input/output error"), "{}", said(&failing));
     assert!(place.append("a", 10, false).status.success(), "who does not sync does not learn of it");
-    place.goes(DiskHow::Well, 0);
+    place.goes(DiskState::Healthy, 0);
     assert!(place.append("a", 10, true).status.success(), "it is well again");
 }
 
@@ -98,9 +98,9 @@ fn who_writes_to_a_hanging_disk_waits_until_it_is_well() {
     let Some(place) = Place::new() else { return };
     let script = "(echo x >> a; echo written) & until [ -e a ]; do :; done; \
                   for _ in 1 2 3 4 5 6 7 8 9; do cat a; done; echo well; mv ../fault.well ../fault; wait";
-    place.goes(DiskHow::Well, 0);
+    place.goes(DiskState::Healthy, 0);
     fs::rename(place.path().join("fault"), place.path().join("fault.well")).unwrap();
-    place.goes(DiskHow::Hanging, 0);
+    place.goes(DiskState::Hanging, 0);
     let output = place.run(&["sh", "-c", script]);
     assert_eq!(said(&output), "well\nwritten\n");
 }
@@ -111,7 +111,7 @@ fn a_clock_is_off_by_as_much_as_it_is_told() {
     let now = || place.run(&["date", "+%s"]);
     let seconds = |output: Output| said(&output).trim().parse::<i64>().unwrap();
     for offset_ms in [3_600_000, -3_600_000, 0] {
-        place.goes(DiskHow::Well, offset_ms);
+        place.goes(DiskState::Healthy, offset_ms);
         let before = std::time::SystemTime::now();
         let before = before.duration_since(std::time::UNIX_EPOCH).unwrap().as_secs().cast_signed();
         let off = seconds(now()) - before - offset_ms / 1000;
@@ -126,14 +126,14 @@ fn a_process_that_runs_learns_of_a_fault_and_of_its_end() {
     // Writes until it cannot, makes the disk well, and tries until it can.
     let script = "until ! echo x >> a; do :; done 2> /dev/null; mv ../fault.well ../fault; \
                   until echo x >> a; do :; done 2> /dev/null; echo well";
-    place.goes(DiskHow::Well, 0);
+    place.goes(DiskState::Healthy, 0);
     fs::rename(place.path().join("fault"), place.path().join("fault.well")).unwrap();
     let path = place.path().to_owned();
     let breaks = std::thread::spawn(move || {
         while !path.join("data/a").exists() {
             std::thread::yield_now();
         }
-        Wrong { disk: DiskHow::Full, clock_ms: 0 }.write(&path).unwrap();
+        FaultFile { disk: DiskState::Full, clock_ms: 0 }.write(&path).unwrap();
     });
     let ran = place.run(&["timeout", "60", "sh", "-c", script]);
     breaks.join().unwrap();
@@ -202,16 +202,16 @@ fn an_old_disk_comes_back_as_it_was_and_survives_a_power_cut() {
 #[test]
 fn what_is_wrong_is_read_as_it_was_written() {
     let dir = tempfile::tempdir().unwrap();
-    let well = Wrong { disk: DiskHow::Well, clock_ms: 0 };
-    assert_eq!(Wrong::read(dir.path()).unwrap(), well);
-    for disk in [DiskHow::Full, DiskHow::Failing, DiskHow::Hanging, DiskHow::Well] {
+    let healthy = FaultFile { disk: DiskState::Healthy, clock_ms: 0 };
+    assert_eq!(FaultFile::read(dir.path()).unwrap(), healthy);
+    for disk in [DiskState::Full, DiskState::Failing, DiskState::Hanging, DiskState::Healthy] {
         for clock_ms in [-3_600_000, 0, 1] {
-            let wrong = Wrong { disk, clock_ms };
+            let wrong = FaultFile { disk, clock_ms };
             wrong.write(dir.path()).unwrap();
-            assert_eq!(Wrong::read(dir.path()).unwrap(), wrong);
-            assert_eq!(wrong.is_well(), wrong == well);
+            assert_eq!(FaultFile::read(dir.path()).unwrap(), wrong);
+            assert_eq!(wrong.is_healthy(), wrong == healthy);
         }
     }
     fs::write(dir.path().join("fault"), "disk broken\n").unwrap();
-    assert!(Wrong::read(dir.path()).unwrap_err().to_string().contains("disk broken"));
+    assert!(FaultFile::read(dir.path()).unwrap_err().to_string().contains("disk broken"));
 }

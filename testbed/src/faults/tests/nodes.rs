@@ -59,10 +59,10 @@ fn state(netns: bool, faulty: bool) -> State {
     }
 }
 
-fn standing(text: &str) -> Result<Vec<String>, String> {
+fn resolve_locally(text: &str) -> Result<Vec<String>, String> {
     let nodes = Nodes(text.to_owned());
     let found: anyhow::Result<Vec<Vec<String>>> =
-        nodes.parts().map(|part| part.standing(&state(false, false))).collect();
+        nodes.parts().map(|part| part.resolve_locally(&state(false, false))).collect();
     found.map(|found| found.concat()).map_err(|error| error.to_string())
 }
 
@@ -78,13 +78,15 @@ fn a_name_is_a_node_a_pop_or_a_region() {
         ("killed+lon-2", &["nyc-1", "lon-2"]),
     ];
     for (text, meant) in cases {
-        assert_eq!(standing(text).unwrap(), meant, "{text}");
+        assert_eq!(resolve_locally(text).unwrap(), meant, "{text}");
     }
-    let unknown = standing("lon-3").unwrap_err();
+    let unknown = resolve_locally("lon-3").unwrap_err();
     for part in ["\"lon-3\"", "lon-1, lon-2, nyc-1", "lon, nyc", "eu, us"] {
         assert!(unknown.contains(part), "{unknown}");
     }
-    assert!(standing("leader:asia").unwrap_err().contains("\"asia\" is no region; there are eu, us"));
+    assert!(
+        resolve_locally("leader:asia").unwrap_err().contains("\"asia\" is not a region; there are eu, us")
+    );
 }
 
 #[test]
@@ -97,7 +99,7 @@ fn what_a_testbed_lacks_is_told() {
     for text in always {
         assert_eq!(why(false, false, text), "", "{text}");
     }
-    for text in ["freeze lon-1", "cut eu from us", "way lon nyc loss 5%", "flap lon nyc"] {
+    for text in ["freeze lon-1", "cut eu from us", "link lon nyc loss 5%", "flap lon nyc"] {
         assert!(why(false, true, text).contains("--netns"), "{text}");
         assert_eq!(why(true, false, text), "", "{text}");
     }
@@ -105,7 +107,7 @@ fn what_a_testbed_lacks_is_told() {
         assert!(why(true, false, text).contains("--faulty"), "{text}");
         assert_eq!(why(false, true, text), "", "{text}");
     }
-    assert!(why(true, true, "way lon par loss 5%").contains("\"par\" is no PoP; there are lon, nyc"));
+    assert!(why(true, true, "link lon par loss 5%").contains("\"par\" is not a PoP; there are lon, nyc"));
     assert!(why(true, true, "cut eu from asia").contains("\"asia\""));
     assert!(why(true, true, "kill shields:asia").contains("\"asia\""));
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 
-use crate::faults::{DiskHow, Fault, Nodes, OriginHow, Worse};
+use crate::faults::{DiskState, Fault, Impairment, Nodes, OriginState};
 
 fn fault(text: &str) -> Fault {
     text.parse().unwrap()
@@ -21,7 +21,7 @@ fn named(text: &str) -> Nodes {
 #[test]
 fn every_command_of_the_table_is_read() {
     let nodes = || named("lon-1");
-    let way = |worse| Fault::Way { from: "lon".into(), to: "nyc".into(), worse };
+    let link = |impairment| Fault::Link { from: "lon".into(), to: "nyc".into(), impairment };
     let cut = |one_way| Fault::Cut { from: named("eu"), to: named("us+lon-1"), one_way };
     let table = [
         ("kill lon-1", Fault::Kill(nodes())),
@@ -40,15 +40,15 @@ fn every_command_of_the_table_is_read() {
         ("clock lon-1 +1h", Fault::Clock(nodes(), 3_600_000)),
         ("clock lon-1 -90s", Fault::Clock(nodes(), -90_000)),
         ("clock lon-1 right", Fault::Clock(nodes(), 0)),
-        ("disk lon-1 full", Fault::Disk(nodes(), DiskHow::Full)),
-        ("disk lon-1 failing", Fault::Disk(nodes(), DiskHow::Failing)),
-        ("disk lon-1 hanging", Fault::Disk(nodes(), DiskHow::Hanging)),
-        ("disk lon-1 well", Fault::Disk(nodes(), DiskHow::Well)),
+        ("disk lon-1 full", Fault::Disk(nodes(), DiskState::Full)),
+        ("disk lon-1 failing", Fault::Disk(nodes(), DiskState::Failing)),
+        ("disk lon-1 hanging", Fault::Disk(nodes(), DiskState::Hanging)),
+        ("disk lon-1 healthy", Fault::Disk(nodes(), DiskState::Healthy)),
         ("cut eu from us+lon-1", cut(false)),
         ("cut eu from us+lon-1 one-way", cut(true)),
         (
-            "way lon nyc delay 200ms loss 5% rate 1mbit jitter 20ms reorder 10%",
-            way(Worse {
+            "link lon nyc delay 200ms loss 5% rate 1mbit jitter 20ms reorder 10%",
+            link(Impairment {
                 delay: Some(Duration::from_millis(200)),
                 jitter: Some(Duration::from_millis(20)),
                 loss_percent: Some(5.0),
@@ -56,18 +56,18 @@ fn every_command_of_the_table_is_read() {
                 rate_mbit: Some(1.0),
             }),
         ),
-        ("way lon nyc rate 500kbit", way(Worse { rate_mbit: Some(0.5), ..Worse::default() })),
+        ("link lon nyc rate 500kbit", link(Impairment { rate_mbit: Some(0.5), ..Impairment::default() })),
         ("flap lon nyc", Fault::Flap { from: "lon".into(), to: "nyc".into() }),
         (
-            "cable lon transit-a silent",
-            Fault::Cable { pop: "lon".into(), provider: "transit-a".into(), is_silent: true },
+            "uplink lon transit-a silent",
+            Fault::Uplink { pop: "lon".into(), provider: "transit-a".into(), is_silent: true },
         ),
         ("heal", Fault::Heal),
-        ("origin dead", Fault::Origin(OriginHow::Dead)),
-        ("origin slow 2s", Fault::Origin(OriginHow::Slow(Duration::from_secs(2)))),
-        ("origin slow 1.5s", Fault::Origin(OriginHow::Slow(Duration::from_millis(1500)))),
-        ("origin errors", Fault::Origin(OriginHow::Errors)),
-        ("origin well", Fault::Origin(OriginHow::Well)),
+        ("origin dead", Fault::Origin(OriginState::Dead)),
+        ("origin slow 2s", Fault::Origin(OriginState::Slow(Duration::from_secs(2)))),
+        ("origin slow 1.5s", Fault::Origin(OriginState::Slow(Duration::from_millis(1500)))),
+        ("origin errors", Fault::Origin(OriginState::Errors)),
+        ("origin healthy", Fault::Origin(OriginState::Healthy)),
         (
             " kill   owner:http://strict.test/o/1/2?bytes=9 ",
             Fault::Kill(named("owner:http://strict.test/o/1/2?bytes=9")),
@@ -81,10 +81,10 @@ fn every_command_of_the_table_is_read() {
 #[test]
 fn an_error_names_the_wrong_word_and_what_is_known() {
     let wrong = [
-        ("", vec!["ends", "kill, stop"]),
+        ("", vec!["at the end", "kill, stop"]),
         ("kil lon-1", vec!["\"kil\"", "kill, stop", "power-cut"]),
-        ("kill", vec!["ends", "nodes"]),
-        ("kill lon-1 lon-2", vec!["\"lon-2\"", "nothing more"]),
+        ("kill", vec!["at the end", "nodes"]),
+        ("kill lon-1 lon-2", vec!["\"lon-2\"", "unexpected"]),
         ("kill lon-1+", vec!["\"lon-1+\"", "`+`"]),
         ("kill leader:", vec!["\"leader:\"", "region"]),
         ("kill head:eu", vec!["\"head:eu\"", "leader:REGION"]),
@@ -92,22 +92,22 @@ fn an_error_names_the_wrong_word_and_what_is_known() {
         ("clock lon-1 +-1h", vec!["\"+-1h\""]),
         ("clock lon-1 ++1h", vec!["\"++1h\""]),
         ("clock lon-1 +999999999d", vec!["hundred years"]),
-        ("disk lon-1 broken", vec!["\"broken\"", "full, failing, hanging or well"]),
+        ("disk lon-1 broken", vec!["\"broken\"", "full, failing, hanging or healthy"]),
         ("cut eu us", vec!["\"us\"", "`from`"]),
         ("cut eu from us twoway", vec!["\"twoway\"", "one-way"]),
-        ("way lon nyc", vec!["nothing", "delay, jitter"]),
-        ("way lon lon loss 5%", vec!["\"lon\"", "two PoPs"]),
-        ("way lon nyc los 5%", vec!["\"los\"", "delay, jitter, loss"]),
-        ("way lon nyc loss 5", vec!["\"5\"", "0% to 100%"]),
-        ("way lon nyc loss 101%", vec!["\"101%\""]),
-        ("way lon nyc loss nan%", vec!["\"nan%\""]),
-        ("way lon nyc loss 1% loss 2%", vec!["\"loss\"", "twice"]),
-        ("way lon nyc delay 5", vec!["\"5\"", "200ms"]),
-        ("way lon nyc rate 0mbit", vec!["\"0mbit\"", "1mbit"]),
-        ("heal all", vec!["\"all\"", "nothing more"]),
-        ("origin", vec!["ends", "dead"]),
+        ("link lon nyc", vec!["at least one", "delay, jitter"]),
+        ("link lon lon loss 5%", vec!["\"lon\"", "two PoPs"]),
+        ("link lon nyc los 5%", vec!["\"los\"", "delay, jitter, loss"]),
+        ("link lon nyc loss 5", vec!["\"5\"", "0% to 100%"]),
+        ("link lon nyc loss 101%", vec!["\"101%\""]),
+        ("link lon nyc loss nan%", vec!["\"nan%\""]),
+        ("link lon nyc loss 1% loss 2%", vec!["\"loss\"", "twice"]),
+        ("link lon nyc delay 5", vec!["\"5\"", "200ms"]),
+        ("link lon nyc rate 0mbit", vec!["\"0mbit\"", "1mbit"]),
+        ("heal all", vec!["\"all\"", "unexpected"]),
+        ("origin", vec!["at the end", "dead"]),
         ("origin gone", vec!["\"gone\"", "dead"]),
-        ("origin slow", vec!["ends", "2s"]),
+        ("origin slow", vec!["at the end", "2s"]),
         ("origin slow 100000s", vec!["\"100000s\"", "day"]),
     ];
     for (text, parts) in wrong {
@@ -135,7 +135,7 @@ fn some_time() -> impl Strategy<Value = Duration> {
     ]
 }
 
-fn some_worse() -> impl Strategy<Value = Worse> {
+fn some_worse() -> impl Strategy<Value = Impairment> {
     let maybe = prop::option::of::<std::ops::RangeInclusive<f64>>;
     (
         prop::option::of(some_time()),
@@ -144,14 +144,14 @@ fn some_worse() -> impl Strategy<Value = Worse> {
         maybe(0.0..=100.0),
         maybe(1e-3..=1e6),
     )
-        .prop_map(|(delay, jitter, loss_percent, reorder_percent, rate_mbit)| Worse {
+        .prop_map(|(delay, jitter, loss_percent, reorder_percent, rate_mbit)| Impairment {
             delay,
             jitter,
             loss_percent,
             reorder_percent,
             rate_mbit,
         })
-        .prop_filter("says something", |worse| *worse != Worse::default())
+        .prop_filter("says something", |impairment| *impairment != Impairment::default())
 }
 
 fn some_fault() -> impl Strategy<Value = Fault> {
@@ -172,10 +172,15 @@ fn some_fault() -> impl Strategy<Value = Fault> {
     ];
     let offset =
         prop_oneof![-3_000_000_000_000i64..=3_000_000_000_000, (-500..=500i64).prop_map(|h| h * 3_600_000)];
-    let disk = prop::sample::select(vec![DiskHow::Full, DiskHow::Failing, DiskHow::Hanging, DiskHow::Well]);
+    let disk = prop::sample::select(vec![
+        DiskState::Full,
+        DiskState::Failing,
+        DiskState::Hanging,
+        DiskState::Healthy,
+    ]);
     let origin = prop_oneof![
-        prop::sample::select(vec![OriginHow::Dead, OriginHow::Errors, OriginHow::Well]),
-        some_time().prop_map(OriginHow::Slow),
+        prop::sample::select(vec![OriginState::Dead, OriginState::Errors, OriginState::Healthy]),
+        some_time().prop_map(OriginState::Slow),
     ];
     let pops = || ("[a-c]{3}", "[d-f]{3}");
     prop_oneof![
@@ -187,9 +192,9 @@ fn some_fault() -> impl Strategy<Value = Fault> {
             to,
             one_way
         }),
-        (pops(), some_worse()).prop_map(|((from, to), worse)| Fault::Way { from, to, worse }),
+        (pops(), some_worse()).prop_map(|((from, to), impairment)| Fault::Link { from, to, impairment }),
         pops().prop_map(|(from, to)| Fault::Flap { from, to }),
-        (pops(), any::<bool>()).prop_map(|((pop, provider), is_silent)| Fault::Cable {
+        (pops(), any::<bool>()).prop_map(|((pop, provider), is_silent)| Fault::Uplink {
             pop,
             provider,
             is_silent

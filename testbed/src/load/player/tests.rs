@@ -17,7 +17,7 @@ use super::*;
 use crate::{
     load::{arrivals::poisson, report::Percentiles, tally::Counts},
     origin::Origin,
-    press::Host,
+    versioned::Host,
 };
 
 type Reply = Response<Full<Bytes>>;
@@ -64,7 +64,7 @@ fn settings(to: &[SocketAddr]) -> Settings {
     Settings {
         nodes: to.iter().map(|to| Node { name: to.to_string(), to: *to }).collect(),
         known: None,
-        spread: Spread::RoundRobin,
+        spread: Balancing::RoundRobin,
         host: "site.test".to_owned(),
         moves_max: 0,
         timeout: Duration::from_secs(30),
@@ -286,7 +286,7 @@ async fn what_is_stopped_tells_what_there_was_until_then() {
 
 /// Proxies the versioned origin, and optionally corrupts one byte.
 async fn through(
-    press: SocketAddr,
+    versioned: SocketAddr,
     flip: Option<usize>,
     field: Option<(&'static str, &'static str)>,
 ) -> SocketAddr {
@@ -295,7 +295,7 @@ async fn through(
         let client = client.clone();
         Box::pin(async move {
             let target = request.uri().path_and_query().unwrap().to_string();
-            let mut ask = Ask::get(press, Host::Available.name(), &target);
+            let mut ask = HttpRequest::get(versioned, Host::Available.name(), &target);
             ask.method = request.method().clone();
             if let Some(range) = request.headers().get("range") {
                 ask = ask.field("range", range.to_str().unwrap());
@@ -307,7 +307,7 @@ async fn through(
             }
             let mut reply = Response::new(Full::new(Bytes::from(body)));
             *reply.status_mut() = answer.status;
-            for name in ["content-range", "x-edition"] {
+            for name in ["content-range", "x-content-version"] {
                 if let Some(value) = answer.headers.get(name) {
                     reply.headers_mut().insert(name, value.clone());
                 }
@@ -322,7 +322,7 @@ async fn through(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_body_of_the_press_is_checked() {
+async fn every_body_of_the_origin_is_checked() {
     let listen = "127.0.0.1:0".parse().unwrap();
     let origin = Origin::start(crate::origin::Settings { listen, ..Default::default() }).await.unwrap();
     let object = Object { host: Host::Available, group: 3, name: 4, bytes: 5_000 };
@@ -335,9 +335,11 @@ async fn every_body_of_the_press_is_checked() {
     assert_eq!((failures(&counts), counts.answered()), (vec![], (8, 4 * 5_000 + 4 * 1_900)));
     let head = played(settings(&[origin.addr()]), asks(Method::HEAD, None)).await.0;
     assert_eq!(head.answered(), (4, 0));
-    for (flip, field) in
-        [(Some(1_899), None), (None, Some(("x-edition", "2"))), (None, Some(("x-edition", "none")))]
-    {
+    for (flip, field) in [
+        (Some(1_899), None),
+        (None, Some(("x-content-version", "2"))),
+        (None, Some(("x-content-version", "none"))),
+    ] {
         let bad = through(origin.addr(), flip, field).await;
         let (counts, _) = played(settings(&[bad]), whole_and_part()).await;
         assert_eq!(failures(&counts), [(Failure::Damaged, 8)], "{flip:?} {field:?}");
@@ -351,7 +353,7 @@ async fn every_body_of_the_press_is_checked() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_stays_with_its_node_if_it_is_to() {
     let to = [good().await, good().await, good().await];
-    let settings = Settings { spread: Spread::Client, ..settings(&to) };
+    let settings = Settings { spread: Balancing::Client, ..settings(&to) };
     let times = poisson(1_000.0, 1).take(30);
     let arrivals = times.map(|at| Ok((at, wanted(What::Path("/x".to_owned())))));
     let (counts, _) = played(settings, arrivals).await;

@@ -17,7 +17,7 @@
 
 pub mod bird;
 mod config;
-mod lay;
+mod create;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,7 +31,7 @@ use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
-pub(super) use self::lay::lay;
+pub(super) use self::create::create;
 use super::{Router, State, ip};
 use crate::topology::{self, Prefix};
 
@@ -47,7 +47,7 @@ const BFD_MULTIPLIER: u8 = 3;
 /// A node detects its own stalled runtime after this many BFD intervals.
 const BFD_STALL: u32 = 20;
 
-const BIRD_PATIENCE: Duration = Duration::from_secs(20);
+const BIRD_TIMEOUT: Duration = Duration::from_secs(20);
 const STEP: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -121,7 +121,7 @@ impl Anycast {
         ip::is_possible()?;
         for (program, version, package) in [("bird", "--version", "bird2"), ("tc", "-V", "iproute2")] {
             let answer = Command::new(program).arg(version).output();
-            ensure!(answer.is_ok(), "the command {program} (package {package}) is not to be had");
+            ensure!(answer.is_ok(), "the command {program} (package {package}) is not available");
         }
         Ok(())
     }
@@ -183,7 +183,7 @@ impl Anycast {
     }
 
     /// Waits until the PoP routers have every prefix from each node, and the providers have it from each PoP.
-    pub async fn announced(&self, nodes: &[(String, IpAddr)], patience: Duration) -> Result<()> {
+    pub async fn announced(&self, nodes: &[(String, IpAddr)], time_limit: Duration) -> Result<()> {
         let mut wanted: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for (pop, address) in nodes {
             let IpAddr::V4(address) = address else { bail!("{address} is not an address of this network") };
@@ -201,8 +201,8 @@ impl Anycast {
                     if lacking.is_empty() {
                         return Ok(());
                     }
-                    if began.elapsed() > patience {
-                        bail!("after {patience:.0?} the router of {router} has no {}", lacking.join(", "));
+                    if began.elapsed() > time_limit {
+                        bail!("after {time_limit:.0?} the router of {router} has no {}", lacking.join(", "));
                     }
                     std::thread::sleep(STEP);
                 }
@@ -256,20 +256,20 @@ impl State {
 
     /// Sets the carrier of an uplink. Both ends notice at once.
     pub async fn carrier(&self, pop: &str, provider: &str, has: bool) -> Result<()> {
-        let [(router, cable), _] = self.cable(pop, provider)?;
+        let [(router, veth), _] = self.veth(pop, provider)?;
         let to = if has { "up" } else { "down" };
-        spawn_blocking(move || ip::run(&["-n", &router, "link", "set", &cable, to]).map(drop)).await?
+        spawn_blocking(move || ip::run(&["-n", &router, "link", "set", &veth, to]).map(drop)).await?
     }
 
     /// Starts or stops silently dropping all packets on an uplink.
-    pub async fn swallow(&self, pop: &str, provider: &str, swallows: bool) -> Result<()> {
-        let ends = self.cable(pop, provider)?;
+    pub async fn blackhole(&self, pop: &str, provider: &str, drops: bool) -> Result<()> {
+        let ends = self.veth(pop, provider)?;
         spawn_blocking(move || {
-            ends.iter().try_for_each(|(namespace, cable)| {
-                if swallows {
-                    tc(&["-n", namespace, "qdisc", "replace", "dev", cable, "root", "blackhole"])
+            ends.iter().try_for_each(|(namespace, veth)| {
+                if drops {
+                    tc(&["-n", namespace, "qdisc", "replace", "dev", veth, "root", "blackhole"])
                 } else {
-                    tc(&["-n", namespace, "qdisc", "del", "dev", cable, "root"])
+                    tc(&["-n", namespace, "qdisc", "del", "dev", veth, "root"])
                 }
             })
         })
@@ -277,11 +277,11 @@ impl State {
     }
 
     /// Restores all uplinks.
-    pub(super) fn heal_cables(&self) -> Result<()> {
+    pub(super) fn heal_uplinks(&self) -> Result<()> {
         let Some(anycast) = &self.anycast else { return Ok(()) };
         for router in self.routers.iter().enumerate() {
             for provider in anycast.providers.iter().enumerate() {
-                let [(near, up), (far, down)] = lay::cable(router, provider);
+                let [(near, up), (far, down)] = create::veth(router, provider);
                 ip::run(&["-n", &near, "link", "set", &up, "up"])?;
                 tc(&["-n", &near, "qdisc", "del", "dev", &up, "root"])?;
                 tc(&["-n", &far, "qdisc", "del", "dev", &down, "root"])?;
@@ -291,7 +291,7 @@ impl State {
     }
 
     /// Finds the ends of an uplink by name.
-    fn cable(&self, pop: &str, provider: &str) -> Result<[(String, String); 2]> {
+    fn veth(&self, pop: &str, provider: &str) -> Result<[(String, String); 2]> {
         let providers = &self.anycast()?.providers;
         let names = || providers.iter().map(|provider| provider.name.as_str()).collect::<Vec<_>>().join(", ");
         let found = self.routers.iter().enumerate().find(|(_, router)| router.pop == pop);
@@ -299,7 +299,7 @@ impl State {
         let found = providers.iter().enumerate().find(|(_, known)| known.name == provider);
         let provider =
             found.with_context(|| format!("there is no provider {provider:?}; there are {}", names()))?;
-        Ok(lay::cable(router, provider))
+        Ok(create::veth(router, provider))
     }
 }
 

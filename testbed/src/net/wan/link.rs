@@ -15,7 +15,7 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rand_distr::{Distribution, StandardNormal};
 
-use super::talk::{Counts, LinePlan, LineStats, Plan, Stats};
+use super::control::{Counts, LinePlan, LineStats, Plan, Stats};
 use crate::topology::Quality;
 
 /// The burst that an idle line may send.

@@ -4,8 +4,8 @@
 //! One thread for each device reads, one writes what is due. They are given a real-time priority where that is
 //! allowed, since the nodes keep the machine busy and the delays are to be right.
 
+pub mod control;
 pub mod link;
-pub mod talk;
 
 use std::{
     path::Path,
@@ -26,8 +26,8 @@ use tokio::{
 use tun_rs::{DeviceBuilder, SyncDevice};
 
 use self::{
+    control::{Command, LINE_BYTES_MAX, Plan, Reply},
     link::Link,
-    talk::{Command, LINE_BYTES_MAX, Plan, Reply},
 };
 
 /// The name of the device in each router.
@@ -51,7 +51,7 @@ pub async fn run(plan: &Path, socket: &Path) -> Result<()> {
         sooner: Condvar::new(),
         began: Instant::now(),
     });
-    let (tell, mut told) = mpsc::channel(1);
+    let (tell, mut ended) = mpsc::channel(1);
     carry(&plan, &shared, &tell)?;
     prefer();
     // The devices exist before the socket accepts commands.
@@ -74,7 +74,7 @@ pub async fn run(plan: &Path, socket: &Path) -> Result<()> {
                 });
             }
             _ = terminate.recv() => break,
-            end = told.recv() => {
+            end = ended.recv() => {
                 if let Some(End::Broken(why)) = end {
                     let _ = std::fs::remove_file(socket);
                     anyhow::bail!(why);
@@ -97,7 +97,7 @@ struct Shared {
 }
 
 enum End {
-    Told,
+    Requested,
     Broken(String),
 }
 
@@ -199,7 +199,7 @@ async fn answer(stream: UnixStream, shared: &Shared, tell: &mpsc::Sender<End>) -
         answer.push(b'\n');
         writer.write_all(&answer).await?;
         if ends {
-            let _ = tell.send(End::Told).await;
+            let _ = tell.send(End::Requested).await;
         }
     }
 }
@@ -207,7 +207,7 @@ async fn answer(stream: UnixStream, shared: &Shared, tell: &mpsc::Sender<End>) -
 /// Executes a command, and returns whether the process should exit.
 fn obey(command: &Command, link: &mut Link) -> Result<(Reply, bool)> {
     match command {
-        Command::Way { from, to, quality } => link.change(from, to, *quality)?,
+        Command::Link { from, to, quality } => link.change(from, to, *quality)?,
         Command::Cut { from, to } => link.cut(from, to)?,
         Command::Heal => link.heal(),
         Command::Stats => return Ok((Reply::Stats(link.stats()), false)),

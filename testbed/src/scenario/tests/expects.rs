@@ -2,23 +2,23 @@
 
 use crate::{
     chaos::{
-        checker::{Coverage, Judged, Judgement, Violation},
+        checker::{CheckReport, CheckResult, Coverage, Violation},
         history::{By, Ended, Event, Kind, Outcome, Purge, Read, Run},
     },
     client::Protocol,
-    press::{Host, Object, Scope, Stats},
-    scenario::{Found, Seen, hold, parse},
+    scenario::{Evaluation, Recording, hold, parse},
+    versioned::{Host, Object, Scope, Stats},
 };
 
 /// A compact history builder, with times in milliseconds.
-struct Told {
+struct History {
     events: Vec<Event>,
     stats: Stats,
-    judged: Judged,
+    judged: CheckReport,
     wanted: u64,
 }
 
-fn told() -> Told {
+fn history() -> History {
     let nodes = [("lon-1", "eu"), ("lon-2", "eu"), ("nyc-1", "us")];
     let run = Run {
         seed: 1,
@@ -30,15 +30,15 @@ fn told() -> Told {
         fence_ms: 2000,
     };
     let judged =
-        Judged { judgement: Judgement::Passed, violations: Vec::new(), coverage: Coverage::default() };
-    Told { events: vec![Event::Run(run)], stats: Stats::default(), judged, wanted: 0 }
+        CheckReport { judgement: CheckResult::Passed, violations: Vec::new(), coverage: Coverage::default() };
+    History { events: vec![Event::Run(run)], stats: Stats::default(), judged, wanted: 0 }
 }
 
 fn object() -> Object {
     Object { host: Host::Available, group: 1, name: 2, bytes: 64 }
 }
 
-impl Told {
+impl History {
     /// An attempt of the last request.
     fn attempt(mut self, attempt: u32, at_ms: u64, node: &str, outcome: Outcome) -> Self {
         self.events.push(Event::Read(Read {
@@ -111,11 +111,11 @@ impl Told {
     }
 
     /// Evaluates an expectation along with the implicit ones.
-    fn found(mut self, steps: &str, expect: &str) -> Vec<Found> {
-        let text = format!("story A\nreads 1/s of 1 object\n{steps}lasts 20s\nexpect {expect}\n");
-        let (story, _) = parse::story("a", &text).unwrap_or_else(|wrong| panic!("{text}: {wrong:?}"));
+    fn found(mut self, steps: &str, expect: &str) -> Vec<Evaluation> {
+        let text = format!("scenario A\nreads 1/s of 1 object\n{steps}lasts 20s\nexpect {expect}\n");
+        let (scenario, _) = parse::scenario("a", &text).unwrap_or_else(|wrong| panic!("{text}: {wrong:?}"));
         self.events.push(Event::End { at_us: 30_000_000 });
-        hold(&story, &Seen { events: &self.events, stats: &self.stats, judged: &self.judged })
+        hold(&scenario, &Recording { events: &self.events, stats: &self.stats, judged: &self.judged })
     }
 
     #[track_caller]
@@ -144,11 +144,11 @@ impl Told {
 }
 
 fn good(cache: &str) -> Outcome {
-    Outcome::Answered { status: 200, edition: Some(1), damaged: None, cache: cache.to_owned() }
+    Outcome::Answered { status: 200, version: Some(1), damaged: None, cache: cache.to_owned() }
 }
 
 fn bad(status: u16) -> Outcome {
-    Outcome::Answered { status, edition: None, damaged: None, cache: String::new() }
+    Outcome::Answered { status, version: None, damaged: None, cache: String::new() }
 }
 
 fn none() -> Outcome {
@@ -168,22 +168,22 @@ const HIT: &str = "lon-1; hit; ttl=60";
 
 #[test]
 fn a_request_that_was_answered_elsewhere_has_not_failed() {
-    let moved = told().read(1000, "lon-1", none()).attempt(2, 1010, "lon-2", good(HIT));
+    let moved = history().read(1000, "lon-1", none()).attempt(2, 1010, "lon-2", good(HIT));
     moved.holds("no failed requests").read(2000, "lon-1", none()).breaks("no failed requests");
-    told().read(1000, "lon-1", bad(502)).breaks("no failed requests").holds("at most 1 failed request");
+    history().read(1000, "lon-1", bad(502)).breaks("no failed requests").holds("at most 1 failed request");
     let damaged = Outcome::Answered {
         status: 200,
-        edition: Some(1),
+        version: Some(1),
         damaged: Some("byte 3".to_owned()),
         cache: String::new(),
     };
-    told().read(1000, "lon-1", damaged).breaks("no failed requests");
+    history().read(1000, "lon-1", damaged).breaks("no failed requests");
 }
 
 #[test]
 fn what_nobody_asked_for_shows_nothing() {
-    told().breaks("no failed requests").breaks("at most 5% errors").breaks("no acknowledged purges");
-    let early = told().read(1000, "lon-1", good(HIT));
+    history().breaks("no failed requests").breaks("at most 5% errors").breaks("no acknowledged purges");
+    let early = history().read(1000, "lon-1", good(HIT));
     early
         .holds("no failed requests before 2s")
         .breaks("no failed requests after 2s")
@@ -193,7 +193,7 @@ fn what_nobody_asked_for_shows_nothing() {
 
 #[test]
 fn failures_are_counted_where_and_when_they_happen() {
-    let failed = told()
+    let failed = history()
         .read(1000, "lon-1", good(HIT))
         .read(5000, "lon-1", none())
         .read(6000, "lon-2", good(HIT))
@@ -214,25 +214,34 @@ fn failures_are_counted_where_and_when_they_happen() {
 }
 
 #[test]
-fn the_struck_and_the_spared_are_told_apart() {
-    let failed =
-        told().fault(500, "kill lon-1", &["lon-1"]).read(5000, "lon-1", none()).read(6000, "lon-2", none());
-    failed.holds("some failed request at spared").breaks("failed requests only at struck");
-    let failed =
-        told().fault(500, "kill all", &["lon-1"]).read(5000, "lon-1", none()).read(6000, "lon-2", good(HIT));
-    failed.holds("no failed requests at spared").holds("failed requests only at struck");
+fn the_targeted_and_the_others_are_told_apart() {
+    let failed = history().fault(500, "kill lon-1", &["lon-1"]).read(5000, "lon-1", none()).read(
+        6000,
+        "lon-2",
+        none(),
+    );
+    failed.holds("some failed request at others").breaks("failed requests only at targeted");
+    let failed = history().fault(500, "kill all", &["lon-1"]).read(5000, "lon-1", none()).read(
+        6000,
+        "lon-2",
+        good(HIT),
+    );
+    failed.holds("no failed requests at others").holds("failed requests only at targeted");
 }
 
 #[test]
 fn errors_and_answers_are_counted_by_attempt() {
-    let moved =
-        told().read(1000, "lon-1", bad(503)).attempt(2, 1010, "lon-2", good(HIT)).read(1500, "lon-1", none());
+    let moved = history().read(1000, "lon-1", bad(503)).attempt(2, 1010, "lon-2", good(HIT)).read(
+        1500,
+        "lon-1",
+        none(),
+    );
     moved.holds("at most 1 error").breaks("no errors").holds("some answer").breaks("at least 2 answers");
 }
 
 #[test]
 fn a_hit_is_one_of_any_node_on_the_way() {
-    let reads = told().read(1000, "lon-1", good("lon-2; hit; ttl=50, lon-1; fwd=uri-miss; stored")).read(
+    let reads = history().read(1000, "lon-1", good("lon-2; hit; ttl=50, lon-1; fwd=uri-miss; stored")).read(
         1100,
         "lon-1",
         good("lon-1; fwd=uri-miss; fwd-status=200; stored; collapsed"),
@@ -242,7 +251,7 @@ fn a_hit_is_one_of_any_node_on_the_way() {
 
 #[test]
 fn a_stale_answer_is_one_that_says_so() {
-    let fresh = told().read(1000, "lon-1", good(HIT));
+    let fresh = history().read(1000, "lon-1", good(HIT));
     fresh
         .breaks("some stale answer")
         .read(1100, "lon-1", good("lon-1; hit; ttl=-3; detail=stale-if-error"))
@@ -253,7 +262,7 @@ fn a_stale_answer_is_one_that_says_so() {
 
 #[test]
 fn a_purge_is_one_however_often_it_is_tried() {
-    let purged = told()
+    let purged = history()
         .purge("a", 1000, "lon-1", unknown())
         .purge("a", 2000, "lon-2", acknowledged(false))
         .purge("b", 3000, "lon-1", unknown())
@@ -274,16 +283,19 @@ fn a_purge_is_one_however_often_it_is_tried() {
 
 #[test]
 fn a_trouble_lasts_from_what_begins_it_to_what_ends_it() {
-    let read = |told: Told, at_ms| told.read(at_ms, "lon-1", none());
+    let read = |history: History, at_ms| history.read(at_ms, "lon-1", none());
     let expect = "no failed requests while the origin is dead";
     // Injecting a fault takes 100 ms, and failures during that time do not count.
-    let dead =
-        told().read(2500, "lon-1", good(HIT)).fault(2000, "origin dead", &[]).fault(4000, "origin well", &[]);
+    let dead = history().read(2500, "lon-1", good(HIT)).fault(2000, "origin dead", &[]).fault(
+        4000,
+        "origin healthy",
+        &[],
+    );
     let dead = read(read(dead, 2050), 4050).holds(expect);
     read(dead, 3000).breaks(expect);
 
     let expect = "no failed requests while nodes are dead";
-    let killed = told()
+    let killed = history()
         .fault(1000, "kill lon", &["lon-1", "lon-2"])
         .fault(3000, "start lon-1", &["lon-1"])
         .read(3500, "lon-1", good(HIT))
@@ -292,67 +304,77 @@ fn a_trouble_lasts_from_what_begins_it_to_what_ends_it() {
     read(killed, 4000).breaks(expect);
 
     let expect = "no failed requests while a disk is bad";
-    let full = told().fault(1000, "disk lon-1 full", &["lon-1"]).read(1500, "lon-1", good(HIT)).healed(3000);
+    let full =
+        history().fault(1000, "disk lon-1 full", &["lon-1"]).read(1500, "lon-1", good(HIT)).healed(3000);
     let full = read(full, 3500).holds(expect);
     read(full, 2500).breaks(expect);
 }
 
 #[test]
 fn all_is_well_between_troubles() {
-    let expect = "no failed requests while all is well";
-    let told = told()
+    let expect = "no failed requests while all is healthy";
+    let history = history()
         .read(500, "lon-1", good(HIT))
         .fault(1000, "pause lon-1", &["lon-1"])
         .fault(2000, "clock lon-2 +1h", &["lon-2"])
         .fault(3000, "resume lon-1", &["lon-1"])
         .fault(5000, "clock lon-2 right", &["lon-2"]);
-    let told = told
+    let history = history
         .read(1050, "lon-1", none())
         .read(4000, "lon-1", none())
         .read(5050, "lon-1", none())
         .holds(expect);
-    told.read(6000, "lon-1", none()).breaks(expect);
+    history.read(6000, "lon-1", none()).breaks(expect);
 }
 
 #[test]
 fn level_is_when_all_said_the_same_after_healing() {
     let knows = || {
-        let told = told().knows(500, "lon-2", 7).healed(1000).knows(1200, "lon-1", 7).knows(1300, "nyc-1", 7);
-        told.knows(1400, "lon-2", 6)
+        let history =
+            history().knows(500, "lon-2", 7).healed(1000).knows(1200, "lon-1", 7).knows(1300, "nyc-1", 7);
+        history.knows(1400, "lon-2", 6)
     };
-    knows().breaks("all nodes level within 5s");
-    let level = knows().knows(4000, "lon-2", 7);
-    let level = level.holds("all nodes level within 3s").breaks("all nodes level within 2.9s");
-    level.knows(4100, "lon-1", 8).holds("all nodes level within 3s");
-    let mut silent = told().healed(1000).knows(1200, "lon-1", 7).breaks("all nodes level within 5s");
-    silent = silent.read(3000, "lon-1", good(HIT)).breaks("all nodes level within 5s");
+    knows().breaks("all nodes converge within 5s");
+    let converged = knows().knows(4000, "lon-2", 7);
+    let converged = converged.holds("all nodes converge within 3s").breaks("all nodes converge within 2.9s");
+    converged.knows(4100, "lon-1", 8).holds("all nodes converge within 3s");
+    let mut silent = history().healed(1000).knows(1200, "lon-1", 7).breaks("all nodes converge within 5s");
+    silent = silent.read(3000, "lon-1", good(HIT)).breaks("all nodes converge within 5s");
     if let Some(Event::Read(read)) = silent.events.last_mut() {
         read.is_last = true;
     }
-    silent.holds("all nodes level within 2s").breaks("all nodes level within 1.9s");
-    told().knows(1, "lon-1", 7).knows(1, "lon-2", 7).knows(1, "nyc-1", 7).breaks("all nodes level within 5s");
+    silent.holds("all nodes converge within 2s").breaks("all nodes converge within 1.9s");
+    history()
+        .knows(1, "lon-1", 7)
+        .knows(1, "lon-2", 7)
+        .knows(1, "nyc-1", 7)
+        .breaks("all nodes converge within 5s");
 }
 
 #[test]
 fn a_look_at_a_dead_node_is_no_client() {
     let expect = "no failed requests";
-    let text = |moves| format!("story A\nreads 1/s of 1 object\n{moves}lasts 20s\nexpect {expect}\n");
-    let holds = |told: &Told, moves| {
-        let (story, _) = parse::story("a", &text(moves)).expect("a story");
-        hold(&story, &Seen { events: &told.events, stats: &told.stats, judged: &told.judged })[0].holds
+    let text = |moves| format!("scenario A\nreads 1/s of 1 object\n{moves}lasts 20s\nexpect {expect}\n");
+    let holds = |history: &History, moves| {
+        let (scenario, _) = parse::scenario("a", &text(moves)).expect("a scenario");
+        hold(
+            &scenario,
+            &Recording { events: &history.events, stats: &history.stats, judged: &history.judged },
+        )[0]
+        .holds
     };
-    let looked = told().read(500, "lon-1", good(HIT)).read(1000, "lon-1", none());
+    let looked = history().read(500, "lon-1", good(HIT)).read(1000, "lon-1", none());
     assert!(holds(&looked, "clients move\n"));
     assert!(!holds(&looked, ""), "who does not move may be a client");
     let failed = looked.attempt(2, 1100, "lon-2", none()).attempt(3, 1200, "nyc-1", none());
     assert!(!holds(&failed, "clients move\n"));
-    let erred = told().read(1000, "lon-1", bad(502));
+    let erred = history().read(1000, "lon-1", bad(502));
     assert!(!holds(&erred, "clients move\n"), "an answer is one, and nobody asks for a better one");
 }
 
 #[test]
 fn the_origin_is_asked_once_by_each_region_and_after_each_purge() {
-    let asked = |times| told().read(1000, "lon-1", good(HIT)).asked(times);
+    let asked = |times| history().read(1000, "lon-1", good(HIT)).asked(times);
     asked(2).holds("origin asked at most 2 times").breaks("origin asked at most 1 time");
     asked(2).holds("origin asked at most 1 time per object and region");
     asked(3).breaks("origin asked at most 1 time per object and region");
@@ -361,45 +383,45 @@ fn the_origin_is_asked_once_by_each_region_and_after_each_purge() {
     let refused = Ended::Refused { why: "no".to_owned() };
     asked(3).purge("a", 1000, "lon-1", refused).breaks(expect);
     asked(5).purge("a", 1000, "lon-1", acknowledged(false)).breaks(expect);
-    told().read(1000, "lon-1", good(HIT)).breaks("origin asked at most 1 time per object and region");
+    history().read(1000, "lon-1", good(HIT)).breaks("origin asked at most 1 time per object and region");
 }
 
 #[test]
 fn the_judge_is_always_asked() {
-    let judged = |told: Told, expect: &str| {
-        let found = told.found("", expect);
-        let judged = found.iter().find(|found| found.expected == "the judge finds nothing wrong");
+    let judged = |history: History, expect: &str| {
+        let found = history.found("", expect);
+        let judged = found.iter().find(|found| found.expected == "the checker finds no violation");
         judged.map(|found| found.holds)
     };
-    let passed = || told().read(1000, "lon-1", good(HIT));
+    let passed = || history().read(1000, "lon-1", good(HIT));
     assert_eq!(judged(passed(), "no errors"), Some(true));
     let mut wrong = passed();
-    wrong.judged.judgement = Judgement::Failed;
+    wrong.judged.judgement = CheckResult::Failed;
     let violation = Violation { rule: "P1".to_owned(), what: "old content".to_owned(), at_us: 5 };
     wrong.judged.violations.push(violation.clone());
     assert_eq!(judged(wrong, "no errors"), Some(false));
     let mut little = passed();
-    little.judged.judgement = Judgement::Inconclusive;
+    little.judged.judgement = CheckResult::Inconclusive;
     little.judged.coverage.lacks.push("5 reads".to_owned());
     assert_eq!(judged(little, "no errors"), Some(true));
     let mut little = passed();
-    little.judged.judgement = Judgement::Inconclusive;
+    little.judged.judgement = CheckResult::Inconclusive;
     little.judged.coverage.lacks.push("5 reads".to_owned());
     let found = little.found("", "coverage");
     assert!(
-        found.iter().all(|found| found.holds == (found.expected == "all that was to happen did")),
+        found.iter().all(|found| found.holds == (found.expected == "every scheduled fault was injected")),
         "{found:?}"
     );
 }
 
 #[test]
 fn what_did_not_happen_proves_nothing() {
-    let happened = |told: Told| {
-        let found = told.found("at 1s kill lon-1\nat 2s start killed\n", "no errors");
+    let happened = |history: History| {
+        let found = history.found("at 1s kill lon-1\nat 2s start killed\n", "no errors");
         found.last().map(|found| (found.expected.clone(), found.holds))
     };
-    let all = |holds| Some(("all that was to happen did".to_owned(), holds));
-    let killed = || told().read(1000, "lon-1", good(HIT)).fault(1000, "kill lon-1", &["lon-1"]);
+    let all = |holds| Some(("every scheduled fault was injected".to_owned(), holds));
+    let killed = || history().read(1000, "lon-1", good(HIT)).fault(1000, "kill lon-1", &["lon-1"]);
     assert_eq!(happened(killed()), all(false));
     assert_eq!(happened(killed().fault(2000, "start killed", &["lon-1"])), all(true));
     let mut failed = killed().fault(2000, "start killed", &["lon-1"]);

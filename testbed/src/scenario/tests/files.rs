@@ -1,28 +1,28 @@
-//! The stories of this repository.
+//! The scenarios of this repository.
 
 use std::{collections::BTreeSet, path::Path};
 
-use crate::scenario::{Story, parse};
+use crate::scenario::{Scenario, parse};
 
-fn all() -> Vec<Story> {
+fn all() -> Vec<Scenario> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
-    Story::load_all(&dir).unwrap_or_else(|error| panic!("{error:#}"))
+    Scenario::load_all(&dir).unwrap_or_else(|error| panic!("{error:#}"))
 }
 
 #[test]
-fn every_story_parses_and_asks_only_for_what_its_topology_has() {
-    let stories = all();
-    assert!(stories.len() >= 20, "{} stories", stories.len());
-    for story in stories {
-        let text = story.to_string();
-        let again = parse::story(&story.name, &text).map(|(story, _)| story);
-        assert_eq!(again, Ok(story), "{text}");
+fn every_scenario_parses_and_asks_only_for_what_its_topology_has() {
+    let scenarios = all();
+    assert!(scenarios.len() >= 20, "{} scenarios", scenarios.len());
+    for scenario in scenarios {
+        let text = scenario.to_string();
+        let again = parse::scenario(&scenario.name, &text).map(|(scenario, _)| scenario);
+        assert_eq!(again, Ok(scenario), "{text}");
     }
 }
 
 #[test]
-fn the_stories_that_there_must_be_are_there() {
-    let names: BTreeSet<String> = all().into_iter().map(|story| story.name).collect();
+fn the_scenarios_that_there_must_be_are_there() {
+    let names: BTreeSet<String> = all().into_iter().map(|scenario| scenario.name).collect();
     let due = [
         "owner-killed",
         "leader-killed",
@@ -43,7 +43,7 @@ fn the_stories_that_there_must_be_are_there() {
         "hot-key",
         "random-node-killed",
         "non-transitive-cut",
-        "lossy-ways",
+        "lossy-links",
     ];
     let missing: Vec<&str> = due.into_iter().filter(|name| !names.contains(*name)).collect();
     assert!(missing.is_empty(), "{missing:?}");
@@ -51,9 +51,9 @@ fn the_stories_that_there_must_be_are_there() {
 
 #[test]
 fn the_default_set_needs_no_root_and_no_patience() {
-    for story in all() {
-        let needs_little = !story.stage.network && story.lasts.as_secs() < 30;
-        assert_eq!(story.is_default(), needs_little, "{}", story.name);
+    for scenario in all() {
+        let needs_little = !scenario.fixture.network && scenario.lasts.as_secs() < 30;
+        assert_eq!(scenario.is_default(), needs_little, "{}", scenario.name);
     }
-    assert!(all().iter().filter(|story| story.is_default()).count() >= 12);
+    assert!(all().iter().filter(|scenario| scenario.is_default()).count() >= 12);
 }

@@ -8,24 +8,24 @@ use crate::{
             Coverage, Index,
             findings::Findings,
             index::{Committed, Node},
-            knowledge::{Evidence, Id, Place, Source, Span},
+            knowledge::{Evidence, Id, Position, Source, Span},
         },
         history::{Ended, Kind, Outcome, Read},
     },
-    press::{Host, Scope},
+    versioned::{Host, Scope},
 };
 
 use super::{
-    demands::{Demand, Demands, Since, told},
+    demands::{Demand, Demands, Since, describe},
     seconds,
 };
 
 /// The content version that the client holds after a response. After a 304 it is the one in the request's validator.
 pub fn shown(read: &Read) -> Option<u64> {
     match (&read.outcome, &read.kind) {
-        (Outcome::Answered { status: 200 | 206, edition, .. }, _) => *edition,
-        (Outcome::Answered { status: 304, .. }, Kind::Unless(edition)) => Some(*edition),
-        (Outcome::Answered { status: 304, edition, .. }, _) => *edition,
+        (Outcome::Answered { status: 200 | 206, version, .. }, _) => *version,
+        (Outcome::Answered { status: 304, .. }, Kind::Unless(version)) => Some(*version),
+        (Outcome::Answered { status: 304, version, .. }, _) => *version,
         _ => None,
     }
 }
@@ -43,24 +43,25 @@ pub fn shown(read: &Read) -> Option<u64> {
 pub fn purged_at_the_node(index: &Index<'_>, findings: &mut Findings, coverage: &mut Coverage) {
     let (mut judged, mut left_out) = (0, 0);
     for node in index.nodes.values() {
-        let mut knowing = Knowing::new(index, node);
+        let mut knowing = Knowledge::new(index, node);
         for read in &node.reads {
             let span = Span { from_us: read.at_us, to_us: read.done_us };
-            let Some(edition) = shown(read) else { continue };
-            let Some(life) = node.lives.of(span) else {
+            let Some(version) = shown(read) else { continue };
+            let Some(generation) = node.generations.of(span) else {
                 left_out += 1;
                 continue;
             };
             knowing.learn_until(read.at_us);
-            let Some(demand) = knowing.demands_in(life).and_then(|demands| demands.of(&read.object)) else {
+            let Some(demand) = knowing.demands_in(generation).and_then(|demands| demands.of(&read.object))
+            else {
                 continue;
             };
             judged += 1;
-            let least = index.editions.had(&read.object, demand.purge.first_us);
-            if edition < least {
+            let least = index.content_versions.had(&read.object, demand.purge.first_us);
+            if version < least {
                 findings.add("P1", read.at_us, || {
                     let source = match demand.why.source {
-                        Source::Told => {
+                        Source::Reported => {
                             format!("reported version {}/{}", demand.why.region, demand.why.place)
                         }
                         Source::Listed(by) => {
@@ -69,7 +70,7 @@ pub fn purged_at_the_node(index: &Index<'_>, findings: &mut Findings, coverage: 
                     };
                     let known = seconds(demand.why.span.to_us);
                     let why = format!("the node knew, since it {source} by {known}");
-                    too_old(read, edition, least, &demand.purge, &why)
+                    too_old(read, version, least, &demand.purge, &why)
                 });
             }
         }
@@ -78,20 +79,20 @@ pub fn purged_at_the_node(index: &Index<'_>, findings: &mut Findings, coverage: 
     coverage.counts.insert("reads_during_old_disk".to_owned(), left_out);
 }
 
-struct Knowing<'i, 'a> {
+struct Knowledge<'i, 'a> {
     index: &'i Index<'a>,
     node: &'i Node<'a>,
     /// How many items of evidence have been processed.
     learnt: usize,
-    life: usize,
+    generation: usize,
     demands: Demands<'a, Evidence<'a>>,
     /// How far each log is taken into the demands.
     taken: HashMap<(&'a str, u64), u64>,
 }
 
-impl<'i, 'a> Knowing<'i, 'a> {
+impl<'i, 'a> Knowledge<'i, 'a> {
     fn new(index: &'i Index<'a>, node: &'i Node<'a>) -> Self {
-        Self { index, node, learnt: 0, life: 0, demands: Demands::default(), taken: HashMap::new() }
+        Self { index, node, learnt: 0, generation: 0, demands: Demands::default(), taken: HashMap::new() }
     }
 
     /// Processes all evidence that was known by this time.
@@ -101,16 +102,16 @@ impl<'i, 'a> Knowing<'i, 'a> {
                 return;
             }
             self.learnt += 1;
-            if let Some(life) = self.node.lives.of(evidence.span) {
-                self.begin(life);
+            if let Some(generation) = self.node.generations.of(evidence.span) {
+                self.begin(generation);
                 self.learn(*evidence);
             }
         }
     }
 
-    fn begin(&mut self, life: usize) {
-        if life > self.life {
-            self.life = life;
+    fn begin(&mut self, generation: usize) {
+        if generation > self.generation {
+            self.generation = generation;
             self.demands.clear();
             self.taken.clear();
         }
@@ -118,13 +119,13 @@ impl<'i, 'a> Knowing<'i, 'a> {
 
     /// Logs are applied in order, so each entry is processed once per generation.
     fn learn(&mut self, evidence: Evidence<'a>) {
-        let Place { epoch, index } = evidence.place;
+        let Position { epoch, index } = evidence.place;
         let region = evidence.region;
         let taken = self.taken.entry((region, epoch)).or_insert(0);
         if index <= *taken {
             return;
         }
-        let from = Id { region, place: Place { epoch, index: *taken + 1 } };
+        let from = Id { region, place: Position { epoch, index: *taken + 1 } };
         let to = Id { region, place: evidence.place };
         *taken = index;
         for purge in self.index.committed.range(from..=to).map(|(_, purge)| purge) {
@@ -133,9 +134,9 @@ impl<'i, 'a> Knowing<'i, 'a> {
     }
 
     /// The demands of this generation, or `None` if it is not the current one.
-    fn demands_in(&mut self, life: usize) -> Option<&Demands<'a, Evidence<'a>>> {
-        self.begin(life);
-        (life == self.life).then_some(&self.demands)
+    fn demands_in(&mut self, generation: usize) -> Option<&Demands<'a, Evidence<'a>>> {
+        self.begin(generation);
+        (generation == self.generation).then_some(&self.demands)
     }
 }
 
@@ -151,13 +152,13 @@ pub fn fenced_everywhere(index: &Index<'_>, findings: &mut Findings, coverage: &
     let reads = sorted(index.reads().filter(|read| read.object.host == Host::Strict));
     let mut judged = 0;
     sweep(&purges, &reads, |read, demand| {
-        let Some(edition) = shown(read) else { return };
+        let Some(version) = shown(read) else { return };
         judged += 1;
-        let least = index.editions.had(&read.object, demand.purge.first_us);
-        if edition < least {
+        let least = index.content_versions.had(&read.object, demand.purge.first_us);
+        if version < least {
             findings.add("P5", read.at_us, || {
                 let why = format!("it was fenced everywhere by {}", seconds(demand.why));
-                too_old(read, edition, least, &demand.purge, &why)
+                too_old(read, version, least, &demand.purge, &why)
             });
         }
     });
@@ -180,11 +181,11 @@ pub fn fresh_at_last(index: &Index<'_>, findings: &mut Findings) {
             .add("fresh", read.at_us, || format!("{} returned no content after healing: {why}", asked(read)));
     }
     sweep(&purges, &reads, |read, demand| {
-        let Some(edition) = shown(read) else { return };
-        let least = index.editions.had(&read.object, demand.purge.first_us);
-        if edition < least {
+        let Some(version) = shown(read) else { return };
+        let least = index.content_versions.had(&read.object, demand.purge.first_us);
+        if version < least {
             findings.add("fresh", read.at_us, || {
-                too_old(read, edition, least, &demand.purge, "the mesh had healed and settled")
+                too_old(read, version, least, &demand.purge, "the mesh had healed and settled")
             });
         }
     });
@@ -196,17 +197,17 @@ pub fn fresh_at_last(index: &Index<'_>, findings: &mut Findings) {
 /// A correct mesh cannot break this, because only the origin assigns versions.
 pub fn of_its_time(index: &Index<'_>, findings: &mut Findings) {
     for read in index.reads() {
-        let Outcome::Answered { status: 200 | 206 | 304, edition: Some(edition), .. } = read.outcome else {
+        let Outcome::Answered { status: 200 | 206 | 304, version: Some(version), .. } = read.outcome else {
             continue;
         };
-        let most = index.editions.may_have(&read.object, read.done_us);
-        if edition > most {
+        let most = index.content_versions.may_have(&read.object, read.done_us);
+        if version > most {
             findings.add("future", read.at_us, || {
-                format!("{} brought edition {edition}, but it could not be more than {most} yet", asked(read))
+                format!("{} brought version {version}, but it could not be more than {most} yet", asked(read))
             });
-        } else if !index.editions.was(&read.object, edition) {
+        } else if !index.content_versions.was(&read.object, version) {
             findings.add("future", read.at_us, || {
-                format!("{} brought edition {edition}, which this object never was", asked(read))
+                format!("{} brought version {version}, which this object never was", asked(read))
             });
         }
     }
@@ -216,17 +217,17 @@ pub fn of_its_time(index: &Index<'_>, findings: &mut Findings) {
 /// conditional request for that version (RFC 9110 sections 13.1.2, 14.2 and 15.4.5).
 pub fn undamaged(index: &Index<'_>, findings: &mut Findings) {
     for read in index.reads() {
-        let Outcome::Answered { status, edition, damaged, .. } = &read.outcome else { continue };
-        let wrong = match (status, &read.kind, edition, damaged) {
+        let Outcome::Answered { status, version, damaged, .. } = &read.outcome else { continue };
+        let wrong = match (status, &read.kind, version, damaged) {
             (200 | 206 | 304, _, _, Some(damaged)) => damaged.clone(),
             (200, _, Some(_), None) | (206, Kind::Range(..), Some(_), None) => continue,
-            (304, Kind::Unless(named), Some(edition), None) if named == edition => continue,
-            (200 | 206, _, None, None) => format!("a {status} that does not tell its edition"),
-            (304, Kind::Unless(named), Some(edition), None) => {
-                format!("a 304 for edition {edition}, but {named} was named")
+            (304, Kind::Unless(named), Some(version), None) if named == version => continue,
+            (200 | 206, _, None, None) => format!("a {status} that does not tell its version"),
+            (304, Kind::Unless(named), Some(version), None) => {
+                format!("a 304 for version {version}, but {named} was named")
             }
             (304, Kind::Unless(named), None, None) => {
-                format!("a 304 that does not tell its edition; {named} was named")
+                format!("a 304 that does not tell its version; {named} was named")
             }
             (206 | 304, kind, ..) => format!("a {status} to {kind:?}"),
             _ => continue,
@@ -281,7 +282,7 @@ fn asked(read: &Read) -> String {
     let kind = match read.kind {
         Kind::Whole => String::new(),
         Kind::Range(from, to) => format!(", bytes {from}..{to}"),
-        Kind::Unless(edition) => format!(", unless edition {edition}"),
+        Kind::Unless(version) => format!(", unless version {version}"),
     };
     let last = if read.is_last { ", a last one" } else { "" };
     format!(
@@ -296,7 +297,7 @@ fn asked(read: &Read) -> String {
     )
 }
 
-fn too_old(read: &Read, edition: u64, least: u64, purge: &Committed<'_>, why: &str) -> String {
+fn too_old(read: &Read, version: u64, least: u64, purge: &Committed<'_>, why: &str) -> String {
     let cache = match &read.outcome {
         Outcome::Answered { status, cache, .. } if !cache.is_empty() => {
             format!(" {status}, Cache-Status: {cache}.")
@@ -306,7 +307,7 @@ fn too_old(read: &Read, edition: u64, least: u64, purge: &Committed<'_>, why: &s
     };
     let read = asked(read);
     format!(
-        "{read} brought edition {edition}, but {} covers what is older than {least}; {why}.{cache}",
-        told(purge)
+        "{read} brought version {version}, but {} covers what is older than {least}; {why}.{cache}",
+        describe(purge)
     )
 }

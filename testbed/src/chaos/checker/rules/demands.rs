@@ -15,7 +15,7 @@ use crate::{
         checker::index::{Committed, scopes_of},
         history::{By, Micros},
     },
-    press::{Object, Scope},
+    versioned::{Object, Scope},
 };
 
 use super::seconds;
@@ -61,7 +61,7 @@ impl<'a, Why> Demands<'a, Why> {
 }
 
 /// Describes a purge so that it can be found in the history.
-pub fn told(committed: &Committed<'_>) -> String {
+pub fn describe(committed: &Committed<'_>) -> String {
     let Committed { id, purge, first_us } = committed;
     let by = match purge.by {
         By::Url => "URL",

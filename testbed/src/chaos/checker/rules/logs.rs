@@ -7,12 +7,12 @@ use crate::chaos::{
         Coverage, Index,
         findings::Findings,
         index::{Committed, Node},
-        knowledge::{Evidence, Id, Place, Source, Span},
+        knowledge::{Evidence, Id, Position, Source, Span},
     },
     history::Ended,
 };
 
-use super::{demands::told, seconds};
+use super::{demands::describe, seconds};
 
 /// **Recorded.** Ids parse as `REGION/EPOCH/INDEX` and versions as `EPOCH/INDEX`. Otherwise all other rules would pass
 /// vacuously.
@@ -34,13 +34,13 @@ pub fn one_purge(index: &Index<'_>, findings: &mut Findings, coverage: &mut Cove
     for purge in &index.attempts {
         let Ended::Acknowledged { id, .. } = &purge.ended else { continue };
         let Some(id) = Id::parse(id) else { continue };
-        let Place { epoch, index } = id.place;
+        let Position { epoch, index } = id.place;
         logs.entry(&purge.key).or_default().insert((id.region, epoch));
         let (first, at_us) = *by_key.entry((&purge.key, id.region, epoch)).or_insert((index, purge.done_us));
         if first != index {
             findings.add("one-purge", purge.done_us, || {
                 let (region, key, node) = (id.region, &purge.key, &purge.node);
-                let first = Id { region, place: Place { epoch, index: first } };
+                let first = Id { region, place: Position { epoch, index: first } };
                 let at = seconds(at_us);
                 format!("key {key} is {id} at {node} by {}, but was {first} at {at}", seconds(purge.done_us))
             });
@@ -64,22 +64,22 @@ pub fn one_purge(index: &Index<'_>, findings: &mut Findings, coverage: &mut Cove
 /// had is demanded.
 pub fn in_order(index: &Index<'_>, findings: &mut Findings) {
     for (name, node) in &index.nodes {
-        let acknowledged = |known: Place, region: &str, until_us: u64| {
-            let first = Id { region, place: Place { epoch: known.epoch, index: 0 } };
+        let acknowledged = |known: Position, region: &str, until_us: u64| {
+            let first = Id { region, place: Position { epoch: known.epoch, index: 0 } };
             let last = Id { region, place: known };
             let purges = index.committed.range(first..=last).rev();
             let mut kept = purges.filter(|(_, purge)| purge.purge.done_us <= until_us);
             kept.next().map(|(id, _)| id.place)
         };
         let mut known: BTreeMap<&str, Evidence<'_>> = BTreeMap::new();
-        let (mut life, mut evidence, mut cuts) =
+        let (mut generation, mut evidence, mut cuts) =
             (0, node.evidence.iter().peekable(), node.power_cuts.iter().peekable());
-        for told in &node.told {
-            let Some(lives) = node.lives.of(told.span) else { continue };
+        for reported in &node.reported {
+            let Some(generations) = node.generations.of(reported.span) else { continue };
             // Power cuts and evidence are merged in time order. A power cut weakens the evidence before it.
             loop {
-                let cut = cuts.peek().filter(|cut| cut.from_us <= told.span.from_us);
-                let next = evidence.peek().filter(|next| next.span.to_us <= told.span.from_us);
+                let cut = cuts.peek().filter(|cut| cut.from_us <= reported.span.from_us);
+                let next = evidence.peek().filter(|next| next.span.to_us <= reported.span.from_us);
                 match (cut, next) {
                     (Some(cut), next) if next.is_none_or(|next| cut.from_us <= next.span.to_us) => {
                         let cut = **cut;
@@ -88,9 +88,9 @@ pub fn in_order(index: &Index<'_>, findings: &mut Findings) {
                     }
                     (_, Some(_)) => {
                         let Some(next) = evidence.next() else { break };
-                        let Some(lives) = node.lives.of(next.span) else { continue };
-                        if lives > life {
-                            (life, known) = (lives, BTreeMap::new());
+                        let Some(generations) = node.generations.of(next.span) else { continue };
+                        if generations > generation {
+                            (generation, known) = (generations, BTreeMap::new());
                         }
                         let lost = cut_in(node, next.span).map(|cut| cut.from_us);
                         let kept =
@@ -103,19 +103,20 @@ pub fn in_order(index: &Index<'_>, findings: &mut Findings) {
                     (_, None) => break,
                 }
             }
-            if lives > life {
-                (life, known) = (lives, BTreeMap::new());
+            if generations > generation {
+                (generation, known) = (generations, BTreeMap::new());
             }
-            let during = cut_in(node, told.span);
+            let during = cut_in(node, reported.span);
             for (region, before) in &known {
                 let least = match during {
                     Some(cut) => acknowledged(before.place, region, cut.from_us),
                     None => Some(before.place),
                 };
-                let now = told.versions.iter().find(|(named, _)| named == region).map(|(_, place)| *place);
+                let now =
+                    reported.versions.iter().find(|(named, _)| named == region).map(|(_, place)| *place);
                 if least.is_some_and(|least| now.is_none_or(|now| now < least)) {
-                    findings.add("order", told.span.from_us, || {
-                        stepped_back(name, region, before, now, told.span)
+                    findings.add("order", reported.span.from_us, || {
+                        stepped_back(name, region, before, now, reported.span)
                     });
                 }
             }
@@ -126,7 +127,7 @@ pub fn in_order(index: &Index<'_>, findings: &mut Findings) {
 /// The evidence that survives a power cut.
 fn after_cut<'a>(
     known: &BTreeMap<&'a str, Evidence<'a>>,
-    acknowledged: impl Fn(Place, &str) -> Option<Place>,
+    acknowledged: impl Fn(Position, &str) -> Option<Position>,
 ) -> BTreeMap<&'a str, Evidence<'a>> {
     let kept = |(region, before): (&&'a str, &Evidence<'a>)| {
         Some((*region, Evidence { place: acknowledged(before.place, region)?, ..*before }))
@@ -139,9 +140,15 @@ fn cut_in(node: &Node<'_>, span: Span) -> Option<Span> {
     node.power_cuts.iter().copied().find(|cut| cut.meets(span))
 }
 
-fn stepped_back(name: &str, region: &str, before: &Evidence<'_>, now: Option<Place>, span: Span) -> String {
+fn stepped_back(
+    name: &str,
+    region: &str,
+    before: &Evidence<'_>,
+    now: Option<Position>,
+    span: Span,
+) -> String {
     let source = match before.source {
-        Source::Told => "it had told".to_owned(),
+        Source::Reported => "it had told".to_owned(),
         Source::Listed(by) => format!("the receipt of {} had said", by.key),
     };
     let now = now.map_or("nothing".to_owned(), |now| now.to_string());
@@ -154,12 +161,12 @@ fn stepped_back(name: &str, region: &str, before: &Evidence<'_>, now: Option<Pla
     )
 }
 
-/// **Converged.** After healing, all nodes reach the same log positions within the settle time. A run records a timeout
+/// **Converged** (`level`). After healing, all nodes reach the same log positions within the settle time. A run records a timeout
 /// as a failed `heal`.
 ///
 /// A correct mesh cannot break this, because nodes compare their logs every second.
-pub fn level(index: &Index<'_>, findings: &mut Findings) {
-    for (at_us, why) in &index.unlevel {
+pub fn converged(index: &Index<'_>, findings: &mut Findings) {
+    for (at_us, why) in &index.unconverged {
         findings.add("level", *at_us, || why.lines().map(str::trim).collect::<Vec<_>>().join("; "));
     }
 }
@@ -173,8 +180,8 @@ pub fn logged(index: &Index<'_>, findings: &mut Findings, coverage: &mut Coverag
     let epochs: HashMap<&str, BTreeMap<&str, u64>> = names
         .iter()
         .filter_map(|name| {
-            let told = index.nodes.get(name)?.told.last()?;
-            Some((*name, told.versions.iter().map(|(region, place)| (*region, place.epoch)).collect()))
+            let reported = index.nodes.get(name)?.reported.last()?;
+            Some((*name, reported.versions.iter().map(|(region, place)| (*region, place.epoch)).collect()))
         })
         .collect();
     let (mut found, mut named_at, mut unasked, mut elsewhere) = (0, 0, 0, 0);
@@ -194,7 +201,7 @@ pub fn logged(index: &Index<'_>, findings: &mut Findings, coverage: &mut Coverag
                     elsewhere += 1;
                     continue;
                 }
-                findings.add("logged", at_us, || format!("{name} answers {status} for {}", told(purge)));
+                findings.add("logged", at_us, || format!("{name} answers {status} for {}", describe(purge)));
                 continue;
             }
             found += 1;
@@ -207,7 +214,7 @@ pub fn logged(index: &Index<'_>, findings: &mut Findings, coverage: &mut Coverag
             match &selectors {
                 None => selectors = Some((name, named)),
                 Some((first, other)) if *other != named => findings.add("logged", at_us, || {
-                    let purge = told(purge);
+                    let purge = describe(purge);
                     format!("{purge} names {named:?} at {name}, but {other:?} at {first}")
                 }),
                 Some(_) => {}

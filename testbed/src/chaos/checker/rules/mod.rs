@@ -6,7 +6,7 @@ mod logs;
 mod pushed;
 
 pub use content::{fenced_everywhere, fresh_at_last, of_its_time, purged_at_the_node, shown, undamaged};
-pub use logs::{in_order, level, logged, one_purge, recorded};
+pub use logs::{converged, in_order, logged, one_purge, recorded};
 pub use pushed::pushed;
 
 use crate::chaos::history::Micros;

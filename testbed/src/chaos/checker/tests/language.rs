@@ -5,7 +5,7 @@
 //! 30..40 purge KEY NODE strict/1 -> eu/1/7 fenced soft applied a b
 //! 30..40 purge KEY NODE strict/1 -> unknown          or refused
 //! 50..60 knows NODE eu/1/7 us/1/3
-//! 70..80 read NODE strict/1/2 = 5        an edition; or a status such as 503!, or broken, or damaged 5
+//! 70..80 read NODE strict/1/2 = 5        a version; or a status such as 503!, or broken, or damaged 5
 //! 70..80 read NODE strict/1/2 unless 5 = 304 5       or range = 5; or range = whole 5
 //! 70..80 last NODE strict/1/2 = 5
 //! 80..90 old-disk NODE                   power-cut, kill, keep-disk; old-disk alone is one of which nodes are not known
@@ -19,7 +19,7 @@ use crate::{
     chaos::history::{By, Ended, Event, Kind, Outcome, Purge, Read, Run},
     client::Protocol,
     faults::{Fault, Nodes},
-    press::{Host, Object, Scope},
+    versioned::{Host, Object, Scope},
 };
 
 /// The nodes of each history: `a` and `b` in `eu`, `c` in `us`.
@@ -52,7 +52,7 @@ fn event(number: u64, line: &str) -> Option<Event> {
     let text = |word: &str| word.to_owned();
     Some(match words[1] {
         "publish" => {
-            Event::Published { at_us, done_us, scope: scope(rest[0])?, edition: rest[1].parse().ok()? }
+            Event::Published { at_us, done_us, scope: scope(rest[0])?, version: rest[1].parse().ok()? }
         }
         "purge" => {
             let [key, node, named, "->", ended, more @ ..] = rest else { return None };
@@ -96,7 +96,7 @@ fn event(number: u64, line: &str) -> Option<Event> {
             let kind = match rest[2..at] {
                 [] => Kind::Whole,
                 ["range"] => Kind::Range(10, 20),
-                ["unless", edition] => Kind::Unless(edition.parse().ok()?),
+                ["unless", version] => Kind::Unless(version.parse().ok()?),
                 _ => return None,
             };
             let Scope::Object(host, group, name) = scope(rest[1])? else { return None };
@@ -150,21 +150,21 @@ fn outcome(kind: &Kind, words: &[&str]) -> Option<Outcome> {
         Kind::Range(..) => 206,
         Kind::Whole | Kind::Unless(_) => 200,
     };
-    let (status, edition, damaged) = match words {
+    let (status, version, damaged) = match words {
         ["broken"] => {
             return Some(Outcome::Failed { why: "the body broke".to_owned(), is_unanswered: false });
         }
-        ["damaged", edition] => (usual, Some(edition), Some("byte 3 is wrong".to_owned())),
-        ["whole", edition] => (200, Some(edition), None),
-        [status, edition] => (status.parse().ok()?, Some(edition), None),
+        ["damaged", version] => (usual, Some(version), Some("byte 3 is wrong".to_owned())),
+        ["whole", version] => (200, Some(version), None),
+        [status, version] => (status.parse().ok()?, Some(version), None),
         [word] => match word.strip_suffix('!') {
             Some(status) => (status.parse().ok()?, None, None),
             None => (usual, Some(word), None),
         },
         _ => return None,
     };
-    let edition = edition.map(|edition| edition.parse()).transpose().ok()?;
-    Some(Outcome::Answered { status, edition, damaged, cache: "a; hit".to_owned() })
+    let version = version.map(|version| version.parse()).transpose().ok()?;
+    Some(Outcome::Answered { status, version, damaged, cache: "a; hit".to_owned() })
 }
 
 fn scope(text: &str) -> Option<Scope> {

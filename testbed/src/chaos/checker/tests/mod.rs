@@ -5,10 +5,10 @@ mod model;
 mod much;
 mod rules;
 
-use super::{Judged, judge};
+use super::{CheckReport, judge};
 
 /// Judges a history in the [language] of these tests.
-pub fn judged(text: &str) -> Judged {
+pub fn judged(text: &str) -> CheckReport {
     judge(&language::history(text))
 }
 

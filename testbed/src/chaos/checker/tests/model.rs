@@ -8,12 +8,12 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::{
     chaos::{
-        checker::{Id, Place, judge, rules::shown},
+        checker::{Id, Position, judge, rules::shown},
         history::{By, Ended, Event, Kind, Micros, Outcome, Purge, Read},
     },
     client::Protocol,
     faults::{Fault, Nodes},
-    press::{Host, Object, Scope},
+    versioned::{Host, Object, Scope},
 };
 
 use super::language::{NODES, run};
@@ -26,17 +26,17 @@ pub struct Mesh {
     now_us: Micros,
     wanted: u64,
     keys: u64,
-    last_edition: u64,
+    last_version: u64,
     /// Every version that each object has had, in order.
     past: BTreeMap<(Host, u32, u32), Vec<u64>>,
     /// By region: each purge's scope, whether it is soft, and the objects' versions at its commit.
-    logs: [Vec<Entry>; 2],
+    logs: [Vec<LogEntry>; 2],
     nodes: Vec<Node>,
     waiting: Vec<Waiting>,
     pub events: Vec<Event>,
 }
 
-struct Entry {
+struct LogEntry {
     scope: Scope,
     is_soft: bool,
     had: BTreeMap<(Host, u32, u32), u64>,
@@ -69,7 +69,7 @@ impl Mesh {
             now_us: 1000,
             wanted: 0,
             keys: 0,
-            last_edition: 1,
+            last_version: 1,
             past: BTreeMap::new(),
             logs: Default::default(),
             nodes: NODES.iter().map(|_| Node::default()).collect(),
@@ -114,16 +114,16 @@ impl Mesh {
     fn publish(&mut self) {
         let (at_us, done_us) = self.span();
         let scope = self.scope();
-        self.last_edition += 1;
-        let edition = self.last_edition;
+        self.last_version += 1;
+        let version = self.last_version;
         for host in Host::ALL {
             for (group, name) in (0..2).flat_map(|group| (0..3).map(move |name| (group, name))) {
                 if (Object { host, group, name, bytes: 9 }).is_in(&scope) {
-                    self.past.entry((host, group, name)).or_insert_with(|| vec![1]).push(edition);
+                    self.past.entry((host, group, name)).or_insert_with(|| vec![1]).push(version);
                 }
             }
         }
-        self.events.push(Event::Published { at_us, done_us, scope, edition });
+        self.events.push(Event::Published { at_us, done_us, scope, version });
     }
 
     /// Sends a purge. It commits on the first or second attempt, and is acknowledged later.
@@ -157,7 +157,7 @@ impl Mesh {
             return;
         }
         let had = self.past.iter().map(|(object, past)| (*object, past[past.len() - 1])).collect();
-        self.logs[region].push(Entry { scope, is_soft, had, applied_once: BTreeSet::new() });
+        self.logs[region].push(LogEntry { scope, is_soft, had, applied_once: BTreeSet::new() });
         let index = self.logs[region].len();
         let attempt = if is_lost { 2 } else { 1 };
         self.waiting.push(Waiting { purge: Purge { attempt, ..first }, region, index });
@@ -252,17 +252,17 @@ impl Mesh {
         let behind = (0..2).any(|region| disk.applied[region] < self.logs[region].len());
         let covered = disk.covered.get(&(host, group, name)).copied().unwrap_or(1);
         let least = if host == Host::Strict && behind { past[past.len() - 1] } else { covered };
-        let allowed = &past[past.partition_point(|edition| *edition < least)..];
-        let edition = *allowed.choose(&mut self.random).expect("the newest is allowed");
+        let allowed = &past[past.partition_point(|version| *version < least)..];
+        let version = *allowed.choose(&mut self.random).expect("the newest is allowed");
         let (kind, status) = match self.random.random_range(0..10) {
             0 => (Kind::Range(0, 5), 206),
-            1 => (Kind::Unless(edition), 304),
-            2 => (Kind::Unless(1), if edition == 1 { 304 } else { 200 }),
+            1 => (Kind::Unless(version), 304),
+            2 => (Kind::Unless(1), if version == 1 { 304 } else { 200 }),
             _ => (Kind::Whole, 200),
         };
         let outcome = match self.random.random_range(0..20) {
             0 if !is_last => Outcome::Failed { why: "reset".to_owned(), is_unanswered: true },
-            _ => Outcome::Answered { status, edition: Some(edition), damaged: None, cache: String::new() },
+            _ => Outcome::Answered { status, version: Some(version), damaged: None, cache: String::new() },
         };
         let (at_us, done_us) = self.span();
         self.wanted += 1;
@@ -348,7 +348,7 @@ fn a_planted_fault_is_found_in_whatever_mesh() {
             ("P1", Event::Read(read)) => age(read, demanded.at_the_node(read)),
             ("P5", Event::Read(read)) => age(read, demanded.fenced(read)),
             ("fresh", Event::Read(read)) if read.is_last => age(read, demanded.at_last(read)),
-            ("future", Event::Read(read)) => become_edition(read, 1_000_000),
+            ("future", Event::Read(read)) => become_version(read, 1_000_000),
             ("damaged", Event::Read(Read { outcome: Outcome::Answered { damaged, .. }, .. })) => {
                 *damaged = Some("byte 0".to_owned());
                 true
@@ -383,14 +383,14 @@ fn a_planted_fault_is_found_in_whatever_mesh() {
     assert!(planted.len() == 8 && planted.values().all(|count| *count >= 5), "{planted:?}");
 }
 
-/// Gives a read an edition that is one too old.
+/// Gives a read a version that is one too old.
 fn age(read: &mut Read, least: u64) -> bool {
-    least > 1 && shown(read).is_some() && become_edition(read, least - 1)
+    least > 1 && shown(read).is_some() && become_version(read, least - 1)
 }
 
-fn become_edition(read: &mut Read, to: u64) -> bool {
-    let Outcome::Answered { edition: Some(edition), .. } = &mut read.outcome else { return false };
-    *edition = to;
+fn become_version(read: &mut Read, to: u64) -> bool {
+    let Outcome::Answered { version: Some(version), .. } = &mut read.outcome else { return false };
+    *version = to;
     if let Kind::Unless(named) = &mut read.kind {
         *named = to;
     }
@@ -421,8 +421,8 @@ impl Plain {
         }
         let first_us = self.purges().filter(|other| other.key == purge.key).map(|other| other.at_us).min();
         let published = self.events.iter().filter_map(|event| match event {
-            Event::Published { done_us, scope, edition, .. } => {
-                (Some(*done_us) <= first_us && object.is_in(scope)).then_some(*edition)
+            Event::Published { done_us, scope, version, .. } => {
+                (Some(*done_us) <= first_us && object.is_in(scope)).then_some(*version)
             }
             _ => None,
         });
@@ -456,14 +456,14 @@ impl Plain {
 
     /// Whether the node of a read knew an entry when it began, and had no other disk since.
     fn knew(&self, read: &Read, id: Id<'_>) -> bool {
-        let is_enough = |region: &str, place: Place| {
+        let is_enough = |region: &str, place: Position| {
             region == id.region && place.epoch == id.place.epoch && place.index >= id.place.index
         };
         self.events.iter().any(|event| {
             let (from_us, known_us) = match event {
                 Event::Knows { node, at_us, done_us, versions, .. } => {
                     let tells = versions.iter().any(|(region, version)| {
-                        Place::parse(version).is_some_and(|place| is_enough(region, place))
+                        Position::parse(version).is_some_and(|place| is_enough(region, place))
                     });
                     if *node != read.node || !tells {
                         return false;
@@ -504,8 +504,8 @@ fn numbers_at_random_are_judged_as_the_words_of_the_rules_say() {
         for event in &mut events {
             match event {
                 Event::Read(read) if random.random_bool(0.5) => {
-                    let edition = random.random_range(1..8);
-                    become_edition(read, edition);
+                    let version = random.random_range(1..8);
+                    become_version(read, version);
                     read.at_us = read.at_us.saturating_sub(random.random_range(0..900));
                 }
                 Event::Knows { versions, .. } if random.random_bool(0.3) => {
@@ -535,7 +535,7 @@ fn numbers_at_random_are_judged_as_the_words_of_the_rules_say() {
                     _ if !read.is_last => 1,
                     _ => plain.at_last(read),
                 };
-                shown(read).is_some_and(|edition| edition < least)
+                shown(read).is_some_and(|version| version < least)
             });
             let expected: Vec<Micros> = {
                 let mut times: Vec<Micros> = old.map(|read| read.at_us).collect();

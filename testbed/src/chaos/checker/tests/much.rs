@@ -1,7 +1,7 @@
 //! Long histories.
 
 use crate::chaos::{
-    checker::{Judgement, VIOLATIONS_MAX, judge},
+    checker::{CheckResult, VIOLATIONS_MAX, judge},
     history::{Event, Outcome},
 };
 
@@ -21,7 +21,7 @@ fn a_thousand_violations_are_told_and_the_others_counted() {
     }
     events.reverse();
     let judged = judge(&events);
-    assert_eq!(judged.judgement, Judgement::Failed);
+    assert_eq!(judged.judgement, CheckResult::Failed);
     assert_eq!(judged.violations.len(), VIOLATIONS_MAX);
     assert_eq!(judged.coverage.counts["violations_damaged"], damages);
     assert!(damages > 2000, "{damages}");

@@ -1,6 +1,6 @@
 //! Each rule has a history that breaks it, and variants that narrowly pass.
 
-use crate::chaos::checker::{Id, Judgement, Place};
+use crate::chaos::checker::{CheckResult, Id, Position};
 
 use super::{broken, judged};
 
@@ -66,7 +66,7 @@ fn a_node_that_told_it_knows_a_purge_answers_nothing_older() {
             ("knows b eu/1/7", "knows b eu/1/8"),
             ("knows b eu/1/7", "knows b eu/0000000000000001/7 us/1/1"),
             ("read b available/1/2 = 1", "read b available/1/2 range = 1"),
-            // A client that is told that its edition 1 is still good has edition 1.
+            // A client that is told that its version 1 is still good has version 1.
             ("read b available/1/2 = 1", "read b available/1/2 unless 1 = 304 1"),
             // A late acknowledgement reports an earlier commit.
             ("30..40 purge", "30..400 purge"),
@@ -75,7 +75,7 @@ fn a_node_that_told_it_knows_a_purge_answers_nothing_older() {
 }
 
 #[test]
-fn a_purge_of_a_group_or_a_host_covers_all_editions_of_what_is_in_it() {
+fn a_purge_of_a_group_or_a_host_covers_all_versions_of_what_is_in_it() {
     for (published, purged) in [
         ("available/1", "available/1"),
         ("available", "available"),
@@ -90,7 +90,7 @@ fn a_purge_of_a_group_or_a_host_covers_all_editions_of_what_is_in_it() {
 }
 
 #[test]
-fn the_greatest_edition_of_all_scopes_is_demanded() {
+fn the_greatest_version_of_all_scopes_is_demanded() {
     let text = "
         10..11 publish available/1/2 5
         12..13 publish available/1 6
@@ -260,7 +260,7 @@ fn a_fence_counts_when_the_attempt_that_tells_of_it_is_acknowledged() {
 }
 
 #[test]
-fn no_answer_is_of_an_edition_that_was_not_asked_for_yet() {
+fn no_answer_is_of_a_version_that_was_not_asked_for_yet() {
     let text = "
         71..90 publish available/1 5
         60..70 read b available/1/2 = 5
@@ -294,7 +294,7 @@ fn bytes_are_whole_and_of_what_was_asked_for() {
 }
 
 #[test]
-fn a_304_is_for_the_edition_that_was_named() {
+fn a_304_is_for_the_version_that_was_named() {
     let text = "
         10..20 publish available/1/2 5
         60..70 read b available/1/2 unless 5 = 304 1
@@ -336,7 +336,7 @@ fn versions_never_step_back() {
         "order",
         BACK,
         &[
-            // They were under way at the same time.
+            // They were in flight at the same time.
             ("20..30", "19..30"),
             ("eu/1/6", "eu/1/7"),
             ("eu/1/6", "eu/2/0"),
@@ -410,7 +410,7 @@ fn after_healing_each_node_has_each_acknowledged_purge() {
 }
 
 #[test]
-fn after_healing_all_nodes_become_level() {
+fn after_healing_all_nodes_converge() {
     // A heal that was not possible before it is a fault that did not happen.
     breaks(
         "level",
@@ -467,7 +467,7 @@ fn what_cannot_be_read_is_no_excuse() {
         assert_eq!(Id::parse(text), None, "{text}");
     }
     let id = Id::parse("eu/0000019a3f5c2b10/42").expect("an id");
-    assert_eq!((id.region, id.place), ("eu", Place { epoch: 0x019a_3f5c_2b10, index: 42 }));
+    assert_eq!((id.region, id.place), ("eu", Position { epoch: 0x019a_3f5c_2b10, index: 42 }));
     assert_eq!(id.to_string(), "eu/0000019a3f5c2b10/42");
 }
 
@@ -475,7 +475,7 @@ fn what_cannot_be_read_is_no_excuse() {
 fn a_history_in_which_nothing_happened_proves_nothing() {
     for text in ["", "50 healed\n 60 end"] {
         let judged = judged(text);
-        assert_eq!(judged.judgement, Judgement::Inconclusive);
+        assert_eq!(judged.judgement, CheckResult::Inconclusive);
         assert!(judged.violations.is_empty());
         assert!(
             judged.coverage.lacks.iter().any(|lack| lack.starts_with("reads: 0 of")),
@@ -483,23 +483,23 @@ fn a_history_in_which_nothing_happened_proves_nothing() {
             judged.coverage
         );
     }
-    assert_eq!(crate::chaos::checker::judge(&[]).judgement, Judgement::Inconclusive);
+    assert_eq!(crate::chaos::checker::judge(&[]).judgement, CheckResult::Inconclusive);
 }
 
 #[test]
 fn violations_tell_where_to_look() {
     let judged = judged(KNOWS);
-    assert_eq!(judged.judgement, Judgement::Failed);
+    assert_eq!(judged.judgement, CheckResult::Failed);
     let what = &judged.violations[0].what;
     for word in [
         "read 4.1 at b",
         "available.test/o/1/2",
         "0.000060 s",
-        "edition 1",
+        "version 1",
         "older than 5",
         "eu/0000000000000001/7",
         "key k",
-        "told versions",
+        "reported version",
         "a; hit",
     ] {
         assert!(what.contains(word), "{word} is not in: {what}");

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use crate::{
     chaos::history::{Event, Micros},
-    faults::{DiskHow, Fault, OriginHow},
+    faults::{DiskState, Fault, OriginState},
 };
 
 /// The row of the origin.
 pub const ORIGIN: &str = "origin";
 /// The row of the links between PoPs.
-pub const WAYS: &str = "ways";
+pub const LINKS: &str = "links";
 
 #[derive(Debug, PartialEq, Eq)]
 pub struct Bar {
@@ -40,7 +40,7 @@ pub fn of(events: &[Event], over_us: Micros) -> (Vec<Bar>, Vec<Tick>) {
                 let (begins, ends) = change(fault);
                 let rows: Vec<&str> = match (fault, nodes.as_slice()) {
                     (Fault::Origin(_), _) => vec![ORIGIN],
-                    (_, []) => vec![WAYS],
+                    (_, []) => vec![LINKS],
                     (_, nodes) => nodes.iter().map(String::as_str).collect(),
                 };
                 if let Some(error) = error {
@@ -105,15 +105,15 @@ fn change(fault: &Fault) -> (Option<&'static str>, &'static [&'static str]) {
         Fault::Resume(_) | Fault::Thaw(_) => (None, &["slow"]),
         Fault::Clock(_, 0) => (None, &["clock"]),
         Fault::Clock(..) => (Some("clock"), &[]),
-        Fault::Disk(_, DiskHow::Well) => (None, &["disk"]),
+        Fault::Disk(_, DiskState::Healthy) => (None, &["disk"]),
         Fault::Disk(..) => (Some("disk"), &[]),
-        Fault::Cut { .. } | Fault::Way { .. } | Fault::Flap { .. } | Fault::Cable { .. } => {
+        Fault::Cut { .. } | Fault::Link { .. } | Fault::Flap { .. } | Fault::Uplink { .. } => {
             (Some("cut"), &[])
         }
         // The origin has one fault at a time.
-        Fault::Origin(OriginHow::Well) => (None, &["down", "slow"]),
-        Fault::Origin(OriginHow::Slow(_)) => (Some("slow"), &["down"]),
-        Fault::Origin(OriginHow::Dead | OriginHow::Errors) => (Some("down"), &["slow"]),
+        Fault::Origin(OriginState::Healthy) => (None, &["down", "slow"]),
+        Fault::Origin(OriginState::Slow(_)) => (Some("slow"), &["down"]),
+        Fault::Origin(OriginState::Dead | OriginState::Errors) => (Some("down"), &["slow"]),
         Fault::KeepDisk(_) | Fault::Heal => (None, &[]),
     }
 }

@@ -1,7 +1,7 @@
 //! Reads by time.
 
 use crate::chaos::{
-    checker::{Index, Judged, rules::shown},
+    checker::{CheckReport, Index, rules::shown},
     history::Micros,
     report::summary::is_failed,
 };
@@ -29,18 +29,18 @@ pub struct Bin {
 }
 
 impl Bins {
-    pub fn new(index: &Index<'_>, judged: &Judged, over_us: Micros) -> Self {
+    pub fn new(index: &Index<'_>, judged: &CheckReport, over_us: Micros) -> Self {
         let bin_us = 1_000_000.max(over_us.div_ceil(BINS_MAX));
         let count = usize::try_from(over_us / bin_us + 1).expect("few bins");
         let mut bins = Self { bin_us, all: vec![Bin::default(); count] };
         for read in index.reads() {
-            let newest = index.editions.had(&read.object, read.at_us);
+            let newest = index.content_versions.had(&read.object, read.at_us);
             let bin = bins.at(read.at_us);
             bin.reads += 1;
             bin.failed += u64::from(is_failed(read));
-            if let Some(edition) = shown(read) {
+            if let Some(version) = shown(read) {
                 bin.answered += 1;
-                bin.stale += u64::from(edition < newest);
+                bin.stale += u64::from(version < newest);
             }
         }
         // A read may break several rules at once; they are in the order of time.

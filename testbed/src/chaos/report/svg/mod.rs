@@ -7,7 +7,7 @@ use std::fmt::Write;
 
 use crate::{
     chaos::{
-        checker::{Index, Judged, Judgement},
+        checker::{CheckReport, CheckResult, Index},
         history::{Event, Micros},
     },
     picture::{Drawn, LEFT, Picture, ROW, WIDE, escaped, seconds, short},
@@ -31,14 +31,14 @@ const LEGEND: [(&str, &str); 10] = [
     ("disk", "bad disk"),
     ("clock", "wrong clock"),
     ("purge", "purge: sent → known at all nodes"),
-    ("old", "older than the newest edition: allowed"),
+    ("old", "older than the newest version: allowed"),
     ("bad", "violation"),
     ("lost", "failed reads"),
     ("fine", "reads"),
 ];
 
 /// The timeline: faults by node, purges, reads by how stale they were.
-pub fn timeline(events: &[Event], judged: &Judged) -> String {
+pub fn timeline(events: &[Event], judged: &CheckReport) -> String {
     let index = Index::new(events);
     let mut picture = Picture::new(over_us(events, &index));
     _ = picture.rows(events, &index);
@@ -60,7 +60,7 @@ impl Picture {
         let (bars, ticks) = bars::of(events, self.over_us);
         let regions = index.run.map(|run| &run.nodes);
         let mut rows: Vec<&str> = names.iter().copied().take(ROWS_MAX).collect();
-        rows.extend([bars::ORIGIN, bars::WAYS]);
+        rows.extend([bars::ORIGIN, bars::LINKS]);
         for row in &rows {
             let region = regions.and_then(|nodes| nodes.get(*row)).map(|region| format!(" ({region})"));
             self.label(row, &region.unwrap_or_default())?;
@@ -91,38 +91,38 @@ impl Picture {
 
     /// Draws each purge from its first attempt until all nodes were known to have it.
     fn purges(&mut self, index: &Index<'_>) -> Drawn {
-        let mut spreads = index.spreads();
-        spreads.sort_by_key(|spread| (spread.first_us, spread.id));
-        let every = spreads.len().div_ceil(PURGES_MAX).max(1);
-        let mut times: Vec<Micros> = spreads.iter().filter_map(everywhere_after_us).collect();
+        let mut propagations = index.propagations();
+        propagations.sort_by_key(|propagation| (propagation.first_us, propagation.id));
+        let every = propagations.len().div_ceil(PURGES_MAX).max(1);
+        let mut times: Vec<Micros> = propagations.iter().filter_map(everywhere_after_us).collect();
         times.sort_unstable();
         self.y += 14.0;
         let which = if every > 1 { format!(", one of {every} is drawn") } else { String::new() };
         self.title(&format!(
             "purges: {}{which}; known at all nodes after {}",
-            spreads.len(),
+            propagations.len(),
             quantiles(&times)
         ))?;
         let top = self.y;
         let mut free_us = [0; LANES];
-        for spread in spreads.iter().step_by(every) {
-            let to_us = spread.everywhere_us.unwrap_or(self.over_us);
+        for propagation in propagations.iter().step_by(every) {
+            let to_us = propagation.everywhere_us.unwrap_or(self.over_us);
             let lanes = free_us.iter().enumerate();
             let lane = lanes.min_by_key(|(_, free_us)| **free_us).map_or(0, |(lane, _)| lane);
             // Bars overlap when all lanes are taken.
             free_us[lane] = free_us[lane].max(to_us);
-            let (from, to) = (self.x(spread.first_us), self.x(to_us));
-            let class = if spread.everywhere_us.is_some() { "purge" } else { "purge-late" };
-            let known = match everywhere_after_us(spread) {
+            let (from, to) = (self.x(propagation.first_us), self.x(to_us));
+            let class = if propagation.everywhere_us.is_some() { "purge" } else { "purge-late" };
+            let known = match everywhere_after_us(propagation) {
                 Some(after_us) => format!("known at all nodes after {:.1} ms", after_us as f64 / 1e3),
                 None => "never known at all nodes".to_owned(),
             };
-            let (key, node) = (&spread.purge.key, &spread.purge.node);
-            let acknowledged = seconds(spread.purge.done_us);
+            let (key, node) = (&propagation.purge.key, &propagation.purge.node);
+            let acknowledged = seconds(propagation.purge.done_us);
             let what = format!(
                 "{}: key {key}, sent at {}, acknowledged by {node} at {acknowledged}, {known}",
-                spread.id,
-                seconds(spread.first_us)
+                propagation.id,
+                seconds(propagation.first_us)
             );
             self.rect(class, (from, top + 5.0 * lane as f64), ((to - from).max(1.5), 3.5), &what)?;
         }
@@ -130,7 +130,7 @@ impl Picture {
         Ok(())
     }
 
-    fn reads(&mut self, index: &Index<'_>, judged: &Judged) -> Drawn {
+    fn reads(&mut self, index: &Index<'_>, judged: &CheckReport) -> Drawn {
         let bins = Bins::new(index, judged, self.over_us);
         let width = WIDE / bins.all.len() as f64;
         let each = bins.bin_us as f64 / 1e6;
@@ -138,7 +138,7 @@ impl Picture {
         let most_failed = bins.all.iter().map(|bin| bin.failed).max().unwrap_or(0).max(1);
         let charts: [(String, f64); 3] = [
             (
-                format!("answers older than the newest edition, share of those in {each:.1} s (top: 100 %)"),
+                format!("answers older than the newest version, share of those in {each:.1} s (top: 100 %)"),
                 60.0,
             ),
             (format!("failed reads in {each:.1} s (top: {most_failed})"), 36.0),
@@ -177,7 +177,7 @@ impl Picture {
         Ok(())
     }
 
-    fn violations(&mut self, judged: &Judged, to: f64) -> Drawn {
+    fn violations(&mut self, judged: &CheckReport, to: f64) -> Drawn {
         for violation in judged.violations.iter().take(LINES_MAX) {
             let x = self.x(violation.at_us);
             let what = escaped(&short(&format!("{}: {}", violation.rule, violation.what)));
@@ -189,18 +189,18 @@ impl Picture {
         Ok(())
     }
 
-    fn finish(self, index: &Index<'_>, judged: &Judged) -> String {
-        let (class, verdict) = match judged.judgement {
-            Judgement::Passed => ("fine", "passed"),
-            Judgement::Failed => ("bad", "FAILED"),
-            Judgement::Inconclusive => ("old", "inconclusive"),
+    fn finish(self, index: &Index<'_>, judged: &CheckReport) -> String {
+        let (class, headline) = match judged.judgement {
+            CheckResult::Passed => ("fine", "passed"),
+            CheckResult::Failed => ("bad", "FAILED"),
+            CheckResult::Inconclusive => ("old", "inconclusive"),
         };
         let violations = judged.coverage.counts.get("violations").copied().unwrap_or(0);
         let told = index.run.map_or("an unknown run".to_owned(), |run| {
             format!("seed {}, {} s on {} nodes of {}", run.seed, run.seconds, run.nodes.len(), run.topology)
         });
         let again = index.run.map_or(String::new(), |run| short(&run.again));
-        let heading = format!("{verdict}: {violations} violations; {told}");
+        let heading = format!("{headline}: {violations} violations; {told}");
         self.framed(class, &heading, &format!("again: {again}"))
     }
 }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::net::wan::talk::PopPlan;
+use crate::net::wan::control::PopPlan;
 
 const A: Ipv4Addr = Ipv4Addr::new(10, 99, 1, 1);
 const B: Ipv4Addr = Ipv4Addr::new(10, 99, 2, 1);
@@ -165,7 +165,7 @@ fn a_cut_swallows_one_way_and_what_is_on_its_way() {
 }
 
 #[test]
-fn a_way_that_is_down_carries_nothing_until_it_is_healed() {
+fn a_link_that_is_down_carries_nothing_until_it_is_healed() {
     let mut link = link(Quality { delay_ms: 40.0, ..Quality::default() });
     link.take(ms(0), 0, &packet(A, B, 1, 100));
     link.change("a", "b", None).unwrap();
@@ -177,7 +177,7 @@ fn a_way_that_is_down_carries_nothing_until_it_is_healed() {
 }
 
 #[test]
-fn a_way_that_got_better_does_not_wait_for_how_it_was() {
+fn a_link_that_got_better_does_not_wait_for_how_it_was() {
     let mut link = link(Quality { delay_ms: 5.0, ..Quality::default() });
     link.change("a", "b", Some(Quality { delay_ms: 9_000.0, rate_mbit: 0.01, ..Quality::default() }))
         .unwrap();

@@ -1,0 +1,80 @@
+//! A long-running `starling` command beside a node.
+
+use std::process::Stdio;
+
+use tokio::{
+    io::{AsyncBufReadExt, BufReader},
+    process::{Child, ChildStdin, Command},
+    sync::watch,
+    time::timeout,
+};
+
+use super::{
+    command::{command, command_in},
+    process::signal,
+};
+use crate::PATIENCE;
+
+/// The process and its output lines. It is killed on drop.
+pub struct Sidecar {
+    child: Child,
+    input: Option<ChildStdin>,
+    said: watch::Receiver<Vec<String>>,
+}
+
+impl Sidecar {
+    pub fn start(arguments: &[&str]) -> Self {
+        Self::run(command(), arguments)
+    }
+
+    /// Starts the command in a network namespace.
+    pub fn start_in(namespace: &str, arguments: &[&str]) -> Self {
+        Self::run(command_in(namespace), arguments)
+    }
+
+    fn run(mut command: Command, arguments: &[&str]) -> Self {
+        command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+        let mut child = command.spawn().unwrap_or_else(|error| panic!("starling {arguments:?}: {error}"));
+        let (tell, said) = watch::channel(Vec::new());
+        let input = child.stdin.take();
+        let mut lines = BufReader::new(child.stdout.take().expect("standard output is piped")).lines();
+        tokio::spawn(async move {
+            while let Ok(Some(line)) = lines.next_line().await {
+                tell.send_modify(|said: &mut Vec<String>| said.push(line));
+            }
+        });
+        Self { child, input, said }
+    }
+
+    /// The lines of its standard output so far.
+    pub fn said(&self) -> Vec<String> {
+        self.said.borrow().clone()
+    }
+
+    /// Waits until the output satisfies the predicate.
+    pub async fn until(&self, what: &str, is_so: impl Fn(&[String]) -> bool) {
+        let mut changes = self.said.clone();
+        let is_there = timeout(PATIENCE, changes.wait_for(|said| is_so(said))).await;
+        assert!(matches!(is_there, Ok(Ok(_))), "never: {what}; it said {:#?}", self.said());
+    }
+
+    /// Sends a signal (`TERM`, `STOP`).
+    pub async fn signal(&self, name: &str) {
+        signal(self.child.id().expect("it was not waited for"), name).await;
+    }
+
+    /// Closes its standard input.
+    pub fn close_input(&mut self) {
+        self.input = None;
+    }
+
+    /// Waits for the exit and returns its code.
+    pub async fn exited(&mut self) -> Option<i32> {
+        let status = timeout(PATIENCE, self.child.wait()).await.expect("it did not end");
+        let code = status.expect("a child can be waited for").code();
+        // The output is complete when the pipe closes.
+        let mut said = self.said.clone();
+        let _ = timeout(PATIENCE, async { while said.changed().await.is_ok() {} }).await;
+        code
+    }
+}
