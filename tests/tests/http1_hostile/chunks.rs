@@ -3,7 +3,7 @@
 //! The heads are good, so the origin may have been asked before the fault is seen; what it must never have seen
 //! is a complete request.
 
-use crate::vector::{Vector, either_body, unfinished};
+use crate::vector::{Vector, either, unfinished};
 
 /// A chunked `POST` with these bytes as its body.
 fn body(bytes: impl AsRef<[u8]>) -> Vec<u8> {
@@ -115,9 +115,9 @@ pub fn extensions() -> Vec<Vector> {
             body("2;\nxx\r\n4c\r\n0\r\n\r\nGET /inner HTTP/1.1\r\nHost: hostile.test\r\n\r\n"),
         ),
         unfinished(clause, "something other than a semicolon", body("5 a\r\nhello\r\n0\r\n\r\n")),
-        either_body(clause, "a simple extension", body("5;a=b\r\nhello\r\n0\r\n\r\n")),
-        either_body(clause, "a quoted extension", body("5;a=\"b;c\"\r\nhello\r\n0\r\n\r\n")),
-        either_body(clause, "an extension without a value", body("5;a\r\nhello\r\n0;b\r\n\r\n")),
+        either(clause, "a simple extension", body("5;a=b\r\nhello\r\n0\r\n\r\n")),
+        either(clause, "a quoted extension", body("5;a=\"b;c\"\r\nhello\r\n0\r\n\r\n")),
+        either(clause, "an extension without a value", body("5;a\r\nhello\r\n0;b\r\n\r\n")),
         unfinished(
             clause,
             "an extension of 100 KiB",
@@ -169,22 +169,22 @@ pub fn trailers() -> Vec<Vector> {
         )
         .with(&[400, 413, 431]),
         // Framing, routing and authentication fields mean nothing at the end (RFC 9110 section 6.5.1).
-        either_body(
+        either(
             "RFC 9110 section 6.5.1",
             "a Content-Length",
             body("5\r\nhello\r\n0\r\nContent-Length: 50\r\n\r\n"),
         ),
-        either_body(
+        either(
             "RFC 9110 section 6.5.1",
             "a Transfer-Encoding",
             body("5\r\nhello\r\n0\r\nTransfer-Encoding: identity\r\n\r\n"),
         ),
-        either_body("RFC 9110 section 6.5.1", "a Host", body("5\r\nhello\r\n0\r\nHost: other.test\r\n\r\n")),
-        either_body(
+        either("RFC 9110 section 6.5.1", "a Host", body("5\r\nhello\r\n0\r\nHost: other.test\r\n\r\n")),
+        either(
             "RFC 9110 section 6.5.1",
             "an Authorization",
             body("5\r\nhello\r\n0\r\nAuthorization: Basic x\r\n\r\n"),
         ),
-        either_body(clause, "a field like any other", body("5\r\nhello\r\n0\r\nX-Checksum: 1\r\n\r\n")),
+        either(clause, "a field like any other", body("5\r\nhello\r\n0\r\nX-Checksum: 1\r\n\r\n")),
     ]
 }

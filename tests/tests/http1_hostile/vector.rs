@@ -57,11 +57,6 @@ pub fn either(clause: &'static str, name: impl Into<String>, bytes: impl AsRef<[
     Vector::new(clause, name, bytes, Fate::Either(body))
 }
 
-/// [`either`] for a body whose framing is odd.
-pub fn either_body(clause: &'static str, name: impl Into<String>, bytes: impl AsRef<[u8]>) -> Vector {
-    either(clause, name, bytes)
-}
-
 impl Vector {
     fn new(clause: &'static str, name: impl Into<String>, bytes: impl AsRef<[u8]>, fate: Fate) -> Self {
         Self { clause, name: name.into(), bytes: bytes.as_ref().to_vec(), fate }

@@ -4,6 +4,7 @@ mod drain;
 mod http1;
 mod http2;
 mod http3;
+mod malformed_heads;
 mod smuggling;
 mod tls;
 
