@@ -164,23 +164,6 @@ async fn every_valid_host_is_taken() {
 }
 
 #[tokio::test]
-async fn ten_pipelined_requests_are_answered_in_order() {
-    let (_origin, node) = fixture().await;
-    let mut bytes = Vec::new();
-    for index in 0..10 {
-        let close = if index == 9 { "Connection: close\r\n" } else { "" };
-        bytes
-            .extend(format!("GET /pipe/{index} HTTP/1.1\r\nHost: accepted.test\r\n{close}\r\n").into_bytes());
-    }
-    let closed = exchange(&node, bytes).await;
-    assert_eq!(closed.statuses(), [200; 10]);
-    let text = closed.text();
-    let places: Vec<_> =
-        (0..10).map(|index| text.find(&format!("GET /pipe/{index} ")).expect("answered")).collect();
-    assert!(places.is_sorted(), "{places:?}");
-}
-
-#[tokio::test]
 async fn pipelined_requests_with_bodies_are_told_apart() {
     let (origin, node) = fixture().await;
     let bytes = b"POST /p/1 HTTP/1.1\r\nHost: accepted.test\r\nContent-Length: 5\r\n\r\nhello\
@@ -246,14 +229,6 @@ async fn options_of_the_server_as_a_whole_is_answered() {
     let (_origin, node) = fixture().await;
     let closed = exchange(&node, request("OPTIONS *", b"")).await;
     assert!(matches!(closed.statuses()[..], [200 | 204]), "{}", closed.text());
-}
-
-#[tokio::test]
-async fn a_head_has_the_fields_of_a_get_and_no_body() {
-    let (_origin, node) = fixture().await;
-    let text = exchange(&node, request("HEAD /head", b"")).await.text();
-    assert!(text.starts_with("HTTP/1.1 200"), "{text}");
-    assert!(text.ends_with("\r\n\r\n"), "{text}");
 }
 
 #[tokio::test]

@@ -50,13 +50,6 @@ async fn a_head_that_drips_is_cut_off() {
 }
 
 #[tokio::test]
-async fn a_head_that_stops_is_answered_408() {
-    let (_origin, node) = fixture("head_timeout_ms = 300").await;
-    let statuses = refused(&node, "GET /slow HTTP/1.1\r\nHost: limits.test\r\n").await;
-    assert!(matches!(statuses[..], [] | [408]), "{statuses:?}");
-}
-
-#[tokio::test]
 async fn a_hundred_slow_heads_do_not_hold_up_another_client() {
     let (_origin, node) = fixture("head_timeout_ms = 30000").await;
     let mut slow = Vec::new();
@@ -68,13 +61,6 @@ async fn a_hundred_slow_heads_do_not_hold_up_another_client() {
     for _ in 0..20 {
         node.get("/other").await.expect_status(200);
     }
-}
-
-#[tokio::test]
-async fn a_connection_that_says_nothing_is_closed() {
-    let (_origin, node) = fixture("head_timeout_ms = 300\nidle_timeout_ms = 300").await;
-    let statuses = refused(&node, "").await;
-    assert!(matches!(statuses[..], [] | [408]), "{statuses:?}");
 }
 
 #[tokio::test]

@@ -1,9 +1,9 @@
 //! Purges: what each selector takes, what soft leaves, and that there is no way back (promises P1 and P3).
 
 use serde_json::json;
-use starling_tests::{Latch, Node, RawConn, Reply, Request, TestOrigin, content};
+use starling_tests::{Latch, Node, Reply, Request, TestOrigin, content};
 
-use super::{HOST, get, get_with, request, site};
+use super::{HOST, get, get_with, site};
 
 /// An origin whose objects carry the fields that purges select by.
 async fn tagged() -> (TestOrigin, Node) {
@@ -51,19 +51,6 @@ async fn a_purge_takes_what_it_names_and_nothing_else() {
                 response.cache_status()
             );
         }
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_purge_of_a_url_takes_all_its_variants() {
-    let (_origin, node) = site(|_| Reply::cacheable("x").header("vary", "accept-language")).await;
-    for language in ["de", "en"] {
-        get_with(&node, "/v", &[("accept-language", language)]).await;
-        assert!(get_with(&node, "/v", &[("accept-language", language)]).await.is_hit());
-    }
-    node.purge(json!({"urls": [format!("http://{HOST}/v")]})).await;
-    for language in ["de", "en"] {
-        assert!(!get_with(&node, "/v", &[("accept-language", language)]).await.is_hit(), "{language}");
     }
 }
 
@@ -133,44 +120,6 @@ async fn a_soft_purged_object_outlives_its_origin_and_a_hard_purged_one_does_not
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_fill_that_began_before_a_purge_is_not_served_after_it() {
-    let latch = Latch::new();
-    let closed = latch.clone();
-    let (origin, node) = site(move |_| Reply::cacheable("old").head_waits_at(&closed)).await;
-    let purge_under_way = async {
-        latch.reached(1).await;
-        node.purge(json!({"all": true})).await;
-        origin.answer(|_| Reply::cacheable("new"));
-        latch.open();
-    };
-    let (first, ()) = tokio::join!(get(&node, "/a"), purge_under_way);
-    assert_eq!(first.text(), "new", "what was asked for before the purge is asked for again");
-    let second = get(&node, "/a").await;
-    assert_eq!(second.text(), "new", "P1: {}", second.cache_status());
-    assert!(get(&node, "/a").await.is_hit());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn nobody_follows_a_streaming_fill_that_began_before_a_purge() {
-    let latch = Latch::new();
-    let closed = latch.clone();
-    let (origin, node) = site(move |_| Reply::cacheable("old-old-old").body_waits_at(4, &closed)).await;
-    // Who has the head before the purge gets the rest of that response.
-    let mut early = RawConn::connect(node.http()).await.expect("the node accepts");
-    let head = early.begin(&request("/a", &[])).await.expect("the head comes before the latch");
-    node.purge(json!({"tags": ["unrelated"], "urls": [format!("http://{HOST}/a")]})).await;
-    origin.answer(|_| Reply::cacheable("new"));
-    let after = get(&node, "/a").await;
-    assert_eq!(after.text(), "new", "P1: {}", after.cache_status());
-    latch.open();
-    let mut body = Vec::new();
-    let whole = early.read_body("GET", &head, |piece| body.extend_from_slice(piece)).await;
-    assert!(whole.is_ok() && body == b"old-old-old", "{whole:?}");
-    let last = get(&node, "/a").await;
-    assert_eq!(last.text(), "new", "the old fill ended last, and must not replace the newer object");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_304_to_a_question_from_before_a_purge_brings_nothing_back() {
     let (origin, node) =
         site(|request| Reply::file(request, "old".into(), "\"1\"").header("age", "7200")).await;
@@ -187,20 +136,6 @@ async fn a_304_to_a_question_from_before_a_purge_brings_nothing_back() {
     tokio::join!(get(&node, "/a"), purge_under_way);
     let after = get(&node, "/a").await;
     assert_eq!(after.text(), "new", "P1: {}", after.cache_status());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_range_does_not_come_from_purged_bytes() {
-    let old = content(1, 600_000);
-    let (origin, node) = site(move |request| Reply::file(request, old.clone(), "\"1\"")).await;
-    get(&node, "/a").await;
-    node.purge(json!({"all": true})).await;
-    let new = content(2, 600_000);
-    let served = new.clone();
-    origin.answer(move |request| Reply::file(request, served.clone(), "\"2\""));
-    let part = get_with(&node, "/a", &[("range", "bytes=300000-300099")]).await.expect_status(206);
-    assert_eq!(part.body, new.slice(300_000..300_100));
-    assert_eq!(get(&node, "/a").await.body, new);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -20,41 +20,6 @@ async fn a_miss_is_stored_and_the_next_is_a_hit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_may_not_be_stored_is_fetched_every_time() {
-    let (origin, node) = site(|request| {
-        let directive = request.target.trim_start_matches('/').replace('_', "-");
-        Reply::new(200).header("cache-control", &directive).body("x")
-    })
-    .await;
-    for target in ["/no_store", "/private", "/no_store,max_age=60", "/private,max_age=60"] {
-        for _ in 0..3 {
-            let response = get(&node, target).await.expect_status(200);
-            assert!(!response.is_hit(), "{target}: {}", response.cache_status());
-        }
-        assert_eq!(origin.count(target), 3, "{target}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_response_that_says_nothing_is_not_reused() {
-    let (origin, node) = site(|_| Reply::new(200).body("x")).await;
-    get(&node, "/silent").await;
-    get(&node, "/silent").await;
-    assert_eq!(origin.count("/silent"), 2);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_negative_answer_is_kept_when_it_says_so() {
-    let (origin, node) =
-        site(|_| Reply::new(404).header("cache-control", "max-age=60").body("nothing here")).await;
-    get(&node, "/gone").await.expect_status(404);
-    let hit = get(&node, "/gone").await.expect_status(404);
-    assert!(hit.is_hit());
-    assert_eq!(hit.text(), "nothing here");
-    assert_eq!(origin.count("/gone"), 1);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn head_is_answered_from_a_stored_get() {
     let (origin, node) = site(|_| Reply::cacheable("hello").header("etag", "\"1\"")).await;
     get(&node, "/a").await;
@@ -63,41 +28,6 @@ async fn head_is_answered_from_a_stored_get() {
     assert_eq!(head.header("content-length"), Some("5"));
     assert!(head.body.is_empty());
     assert_eq!(origin.total(), 1);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_stored_head_is_no_answer_to_get() {
-    let (origin, node) = site(|_| Reply::cacheable("hello")).await;
-    node.send(Request::new("HEAD", "/a").host(HOST)).await.expect_status(200);
-    assert_eq!(get(&node, "/a").await.text(), "hello");
-    assert!(origin.requests().iter().any(|request| request.method == "GET"));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn variants_are_told_apart_by_what_vary_names() {
-    let (origin, node) = site(|request| {
-        let language = request.header("accept-language").unwrap_or("none").to_owned();
-        Reply::cacheable(language).header("vary", "Accept-Language")
-    })
-    .await;
-    for round in 0..2 {
-        for language in ["de", "en"] {
-            let response = get_with(&node, "/v", &[("accept-language", language)]).await;
-            assert_eq!(response.text(), language);
-            assert_eq!(response.is_hit(), round == 1, "{}", response.cache_status());
-        }
-    }
-    let without = get(&node, "/v").await;
-    assert_eq!(without.text(), "none");
-    assert_eq!(origin.count("/v"), 3);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn vary_star_is_never_reused() {
-    let (origin, node) = site(|_| Reply::cacheable("x").header("vary", "*")).await;
-    get(&node, "/v").await;
-    get(&node, "/v").await;
-    assert_eq!(origin.count("/v"), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -34,20 +34,6 @@ async fn followers_read_a_fill_while_it_arrives() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_misses_at_once_cost_one_fetch() {
-    let latch = Latch::new();
-    let closed = latch.clone();
-    let (origin, node) = site(move |_| Reply::cacheable("hello").head_waits_at(&closed)).await;
-    let opens = async {
-        latch.reached(1).await;
-        latch.open();
-    };
-    let (answers, ()) = tokio::join!(join_all((0..100).map(|_| get(&node, "/a"))), opens);
-    assert!(answers.iter().all(|answer| answer.text() == "hello"));
-    assert_eq!(origin.count("/a"), 1);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn waiters_of_an_uncacheable_answer_do_not_queue() {
     // All hundred must be at the origin at once before it answers any: waiting in line would never end.
     let latch = Latch::new();

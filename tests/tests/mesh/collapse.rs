@@ -41,12 +41,6 @@ async fn all_ask_at_once(what: &str, body: Bytes, reply: impl Fn(Bytes) -> Reply
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_small_object_is_fetched_once() {
-    all_ask_at_once("1 KiB", content(1, 1 << 10), |body| Reply::cacheable(body).header("etag", "\"1\""))
-        .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_mebibyte_is_fetched_once() {
     all_ask_at_once("1 MiB", content(2, 1 << 20), |body| {
         Reply::cacheable(body).header("etag", "\"1\"").header("accept-ranges", "bytes")

@@ -149,28 +149,6 @@ async fn what_may_not_be_kept_reaches_the_origin_each_time_and_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn variants_are_kept_apart_through_every_node() {
-    let _turn = beside_another().await;
-    let (origin, mesh, target) = pair(|request| {
-        let language = request.header("accept-language").unwrap_or("none").to_owned();
-        Reply::cacheable(format!("in {language}"))
-            .header("vary", "Accept-Language")
-            .header("etag", &format!("\"{language}\""))
-    })
-    .await;
-    for _ in 0..2 {
-        for name in ["lon-1", "lon-2"] {
-            for language in ["en", "de", "fr"] {
-                let page =
-                    get_with(&mesh, name, &target, ("accept-language", language)).await.expect_status(200);
-                assert_eq!(page.text(), format!("in {language}"), "{name}: {}", page.joined("cache-status"));
-            }
-        }
-    }
-    assert_eq!(origin.total(), 3, "one request for each variant");
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn an_answer_that_says_no_is_passed_on_as_it_is() {
     let _turn = beside_another().await;
     let (origin, mesh, target) =

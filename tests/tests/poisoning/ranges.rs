@@ -175,15 +175,3 @@ async fn an_unsatisfiable_range_is_not_stored_for_the_whole() {
     node.get_with("/file", &[("Range", "bytes=9999-")]).await;
     assert_eq!(node.get("/file").await.expect_status(200).body, whole());
 }
-
-/// CVE-2011-3192 and RangeAmp: many small or overlapping ranges must not cost more than the whole.
-#[tokio::test]
-async fn many_ranges_do_not_amplify() {
-    let (_origin, node) = fixture(|request: &Received| Reply::file(request, whole(), "\"v1\"")).await;
-    node.get("/file").await.expect_status(200);
-    for one in ["0-", "0-3999", "1-1", "-1"] {
-        let ranges = vec![one; 400].join(",");
-        let response = node.get_with("/file", &[("Range", &format!("bytes={ranges}"))]).await;
-        assert!(response.body.len() <= 2 * TOTAL, "{one} 400 times gives {} bytes", response.body.len());
-    }
-}

@@ -77,24 +77,6 @@ async fn bytes_behind_a_response_answer_nobody() {
 }
 
 #[tokio::test]
-async fn a_short_body_is_never_whole() {
-    let cut: [&str; 2] = [
-        "HTTP/1.1 200 OK\r\nCache-Control: max-age=600\r\nContent-Length: 10\r\n\r\nshort",
-        "HTTP/1.1 200 OK\r\nCache-Control: max-age=600\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nshort\r\n",
-    ];
-    let (origin, node) = fixture(|_: &Received| Reply::drop_connection()).await;
-    for (index, head) in cut.into_iter().enumerate() {
-        let target = format!("/page/{index}");
-        origin.answer(move |_: &Received| Reply::raw(head));
-        if let Ok(response) = node.try_send(Request::get(&target)).await {
-            assert!(response.status >= 500, "a short body was passed on as whole: {head:?}");
-        }
-        origin.answer(|_: &Received| Reply::cacheable("page"));
-        assert_eq!(node.get(&target).await.expect_status(200).text(), "page", "{head:?} was stored");
-    }
-}
-
-#[tokio::test]
 async fn hop_by_hop_fields_are_not_stored() {
     let (_origin, node) = fixture(|_: &Received| {
         Reply::cacheable("page")

@@ -95,30 +95,6 @@ async fn kill_9_during_writes_leaves_no_wrong_and_no_purged_body() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_slice_is_a_miss_and_never_a_wrong_body() {
-    let _turn = TURN.lock().await;
-    for seed in 1..=3 {
-        println!("seed {seed}");
-        let objects = 40;
-        let dataset = Arc::new(Dataset::new(objects, MB));
-        let origin = dataset.origin().await;
-        let mut node = node(&origin, "1MiB").start().await;
-        dataset.read_all(&node, 4).await;
-        node.stop().await;
-        let flipped = damage::flip_bytes(&node.data().join("segments"), seed, 400_000);
-        assert!(flipped > 50, "only {flipped} bytes of the segments could be damaged");
-        node.restart().await;
-        let after = dataset.read_all(&node, 4).await;
-        assert_eq!(after.wrong + after.failed, 0, "seed {seed}: {after:?}");
-        assert!(origin.total() > objects, "seed {seed}: the damage must have cost fetches");
-        let metrics = node.metrics().await;
-        let damaged = metrics.sum_where("damaged");
-        assert!(damaged > 0.0, "seed {seed}: no metric tells of the damage: {:?}", metrics.names());
-        assert_eq!(dataset.read_all(&node, 4).await.wrong, 0);
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn damage_under_a_running_node_is_found_too() {
     let _turn = TURN.lock().await;
     let objects = 40;

@@ -12,7 +12,7 @@ const LON: &str = "203.0.113.1\n";
 const AMS: &str = "203.0.113.2\n";
 
 /// Three PoPs, one of which has no nodes, each with its clients; and a zone.
-pub(super) const DOORS: &str = r#"
+pub(super) const DNS_CONFIG: &str = r#"
 [[anycast.pops]]
 pop = "lon"
 ipv4 = ["203.0.113.1"]
@@ -48,7 +48,7 @@ fn builder(origin: &TestOrigin, capacity: u64) -> MeshBuilder {
         .args_of("ams-2", &["--set", &capacity])
         .origin(origin.url())
         .toml(&anycast(""))
-        .toml(DOORS)
+        .toml(DNS_CONFIG)
 }
 
 /// What `dig` prints, asked at the door of this node.
@@ -147,7 +147,7 @@ async fn where_dns_alone_sends_clients_drains_end_too() {
         .args_of("ams-1", &["--set", "anycast.capacity=1000000"])
         .origin(origin.url())
         .toml("[anycast]\nqueue_ms = \"10s\"\n[anycast.drain]\nstep_ms = 10\n")
-        .toml(DOORS)
+        .toml(DNS_CONFIG)
         .start()
         .await;
     let node = mesh.node("lon-1");
@@ -239,7 +239,7 @@ async fn a_node_at_all_addresses_answers_a_load_at_each_of_them() {
     }
     let _turn = beside_others().await;
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
-    let doors = DOORS.replace("127.0.0.1:0", "0.0.0.0:0") + "[dns.tcp]\nidle_timeout_ms = 60000\n";
+    let doors = DNS_CONFIG.replace("127.0.0.1:0", "0.0.0.0:0") + "[dns.tcp]\nidle_timeout_ms = 60000\n";
     let mesh =
         Mesh::builder().node("lon-1", "eu", "lon").origin(origin.url()).toml(&anycast("")).toml(&doors);
     let mesh = mesh.start().await;
@@ -261,6 +261,8 @@ async fn a_node_at_all_addresses_answers_a_load_at_each_of_them() {
         let from = dig(node, &["+short", &format!("@{address}"), "www.cdn.example", "A"]).await;
         assert_eq!(from, LON, "{address}");
     }
+    let replies = node.metrics().await.get("starling_dns_replies_total", &[("code", "noerror")]);
+    assert!(replies >= Some(addresses.len() as f64), "{replies:?}");
     let over_udp = addresses.iter().map(|&address| (address, "udp"));
     let all = over_udp.chain([(addresses[0], "tcp")]);
     join_all(all.map(|(address, carrier)| endures(node, address, carrier))).await;

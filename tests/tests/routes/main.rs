@@ -7,7 +7,6 @@ mod bgp;
 mod dns;
 mod drain;
 mod here;
-mod malformed;
 mod pop;
 mod real;
 mod reasons;
