@@ -30,6 +30,15 @@ fn object_bytes() -> usize {
     if long_mode() { 100 * MB } else { 20 * MB }
 }
 
+/// Starts a node whose origin pauses after the first megabyte until the latch opens.
+async fn paused_origin(body: &bytes::Bytes) -> (TestOrigin, Node, Latch) {
+    let (whole, latch) = (body.clone(), Latch::new());
+    let closed = latch.clone();
+    let origin = TestOrigin::start(move |_| Reply::cacheable(whole.clone()).body_waits_at(MB, &closed)).await;
+    let node = Node::before(&origin).await;
+    (origin, node, latch)
+}
+
 fn assert_bounded(node: &Node) {
     let peak = node.rss_peak_bytes();
     println!("the node's peak memory: {} MiB", peak >> 20);
@@ -40,10 +49,7 @@ fn assert_bounded(node: &Node) {
 async fn a_thousand_clients_share_one_fetch() {
     let _turn = turn().await;
     let body = content(1, object_bytes());
-    let (whole, latch) = (body.clone(), Latch::new());
-    let closed = latch.clone();
-    let origin = TestOrigin::start(move |_| Reply::cacheable(whole.clone()).body_waits_at(MB, &closed)).await;
-    let node = Node::before(&origin).await;
+    let (origin, node, latch) = paused_origin(&body).await;
     let crowd = Crowd::begin(&node, "/big", CLIENTS, body).await;
     latch.open();
     let seen = crowd.finish().await;
@@ -73,10 +79,7 @@ async fn a_thousand_clients_share_one_fetch_of_unknown_length() {
 async fn a_leader_that_hangs_up_takes_nobody_with_it() {
     let _turn = turn().await;
     let body = content(3, object_bytes());
-    let (whole, latch) = (body.clone(), Latch::new());
-    let closed = latch.clone();
-    let origin = TestOrigin::start(move |_| Reply::cacheable(whole.clone()).body_waits_at(MB, &closed)).await;
-    let node = Node::before(&origin).await;
+    let (origin, node, latch) = paused_origin(&body).await;
     let leader = Crowd::begin(&node, "/big", 1, body.clone()).await;
     let followers = Crowd::begin(&node, "/big", 300, body).await;
     drop(leader);
@@ -90,10 +93,7 @@ async fn a_leader_that_hangs_up_takes_nobody_with_it() {
 async fn clients_that_hang_up_take_nobody_with_them() {
     let _turn = turn().await;
     let body = content(4, object_bytes());
-    let (whole, latch) = (body.clone(), Latch::new());
-    let closed = latch.clone();
-    let origin = TestOrigin::start(move |_| Reply::cacheable(whole.clone()).body_waits_at(MB, &closed)).await;
-    let node = Node::before(&origin).await;
+    let (origin, node, latch) = paused_origin(&body).await;
     let staying = Crowd::begin(&node, "/big", 100, body.clone()).await;
     let leaving = Crowd::begin(&node, "/big", 200, body).await;
     latch.open();

@@ -12,50 +12,24 @@ fn whole() -> bytes::Bytes {
 
 #[tokio::test]
 async fn a_part_is_not_stored_as_the_whole() {
-    type Partial = fn(&Received) -> Reply;
-    let origins: [(&str, Partial); 6] = [
-        ("a file", |request| Reply::file(request, whole(), "\"v1\"")),
-        ("a file without validators", |request| match request.header("range") {
-            Some(_) => Reply::new(206)
-                .header("cache-control", "max-age=600")
-                .header("content-range", "bytes 0-9/4000")
-                .body(whole().slice(..10)),
-            None => Reply::cacheable(whole()),
-        }),
-        ("a total that is the part", |request| match request.header("range") {
-            Some(_) => Reply::new(206)
-                .header("cache-control", "max-age=600")
-                .header("etag", "\"v1\"")
-                .header("content-range", "bytes 0-9/10")
-                .body(whole().slice(..10)),
-            None => Reply::cacheable(whole()).header("etag", "\"v1\""),
-        }),
-        ("no Content-Range", |request| match request.header("range") {
-            Some(_) => Reply::new(206)
-                .header("cache-control", "max-age=600")
-                .header("etag", "\"v1\"")
-                .body(whole().slice(..10)),
-            None => Reply::cacheable(whole()).header("etag", "\"v1\""),
-        }),
-        ("an unknown total", |request| match request.header("range") {
-            Some(_) => Reply::new(206)
-                .header("cache-control", "max-age=600")
-                .header("etag", "\"v1\"")
-                .header("content-range", "bytes 0-9/*")
-                .body(whole().slice(..10)),
-            None => Reply::cacheable(whole()).header("etag", "\"v1\""),
-        }),
-        ("a Content-Range that is longer than its body", |request| match request.header("range") {
-            Some(_) => Reply::new(206)
-                .header("cache-control", "max-age=600")
-                .header("etag", "\"v1\"")
-                .header("content-range", "bytes 0-3999/4000")
-                .body(whole().slice(..10)),
-            None => Reply::cacheable(whole()).header("etag", "\"v1\""),
-        }),
-    ];
-    for (name, partial) in origins {
-        let (_origin, node) = fixture(partial).await;
+    // Each case has the ETag and the Content-Range of a 10-byte 206. `None` is a correct origin.
+    let tag = Some("\"v1\"");
+    for (name, partial) in [
+        ("a file", None),
+        ("no validator", Some((None, Some("bytes 0-9/4000")))),
+        ("a total that is the part", Some((tag, Some("bytes 0-9/10")))),
+        ("no Content-Range", Some((tag, None))),
+        ("an unknown total", Some((tag, Some("bytes 0-9/*")))),
+        ("a range longer than the body", Some((tag, Some("bytes 0-3999/4000")))),
+    ] {
+        let (_origin, node) = fixture(move |request: &Received| {
+            let Some((etag, range)) = partial else { return Reply::file(request, whole(), "\"v1\"") };
+            let part = Reply::new(206).header("cache-control", "max-age=600").body(whole().slice(..10));
+            let part = range.iter().fold(part, |part, range| part.header("content-range", range));
+            let reply = if request.header("range").is_some() { part } else { Reply::cacheable(whole()) };
+            etag.iter().fold(reply, |reply, etag| reply.header("etag", etag))
+        })
+        .await;
         for (index, range) in
             ["bytes=0-9", "bytes=-10", "bytes=0-0,-1", "bytes=0-", "bytes=9999-", "seconds=1-2"]
                 .into_iter()

@@ -1,6 +1,10 @@
 //! An acknowledged purge survives the death of all nodes; a disk that fails acknowledges nothing.
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use super::*;
 
@@ -46,13 +50,7 @@ async fn a_disk_that_fails_acknowledges_nothing_and_serving_goes_on() {
     let _turn = alone().await;
     let Some(shim) = shim() else { return };
     let versioned = VersionedOrigin::start().await;
-    let mesh = Mesh::builder()
-        .args(&["--region-expect", "1"])
-        .pop("eu", "lon", 1)
-        .origin(versioned.origin.url())
-        .faulty(&shim)
-        .start()
-        .await;
+    let mesh = faulty_region(1, &versioned, &shim).await;
     mesh.led("eu", 1).await;
     let node = mesh.node("lon-1");
     assert_eq!(version_at(node, "/a").await, 1);
@@ -86,13 +84,7 @@ async fn a_node_whose_disk_failed_says_so_and_catches_up_by_itself_when_it_is_we
     let _turn = alone().await;
     let Some(shim) = shim() else { return };
     let versioned = VersionedOrigin::start().await;
-    let mesh = Mesh::builder()
-        .args(&["--region-expect", "3"])
-        .pop("eu", "lon", 3)
-        .origin(versioned.origin.url())
-        .faulty(&shim)
-        .start()
-        .await;
+    let mesh = faulty_region(3, &versioned, &shim).await;
     let leader = mesh.led("eu", 3).await;
     mesh.converged().await;
     all_answer(&mesh, "/a", 1).await;
@@ -131,6 +123,11 @@ async fn a_node_whose_disk_failed_says_so_and_catches_up_by_itself_when_it_is_we
     assert_eq!((&receipt["complete"], applied(&receipt)), (&json!(true), names));
     all_answer(&mesh, "/a", version).await;
     assert_eq!(node.pid(), pid, "it is the same process");
+}
+
+async fn faulty_region(nodes: usize, versioned: &VersionedOrigin, shim: &Path) -> Mesh {
+    let mesh = Mesh::builder().args(&["--region-expect", &nodes.to_string()]).pop("eu", "lon", nodes);
+    mesh.origin(versioned.origin.url()).faulty(shim).start().await
 }
 
 async fn status(node: &Node) -> Value {
