@@ -1,12 +1,12 @@
-/* Has the disk and the wall clock of a process go wrong, while a file says so. Loaded with LD_PRELOAD.
+/* Injects disk and clock faults into a process. It is loaded with LD_PRELOAD.
  *
  * STARLING_FAULT names the file. Its lines:
- *   disk full       no space for what is written to a file
- *   disk failing    what was written does not reach the disk
- *   disk hanging    whoever writes to a file, or syncs it, waits until this line is gone
+ *   disk full       writes fail with ENOSPC
+ *   disk failing    syncs fail
+ *   disk hanging    writes and syncs block until this line is gone
  *   clock -3600000  the wall clock is off by so many milliseconds; monotonic time goes on as it does
- * It is looked at by whoever writes, syncs or asks for the wall clock, 100 ms after the last look at the earliest.
- * What the process had open from its start, such as its log, is spared.
+ * Writes, syncs and clock reads reload the file at most every 100 ms.
+ * Descriptors that the process inherited, such as its log, are exempt.
  *
  * STARLING_FAULT.synced gets a line for each file that was synced: inode, birth in nanoseconds (an inode may be
  * given to another file), and the length that is safe. Power is cut by killing the process and then cutting every
@@ -74,7 +74,7 @@ static int ask_clock(clockid_t id, struct timespec *now) {
     return real(id, now);
 }
 
-/* Reads the file. Only calls of the system: what is intercepted here, or allocates, is not to be used. */
+/* Reads the file. It must use raw system calls only, and must not allocate. */
 static void read_faults(void) {
     char text[256];
     long length = 0;
@@ -262,8 +262,8 @@ time_t time(time_t *now) {
     return time.tv_sec;
 }
 
-/* Who waits until a time of the wall clock means this clock, and the kernel knows only the right one. Untranslated, a
- * waiter would not wait at all while the clock is behind, and turn in circles. */
+/* Deadlines are in shifted time, so they are translated for the kernel. Otherwise a waiter would spin while the
+ * clock is behind. */
 int pthread_cond_timedwait(pthread_cond_t *restrict condition, pthread_mutex_t *restrict mutex,
                            const struct timespec *restrict until) {
     static _Atomic(__typeof__(&pthread_cond_timedwait)) found;

@@ -26,7 +26,7 @@ const CLIENTS: u64 = 4;
 /// | `/1k/N` | 1 KiB with a strong ETag |
 /// | `/plain/N` | 1 KiB without any validator |
 /// | `/1m/N` | 1 MiB with a strong ETag |
-/// | `/big/N` | as long as the site was told, with a strong ETag |
+/// | `/big/N` | the configured size, with a strong ETag |
 #[derive(Clone)]
 pub struct Site {
     base: Bytes,

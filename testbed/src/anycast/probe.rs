@@ -55,7 +55,7 @@ impl Request {
     }
 }
 
-/// Why nobody answered on a connection.
+/// The reason why a connection gave no response.
 #[derive(Debug)]
 enum Fault {
     /// The connection failed before the first response byte.

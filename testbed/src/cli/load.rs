@@ -1,4 +1,4 @@
-//! `load`: replay a log, a trace or a made-up mix, and report.
+//! `starling-testbed load`.
 
 use std::{
     collections::HashSet,

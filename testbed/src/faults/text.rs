@@ -11,7 +11,7 @@ const KNOWN: &str = "kill, stop, restart, upgrade, downgrade, start, pause, resu
 const KNOWN_WORSE: &str = "delay, jitter, loss, reorder, rate";
 const MS_PER: [(&str, i64); 5] =
     [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
-/// Nobody needs a clock further off, and sums with it cannot overflow.
+/// The bound keeps sums with the offset from overflowing.
 const CLOCK_MS_MAX: i64 = 100 * 365 * 86_400_000;
 const DURATION_MAX: Duration = Duration::from_secs(86_400);
 

@@ -21,7 +21,7 @@ pub struct LogEntry {
     /// Path and query, fit to be asked for.
     pub target: String,
     pub status: u16,
-    /// How many bytes of a body that had; none for `-`.
+    /// The body size, or `None` for `-`.
     pub bytes: Option<u64>,
 }
 

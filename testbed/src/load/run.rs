@@ -140,7 +140,7 @@ fn line(tally: &Tally, at: Duration, over: Duration, is_warm: bool) -> String {
     )
 }
 
-/// CPU time of this process; none where the system does not tell it.
+/// The CPU time of this process.
 fn cpu_s() -> Option<f64> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
     // The second field is a name in parentheses, which may hold anything.

@@ -5,8 +5,7 @@
 //! | a number `N` below 1000 * 2^32 | `/o/(N / 1000)/(N mod 1000)` |
 //! | any other word | the first 8 bytes of its BLAKE3 hash: 4 of the group, 4 of the name |
 //!
-//! The length stands in the query. So an id that comes again with another size is another object: its content
-//! was another one.
+//! The size is part of the query, so an id that returns with another size is another object.
 
 use crate::versioned::{Host, Object};
 

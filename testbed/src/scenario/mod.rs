@@ -33,7 +33,7 @@ pub use expect::{Evaluation, Recording, hold};
 pub use parse::BadScenario;
 pub use play::{RunReport, Runner, ScenarioResult};
 
-/// A scenario that lasts longer is not played by default.
+/// A longer scenario is not in the default set.
 const DEFAULT_LASTS_MAX: Duration = Duration::from_secs(29);
 
 #[derive(Clone, Debug, PartialEq)]
@@ -179,13 +179,13 @@ impl Scenario {
         files.iter().map(|file| Self::load(file)).collect()
     }
 
-    /// Whether it cannot be played without the binary of the previous release.
+    /// Whether the scenario needs the previous release's binary.
     pub fn needs_former(&self) -> bool {
         let downgrades = |(_, step): &(_, Step)| matches!(step, Step::Fault(Fault::Downgrade(_)));
         !self.fixture.former.is_empty() || self.schedule.iter().any(downgrades)
     }
 
-    /// Whether it is one of those that are played by default.
+    /// Whether the scenario is in the default set.
     pub fn is_default(&self) -> bool {
         !self.fixture.network && !self.needs_former() && self.lasts <= DEFAULT_LASTS_MAX
     }

@@ -49,7 +49,7 @@ pub struct Behaviour {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stats {
     pub requests: u64,
-    /// The same by object: `HOST/GROUP/NAME`.
+    /// Requests by `HOST/GROUP/NAME`.
     pub by_object: BTreeMap<String, u64>,
     /// Requests by client IP address, which identifies a node in a namespace network.
     #[serde(rename = "by_asker")]

@@ -140,17 +140,17 @@ impl Mesh {
         self.ask(name, "/v1/peers").await
     }
 
-    /// The ring as this node has it, and who in it owns this URL.
+    /// This node's view of the ring, with the owner of the URL.
     pub async fn ring_at(&self, name: &str, url: &str) -> Ring {
         self.ask(name, &Ring::query(url)).await
     }
 
-    /// The ring as this node has it, and who in it owns this key.
+    /// This node's view of the ring, with the owner of the key.
     pub async fn ring_of_key(&self, name: &str, key: &str) -> Ring {
         self.ask(name, &format!("/v1/ring?key={key}")).await
     }
 
-    /// Who owns a URL in the PoP of this node.
+    /// The owner of a URL in this node's PoP.
     pub async fn owner_of(&self, name: &str, url: &str) -> String {
         self.ring_at(name, url).await.owner.unwrap_or_else(|| panic!("{name} names no owner of {url}"))
     }

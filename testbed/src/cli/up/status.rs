@@ -138,7 +138,7 @@ fn word(process_state: ProcessState) -> &'static str {
     }
 }
 
-/// The greatest version of each region's log that any node tells.
+/// The highest version of each region's log that any node reports.
 fn greatest(seen: &[anyhow::Result<NodeView>]) -> BTreeMap<String, (String, u64)> {
     let mut greatest: BTreeMap<String, (String, u64)> = BTreeMap::new();
     for (region, version) in seen.iter().flatten().flat_map(|seen| &seen.status.versions) {

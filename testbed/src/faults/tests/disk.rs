@@ -123,7 +123,7 @@ fn a_clock_is_off_by_as_much_as_it_is_told() {
 #[test]
 fn a_process_that_runs_learns_of_a_fault_and_of_its_end() {
     let Some(place) = Place::new() else { return };
-    // Writes until it cannot, makes the disk well, and tries until it can.
+    // The script writes until it fails, repairs the disk, and retries until it succeeds.
     let script = "until ! echo x >> a; do :; done 2> /dev/null; mv ../fault.well ../fault; \
                   until echo x >> a; do :; done 2> /dev/null; echo well";
     place.goes(DiskState::Healthy, 0);

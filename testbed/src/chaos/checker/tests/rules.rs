@@ -244,7 +244,7 @@ fn after_a_fenced_purge_no_node_answers_anything_older_of_a_strict_service() {
     let changes =
         [("purge k a strict/1/2", "purge k a strict/1"), ("purge k a strict/1/2", "purge k a strict")];
     also_breaks("P5", FENCED, &changes);
-    // An old disk excuses nobody from the fence.
+    // The fence also binds a node with an old disk.
     also_breaks("P5", FENCED, &[("40..70", "45..50 old-disk c\n 60..70")]);
 }
 
