@@ -3,7 +3,7 @@
 use serde_json::json;
 use starling_tests::{Latch, Node, Reply, Request, TestOrigin, content};
 
-use super::{HOST, get, get_with, site};
+use super::{HOST, get, site};
 
 /// An origin whose objects carry the fields that purges select by.
 async fn tagged() -> (TestOrigin, Node) {
