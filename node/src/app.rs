@@ -18,16 +18,16 @@ mod mesh;
 mod observation;
 mod open_files;
 mod process;
-mod purging;
+mod purges;
 mod queueing;
 mod receipts;
 mod records;
 mod reload;
+mod replicator;
 mod report;
 mod routing;
 mod service_manager;
 mod services;
-mod spread;
 #[cfg(test)]
 mod tests;
 mod vitals;
@@ -52,15 +52,15 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub use self::process::run;
 use self::{
-    certificates::Ordering,
+    certificates::CertificateManager,
     commands::Commands,
-    mesh::{Joining, Mesh, SayLocal},
-    purging::{InMesh, Purging, PurgingParts},
-    queueing::Queueing,
+    mesh::{Joining, Mesh, ReadLocal},
+    purges::{Purges, PurgesParts, Replication},
+    queueing::QueueDelay,
     reload::Reload,
     report::{MeshReporter, Reporter},
-    routing::{Doors, Ground, Routing},
-    vitals::Vitals,
+    routing::{Announcers, Deps, Routing},
+    vitals::NodeStats,
 };
 use crate::{
     access_log::AccessLog,
@@ -114,7 +114,7 @@ pub struct Running {
     store: Store,
     edge: Edge,
     mesh: Option<Mesh>,
-    purging: Purging,
+    purges: Purges,
     reload: Arc<Reload>,
     access_log: AccessLog,
     telemetry: Telemetry,
@@ -162,7 +162,7 @@ impl Running {
     ) -> anyhow::Result<Self> {
         let drain_timeout = config.front.limits.drain_timeout;
         let lifetime_max_ms = config.store.object_lifetime_max_ms;
-        let (services, live) = services::begin(config.services, lifetime_max_ms, store.catalog())?;
+        let (services, reconciler) = services::begin(config.services, lifetime_max_ms, store.catalog())?;
         let listeners_http = config.front.http.len();
         let managed = config.front.managed.clone();
         let (orders, secret) = (config.acme.is_some(), config.front.secret.clone());
@@ -181,10 +181,11 @@ impl Running {
         }
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         let unless_started = stop.clone().drop_guard();
-        let doors = Doors::open(config.anycast, config.dns.as_ref(), &tasks)?;
+        let announcers = Announcers::open(config.anycast, config.dns.as_ref(), &tasks)?;
         let (data, shown) = (&config.node.data, Arc::clone(&managed));
-        let ordering = Ordering::open(config.acme, data, clock, shown, secret.clone(), doors.names())?;
-        let acme = ordering.acme.clone();
+        let certificate_manager =
+            CertificateManager::open(config.acme, data, clock, shown, secret.clone(), announcers.names())?;
+        let acme = certificate_manager.acme.clone();
 
         let (tracer, node) = (Tracer::default(), config.node.clone());
         let telemetry = Telemetry::new(telemetry::Parts {
@@ -195,11 +196,11 @@ impl Running {
         });
 
         let identity = mesh::identity(&config.node, config.mesh.as_ref())?;
-        let vitals: Arc<OnceLock<Vitals>> = Arc::default();
-        let local: SayLocal = Arc::new({
+        let vitals: Arc<OnceLock<NodeStats>> = Arc::default();
+        let local: ReadLocal = Arc::new({
             let vitals = Arc::clone(&vitals);
             // Before the edge is there the node says that it is not ready.
-            move || vitals.get().map(Vitals::local).unwrap_or_default()
+            move || vitals.get().map(NodeStats::local).unwrap_or_default()
         });
         // The last step that can fail: all that is begun below has somebody who ends it.
         let (trust, mut mesh) = match &config.mesh {
@@ -214,7 +215,7 @@ impl Running {
                     trust: &trust,
                     incarnation: mesh::incarnation(&config.node, clock.now_ms())?,
                     local: &local,
-                    certificates: ordering.shared(),
+                    certificates: certificate_manager.shared(),
                     telemetry: &telemetry,
                 };
                 let mesh = Mesh::join(joining).await?;
@@ -223,20 +224,20 @@ impl Running {
             None => (Trust::alone(), None),
         };
         telemetry.configure(&config.telemetry);
-        let purging = Purging::new(PurgingParts {
+        let purges = Purges::new(PurgesParts {
             store: store.clone(),
             clock,
             me: identity.id,
             name: config.node.name.clone(),
-            mesh: mesh.as_ref().map(|mesh| InMesh {
+            mesh: mesh.as_ref().map(|mesh| Replication {
                 group: mesh.group.clone(),
                 link: mesh.link.clone(),
                 view: mesh.gossip.view(),
-                spread: mesh.spread.clone(),
-                witness: mesh.witness.clone(),
+                replicator: mesh.replicator.clone(),
+                acks: mesh.acks.clone(),
             }),
         });
-        let records = records::open(&store, purging.clone(), identity.id, clock);
+        let records = records::open(&store, purges.clone(), identity.id, clock);
         let secret = secret.or_else(|| records::default_secret(&identity, config.mesh.as_ref()));
         let tokens = Tokens::new(config.admin.tokens).and(IssuedTokens::new(records.clone(), secret));
         admin.use_tokens(tokens.clone());
@@ -249,7 +250,7 @@ impl Running {
             catalog: store.catalog(),
             stamps: store.stamps(),
             mesh: mesh.as_ref().map(|mesh| (mesh.link.clone(), mesh.gossip.view())),
-            host: Arc::new(buckets::BucketHost { services: live.views(), purging: purging.clone() }),
+            host: Arc::new(buckets::BucketHost { services: reconciler.views(), purges: purges.clone() }),
             tasks: tasks.clone(),
             stop: stop.child_token(),
         });
@@ -269,20 +270,25 @@ impl Running {
             access_log: access_log.clone(),
             tracer,
             purge_guard: records::purge_guard(tokens),
-            purger: Arc::new(purging.clone()),
+            purger: Arc::new(purges.clone()),
             awaits_certificate: Arc::new(move |host| managed.is_awaited(host)),
             trust: trust.clone(),
             mesh: parts_of_mesh,
             buckets: Some(buckets.clone()),
         });
-        let forget =
-            limits::forget_deletions(store.clone(), live.of_file(), trust.clone(), clock, lifetime_max_ms);
+        let forget = limits::forget_deletions(
+            store.clone(),
+            reconciler.of_file(),
+            trust.clone(),
+            clock,
+            lifetime_max_ms,
+        );
         tasks.spawn(stop.child_token().run_until_cancelled_owned(forget));
         let (draining, is_draining) = watch::channel(false);
         let (ending, is_ending) = watch::channel(false);
-        let (queueing, routes) = (Queueing::default(), Arc::<OnceLock<_>>::default());
+        let (queueing, routes) = (QueueDelay::default(), Arc::<OnceLock<_>>::default());
         tasks.spawn(queueing.clone().run(stop.child_token()));
-        let signs = Vitals {
+        let signs = NodeStats {
             edge: edge.clone(),
             store: store.clone(),
             memory_bytes_max: config.store.memory_bytes_max,
@@ -319,7 +325,7 @@ impl Running {
             None => mesh::alone(&identity, local(), clock.now_ms()),
         });
         let analytics = analytics::build(&config.node.data, &edge, &store, &view, mesh.as_ref(), clock);
-        let ground = Ground {
+        let deps = Deps {
             me: mine,
             view: Arc::clone(&view),
             changes,
@@ -330,7 +336,7 @@ impl Running {
             graceful_close: front.graceful_close(),
             mesh: mesh.as_ref().map(|mesh| (mesh.gossip.clone(), mesh.group.clone())),
         };
-        let routing = doors.run(&config.node, ground, &tasks);
+        let routing = announcers.run(&config.node, deps, &tasks);
         if let Some(decided) = routing.routes() {
             // It was empty until now, and nobody else fills it.
             let _ = routes.set(decided);
@@ -344,7 +350,7 @@ impl Running {
             store: store.clone(),
             store_limits: (config.store.memory_bytes_max, config.store.disk_bytes_max),
             edge: edge.clone(),
-            services: live.views(),
+            services: reconciler.views(),
             certificates: vec![front.certificates(), admin_certificates.clone()],
             acme: acme.clone(),
             telemetry: telemetry.clone(),
@@ -354,7 +360,7 @@ impl Running {
                 address: mesh.addresses.mesh,
                 is_open: settings.is_open(),
                 view: mesh.gossip.view(),
-                standing: mesh.group.standing(),
+                standing: mesh.group.status(),
                 fence: mesh.fence.clone(),
             }),
             routes: routing.routes(),
@@ -363,7 +369,7 @@ impl Running {
         exposition::register(&mut metrics, &edge, &store, front.counters(), access_log.clone());
         let certificates = vec![front.certificates(), admin_certificates.clone()];
         let observe =
-            observation::observer(edge.clone(), store.clone(), purging.clone(), certificates.clone());
+            observation::observer(edge.clone(), store.clone(), purges.clone(), certificates.clone());
         let peers =
             telemetry::Peers { view: Arc::clone(&view), link: mesh.as_ref().map(|mesh| mesh.link.clone()) };
         let following = telemetry.start(peers, observe, stop.child_token());
@@ -371,40 +377,41 @@ impl Running {
         metrics.register(move |out| exposed.expose(out));
         exposition::register_certificates(&mut metrics, certificates, orders.then(|| acme.clone()));
         exposition::register_process(&mut metrics, &reporter.identity);
-        exposition::register_purging(&mut metrics, &purging);
+        exposition::register_purging(&mut metrics, &purges);
         buckets::register(&mut metrics, buckets.clone());
         exposition::register_routes(&mut metrics, &routing);
         if let Some(mesh) = &mesh {
             exposition::register_mesh(&mut metrics, &edge, mesh, trust);
         }
-        let takers = reload::Takers {
-            services: live.of_file(),
+        let targets = reload::Targets {
+            services: reconciler.of_file(),
             certificates: front.certificates(),
             admin_certificates,
             acme: acme.clone(),
             ticket,
             access_log: access_log.clone(),
             telemetry: telemetry.clone(),
-            routes: routing.renewal(),
+            routes: routing.reloader(),
         };
-        let reload = Arc::new(Reload::new(sources, takers));
+        let reload = Arc::new(Reload::new(sources, targets));
         let (command_sender, command_receiver) = mpsc::channel(COMMANDS_MAX);
         let commands = Commands {
             receiver: command_receiver,
-            purging: purging.clone(),
-            services: Arc::new(live.setter(mine, clock, propose(purging.clone()))),
+            purges: purges.clone(),
+            services: Arc::new(reconciler.setter(mine, clock, propose(purges.clone()))),
             edge: edge.clone(),
             draining: draining.clone(),
             routes: routing.routes(),
             group: mesh.as_ref().map(|mesh| mesh.group.clone()),
             reload: Arc::clone(&reload),
         };
-        let certificates = ordering.run(live.views(), front.certificates(), mesh.as_ref(), &tasks, &stop);
+        let certificates =
+            certificate_manager.run(reconciler.views(), front.certificates(), mesh.as_ref(), &tasks, &stop);
         let admin_state = AdminState {
             commands: command_sender,
             status: Arc::new(move || reporter.report()),
-            services: live.views(),
-            check: live.check(),
+            services: reconciler.views(),
+            check: reconciler.check(),
             follow: Arc::new(move |filter, services| following.follow(filter, services)),
             alerts: Arc::new(move || alerting.alerts()),
             buckets,
@@ -420,7 +427,7 @@ impl Running {
             metrics: Arc::new(metrics),
             certificates,
         };
-        tasks.spawn(live.run(edge.clone(), tasks.clone(), stop.child_token()));
+        tasks.spawn(reconciler.run(edge.clone(), tasks.clone(), stop.child_token()));
         let counting = analytics::run(analytics.clone(), admin_state.clone(), mesh.as_mut());
         tasks.spawn(stop.child_token().run_until_cancelled_owned(counting));
         let all = front.addresses();
@@ -445,7 +452,7 @@ impl Running {
             store,
             edge,
             mesh,
-            purging,
+            purges,
             reload,
             access_log,
             telemetry,
@@ -485,7 +492,7 @@ impl Running {
         self.routing.leave().await;
         self.ending.send_replace(true);
         self.telemetry.step_down();
-        self.purging.close().await;
+        self.purges.close().await;
         if let Some(mesh) = &self.mesh {
             mesh.leave().await;
         }
@@ -550,9 +557,9 @@ fn key_of(edge: &Edge, url: &TargetUrl) -> Option<Key> {
 }
 
 /// Has changes of services written in the log of the region.
-fn propose(purging: Purging) -> services::Propose {
+fn propose(purges: Purges) -> services::Propose {
     Arc::new(move |change| {
-        let purging = purging.clone();
-        Box::pin(async move { purging.change(change).await })
+        let purges = purges.clone();
+        Box::pin(async move { purges.change(change).await })
     })
 }

@@ -10,7 +10,7 @@ use starling_proto::{
 };
 use tokio::{sync::watch, time::Instant};
 
-use super::purging::Purging;
+use super::purges::Purges;
 use crate::{
     admin::{CommandError, ServiceViews, Wait},
     bucket::{BucketError, BucketSettings, Buckets, Host, Member, Progress},
@@ -26,7 +26,7 @@ pub struct BucketHost {
     /// The services of now.
     pub services: watch::Receiver<Arc<ServiceViews>>,
     /// Writes to the region's log.
-    pub purging: Purging,
+    pub purges: Purges,
 }
 
 impl Host for BucketHost {
@@ -44,12 +44,12 @@ impl Host for BucketHost {
     }
 
     fn leader(&self) -> Option<NodeId> {
-        self.purging.leader()
+        self.purges.leader()
     }
 
     fn commit(&self, change: Change, deadline: Instant) -> BoxFuture<'_, Result<EntryId, BucketError>> {
         async move {
-            self.purging.change_in_own_region(change, deadline).await.map_err(|error| match error {
+            self.purges.change_in_own_region(change, deadline).await.map_err(|error| match error {
                 // A leader whose disk failed may have sent the entry to its followers.
                 CommandError::Unknown(why) | CommandError::NotDurable(why) => BucketError::Unknown(why),
                 CommandError::Failed(why) => BucketError::Invalid(why),
@@ -61,7 +61,7 @@ impl Host for BucketHost {
 
     fn progress(&self, id: EntryId) -> BoxFuture<'_, Progress> {
         async move {
-            let receipt = self.purging.receipt(id, Wait::Applied, APPLY_TIMEOUT).await;
+            let receipt = self.purges.receipt(id, Wait::Applied, APPLY_TIMEOUT).await;
             receipt.ok().flatten().map_or_else(Progress::default, |receipt| Progress {
                 complete: receipt.complete,
                 applied: receipt.applied.into_iter().map(|applied| applied.node).collect(),

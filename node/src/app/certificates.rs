@@ -24,7 +24,7 @@ use crate::{
     clock::Clock,
     front::{self, Managed},
     link::{AskErrorKind, Link, Peer},
-    region::Standing,
+    region::GroupStatus,
     secret::ClusterSecret,
 };
 
@@ -46,7 +46,7 @@ impl Certificates {
 }
 
 /// What is ordered, and who orders it.
-pub struct Ordering {
+pub struct CertificateManager {
     /// What is known of it.
     pub acme: Acme,
     orderer: Orderer,
@@ -55,7 +55,7 @@ pub struct Ordering {
     secret: Option<ClusterSecret>,
 }
 
-impl Ordering {
+impl CertificateManager {
     /// Reads what was kept; nothing is ordered yet.
     pub fn open(
         settings: Option<Settings>,
@@ -88,10 +88,10 @@ impl Ordering {
         stop: &CancellationToken,
     ) -> Arc<dyn admin::Certificates> {
         let exchange = mesh.zip(self.secret).map(|(mesh, secret)| {
-            let (link, view, standing) = (mesh.link.clone(), mesh.gossip.view(), mesh.group.standing());
+            let (link, view, standing) = (mesh.link.clone(), mesh.gossip.view(), mesh.group.status());
             Exchange { secret, peers: Arc::new(ByLink { link, view, standing }) }
         });
-        let desk = Desk {
+        let api = AdminCertificates {
             uploads: Uploads::new(self.acme.clone(), exchange.clone(), mesh.is_none()),
             acme: self.acme,
             shown: files.clone(),
@@ -102,19 +102,19 @@ impl Ordering {
             tasks.spawn(stop.child_token().run_until_cancelled_owned(following));
         }
         tasks.spawn(self.orderer.among(exchange).run(Wires { hosts, files }, stop.child_token()));
-        Arc::new(desk)
+        Arc::new(api)
     }
 }
 
 /// What the admin API may ask.
-struct Desk {
+struct AdminCertificates {
     acme: Acme,
     uploads: Uploads,
     shown: front::Certificates,
     tasks: TaskTracker,
 }
 
-impl admin::Certificates for Desk {
+impl admin::Certificates for AdminCertificates {
     fn list(&self) -> Vec<CertificateStatus> {
         let status = |one: front::CertificateValidity| {
             let (source, name) = match self.acme.source_of(&one.file) {
@@ -157,7 +157,7 @@ fn refused(error: UploadError) -> ApiError {
 struct ByLink {
     link: Link,
     view: watch::Receiver<Arc<View>>,
-    standing: watch::Receiver<Standing>,
+    standing: watch::Receiver<GroupStatus>,
 }
 
 impl Peers for ByLink {

@@ -8,7 +8,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{purging::Purging, reload::Reload, routing, services::Setter, warm::warm};
+use super::{purges::Purges, reload::Reload, routing, services::Setter, warm::warm};
 use crate::{
     admin::{Command, CommandError, REMOVE_TIMEOUT},
     anycast::Routes,
@@ -27,7 +27,7 @@ pub struct Commands {
     /// Where they come from.
     pub receiver: mpsc::Receiver<Command>,
     /// What purges.
-    pub purging: Purging,
+    pub purges: Purges,
     /// What sets services.
     pub services: Arc<Setter>,
     /// What warms.
@@ -53,7 +53,7 @@ impl Commands {
                 command = self.receiver.recv(), if beside.len() < COMMANDS_MAX => command,
             };
             let Some(command) = command else { return };
-            let purging = self.purging.clone();
+            let purges = self.purges.clone();
             match command {
                 Command::SetDraining { draining, body, reply } => {
                     let (routes, said) = (self.routes.clone(), self.draining.clone());
@@ -69,12 +69,12 @@ impl Commands {
                     let reload = Arc::clone(&self.reload);
                     beside.spawn(async move { drop(reply.send(super::reload_now(reload).await)) });
                 }
-                Command::Receipts { reply } => drop(reply.send(Ok(purging.receipts()))),
+                Command::Receipts { reply } => drop(reply.send(Ok(purges.receipts()))),
                 Command::Purge { request, reply } => {
-                    beside.spawn(async move { drop(reply.send(purging.purge(request).await)) });
+                    beside.spawn(async move { drop(reply.send(purges.purge(request).await)) });
                 }
                 Command::Receipt { id, wait, timeout, reply } => {
-                    beside.spawn(async move { drop(reply.send(purging.receipt(id, wait, timeout).await)) });
+                    beside.spawn(async move { drop(reply.send(purges.receipt(id, wait, timeout).await)) });
                 }
                 Command::SetService { name, definition, reply } => {
                     let services = Arc::clone(&self.services);
@@ -91,7 +91,7 @@ impl Commands {
 /// Has the region's group go on without a member. Answers whether it was one.
 async fn remove(group: Option<Group>, node: &str) -> Result<bool, CommandError> {
     let Some(group) = group else { return Ok(false) };
-    let names = group.standing().borrow().names.clone();
+    let names = group.status().borrow().names.clone();
     if names.is_empty() {
         let why = "it does not know the members of its region's group yet";
         return Err(CommandError::Unavailable(why.to_owned()));

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use prometheus_client::registry::Unit;
 
-use super::{mesh::Mesh, purging::Purging, routing::Routing};
+use super::{mesh::Mesh, purges::Purges, routing::Routing};
 use crate::{
     access_log::AccessLog,
     acme::{Acme, Counts},
@@ -107,9 +107,9 @@ fn managed(out: &mut Exposition<'_>, counts: Counts) {
 }
 
 /// Has purges that were asked of this node read at every scrape.
-pub fn register_purging(metrics: &mut Metrics, purging: &Purging) {
-    let purging = purging.clone();
-    metrics.register(move |out| region::proposals(out, &purging.counts()));
+pub fn register_purging(metrics: &mut Metrics, purges: &Purges) {
+    let purges = purges.clone();
+    metrics.register(move |out| region::proposals(out, &purges.counts()));
 }
 
 /// Has routes and DNS read at every scrape, where there are any.
@@ -133,13 +133,13 @@ pub fn register_mesh(metrics: &mut Metrics, edge: &Edge, mesh: &Mesh, trust: Tru
         mesh::gossip(out, &gossip.stats(), &view);
         mesh::link(out, &link.stats(), &link.totals(), &view);
     });
-    let (standing, spread) = (mesh.group.standing(), mesh.spread.clone());
-    let (fence, witness) = (mesh.fence.clone(), mesh.witness.clone());
+    let (standing, replicator) = (mesh.group.status(), mesh.replicator.clone());
+    let (fence, acks) = (mesh.fence.clone(), mesh.acks.clone());
     metrics.register(move |out| {
         region::group(out, &standing.borrow());
-        region::spread(out, &spread.counts());
+        region::replicator(out, &replicator.counts());
         region::fence(out, &fence.counts(), fence.remaining_ms(), trust.is_caught_up());
-        region::receipts(out, &witness.counts());
+        region::receipts(out, &acks.counts());
     });
 }
 

@@ -74,7 +74,7 @@ pub struct Parts {
 
 /// The fence of this node; a cheap handle.
 #[derive(Clone)]
-pub struct Fencing(Arc<Inner>);
+pub struct Leases(Arc<Inner>);
 
 struct Inner {
     parts: Parts,
@@ -98,7 +98,7 @@ pub struct FenceCounts {
     pub unanswered: u64,
 }
 
-impl Fencing {
+impl Leases {
     /// A fence that is down until it [runs](Self::run).
     pub fn new(parts: Parts) -> Self {
         Self(Arc::new(Inner {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use starling_proto::purge::{Catalog, Usage};
 
-use super::services::OfFile;
+use super::services::FileServices;
 use crate::{clock::Clock, store::Store, trust::Trust};
 
 const WARN_PERCENT: usize = 80;
@@ -28,7 +28,13 @@ pub fn warnings(store: &Store) -> Vec<String> {
 }
 
 /// Has the catalog forget deletions that are older than any entry of a log, and than 31 days.
-pub async fn forget_deletions(store: Store, file: OfFile, trust: Trust, clock: Clock, lifetime_max_ms: u64) {
+pub async fn forget_deletions(
+    store: Store,
+    file: FileServices,
+    trust: Trust,
+    clock: Clock,
+    lifetime_max_ms: u64,
+) {
     let kept_ms = lifetime_max_ms.max(30 * DAY_MS).saturating_add(DAY_MS);
     loop {
         let is_crowded = store.catalog().borrow().usage().any(|usage| usage.is_crowded());

@@ -10,7 +10,7 @@ use starling_proto::{
 };
 use tokio::{sync::watch, time::timeout};
 
-use super::{mesh::nearest, spread::Spread};
+use super::{mesh::nearest, replicator::Replicator};
 use crate::{region::Log, store::Store};
 
 /// Longest time that entries are fetched from others for the group.
@@ -23,7 +23,7 @@ pub struct Logs {
     /// Where it is.
     pub store: Store,
     /// Who fetches what is missing.
-    pub spread: Spread,
+    pub replicator: Replicator,
     /// Who may have it.
     pub view: watch::Receiver<Arc<View>>,
     /// The own region.
@@ -49,18 +49,18 @@ impl Log for Logs {
     }
 
     fn catch_up(&self, to: Version) -> BoxFuture<'static, ()> {
-        let (spread, region) = (self.spread.clone(), self.region.clone());
+        let (replicator, region) = (self.replicator.clone(), self.region.clone());
         let mut nodes = nearest(&self.view.borrow(), |_| true);
         // Those that are known to have it first, then those of the region, which may have it and not have said so.
-        let is_ahead = |node: &_| spread.reached(node, &region).is_some_and(|at| at >= to);
+        let is_ahead = |node: &_| replicator.reached(node, &region).is_some_and(|at| at >= to);
         nodes.sort_by_cached_key(|node| !is_ahead(node));
         async move {
             let fetch = async {
                 for node in nodes.into_iter().take(ASKED_MAX) {
-                    if spread.applied(&region).is_some_and(|at| at >= to) {
+                    if replicator.applied(&region).is_some_and(|at| at >= to) {
                         return;
                     }
-                    spread.pull(node).await;
+                    replicator.anti_entropy(node).await;
                 }
             };
             if timeout(CATCH_UP_TIMEOUT, fetch).await.is_err() {

@@ -37,10 +37,10 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use self::adapters::Adapters;
 use super::{
     certificates::Certificates,
-    fence::{self, Fencing, Heads},
+    fence::{self, Heads, Leases},
     logs::Logs,
-    receipts::{Receipts, Witness, WitnessParts},
-    spread::{self, Spread, others},
+    receipts::{AckLog, AckTracker, AckTrackerParts},
+    replicator::{self, Replicator, others},
 };
 use crate::{
     clock::Clock,
@@ -66,7 +66,7 @@ const GROUP_TIMEOUT: Duration = Duration::from_secs(10);
 const PORT_ATTEMPTS: usize = 16;
 
 /// How the node says of itself what changes.
-pub type SayLocal = Arc<dyn Fn() -> Local + Send + Sync>;
+pub type ReadLocal = Arc<dyn Fn() -> Local + Send + Sync>;
 
 /// What a node joins with.
 pub struct Joining<'a> {
@@ -85,7 +85,7 @@ pub struct Joining<'a> {
     /// Which life of the node begins.
     pub incarnation: u64,
     /// How it says of itself what changes.
-    pub local: &'a SayLocal,
+    pub local: &'a ReadLocal,
     /// Certificates that come by themselves, to share with the others.
     pub certificates: Option<Certificates>,
     /// Answers calls about followed logs and alerts.
@@ -101,11 +101,11 @@ pub struct Mesh {
     /// The group of the own region.
     pub group: Group,
     /// What brings the logs to the other nodes.
-    pub spread: Spread,
+    pub replicator: Replicator,
     /// What keeps the lease on the regions' heads.
-    pub fence: Fencing,
+    pub fence: Leases,
     /// What tells who has applied an entry.
-    pub witness: Witness,
+    pub acks: AckTracker,
     /// Who shields each region.
     pub shields: watch::Receiver<Arc<ShieldRings>>,
     /// Where other nodes are told to come.
@@ -195,16 +195,16 @@ impl Mesh {
 
         let (link_tasks, stop_link) = (TaskTracker::new(), CancellationToken::new());
         let (group_tasks, stop_group) = (TaskTracker::new(), CancellationToken::new());
-        let InRegion { group, spread, fence, witness } = logs;
-        link_tasks.spawn(spread.clone().run(group.standing(), stop_link.clone()));
+        let InRegion { group, replicator, fence, acks } = logs;
+        link_tasks.spawn(replicator.clone().run(group.status(), stop_link.clone()));
         let (to_operator, operator_calls) = mpsc::channel(WAITING_MAX);
         let adapters = Adapters {
             to_operator,
             link: link.clone(),
-            spread: spread.clone(),
+            replicator: replicator.clone(),
             group: group.clone(),
             fence: fence.clone(),
-            witness: witness.clone(),
+            acks: acks.clone(),
             certificates: joining.certificates.clone(),
             telemetry: joining.telemetry.clone(),
             view: gossip.view(),
@@ -237,9 +237,9 @@ impl Mesh {
             link,
             gossip,
             group,
-            spread,
+            replicator,
             fence,
-            witness,
+            acks,
             shields,
             addresses,
             listen,
@@ -260,7 +260,7 @@ impl Mesh {
         if let Some(fetches) = self.fetches.take() {
             let (level, to_edge) = mpsc::channel(WAITING_MAX);
             let (edge, stop) = (edge.clone(), self.stop_serving.clone());
-            let levelling = self.spread.clone().level(fetches, level);
+            let levelling = self.replicator.clone().level(fetches, level);
             self.link_tasks.spawn(stop.clone().run_until_cancelled_owned(levelling));
             self.link_tasks.spawn(async move { edge.serve_peers(to_edge, stop).await });
         }
@@ -305,18 +305,18 @@ impl Mesh {
 /// The node's part in the logs of the regions, before it is at work.
 struct InRegion {
     group: Group,
-    spread: Spread,
-    fence: Fencing,
-    witness: Witness,
+    replicator: Replicator,
+    fence: Leases,
+    acks: AckTracker,
 }
 
 impl InRegion {
     async fn open(joining: &Joining<'_>, link: &Link, gossip: &Gossip) -> anyhow::Result<Self> {
         let Joining { settings, node, store, clock, trust, .. } = *joining;
         let region = Region::new(&node.region);
-        let receipts = Receipts::new(gossip.view());
+        let receipts = AckLog::new(gossip.view());
         let has_peers = !settings.peers.is_empty();
-        let spread = Spread::new(spread::Parts {
+        let replicator = Replicator::new(replicator::Parts {
             store: store.clone(),
             link: link.clone(),
             view: gossip.view(),
@@ -327,7 +327,7 @@ impl InRegion {
         });
         let log = Logs {
             store: store.clone(),
-            spread: spread.clone(),
+            replicator: replicator.clone(),
             view: gossip.view(),
             region: region.clone(),
         };
@@ -345,16 +345,16 @@ impl InRegion {
         };
         let parts = region::Parts { link: link.clone(), view: gossip.view(), log: Arc::new(log) };
         let group = Group::open(to_group, parts).await?;
-        let witness = Witness::new(WitnessParts {
+        let acks = AckTracker::new(AckTrackerParts {
             receipts,
-            spread: spread.clone(),
+            replicator: replicator.clone(),
             link: link.clone(),
             gossip: gossip.clone(),
             view: gossip.view(),
-            standing: group.standing(),
+            status: group.status(),
             region: region.clone(),
         });
-        let fence = Fencing::new(fence::Parts {
+        let fence = Leases::new(fence::Parts {
             heads: Arc::new(ByLink { group: group.clone(), link: link.clone(), view: gossip.view() }),
             clock,
             trust: trust.clone(),
@@ -363,8 +363,8 @@ impl InRegion {
             region,
             fence: settings.region.fence,
         });
-        spread.warn(fence.clone());
-        Ok(Self { group, spread, fence, witness })
+        replicator.warn(fence.clone());
+        Ok(Self { group, replicator, fence, acks })
     }
 }
 
@@ -497,9 +497,9 @@ pub fn nearest_of_each(view: &View) -> Vec<NodeId> {
     let mut ranked: Vec<(usize, NodeId)> = nearest(view, |claim| mine != Some(claim.region.as_str()))
         .into_iter()
         .map(|id| {
-            let place = seen.entry(region(&id).unwrap_or_default()).or_default();
-            *place += 1;
-            (*place, id)
+            let permit = seen.entry(region(&id).unwrap_or_default()).or_default();
+            *permit += 1;
+            (*permit, id)
         })
         .collect();
     // Stable: nodes of one rank stay by nearness.

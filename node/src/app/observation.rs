@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::purging::Purging;
+use super::purges::Purges;
 use crate::{
     edge::{Edge, Services},
     front::Certificates,
@@ -14,14 +14,14 @@ use crate::{
 const HOSTS_MAX: usize = 3;
 
 /// Reads these rooms at each call.
-pub fn observer(edge: Edge, store: Store, purging: Purging, certificates: Vec<Certificates>) -> Observe {
+pub fn observer(edge: Edge, store: Store, purges: Purges, certificates: Vec<Certificates>) -> Observe {
     Box::new(move |watched| {
         let certificates = certificates.iter().flat_map(Certificates::validity);
         let ending = certificates
             .filter_map(|one| Some((one.names[..one.names.len().min(HOSTS_MAX)].join(", "), one.warning?)));
         Observation {
             certificates: ending.collect(),
-            purged: purging.latest(),
+            purged: purges.latest(),
             applied: (*store.stamp()).clone(),
             ..of_services(&edge.services(), watched)
         }

@@ -21,9 +21,9 @@ const SMOOTH: u64 = 16;
 
 /// The delay of now; a cheap handle.
 #[derive(Clone, Debug, Default)]
-pub struct Queueing(Arc<AtomicU32>);
+pub struct QueueDelay(Arc<AtomicU32>);
 
-impl Queueing {
+impl QueueDelay {
     /// The smoothed delay, in microseconds.
     pub fn delay_us(&self) -> u32 {
         self.0.load(Relaxed)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use starling_proto::NodeId;
 
-use super::purging::Purging;
+use super::purges::Purges;
 use crate::{
     admin::CommandError,
     clock::Clock,
@@ -18,11 +18,11 @@ use crate::{
 };
 
 /// Records that are committed like any other change.
-pub fn open(store: &Store, purging: Purging, me: NodeId, clock: Clock) -> Records {
+pub fn open(store: &Store, purges: Purges, me: NodeId, clock: Clock) -> Records {
     let commit: Commit = Arc::new(move |change| {
-        let purging = purging.clone();
+        let purges = purges.clone();
         Box::pin(async move {
-            purging.change(change).await.map_err(|error| match error {
+            purges.change(change).await.map_err(|error| match error {
                 CommandError::Failed(why) => RecordError::Refused(why),
                 CommandError::NoQuorum(why) => RecordError::NoQuorum(why),
                 CommandError::NotDurable(why) => RecordError::NotDurable(why),

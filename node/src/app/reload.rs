@@ -8,8 +8,8 @@ use std::{collections::BTreeMap, path::Path};
 use parking_lot::Mutex;
 
 use super::{
-    routing::{self, Renewal},
-    services::OfFile,
+    routing::{self, Reloader},
+    services::FileServices,
 };
 use crate::{
     access_log::AccessLog,
@@ -22,7 +22,7 @@ use crate::{
 /// Reads the configuration again.
 pub struct Reload {
     sources: Option<Sources>,
-    services: OfFile,
+    services: FileServices,
     certificates: Certificates,
     /// Those of the admin API.
     admin_certificates: Certificates,
@@ -30,7 +30,7 @@ pub struct Reload {
     ticket: RenewTicket,
     access_log: AccessLog,
     telemetry: Telemetry,
-    routes: Renewal,
+    routes: Reloader,
     /// What only a start takes over, by section, as it was when that was told last.
     fixed: Mutex<BTreeMap<&'static str, String>>,
 }
@@ -39,9 +39,9 @@ pub struct Reload {
 pub type RenewTicket = Box<dyn Fn(&Path) -> Result<Change, String> + Send + Sync>;
 
 /// What a reload hands out.
-pub struct Takers {
+pub struct Targets {
     /// Who serves the services of the file.
-    pub services: OfFile,
+    pub services: FileServices,
     /// What clients are shown.
     pub certificates: Certificates,
     /// What callers of the admin API are shown.
@@ -55,7 +55,7 @@ pub struct Takers {
     /// Sends logs, traces and alerts.
     pub telemetry: Telemetry,
     /// Who announces, and answers queries.
-    pub routes: Renewal,
+    pub routes: Reloader,
 }
 
 /// The sections that only a start takes over, each in a form that shows a change.
@@ -83,7 +83,7 @@ impl Reload {
     /// For a node that was started with these. Without sources nothing but files is read again.
     pub fn new(
         started: Option<(Sources, BTreeMap<&'static str, String>)>,
-        Takers { services, certificates, admin_certificates, acme, ticket, access_log, telemetry, routes }: Takers,
+        Targets { services, certificates, admin_certificates, acme, ticket, access_log, telemetry, routes }: Targets,
     ) -> Self {
         let (sources, fixed) = started.unzip();
         let fixed = fixed.unwrap_or_default();

@@ -8,7 +8,7 @@ use starling_proto::{
 };
 use tokio::sync::watch;
 
-use super::fence::Fencing;
+use super::fence::Leases;
 use crate::{
     acme::Acme,
     admin::{
@@ -21,7 +21,7 @@ use crate::{
     edge::Edge,
     front,
     identity::warning_of_ticket,
-    region::Standing,
+    region::GroupStatus,
     store::Store,
     telemetry::Telemetry,
     trust::Trust,
@@ -66,9 +66,9 @@ pub struct MeshReporter {
     /// The mesh as the node sees it.
     pub view: watch::Receiver<Arc<View>>,
     /// How the region's group stands.
-    pub standing: watch::Receiver<Standing>,
+    pub standing: watch::Receiver<GroupStatus>,
     /// For how long it knows the regions' heads.
-    pub fence: Fencing,
+    pub fence: Leases,
 }
 
 impl MeshReporter {

@@ -1,11 +1,11 @@
 //! The node's routes, wired: who decides, and the doors by which that leaves.
 
 mod drain;
-mod following;
+mod drain_watcher;
 mod leave;
-mod meeting;
-mod renewal;
+mod reloader;
 mod reporter;
+mod warm_up;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -24,10 +24,10 @@ use tokio_util::{
 
 pub use self::{
     drain::set_draining,
-    renewal::{Renewal, fixed},
+    reloader::{Reloader, fixed},
     reporter::RoutesReporter,
 };
-use self::{following::Following, leave::Pace, meeting::Meeting};
+use self::{drain_watcher::DrainWatcher, leave::DrainTiming, warm_up::WarmUpGate};
 use crate::{
     anycast::{self, Clients, Driver, Routes, bgp::Bgp, dns},
     clock::Clock,
@@ -42,10 +42,10 @@ use crate::{
 /// What resolvers may remember where this node does not answer them itself, by the default of `dns.zones.ttl_s`.
 const TTL: Duration = Duration::from_secs(20);
 /// Clients land elsewhere so long after the routers were told.
-const LANDED: Duration = Duration::from_millis(500);
+const CONVERGENCE: Duration = Duration::from_millis(500);
 
 /// The doors, open; nothing has been decided yet.
-pub struct Doors {
+pub struct Announcers {
     settings: Option<anycast::Settings>,
     ttl: Duration,
     adverts: watch::Sender<Arc<Vec<Advert>>>,
@@ -58,7 +58,7 @@ pub struct Doors {
 }
 
 /// What the driver looks at.
-pub struct Ground {
+pub struct Deps {
     /// This node.
     pub me: NodeId,
     /// The mesh as it is now.
@@ -86,7 +86,7 @@ pub struct Routing {
     bgp: Option<Bgp>,
     dns_addresses: Vec<SocketAddr>,
     counters: Option<Arc<dns::Counters>>,
-    pace: Arc<Mutex<Pace>>,
+    timing: Arc<Mutex<DrainTiming>>,
     names: Option<dns::Names>,
     pop: PopName,
     graceful_close: GracefulClose,
@@ -95,7 +95,7 @@ pub struct Routing {
     stop: CancellationToken,
 }
 
-impl Doors {
+impl Announcers {
     /// Binds the DNS door and begins the BGP sessions, which have nothing to say yet. Dropped, it ends them.
     pub fn open(
         settings: Option<anycast::Settings>,
@@ -124,46 +124,47 @@ impl Doors {
     }
 
     /// Has the driver decide from now on. Without prefixes and DNS there is nothing to decide.
-    pub fn run(self, node: &NodeSettings, ground: Ground, tasks: &TaskTracker) -> Routing {
+    pub fn run(self, node: &NodeSettings, deps: Deps, tasks: &TaskTracker) -> Routing {
         let names = self.names();
         let stop = self.stop.disarm();
         let (settings, has_dns) = (self.settings, self.dns.is_some());
         let pop = PopName::new(node.region.as_str(), node.pop.as_str());
-        let pace = settings.as_ref().map(|settings| Pace::new(settings, &pop, self.ttl)).unwrap_or_default();
-        let (edge, view, bgp) = (ground.edge.clone(), Arc::clone(&ground.view), self.bgp.clone());
-        let (graceful_close, speaker) = (ground.graceful_close.clone(), self.bgp.clone());
-        let meeting = Meeting {
-            trust: ground.trust,
-            clock: ground.clock,
+        let timing =
+            settings.as_ref().map(|settings| DrainTiming::new(settings, &pop, self.ttl)).unwrap_or_default();
+        let (edge, view, bgp) = (deps.edge.clone(), Arc::clone(&deps.view), self.bgp.clone());
+        let (graceful_close, speaker) = (deps.graceful_close.clone(), self.bgp.clone());
+        let warm_up = WarmUpGate {
+            trust: deps.trust,
+            clock: deps.clock,
             view: Arc::clone(&view),
-            is_alone: ground.changes.is_none(),
-            began_ms: ground.clock.up_ms(),
+            is_alone: deps.changes.is_none(),
+            began_ms: deps.clock.up_ms(),
         };
         let weights = self.weights.subscribe();
         let routes = (settings.is_some() || has_dns).then(|| {
             let (driver, routes) = Driver::new(anycast::Parts {
-                me: ground.me,
+                me: deps.me,
                 pop: pop.clone(),
                 settings: settings.unwrap_or_default(),
-                view: ground.view,
-                changes: ground.changes,
-                clients: Arc::new(move || clients(&ground.edge)),
-                is_met: Arc::new(move || meeting.is_over()),
+                view: deps.view,
+                changes: deps.changes,
+                clients: Arc::new(move || clients(&deps.edge)),
+                is_met: Arc::new(move || warm_up.is_open()),
                 is_told: Arc::new(move || bgp.as_ref().is_none_or(Bgp::is_told)),
-                clock: ground.clock,
+                clock: deps.clock,
                 adverts: self.adverts,
                 weights: self.weights,
             });
             tasks.spawn(driver.run(stop.clone()));
-            let following = Following {
+            let drain_watcher = DrainWatcher {
                 routes: routes.clone(),
-                draining: ground.draining,
-                graceful_close: ground.graceful_close,
+                draining: deps.draining,
+                graceful_close: deps.graceful_close,
                 bgp: speaker,
-                pause: pace.guard.max(LANDED),
-                mesh: ground.mesh,
+                pause: timing.sidecar_poll.max(CONVERGENCE),
+                mesh: deps.mesh,
             };
-            tasks.spawn(stop.clone().run_until_cancelled_owned(following.run()));
+            tasks.spawn(stop.clone().run_until_cancelled_owned(drain_watcher.run()));
             routes
         });
         if let Some(door) = self.dns {
@@ -175,7 +176,7 @@ impl Doors {
             bgp: self.bgp,
             dns_addresses: self.dns_addresses,
             counters: self.counters,
-            pace: Arc::new(Mutex::new(pace)),
+            timing: Arc::new(Mutex::new(timing)),
             names,
             pop,
             graceful_close,
@@ -193,12 +194,12 @@ impl Routing {
     }
 
     /// What takes over other settings.
-    pub fn renewal(&self) -> Renewal {
-        Renewal {
+    pub fn reloader(&self) -> Reloader {
+        Reloader {
             routes: self.routes.clone(),
             bgp: self.bgp.clone(),
             names: self.names.clone(),
-            pace: Arc::clone(&self.pace),
+            timing: Arc::clone(&self.timing),
             pop: self.pop.clone(),
         }
     }

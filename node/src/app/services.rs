@@ -6,9 +6,9 @@
 //! ```
 //!
 //! [`begin`] makes what the edge starts with, from the file and from what the store knew when it was opened;
-//! [`Live::run`] follows the catalog from there. A change is proposed by a [`Setter`].
+//! [`Reconciler::run`] follows the catalog from there. A change is proposed by a [`Setter`].
 
-mod book;
+mod registry;
 #[cfg(test)]
 mod tests;
 
@@ -27,7 +27,7 @@ use starling_proto::{
 use tokio::sync::{Notify, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use self::book::{Book, Listed};
+use self::registry::{Listed, Registry};
 use crate::{
     admin::{CheckService, CommandError, ServiceSource, ServiceView, ServiceViews},
     channels::seen,
@@ -44,8 +44,8 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 pub type Propose = Arc<dyn Fn(Change) -> BoxFuture<'static, Result<EntryId, CommandError>> + Send + Sync>;
 
 /// Follows the catalog, and has the edge serve what it says.
-pub struct Live {
-    book: Arc<Mutex<Book>>,
+pub struct Reconciler {
+    registry: Arc<Mutex<Registry>>,
     catalog: watch::Receiver<Arc<Catalog>>,
     views: watch::Sender<Arc<ServiceViews>>,
     /// The catalog that the edge serves by.
@@ -56,20 +56,20 @@ pub struct Live {
 
 /// The services of the node's own file, which may be read again.
 #[derive(Clone)]
-pub struct OfFile {
-    book: Arc<Mutex<Book>>,
+pub struct FileServices {
+    registry: Arc<Mutex<Registry>>,
     changed: Arc<Notify>,
 }
 
-impl OfFile {
+impl FileServices {
     /// Their names.
     pub fn names(&self) -> HashSet<String> {
-        self.book.lock().file().keys().cloned().collect()
+        self.registry.lock().file().keys().cloned().collect()
     }
 
     /// The file says these now. They are served as soon as they are set up.
     pub fn replace(&self, services: Vec<ServiceSettings>) {
-        self.book.lock().replace_file(services);
+        self.registry.lock().replace_file(services);
         self.changed.notify_one();
     }
 }
@@ -93,41 +93,41 @@ pub fn begin(
     file: Vec<ServiceSettings>,
     lifetime_max_ms: u64,
     catalog: watch::Receiver<Arc<Catalog>>,
-) -> Result<(Services, Live), ServicesError> {
+) -> Result<(Services, Reconciler), ServicesError> {
     let parse = move |name: &str, text: &str| {
         config::parse_service(name, text, lifetime_max_ms).map_err(|error| error.to_string())
     };
-    let book = Arc::new(Mutex::new(Book::new(file, Box::new(parse))));
+    let registry = Arc::new(Mutex::new(Registry::new(file, Box::new(parse))));
     // By name, so that the same services have counters of their own on all nodes and after each start.
-    let mut of_file: Vec<_> = book.lock().file().values().cloned().collect();
+    let mut of_file: Vec<_> = registry.lock().file().values().cloned().collect();
     of_file.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     let Update { services, views, catalog: known, .. } =
-        update(&book, &catalog, &Services::build(of_file)?, ServiceViews::default());
+        update(&registry, &catalog, &Services::build(of_file)?, ServiceViews::default());
     let (views, settled) = (watch::Sender::new(Arc::new(views)), watch::Sender::new(known));
-    Ok((services, Live { book, catalog, views, settled, file_changed: Arc::default() }))
+    Ok((services, Reconciler { registry, catalog, views, settled, file_changed: Arc::default() }))
 }
 
-impl Live {
+impl Reconciler {
     /// What the admin API tells of the services.
     pub fn views(&self) -> watch::Receiver<Arc<ServiceViews>> {
         self.views.subscribe()
     }
 
     /// What takes in the node's file when it is read again.
-    pub fn of_file(&self) -> OfFile {
-        OfFile { book: Arc::clone(&self.book), changed: Arc::clone(&self.file_changed) }
+    pub fn of_file(&self) -> FileServices {
+        FileServices { registry: Arc::clone(&self.registry), changed: Arc::clone(&self.file_changed) }
     }
 
     /// How the admin API checks a definition before it has it set: also whether the catalog has room for it.
     pub fn check(&self) -> CheckService {
-        let (book, catalog) = (Arc::clone(&self.book), self.catalog.clone());
+        let (registry, catalog) = (Arc::clone(&self.registry), self.catalog.clone());
         Arc::new(move |name, definition| {
-            let mut book = book.lock();
+            let mut registry = registry.lock();
             let latest = Arc::clone(&catalog.borrow());
             latest.room_for(name, Some(definition))?;
-            book.learn(&latest);
-            let settings = book.check(name, definition)?;
-            drop(book);
+            registry.apply(&latest);
+            let settings = registry.check(name, definition)?;
+            drop(registry);
             Service::check(settings).map_err(|error| error.to_string())
         })
     }
@@ -140,7 +140,7 @@ impl Live {
 
     /// Follows the catalog until `stop`. Health checks run on `tracker`, for as long as their service is served.
     pub async fn run(mut self, edge: Edge, tracker: TaskTracker, stop: CancellationToken) {
-        let mut checks = Checks { running: HashMap::new(), tracker, stop: stop.clone() };
+        let mut checks = HealthChecks { running: HashMap::new(), tracker, stop: stop.clone() };
         edge.services().iter().for_each(|service| checks.follow(&service.name, Some(service)));
         loop {
             let (is_followed, is_of_file) = tokio::select! {
@@ -156,10 +156,11 @@ impl Live {
             if !is_of_file && catalog.changed_services(&self.settled.borrow()).is_empty() {
                 continue;
             }
-            let (book, catalog, services) = (Arc::clone(&self.book), self.catalog.clone(), edge.services());
+            let (registry, catalog, services) =
+                (Arc::clone(&self.registry), self.catalog.clone(), edge.services());
             let views = ServiceViews::clone(&self.views.borrow());
             // Certificates are read on the way.
-            match tokio::task::spawn_blocking(move || update(&book, &catalog, &services, views)).await {
+            match tokio::task::spawn_blocking(move || update(&registry, &catalog, &services, views)).await {
                 Ok(Update { services, views, names, catalog }) => {
                     names.iter().for_each(|name| checks.follow(name, services.by_name(name)));
                     edge.set_services(services);
@@ -184,24 +185,24 @@ struct Update {
 
 /// Brings services and views up to date, at the cost of what changed.
 fn update(
-    book: &Mutex<Book>,
+    registry: &Mutex<Registry>,
     catalog: &watch::Receiver<Arc<Catalog>>,
     services: &Services,
     mut views: ServiceViews,
 ) -> Update {
     let (catalog, list, names) = {
-        let mut book = book.lock();
+        let mut registry = registry.lock();
         // Read under the lock, so that the book never goes back to an earlier catalog.
         let catalog = Arc::clone(&catalog.borrow());
-        book.learn(&catalog);
-        let names = book.take_changed();
-        (catalog, book.list_of(&names), names)
+        registry.apply(&catalog);
+        let names = registry.take_changed();
+        (catalog, registry.list_of(&names), names)
     };
     let (services, errors) =
         services.update(&names, list.iter().filter_map(|listed| listed.settings.clone()).collect());
     let errors: HashMap<&str, String> =
         errors.iter().map(|error| (error.service(), error.to_string())).collect();
-    errors.keys().for_each(|name| book.lock().retry(name));
+    errors.keys().for_each(|name| registry.lock().retry(name));
     names.iter().for_each(|name| views.remove(name));
     for listed in list {
         let view = view(listed, &services, &errors);
@@ -233,14 +234,14 @@ fn view(listed: Listed, services: &Services, errors: &HashMap<&str, String>) -> 
 }
 
 /// The health checks that run.
-struct Checks {
+struct HealthChecks {
     /// By service.
     running: HashMap<String, Vec<(Pool, CancellationToken)>>,
     tracker: TaskTracker,
     stop: CancellationToken,
 }
 
-impl Checks {
+impl HealthChecks {
     /// Starts those of a service's new pools, and ends those of its pools that are gone.
     fn follow(&mut self, name: &str, service: Option<&Arc<Service>>) {
         let mut before = self.running.remove(name).unwrap_or_default();

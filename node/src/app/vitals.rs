@@ -12,7 +12,7 @@ use starling_proto::{
 };
 use tokio::sync::watch;
 
-use super::{queueing::Queueing, routing};
+use super::{queueing::QueueDelay, routing};
 use crate::{
     anycast::{Capacity, Routes},
     clock::Clock,
@@ -26,12 +26,12 @@ use crate::{
 /// Rates are counted over at least this long; who asks more often is told the last ones again.
 const SAMPLE_MIN: Duration = Duration::from_millis(250);
 /// A write that failed is held against the disk for so long.
-const DISK_GRUDGE: Duration = Duration::from_secs(30);
+const DISK_ERROR_WINDOW: Duration = Duration::from_secs(30);
 /// Ticks of a second in `/proc/self/stat`: `USER_HZ`, which Linux keeps at 100 for all programs.
 const TICKS_PER_S: u64 = 100;
 
 /// Where the node's vital signs are read.
-pub struct Vitals {
+pub struct NodeStats {
     /// What is served, and how much.
     pub edge: Edge,
     /// What is stored.
@@ -47,7 +47,7 @@ pub struct Vitals {
     /// The node's clock.
     pub clock: Clock,
     /// How long a request waits.
-    pub queueing: Queueing,
+    pub queueing: QueueDelay,
     /// What it bears.
     pub capacity: Capacity,
     /// Who decides of its routes, once that is there.
@@ -82,7 +82,7 @@ struct Rates {
     sent_bytes: u64,
 }
 
-impl Vitals {
+impl NodeStats {
     /// The signs of now. It is asked at every heartbeat and reads a few counters.
     pub fn local(&self) -> Local {
         let stats = self.store.stats();
@@ -111,7 +111,7 @@ impl Vitals {
                 origins_ok: self.origins_ok(),
                 disk_ok: stats.index_problem.is_none()
                     && stats.disk_problem.is_none()
-                    && sample.disk_failed.is_none_or(|at| at.elapsed() > DISK_GRUDGE),
+                    && sample.disk_failed.is_none_or(|at| at.elapsed() > DISK_ERROR_WINDOW),
                 fenced: self.trust.is_fenced(self.clock.up_ms()),
             },
             versions: stats.versions,

@@ -26,7 +26,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
-    Log, Settings, Standing,
+    GroupStatus, Log, Settings,
     disk::{Disk, Name, Outlasting},
     form::Forming,
     heads::Reads,
@@ -83,7 +83,7 @@ pub(super) struct Member {
     pub view: watch::Receiver<Arc<View>>,
     pub log: Arc<dyn Log>,
     pub clock: Clock,
-    pub standing: watch::Sender<Standing>,
+    pub status: watch::Sender<GroupStatus>,
     /// The disk, opened and not yet in use.
     pub opened: Mutex<Option<Arc<Disk>>>,
     pub running: Mutex<Option<Running>>,
@@ -305,18 +305,19 @@ impl Member {
     /// Says why no group is formed yet; nothing once that is under way.
     pub fn wait_because(&self, why: Option<String>) {
         *self.waiting.lock() = why.clone();
-        self.standing.send_if_modified(|standing| {
-            let is_new = standing.problem != why;
-            standing.problem = why;
+        self.status.send_if_modified(|status| {
+            let is_new = status.problem != why;
+            status.problem = why;
             is_new
         });
     }
 
     fn fail(&self, why: String) {
         tracing::error!(region = %self.settings.region, %why, "the region's log failed here; it is tried again");
-        self.standing.send_modify(|standing| {
-            let Standing { epoch, term, .. } = *standing;
-            *standing = Standing { role: "failed", epoch, term, problem: Some(why), ..Standing::default() };
+        self.status.send_modify(|status| {
+            let GroupStatus { epoch, term, .. } = *status;
+            *status =
+                GroupStatus { role: "failed", epoch, term, problem: Some(why), ..GroupStatus::default() };
         });
     }
 
@@ -468,7 +469,7 @@ impl Member {
             .load(Relaxed)
             .then(|| "entries of the region's log are known that the group's disk here lacks".to_owned())
             .or_else(|| self.waiting.lock().clone().filter(|_| life.is_none()));
-        let standing = Standing {
+        let status = GroupStatus {
             role,
             leader: metrics.current_leader,
             term: metrics.current_term,
@@ -479,9 +480,9 @@ impl Member {
             committed: metrics.last_applied.map(|last| version(epoch, last.index)),
             problem,
         };
-        self.standing.send_if_modified(|known| {
-            let is_new = *known != standing;
-            *known = standing;
+        self.status.send_if_modified(|known| {
+            let is_new = *known != status;
+            *known = status;
             is_new
         });
     }

@@ -106,7 +106,7 @@ pub struct Parts {
 
 /// How the group stands, as this node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Standing {
+pub struct GroupStatus {
     /// `none` (not in a group), `learner`, `follower`, `candidate`, `leader`, or `failed`.
     pub role: &'static str,
     /// The leader, if one is known.
@@ -168,7 +168,7 @@ impl Group {
             view,
             log,
             clock: Clock::start(),
-            standing: watch::Sender::new(Standing { role: "none", ..Standing::default() }),
+            status: watch::Sender::new(GroupStatus { role: "none", ..GroupStatus::default() }),
             opened: Mutex::new(Some(disk)),
             running: Mutex::default(),
             outlived: watch::Sender::new(0),
@@ -195,8 +195,8 @@ impl Group {
     }
 
     /// How the group stands, whenever that changes.
-    pub fn standing(&self) -> watch::Receiver<Standing> {
-        self.0.standing.subscribe()
+    pub fn status(&self) -> watch::Receiver<GroupStatus> {
+        self.0.status.subscribe()
     }
 
     /// Has a change committed by this node's region, wherever its leader is; asks again while its leader changes,

@@ -104,8 +104,8 @@ impl Member {
 
     /// Why this node's disk cannot be used now.
     fn failure(&self) -> Option<String> {
-        let standing = self.standing.borrow();
-        standing.problem.clone().filter(|_| standing.role == "failed")
+        let status = self.status.borrow();
+        status.problem.clone().filter(|_| status.role == "failed")
     }
 
     async fn attempt(
@@ -149,7 +149,7 @@ impl Member {
 
     /// Some other node of the region that may be in the group: of the voters first, which one is up to the key.
     pub(super) fn another(&self, attempts: usize, key: u128) -> Option<NodeId> {
-        let voters = self.standing.borrow().voters.clone();
+        let voters = self.status.borrow().voters.clone();
         let mut others: Vec<NodeId> = self.live().iter().map(|(id, _)| *id).collect();
         others.retain(|id| *id != self.settings.me);
         // Voters first: who does not lead says so at once, and is asked no more than its turn.

@@ -9,7 +9,7 @@ use starling_proto::{NodeId, members::Status};
 use tokio::time::{Instant, timeout};
 
 use super::{
-    Standing,
+    GroupStatus,
     member::{Member, Running},
     wire::{Ask, Told, ask},
 };
@@ -22,15 +22,13 @@ impl Member {
     /// Has the leader let go of a member, and waits until it has.
     pub async fn release(self: &Arc<Self>, node: NodeId, limit: Duration) -> Result<(), String> {
         let deadline = Instant::now() + limit;
-        let is_out = |standing: &Standing| {
-            !standing.voters.contains(&node)
-                && !standing.learners.contains(&node)
-                && !standing.voters.is_empty()
+        let is_out = |status: &GroupStatus| {
+            !status.voters.contains(&node) && !status.learners.contains(&node) && !status.voters.is_empty()
         };
-        let mut standing = self.standing.subscribe();
+        let mut status = self.status.subscribe();
         let mut why = "the group did not change in time".to_owned();
         loop {
-            if is_out(&standing.borrow_and_update()) {
+            if is_out(&status.borrow_and_update()) {
                 return Ok(());
             }
             let left = deadline.saturating_duration_since(Instant::now());
@@ -40,7 +38,7 @@ impl Member {
             if let Err(refusal) = self.have_released(node, left.min(AGAIN)).await {
                 why = refusal;
             }
-            let _ = timeout(left.min(AGAIN), seen(&mut standing, is_out)).await;
+            let _ = timeout(left.min(AGAIN), seen(&mut status, is_out)).await;
         }
     }
 

@@ -1,9 +1,9 @@
 //! What `/metrics` tells of the region's log, and of how the logs of all regions are spread and trusted.
 
 use crate::{
-    app::{fence::FenceCounts, purging::PurgingCounts, receipts::WitnessCounts, spread::SpreadCounts},
+    app::{fence::FenceCounts, purges::PurgingCounts, receipts::WitnessCounts, replicator::SpreadCounts},
     metrics::Exposition,
-    region::Standing,
+    region::GroupStatus,
 };
 
 /// What became of changes that were asked of this node.
@@ -22,7 +22,7 @@ pub(super) fn proposals(out: &mut Exposition<'_>, counts: &PurgingCounts) {
 }
 
 /// How the group stands, as this node sees it.
-pub(super) fn group(out: &mut Exposition<'_>, standing: &Standing) {
+pub(super) fn group(out: &mut Exposition<'_>, standing: &GroupStatus) {
     let is_leader = f64::from(u8::from(standing.role == "leader"));
     out.gauge("region_leader", "Whether this node leads its region's group.", None, is_leader);
     out.gauge("region_term", "The term of the region's group.", None, standing.term as f64);
@@ -36,7 +36,7 @@ pub(super) fn group(out: &mut Exposition<'_>, standing: &Standing) {
 }
 
 /// Pushes and comparisons.
-pub(super) fn spread(out: &mut Exposition<'_>, counts: &SpreadCounts) {
+pub(super) fn replicator(out: &mut Exposition<'_>, counts: &SpreadCounts) {
     let answered = |yes, no| [(&[("answered", "yes")][..], yes), (&[("answered", "no")][..], no)];
     let pushes = answered(counts.pushes, counts.pushes_failed);
     out.counters("log_pushes", "Pushes of log entries to a node.", None, &pushes);

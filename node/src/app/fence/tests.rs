@@ -88,7 +88,7 @@ struct World {
     stamp: watch::Sender<Stamp>,
     trust: Trust,
     clock: Clock,
-    fence: Fencing,
+    fence: Leases,
 }
 
 impl World {
@@ -96,7 +96,7 @@ impl World {
         let (view, is_view) = watch::channel(view(others));
         let (stamp, stamps) = watch::channel(Stamp::default());
         let (script, trust, clock) = (Arc::new(Script::default()), Trust::default(), Clock::start());
-        let fence = Fencing::new(Parts {
+        let fence = Leases::new(Parts {
             heads: script.clone(),
             clock,
             trust: trust.clone(),

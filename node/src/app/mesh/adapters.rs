@@ -14,7 +14,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::super::{certificates::Certificates, fence::Fencing, receipts::Witness, spread::Spread};
+use super::super::{certificates::Certificates, fence::Leases, receipts::AckTracker, replicator::Replicator};
 use crate::{
     gossip::{LinkUpdate, Probe, VerifiedHello},
     link::{AskErrorKind, Greeting, IncomingCall, Link, Peer, Report},
@@ -49,10 +49,10 @@ const PING_AGAIN: Duration = Duration::from_millis(20);
 pub(super) struct Adapters {
     pub to_operator: mpsc::Sender<IncomingCall>,
     pub link: Link,
-    pub spread: Spread,
+    pub replicator: Replicator,
     pub group: Group,
-    pub fence: Fencing,
-    pub witness: Witness,
+    pub fence: Leases,
+    pub acks: AckTracker,
     pub certificates: Option<Certificates>,
     pub telemetry: Telemetry,
     pub view: watch::Receiver<Arc<View>>,
@@ -177,10 +177,10 @@ impl Adapters {
                 Call::Propose(_) => proposals.take(reply, async move { this.group.answer(from, call).await }),
                 Call::Head => heads.take(reply, async move { this.group.answer(from, call).await }),
                 Call::Push { .. } | Call::Missing(_) => {
-                    logs.take(reply, async move { this.spread.answer(from, call).await });
+                    logs.take(reply, async move { this.replicator.answer(from, call).await });
                 }
                 Call::Receipt { id, wait_ms } => {
-                    receipts.take(reply, async move { this.witness.answer(from, id, wait_ms).await });
+                    receipts.take(reply, async move { this.acks.answer(from, id, wait_ms).await });
                 }
                 Call::Certificates(sealed) => match this.certificates {
                     Some(ours) => certificates.take(reply, async move { ours.answer(&sealed).await }),

@@ -13,7 +13,7 @@ use crate::{
 
 /// Within this a drain has been told to the others, and it is known what becomes of it: about twice what that takes, and
 /// less than the command line waits.
-const TAKEN_UP: Duration = Duration::from_secs(7);
+const ACK_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Drains the node or its PoP, or ends that. Without routes the node only says that it is not ready.
 pub async fn set_draining(
@@ -35,7 +35,7 @@ pub async fn set_draining(
     let what = if body.pop { DrainScope::Pop } else { DrainScope::Node };
     match routes.drain(what, wanted).await {
         Some(news) if draining => {
-            let news = taken_up(&routes, news, what, body.force).await;
+            let news = acknowledged(&routes, news, what, body.force).await;
             Ok(status(&news, what))
         }
         Some(news) => Ok(status(&news, what)),
@@ -44,15 +44,20 @@ pub async fn set_draining(
 }
 
 /// What is decided once the drain is told to the others, which takes some heartbeats; or what is known by then.
-async fn taken_up(routes: &Routes, news: Arc<Snapshot>, what: DrainScope, is_forced: bool) -> Arc<Snapshot> {
+async fn acknowledged(
+    routes: &Routes,
+    news: Arc<Snapshot>,
+    what: DrainScope,
+    is_forced: bool,
+) -> Arc<Snapshot> {
     let mut changes = routes.news();
     // A drain that waits for room has its answer; one by force does not wait, but may have until now.
     let least = if is_forced { DrainStep::Asked } else { DrainStep::Waiting };
-    let is_taken_up = |news: &Arc<Snapshot>| {
+    let is_acknowledged = |news: &Arc<Snapshot>| {
         let stages = stages(news, what);
         !stages.is_empty() && stages.iter().all(|stage| *stage >= least)
     };
-    match timeout(TAKEN_UP, seen(&mut changes, is_taken_up)).await {
+    match timeout(ACK_TIMEOUT, seen(&mut changes, is_acknowledged)).await {
         Ok(Ok(now)) => now,
         _ => routes.now().unwrap_or(news),
     }

@@ -8,44 +8,45 @@ use starling_proto::{
 };
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::{LANDED, Routing, clients, is_near};
+use super::{CONVERGENCE, Routing, clients, is_near};
 use crate::anycast::{self, DrainScope};
 
 /// How long a node waits at its end until its traffic is gone, where DNS sends none to it.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 /// A node that ends asks its routers first, and withdraws after this part of the time that it has.
-const ASKING: u32 = 4;
+const GRACEFUL_SHUTDOWN_DIVISOR: u32 = 4;
 /// The word that a PoP is left is with the other PoPs by then.
-const HEARD: Duration = Duration::from_secs(1);
+const GOSSIP_DELAY: Duration = Duration::from_secs(1);
 /// Between two looks at what is left of the traffic.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_EVERY: Duration = Duration::from_millis(500);
 /// A guard that asks the node for its routes has seen the last ones after so many of its pauses.
-const PAUSES: u32 = 3;
+const SIDECAR_POLLS: u32 = 3;
 
 /// How long the steps of the node's end may take.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Pace {
+pub(super) struct DrainTiming {
     /// All of it.
     stop_limit: Duration,
     /// From the community to the withdrawal.
-    asking: Duration,
+    graceful_shutdown: Duration,
     /// Until a guard has asked.
-    pub(super) guard: Duration,
+    pub(super) sidecar_poll: Duration,
     /// Until resolvers have forgotten the PoP; none where DNS sends nobody to it.
-    cached: Option<Duration>,
+    dns_ttl: Option<Duration>,
 }
 
-impl Pace {
+impl DrainTiming {
     pub(super) fn new(settings: &anycast::Settings, pop: &PopName, ttl: Duration) -> Self {
-        let has_guard = settings.bird.is_some() || settings.exabgp.is_some();
+        let has_sidecar = settings.bird.is_some() || settings.exabgp.is_some();
         let pause = Duration::from_millis(settings.ask.every_ms);
-        let cached = settings.routes.places.contains_key(pop).then_some(HEARD + ttl);
-        let stop_limit = settings.stop_limit.unwrap_or(STOP_LIMIT + cached.unwrap_or_default());
+        let dns_ttl = settings.routes.places.contains_key(pop).then_some(GOSSIP_DELAY + ttl);
+        let stop_limit = settings.stop_limit.unwrap_or(STOP_LIMIT + dns_ttl.unwrap_or_default());
         Self {
             stop_limit,
-            asking: Duration::from_millis(settings.routes.drain.step_ms).min(stop_limit / ASKING),
-            guard: if has_guard { pause * PAUSES } else { Duration::ZERO },
-            cached,
+            graceful_shutdown: Duration::from_millis(settings.routes.drain.step_ms)
+                .min(stop_limit / GRACEFUL_SHUTDOWN_DIVISOR),
+            sidecar_poll: if has_sidecar { pause * SIDECAR_POLLS } else { Duration::ZERO },
+            dns_ttl,
         }
     }
 }
@@ -53,7 +54,7 @@ impl Pace {
 impl Routing {
     /// The longest that [`leave`](Self::leave) takes.
     pub fn stop_limit(&self) -> Duration {
-        self.routes.as_ref().map(|_| self.pace.lock().stop_limit).unwrap_or_default()
+        self.routes.as_ref().map(|_| self.timing.lock().stop_limit).unwrap_or_default()
     }
 
     /// Sends traffic away as a drain does, though never for longer than `anycast.stop_limit_ms`: the routers are
@@ -61,20 +62,20 @@ impl Routing {
     /// Everything is served meanwhile.
     pub async fn leave(&self) {
         let Some(routes) = &self.routes else { return };
-        let pace = *self.pace.lock();
-        let limit = Instant::now() + pace.stop_limit;
+        let timing = *self.timing.lock();
+        let limit = Instant::now() + timing.stop_limit;
         let was_announced = routes.now().is_some_and(|news| news.decision.is_announced);
         if was_announced {
             let asked = routes.drain(DrainScope::Node, Some(Drain { force: true }));
             if timeout_at(limit, asked).await.is_ok() {
-                sleep_until(limit.min(Instant::now() + pace.asking)).await;
+                sleep_until(limit.min(Instant::now() + timing.graceful_shutdown)).await;
             }
-        } else if pace.cached.is_some() {
+        } else if timing.dns_ttl.is_some() {
             // Who ends at the same time has said so by then.
-            sleep_until(limit.min(Instant::now() + HEARD)).await;
+            sleep_until(limit.min(Instant::now() + GOSSIP_DELAY)).await;
         }
-        let cached = pace.cached.filter(|_| self.is_the_last_of_its_pop());
-        if timeout_at(limit, routes.leave()).await.is_err() || (!was_announced && cached.is_none()) {
+        let dns_ttl = timing.dns_ttl.filter(|_| self.is_the_last_of_its_pop());
+        if timeout_at(limit, routes.leave()).await.is_err() || (!was_announced && dns_ttl.is_none()) {
             return;
         }
         let told = async {
@@ -82,7 +83,7 @@ impl Routing {
                 bgp.withdrawn().await;
             }
             // Who connects again would land here before.
-            sleep(pace.guard.max(LANDED).max(cached.unwrap_or_default())).await;
+            sleep(timing.sidecar_poll.max(CONVERGENCE).max(dns_ttl.unwrap_or_default())).await;
             self.graceful_close.begin();
             // What is on its way to this node when the routers hear of it still comes.
             let mut before = None;
@@ -92,7 +93,7 @@ impl Routing {
                     break;
                 }
                 before = Some(clients.requests);
-                sleep(LOOK).await;
+                sleep(POLL_EVERY).await;
             }
         };
         match timeout_at(limit, told).await {

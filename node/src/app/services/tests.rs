@@ -31,8 +31,8 @@ fn parse(name: &str, text: &str) -> Result<ServiceSettings, String> {
     Ok(settings(name, &text.split(' ').collect::<Vec<_>>()))
 }
 
-fn book(file: &[(&str, &[&str])]) -> Book {
-    Book::new(file.iter().map(|(name, hosts)| settings(name, hosts)).collect(), Box::new(parse))
+fn registry(file: &[(&str, &[&str])]) -> Registry {
+    Registry::new(file.iter().map(|(name, hosts)| settings(name, hosts)).collect(), Box::new(parse))
 }
 
 fn change(name: &str, at: Hlc, definition: Option<&str>) -> ServiceChange {
@@ -51,50 +51,50 @@ fn catalog(changes: &[(&str, u64, Option<&str>)]) -> Catalog {
     catalog
 }
 
-fn learn(book: &mut Book, heard: &mut Catalog, changes: &[(&str, u64, Option<&str>)]) {
+fn apply(registry: &mut Registry, heard: &mut Catalog, changes: &[(&str, u64, Option<&str>)]) {
     changes.iter().for_each(|(name, ms, text)| tell(heard, change(name, at(*ms), *text)));
-    book.learn(heard);
+    registry.apply(heard);
 }
 
 /// Each change once cost time in proportion to the number of services, and more.
 #[test]
 fn a_change_touches_only_its_service_and_the_rivals_for_its_hosts() {
-    let (mut book, mut heard) = (book(&[("file", &["file.org"])]), Catalog::default());
+    let (mut registry, mut heard) = (registry(&[("file", &["file.org"])]), Catalog::default());
     for number in 0..1_000 {
-        learn(&mut book, &mut heard, &[(&number.to_string(), 1, Some(&format!("{number}.org")))]);
+        apply(&mut registry, &mut heard, &[(&number.to_string(), 1, Some(&format!("{number}.org")))]);
     }
-    assert_eq!(book.take_changed().len(), 1_001);
-    learn(&mut book, &mut heard, &[("7", 2, Some("8.org"))]);
-    assert_eq!(book.take_changed(), ["7", "8"]);
-    book.replace_file(vec![settings("file", &["file.org"]), settings("more", &["more.org"])]);
-    assert_eq!(book.take_changed(), ["more"]);
+    assert_eq!(registry.take_changed().len(), 1_001);
+    apply(&mut registry, &mut heard, &[("7", 2, Some("8.org"))]);
+    assert_eq!(registry.take_changed(), ["7", "8"]);
+    registry.replace_file(vec![settings("file", &["file.org"]), settings("more", &["more.org"])]);
+    assert_eq!(registry.take_changed(), ["more"]);
 }
 
 /// Who is served with which hosts, and who is not.
-fn told(book: &Book) -> Vec<String> {
+fn told(registry: &Registry) -> Vec<String> {
     let line = |listed: &Listed| match (&listed.settings, &listed.problem) {
         (Some(settings), None) => format!("{}: {}", listed.name, settings.hosts.join(" ")),
         (Some(settings), Some(_)) => format!("{}: {} (!)", listed.name, settings.hosts.join(" ")),
         (None, _) => format!("{}: -", listed.name),
     };
-    book.list().iter().map(line).collect()
+    registry.list().iter().map(line).collect()
 }
 
 #[test]
 fn the_mesh_overrides_the_file_and_deletes_from_it() {
     let mut heard = Catalog::default();
-    let mut book = book(&[("shop", &["shop.org"]), ("blog", &["blog.org"])]);
-    assert_eq!(told(&book), ["blog: blog.org", "shop: shop.org"]);
-    learn(
-        &mut book,
+    let mut registry = registry(&[("shop", &["shop.org"]), ("blog", &["blog.org"])]);
+    assert_eq!(told(&registry), ["blog: blog.org", "shop: shop.org"]);
+    apply(
+        &mut registry,
         &mut heard,
         &[("shop", 1, Some("shop.org www.shop.org")), ("blog", 2, None), ("new", 3, Some("*"))],
     );
-    assert_eq!(told(&book), ["shop: shop.org www.shop.org", "new: *"]);
-    learn(&mut book, &mut heard, &[("shop", 1, None), ("blog", 4, Some("other.org"))]);
-    assert_eq!(told(&book), ["shop: shop.org www.shop.org", "new: *", "blog: other.org"]);
-    learn(&mut book, &mut heard, &[("shop", 5, None)]);
-    assert_eq!(told(&book), ["new: *", "blog: other.org"], "deleted, and not back as in the file");
+    assert_eq!(told(&registry), ["shop: shop.org www.shop.org", "new: *"]);
+    apply(&mut registry, &mut heard, &[("shop", 1, None), ("blog", 4, Some("other.org"))]);
+    assert_eq!(told(&registry), ["shop: shop.org www.shop.org", "new: *", "blog: other.org"]);
+    apply(&mut registry, &mut heard, &[("shop", 5, None)]);
+    assert_eq!(told(&registry), ["new: *", "blog: other.org"], "deleted, and not back as in the file");
 }
 
 /// `starling services delete default` once took down every node that was started with `--origin`, and a restart with
@@ -103,28 +103,28 @@ fn the_mesh_overrides_the_file_and_deletes_from_it() {
 fn what_the_command_line_gives_is_served_though_the_mesh_deleted_it() {
     let given = ServiceSettings { is_given: true, ..settings("default", &["*"]) };
     let mut heard = Catalog::default();
-    let mut book = Book::new(vec![given], Box::new(parse));
-    learn(&mut book, &mut heard, &[("default", 1, None)]);
-    assert_eq!(told(&book), ["default: * (!)"]);
-    learn(&mut book, &mut heard, &[("default", 2, Some("a.org"))]);
-    assert_eq!(told(&book), ["default: a.org"]);
+    let mut registry = Registry::new(vec![given], Box::new(parse));
+    apply(&mut registry, &mut heard, &[("default", 1, None)]);
+    assert_eq!(told(&registry), ["default: * (!)"]);
+    apply(&mut registry, &mut heard, &[("default", 2, Some("a.org"))]);
+    assert_eq!(told(&registry), ["default: a.org"]);
 }
 
 #[test]
 fn the_later_of_two_that_claim_a_host_is_left_out_as_a_whole() {
     let mut heard = Catalog::default();
-    let mut book = book(&[("file", &["file.org"])]);
+    let mut registry = registry(&[("file", &["file.org"])]);
     let clash =
         [("late", 3, Some("free.org x.org")), ("early", 2, Some("x.org")), ("local", 1, Some("file.org"))];
-    learn(&mut book, &mut heard, &clash);
-    assert_eq!(told(&book), ["file: file.org", "local: -", "early: x.org", "late: -"]);
-    let problems: Vec<_> = book.list().into_iter().filter_map(|listed| listed.problem).collect();
+    apply(&mut registry, &mut heard, &clash);
+    assert_eq!(told(&registry), ["file: file.org", "local: -", "early: x.org", "late: -"]);
+    let problems: Vec<_> = registry.list().into_iter().filter_map(|listed| listed.problem).collect();
     let says =
         "it is not served: the host \"x.org\" belongs to the service \"early\", which was set before it";
     assert_eq!(problems[1], says);
-    learn(&mut book, &mut heard, &[("early", 4, Some("y.org"))]);
+    apply(&mut registry, &mut heard, &[("early", 4, Some("y.org"))]);
     assert_eq!(
-        told(&book),
+        told(&registry),
         ["file: file.org", "local: -", "late: free.org x.org", "early: y.org"],
         "it is free now"
     );
@@ -133,24 +133,24 @@ fn the_later_of_two_that_claim_a_host_is_left_out_as_a_whole() {
 #[test]
 fn what_is_not_understood_leaves_the_former_in_its_place() {
     let mut heard = Catalog::default();
-    let mut book = book(&[("shop", &["shop.org"])]);
-    learn(&mut book, &mut heard, &[("shop", 1, Some("?")), ("new", 1, Some("?"))]);
-    assert_eq!(told(&book), ["shop: shop.org (!)", "new: -"], "the file's, which it never replaced");
-    learn(&mut book, &mut heard, &[("shop", 2, Some("two.org"))]);
-    learn(&mut book, &mut heard, &[("shop", 3, Some("? three.org"))]);
-    assert_eq!(told(&book), ["shop: two.org (!)", "new: -"]);
-    assert!(book.list()[0].problem.as_ref().is_some_and(|problem| problem.ends_with("what is `?`")));
-    learn(&mut book, &mut heard, &[("shop", 4, None)]);
-    assert_eq!(told(&book), ["new: -"], "that it is gone is understood");
+    let mut registry = registry(&[("shop", &["shop.org"])]);
+    apply(&mut registry, &mut heard, &[("shop", 1, Some("?")), ("new", 1, Some("?"))]);
+    assert_eq!(told(&registry), ["shop: shop.org (!)", "new: -"], "the file's, which it never replaced");
+    apply(&mut registry, &mut heard, &[("shop", 2, Some("two.org"))]);
+    apply(&mut registry, &mut heard, &[("shop", 3, Some("? three.org"))]);
+    assert_eq!(told(&registry), ["shop: two.org (!)", "new: -"]);
+    assert!(registry.list()[0].problem.as_ref().is_some_and(|problem| problem.ends_with("what is `?`")));
+    apply(&mut registry, &mut heard, &[("shop", 4, None)]);
+    assert_eq!(told(&registry), ["new: -"], "that it is gone is understood");
 }
 
 #[test]
 fn hosts_of_others_are_refused_those_of_losers_too() {
     let mut heard = Catalog::default();
-    let mut book = book(&[("file", &["file.org"]), ("gone", &["gone.org"])]);
+    let mut registry = registry(&[("file", &["file.org"]), ("gone", &["gone.org"])]);
     let known = [("gone", 1, None), ("a", 2, Some("a.org")), ("loser", 3, Some("a.org b.org"))];
-    learn(&mut book, &mut heard, &known);
-    let check = |name: &str, text: &str| book.check(name, text).map(|settings| settings.hosts.len());
+    apply(&mut registry, &mut heard, &known);
+    let check = |name: &str, text: &str| registry.check(name, text).map(|settings| settings.hosts.len());
     assert_eq!(check("new", "new.org gone.org"), Ok(2));
     assert_eq!(check("file", "file.org *.file.org"), Ok(2), "a service keeps its own");
     let taken =
@@ -186,21 +186,21 @@ proptest! {
             (Just(changes), order)
         }),
     ) {
-        let said = |number: usize| {
+        let overrides = |number: usize| {
             let Told { name, ms, hosts } = &changes[number];
             let hosts = hosts.as_ref().map(|hosts| Vec::from_iter(hosts.iter().copied()).join(" "));
             // No two times of a clock are the same.
             change(name, Hlc { count: number as u32, ..at(*ms) }, hosts.as_deref())
         };
         let file: &[(&str, &[&str])] = &[("p", &["a"]), ("f", &["d"])];
-        let (mut at_once, mut whole) = (book(file), Catalog::default());
-        (0..changes.len()).for_each(|number| tell(&mut whole, said(number)));
-        at_once.learn(&whole);
-        let (mut one_by_one, mut heard) = (book(file), Catalog::default());
+        let (mut at_once, mut whole) = (registry(file), Catalog::default());
+        (0..changes.len()).for_each(|number| tell(&mut whole, overrides(number)));
+        at_once.apply(&whole);
+        let (mut one_by_one, mut heard) = (registry(file), Catalog::default());
         let mut served = HashMap::new();
         for number in order {
-            tell(&mut heard, said(number));
-            one_by_one.learn(&heard);
+            tell(&mut heard, overrides(number));
+            one_by_one.apply(&heard);
             let names = one_by_one.take_changed();
             served.retain(|name, _| !names.contains(name));
             let by_name = |list: Vec<Listed>| list.into_iter().map(|listed| (listed.name.clone(), listed));
@@ -228,7 +228,7 @@ const SHOP: &str = "hosts = 'shop.org'\norigins = 'http://127.0.0.1:1'\nhealth =
 /// A catalog that changes, and what follows it.
 struct Node {
     catalog: watch::Sender<Arc<Catalog>>,
-    live: Live,
+    live: Reconciler,
     services: Services,
 }
 
@@ -292,7 +292,7 @@ async fn what_the_catalog_has_no_room_for_is_neither_checked_in_nor_proposed() {
 #[tokio::test]
 async fn health_checks_come_and_go_with_their_service() {
     let mut checks =
-        Checks { running: HashMap::new(), tracker: TaskTracker::new(), stop: CancellationToken::new() };
+        HealthChecks { running: HashMap::new(), tracker: TaskTracker::new(), stop: CancellationToken::new() };
     let checked = |name: &str, host: &str| {
         let mut settings = settings(name, &[host]);
         settings.pool.health = Some(Default::default());
@@ -318,7 +318,7 @@ async fn health_checks_come_and_go_with_their_service() {
 }
 
 fn edge(store: &crate::store::Store, services: Services) -> Edge {
-    let parts = super::super::purging::PurgingParts {
+    let parts = super::super::purges::PurgesParts {
         store: store.clone(),
         clock: Clock::start(),
         me: node(1),
@@ -334,7 +334,7 @@ fn edge(store: &crate::store::Store, services: Services) -> Edge {
         access_log: crate::access_log::AccessLog::open(&Default::default()).unwrap(),
         tracer: Default::default(),
         purge_guard: Arc::new(|_, _| false),
-        purger: Arc::new(super::super::purging::Purging::new(parts)),
+        purger: Arc::new(super::super::purges::Purges::new(parts)),
         awaits_certificate: Arc::new(|_| false),
         trust: crate::trust::Trust::alone(),
         mesh: None,
@@ -384,8 +384,8 @@ async fn what_is_set_is_served_when_that_is_answered() {
 #[tokio::test]
 async fn each_change_from_here_is_after_the_one_before_it_also_while_none_is_applied() {
     let Node { live, .. } = start(Catalog::default());
-    let said = Arc::new(Mutex::new(Vec::new()));
-    let noted = Arc::clone(&said);
+    let overrides = Arc::new(Mutex::new(Vec::new()));
+    let noted = Arc::clone(&overrides);
     let propose: Propose = Arc::new(move |change| {
         noted.lock().push(change);
         Box::pin(async { Err(CommandError::Unavailable("no quorum".to_owned())) })
@@ -394,8 +394,8 @@ async fn each_change_from_here_is_after_the_one_before_it_also_while_none_is_app
     for _ in 0..50 {
         assert!(setter.set("a".to_owned(), None).await.is_err());
     }
-    let said = said.lock();
-    let times = said.iter().map(|change| match change {
+    let overrides = overrides.lock();
+    let times = overrides.iter().map(|change| match change {
         Change::Service(change) => change.at,
         other => panic!("{other:?}"),
     });

@@ -105,18 +105,18 @@ async fn a_group_is_formed_later_than_all_that_was_ever_promised() {
     for number in [1, 2] {
         world.start(number).await;
     }
-    assert!(world.until(1, |standing| standing.epoch > 0).await.epoch > far);
+    assert!(world.until(1, |status| status.epoch > 0).await.epoch > far);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_reaches_no_peer_forms_no_group_alone_unless_it_is_told_to() {
     let mut world = World::new(None);
     world.start(1).await;
-    let waits = world.until(1, |standing| standing.problem.is_some()).await;
+    let waits = world.until(1, |status| status.problem.is_some()).await;
     assert!(waits.problem.is_some_and(|why| why.contains("region_expect = 1")));
     world.start(2).await;
     world.settled(1).await;
-    assert_eq!(world.standing(1).problem, None);
+    assert_eq!(world.status(1).problem, None);
 
     let mut alone = World::new(Some(1));
     alone.start(1).await;
@@ -164,7 +164,7 @@ async fn a_dead_voter_goes_when_an_operator_says_that_it_will_not_come_back() {
     world.set_status(gone, starling_proto::members::Status::Dead);
     world.group(other).release(id(gone), std::time::Duration::from_secs(60)).await.expect("released");
     world.settled(1).await;
-    assert!(!world.standing(other).learners.contains(&id(gone)));
+    assert!(!world.status(other).learners.contains(&id(gone)));
     // It may come back nevertheless.
     world.start(gone).await;
     world.settled(3).await;

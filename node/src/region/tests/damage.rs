@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
     super::{
-        Standing,
+        GroupStatus,
         disk::{Disk, Name, Writes},
         machine::Applied,
         storage::LogStore,
@@ -227,9 +227,9 @@ async fn who_follows_a_leader_that_was_rolled_back_goes_on_with_its_log() {
         let last = world.propose(voter, 500).await.expect("committed").id.version;
         world.say(&[voter], last);
         world.applied(last).await;
-        let is_led = |standing: &Standing| {
-            let is_of_life = standing.epoch == last.epoch && standing.problem.is_none();
-            is_of_life && standing.leader == Some(id(voter))
+        let is_led = |status: &GroupStatus| {
+            let is_of_life = status.epoch == last.epoch && status.problem.is_none();
+            is_of_life && status.leader == Some(id(voter))
         };
         world.until(other, is_led).await;
     }

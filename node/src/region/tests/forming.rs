@@ -12,7 +12,7 @@ async fn three_nodes_form_one_group_in_whatever_order_they_come() {
             world.start(number).await;
         }
         world.settled(3).await;
-        let epochs: Vec<_> = order.iter().map(|number| world.standing(*number).epoch).collect();
+        let epochs: Vec<_> = order.iter().map(|number| world.status(*number).epoch).collect();
         assert!(epochs.iter().all(|epoch| *epoch == epochs[0]), "{epochs:?}");
     }
 }
@@ -29,12 +29,12 @@ async fn a_region_grows_from_one_node_and_replaces_who_leaves() {
     }
     world.settled(5).await;
     world.start(6).await;
-    world.until(1, |standing| standing.learners.contains(&id(6))).await;
+    world.until(1, |status| status.learners.contains(&id(6))).await;
     world.kill(5).await;
     world.set_status(5, Status::Left);
     for number in [1, 6] {
         let replaced = [1, 2, 3, 4, 6].map(id);
-        world.until(number, |standing| standing.voters == replaced && standing.learners.is_empty()).await;
+        world.until(number, |status| status.voters == replaced && status.learners.is_empty()).await;
     }
     assert_eq!(world.voters(6).len(), 5);
 }
@@ -50,9 +50,9 @@ async fn a_group_that_was_outlived_gives_way() {
     // Nobody knows of it.
     world.start(1).await;
     world.start(2).await;
-    let first = world.until(1, |standing| standing.epoch > 0).await.epoch;
+    let first = world.until(1, |status| status.epoch > 0).await.epoch;
     world.start(3).await;
-    world.until(3, |standing| standing.epoch == first && standing.role != "none").await;
+    world.until(3, |status| status.epoch == first && status.role != "none").await;
     world.settled(3).await;
     let told = world.propose(3, 1).await.expect("committed").id.version;
     assert_eq!(told.epoch, first);
@@ -82,8 +82,8 @@ async fn more_nodes_than_are_expected_form_one_group() {
     for number in [1, 2, 3, 4] {
         world.start(number).await;
     }
-    let epoch = world.until(4, |standing| standing.epoch > 0).await.epoch;
+    let epoch = world.until(4, |status| status.epoch > 0).await.epoch;
     for number in [1, 2, 3] {
-        eventually(|| (world.standing(number).epoch == epoch).then_some(())).await;
+        eventually(|| (world.status(number).epoch == epoch).then_some(())).await;
     }
 }

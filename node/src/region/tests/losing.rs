@@ -17,11 +17,11 @@ async fn a_leader_whose_disk_fails_acknowledges_nothing_and_others_go_on() {
     let before = world.propose(leader, 1).await.expect("committed").id.version;
     break_disk(&world.path(leader));
     let after = world.propose(leader, 2).await.expect("by way of the others").id.version;
-    let failed = world.until(leader, |standing| standing.role == "failed").await;
+    let failed = world.until(leader, |status| status.role == "failed").await;
     assert!(failed.problem.is_some_and(|why| why.contains("no space left")));
     let more = world.propose(other, 3).await.expect("the majority goes on").id.version;
     heal_disk(&world.path(leader));
-    world.until(leader, |standing| standing.role == "follower").await;
+    world.until(leader, |status| status.role == "follower").await;
     world.holds(&[(1, before), (2, after), (3, more)]).await;
 }
 
@@ -35,7 +35,7 @@ async fn a_region_of_one_node_says_that_its_disk_failed() {
     let path = world.path(1).display().to_string();
     let Err(NotCommitted::Unknown(why)) = unknown else { panic!("{unknown:?}") };
     assert!(why.contains("node-1") && why.contains(&path), "{why}");
-    world.until(1, |standing| standing.role == "failed").await;
+    world.until(1, |status| status.role == "failed").await;
     let failed = propose(world.group(1), 4, 1_500).await;
     assert!(matches!(failed, Err(NotCommitted::NotDurable { .. })), "{failed:?}");
     heal_disk(&world.path(1));
@@ -49,9 +49,9 @@ async fn a_store_that_refuses_entries_stops_its_node_only() {
     let leader = world.settled(3).await;
     *world.logs[&leader].fails.lock() = true;
     let told = world.propose(leader, 1).await.expect("by way of the others").id.version;
-    world.until(leader, |standing| standing.role == "failed").await;
+    world.until(leader, |status| status.role == "failed").await;
     *world.logs[&leader].fails.lock() = false;
-    world.until(leader, |standing| standing.role == "follower").await;
+    world.until(leader, |status| status.role == "follower").await;
     world.holds(&[(1, told)]).await;
 }
 
@@ -92,7 +92,7 @@ async fn who_heard_of_an_entry_while_its_disk_was_full_elects_nobody_who_lost_it
     break_disk(&world.path(full));
     *world.logs[&full].fails.lock() = true;
     let told = world.propose(leader, 1).await.expect("committed by two").id.version;
-    world.until(full, |standing| standing.role == "failed").await;
+    world.until(full, |status| status.role == "failed").await;
     let two = [leader, away].map(|number| world.logs[&number].clone());
     eventually(|| two.iter().all(|log| log.reached() == told).then_some(())).await;
     world.say(&[leader, away], told);
@@ -182,7 +182,7 @@ async fn a_leader_with_an_older_disk_does_not_lead_the_same_term_again() {
             told.push((key, world.propose(leader, key).await.expect("committed").id.version));
         }
         world.holds(&told).await;
-        let term = world.standing(other).term;
+        let term = world.status(other).term;
         world.kill(leader).await;
         world.restore_disk(leader, &kept);
         if !keeps_store {
@@ -193,7 +193,7 @@ async fn a_leader_with_an_older_disk_does_not_lead_the_same_term_again() {
         assert_eq!(after.epoch, told[0].1.epoch, "the others lack nothing");
         told.push((100, after));
         world.holds(&told).await;
-        assert!(world.standing(world.settled(3).await).term > term, "somebody was elected");
+        assert!(world.status(world.settled(3).await).term > term, "somebody was elected");
     }
 }
 
@@ -205,12 +205,12 @@ async fn a_region_of_one_node_leads_again_in_a_later_term_without_a_pause() {
     world.election = Duration::from_secs(600);
     world.start(1).await;
     world.settled(1).await;
-    let term = world.standing(1).term;
+    let term = world.status(1).term;
     let told = world.propose(1, 1).await.expect("committed").id.version;
     world.kill(1).await;
     world.start(1).await;
     world.settled(1).await;
-    assert!(world.standing(1).term > term);
+    assert!(world.status(1).term > term);
     world.holds(&[(1, told)]).await;
 }
 

@@ -32,7 +32,7 @@ async fn members_of_the_first_release_get_large_purges_whole() {
 async fn a_purge_that_takes_many_heartbeats_is_committed_and_its_leader_stays() {
     let world = World::formed(&[1, 2, 3]).await;
     let leader = world.settled(3).await;
-    let term = world.standing(leader).term;
+    let term = world.status(leader).term;
     for other in [1, 2, 3].into_iter().filter(|other| *other != leader) {
         // An entry takes 13 heartbeats.
         world.net.narrow.lock().insert(id(other), 400);
@@ -43,5 +43,5 @@ async fn a_purge_that_takes_many_heartbeats_is_committed_and_its_leader_stays() 
     for number in [1, 2, 3] {
         assert_eq!(world.logs[&number].change(large.index), Some(change.clone()), "node {number}");
     }
-    assert_eq!((large.index + 1, world.standing(leader).term), (small.index, term));
+    assert_eq!((large.index + 1, world.status(leader).term), (small.index, term));
 }

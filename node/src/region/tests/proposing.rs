@@ -60,11 +60,11 @@ async fn a_key_is_written_once_though_it_is_proposed_again_elsewhere() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_storm_of_purges_loses_nothing() {
     let world = World::formed(&[1]).await;
-    let epoch = world.standing(1).epoch;
-    let (mut standing, storm) = (world.group(1).standing(), AtomicBool::new(true));
+    let epoch = world.status(1).epoch;
+    let (mut status, storm) = (world.group(1).status(), AtomicBool::new(true));
     let watch = async {
-        while storm.load(Relaxed) && standing.changed().await.is_ok() {
-            let now = standing.borrow_and_update().clone();
+        while storm.load(Relaxed) && status.changed().await.is_ok() {
+            let now = status.borrow_and_update().clone();
             assert_eq!((now.epoch, now.problem), (epoch, None));
         }
     };

@@ -22,7 +22,7 @@ use tokio::{sync::watch, task::JoinHandle, time::timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::super::{
-    Group, Log, Settings, Standing, codec,
+    Group, GroupStatus, Log, Settings, codec,
     member::Tuning,
     wire::{Ask, Lost, Told, Wire},
 };
@@ -366,14 +366,14 @@ impl World {
         self.nodes[&number].group.clone()
     }
 
-    pub fn standing(&self, number: u8) -> Standing {
-        self.group(number).standing().borrow().clone()
+    pub fn status(&self, number: u8) -> GroupStatus {
+        self.group(number).status().borrow().clone()
     }
 
-    pub async fn until(&self, number: u8, mut holds: impl FnMut(&Standing) -> bool) -> Standing {
-        let mut standing = self.group(number).standing();
-        let found = timeout(SOON, seen(&mut standing, |standing| holds(standing))).await;
-        let last = self.standing(number);
+    pub async fn until(&self, number: u8, mut holds: impl FnMut(&GroupStatus) -> bool) -> GroupStatus {
+        let mut status = self.group(number).status();
+        let found = timeout(SOON, seen(&mut status, |status| holds(status))).await;
+        let last = self.status(number);
         found.unwrap_or_else(|_| panic!("node {number} stays {last:?}")).expect("it runs")
     }
 
@@ -381,12 +381,12 @@ impl World {
     pub async fn settled(&self, voters: usize) -> u8 {
         let running: Vec<NodeId> = self.nodes.keys().map(|number| id(*number)).collect();
         eventually(|| {
-            let all: Vec<_> = self.nodes.keys().map(|number| self.standing(*number)).collect();
+            let all: Vec<_> = self.nodes.keys().map(|number| self.status(*number)).collect();
             let leader = all[0].leader?;
-            let agree = |standing: &Standing| {
-                standing.leader == Some(leader) && standing.voters.len() == voters && standing.epoch > 0
+            let agree = |status: &GroupStatus| {
+                status.leader == Some(leader) && status.voters.len() == voters && status.epoch > 0
             };
-            let leads = all.iter().filter(|standing| standing.role == "leader").count();
+            let leads = all.iter().filter(|status| status.role == "leader").count();
             (running.contains(&leader) && leads == 1 && all.iter().all(agree)).then_some(leader.as_bytes()[0])
         })
         .await
@@ -415,7 +415,7 @@ impl World {
     }
 
     pub fn voters(&self, number: u8) -> BTreeSet<NodeId> {
-        self.standing(number).voters.into_iter().collect()
+        self.status(number).voters.into_iter().collect()
     }
 
     /// A copy of the disk of a node that runs.

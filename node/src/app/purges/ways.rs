@@ -27,15 +27,15 @@ pub(super) const MARGIN: Duration = Duration::from_millis(100);
 const OTHERS_MAX: usize = 6;
 
 /// How regions are asked.
-pub trait Ways: Send + Sync + 'static {
+pub trait Proposer: Send + Sync + 'static {
     /// The name of this node.
     fn name(&self) -> String;
     /// Asks the own region.
-    fn here(&self, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>>;
+    fn local(&self, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>>;
     /// Nodes of other regions: one of each, the nearest first, then a second of each.
     fn others(&self) -> Vec<NodeId>;
     /// Asks a node of another region.
-    fn there(&self, node: NodeId, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>>;
+    fn remote(&self, node: NodeId, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>>;
 }
 
 /// Why a change is not known to be committed, after all ways were tried.
@@ -73,7 +73,7 @@ impl From<Failure> for CommandError {
 
 /// A change on its way into a log.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct PendingChange {
     /// By which it is recognised; never 0.
     pub key: u128,
     /// When it was asked for.
@@ -96,24 +96,27 @@ pub enum Regions {
 }
 
 /// Has a change committed by the first region that can. Answers who did: none is the own region.
-pub async fn commit(ways: &dyn Ways, wanted: &Wanted) -> Result<(Committed, Option<NodeId>), Failure> {
+pub async fn commit(
+    ways: &dyn Proposer,
+    pending: &PendingChange,
+) -> Result<(Committed, Option<NodeId>), Failure> {
     let mut failures = Failures::default();
     loop {
-        let others_max = if wanted.regions == Regions::Any { OTHERS_MAX } else { 0 };
+        let others_max = if pending.regions == Regions::Any { OTHERS_MAX } else { 0 };
         let others: Vec<NodeId> = ways.others().into_iter().take(others_max).collect();
         let tries = std::iter::once(None).chain(others.into_iter().map(Some));
         let count = tries.size_hint().0;
         for (tried, whom) in tries.enumerate() {
-            let left = wanted.left();
+            let left = pending.left();
             // The last one has all the time that is left, the own region half of it.
             let slice = if tried + 1 == count { left } else { left / 2 };
             if slice < SLICE_MIN {
                 break;
             }
-            let proposal = wanted.proposal(slice);
+            let proposal = pending.proposal(slice);
             let asked = match whom {
-                None => ways.here(proposal),
-                Some(node) => ways.there(node, proposal),
+                None => ways.local(proposal),
+                Some(node) => ways.remote(node, proposal),
             };
             let answer = timeout(slice, asked).await.unwrap_or_else(|_| {
                 let text = whom.map_or_else(|| "the own region".to_owned(), |node| node.to_string());
@@ -127,7 +130,7 @@ pub async fn commit(ways: &dyn Ways, wanted: &Wanted) -> Result<(Committed, Opti
         }
         // A disk that failed does not heal in a moment, and whoever waits should know.
         let is_hopeless = failures.is_disk;
-        if is_hopeless || wanted.left() < PAUSE + SLICE_MIN {
+        if is_hopeless || pending.left() < PAUSE + SLICE_MIN {
             return Err(failures.sum());
         }
         sleep(PAUSE).await;
@@ -135,7 +138,7 @@ pub async fn commit(ways: &dyn Ways, wanted: &Wanted) -> Result<(Committed, Opti
     }
 }
 
-impl Wanted {
+impl PendingChange {
     fn left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }

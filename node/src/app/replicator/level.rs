@@ -8,13 +8,13 @@ use starling_proto::{
 };
 use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 
-use super::{CALL_TIMEOUT, Spread};
+use super::{CALL_TIMEOUT, Replicator};
 use crate::link::Incoming;
 
 /// Fetches that wait for one peer's entries.
 const WAITING_MAX: usize = 1_024;
 
-impl Spread {
+impl Replicator {
     /// Passes fetches of peers on to `level`, once this node has applied what the asker has, as far as that can be
     /// had in the time a call may take. One peer is asked once at a time, for all that wait for it.
     pub async fn level(self, mut fetches: mpsc::Receiver<Incoming>, level: mpsc::Sender<Incoming>) {
@@ -48,7 +48,7 @@ impl Spread {
                             let this = self.clone();
                             pulls.spawn(async move {
                                 // What it did not bring in time, the next fetch or comparison will.
-                                let _ = timeout(CALL_TIMEOUT, this.pull(from)).await;
+                                let _ = timeout(CALL_TIMEOUT, this.anti_entropy(from)).await;
                                 from
                             });
                         }

@@ -9,7 +9,7 @@ use starling_proto::{
 };
 use tokio::task::JoinSet;
 
-use super::{CALL_TIMEOUT, ROUNDS_MAX, Spread, others};
+use super::{CALL_TIMEOUT, ROUNDS_MAX, Replicator, others};
 use crate::link::Peer;
 
 /// Longest wait for a neighbour that a push is passed on to: who asked for it waits as long.
@@ -17,7 +17,7 @@ const RELAY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Neighbours that one push is passed on to.
 const RELAYS_MAX: usize = 512;
 
-impl Spread {
+impl Replicator {
     /// Sends a node what follows `after` in a log, and has it tell those in `relay`, until it has all. Answers what
     /// nodes said of themselves on the way; none when the node did not answer.
     pub(super) async fn push(
@@ -34,19 +34,19 @@ impl Spread {
             // An empty push asks how far it is. One that has all still asks those that it is to tell.
             let (batch, telling) = match self.following(region, at).await {
                 Some(batch) => (batch, relay.clone()),
-                None if heard.is_none() => (self.question(region)?, Vec::new()),
-                None if !has_relayed => (self.question(region)?, relay.clone()),
+                None if heard.is_none() => (self.probe(region)?, Vec::new()),
+                None if !has_relayed => (self.probe(region)?, relay.clone()),
                 None => return heard,
             };
             has_relayed |= !telling.is_empty();
-            let (sent, is_question) = (last(&batch), is_question(&batch));
+            let (sent, is_probe) = (last(&batch), is_probe(&batch));
             let Some(reached) = self.send(to, batch, telling).await else { return heard };
             let told = reached.iter().find(|reach| reach.node == to).map(|reach| reach.at);
             heard.get_or_insert_default().extend(reached);
             let Some(told) = told else { return heard };
             // It knows nothing of the log, or it knows another life of it: from the beginning then.
             let now = told.filter(|now| now.epoch == sent.epoch).unwrap_or(Version { index: 0, ..sent });
-            let is_behind = !is_question && now.index < sent.index;
+            let is_behind = !is_probe && now.index < sent.index;
             // It has less than was thought, or could not write it down: once more from there, and no more.
             if is_behind && (Some(now) == at || std::mem::replace(&mut fell_back, true)) {
                 return heard;
@@ -79,23 +79,23 @@ impl Spread {
     /// Takes what a node pushed, and tells those of the own PoP that are named; both at once.
     pub(super) async fn take(&self, from: NodeId, batch: Batch, relay: Vec<NodeId>) -> Reply {
         let (region, sent) = (batch.region.clone(), last(&batch));
-        let passing_on = self.pass_on(from, &batch, relay);
-        let ((), mut reached) = tokio::join!(self.apply_pushed(from, batch.clone()), passing_on);
+        let relaying = self.relay(from, &batch, relay);
+        let ((), mut reached) = tokio::join!(self.apply_pushed(from, batch.clone()), relaying);
         let at = self.applied(&region);
-        if !is_question(&batch) && at.is_none_or(|at| at < sent) {
+        if !is_probe(&batch) && at.is_none_or(|at| at < sent) {
             // Who sends entries has them, and is asked for what is missing before them.
-            self.tell(from, &region, Some(sent));
+            self.report_position(from, &region, Some(sent));
         }
         reached.insert(0, Reach { node: self.0.me, at });
         Reply::Reached(reached)
     }
 
     async fn apply_pushed(&self, from: NodeId, batch: Batch) {
-        if is_question(&batch) {
+        if is_probe(&batch) {
             return;
         }
-        if !self.takes(&batch.region) {
-            return self.pass_over(&batch.region);
+        if !self.accepts(&batch.region) {
+            return self.ignore(&batch.region);
         }
         let counts = &self.0.counts;
         match self.0.parts.store.apply(batch).await {
@@ -109,7 +109,7 @@ impl Spread {
     }
 
     /// Tells those that are named and stand in the own PoP, all at once; who does not answer soon is left to others.
-    async fn pass_on(&self, from: NodeId, batch: &Batch, relay: Vec<NodeId>) -> Vec<Reach> {
+    async fn relay(&self, from: NodeId, batch: &Batch, relay: Vec<NodeId>) -> Vec<Reach> {
         let mut reached = Vec::new();
         let mut told = JoinSet::new();
         for (node, peer) in self.neighbours(from, relay) {
@@ -123,8 +123,8 @@ impl Spread {
             });
         }
         let entries = batch.entries.len() as u64;
-        while let Some(ended) = told.join_next().await {
-            if let Ok(Some(reach)) = ended {
+        while let Some(outcome) = told.join_next().await {
+            if let Ok(Some(reach)) = outcome {
                 self.0.counts.entries_pushed.fetch_add(entries, Relaxed);
                 reached.push(reach);
             }
@@ -160,7 +160,7 @@ impl Spread {
     }
 
     /// A push of nothing; none when the log is not known here either.
-    fn question(&self, region: &Region) -> Option<Batch> {
+    fn probe(&self, region: &Region) -> Option<Batch> {
         let epoch = self.0.parts.store.stamp().get(region)?.epoch;
         let after = Version { epoch, index: 0 };
         Some(Batch { region: region.clone(), since: 0, after, base: None, entries: Vec::new() })
@@ -168,7 +168,7 @@ impl Spread {
 }
 
 /// Whether the batch only asks: there is nothing in it to apply.
-fn is_question(batch: &Batch) -> bool {
+fn is_probe(batch: &Batch) -> bool {
     batch.entries.is_empty() && batch.base.is_none() && batch.after.index == 0
 }
 

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use starling_proto::traffic::PopName;
 use tokio::runtime::Handle;
 
-use super::{leave::Pace, ttl};
+use super::{leave::DrainTiming, ttl};
 use crate::{
     anycast::{self, Routes, bgp::Bgp, dns},
     config::Config,
@@ -14,11 +14,11 @@ use crate::{
 
 /// Takes over other settings; a cheap handle.
 #[derive(Clone)]
-pub struct Renewal {
+pub struct Reloader {
     pub(super) routes: Option<Routes>,
     pub(super) bgp: Option<Bgp>,
     pub(super) names: Option<dns::Names>,
-    pub(super) pace: Arc<Mutex<Pace>>,
+    pub(super) timing: Arc<Mutex<DrainTiming>>,
     pub(super) pop: PopName,
 }
 
@@ -28,18 +28,18 @@ pub fn fixed(
     anycast: Option<&anycast::Settings>,
     dns: Option<&dns::Settings>,
 ) -> [(&'static str, String); 5] {
-    let doors = anycast.map(|settings| (settings.bgp.is_some(), &settings.bird, &settings.exabgp));
+    let announcers = anycast.map(|settings| (settings.bgp.is_some(), &settings.bird, &settings.exabgp));
     let dns = dns.map(|settings| dns::Settings { zones: Vec::new(), nsid: false, ..settings.clone() });
     [
-        ("anycast", format!("{:?}", doors.map(|(has_bgp, ..)| has_bgp))),
-        ("anycast.bird", format!("{:?}", doors.and_then(|(_, bird, _)| bird.as_ref()))),
-        ("anycast.exabgp", format!("{:?}", doors.and_then(|(.., exabgp)| exabgp.as_ref()))),
+        ("anycast", format!("{:?}", announcers.map(|(has_bgp, ..)| has_bgp))),
+        ("anycast.bird", format!("{:?}", announcers.and_then(|(_, bird, _)| bird.as_ref()))),
+        ("anycast.exabgp", format!("{:?}", announcers.and_then(|(.., exabgp)| exabgp.as_ref()))),
         ("anycast.ask", format!("{:?}", anycast.map(|settings| &settings.ask))),
         ("dns", format!("{dns:?}")),
     ]
 }
 
-impl Renewal {
+impl Reloader {
     /// Takes over what it can; answers with what it could not. It waits, so it is to be called where that stops nobody,
     /// and in a runtime.
     pub fn run(&self, config: &Config) -> Vec<String> {
@@ -54,7 +54,7 @@ impl Renewal {
         let Some(mut settings) = settings.or_else(|| self.names.is_some().then(Default::default)) else {
             return notes;
         };
-        *self.pace.lock() = Pace::new(&settings, &self.pop, ttl(config.dns.as_ref()));
+        *self.timing.lock() = DrainTiming::new(&settings, &self.pop, ttl(config.dns.as_ref()));
         if let (Some(bgp), Some(speaker)) = (&self.bgp, &settings.bgp)
             && let Err(error) = bgp.renew(speaker)
         {

@@ -20,10 +20,10 @@ use crate::{
 };
 
 /// Routers that are not told by then are not waited for.
-const AWAY_LIMIT: Duration = Duration::from_secs(2);
+const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Does what a drain wants besides routes.
-pub(super) struct Following {
+pub(super) struct DrainWatcher {
     pub(super) routes: Routes,
     pub(super) draining: watch::Sender<bool>,
     pub(super) graceful_close: GracefulClose,
@@ -32,7 +32,7 @@ pub(super) struct Following {
     pub(super) mesh: Option<(Gossip, Group)>,
 }
 
-impl Following {
+impl DrainWatcher {
     /// What neighbours act on is said at once. The node says that it is draining as soon as its own drain sends traffic
     /// away; a drain of the PoP does not say so, for its nodes would pass each other over, and still have to serve. Once
     /// all routes are gone, the clients that are left are sent elsewhere, and if the node alone was drained another
@@ -60,7 +60,7 @@ impl Following {
                 self.draining.send_if_modified(|said| std::mem::replace(said, is_on) != is_on);
             }
             if is_gone && !was_gone {
-                is_gone = !ends_before(self.routes.news(), self.landed()).await;
+                is_gone = !ends_before(self.routes.news(), self.converged()).await;
                 if is_gone {
                     self.graceful_close.begin();
                 }
@@ -76,10 +76,10 @@ impl Following {
     }
 
     /// Waits until the routers have heard: before that, who connects again would land here.
-    async fn landed(&self) {
+    async fn converged(&self) {
         if let Some(bgp) = &self.bgp {
             // Who has not heard by then is not waited for.
-            let _ = timeout(AWAY_LIMIT, bgp.withdrawn()).await;
+            let _ = timeout(WITHDRAW_TIMEOUT, bgp.withdrawn()).await;
         }
         sleep(self.pause).await;
     }

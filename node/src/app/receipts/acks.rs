@@ -20,15 +20,15 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-use super::Receipts;
+use super::AckLog;
 use crate::{
     app::{
         mesh::nearest,
-        spread::{Spread, others},
+        replicator::{Replicator, others},
     },
     gossip::Gossip,
     link::{Link, Peer},
-    region::Standing,
+    region::GroupStatus,
 };
 
 /// One question waits no longer than this for an entry to be applied by all; then it is asked again.
@@ -38,20 +38,20 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(500);
 /// An answer that says that somebody is missing is asked for again after this, at the earliest.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// Questions of this node under way: each keeps one of the places for calls to the leader.
-const QUESTIONS_MAX: usize = 16;
+const REQUESTS_MAX: usize = 16;
 /// Nodes of another region that are asked before what is known here has to do.
 const ASKED_MAX: usize = 2;
 
 /// Tells who has applied an entry of any region; a cheap handle.
 #[derive(Clone)]
-pub struct Witness(Arc<Inner>);
+pub struct AckTracker(Arc<Inner>);
 
 /// What a witness needs.
-pub struct WitnessParts {
+pub struct AckTrackerParts {
     /// The book of this node.
-    pub receipts: Receipts,
+    pub receipts: AckLog,
     /// What is known of other regions' entries.
-    pub spread: Spread,
+    pub replicator: Replicator,
     /// How others are asked.
     pub link: Link,
     /// Who finds out whether those that are missing live.
@@ -59,14 +59,14 @@ pub struct WitnessParts {
     /// Who is in the mesh.
     pub view: watch::Receiver<Arc<View>>,
     /// Who leads the region.
-    pub standing: watch::Receiver<Standing>,
+    pub status: watch::Receiver<GroupStatus>,
     /// The region.
     pub region: Region,
 }
 
 struct Inner {
-    parts: WitnessParts,
-    places: Semaphore,
+    parts: AckTrackerParts,
+    permits: Semaphore,
     from_leader: AtomicU64,
     from_here: AtomicU64,
     answered: AtomicU64,
@@ -83,12 +83,12 @@ pub struct WitnessCounts {
     pub answered: u64,
 }
 
-impl Witness {
+impl AckTracker {
     /// A witness at this node.
-    pub fn new(parts: WitnessParts) -> Self {
+    pub fn new(parts: AckTrackerParts) -> Self {
         Self(Arc::new(Inner {
             parts,
-            places: Semaphore::new(QUESTIONS_MAX),
+            permits: Semaphore::new(REQUESTS_MAX),
             from_leader: AtomicU64::default(),
             from_here: AtomicU64::default(),
             answered: AtomicU64::default(),
@@ -126,14 +126,14 @@ impl Witness {
 
     /// The same, as far as it is known here, at once.
     pub fn known(&self, id: &EntryId, at_most_ms: u64) -> Receipt {
-        let WitnessParts { receipts, spread, view, region, .. } = &self.0.parts;
+        let AckTrackerParts { receipts, replicator, view, region, .. } = &self.0.parts;
         if let Some(receipt) = (id.region == *region).then(|| receipts.receipt(id.version)).flatten() {
             return receipt;
         }
         let mut receipt = Receipt::default();
         let view = Arc::clone(&view.borrow());
         for (node, _) in others(&view) {
-            if spread.reached(node, &id.region).is_some_and(|at| at.reaches(id.version)) {
+            if replicator.reached(node, &id.region).is_some_and(|at| at.reaches(id.version)) {
                 receipt.applied.push((*node, at_most_ms));
             } else {
                 receipt.missing.push(*node);
@@ -148,12 +148,12 @@ impl Witness {
     /// who is asked by its own region is taken for the leader, and says when it is not.
     pub async fn answer(&self, from: NodeId, id: EntryId, wait_ms: u32) -> Reply {
         self.0.answered.fetch_add(1, Relaxed);
-        let WitnessParts { receipts, gossip, view, standing, region, .. } = &self.0.parts;
+        let AckTrackerParts { receipts, gossip, view, status, region, .. } = &self.0.parts;
         if id.region != *region {
             return Reply::Receipt(None);
         }
         let wait = Duration::from_millis(wait_ms.into()).min(WAIT_MAX);
-        let (me, leader) = (view.borrow().me, standing.borrow().leader);
+        let (me, leader) = (view.borrow().me, status.borrow().leader);
         if leader == Some(me) {
             let receipt = receipts.when_complete(id.version, Instant::now() + wait).await;
             // Who is dead by the leader's verdict is missing in no receipt.
@@ -172,8 +172,8 @@ impl Witness {
     }
 
     async fn by_leader(&self, id: &EntryId, wait: Duration) -> Option<Receipt> {
-        let WitnessParts { receipts, view, standing, region, .. } = &self.0.parts;
-        let (me, leader) = (view.borrow().me, standing.borrow().leader);
+        let AckTrackerParts { receipts, view, status, region, .. } = &self.0.parts;
+        let (me, leader) = (view.borrow().me, status.borrow().leader);
         let told = if id.region != *region {
             let nodes = nearest(&view.borrow(), |claim| claim.region == id.region.as_str());
             let mut told = None;
@@ -199,9 +199,9 @@ impl Witness {
         let call =
             Call::Receipt { id: id.clone(), wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX) };
         let timeout = wait + CALL_TIMEOUT;
-        let place = tokio::time::timeout(timeout, self.0.places.acquire()).await.ok()?;
+        let permit = tokio::time::timeout(timeout, self.0.permits.acquire()).await.ok()?;
         let reply = self.0.parts.link.call(peer, call, timeout).await;
-        drop(place);
+        drop(permit);
         match reply {
             Ok(Reply::Receipt(receipt)) => receipt,
             Ok(_) => None,
@@ -215,9 +215,9 @@ impl Witness {
     /// The leader leaves out whom it holds for dead, and whom it has not heard of. Who is alive by what is known here
     /// is waited for, unless it has said that it has it.
     fn add_unnamed(&self, id: &EntryId, receipt: &mut Receipt, at_most_ms: u64) {
-        let WitnessParts { spread, view, .. } = &self.0.parts;
+        let AckTrackerParts { replicator, view, .. } = &self.0.parts;
         let has_said =
-            |node: &NodeId| spread.reached(node, &id.region).is_some_and(|at| at.reaches(id.version));
+            |node: &NodeId| replicator.reached(node, &id.region).is_some_and(|at| at.reaches(id.version));
         let view = Arc::clone(&view.borrow());
         for node in unnamed(&view, receipt) {
             if node != view.me && has_said(&node) {
@@ -231,7 +231,7 @@ impl Witness {
     /// This node knows best whether it has it, at its own time.
     fn add_me(&self, id: &EntryId, receipt: &mut Receipt, at_most_ms: u64) {
         let me = self.0.parts.view.borrow().me;
-        let has_it = self.0.parts.spread.applied(&id.region).is_some_and(|at| at.reaches(id.version));
+        let has_it = self.0.parts.replicator.applied(&id.region).is_some_and(|at| at.reaches(id.version));
         let is_missing = receipt.missing.contains(&me);
         if has_it && is_missing {
             receipt.missing.retain(|node| *node != me);

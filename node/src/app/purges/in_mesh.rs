@@ -10,21 +10,21 @@ use starling_proto::{
 };
 
 use super::{
-    InMesh,
-    ways::{MARGIN, Ways},
+    Replication,
+    ways::{MARGIN, Proposer},
 };
 use crate::{
     app::mesh::nearest_of_each,
     link::{AskErrorKind, Peer},
 };
 
-impl Ways for InMesh {
+impl Proposer for Replication {
     fn name(&self) -> String {
         let view = self.view.borrow();
         view.name_of(&view.me)
     }
 
-    fn here(&self, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>> {
+    fn local(&self, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>> {
         self.group.propose(proposal).boxed()
     }
 
@@ -32,7 +32,7 @@ impl Ways for InMesh {
         nearest_of_each(&self.view.borrow())
     }
 
-    fn there(&self, node: NodeId, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>> {
+    fn remote(&self, node: NodeId, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>> {
         async move {
             let (peer, name, region) = {
                 let view = self.view.borrow();

@@ -37,10 +37,10 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use self::{
-    kept::{Kept, KeptPurges},
-    ways::{Failure, Regions, Wanted},
+    kept::{RecentPurge, RecentPurges},
+    ways::{Failure, PendingChange, Regions},
 };
-use super::{receipts::Witness, spread::Spread};
+use super::{receipts::AckTracker, replicator::Replicator};
 use crate::{
     access_log::timestamp,
     admin::{Applied, CommandError, PurgeReceipt, PurgeRequest, Wait},
@@ -63,17 +63,17 @@ const COMMITTING_MAX: usize = 64;
 /// A change is not begun when less of its time is left, or less than half.
 const COMMIT_TIME: Duration = Duration::from_secs(3);
 /// A committed entry should be here within this by itself; then, and so often, it is fetched.
-const COMES_WITHIN: Duration = Duration::from_millis(50);
+const FETCH_AFTER: Duration = Duration::from_millis(50);
 const FETCH_EVERY: Duration = Duration::from_millis(250);
 /// Accepted purges have so long to end when the node ends.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Has purges and service changes committed; a cheap handle.
 #[derive(Clone)]
-pub struct Purging(Arc<Inner>);
+pub struct Purges(Arc<Inner>);
 
 /// What purging needs.
-pub struct PurgingParts {
+pub struct PurgesParts {
     /// Where changes are applied, and written by a node that stands alone.
     pub store: Store,
     /// The node's clock.
@@ -83,12 +83,12 @@ pub struct PurgingParts {
     /// Its name.
     pub name: String,
     /// Its part in a mesh.
-    pub mesh: Option<InMesh>,
+    pub mesh: Option<Replication>,
 }
 
 /// What purging needs of the mesh.
 #[derive(Clone)]
-pub struct InMesh {
+pub struct Replication {
     /// The own region's group.
     pub group: Group,
     /// How other regions are asked.
@@ -96,14 +96,14 @@ pub struct InMesh {
     /// Who is in the mesh.
     pub view: watch::Receiver<Arc<View>>,
     /// Who fetches entries.
-    pub spread: Spread,
+    pub replicator: Replicator,
     /// Who tells receipts.
-    pub witness: Witness,
+    pub acks: AckTracker,
 }
 
 struct Inner {
-    parts: PurgingParts,
-    kept: Mutex<KeptPurges>,
+    parts: PurgesParts,
+    kept: Mutex<RecentPurges>,
     /// One keyed change at a time is written by a node that stands alone, so that none is written twice.
     writing: tokio::sync::Mutex<()>,
     /// One at a time fetches what is committed and not here: it brings what all others wait for.
@@ -136,14 +136,14 @@ pub struct PurgingCounts {
 }
 
 /// A change that is committed.
-struct Done {
+struct Commit {
     committed: Committed,
     acknowledged: Instant,
     /// After the acknowledgement; none when it is not applied here yet.
-    here_after_ms: Option<u64>,
+    applied_after_ms: Option<u64>,
 }
 
-impl Done {
+impl Commit {
     /// No lease lasts longer that was given before the commit: clocks of machines differ by less than a hundredth.
     fn fenced_at(&self) -> Instant {
         let fence_ms = self.committed.fence_ms;
@@ -156,9 +156,9 @@ impl Done {
     }
 }
 
-impl Purging {
+impl Purges {
     /// Ready to purge.
-    pub fn new(parts: PurgingParts) -> Self {
+    pub fn new(parts: PurgesParts) -> Self {
         Self(Arc::new(Inner {
             parts,
             kept: Mutex::default(),
@@ -180,23 +180,23 @@ impl Purging {
         if wait == Wait::Accepted {
             return self.accept(number, change, key, timeout);
         }
-        let done = match self.commit(change, key, deadline).await {
-            Ok(done) => done,
+        let commit = match self.commit(change, key, deadline).await {
+            Ok(commit) => commit,
             Err(failure) => {
                 self.0.kept.lock().forget(number);
                 return Err(failure.into());
             }
         };
-        self.keep(number, &done);
-        let receipt = self.wait(&done, wait, deadline).await;
+        self.remember(number, &commit);
+        let receipt = self.wait(&commit, wait, deadline).await;
         self.0.kept.lock().update(number, |kept| kept.receipt = receipt.clone());
         Ok(receipt)
     }
 
     /// Has a change committed; it is applied at this node when this returns.
     pub async fn change(&self, change: Change) -> Result<EntryId, CommandError> {
-        let done = self.commit(change, None, Instant::now() + TIMEOUT).await?;
-        self.only_if_here(&done).map_err(CommandError::Unknown)
+        let commit = self.commit(change, None, Instant::now() + TIMEOUT).await?;
+        self.require_applied(&commit).map_err(CommandError::Unknown)
     }
 
     /// As [`change`](Self::change), for a change that must not go into another region's log.
@@ -205,17 +205,17 @@ impl Purging {
         change: Change,
         deadline: Instant,
     ) -> Result<EntryId, CommandError> {
-        let (mut done, _) = self.propose(change, None, deadline, Regions::Own).await?;
-        if self.comes_here(&done.committed.id, None, deadline).await {
-            done.here_after_ms = Some(done.since_ms());
+        let (mut commit, _) = self.propose(change, None, deadline, Regions::Own).await?;
+        if self.await_applied(&commit.committed.id, None, deadline).await {
+            commit.applied_after_ms = Some(commit.since_ms());
         }
-        self.only_if_here(&done).map_err(CommandError::Unknown)
+        self.require_applied(&commit).map_err(CommandError::Unknown)
     }
 
     /// The leader of the own region. A node that stands alone leads itself.
     pub fn leader(&self) -> Option<NodeId> {
-        let PurgingParts { me, mesh, .. } = &self.0.parts;
-        mesh.as_ref().map_or(Some(*me), |mesh| mesh.group.standing().borrow().leader)
+        let PurgesParts { me, mesh, .. } = &self.0.parts;
+        mesh.as_ref().map_or(Some(*me), |mesh| mesh.group.status().borrow().leader)
     }
 
     /// Who has applied a purge of any region; none when no such entry is known.
@@ -236,16 +236,16 @@ impl Purging {
         let kept = self.0.kept.lock().find(&id).cloned();
         let committed =
             Committed { id, at_ms: entry.as_ref().map_or(0, |entry| entry.at_ms), fence_ms: u64::MAX };
-        let done = Done {
+        let commit = Commit {
             // An entry that is here was applied, if in a former life of the log.
-            here_after_ms: (entry.is_some() || self.is_applied(&committed.id)).then_some(0),
+            applied_after_ms: (entry.is_some() || self.is_applied(&committed.id)).then_some(0),
             acknowledged: kept.as_ref().and_then(|kept| kept.acknowledged).unwrap_or_else(Instant::now),
             committed,
         };
         let wait = if matches!(wait, Wait::Accepted) { Wait::Committed } else { wait };
         let timeout = if wait == Wait::Committed { Duration::ZERO } else { timeout };
         let fenced_at = kept.and_then(|kept| kept.fenced_at);
-        let receipt = self.wait_until(&done, wait, Instant::now() + timeout, fenced_at, true).await;
+        let receipt = self.wait_until(&commit, wait, Instant::now() + timeout, fenced_at, true).await;
         // Nobody has it: it was never committed, as far as can be seen from here.
         Ok((entry.is_some() || !receipt.applied.is_empty()).then_some(receipt))
     }
@@ -296,19 +296,19 @@ impl Purging {
         }
         let (this, stop) = (self.clone(), self.0.stop.clone());
         let deadline = Instant::now() + timeout.max(ACCEPTED_TIMEOUT);
-        let carry_out = async move {
+        let execute = async move {
             match this.propose(change, key, deadline, Regions::Any).await {
                 // Who asks for its receipt learns who has applied it: nobody waits for that here.
-                Ok((done, _)) => {
-                    tracing::info!(id = %done.committed.id, "an accepted purge is committed");
-                    this.keep(number, &done);
-                    let receipt = this.wait(&done, Wait::Committed, deadline).await;
+                Ok((commit, _)) => {
+                    tracing::info!(id = %commit.committed.id, "an accepted purge is committed");
+                    this.remember(number, &commit);
+                    let receipt = this.wait(&commit, Wait::Committed, deadline).await;
                     this.0.kept.lock().update(number, |kept| kept.receipt = receipt);
                 }
                 Err(error) => tracing::error!(%error, "an accepted purge was not carried out"),
             }
         };
-        accepted.spawn(stop.run_until_cancelled_owned(carry_out));
+        accepted.spawn(stop.run_until_cancelled_owned(execute));
         Ok(PurgeReceipt {
             id: None,
             committed_at: None,
@@ -320,12 +320,12 @@ impl Purging {
     }
 
     /// Has a change committed, and waits until it is applied here.
-    async fn commit(&self, change: Change, key: Option<u128>, deadline: Instant) -> Result<Done, Failure> {
-        let (mut done, by) = self.propose(change, key, deadline, Regions::Any).await?;
-        if done.here_after_ms.is_none() && self.comes_here(&done.committed.id, by, deadline).await {
-            done.here_after_ms = Some(done.since_ms());
+    async fn commit(&self, change: Change, key: Option<u128>, deadline: Instant) -> Result<Commit, Failure> {
+        let (mut commit, by) = self.propose(change, key, deadline, Regions::Any).await?;
+        if commit.applied_after_ms.is_none() && self.await_applied(&commit.committed.id, by, deadline).await {
+            commit.applied_after_ms = Some(commit.since_ms());
         }
-        Ok(done)
+        Ok(commit)
     }
 
     /// Has a change committed; answers by which node of another region, if one did it.
@@ -335,11 +335,11 @@ impl Purging {
         key: Option<u128>,
         deadline: Instant,
         regions: Regions,
-    ) -> Result<(Done, Option<NodeId>), Failure> {
-        let PurgingParts { clock, mesh, .. } = &self.0.parts;
+    ) -> Result<(Commit, Option<NodeId>), Failure> {
+        let PurgesParts { clock, mesh, .. } = &self.0.parts;
         let counts = &self.0.counts;
         let left = deadline.saturating_duration_since(Instant::now());
-        let Ok(Ok(place)) =
+        let Ok(Ok(permit)) =
             timeout_at(deadline - COMMIT_TIME.min(left / 2), self.0.committing.acquire()).await
         else {
             counts.failed.fetch_add(1, Relaxed);
@@ -348,7 +348,7 @@ impl Purging {
         let key = key.filter(|key| *key != 0).unwrap_or_else(|| rand::random::<u128>().max(1));
         let at_ms = clock.now_ms();
         let outcome = match mesh {
-            Some(mesh) => ways::commit(mesh, &Wanted { key, at_ms, change, deadline, regions }).await,
+            Some(mesh) => ways::commit(mesh, &PendingChange { key, at_ms, change, deadline, regions }).await,
             None => match timeout_at(deadline, self.write(change, key, at_ms)).await {
                 Ok(written) => written.map(|committed| (committed, None)),
                 Err(_) => {
@@ -359,7 +359,7 @@ impl Purging {
                 }
             },
         };
-        drop(place);
+        drop(permit);
         let count = match &outcome {
             Ok((_, None)) => &counts.committed,
             Ok((_, Some(_))) => &counts.committed_elsewhere,
@@ -369,8 +369,8 @@ impl Purging {
         count.fetch_add(1, Relaxed);
         let (committed, by) =
             outcome.inspect_err(|error| tracing::error!(%error, "a change was not committed"))?;
-        let here_after_ms = self.is_applied(&committed.id).then_some(0);
-        Ok((Done { committed, acknowledged: Instant::now(), here_after_ms }, by))
+        let applied_after_ms = self.is_applied(&committed.id).then_some(0);
+        Ok((Commit { committed, acknowledged: Instant::now(), applied_after_ms }, by))
     }
 
     /// Writes a change to the log of a node that stands alone.
@@ -390,10 +390,10 @@ impl Purging {
 
     /// Waits until an entry is applied here; what does not come by itself is fetched from who committed it. One of a
     /// former life of the log never comes.
-    async fn comes_here(&self, id: &EntryId, by: Option<NodeId>, deadline: Instant) -> bool {
+    async fn await_applied(&self, id: &EntryId, by: Option<NodeId>, deadline: Instant) -> bool {
         let mut stamps = self.0.parts.store.stamps();
         let is_decided = |stamp: &Stamp| is_passed(stamp, id);
-        let mut patience = COMES_WITHIN;
+        let mut patience = FETCH_AFTER;
         loop {
             let until = deadline.min(Instant::now() + patience);
             if let Ok(waited) = timeout_at(until, seen(&mut stamps, is_decided)).await {
@@ -403,12 +403,12 @@ impl Purging {
                 return false;
             }
             patience = FETCH_EVERY;
-            let Some(InMesh { group, spread, .. }) = &self.0.parts.mesh else { continue };
-            let leader = group.standing().borrow().leader.filter(|leader| *leader != self.0.parts.me);
+            let Some(Replication { group, replicator, .. }) = &self.0.parts.mesh else { continue };
+            let leader = group.status().borrow().leader.filter(|leader| *leader != self.0.parts.me);
             if let Some(node) = by.or(leader) {
                 let fetch = async {
                     let _one_at_a_time = self.0.fetching.lock().await;
-                    spread.pull(node).await
+                    replicator.anti_entropy(node).await
                 };
                 tokio::select! {
                     _ = timeout_at(deadline, fetch) => {}
@@ -422,70 +422,70 @@ impl Purging {
         self.0.parts.store.stamp().get(&id.region).is_some_and(|at| at.reaches(id.version))
     }
 
-    fn only_if_here(&self, done: &Done) -> Result<EntryId, String> {
-        let (id, name) = (&done.committed.id, &self.0.parts.name);
-        match done.here_after_ms {
+    fn require_applied(&self, commit: &Commit) -> Result<EntryId, String> {
+        let (id, name) = (&commit.committed.id, &self.0.parts.name);
+        match commit.applied_after_ms {
             Some(_) => Ok(id.clone()),
             None => Err(format!("{id} is committed, but {name} has not applied it yet")),
         }
     }
 
-    async fn wait(&self, done: &Done, wait: Wait, deadline: Instant) -> PurgeReceipt {
-        self.wait_until(done, wait, deadline, Some(done.fenced_at()), false).await
+    async fn wait(&self, commit: &Commit, wait: Wait, deadline: Instant) -> PurgeReceipt {
+        self.wait_until(commit, wait, deadline, Some(commit.fenced_at()), false).await
     }
 
     /// Waits for what is to be waited for, and tells who has applied it by then.
     async fn wait_until(
         &self,
-        done: &Done,
+        commit: &Commit,
         wait: Wait,
         deadline: Instant,
         fenced_at: Option<Instant>,
         asks_leader: bool,
     ) -> PurgeReceipt {
-        let id = &done.committed.id;
-        let Some(InMesh { witness, view, .. }) = &self.0.parts.mesh else {
-            return self.receipt_alone(done);
+        let id = &commit.committed.id;
+        let Some(Replication { acks, view, .. }) = &self.0.parts.mesh else {
+            return self.receipt_alone(commit);
         };
         let until = match (wait, fenced_at) {
             (Wait::Fenced, Some(fenced_at)) => deadline.min(fenced_at),
             _ => deadline,
         };
-        let since = || done.since_ms();
+        let since = || commit.since_ms();
         let mut receipt = match wait {
-            Wait::Accepted | Wait::Committed if !asks_leader => witness.known(id, since()),
-            _ => witness.receipt(id, until, since).await,
+            Wait::Accepted | Wait::Committed if !asks_leader => acks.known(id, since()),
+            _ => acks.receipt(id, until, since).await,
         };
         let all_have = |receipt: &Receipt| all_have(&view.borrow(), receipt);
         if wait == Wait::Fenced && !all_have(&receipt) && Instant::now() < until {
             // Those that are held for dead, or to have left, may be alive, with a lease.
             sleep_until(until).await;
-            receipt = witness.known(id, since());
+            receipt = acks.known(id, since());
         }
         let is_fenced = all_have(&receipt) || fenced_at.is_some_and(|at| at <= Instant::now());
-        let is_here = done.here_after_ms.is_some() || self.is_applied(id);
+        let is_here = commit.applied_after_ms.is_some() || self.is_applied(id);
         let complete = is_here
             && match wait {
                 Wait::Accepted | Wait::Committed => true,
                 Wait::Applied => receipt.missing.is_empty(),
                 Wait::Fenced => is_fenced,
             };
-        self.tell(done, receipt, complete, is_fenced)
+        self.with_names(commit, receipt, complete, is_fenced)
     }
 
-    fn receipt_alone(&self, done: &Done) -> PurgeReceipt {
+    fn receipt_alone(&self, commit: &Commit) -> PurgeReceipt {
         let me = self.0.parts.me;
-        let receipt = match done.here_after_ms {
+        let receipt = match commit.applied_after_ms {
             Some(after_ms) => Receipt { applied: vec![(me, after_ms)], missing: Vec::new() },
             None => Receipt { applied: Vec::new(), missing: vec![me] },
         };
-        let is_here = done.here_after_ms.is_some();
-        self.tell(done, receipt, is_here, is_here)
+        let is_here = commit.applied_after_ms.is_some();
+        self.with_names(commit, receipt, is_here, is_here)
     }
 
     /// A receipt for people: with names, the fastest first.
-    fn tell(&self, done: &Done, receipt: Receipt, complete: bool, fenced: bool) -> PurgeReceipt {
-        let PurgingParts { me, name, mesh, .. } = &self.0.parts;
+    fn with_names(&self, commit: &Commit, receipt: Receipt, complete: bool, fenced: bool) -> PurgeReceipt {
+        let PurgesParts { me, name, mesh, .. } = &self.0.parts;
         let view = mesh.as_ref().map(|mesh| Arc::clone(&mesh.view.borrow()));
         let name = |node: &NodeId| match &view {
             _ if node == me => name.clone(),
@@ -497,33 +497,33 @@ impl Purging {
             .iter()
             .map(|(node, after_ms)| {
                 // Of its own time this node knows best.
-                let own_ms = done.here_after_ms.filter(|after_ms| node == me && *after_ms > 0);
+                let own_ms = commit.applied_after_ms.filter(|after_ms| node == me && *after_ms > 0);
                 Applied { node: name(node), after_ms: own_ms.unwrap_or(*after_ms) }
             })
             .collect();
         applied.sort_by(|a, b| (a.after_ms, &a.node).cmp(&(b.after_ms, &b.node)));
         let mut missing: Vec<String> = receipt.missing.iter().map(name).collect();
         missing.sort();
-        let Committed { id, at_ms, .. } = &done.committed;
+        let Committed { id, at_ms, .. } = &commit.committed;
         let committed_at = (*at_ms > 0).then(|| timestamp(*at_ms));
         PurgeReceipt { id: Some(id.to_string()), committed_at, complete, fenced, applied, missing }
     }
 
-    fn keep(&self, number: u64, done: &Done) {
-        let receipt = self.tell(done, Receipt::default(), false, false);
+    fn remember(&self, number: u64, commit: &Commit) {
+        let receipt = self.with_names(commit, Receipt::default(), false, false);
         self.0.kept.lock().update(number, |kept| {
-            kept.id = Some(done.committed.id.clone());
-            kept.acknowledged = Some(done.acknowledged);
-            kept.fenced_at = Some(done.fenced_at());
+            kept.id = Some(commit.committed.id.clone());
+            kept.acknowledged = Some(commit.acknowledged);
+            kept.fenced_at = Some(commit.fenced_at());
             kept.receipt = receipt;
         });
     }
 
     /// What was told of a purge last, and who has been heard of since.
-    fn refresh(&self, kept: &mut Kept) -> PurgeReceipt {
+    fn refresh(&self, kept: &mut RecentPurge) -> PurgeReceipt {
         if let (Some(id), Some(acknowledged), Some(mesh)) = (&kept.id, kept.acknowledged, &self.0.parts.mesh)
         {
-            let known = mesh.witness.known(id, millis(acknowledged.elapsed()));
+            let known = mesh.acks.known(id, millis(acknowledged.elapsed()));
             let view = mesh.view.borrow();
             let before = std::mem::take(&mut kept.receipt.applied);
             let is_told = |name: &String| before.iter().any(|told| told.node == *name);
@@ -542,15 +542,15 @@ impl Purging {
     }
 }
 
-impl Purger for Purging {
+impl Purger for Purges {
     fn purge(&self, purge: Purge) -> BoxFuture<'static, Result<EntryId, String>> {
         let this = self.clone();
         async move {
             let number = this.0.kept.lock().begin();
             match this.commit(Change::Purge(purge), None, Instant::now() + TIMEOUT).await {
-                Ok(done) => {
-                    this.keep(number, &done);
-                    this.only_if_here(&done)
+                Ok(commit) => {
+                    this.remember(number, &commit);
+                    this.require_applied(&commit)
                 }
                 Err(failure) => {
                     this.0.kept.lock().forget(number);

@@ -21,12 +21,12 @@ use crate::edge::ServiceSettings;
 pub type Parse = Box<dyn Fn(&str, &str) -> Result<ServiceSettings, String> + Send>;
 
 /// The services that are known here, and how they came about.
-pub struct Book {
+pub struct Registry {
     file: HashMap<String, Arc<ServiceSettings>>,
     parse: Parse,
-    said: HashMap<String, Said>,
+    overrides: HashMap<String, Override>,
     /// The catalog that `said` follows.
-    learnt: Catalog,
+    applied: Catalog,
     /// For each host, the services that ask for it.
     claims: HashMap<String, Vec<String>>,
     /// Services that may have changed since [`Self::take_changed`].
@@ -34,13 +34,13 @@ pub struct Book {
 }
 
 /// The last word of the mesh on a service.
-struct Said {
+struct Override {
     /// None: there is to be no such service.
     definition: Option<String>,
     /// Why the definition is not understood here.
     problem: Option<String>,
     /// What was understood last, and when that was said.
-    understood: Option<(Hlc, Arc<ServiceSettings>)>,
+    parsed: Option<(Hlc, Arc<ServiceSettings>)>,
 }
 
 /// A service that somebody named, and what became of it.
@@ -56,13 +56,13 @@ pub struct Listed {
     pub problem: Option<String>,
 }
 
-impl Book {
+impl Registry {
     /// A book of the file's services.
     pub fn new(file: Vec<ServiceSettings>, parse: Parse) -> Self {
-        let (said, learnt, claims, changed) = Default::default();
-        let mut book = Self { file: HashMap::new(), parse, said, learnt, claims, changed };
-        book.replace_file(file);
-        book
+        let (overrides, applied, claims, changed) = Default::default();
+        let mut registry = Self { file: HashMap::new(), parse, overrides, applied, claims, changed };
+        registry.replace_file(file);
+        registry
     }
 
     /// The services of the file, overridden or not.
@@ -77,22 +77,22 @@ impl Book {
             let name = settings.name.clone();
             gone.remove(&name);
             if self.file.get(&name).is_none_or(|known| **known != settings) {
-                self.edit(&name, |book| drop(book.file.insert(name.clone(), Arc::new(settings))));
+                self.edit(&name, |registry| drop(registry.file.insert(name.clone(), Arc::new(settings))));
             }
         }
         for name in gone {
-            self.edit(&name, |book| drop(book.file.remove(&name)));
+            self.edit(&name, |registry| drop(registry.file.remove(&name)));
         }
     }
 
     /// Takes in what the mesh said since. Each definition is read once.
-    pub fn learn(&mut self, catalog: &Catalog) {
-        let before = std::mem::replace(&mut self.learnt, catalog.clone());
+    pub fn apply(&mut self, catalog: &Catalog) {
+        let before = std::mem::replace(&mut self.applied, catalog.clone());
         for name in catalog.changed_services(&before) {
-            self.edit(name, |book| {
-                let understood = book.said.remove(name).and_then(|said| said.understood);
+            self.edit(name, |registry| {
+                let parsed = registry.overrides.remove(name).and_then(|overrides| overrides.parsed);
                 if let Some(change) = catalog.service(name) {
-                    book.said.insert(name.to_owned(), book.read(change, understood));
+                    registry.overrides.insert(name.to_owned(), registry.read(change, parsed));
                 }
             });
         }
@@ -136,7 +136,8 @@ impl Book {
             ));
         }
         let is_unknown = |name: &&String| {
-            self.wanted(name).is_none() && self.said.get(*name).is_some_and(|said| said.definition.is_some())
+            self.wanted(name).is_none()
+                && self.overrides.get(*name).is_some_and(|overrides| overrides.definition.is_some())
         };
         list.extend(names.iter().filter(is_unknown).map(|name| self.of_mesh(name, None, None)));
         list
@@ -145,7 +146,9 @@ impl Book {
     /// All services.
     #[cfg(test)]
     pub fn list(&self) -> Vec<Listed> {
-        self.list_of(&Vec::from_iter(BTreeSet::from_iter(self.file.keys().chain(self.said.keys()).cloned())))
+        self.list_of(&Vec::from_iter(BTreeSet::from_iter(
+            self.file.keys().chain(self.overrides.keys()).cloned(),
+        )))
     }
 
     /// Whether a service may be set like this from here: it is understood, and its hosts are free. The hosts of a
@@ -166,17 +169,18 @@ impl Book {
     /// way that was never understood here is served as the file says.
     fn wanted(&self, name: &str) -> Option<(Option<Hlc>, &Arc<ServiceSettings>)> {
         let of_file = self.file.get(name).map(|settings| (None, settings));
-        match self.said.get(name) {
-            Some(Said { understood: Some((at, settings)), .. }) => Some((Some(*at), settings)),
-            Some(Said { definition: None, .. }) => of_file.filter(|(_, settings)| settings.is_given),
+        match self.overrides.get(name) {
+            Some(Override { parsed: Some((at, settings)), .. }) => Some((Some(*at), settings)),
+            Some(Override { definition: None, .. }) => of_file.filter(|(_, settings)| settings.is_given),
             _ => of_file,
         }
     }
 
     /// Changes what is known of one name, and keeps the claims in step.
     fn edit(&mut self, name: &str, change: impl FnOnce(&mut Self)) {
-        let hosts =
-            |book: &Self| book.wanted(name).map(|(_, settings)| settings.hosts.clone()).unwrap_or_default();
+        let hosts = |registry: &Self| {
+            registry.wanted(name).map(|(_, settings)| settings.hosts.clone()).unwrap_or_default()
+        };
         for host in hosts(self) {
             let mut rivals = self.claims.remove(&host).unwrap_or_default();
             rivals.retain(|rival| rival != name);
@@ -192,8 +196,8 @@ impl Book {
         self.changed.insert(name.to_owned());
     }
 
-    fn read(&self, change: &ServiceChange, before: Option<(Hlc, Arc<ServiceSettings>)>) -> Said {
-        let (understood, problem) =
+    fn read(&self, change: &ServiceChange, before: Option<(Hlc, Arc<ServiceSettings>)>) -> Override {
+        let (parsed, problem) =
             match change.definition.as_deref().map(|text| (self.parse)(&change.name, text)) {
                 None => (None, None),
                 Some(Ok(settings)) => (Some((change.at, Arc::new(settings))), None),
@@ -202,25 +206,26 @@ impl Book {
                     (before, Some(why))
                 }
             };
-        Said { definition: change.definition.clone(), problem, understood }
+        Override { definition: change.definition.clone(), problem, parsed }
     }
 
     fn of_mesh(&self, name: &str, settings: Option<&Arc<ServiceSettings>>, lost: Option<String>) -> Listed {
-        let said = self.said.get(name);
-        let misread = said.and_then(|said| said.problem.as_ref()).map(|why| match settings {
+        let overrides = self.overrides.get(name);
+        let misread = overrides.and_then(|overrides| overrides.problem.as_ref()).map(|why| match settings {
             Some(_) => format!(
                 "this node goes on with what it knew, as it does not understand the definition: {why}"
             ),
             None => format!("this node does not understand the definition: {why}"),
         });
-        let is_deleted = said.is_some_and(|said| said.definition.is_none()) && settings.is_some();
+        let is_deleted =
+            overrides.is_some_and(|overrides| overrides.definition.is_none()) && settings.is_some();
         let kept = is_deleted.then(|| {
             "the mesh has deleted it, and this node serves it as long as it is started with --origin"
                 .to_owned()
         });
         Listed {
             name: name.to_owned(),
-            definition: said.and_then(|said| said.definition.clone()),
+            definition: overrides.and_then(|overrides| overrides.definition.clone()),
             settings: settings.filter(|_| lost.is_none()).cloned(),
             problem: lost.or(misread).or(kept),
         }

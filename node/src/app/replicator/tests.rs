@@ -38,12 +38,12 @@ impl Node {
         Self { running, _dir: dir }
     }
 
-    fn spread(&self) -> &Spread {
-        &self.running.mesh.as_ref().expect("it is in a mesh").spread
+    fn replicator(&self) -> &Replicator {
+        &self.running.mesh.as_ref().expect("it is in a mesh").replicator
     }
 
     fn id(&self) -> NodeId {
-        self.spread().0.me
+        self.replicator().0.me
     }
 
     async fn write(&self) -> Version {
@@ -53,7 +53,7 @@ impl Node {
     }
 
     async fn sees(&self, other: &Node) {
-        let mut view = self.spread().0.parts.view.clone();
+        let mut view = self.replicator().0.parts.view.clone();
         let is_there = |view: &Arc<View>| others(view).any(|(id, _)| *id == other.id());
         timeout(PATIENCE, seen(&mut view, is_there)).await.expect("it comes").expect("the mesh is there");
     }
@@ -73,7 +73,7 @@ async fn end(nodes: impl IntoIterator<Item = Node>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_nobody_pushed_is_found_by_comparing() {
     let eu = Node::start("lon-1", "eu", "lon", &[]).await;
-    assert!(eu.spread().is_caught_up(), "nobody was named to it, and it knows of nobody");
+    assert!(eu.replicator().is_caught_up(), "nobody was named to it, and it knows of nobody");
     let early = eu.write().await;
     let us = Node::start("nyc-1", "us", "nyc", &[&eu]).await;
     us.applies("eu", early).await;
@@ -103,7 +103,8 @@ async fn a_push_reaches_a_node_and_those_it_is_to_tell_and_says_so() {
     let entry = loop {
         let entry = eu.write().await;
         let named = vec![told.id(), elsewhere.id()];
-        let reached = eu.spread().push(relay.id(), &region, Some(before), named).await.expect("it answers");
+        let reached =
+            eu.replicator().push(relay.id(), &region, Some(before), named).await.expect("it answers");
         assert!(
             reached.iter().all(|reach| reach.node != elsewhere.id()),
             "it is passed on inside the PoP only"
@@ -115,7 +116,7 @@ async fn a_push_reaches_a_node_and_those_it_is_to_tell_and_says_so() {
         }
         before = entry;
     };
-    let asked = eu.spread().push(relay.id(), &region, None, Vec::new()).await.expect("it answers");
+    let asked = eu.replicator().push(relay.id(), &region, None, Vec::new()).await.expect("it answers");
     assert_eq!(asked.first().map(|reach| reach.at), Some(Some(entry)), "who knows nothing of it asks first");
     end([eu, relay, told, elsewhere]).await;
 }
@@ -126,6 +127,6 @@ async fn a_node_that_reaches_none_of_those_it_was_told_of_has_not_caught_up() {
     let nobody = std::net::TcpListener::bind("127.0.0.1:0").expect("binds");
     let address = nobody.local_addr().expect("bound").to_string();
     let node = Node::start_with("lon-1", "eu", "lon", Some(&address)).await;
-    assert!(!node.spread().is_caught_up() && !node.spread().0.parts.trust.is_caught_up());
+    assert!(!node.replicator().is_caught_up() && !node.replicator().0.parts.trust.is_caught_up());
     end([node]).await;
 }

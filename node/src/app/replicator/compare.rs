@@ -8,18 +8,18 @@ use starling_proto::{
     wire::{Call, Reply},
 };
 
-use super::{CALL_TIMEOUT, PASSED_OVER, ROUNDS_MAX, Spread, push::last};
+use super::{CALL_TIMEOUT, IGNORED, ROUNDS_MAX, Replicator, push::last};
 use crate::link::Peer;
 
-impl Spread {
+impl Replicator {
     /// Applies what a node knows and this one does not; answers whether nothing is left of that.
-    pub async fn pull(&self, with: NodeId) -> bool {
+    pub async fn anti_entropy(&self, with: NodeId) -> bool {
         // Logs that are not taken up here; the node is told so, that it sends others.
-        let mut passed_over = BTreeSet::new();
+        let mut ignored = BTreeSet::new();
         for _ in 0..ROUNDS_MAX {
             let Some(peer) = Peer::of(&self.0.parts.view.borrow(), with) else { return false };
             let mut here = Versions::clone(&self.0.parts.store.stamp());
-            passed_over.iter().for_each(|region: &Region| here.set(region.clone(), PASSED_OVER));
+            ignored.iter().for_each(|region: &Region| here.set(region.clone(), IGNORED));
             let batches = match self.0.parts.link.call(peer, Call::Missing(here), CALL_TIMEOUT).await {
                 Ok(Reply::Batches(batches)) => batches,
                 Ok(other) => {
@@ -37,9 +37,9 @@ impl Spread {
             let mut news = false;
             for batch in batches {
                 let (region, at) = (batch.region.clone(), last(&batch));
-                if !self.takes(&region) {
-                    self.pass_over(&region);
-                    news |= passed_over.insert(region);
+                if !self.accepts(&region) {
+                    self.ignore(&region);
+                    news |= ignored.insert(region);
                     continue;
                 }
                 match self.0.parts.store.apply(batch).await {
@@ -51,7 +51,7 @@ impl Spread {
                     Err(error) => {
                         self.0.counts.batches_refused.fetch_add(1, Relaxed);
                         tracing::debug!(%error, node = %with, %region, "a batch could not be applied");
-                        self.tell(with, &region, Some(at));
+                        self.report_position(with, &region, Some(at));
                     }
                 }
             }

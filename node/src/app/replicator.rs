@@ -38,8 +38,8 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{fence::Fencing, receipts::Receipts};
-use crate::{clock::Clock, link::Link, region::Standing, store::Store, trust::Trust};
+use super::{fence::Leases, receipts::AckLog};
+use crate::{clock::Clock, link::Link, region::GroupStatus, store::Store, trust::Trust};
 
 /// Between two ticks of the decisions.
 const TICK: Duration = Duration::from_millis(100);
@@ -50,11 +50,11 @@ const ROUNDS_MAX: usize = 64;
 /// Logs that are taken up from others, at most.
 const LOGS_MAX: usize = 2_048;
 /// What nodes said of themselves and is not heard yet; what finds no place is said again.
-const TOLD_MAX: usize = 4_096;
+const REPORTS_MAX: usize = 4_096;
 
 /// Said in [`Call::Missing`] of a log that is not taken up: it is later than any life, so nothing of it is sent. It
 /// is no word of what is applied.
-const PASSED_OVER: Version = Version { epoch: u64::MAX, index: u64::MAX };
+const IGNORED: Version = Version { epoch: u64::MAX, index: u64::MAX };
 
 /// What spreading needs of the node.
 pub struct Parts {
@@ -67,7 +67,7 @@ pub struct Parts {
     /// The node's clock.
     pub clock: Clock,
     /// Where it is written down who has applied what.
-    pub receipts: Receipts,
+    pub receipts: AckLog,
     /// Where it is said whether the node has caught up.
     pub trust: Trust,
     /// Whether addresses of other nodes were given: then somebody is there to catch up with.
@@ -76,7 +76,7 @@ pub struct Parts {
 
 /// Spreads the logs; a cheap handle.
 #[derive(Clone)]
-pub struct Spread(Arc<Inner>);
+pub struct Replicator(Arc<Inner>);
 
 struct Inner {
     parts: Parts,
@@ -84,8 +84,8 @@ struct Inner {
     own: Region,
     replica: Mutex<Replica>,
     told: mpsc::Sender<Input>,
-    hears: Mutex<Option<mpsc::Receiver<Input>>>,
-    fence: OnceLock<Fencing>,
+    reports: Mutex<Option<mpsc::Receiver<Input>>>,
+    fence: OnceLock<Leases>,
     counts: Counts,
 }
 
@@ -120,47 +120,47 @@ pub struct SpreadCounts {
 }
 
 /// What became of a decision.
-enum Ended {
+enum Outcome {
     Push { to: NodeId, region: Region, reached: Option<Vec<Reach>> },
     Compare { with: NodeId, level: bool },
 }
 
-impl Spread {
+impl Replicator {
     /// Spreads the logs of `parts.store` once it [runs](Self::run).
     pub fn new(parts: Parts) -> Self {
         let me = parts.view.borrow().me;
         let own = Region::new(parts.store.region());
-        let (told, hears) = mpsc::channel(TOLD_MAX);
+        let (told, reports) = mpsc::channel(REPORTS_MAX);
         let replica = Mutex::new(Replica::new(me, ReplicaSettings::default()));
-        let hears = Mutex::new(Some(hears));
+        let reports = Mutex::new(Some(reports));
         let fence = OnceLock::new();
-        Self(Arc::new(Inner { parts, me, own, replica, told, hears, fence, counts: Counts::default() }))
+        Self(Arc::new(Inner { parts, me, own, replica, told, reports, fence, counts: Counts::default() }))
     }
 
     /// Has the fence learn of regions whose logs are passed over: to be called once, before this [runs](Self::run).
     /// There is such a region, and its head is not known here.
-    pub fn warn(&self, fence: Fencing) {
+    pub fn warn(&self, fence: Leases) {
         let _ = self.0.fence.set(fence);
     }
 
     /// Pushes and compares until `stop`; `standing` says when this node leads its region's group. To be called once.
-    pub async fn run(self, mut standing: watch::Receiver<Standing>, stop: CancellationToken) {
-        let Some(mut hears) = self.0.hears.lock().take() else { return };
+    pub async fn run(self, mut status: watch::Receiver<GroupStatus>, stop: CancellationToken) {
+        let Some(mut reports) = self.0.reports.lock().take() else { return };
         let parts = &self.0.parts;
         let (mut stamps, mut view) = (parts.store.stamps(), parts.view.clone());
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut under_way: JoinSet<Ended> = JoinSet::new();
+        let mut under_way: JoinSet<Outcome> = JoinSet::new();
         // What was there before the first change.
         let mut inputs = vec![
             Input::View(view.borrow_and_update().clone()),
             Input::Applied(stamps.borrow_and_update().clone()),
-            self.leads(&standing.borrow_and_update()),
+            self.leads(&status.borrow_and_update()),
         ];
         loop {
             for input in inputs.drain(..) {
                 for decision in self.decide(input) {
-                    under_way.spawn(self.clone().carry_out(decision));
+                    under_way.spawn(self.clone().execute(decision));
                 }
             }
             parts.trust.set_caught_up(self.is_caught_up());
@@ -168,9 +168,9 @@ impl Spread {
                 () = stop.cancelled() => return,
                 Ok(()) = stamps.changed() => inputs.push(Input::Applied(stamps.borrow_and_update().clone())),
                 Ok(()) = view.changed() => inputs.push(Input::View(view.borrow_and_update().clone())),
-                Ok(()) = standing.changed() => inputs.push(self.leads(&standing.borrow_and_update())),
-                Some(Ok(ended)) = under_way.join_next() => inputs.extend(self.heard_of(ended)),
-                Some(told) = hears.recv() => inputs.push(told),
+                Ok(()) = status.changed() => inputs.push(self.leads(&status.borrow_and_update())),
+                Some(Ok(outcome)) = under_way.join_next() => inputs.extend(self.inputs_after(outcome)),
+                Some(told) = reports.recv() => inputs.push(told),
                 _ = ticks.tick() => inputs.push(Input::Tick),
             }
         }
@@ -182,8 +182,8 @@ impl Spread {
             Call::Push { batch, relay } => self.take(from, batch, relay).await,
             Call::Missing(there) => {
                 // It says, too, how far the asker is.
-                let has = there.iter().filter(|(_, at)| *at != PASSED_OVER);
-                has.for_each(|(region, at)| self.tell(from, region, Some(at)));
+                let has = there.iter().filter(|(_, at)| *at != IGNORED);
+                has.for_each(|(region, at)| self.report_position(from, region, Some(at)));
                 match self.0.parts.store.missing(Stamp::new(there)).await {
                     Ok(batches) => Reply::Batches(batches),
                     Err(error) => {
@@ -221,11 +221,11 @@ impl Spread {
         }
     }
 
-    fn leads(&self, standing: &Standing) -> Input {
-        if let Some(at) = standing.committed {
+    fn leads(&self, status: &GroupStatus) -> Input {
+        if let Some(at) = status.committed {
             self.0.parts.receipts.committed(at, self.0.parts.clock.up_ms());
         }
-        Input::Leads((standing.leader == Some(self.0.me)).then(|| self.0.own.clone()))
+        Input::Leads((status.leader == Some(self.0.me)).then(|| self.0.own.clone()))
     }
 
     /// Has the decisions made, and writes down what the input said of who has applied what.
@@ -254,23 +254,23 @@ impl Spread {
         decisions
     }
 
-    async fn carry_out(self, decision: Output) -> Ended {
+    async fn execute(self, decision: Output) -> Outcome {
         match decision {
             Output::Push { to, region, after, relay } => {
                 let reached = self.push(to, &region, after, relay).await;
-                Ended::Push { to, region, reached }
+                Outcome::Push { to, region, reached }
             }
             Output::Compare { with } => {
-                let level = self.pull(with).await;
-                Ended::Compare { with, level }
+                let level = self.anti_entropy(with).await;
+                Outcome::Compare { with, level }
             }
         }
     }
 
-    fn heard_of(&self, ended: Ended) -> Vec<Input> {
+    fn inputs_after(&self, outcome: Outcome) -> Vec<Input> {
         let counts = &self.0.counts;
-        match ended {
-            Ended::Push { to, region, reached } => {
+        match outcome {
+            Outcome::Push { to, region, reached } => {
                 let count = if reached.is_some() { &counts.pushes } else { &counts.pushes_failed };
                 count.fetch_add(1, Relaxed);
                 let answered = reached.is_some();
@@ -279,7 +279,7 @@ impl Spread {
                 inputs.push(Input::Pushed { to, region, answered });
                 inputs
             }
-            Ended::Compare { with, level } => {
+            Outcome::Compare { with, level } => {
                 let count = if level { &counts.comparisons } else { &counts.comparisons_failed };
                 count.fetch_add(1, Relaxed);
                 vec![Input::Compared { with, level }]
@@ -288,7 +288,7 @@ impl Spread {
     }
 
     /// Notes what a node said of itself. One that finds no place is lost: gossip and the next push say it again.
-    fn tell(&self, node: NodeId, region: &Region, at: Option<Version>) {
+    fn report_position(&self, node: NodeId, region: &Region, at: Option<Version>) {
         let _ = self.0.told.try_send(Input::Told { node, region: region.clone(), at });
     }
 
@@ -309,14 +309,14 @@ impl Spread {
 
     /// A log was heard of that is not taken up. The fence knows before the comparison ends by which the node may
     /// hold itself for caught up.
-    fn pass_over(&self, region: &Region) {
+    fn ignore(&self, region: &Region) {
         if let Some(fence) = self.0.fence.get() {
             fence.know(region);
         }
     }
 
     /// Whether entries of this log are taken: it is known here, or it is of a region of the mesh.
-    fn takes(&self, region: &Region) -> bool {
+    fn accepts(&self, region: &Region) -> bool {
         let stamp = self.0.parts.store.stamp();
         let is_of_mesh = || {
             let view = self.0.parts.view.borrow();

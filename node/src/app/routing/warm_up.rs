@@ -11,7 +11,7 @@ use super::is_near;
 use crate::{clock::Clock, trust::Trust};
 
 /// What a node waits for at its start before it announces anything.
-pub(super) struct Meeting {
+pub(super) struct WarmUpGate {
     pub(super) trust: Trust,
     pub(super) clock: Clock,
     pub(super) view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
@@ -19,12 +19,12 @@ pub(super) struct Meeting {
     pub(super) began_ms: u64,
 }
 
-impl Meeting {
+impl WarmUpGate {
     /// Longer than other PoPs take to say of themselves how they are.
     const LIMIT_MS: u64 = 6_000;
 
     /// It knows the purges that it must not miss and how others are, or nobody tells.
-    pub(super) fn is_over(&self) -> bool {
+    pub(super) fn is_open(&self) -> bool {
         let up_ms = self.clock.up_ms();
         let is_trusted = || self.trust.is_caught_up() && self.trust.is_fenced(up_ms);
         let is_late = up_ms.saturating_sub(self.began_ms) > Self::LIMIT_MS;

@@ -8,11 +8,11 @@ use tokio::time::Instant;
 use crate::admin::PurgeReceipt;
 
 /// Purges that are remembered.
-const KEPT_MAX: usize = 1_000;
+const RECENT_MAX: usize = 1_000;
 
 /// What is remembered of one.
 #[derive(Clone, Debug)]
-pub struct Kept {
+pub struct RecentPurge {
     number: u64,
     /// Its entry; none while it is not committed, or when it never was.
     pub id: Option<EntryId>,
@@ -26,12 +26,12 @@ pub struct Kept {
 
 /// The last ones, the latest at the end.
 #[derive(Debug, Default)]
-pub struct KeptPurges {
+pub struct RecentPurges {
     number: u64,
-    purges: VecDeque<Kept>,
+    purges: VecDeque<RecentPurge>,
 }
 
-impl KeptPurges {
+impl RecentPurges {
     /// A purge was sent; answers by which number it is told on.
     pub fn begin(&mut self) -> u64 {
         self.number += 1;
@@ -44,15 +44,15 @@ impl KeptPurges {
             missing: Vec::new(),
         };
         let number = self.number;
-        self.purges.push_back(Kept { number, id: None, acknowledged: None, fenced_at: None, receipt });
-        if self.purges.len() > KEPT_MAX {
+        self.purges.push_back(RecentPurge { number, id: None, acknowledged: None, fenced_at: None, receipt });
+        if self.purges.len() > RECENT_MAX {
             self.purges.pop_front();
         }
         number
     }
 
     /// More is known of it, if it is still remembered.
-    pub fn update(&mut self, number: u64, update: impl FnOnce(&mut Kept)) {
+    pub fn update(&mut self, number: u64, update: impl FnOnce(&mut RecentPurge)) {
         if let Some(kept) = self.purges.iter_mut().rev().find(|kept| kept.number == number) {
             update(kept);
         }
@@ -64,7 +64,7 @@ impl KeptPurges {
     }
 
     /// The purge with this entry.
-    pub fn find(&self, id: &EntryId) -> Option<&Kept> {
+    pub fn find(&self, id: &EntryId) -> Option<&RecentPurge> {
         self.purges.iter().rev().find(|kept| kept.id.as_ref() == Some(id))
     }
 
@@ -80,7 +80,7 @@ impl KeptPurges {
     }
 
     /// All, the latest first.
-    pub fn latest_first(&mut self) -> impl Iterator<Item = &mut Kept> {
+    pub fn latest_first(&mut self) -> impl Iterator<Item = &mut RecentPurge> {
         self.purges.iter_mut().rev()
     }
 }
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn the_last_thousand_are_remembered_the_latest_first() {
-        let mut kept = KeptPurges::default();
+        let mut kept = RecentPurges::default();
         let id = |index| EntryId { region: Region::new("eu"), version: Version { epoch: 1, index } };
         for index in 1..=1_200 {
             let number = kept.begin();
