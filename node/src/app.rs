@@ -6,74 +6,57 @@
 //!         is under way) → edge (finish fills, and what peers asked) → group → link → store → admin → logs
 //! ```
 
-mod analytics;
 mod buckets;
-mod certificates;
+mod calls;
 mod commands;
 mod exposition;
-mod fence;
-mod limits;
-mod logs;
-mod mesh;
 mod observation;
-mod open_files;
 mod process;
-mod purges;
-mod queueing;
-mod receipts;
-mod records;
 mod reload;
-mod replicator;
 mod report;
-mod routing;
-mod service_manager;
-mod services;
 #[cfg(test)]
-mod tests;
-mod vitals;
-mod warm;
-mod watchdog;
+pub(crate) mod tests;
+mod tokens;
 
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use anyhow::Context;
 use http::HeaderMap;
-use starling_proto::{Key, cache::key::primary_key, members::View};
+use starling_proto::{Key, cache::key::primary_key, members::View, traffic::PopName};
 use tokio::{
-    sync::{mpsc, watch},
+    sync::{Semaphore, mpsc, watch},
     task::JoinHandle,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub use self::process::run;
 use self::{
-    certificates::CertificateManager,
+    calls::Calls,
     commands::Commands,
-    mesh::{Joining, Mesh, ReadLocal},
-    purges::{Purges, PurgesParts, Replication},
-    queueing::QueueDelay,
     reload::Reload,
     report::{MeshReporter, Reporter},
-    routing::{Announcers, Deps, Routing},
-    vitals::NodeStats,
 };
 use crate::{
     access_log::AccessLog,
     acme::Answering,
     admin::{Admin, AdminState, CommandError, TargetUrl},
-    analytics::Analytics,
+    analytics::{self, Analytics},
     bucket::{self, Buckets},
+    certificates::CertificateManager,
     clock::Clock,
-    config::{Config, Sources},
+    config::{self, Config, Sources},
     edge::{self, Edge, EdgeParts, MeshParts},
     formats,
     front::{self, Certificates, Drained, Front},
+    gossip::ReadLocal,
+    health::{NodeStats, QueueDelay},
+    mesh::{self, Mesh},
     metrics::Metrics,
+    process::service_manager,
+    purges::{self, Purges},
+    records::Records,
+    routing::{Announcers, Deps, Routing},
+    services::{self, limits},
     store::Store,
     telemetry::{self, NodeLabels, Telemetry},
     tokens::{IssuedTokens, Tokens},
@@ -114,7 +97,7 @@ pub struct Running {
     store: Store,
     edge: Edge,
     mesh: Option<Mesh>,
-    purges: Purges,
+    pub(crate) purges: Purges,
     reload: Arc<Reload>,
     access_log: AccessLog,
     telemetry: Telemetry,
@@ -162,7 +145,10 @@ impl Running {
     ) -> anyhow::Result<Self> {
         let drain_timeout = config.front.limits.drain_timeout;
         let lifetime_max_ms = config.store.object_lifetime_max_ms;
-        let (services, reconciler) = services::begin(config.services, lifetime_max_ms, store.catalog())?;
+        let parse = move |name: &str, text: &str| {
+            config::parse_service(name, text, lifetime_max_ms).map_err(|error| error.to_string())
+        };
+        let (services, reconciler) = services::begin(config.services, Box::new(parse), store.catalog())?;
         let listeners_http = config.front.http.len();
         let managed = config.front.managed.clone();
         let (orders, secret) = (config.acme.is_some(), config.front.secret.clone());
@@ -181,7 +167,7 @@ impl Running {
         }
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         let unless_started = stop.clone().drop_guard();
-        let announcers = Announcers::open(config.anycast, config.dns.as_ref(), &tasks)?;
+        let announcers = Announcers::open(config.anycast, config.dns.as_ref(), clock, &tasks)?;
         let (data, shown) = (&config.node.data, Arc::clone(&managed));
         let certificate_manager =
             CertificateManager::open(config.acme, data, clock, shown, secret.clone(), announcers.names())?;
@@ -196,49 +182,26 @@ impl Running {
         });
 
         let identity = mesh::identity(&config.node, config.mesh.as_ref())?;
-        let vitals: Arc<OnceLock<NodeStats>> = Arc::default();
-        let local: ReadLocal = Arc::new({
-            let vitals = Arc::clone(&vitals);
-            // Before the edge is there the node says that it is not ready.
-            move || vitals.get().map(NodeStats::local).unwrap_or_default()
-        });
-        // The last step that can fail: all that is begun below has somebody who ends it.
-        let (trust, mut mesh) = match &config.mesh {
+        // This is the last step that can fail, so `stop` ends every task that starts below.
+        let (mesh, unstarted) = match &config.mesh {
             Some(settings) => {
-                let trust = Trust::default();
-                let joining = Joining {
-                    settings,
-                    node: &config.node,
-                    identity: &identity,
-                    store: &store,
-                    clock,
-                    trust: &trust,
-                    incarnation: mesh::incarnation(&config.node, clock.now_ms())?,
-                    local: &local,
-                    certificates: certificate_manager.shared(),
-                    telemetry: &telemetry,
-                };
-                let mesh = Mesh::join(joining).await?;
-                (trust, Some(mesh))
+                let parts =
+                    mesh::Parts { settings, node: &config.node, identity: &identity, store: &store, clock };
+                Some(Mesh::open(parts).await?).unzip()
             }
-            None => (Trust::alone(), None),
+            None => (None, None),
         };
+        let trust = mesh.as_ref().map_or_else(Trust::alone, |mesh| mesh.replication.trust.clone());
         telemetry.configure(&config.telemetry);
-        let purges = Purges::new(PurgesParts {
+        let purges = Purges::new(purges::Parts {
             store: store.clone(),
             clock,
             me: identity.id,
             name: config.node.name.clone(),
-            mesh: mesh.as_ref().map(|mesh| Replication {
-                group: mesh.group.clone(),
-                link: mesh.link.clone(),
-                view: mesh.gossip.view(),
-                replicator: mesh.replicator.clone(),
-                acks: mesh.acks.clone(),
-            }),
+            replication: mesh.as_ref().map(|mesh| mesh.replication.clone()),
         });
-        let records = records::open(&store, purges.clone(), identity.id, clock);
-        let secret = secret.or_else(|| records::default_secret(&identity, config.mesh.as_ref()));
+        let records = Records::new(store.catalog(), identity.id, clock, purges.committer());
+        let secret = secret.or_else(|| tokens::default_secret(&identity, config.mesh.as_ref()));
         let tokens = Tokens::new(config.admin.tokens).and(IssuedTokens::new(records.clone(), secret));
         admin.use_tokens(tokens.clone());
 
@@ -269,8 +232,8 @@ impl Running {
             clock,
             access_log: access_log.clone(),
             tracer,
-            purge_guard: records::purge_guard(tokens),
-            purger: Arc::new(purges.clone()),
+            purge_guard: tokens::purge_guard(tokens),
+            purges: purges.clone(),
             awaits_certificate: Arc::new(move |host| managed.is_awaited(host)),
             trust: trust.clone(),
             mesh: parts_of_mesh,
@@ -286,9 +249,9 @@ impl Running {
         tasks.spawn(stop.child_token().run_until_cancelled_owned(forget));
         let (draining, is_draining) = watch::channel(false);
         let (ending, is_ending) = watch::channel(false);
-        let (queueing, routes) = (QueueDelay::default(), Arc::<OnceLock<_>>::default());
-        tasks.spawn(queueing.clone().run(stop.child_token()));
-        let signs = NodeStats {
+        let queue_delay = QueueDelay::default();
+        tasks.spawn(queue_delay.clone().run(stop.child_token()));
+        let stats = NodeStats {
             edge: edge.clone(),
             store: store.clone(),
             memory_bytes_max: config.store.memory_bytes_max,
@@ -296,16 +259,12 @@ impl Running {
             ending: is_ending,
             trust: trust.clone(),
             clock,
-            queueing,
+            queue_delay,
             capacity: config.capacity,
-            routes: Arc::clone(&routes),
+            routes: announcers.routes(),
             sampled: Default::default(),
         };
-        // It was empty until now, and nobody else fills it.
-        let _ = vitals.set(signs);
-        if let Some(mesh) = &mut mesh {
-            mesh.serve(&edge);
-        }
+        let local: ReadLocal = Arc::new(move || stats.local());
 
         let (mine, view_of) = (identity.id, mesh.as_ref().map(|mesh| mesh.gossip.view()));
         let changes = view_of.clone();
@@ -320,11 +279,18 @@ impl Running {
             }
             None => Box::new(|_| Ok(Box::new(|| ()))),
         };
+        let own = Arc::clone(&local);
         let view: Arc<dyn Fn() -> Arc<View> + Send + Sync> = Arc::new(move || match &view_of {
             Some(view) => Arc::clone(&view.borrow()),
-            None => mesh::alone(&identity, local(), clock.now_ms()),
+            None => mesh::alone(&identity, own(), clock.now_ms()),
         });
-        let analytics = analytics::build(&config.node.data, &edge, &store, &view, mesh.as_ref(), clock);
+        let analytics = Analytics::new(analytics::Parts {
+            dir: config.node.data.join("analytics"),
+            edge: edge.clone(),
+            store: store.clone(),
+            peers: analytics::Peers::new(Arc::clone(&view), mesh.as_ref().map(|mesh| mesh.link.clone())),
+            clock,
+        });
         let deps = Deps {
             me: mine,
             view: Arc::clone(&view),
@@ -334,15 +300,12 @@ impl Running {
             draining: draining.clone(),
             trust: trust.clone(),
             graceful_close: front.graceful_close(),
-            mesh: mesh.as_ref().map(|mesh| (mesh.gossip.clone(), mesh.group.clone())),
+            mesh: mesh.as_ref().map(|mesh| (mesh.gossip.clone(), mesh.replication.group.clone())),
         };
-        let routing = announcers.run(&config.node, deps, &tasks);
-        if let Some(decided) = routing.routes() {
-            // It was empty until now, and nobody else fills it.
-            let _ = routes.set(decided);
-        }
+        let routing =
+            announcers.run(PopName::new(config.node.region.as_str(), config.node.pop.as_str()), deps, &tasks);
 
-        let routes_of = Arc::new(routing.reporter(config.node.clone(), clock));
+        let routes_of = Arc::new(routing.reporter(config.node.name.clone(), clock));
         let adverts_of = Arc::clone(&routes_of);
         let reporter = Reporter {
             identity: config.node,
@@ -360,8 +323,8 @@ impl Running {
                 address: mesh.addresses.mesh,
                 is_open: settings.is_open(),
                 view: mesh.gossip.view(),
-                standing: mesh.group.status(),
-                fence: mesh.fence.clone(),
+                standing: mesh.replication.group.status(),
+                fence: mesh.replication.leases.clone(),
             }),
             routes: routing.routes(),
         };
@@ -381,7 +344,7 @@ impl Running {
         buckets::register(&mut metrics, buckets.clone());
         exposition::register_routes(&mut metrics, &routing);
         if let Some(mesh) = &mesh {
-            exposition::register_mesh(&mut metrics, &edge, mesh, trust);
+            exposition::register_mesh(&mut metrics, &edge, mesh);
         }
         let targets = reload::Targets {
             services: reconciler.of_file(),
@@ -398,13 +361,14 @@ impl Running {
         let commands = Commands {
             receiver: command_receiver,
             purges: purges.clone(),
-            services: Arc::new(reconciler.setter(mine, clock, propose(purges.clone()))),
+            services: Arc::new(reconciler.setter(mine, clock, purges.committer())),
             edge: edge.clone(),
             draining: draining.clone(),
             routes: routing.routes(),
-            group: mesh.as_ref().map(|mesh| mesh.group.clone()),
+            group: mesh.as_ref().map(|mesh| mesh.replication.group.clone()),
             reload: Arc::clone(&reload),
         };
+        let shared_certificates = certificate_manager.shared();
         let certificates =
             certificate_manager.run(reconciler.views(), front.certificates(), mesh.as_ref(), &tasks, &stop);
         let admin_state = AdminState {
@@ -428,8 +392,20 @@ impl Running {
             certificates,
         };
         tasks.spawn(reconciler.run(edge.clone(), tasks.clone(), stop.child_token()));
-        let counting = analytics::run(analytics.clone(), admin_state.clone(), mesh.as_mut());
-        tasks.spawn(stop.child_token().run_until_cancelled_owned(counting));
+        tasks.spawn(stop.child_token().run_until_cancelled_owned(analytics.clone().run()));
+        if let Some((mesh, unstarted)) = mesh.as_ref().zip(unstarted) {
+            let calls = Calls {
+                prober: mesh.prober.clone(),
+                replication: mesh.replication.clone(),
+                certificates: shared_certificates,
+                telemetry: telemetry.clone(),
+                analytics: analytics.clone(),
+                admin: admin_state.clone(),
+                operator_permits: Semaphore::new(calls::OPERATOR_CALLS_MAX),
+                stop_operator: stop.child_token(),
+            };
+            mesh.start(unstarted, local, edge.clone(), calls.into_handler());
+        }
         let all = front.addresses();
         let (http, https) = all.split_at(listeners_http.min(all.len()));
         let addresses = Addresses {
@@ -554,12 +530,4 @@ fn key_of(edge: &Edge, url: &TargetUrl) -> Option<Key> {
     let rules = &service.settings.key;
     let (scheme, target) = (&url.scheme, &url.path_and_query);
     Some(primary_key(&service.name, scheme, &url.authority, target, &HeaderMap::new(), rules).key)
-}
-
-/// Has changes of services written in the log of the region.
-fn propose(purges: Purges) -> services::Propose {
-    Arc::new(move |change| {
-        let purges = purges.clone();
-        Box::pin(async move { purges.change(change).await })
-    })
 }

@@ -13,11 +13,11 @@ use tokio::sync::watch;
 use crate::clock::Clock;
 
 /// Commits a change, and returns when this node has applied it.
-pub type Commit = Arc<dyn Fn(Change) -> BoxFuture<'static, Result<EntryId, RecordError>> + Send + Sync>;
+pub type Commit = Arc<dyn Fn(Change) -> BoxFuture<'static, Result<EntryId, CommitError>> + Send + Sync>;
 
-/// Why a record is not known to be set. The texts are for people.
+/// Why a change is not known to be committed. The texts are for people.
 #[derive(Clone, Debug, thiserror::Error)]
-pub enum RecordError {
+pub enum CommitError {
     /// It exceeds a limit. Nothing was written, and a retry does not help.
     #[error("{0}")]
     Refused(String),
@@ -70,13 +70,13 @@ impl Records {
         key: &str,
         value: Option<String>,
         purge: Option<Purge>,
-    ) -> Result<EntryId, RecordError> {
+    ) -> Result<EntryId, CommitError> {
         if kind.is_empty() || kind.contains('/') || key.is_empty() {
-            return Err(RecordError::Refused(format!("{kind:?} and {key:?} do not name a record")));
+            return Err(CommitError::Refused(format!("{kind:?} and {key:?} do not name a record")));
         }
         let within = |what: &str, found: usize, limit: usize| match found <= limit {
             true => Ok(()),
-            false => Err(RecordError::Refused(format!(
+            false => Err(CommitError::Refused(format!(
                 "{kind} {key:?}: {found} {what} exceed the limit of {limit}"
             ))),
         };
@@ -90,7 +90,7 @@ impl Records {
         };
         let change = Change::Record(Record { kind: kind.to_owned(), key: key.to_owned(), at, value }, purge);
         within("bytes with its purge", change.text_bytes(), Change::TEXT_BYTES_MAX)?;
-        catalog.admits(&change).map_err(RecordError::Refused)?;
+        catalog.admits(&change).map_err(CommitError::Refused)?;
         (self.commit)(change).await
     }
 

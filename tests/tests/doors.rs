@@ -1,55 +1,14 @@
-//! Which room may look into which: the table of `ARCHITECTURE.md`, held against the imports of the code.
+//! Checks the imports of the code against the table of rooms in `ARCHITECTURE.md`.
 //!
-//! A room is a folder (or file) of `node/src`. It reaches another only by a `crate::` path, and only if this
-//! table says so; everything else crosses as a channel or a `watch`, wired in `app.rs`.
+//! A room is a folder or file of `node/src`, and it imports another by a `crate::` path. Unit tests may import any room.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fs,
     path::{Path, PathBuf},
 };
 
 use starling_tests::workspace;
-
-/// The rooms, and the rooms each may import.
-const ROOMS: &[(&str, &[&str])] = &[
-    ("store", &[]),
-    ("link", &[]),
-    ("origin", &[]),
-    ("region", &["link"]),
-    ("bucket", &["link"]),
-    ("edge", &["store", "link", "origin", "bucket"]),
-    ("gossip", &["store"]),
-    ("front", &["edge"]),
-    ("acme", &["front", "edge"]),
-    ("anycast", &[]),
-    ("analytics", &["edge", "link", "store"]),
-    ("telemetry", &["link"]),
-    ("admin", &["region", "telemetry", "bucket", "analytics", "anycast"]),
-];
-
-/// What stands around the rooms and may know them all: the wiring, and what reads settings for it.
-const WIRING: &[&str] = &["app", "main", "lib", "cli", "config"];
-
-/// Small things without a room of their own, which every room may use; they themselves know only settings.
-const NEUTRAL: &[&str] = &[
-    "metrics",
-    "access_log",
-    "channels",
-    "clock",
-    "tokens",
-    "formats",
-    "identity",
-    "listen",
-    "output",
-    "pem",
-    "records",
-    "secret",
-    "synced",
-    "text",
-    "tracer",
-    "trust",
-];
 
 /// What no file of `proto` may name (its `clippy.toml` bans the calls, this bans the imports).
 const NOT_IN_PROTO: &[&str] = &[
@@ -85,15 +44,18 @@ const PROTO_MAY_USE: &[&str] = &[
 ];
 
 #[test]
-fn rooms_import_only_through_their_doors() {
+fn rooms_import_only_what_the_table_allows() {
     let source = workspace().join("node/src");
-    let mut wrong = Vec::new();
-    for file in rust_files(&source) {
+    let (table, mut wrong) = (Table::read(), Vec::new());
+    let is_test = |file: &Path| {
+        file.iter().skip(source.iter().count()).any(|part| part == "tests" || part == "tests.rs")
+    };
+    for file in rust_files(&source).into_iter().filter(|file| !is_test(file)) {
         let place = place_of(&source, &file);
         let code = code_of(&file);
         for import in crate_imports(&code) {
-            if !may_import(&place, &import) {
-                wrong.push(format!("{}: `crate::{import}` is no door of `{place}`", file.display()));
+            if !table.may_import(&place, &import) {
+                wrong.push(format!("{}: `{place}` may not import `{import}`", file.display()));
             }
         }
     }
@@ -101,23 +63,13 @@ fn rooms_import_only_through_their_doors() {
 }
 
 #[test]
-fn every_part_of_the_node_has_a_place_in_the_table() {
-    let source = workspace().join("node/src");
-    let known: BTreeSet<&str> = ROOMS
-        .iter()
-        .map(|(room, _)| *room)
-        .chain(WIRING.iter().copied())
-        .chain(NEUTRAL.iter().copied())
-        .collect();
-    let unknown: BTreeSet<String> = rust_files(&source)
-        .iter()
-        .map(|file| place_of(&source, file))
-        .filter(|place| !known.contains(place.as_str()))
-        .collect();
-    assert!(
-        unknown.is_empty(),
-        "give these a place in tests/tests/doors.rs and ARCHITECTURE.md: {unknown:?}"
-    );
+fn the_table_lists_exactly_the_modules_of_the_node() {
+    let (source, table) = (workspace().join("node/src"), Table::read());
+    let listed: BTreeSet<_> =
+        table.rooms.into_keys().chain(table.neutral).chain(["lib", "main"].map(String::from)).collect();
+    let found: BTreeSet<_> = rust_files(&source).iter().map(|file| place_of(&source, file)).collect();
+    let differing: Vec<_> = listed.symmetric_difference(&found).collect();
+    assert!(differing.is_empty(), "ARCHITECTURE.md and node/src differ in {differing:?}");
 }
 
 #[test]
@@ -170,24 +122,45 @@ fn the_reader_of_imports_sees_every_way_to_write_one() {
 
 #[test]
 fn the_table_refuses_what_it_does_not_list() {
-    assert!(may_import("edge", "store"));
-    assert!(!may_import("store", "edge"));
-    assert!(!may_import("front", "origin"));
-    assert!(may_import("front", "metrics"));
-    assert!(may_import("app", "front"));
-    assert!(!may_import("metrics", "edge"));
-    assert!(!may_import("store", "config"));
+    let table = Table::read();
+    assert!(table.may_import("edge", "store"));
+    assert!(!table.may_import("store", "edge"));
+    assert!(!table.may_import("front", "origin"));
+    assert!(table.may_import("front", "metrics"));
+    assert!(table.may_import("app", "front"));
+    assert!(!table.may_import("metrics", "edge"));
+    assert!(!table.may_import("store", "config"));
 }
 
-fn may_import(place: &str, import: &str) -> bool {
-    if place == import
-        || matches!(import, "self" | "*")
-        || WIRING.contains(&place)
-        || NEUTRAL.contains(&import)
-    {
-        return true;
+struct Table {
+    /// The allowed imports of each room.
+    rooms: BTreeMap<String, Vec<String>>,
+    neutral: Vec<String>,
+}
+
+impl Table {
+    /// Reads the table whose header begins with `| room |`, and the paragraph that begins with `Neutral files`.
+    fn read() -> Self {
+        let page = fs::read_to_string(workspace().join("ARCHITECTURE.md")).expect("the page exists");
+        let paragraph = |start| {
+            page.split("\n\n")
+                .find(|text| text.starts_with(start))
+                .unwrap_or_else(|| panic!("no paragraph begins with {start:?}"))
+        };
+        let name = |text: &str| text.trim_matches([' ', '`', '/']).to_owned();
+        let rooms = paragraph("| room |").lines().skip(2).map(|row| {
+            let cells: Vec<_> = row.split('|').collect();
+            let [_, room, _, imports, _] = cells[..] else { panic!("a row needs three cells: {row}") };
+            (name(room), imports.split(',').map(name).collect())
+        });
+        let neutral = paragraph("Neutral files").split('`').skip(1).step_by(2).map(name).collect();
+        Self { rooms: rooms.collect(), neutral }
     }
-    ROOMS.iter().find(|(room, _)| *room == place).is_some_and(|(_, doors)| doors.contains(&import))
+
+    fn may_import(&self, place: &str, import: &str) -> bool {
+        let mut allowed = self.rooms.get(place).into_iter().flatten().chain(&self.neutral);
+        [place, "self", "*"].contains(&import) || allowed.any(|name| name == import || name == "all")
+    }
 }
 
 /// The room (or single module) that a file of `node/src` belongs to.

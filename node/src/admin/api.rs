@@ -3,33 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// When a purge is answered.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Wait {
-    /// The node has taken it.
-    Accepted,
-    /// It survives a crash.
-    Committed,
-    /// Every node that is not dead has applied it.
-    #[default]
-    Applied,
-    /// Every node has applied it, or has lost its lease and does not trust its cache for services whose freshness is
-    /// strict.
-    Fenced,
-}
-
-impl Wait {
-    /// As in JSON.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Accepted => "accepted",
-            Self::Committed => "committed",
-            Self::Applied => "applied",
-            Self::Fenced => "fenced",
-        }
-    }
-}
+use crate::purges::{PurgeReceipt, Wait};
 
 /// Body of `POST /v1/purge`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -62,33 +36,6 @@ pub struct PurgeBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub idempotency_key: Option<String>,
-}
-
-/// Who has applied a purge, when, and who has not.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Receipt")]
-pub struct PurgeReceipt {
-    /// `region/epoch/index`; absent while it is only accepted.
-    pub id: Option<String>,
-    /// RFC 3339, UTC; absent while it is not committed, or not known.
-    pub committed_at: Option<String>,
-    /// Whether what was waited for has come, within the time.
-    pub complete: bool,
-    /// Whether no node can serve what was purged from a service whose freshness is strict.
-    pub fenced: bool,
-    /// The nodes that have it.
-    pub applied: Vec<Applied>,
-    /// The nodes that have not.
-    pub missing: Vec<String>,
-}
-
-/// One line of a receipt.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Applied {
-    /// The node's name.
-    pub node: String,
-    /// Since the purge was committed.
-    pub after_ms: u64,
 }
 
 /// Answer of `GET /v1/purges`.

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use http::StatusCode;
-use starling_proto::purge::{EntryId, Mode, Selector};
+use starling_proto::purge::EntryId;
 use tokio::sync::oneshot;
 
 use super::{
-    Answer, Api, ApiError, DrainBody, DrainStatus, PurgeReceipt, REMOVE_TIMEOUT, TargetUrl, WARM_TIMEOUT,
-    Wait, WarmResult,
+    Answer, Api, ApiError, DrainBody, DrainStatus, PurgeReceipt, PurgeRequest, REMOVE_TIMEOUT, TargetUrl,
+    WARM_TIMEOUT, Wait, WarmResult,
 };
-use crate::records::RecordError;
+use crate::records::CommitError;
 
 /// The time that the node has for a reply, on top of the command's own timeout.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -84,23 +84,6 @@ pub enum Command {
         /// What waits for a restart.
         reply: oneshot::Sender<Result<Vec<String>, CommandError>>,
     },
-}
-
-/// A purge that has been checked: the service is there, URLs are in the form of cache keys.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PurgeRequest {
-    /// Whose objects.
-    pub service: String,
-    /// Which of them; never empty.
-    pub selectors: Vec<Selector>,
-    /// Whether the old bytes may still be used.
-    pub mode: Mode,
-    /// When to answer.
-    pub wait: Wait,
-    /// When to answer at the latest.
-    pub timeout: Duration,
-    /// By which it is recognised when it comes again.
-    pub key: Option<u128>,
 }
 
 /// Why the node did not do it. The texts are for people, and name the region or the node at fault.
@@ -234,14 +217,14 @@ impl From<CommandError> for ApiError {
     }
 }
 
-impl From<RecordError> for ApiError {
-    fn from(error: RecordError) -> Self {
+impl From<CommitError> for ApiError {
+    fn from(error: CommitError) -> Self {
         match error {
-            RecordError::Refused(why) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", why),
-            RecordError::NoQuorum(why) => CommandError::NoQuorum(why).into(),
-            RecordError::NotDurable(why) => CommandError::NotDurable(why).into(),
-            RecordError::Unknown(why) => CommandError::Unknown(why).into(),
-            RecordError::Unavailable(why) => CommandError::Unavailable(why).into(),
+            CommitError::Refused(why) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", why),
+            CommitError::NoQuorum(why) => CommandError::NoQuorum(why).into(),
+            CommitError::NotDurable(why) => CommandError::NotDurable(why).into(),
+            CommitError::Unknown(why) => CommandError::Unknown(why).into(),
+            CommitError::Unavailable(why) => CommandError::Unavailable(why).into(),
         }
     }
 }

@@ -53,9 +53,9 @@ use tokio_util::sync::CancellationToken;
 use self::connections::{Admission, Server};
 pub use aliases::add_route_aliases;
 pub use announce::{DrainBody, DrainState, DrainStatus, PopStatus, RoutesReport};
-pub use api::{Applied, PurgeBody, PurgeReceipt, PurgesReport, Wait, WarmBody, WarmResult};
+pub use api::{PurgeBody, PurgesReport, WarmBody, WarmResult};
 pub use certificates::{CertificateSet, CertificateSource, CertificateStatus, Certificates};
-pub use commands::{Command, CommandError, PurgeRequest};
+pub use commands::{Command, CommandError};
 pub use error::{ApiError, ErrorBody};
 pub use mesh::{PeerState, PeerStatus, PeersReport, RingNode, RingReport};
 pub use purge::names::target_url;
@@ -63,6 +63,8 @@ pub use services::{CheckService, ServiceSet, ServiceSource, ServiceStatus};
 pub use status::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, StatusReport, StoreStatus};
 pub use tokens::{TokenChange, TokenStatus};
 pub use views::ServiceViews;
+
+pub use crate::purges::{Applied, PurgeReceipt, PurgeRequest, Wait};
 
 use crate::{
     bucket::{BucketSettings, Buckets},

@@ -124,7 +124,16 @@ pub struct Routes {
     clock: Clock,
 }
 
+/// The driver's ends of the channels of [`Routes`].
+pub struct Mailbox(mpsc::Receiver<Command>, watch::Sender<Arc<Snapshot>>);
+
 impl Routes {
+    /// The handle exists before its driver, because the node's health includes its routes and the driver reads that health.
+    pub fn channel(clock: Clock) -> (Self, Mailbox) {
+        let (requests, decisions) = (mpsc::channel(ASKS_MAX), watch::channel(Arc::default()));
+        (Self { asks: requests.0, news: decisions.1, clock }, Mailbox(requests.1, decisions.0))
+    }
+
     /// What was decided last; none when that is too long ago to be so still.
     pub fn now(&self) -> Option<Arc<Snapshot>> {
         let news = Arc::clone(&self.news.borrow());
@@ -177,13 +186,10 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// A driver that has not decided yet, and its handle.
-    pub fn new(parts: Parts) -> (Self, Routes) {
-        let (asks_in, asks) = mpsc::channel(ASKS_MAX);
-        let (news, heard) = watch::channel(Arc::default());
-        let routes = Routes { asks: asks_in, news: heard, clock: parts.clock };
+    /// A driver that has not decided yet.
+    pub fn new(parts: Parts, Mailbox(asks, news): Mailbox) -> Self {
         let policy = TrafficPolicy::new(parts.me, parts.pop.clone(), parts.settings.routes.clone());
-        let driver = Self {
+        Self {
             parts,
             policy,
             asks,
@@ -194,8 +200,7 @@ impl Driver {
             is_leaving: false,
             is_met: false,
             here: LocalAddresses::default(),
-        };
-        (driver, routes)
+        }
     }
 
     /// Decides until `stop`.

@@ -10,12 +10,13 @@ use starling_proto::{
 };
 use tokio::{sync::watch, time::Instant};
 
-use super::purges::Purges;
 use crate::{
-    admin::{CommandError, ServiceViews, Wait},
+    admin::ServiceViews,
     bucket::{BucketError, BucketSettings, Buckets, Host, Member, Progress},
     config::NodeSettings,
     metrics::Metrics,
+    purges::{Purges, Wait},
+    records::CommitError,
 };
 
 /// A write waits this long for all live nodes.
@@ -51,8 +52,8 @@ impl Host for BucketHost {
         async move {
             self.purges.change_in_own_region(change, deadline).await.map_err(|error| match error {
                 // A leader whose disk failed may have sent the entry to its followers.
-                CommandError::Unknown(why) | CommandError::NotDurable(why) => BucketError::Unknown(why),
-                CommandError::Failed(why) => BucketError::Invalid(why),
+                CommitError::Unknown(why) | CommitError::NotDurable(why) => BucketError::Unknown(why),
+                CommitError::Refused(why) => BucketError::Invalid(why),
                 other => BucketError::Unavailable(other.to_string()),
             })
         }

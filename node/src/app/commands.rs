@@ -8,12 +8,17 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{purges::Purges, reload::Reload, routing, services::Setter, warm::warm};
+use super::reload::Reload;
 use crate::{
     admin::{Command, CommandError, REMOVE_TIMEOUT},
     anycast::Routes,
     edge::Edge,
+    purges::Purges,
+    records::CommitError,
     region::Group,
+    routing,
+    services::Setter,
+    warm::warm,
 };
 
 /// Commands under way; more wait in their channel, and what finds no place there is refused.
@@ -71,17 +76,23 @@ impl Commands {
                 }
                 Command::Receipts { reply } => drop(reply.send(Ok(purges.receipts()))),
                 Command::Purge { request, reply } => {
-                    beside.spawn(async move { drop(reply.send(purges.purge(request).await)) });
+                    beside
+                        .spawn(async move { drop(reply.send(purges.purge(request).await.map_err(failed))) });
                 }
                 Command::Receipt { id, wait, timeout, reply } => {
-                    beside.spawn(async move { drop(reply.send(purges.receipt(id, wait, timeout).await)) });
+                    beside.spawn(async move {
+                        drop(reply.send(purges.receipt(id, wait, timeout).await.map_err(failed)))
+                    });
                 }
                 Command::SetService { name, definition, reply } => {
                     let services = Arc::clone(&self.services);
-                    beside.spawn(async move { drop(reply.send(services.set(name, definition).await)) });
+                    beside.spawn(async move {
+                        drop(reply.send(services.set(name, definition).await.map_err(failed)))
+                    });
                 }
                 Command::Warm { urls, reply } => {
-                    beside.spawn(warm(self.edge.clone(), urls, reply));
+                    let edge = self.edge.clone();
+                    beside.spawn(async move { drop(reply.send(Ok(warm(edge, urls).await))) });
                 }
             }
         }
@@ -100,4 +111,14 @@ async fn remove(group: Option<Group>, node: &str) -> Result<bool, CommandError> 
     let Some((id, _)) = member else { return Ok(false) };
     group.release(*id, REMOVE_TIMEOUT - WAY).await.map_err(CommandError::Unavailable)?;
     Ok(true)
+}
+
+fn failed(error: CommitError) -> CommandError {
+    match error {
+        CommitError::Refused(why) => CommandError::Failed(why),
+        CommitError::NoQuorum(why) => CommandError::NoQuorum(why),
+        CommitError::NotDurable(why) => CommandError::NotDurable(why),
+        CommitError::Unknown(why) => CommandError::Unknown(why),
+        CommitError::Unavailable(why) => CommandError::Unavailable(why),
+    }
 }

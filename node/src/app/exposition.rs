@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use prometheus_client::registry::Unit;
 
-use super::{mesh::Mesh, purges::Purges, routing::Routing};
 use crate::{
     access_log::AccessLog,
     acme::{Acme, Counts},
@@ -19,8 +18,8 @@ use crate::{
     front,
     metrics::{Exposition, Histogram, Metrics},
     store::Store,
-    trust::Trust,
 };
+use crate::{mesh::Mesh, purges::Purges, routing::Routing};
 
 /// Has all rooms read at every scrape.
 pub fn register(
@@ -109,7 +108,7 @@ fn managed(out: &mut Exposition<'_>, counts: Counts) {
 /// Has purges that were asked of this node read at every scrape.
 pub fn register_purging(metrics: &mut Metrics, purges: &Purges) {
     let purges = purges.clone();
-    metrics.register(move |out| region::proposals(out, &purges.counts()));
+    metrics.register(move |out| purges.expose(out));
 }
 
 /// Has routes and DNS read at every scrape, where there are any.
@@ -124,7 +123,7 @@ pub fn register_routes(metrics: &mut Metrics, routing: &Routing) {
 }
 
 /// Has the mesh read at every scrape.
-pub fn register_mesh(metrics: &mut Metrics, edge: &Edge, mesh: &Mesh, trust: Trust) {
+pub fn register_mesh(metrics: &mut Metrics, edge: &Edge, mesh: &Mesh) {
     let (edge, link, gossip) = (edge.clone(), mesh.link.clone(), mesh.gossip.clone());
     metrics.register(move |out| {
         let view = Arc::clone(&gossip.view().borrow());
@@ -133,14 +132,8 @@ pub fn register_mesh(metrics: &mut Metrics, edge: &Edge, mesh: &Mesh, trust: Tru
         mesh::gossip(out, &gossip.stats(), &view);
         mesh::link(out, &link.stats(), &link.totals(), &view);
     });
-    let (standing, replicator) = (mesh.group.status(), mesh.replicator.clone());
-    let (fence, acks) = (mesh.fence.clone(), mesh.acks.clone());
-    metrics.register(move |out| {
-        region::group(out, &standing.borrow());
-        region::replicator(out, &replicator.counts());
-        region::fence(out, &fence.counts(), fence.remaining_ms(), trust.is_caught_up());
-        region::receipts(out, &acks.counts());
-    });
+    let status = mesh.replication.group.status();
+    metrics.register(move |out| region::group(out, &status.borrow()));
 }
 
 fn requests(out: &mut Exposition<'_>, edge: &Edge) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::purges::Purges;
+use crate::purges::Purges;
 use crate::{
     edge::{Edge, Services},
     front::Certificates,

@@ -8,14 +8,15 @@ use tokio::{
     signal::unix::{SignalKind, signal},
 };
 
-use super::{
-    Addresses, Running, open_files, reload,
-    service_manager::{self, Pulse},
-    watchdog::Watchdog,
-};
+use super::{Addresses, Running, reload};
 use crate::{
     config::{Config, Sources},
     output::say,
+    process::{
+        open_files,
+        service_manager::{self, Pulse},
+        watchdog::Watchdog,
+    },
 };
 
 /// Runs a node until it is told to stop by SIGTERM or SIGINT, and drains it.

@@ -7,15 +7,13 @@ use std::{collections::BTreeMap, path::Path};
 
 use parking_lot::Mutex;
 
-use super::{
-    routing::{self, Reloader},
-    services::FileServices,
-};
 use crate::{
     access_log::AccessLog,
     acme::Acme,
     config::{self, Config, MeshSettings, Sources},
     front::{CertificateError, Certificates, Change},
+    routing::{self, Reloader},
+    services::FileServices,
     telemetry::Telemetry,
 };
 
@@ -124,7 +122,7 @@ impl Reload {
         self.acme.retry();
         let Some(config) = config else { return Ok(Vec::new()) };
         let now = fixed(&config);
-        let mut notes = self.routes.run(&config);
+        let mut notes = self.routes.run(config.anycast, config.dns.as_ref());
         self.telemetry.configure(&config.telemetry);
         self.services.replace(config.services);
         let changed = now.iter().filter(|(section, text)| before.get(*section) != Some(*text));

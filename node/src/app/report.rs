@@ -8,7 +8,7 @@ use starling_proto::{
 };
 use tokio::sync::watch;
 
-use super::fence::Leases;
+use crate::purges::Leases;
 use crate::{
     acme::Acme,
     admin::{
@@ -183,7 +183,7 @@ impl Reporter {
         let of_routes = of_routes.into_iter().flatten();
         of_disk
             .chain(of_group)
-            .chain(super::limits::warnings(&self.store))
+            .chain(crate::services::limits::warnings(&self.store))
             .chain(of_ticket)
             .chain(of_names)
             .chain(of_certificates)

@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use super::*;
 use crate::config::{self, Override, Sources};
 
-pub(super) fn config(data: &std::path::Path, more: &[(&str, &str)]) -> Config {
+pub(crate) fn config(data: &std::path::Path, more: &[(&str, &str)]) -> Config {
     let flags = [
         ("node.name", "alone-1"),
         ("node.http", "127.0.0.1:0"),

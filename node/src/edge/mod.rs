@@ -65,7 +65,7 @@ use std::{
 
 use parking_lot::RwLock;
 use starling_proto::{Key, NodeId, cache::status::HopStatus, wire};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use self::{
@@ -80,7 +80,7 @@ use self::{
 pub use self::{
     mesh::{MeshParts, MeshSettings},
     peer::PeerReply,
-    purge::{PurgeGuard, Purger},
+    purge::PurgeGuard,
     request_log::{Counters, LATENCY_BOUNDS_MS, OutcomeCount},
     routes::{Matcher, Pattern, Redirect, Route},
     sampling::{Sample, Samples},
@@ -92,7 +92,8 @@ pub use self::{
     ways::{PeerCounts, UpwardCounts, WayCount},
 };
 use crate::{
-    access_log::AccessLog, bucket::Buckets, clock::Clock, link, store::Store, tracer::Tracer, trust::Trust,
+    access_log::AccessLog, bucket::Buckets, clock::Clock, link, purges::Purges, store::Store, tracer::Tracer,
+    trust::Trust,
 };
 
 /// The edge of this node; a cheap handle.
@@ -118,8 +119,7 @@ pub struct EdgeParts {
     pub tracer: Tracer,
     /// Who may use the `PURGE` method.
     pub purge_guard: PurgeGuard,
-    /// Who writes purges.
-    pub purger: Arc<dyn Purger>,
+    pub purges: Purges,
     /// Knows whether HTTPS for a host has to wait for its certificate.
     pub awaits_certificate: AwaitsCertificate,
     /// How far it may trust what is stored.
@@ -145,7 +145,7 @@ struct Shared {
     request_log: RequestLog,
     recorder: Arc<Recorder>,
     purge_guard: PurgeGuard,
-    purger: Arc<dyn Purger>,
+    purges: Purges,
     awaits_certificate: AwaitsCertificate,
     trust: Trust,
     mesh: Option<Mesh>,
@@ -196,7 +196,7 @@ impl Edge {
             request_log: RequestLog::new(Arc::clone(&recorder)),
             recorder,
             purge_guard: parts.purge_guard,
-            purger: parts.purger,
+            purges: parts.purges,
             awaits_certificate: parts.awaits_certificate,
             trust: parts.trust,
             mesh: parts.mesh.map(Mesh::new),
@@ -243,17 +243,12 @@ impl Edge {
         drop(previous);
     }
 
-    /// Answers the fetches that come over the link, until `stop` or until the link has ended.
-    pub async fn serve_peers(&self, mut fetches: mpsc::Receiver<link::Incoming>, stop: CancellationToken) {
-        let answers = async {
-            while let Some(incoming) = fetches.recv().await {
-                match &self.0.buckets {
-                    Some(buckets) if Buckets::handles(&incoming) => buckets.serve_peer(incoming),
-                    _ => self.0.spawn(peer::answer(Arc::clone(&self.0), incoming)),
-                }
-            }
-        };
-        stop.run_until_cancelled(answers).await;
+    /// Answers a fetch from the link in a task of its own.
+    pub fn spawn_peer_fetch(&self, incoming: link::Incoming) {
+        match &self.0.buckets {
+            Some(buckets) if Buckets::handles(&incoming) => buckets.serve_peer(incoming),
+            _ => self.0.spawn(peer::answer(Arc::clone(&self.0), incoming)),
+        }
     }
 
     /// Answers one fetch of the peer `from`.

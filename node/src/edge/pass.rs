@@ -174,7 +174,7 @@ async fn invalidate_groups(ctx: &RequestContext, reply: &Reply) {
             selectors: groups.iter().cloned().map(Selector::Tag).collect(),
             mode: Mode::Hard,
         };
-        if let Err(error) = ctx.shared.purger.purge(order).await {
+        if let Err(error) = ctx.shared.purges.purge_without_receipt(order).await {
             tracing::error!(%error, url = %ctx.key.url, request_id = ctx.requester.request_id, "the cache groups that the origin named could not be invalidated");
         }
     }

@@ -2,23 +2,13 @@
 
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
-use starling_proto::{
-    cache::purging,
-    purge::{EntryId, Purge},
-};
+use starling_proto::{cache::purging, purge::Purge};
 
 use super::{Shared, service::Service, synthetic::Synthetic, types::ClientHead};
 
 /// Says whether the fields of a request carry a token that may purge a service.
 pub type PurgeGuard = Arc<dyn Fn(&HeaderMap, &str) -> bool + Send + Sync>;
-
-/// Has purges written in the log of the region.
-pub trait Purger: Send + Sync + 'static {
-    /// Committed, and applied at this node, when this answers. The error is for people.
-    fn purge(&self, purge: Purge) -> BoxFuture<'static, Result<EntryId, String>>;
-}
 
 /// Carries out what the request means, as [`purging`] has it, for who holds a token or comes from an address that may.
 pub async fn purge(shared: &Shared, service: &Service, request: &ClientHead) -> Synthetic {
@@ -46,7 +36,7 @@ pub async fn purge(shared: &Shared, service: &Service, request: &ClientHead) -> 
         }
     };
     let order = Purge { service: settings.name.clone(), selectors, mode };
-    match shared.purger.purge(order).await {
+    match shared.purges.purge_without_receipt(order).await {
         Ok(id) => Synthetic::new(StatusCode::OK, "purged", format!("purged {id}")),
         Err(error) => {
             tracing::error!(%error, "a purge was not committed");

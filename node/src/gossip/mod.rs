@@ -53,9 +53,9 @@ use starling_proto::{
     wire,
 };
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use self::{stats::Counts, task::Task};
+use self::stats::Counts;
+pub use self::task::Task;
 use crate::identity::Identity;
 
 pub use self::stats::Stats;
@@ -155,9 +155,10 @@ pub struct Channels {
     pub probes: mpsc::Sender<Probe>,
     /// What this node says when it greets; kept up to date here.
     pub hello: watch::Sender<Arc<wire::Hello>>,
-    /// What the node says of itself.
-    pub local: Arc<dyn Fn() -> Local + Send + Sync>,
 }
+
+/// Reads this node's load and health for a heartbeat.
+pub type ReadLocal = Arc<dyn Fn() -> Local + Send + Sync>;
 
 /// The gossip of this node; a cheap handle.
 #[derive(Clone)]
@@ -190,21 +191,17 @@ pub enum GossipError {
 }
 
 impl Gossip {
-    /// Joins the mesh: listens, greets the peers it was told of until one answers, and goes on from there. When
-    /// this returns, the port is taken. On `stop` the task says good-bye and ends. To be called in a runtime.
-    pub fn start(
+    /// Binds the port, which needs a runtime. The node joins the mesh when the returned task runs.
+    pub fn bind(
         settings: Settings,
         identity: Arc<Identity>,
         wires: Channels,
-        tasks: &TaskTracker,
-        stop: CancellationToken,
-    ) -> Result<Self, GossipError> {
+    ) -> Result<(Self, Task), GossipError> {
         let (task, view) = Task::new(settings, identity, wires)?;
         let (counts, listening, heartbeat_now) = (task.counts(), task.listening(), task.heartbeat_now());
         let (missed, renewed) = (task.missed(), task.renewed());
         let gossip = Self { view, counts, listening, heartbeat_now, missed, renewed };
-        tasks.spawn(task.run(stop));
-        Ok(gossip)
+        Ok((gossip, task))
     }
 
     /// The next heartbeat is due at once: what the node says of itself is something that others act on.

@@ -53,6 +53,9 @@ use self::{
 };
 use crate::{clock::Clock, link::Link};
 
+/// Another voter gets this long to take over from a leader that drains.
+pub const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// How a node takes part in its region's group.
 #[derive(Clone, Debug)]
 pub struct Settings {

@@ -14,7 +14,7 @@ use starling_proto::{
 
 use super::{Scope, Token, TokenSecret};
 use crate::{
-    records::{RecordError, Records},
+    records::{CommitError, Records},
     secret::ClusterSecret,
 };
 
@@ -39,7 +39,7 @@ pub enum IssueError {
     Exists,
     /// Its record is not known to be committed.
     #[error(transparent)]
-    Record(#[from] RecordError),
+    Record(#[from] CommitError),
 }
 
 /// The value of a record. A field of a later release may restrict the token, so it makes the token unusable here.
@@ -87,7 +87,7 @@ impl IssuedTokens {
     }
 
     /// Revokes a token.
-    pub async fn revoke(&self, name: &str) -> Result<EntryId, RecordError> {
+    pub async fn revoke(&self, name: &str) -> Result<EntryId, CommitError> {
         self.records.set(KIND, name, None, None).await
     }
 

@@ -31,6 +31,7 @@ mod event;
 mod failure_detector;
 mod greet;
 mod hot;
+mod nearest;
 mod path;
 mod profile;
 mod receive;

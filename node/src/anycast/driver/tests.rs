@@ -65,7 +65,8 @@ fn driver(members: Vec<Member>) -> (Driver, Routes, watch::Receiver<Arc<Vec<Adve
         adverts,
         weights: watch::channel(Arc::default()).0,
     };
-    let (driver, routes) = Driver::new(parts);
+    let (routes, mailbox) = Routes::channel(parts.clock);
+    let driver = Driver::new(parts, mailbox);
     (driver, routes, told)
 }
 

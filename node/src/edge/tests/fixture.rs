@@ -3,10 +3,7 @@
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
     future::Future,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::Arc,
     time::Duration,
 };
 
@@ -22,7 +19,7 @@ use starling_proto::{
     Key, NodeId,
     cache::key,
     members::{Addresses, Member, Profile, Status, View},
-    purge::{Catalog, Change, Entry, EntryId, Mode, Purge, Region, Selector, Shield, Shields},
+    purge::{Catalog, Change, Entry, Mode, Purge, Region, Selector, Shield, Shields},
     ring::{Hop, Ring, ShieldRings},
     ticket::{Claim, Ticket},
     wire::{Fetch, HttpRequest, Refusal},
@@ -168,8 +165,6 @@ pub struct TestMesh {
     pub views: Vec<watch::Sender<Arc<View>>>,
     pub shields: Vec<watch::Sender<Arc<ShieldRings>>>,
     pub trusts: Vec<Trust>,
-    /// Nobody commits purges.
-    pub is_without_quorum: Arc<AtomicBool>,
     places: Vec<Place>,
     _dir: tempfile::TempDir,
 }
@@ -219,7 +214,6 @@ impl TestMesh {
             views: Vec::new(),
             shields: Vec::new(),
             trusts: Vec::new(),
-            is_without_quorum: Arc::default(),
             places,
             _dir: tempfile::tempdir().expect("a directory"),
         };
@@ -237,8 +231,6 @@ impl TestMesh {
             let (view, viewed) = watch::channel(Arc::new(world.view(me, &world.pop(me))));
             let (rings, shielded) = watch::channel(Arc::new(rings(world.places[me].0, &shields)));
             let trust = Trust::alone();
-            let local_purger =
-                LocalPurger { store: store.clone(), fails: Arc::clone(&world.is_without_quorum) };
             let peers = Arc::new(TestPeers(Arc::clone(&world.net), me));
             let edge = Edge::new(EdgeParts {
                 buckets: None,
@@ -249,7 +241,7 @@ impl TestMesh {
                 access_log: AccessLog::open(&access_log::Settings::default()).expect("it is off"),
                 tracer: Default::default(),
                 purge_guard: Arc::new(|_, _| true),
-                purger: Arc::new(local_purger),
+                purges: crate::purges::Purges::standalone(store.clone()),
                 awaits_certificate: Arc::new(|_| false),
                 trust: trust.clone(),
                 mesh: Some(MeshParts { view: viewed, shields: shielded, peers, settings: mesh.clone() }),
@@ -465,25 +457,6 @@ pub fn content(bytes: usize) -> Bytes {
         .flat_map(|word| word.wrapping_mul(2_654_435_761).to_le_bytes())
         .take(bytes)
         .collect()
-}
-
-/// Writes purges in the log of its own node.
-struct LocalPurger {
-    store: Store,
-    fails: Arc<AtomicBool>,
-}
-
-impl Purger for LocalPurger {
-    fn purge(&self, purge: Purge) -> BoxFuture<'static, Result<EntryId, String>> {
-        let (store, fails) = (self.store.clone(), self.fails.load(Relaxed));
-        Box::pin(async move {
-            if fails {
-                return Err("the region has no quorum".to_owned());
-            }
-            let written = store.write(Change::Purge(purge), 0, 1).await;
-            written.map(|entry| entry.id()).map_err(|error| error.to_string())
-        })
-    }
 }
 
 pub fn key_of(path: &str) -> Key {

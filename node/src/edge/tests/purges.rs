@@ -2,7 +2,7 @@
 //!
 //! Each world has its shield in Frankfurt, and owner and asker in London.
 
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::sync::Arc;
 
 use http::Method;
 use starling_proto::purge::{EntryId, Selector};
@@ -300,11 +300,11 @@ async fn a_purge_by_its_method_names_its_entry() {
     world.tell(OWNER, ALL).await;
     world.origin.put(&path, new());
     all_give_new(&world, &path).await;
-    world.is_without_quorum.store(true, Relaxed);
+    world.edges[OWNER].0.purges.refuse_commits();
     let got = world.ask(OWNER, purge, &path, &[]).await;
     let text = String::from_utf8_lossy(got.whole()).into_owned();
     assert_eq!(got.status, 503);
-    assert!(text.contains("the region has no quorum"), "{text}");
+    assert!(text.contains("nothing was committed: too many changes"), "{text}");
     assert!(got.field("cache-status").contains("purge-failed"), "{:?}", got.hops());
     assert_eq!(world.get(OWNER, &path).await.whole(), "new");
     world.close().await;

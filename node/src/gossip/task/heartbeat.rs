@@ -10,7 +10,7 @@ use starling_proto::{
 };
 use tracing::{error, info, warn};
 
-use super::{Local, Task};
+use super::{Local, ReadLocal, Task};
 use crate::identity::warning_of_ticket;
 
 /// Tickets and bans are looked through this often.
@@ -40,7 +40,7 @@ fn is_due(at: &mut UnixMs, every_ms: u64, now: UnixMs) -> bool {
 
 impl Task {
     /// Says and does what is due.
-    pub(super) fn beat(&mut self, now: UnixMs) {
+    pub(super) fn beat(&mut self, now: UnixMs, local: &ReadLocal) {
         let members::Settings { heartbeat_ms, summary_ms, .. } = self.settings.members;
         // Twice in a heartbeat, so that silence is noticed in time.
         if is_due(&mut self.beats.members_ms, heartbeat_ms / 2, now) {
@@ -51,7 +51,7 @@ impl Task {
             self.beats.heartbeat_ms = now;
         }
         if is_due(&mut self.beats.heartbeat_ms, heartbeat_ms, now) {
-            let own = self.own();
+            let own = Self::own(local());
             let state = self.members.heartbeat(own, now);
             self.publish(self.topics.pop.clone(), &wire::Gossip::State(Box::new(state)));
             self.publish_hello();
@@ -72,8 +72,8 @@ impl Task {
         }
     }
 
-    fn own(&self) -> Own {
-        let Local { load, health, versions, hot, routes, failover_pops } = (self.local)();
+    fn own(local: Local) -> Own {
+        let Local { load, health, versions, hot, routes, failover_pops } = local;
         Own { load, health, versions, hot, routes, failover_pops }
     }
 

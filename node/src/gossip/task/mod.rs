@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::{
-    Channels, GossipError, LinkUpdate, Local, Settings, VerifiedHello,
+    Channels, GossipError, LinkUpdate, Local, ReadLocal, Settings, VerifiedHello,
     flood::FloodControl,
     log_throttle::LogThrottle,
     peer_manager::PeerManager,
@@ -46,7 +46,7 @@ use crate::{clock::Clock, identity::Identity};
 const ROSTER_MAX: usize = 1_000;
 
 /// Everything gossip knows; owned by the task.
-pub(super) struct Task {
+pub struct Task {
     settings: Settings,
     identity: Arc<Identity>,
     clock: Clock,
@@ -64,7 +64,6 @@ pub(super) struct Task {
     counts: Arc<Counts>,
     incoming: Incoming,
     hello: watch::Sender<Arc<wire::Hello>>,
-    local: Arc<dyn Fn() -> Local + Send + Sync>,
     view: watch::Sender<Arc<View>>,
     /// Who a newcomer is told of; made anew with the neighbours.
     roster: Vec<RosterEntry>,
@@ -109,7 +108,7 @@ impl Task {
             Profile { ticket: identity.ticket.clone(), incarnation: settings.incarnation, addresses, weight };
         let members = Members::new(profile, settings.members.clone(), now);
         let (view, watched) = watch::channel(Arc::new(members.view(now)));
-        let Channels { greetings, link_news, probes, hello, local } = wires;
+        let Channels { greetings, link_news, probes, hello } = wires;
         let members_max = settings.members.members_max;
         let mut task = Self {
             validator: MessageValidator { home, pop: topics.pop.hash(), world: topics.world.hash() },
@@ -136,7 +135,6 @@ impl Task {
             swarm,
             members,
             hello,
-            local,
             view,
         };
         // Its own ticket is looked at as those of others are, so that a wrong one is found out here.
@@ -157,7 +155,7 @@ impl Task {
         self.renewed.clone()
     }
 
-    pub fn counts(&self) -> Arc<Counts> {
+    pub(super) fn counts(&self) -> Arc<Counts> {
         self.counts.clone()
     }
 
@@ -166,7 +164,7 @@ impl Task {
     }
 
     /// Runs until `stop`.
-    pub async fn run(mut self, stop: CancellationToken) {
+    pub async fn run(mut self, local: ReadLocal, stop: CancellationToken) {
         let mut ticks =
             interval(Duration::from_millis((self.settings.members.heartbeat_ms / 5).clamp(10, 100)));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -185,7 +183,7 @@ impl Task {
                     None => news_open = false,
                 },
                 done = self.probes.next() => self.on_done(done),
-                _ = ticks.tick() => self.on_tick(),
+                _ = ticks.tick() => self.on_tick(&local),
             }
         }
         self.leave().await;
@@ -267,9 +265,9 @@ impl Task {
         }
     }
 
-    fn on_tick(&mut self) {
+    fn on_tick(&mut self, local: &ReadLocal) {
         let now = self.clock.now_ms();
-        self.beat(now);
+        self.beat(now, local);
         let missed = std::mem::take(&mut *self.missed.lock());
         missed.into_iter().for_each(|node| self.tell(Input::Missed(node)));
         if std::mem::take(&mut self.is_changed) {

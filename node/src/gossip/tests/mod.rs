@@ -196,10 +196,11 @@ impl Node {
             health,
             ..Local::default()
         });
-        let wires = Channels { greetings: greetings_in, link_news, probes, hello, local };
+        let wires = Channels { greetings: greetings_in, link_news, probes, hello };
         let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
         let settings = Settings { incarnation: Clock::start().now_ms(), ..self.settings.clone() };
-        let gossip = Gossip::start(settings, self.identity.clone(), wires, &tasks, stop.clone())?;
+        let (gossip, task) = Gossip::bind(settings, self.identity.clone(), wires)?;
+        tasks.spawn(task.run(local, stop.clone()));
         let port = Port { identity: self.identity.clone(), hello: hello_out, greetings: greetings.clone() };
         self.cluster.link.ports.lock().insert(gossip.listening(), port.clone());
         tasks.spawn(self.cluster.link.clone().serve(port, probes_in));

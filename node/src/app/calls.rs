@@ -1,0 +1,110 @@
+//! Routes each call of a peer to the room that answers it.
+
+use std::{collections::HashMap, sync::Arc};
+
+use starling_proto::{
+    NodeId,
+    wire::{Call, Refusal, Reply},
+};
+use tokio::{sync::Semaphore, task::JoinSet};
+use tokio_util::sync::CancellationToken;
+
+use crate::{
+    admin::AdminState, analytics::Analytics, certificates::Certificates, link::IncomingCall, mesh::Prober,
+    purges::Replication, telemetry::Telemetry,
+};
+
+/// So many calls for analytics and the admin API run at a time. The rest of their class waits.
+pub const OPERATOR_CALLS_MAX: usize = 128;
+
+/// Returns the class of a call and the limit of calls in progress for that class, so that no class can starve another.
+fn class(call: &Call) -> (&'static str, usize) {
+    match call {
+        Call::Group(_) => ("raft", 512),
+        Call::Propose(_) => ("proposals", 512),
+        Call::Head => ("heads", 256),
+        Call::Push { .. } | Call::Missing(_) => ("replication", 256),
+        Call::Receipt { .. } => ("receipts", 256),
+        // A peer must not be able to make this node flood a third one.
+        Call::PingFor(_) => ("probes", 32),
+        // Each may write to disk.
+        Call::Certificates(_) => ("certificates", 32),
+        Call::Telemetry(_) => ("telemetry", 128),
+        Call::Analytics(_) | Call::Admin(_) => ("operator", OPERATOR_CALLS_MAX + 256),
+        Call::Ping | Call::Leases => ("immediate", 0),
+    }
+}
+
+pub struct Calls {
+    pub prober: Prober,
+    pub replication: Replication,
+    pub certificates: Option<Certificates>,
+    pub telemetry: Telemetry,
+    pub analytics: Analytics,
+    pub admin: AdminState,
+    pub operator_permits: Semaphore,
+    /// Ends the calls for analytics and the admin API, which stop before the link does.
+    pub stop_operator: CancellationToken,
+}
+
+impl Calls {
+    /// Returns a handler that never waits. Dropping it aborts the calls in progress.
+    pub fn into_handler(self) -> impl FnMut(IncomingCall) + Send {
+        let (this, mut classes) = (Arc::new(self), HashMap::<_, JoinSet<()>>::new());
+        move |IncomingCall { from, call, reply }| {
+            let (class, max) = class(&call);
+            let tasks = classes.entry(class).or_default();
+            while tasks.try_join_next().is_some() {}
+            if tasks.len() < max {
+                let this = Arc::clone(&this);
+                tasks.spawn(async move { drop(reply.send(this.answer(from, call).await)) });
+            } else {
+                drop(reply.send(this.answer_now(&call)));
+            }
+        }
+    }
+
+    /// Answers a call that needs no task, and refuses any other.
+    fn answer_now(&self, call: &Call) -> Reply {
+        match call {
+            Call::Ping => Reply::Pong,
+            Call::Leases => self.replication.leases.answer(),
+            _ => Reply::Refused(Refusal::Busy),
+        }
+    }
+
+    async fn answer(&self, from: NodeId, call: Call) -> Reply {
+        let Replication { group, replicator, acks, .. } = &self.replication;
+        match call {
+            Call::Ping | Call::Leases => self.answer_now(&call),
+            Call::PingFor(node) => self.prober.answer(node).await,
+            Call::Group(_) | Call::Propose(_) | Call::Head => group.answer(from, call).await,
+            Call::Push { .. } | Call::Missing(_) => replicator.answer(from, call).await,
+            Call::Receipt { id, wait_ms } => acks.answer(from, id, wait_ms).await,
+            Call::Certificates(sealed) => match &self.certificates {
+                Some(certificates) => certificates.answer(&sealed).await,
+                None => Reply::Refused(Refusal::Failed("it has no mesh.secret_file".to_owned())),
+            },
+            Call::Telemetry(request) => {
+                self.telemetry.answer(&request).map_or(Reply::Refused(Refusal::NotServed), Reply::Telemetry)
+            }
+            Call::Analytics(request) => {
+                let answer = self.for_operator(Box::pin(self.analytics.answer(from, &request))).await;
+                answer.map_or_else(Reply::Refused, |bytes| Reply::Analytics(bytes.into()))
+            }
+            Call::Admin(request) => {
+                let answer = self.for_operator(Box::pin(self.admin.answer(from, &request))).await;
+                answer.map_or_else(Reply::Refused, |bytes| Reply::Admin(bytes.into()))
+            }
+        }
+    }
+
+    async fn for_operator<T, E: ToString>(
+        &self,
+        answer: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, Refusal> {
+        let _permit = self.operator_permits.acquire().await;
+        let answer = self.stop_operator.run_until_cancelled(answer).await.ok_or(Refusal::Busy)?;
+        answer.map_err(|error| Refusal::Failed(error.to_string()))
+    }
+}

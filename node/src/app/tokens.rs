@@ -1,0 +1,29 @@
+//! Connects tokens to the identity of the node and to the edge.
+
+use std::sync::Arc;
+
+use crate::{
+    config::MeshSettings,
+    edge::PurgeGuard,
+    identity::Identity,
+    secret::ClusterSecret,
+    tokens::{Scope, Tokens, bearer},
+};
+
+/// The key for secrets in the catalog where the operator gave no cluster secret. A mesh with tickets has none.
+pub fn default_secret(identity: &Identity, mesh: Option<&MeshSettings>) -> Option<ClusterSecret> {
+    match mesh {
+        None => identity.keypair.derive_secret(b"catalog").map(|key| ClusterSecret::derive(&key)),
+        // Any process on this machine may join an open mesh, so it has nothing that only its members know.
+        Some(mesh) => mesh.is_open().then(|| ClusterSecret::derive(b"open mesh")),
+    }
+}
+
+/// Without tokens nobody may use `PURGE` on the client's listener: who comes from loopback may be a proxy
+/// that passes on a stranger's request.
+pub fn purge_guard(tokens: Tokens) -> PurgeGuard {
+    Arc::new(move |headers, service| {
+        let presented = headers.get("fastly-key").map(|key| key.as_bytes()).or_else(|| bearer(headers));
+        tokens.authorise_presented(presented, Scope::Purge).is_ok_and(|token| token.covers(service))
+    })
+}

@@ -1,0 +1,225 @@
+//! Certificates that come while the node runs: who tells their orderer of the services and of the other nodes, and runs it; and
+//! what the admin API tells and sets of them.
+
+use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
+
+use futures_util::future::{BoxFuture, FutureExt};
+use http::StatusCode;
+use starling_proto::{
+    NodeId,
+    members::{Status, View},
+    wire::{Call, Refusal, Reply},
+};
+use tokio::sync::watch;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use crate::{
+    access_log::timestamp,
+    acme::{
+        Acme, Exchange, OTHER_SECRET, Orderer, Peers, Prove, Settings, Source, UploadError, Uploads, Wires,
+    },
+    admin::{self, ApiError, CertificateSource, CertificateStatus, ServiceViews},
+    anycast::dns,
+    clock::Clock,
+    front::{self, Managed},
+    link::{AskErrorKind, Link, Peer},
+    mesh::Mesh,
+    region::GroupStatus,
+    secret::ClusterSecret,
+};
+
+/// What is known of certificates, and what it is sealed with on its way to other nodes.
+#[derive(Clone)]
+pub struct Certificates {
+    acme: Acme,
+    secret: ClusterSecret,
+}
+
+impl Certificates {
+    /// Answers another node.
+    pub async fn answer(&self, sealed: &[u8]) -> Reply {
+        match self.acme.answer(&self.secret, sealed).await {
+            Some(answer) => Reply::Certificates(answer.into()),
+            None => Reply::Refused(Refusal::Failed(OTHER_SECRET.to_owned())),
+        }
+    }
+}
+
+/// What is ordered, and who orders it.
+pub struct CertificateManager {
+    /// What is known of it.
+    pub acme: Acme,
+    orderer: Orderer,
+    /// Whether there is an authority to order from.
+    orders: bool,
+    secret: Option<ClusterSecret>,
+}
+
+impl CertificateManager {
+    /// Reads what was kept; nothing is ordered yet.
+    pub fn open(
+        settings: Option<Settings>,
+        data: &Path,
+        clock: Clock,
+        managed: Arc<Managed>,
+        secret: Option<ClusterSecret>,
+        names: Option<dns::Names>,
+    ) -> anyhow::Result<Self> {
+        let prove = names.map(|names| -> Prove { Box::new(move |name, texts| names.prove(name, texts)) });
+        let acme = Acme::open(settings.as_ref(), data, clock, managed, prove)?;
+        let orders = settings.is_some();
+        let orderer = Orderer::new(acme.clone(), settings)?;
+        Ok(Self { acme, orderer, orders, secret })
+    }
+
+    /// What answers the other nodes of a mesh.
+    pub fn shared(&self) -> Option<Certificates> {
+        Some(Certificates { acme: self.acme.clone(), secret: self.secret.clone()? })
+    }
+
+    /// Orders for the hosts of these services, but for those for which somebody gave a certificate. Answers with who is told of
+    /// certificates that somebody gives.
+    pub fn run(
+        self,
+        services: watch::Receiver<Arc<ServiceViews>>,
+        files: front::Certificates,
+        mesh: Option<&Mesh>,
+        tasks: &TaskTracker,
+        stop: &CancellationToken,
+    ) -> Arc<dyn admin::Certificates> {
+        let exchange = mesh.zip(self.secret).map(|(mesh, secret)| {
+            let (link, view, standing) =
+                (mesh.link.clone(), mesh.gossip.view(), mesh.replication.group.status());
+            Exchange { secret, peers: Arc::new(ByLink { link, view, standing }) }
+        });
+        let api = AdminCertificates {
+            uploads: Uploads::new(self.acme.clone(), exchange.clone(), mesh.is_none()),
+            acme: self.acme,
+            shown: files.clone(),
+            tasks: tasks.clone(),
+        };
+        let (hosts, following) = hosts(services);
+        if self.orders {
+            tasks.spawn(stop.child_token().run_until_cancelled_owned(following));
+        }
+        tasks.spawn(self.orderer.among(exchange).run(Wires { hosts, files }, stop.child_token()));
+        Arc::new(api)
+    }
+}
+
+/// What the admin API may ask.
+struct AdminCertificates {
+    acme: Acme,
+    uploads: Uploads,
+    shown: front::Certificates,
+    tasks: TaskTracker,
+}
+
+impl admin::Certificates for AdminCertificates {
+    fn list(&self) -> Vec<CertificateStatus> {
+        let status = |one: front::CertificateValidity| {
+            let (source, name) = match self.acme.source_of(&one.file) {
+                Source::File => (CertificateSource::File, None),
+                Source::Ordered => (CertificateSource::Ordered, None),
+                Source::Uploaded(name) => (CertificateSource::Uploaded, Some(name)),
+            };
+            CertificateStatus {
+                name,
+                source,
+                hosts: one.names,
+                ends_at: timestamp(u64::try_from(one.ends).unwrap_or_default().saturating_mul(1_000)),
+                problem: one.warning.map(|warning| format!("it {warning}")),
+            }
+        };
+        self.shown.validity().into_iter().map(status).collect()
+    }
+
+    fn set(&self, name: String, pem: Option<String>) -> BoxFuture<'static, Result<Vec<String>, ApiError>> {
+        let uploads = self.uploads.clone();
+        // Who asked may leave; what was begun is done for all nodes.
+        let set = self.tasks.spawn(async move { uploads.set(&name, pem).await });
+        let going =
+            |_| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "the node is going away");
+        async move { set.await.map_err(going)?.map_err(refused) }.boxed()
+    }
+}
+
+fn refused(error: UploadError) -> ApiError {
+    let (status, code) = match error {
+        UploadError::Unusable(_) => (StatusCode::UNPROCESSABLE_ENTITY, "invalid"),
+        UploadError::Unknown(_) => (StatusCode::NOT_FOUND, "no-certificate"),
+        UploadError::NoSecret => (StatusCode::CONFLICT, "no-secret"),
+        UploadError::Full => (StatusCode::INSUFFICIENT_STORAGE, "full"),
+    };
+    ApiError::new(status, code, error.to_string())
+}
+
+/// The other nodes of the mesh.
+struct ByLink {
+    link: Link,
+    view: watch::Receiver<Arc<View>>,
+    standing: watch::Receiver<GroupStatus>,
+}
+
+impl Peers for ByLink {
+    fn alive(&self) -> Vec<(NodeId, String)> {
+        let view = Arc::clone(&self.view.borrow());
+        view.nearest(|_| true).into_iter().map(|node| (node, view.name_of(&node))).collect()
+    }
+
+    fn tell(
+        &self,
+        node: NodeId,
+        message: Vec<u8>,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Result<Vec<u8>, String>> {
+        let (link, peer) = (self.link.clone(), Peer::of(&self.view.borrow(), node));
+        async move {
+            let peer = peer.ok_or("it has gone")?;
+            match link.call(peer, Call::Certificates(message.into()), timeout).await {
+                Ok(Reply::Certificates(answer)) => Ok(answer.into()),
+                Ok(Reply::Refused(Refusal::Failed(why))) => Err(why),
+                Ok(_) => Err("it answers something else".to_owned()),
+                Err(error) => match error.kind {
+                    AskErrorKind::Refused(Refusal::NotServed) => Err("it runs an earlier release".to_owned()),
+                    kind => Err(kind.to_string()),
+                },
+            }
+        }
+        .boxed()
+    }
+
+    fn away(&self) -> Vec<String> {
+        let view = Arc::clone(&self.view.borrow());
+        let away = view.members.iter().filter(|(_, member)| member.status >= Status::Dead);
+        away.map(|(id, _)| view.name_of(id)).collect()
+    }
+
+    fn place(&self) -> Option<usize> {
+        let view = Arc::clone(&self.view.borrow());
+        let is_leader = self.standing.borrow().leader == Some(view.me);
+        let region = |id: &NodeId| view.members.get(id).map(|member| &*member.profile.ticket.claim.region);
+        let own = region(&view.me)?;
+        let there: BTreeSet<&str> = view.nearest(|_| true).iter().filter_map(region).chain([own]).collect();
+        is_leader.then(|| there.iter().position(|region| *region == own))?
+    }
+}
+
+/// The hosts of all services, and what keeps them so.
+fn hosts(
+    mut services: watch::Receiver<Arc<ServiceViews>>,
+) -> (watch::Receiver<Arc<BTreeSet<String>>>, impl Future<Output = ()> + Send + 'static) {
+    let all =
+        |views: &ServiceViews| views.iter().flat_map(|view| view.hosts.clone()).collect::<BTreeSet<_>>();
+    let first = Arc::new(all(&services.borrow_and_update()));
+    let (sender, hosts) = watch::channel(first);
+    let following = async move {
+        while services.changed().await.is_ok() {
+            let views = Arc::clone(&services.borrow_and_update());
+            sender.send_replace(Arc::new(all(&views)));
+            // Each round looks at all hosts, so a burst of changes shares rounds.
+            tokio::time::sleep(std::time::Duration::from_micros(100 * views.len() as u64)).await;
+        }
+    };
+    (hosts, following)
+}

@@ -1,0 +1,316 @@
+//! Joins and leaves the mesh. This room owns the tasks of the link, gossip and the region's Raft group.
+//!
+//! [`Mesh::open`] binds the ports and returns the handles from which the rest of the node is built. [`Mesh::start`] then
+//! runs the tasks. Link and gossip do not import each other, so `adapters` translates between them.
+
+mod adapters;
+mod incarnation;
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use anyhow::Context;
+use starling_proto::{
+    UnixMs,
+    members::{Addresses, Member, NodeState, Profile, Status, View},
+    purge::Region,
+    ring::{Ring, ShieldRings},
+    traffic::{PopReport, Pops},
+    wire::Hello,
+};
+use tokio::{
+    sync::{mpsc, watch},
+    time::timeout,
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+pub use self::adapters::Prober;
+use crate::{
+    clock::Clock,
+    config::{MeshSettings, NodeSettings},
+    edge::Edge,
+    gossip::{self, Gossip, GossipError, Local, ReadLocal},
+    identity::Identity,
+    link::{Incoming, IncomingCall, Link},
+    purges::Replication,
+    region::{self, HAND_OVER_TIMEOUT},
+    store::Store,
+};
+
+/// The capacity of each channel between link and gossip.
+const WAITING_MAX: usize = 256;
+/// Gossip gets this long to send its leave message.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The Raft group gets this long to stop.
+const GROUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// With port 0, the node tries this often to get a port that is free for both TCP and UDP.
+const PORT_ATTEMPTS: usize = 16;
+
+#[derive(Clone, Copy)]
+pub struct Parts<'a> {
+    pub settings: &'a MeshSettings,
+    pub node: &'a NodeSettings,
+    pub identity: &'a Arc<Identity>,
+    pub store: &'a Store,
+    pub clock: Clock,
+}
+
+/// This node's part in a mesh.
+pub struct Mesh {
+    pub link: Link,
+    pub gossip: Gossip,
+    pub prober: Prober,
+    pub replication: Replication,
+    pub shields: watch::Receiver<Arc<ShieldRings>>,
+    /// The advertised addresses, which may differ from `listen` behind NAT.
+    pub addresses: Addresses,
+    pub listen: SocketAddr,
+    stop_serving: CancellationToken,
+    gossip_tasks: TaskGroup,
+    group_tasks: TaskGroup,
+    link_tasks: TaskGroup,
+}
+
+/// The parts of an open mesh that [`Mesh::start`] consumes.
+pub struct Unstarted {
+    gossip: Box<gossip::Task>,
+    fetches: mpsc::Receiver<Incoming>,
+    calls: mpsc::Receiver<IncomingCall>,
+}
+
+impl Mesh {
+    /// Binds the ports and opens the Raft log. The node speaks to no peer yet, and an error leaves no task behind.
+    pub async fn open(parts: Parts<'_>) -> anyhow::Result<(Self, Unstarted)> {
+        let incarnation = incarnation::next(&parts.node.data, parts.clock.now_ms())?;
+        if parts.settings.is_open() {
+            tracing::warn!(
+                "the mesh is open: any process of this machine may join it; see `starling cluster`"
+            );
+        }
+        let is_udp_taken =
+            |error: &anyhow::Error| matches!(error.downcast_ref(), Some(GossipError::Listen { .. }));
+        let mut attempts = if parts.settings.link.listen.port() == 0 { PORT_ATTEMPTS } else { 1 };
+        loop {
+            match Self::try_open(parts, incarnation).await {
+                Err(error) if attempts > 1 && is_udp_taken(&error) => attempts -= 1,
+                opened => return opened,
+            }
+        }
+    }
+
+    async fn try_open(parts: Parts<'_>, incarnation: u64) -> anyhow::Result<(Self, Unstarted)> {
+        let Parts { settings, node, identity, store, clock } = parts;
+        let me = |addresses| Profile {
+            ticket: identity.ticket.clone(),
+            incarnation,
+            addresses,
+            weight: settings.weight,
+        };
+        // No handshake happens before the real ports replace these.
+        let unbound = Addresses { mesh: settings.link.listen, link_quic: settings.link.listen_quic };
+        let (hello, is_hello) = watch::channel(Arc::new(greeting(me(unbound))));
+        let (link, events) = Link::bind(settings.link.clone(), Arc::clone(identity), is_hello).await?;
+        let (listen, listen_quic) = link.addresses();
+        let addresses = settings.addresses(listen, listen_quic);
+        hello.send_replace(Arc::new(greeting(me(addresses))));
+
+        let (greeting_sender, greetings) = mpsc::channel(WAITING_MAX);
+        let (report_sender, link_news) = mpsc::channel(WAITING_MAX);
+        let (probe_sender, probes) = mpsc::channel(WAITING_MAX);
+        let wires = gossip::Channels { greetings, link_news, probes: probe_sender, hello };
+        let to_gossip = gossip::Settings {
+            listen,
+            peers: settings.peers.clone(),
+            members: settings.members.clone(),
+            connections_target: settings.connections_target,
+            connections_max: settings.link.connections_max,
+            messages_per_s_max: settings.messages_per_s_max,
+            weight: settings.weight,
+            incarnation,
+            addresses,
+        };
+        let (gossip, task) = Gossip::bind(to_gossip, Arc::clone(identity), wires)?;
+        let unstarted = Unstarted { gossip: Box::new(task), fetches: events.fetches, calls: events.calls };
+
+        let region = Region::new(&node.region);
+        let to_group = region::Settings {
+            dir: node.data.join("region"),
+            region: region.clone(),
+            name: node.name.clone(),
+            me: gossip.view().borrow().me,
+            expect: settings.region.expect,
+            has_peers: !settings.peers.is_empty(),
+            voters_max: settings.region.voters_max,
+            heartbeat: settings.region.heartbeat,
+            election: settings.region.election,
+            fence: settings.region.fence,
+        };
+        let replication = Replication::open(to_group, store, link.clone(), &gossip, clock).await?;
+
+        let prober =
+            Prober { link: link.clone(), view: gossip.view(), ping_timeout: settings.link.ack_timeout };
+        let (shields, update_shields) = shields(region, store);
+        let link_tasks = TaskGroup::default();
+        link_tasks.spawn_until_stopped(update_shields);
+        link_tasks.spawn_until_stopped(adapters::pass_greetings(events.greetings, greeting_sender));
+        link_tasks.spawn_until_stopped(adapters::pass_reports(events.reports, report_sender));
+        link_tasks.spawn_until_stopped(prober.clone().run(probes));
+        let (stop_serving, gossip_tasks, group_tasks) = Default::default();
+        let mesh = Self {
+            link,
+            gossip,
+            prober,
+            replication,
+            shields,
+            addresses,
+            listen,
+            stop_serving,
+            gossip_tasks,
+            group_tasks,
+            link_tasks,
+        };
+        Ok((mesh, unstarted))
+    }
+
+    /// Joins the mesh. `edge` answers the fetches of peers, and `on_call` their calls.
+    pub fn start(
+        &self,
+        unstarted: Unstarted,
+        local: ReadLocal,
+        edge: Edge,
+        mut on_call: impl FnMut(IncomingCall) + Send + 'static,
+    ) {
+        let Unstarted { gossip, fetches, mut calls } = unstarted;
+        let (link, group) = (self.link.clone(), self.replication.group.clone());
+        self.link_tasks.spawn(|stop| async move { link.run(stop).await });
+        self.gossip_tasks.spawn(|stop| gossip.run(local, stop));
+        self.group_tasks.spawn(|stop| async move { group.run(stop).await });
+        self.replication.start(&self.link_tasks.tasks, &self.link_tasks.stop);
+        self.link_tasks.spawn_until_stopped(async move {
+            while let Some(call) = calls.recv().await {
+                on_call(call);
+            }
+        });
+        let serve =
+            self.replication.replicator.clone().catch_up(fetches, move |fetch| edge.spawn_peer_fetch(fetch));
+        self.link_tasks.tasks.spawn(self.stop_serving.clone().run_until_cancelled_owned(serve));
+    }
+
+    /// Hands leadership over, then tells the peers to take this node out of the ring. The node still answers them.
+    pub async fn leave(&self) {
+        self.replication.group.hand_over(HAND_OVER_TIMEOUT).await;
+        if timeout(LEAVE_TIMEOUT, self.gossip_tasks.stop()).await.is_err() {
+            tracing::warn!("the node could not send its leave message in time");
+        }
+    }
+
+    /// Refuses new fetches, so that peers fail over at once. Fetches in progress end when the edge drains.
+    pub fn refuse(&self) {
+        self.stop_serving.cancel();
+    }
+
+    /// Stops the Raft group, which still needs the link for that, and then the link.
+    pub async fn close(self) {
+        if timeout(GROUP_TIMEOUT, self.group_tasks.stop()).await.is_err() {
+            tracing::error!("the region's Raft group did not stop in time; its disk may be stalled");
+        }
+        self.link_tasks.stop().await;
+    }
+}
+
+/// Tasks that stop together.
+#[derive(Default)]
+struct TaskGroup {
+    tasks: TaskTracker,
+    stop: CancellationToken,
+}
+
+impl TaskGroup {
+    fn spawn<F: Future<Output: Send> + Send + 'static>(&self, task: impl FnOnce(CancellationToken) -> F) {
+        self.tasks.spawn(task(self.stop.clone()));
+    }
+
+    fn spawn_until_stopped(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn(|stop| stop.run_until_cancelled_owned(task));
+    }
+
+    async fn stop(&self) {
+        self.stop.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+}
+
+/// The shield rings that the logs come to, and what keeps them so.
+fn shields(
+    mine: Region,
+    store: &Store,
+) -> (watch::Receiver<Arc<ShieldRings>>, impl Future<Output = ()> + Send + 'static) {
+    let mut catalog = store.catalog();
+    let mut known = Arc::clone(&catalog.borrow_and_update());
+    let first = Arc::new(ShieldRings::of(mine.clone(), &known));
+    let (sender, shields) = watch::channel(first);
+    let following = async move {
+        while catalog.changed().await.is_ok() {
+            let before = std::mem::replace(&mut known, Arc::clone(&catalog.borrow_and_update()));
+            if before.shields().ne(known.shields()) {
+                sender.send_replace(Arc::new(ShieldRings::of(mine.clone(), &known)));
+            }
+        }
+    };
+    (shields, following)
+}
+
+/// What a node says before it has heard of anybody.
+fn greeting(profile: Profile) -> Hello {
+    let local = Local::default();
+    let state = NodeState {
+        profile,
+        seq: 0,
+        load: local.load,
+        health: local.health,
+        versions: local.versions,
+        hot: local.hot,
+        routes: Default::default(),
+        leaving: false,
+    };
+    Hello { state, roster: Vec::new() }
+}
+
+/// Who this node is, from its key, and its ticket where the mesh wants one. The key is made at the first start.
+pub fn identity(node: &NodeSettings, mesh: Option<&MeshSettings>) -> anyhow::Result<Arc<Identity>> {
+    let admission = mesh.map_or(starling_proto::ticket::Admission::Open, |mesh| mesh.admission);
+    let ticket = mesh.and_then(|mesh| mesh.ticket.as_deref());
+    let identity = Identity::load(&node.data, &node.name, &node.region, &node.pop, ticket, admission);
+    let identity = identity.context("the node has no identity")?;
+    tracing::info!(id = %identity.id, name = node.name, "the key is there");
+    Ok(Arc::new(identity))
+}
+
+/// The view of a node that stands alone: itself.
+pub fn alone(identity: &Identity, local: Local, now: UnixMs) -> Arc<View> {
+    const WEIGHT: u16 = 100;
+    let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));
+    let profile = Profile {
+        ticket: identity.ticket.clone(),
+        incarnation: 0,
+        addresses: Addresses { mesh: nowhere, link_quic: nowhere },
+        weight: WEIGHT,
+    };
+    let own = PopReport::of([(&local.health, &local.routes)].into_iter(), &local.failover_pops);
+    let me = Member {
+        heard_ms: now,
+        load: local.load,
+        health: local.health,
+        versions: local.versions,
+        routes: local.routes,
+        ..Member::new(profile, Status::Alive)
+    };
+    Arc::new(View {
+        me: identity.id,
+        members: [(identity.id, me)].into(),
+        ring: Arc::new(Ring::new(&[(identity.id, WEIGHT)])),
+        previous: None,
+        hot: Arc::default(),
+        pops: Arc::new(Pops { own, ..Pops::default() }),
+    })
+}

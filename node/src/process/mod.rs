@@ -1,0 +1,5 @@
+//! The process in its operating system: the limit of open files, systemd notifications and the deadlock watchdog.
+
+pub mod open_files;
+pub mod service_manager;
+pub mod watchdog;

@@ -1,0 +1,237 @@
+//! Ends a node that stands still, so that whoever keeps it running starts it again.
+//!
+//! Threads that wait for each other for ever leave sockets open that still accept: a load balancer that checks by TCP
+//! notices nothing, and no signal is heard. So a thread outside the runtime looks once a second whether the runtime's
+//! clock goes on. Where it does not, that has one of these causes, of which only the last is a reason to end:
+//!
+//! | cause | how it is known |
+//! | --- | --- |
+//! | the machine slept, or the process was stopped (a signal, a debugger, a frozen cgroup) | this thread stood still with the others: it took no look, or took it late |
+//! | more to do than the machine can | some thread is ready to run |
+//! | a disk that does not answer | some thread waits in the kernel, where no signal reaches it |
+//! | a pipe or terminal that takes no more of the log | some thread is in a call that writes |
+//! | threads that wait for each other | every thread sleeps, and none for a file, at [`STILL_LOOKS`] looks in a row |
+
+use std::{
+    fs, io,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+        mpsc::{RecvTimeoutError, SyncSender, sync_channel},
+    },
+    thread,
+    time::{Duration, Instant},
+};
+
+use nix::libc::{self, c_long};
+use tokio::{runtime::Handle, task::JoinSet};
+
+/// Between two looks.
+const EVERY: Duration = Duration::from_secs(1);
+/// So many looks in a row end the node at which nothing moved though nothing kept it.
+const STILL_LOOKS: u32 = 20;
+/// The log has so long to take the last line: it may need a lock that is never free again.
+const LOG_TIMEOUT: Duration = Duration::from_secs(5);
+/// Calls that wait for a file, a pipe or a terminal; of those that read only one that no socket knows.
+const FILE_CALLS: [c_long; 7] = [
+    libc::SYS_openat,
+    libc::SYS_pread64,
+    libc::SYS_write,
+    libc::SYS_writev,
+    libc::SYS_pwrite64,
+    libc::SYS_fsync,
+    libc::SYS_fdatasync,
+];
+
+/// Looks for as long as it is held.
+#[must_use = "it looks no more when it is dropped"]
+pub struct Watchdog {
+    _pulse: JoinSet<()>,
+    _watching: SyncSender<()>,
+}
+
+/// What a look found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Look {
+    /// The runtime went on.
+    Moving,
+    /// It did not, for a reason that passes.
+    HeldUp,
+    /// It did not, and every thread waits for another.
+    Still,
+}
+
+impl Watchdog {
+    /// Watches over a runtime, and ends the process when that stands still.
+    pub fn start(runtime: &Handle) -> io::Result<Self> {
+        Self::watch(runtime, EVERY, end)
+    }
+
+    fn watch(runtime: &Handle, every: Duration, end: impl FnOnce() + Send + 'static) -> io::Result<Self> {
+        let beats = Arc::<AtomicU64>::default();
+        let mut pulse = JoinSet::new();
+        let beating = Arc::clone(&beats);
+        let beat = async move {
+            loop {
+                tokio::time::sleep(every / 4).await;
+                beating.fetch_add(1, Relaxed);
+            }
+        };
+        pulse.spawn_on(beat, runtime);
+        let (watching, is_watching) = sync_channel(0);
+        thread::Builder::new().name("watchdog".to_owned()).spawn(move || {
+            let (mut known, mut still) = (0, 0);
+            while still < STILL_LOOKS {
+                let since = Instant::now();
+                if is_watching.recv_timeout(every) != Err(RecvTimeoutError::Timeout) {
+                    return;
+                }
+                let now = beats.load(Relaxed);
+                let look = match () {
+                    () if now != known => Look::Moving,
+                    () if since.elapsed() > 2 * every || !is_asleep() => Look::HeldUp,
+                    () => Look::Still,
+                };
+                known = now;
+                still = after(still, look);
+            }
+            end();
+        })?;
+        Ok(Self { _pulse: pulse, _watching: watching })
+    }
+}
+
+/// So many looks in a row found it still.
+fn after(still: u32, look: Look) -> u32 {
+    match look {
+        Look::Moving | Look::HeldUp => 0,
+        Look::Still => still + 1,
+    }
+}
+
+/// Whether every thread of the process but this one waits for another, or for the network. Where the system does not
+/// say, they count as busy.
+fn is_asleep() -> bool {
+    let own = fs::read_link("/proc/thread-self").ok().and_then(|path| Some(path.file_name()?.to_owned()));
+    let (Some(own), Ok(threads)) = (own, fs::read_dir("/proc/self/task")) else { return false };
+    let mut others = threads.filter_map(Result::ok).filter(|thread| thread.file_name() != own);
+    others.all(|thread| {
+        let told = |file| fs::read_to_string(thread.path().join(file));
+        match (told("stat"), told("syscall")) {
+            (Ok(stat), Ok(call)) => state(&stat) == Some('S') && call_number(&call).is_some_and(is_waiting),
+            // A thread that is gone by now holds up nobody.
+            _ => !thread.path().exists(),
+        }
+    })
+}
+
+/// The state in a line of proc(5)'s `stat`: it follows the thread's name, which may hold anything, in brackets.
+fn state(stat: &str) -> Option<char> {
+    stat.rsplit_once(')')?.1.trim_start().chars().next()
+}
+
+/// The number in a line of proc(5)'s `syscall`; none when the thread runs.
+fn call_number(syscall: &str) -> Option<c_long> {
+    syscall.split_whitespace().next()?.parse().ok()
+}
+
+fn is_waiting(call: c_long) -> bool {
+    !FILE_CALLS.contains(&call)
+}
+
+/// Ends the process by a signal, so that there is a core dump where those are kept: it shows who waits for whom.
+fn end() {
+    let (told, is_told) = sync_channel(1);
+    let tell = move || {
+        tracing::error!(
+            "the node stands still: for {STILL_LOOKS} seconds its threads waited for each other, though the machine had time \
+             for them; it ends, so that it can be started again"
+        );
+        let _ = told.send(());
+    };
+    if thread::Builder::new().spawn(tell).is_ok() {
+        let _ = is_told.recv_timeout(LOG_TIMEOUT);
+    }
+    std::process::abort();
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{os::unix::process::ExitStatusExt, process::Command, sync::Barrier};
+
+    use super::*;
+
+    const SOON: Duration = Duration::from_millis(5);
+
+    /// Set for the process that is to stand still.
+    const STILL: &str = "STARLING_TEST_STANDS_STILL";
+
+    fn runtime() -> tokio::runtime::Runtime {
+        tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("it starts")
+    }
+
+    /// Threads that wait for each other, in a process that has no others.
+    #[test]
+    fn stands_still() {
+        if std::env::var_os(STILL).is_none() {
+            return;
+        }
+        let runtime = runtime();
+        let _watchdog = Watchdog::watch(runtime.handle(), SOON, end).expect("it starts");
+        let never = Arc::new(Barrier::new(3));
+        let mut stuck = JoinSet::new();
+        for _ in 0..2 {
+            let never = Arc::clone(&never);
+            stuck.spawn_on(
+                async move {
+                    never.wait();
+                },
+                runtime.handle(),
+            );
+        }
+        runtime.block_on(stuck.join_all());
+    }
+
+    #[test]
+    fn threads_that_wait_for_each_other_end_the_node() {
+        let still = Command::new(std::env::current_exe().expect("is known"))
+            .args(["--exact", "process::watchdog::tests::stands_still", "--nocapture", "--test-threads=1"])
+            .env(STILL, "1")
+            .output()
+            .expect("it starts");
+        assert_eq!(still.status.signal(), Some(libc::SIGABRT), "{still:?}");
+    }
+
+    #[test]
+    fn a_node_that_has_more_to_do_than_it_can_is_left_alone() {
+        let runtime = runtime();
+        let (ended, is_ended) = sync_channel(1);
+        let watchdog = Watchdog::watch(runtime.handle(), SOON, move || {
+            let _ = ended.send(());
+        })
+        .expect("it starts");
+        let mut busy = JoinSet::new();
+        let enough = Instant::now() + 3 * STILL_LOOKS * SOON;
+        for _ in 0..2 {
+            // Both workers compute, and the runtime's clock stands.
+            busy.spawn_on(async move { while Instant::now() < enough {} }, runtime.handle());
+        }
+        runtime.block_on(busy.join_all());
+        drop(watchdog);
+        assert_eq!(is_ended.recv(), Err(std::sync::mpsc::RecvError), "it ended without a cause");
+    }
+
+    #[test]
+    fn only_looks_in_a_row_count() {
+        let looks = |last| (1..STILL_LOOKS).map(|_| Look::Still).chain([last]).fold(0, after);
+        assert_eq!(looks(Look::Still), STILL_LOOKS);
+        assert_eq!((looks(Look::HeldUp), looks(Look::Moving)), (0, 0));
+    }
+
+    #[test]
+    fn the_state_follows_a_name_that_may_hold_brackets() {
+        assert_eq!(state("4711 (tokio-rt-worker) S 1 4711"), Some('S'));
+        assert_eq!(state("4711 (a) R (b) D 1 4711"), Some('D'));
+        assert_eq!(state("4711"), None);
+    }
+}

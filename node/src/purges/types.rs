@@ -1,0 +1,73 @@
+//! The request and the receipt of a purge.
+
+use std::time::Duration;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_proto::purge::{Mode, Selector};
+
+/// A validated purge: the service exists, and URLs are normalised like cache keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PurgeRequest {
+    pub service: String,
+    /// The list is never empty.
+    pub selectors: Vec<Selector>,
+    pub mode: Mode,
+    pub wait: Wait,
+    pub timeout: Duration,
+    /// The idempotency key. A region commits a key once.
+    pub key: Option<u128>,
+}
+
+/// The state that a purge must reach before the node responds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Wait {
+    /// The node commits the purge in the background.
+    Accepted,
+    /// The purge survives a crash.
+    Committed,
+    /// Every node that is not dead has applied the purge.
+    #[default]
+    Applied,
+    /// Every node has applied the purge, or has lost its lease and revalidates services whose freshness is strict.
+    Fenced,
+}
+
+impl Wait {
+    /// The spelling in JSON.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Accepted => "accepted",
+            Self::Committed => "committed",
+            Self::Applied => "applied",
+            Self::Fenced => "fenced",
+        }
+    }
+}
+
+/// Lists the nodes that have applied a purge and those that have not.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Receipt")]
+pub struct PurgeReceipt {
+    /// The log entry as `region/epoch/index`. It is null until the purge is committed.
+    pub id: Option<String>,
+    /// The time of the commit (RFC 3339, UTC), if this node knows it.
+    pub committed_at: Option<String>,
+    /// The purge reached the requested state before the timeout.
+    pub complete: bool,
+    /// No node can serve the purged content for a service whose freshness is strict.
+    pub fenced: bool,
+    pub applied: Vec<Applied>,
+    /// The names of the live nodes that have not acknowledged the purge.
+    pub missing: Vec<String>,
+}
+
+/// One node's acknowledgement of a purge.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Applied {
+    /// The node's name.
+    pub node: String,
+    /// The time since the commit.
+    pub after_ms: u64,
+}

@@ -1,0 +1,123 @@
+//! What follows from a drain, besides routes.
+
+use std::{sync::Arc, time::Duration};
+
+use starling_proto::traffic::DrainStep;
+use tokio::{
+    sync::watch,
+    time::{sleep, timeout},
+};
+
+use super::drain::status;
+use crate::{
+    admin::DrainState,
+    anycast::{DrainScope, Routes, Snapshot, bgp::Bgp},
+    channels::seen,
+    front::GracefulClose,
+    gossip::Gossip,
+    region::{Group, HAND_OVER_TIMEOUT},
+};
+
+/// Routers that are not told by then are not waited for.
+const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Does what a drain wants besides routes.
+pub(super) struct DrainWatcher {
+    pub(super) routes: Routes,
+    pub(super) draining: watch::Sender<bool>,
+    pub(super) graceful_close: GracefulClose,
+    pub(super) bgp: Option<Bgp>,
+    pub(super) pause: Duration,
+    pub(super) mesh: Option<(Gossip, Group)>,
+}
+
+impl DrainWatcher {
+    /// What neighbours act on is said at once. The node says that it is draining as soon as its own drain sends traffic
+    /// away; a drain of the PoP does not say so, for its nodes would pass each other over, and still have to serve. Once
+    /// all routes are gone, the clients that are left are sent elsewhere, and if the node alone was drained another
+    /// leads the region.
+    pub(super) async fn run(self) {
+        let mut news = self.routes.news();
+        let (mut was_on, mut was_gone, mut said) = (false, false, None);
+        loop {
+            let (is_on, mut is_gone, is_node) = {
+                let news = news.borrow_and_update();
+                let word = (
+                    news.decision.pop_decision.clone(),
+                    news.is_told,
+                    news.drain_pop,
+                    news.drain_node.is_some(),
+                );
+                if let Some((gossip, _)) = self.mesh.as_ref().filter(|_| said.as_ref() != Some(&word)) {
+                    gossip.heartbeat_now();
+                    said = Some(word);
+                }
+                let is_node = news.decision.drain == DrainStep::Withdrawn;
+                (news.decision.drain.is_on(), is_gone(&news), is_node)
+            };
+            if is_on != was_on {
+                self.draining.send_if_modified(|said| std::mem::replace(said, is_on) != is_on);
+            }
+            if is_gone && !was_gone {
+                is_gone = !ends_before(self.routes.news(), self.converged()).await;
+                if is_gone {
+                    self.graceful_close.begin();
+                }
+                if let Some((_, group)) = self.mesh.as_ref().filter(|_| is_gone && is_node) {
+                    group.hand_over(HAND_OVER_TIMEOUT).await;
+                    group.stay();
+                }
+            }
+            (was_on, was_gone) = (is_on, is_gone);
+            if news.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Waits until the routers have heard: before that, who connects again would land here.
+    async fn converged(&self) {
+        if let Some(bgp) = &self.bgp {
+            // Who has not heard by then is not waited for.
+            let _ = timeout(WITHDRAW_TIMEOUT, bgp.withdrawn()).await;
+        }
+        sleep(self.pause).await;
+    }
+}
+
+/// Whether a drain of the node or its PoP has withdrawn all its routes.
+fn is_gone(news: &Snapshot) -> bool {
+    let is_drained = |what| status(news, what).state == DrainState::Drained;
+    !news.is_leaving && (is_drained(DrainScope::Node) || is_drained(DrainScope::Pop))
+}
+
+/// Whether the drain is ended before this is: then it was not for long enough to send anybody away.
+async fn ends_before(mut news: watch::Receiver<Arc<Snapshot>>, done: impl Future<Output = ()>) -> bool {
+    tokio::select! {
+        _ = seen(&mut news, |news| !is_gone(news)) => true,
+        () = done => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use starling_proto::traffic::{Decision, Drain};
+
+    use super::*;
+
+    /// Clients were sent away and the region's leadership given up by a node that was to stay.
+    #[tokio::test]
+    async fn who_is_drained_no_longer_sends_nobody_away() {
+        let drained = Snapshot {
+            drain_node: Some(Drain::default()),
+            decision: Decision { drain: DrainStep::Withdrawn, ..Decision::default() },
+            ..Snapshot::default()
+        };
+        let (say, news) = watch::channel(Arc::new(drained));
+        assert!(!ends_before(news.clone(), ready(())).await);
+        say.send_replace(Arc::default());
+        assert!(ends_before(news, pending()).await);
+    }
+}

@@ -1,0 +1,261 @@
+//! Connects `anycast` to the running node: the warm-up before the first announcement, drains, reloads and shutdown.
+
+mod drain;
+mod drain_watcher;
+mod leave;
+mod reloader;
+mod reporter;
+mod warm_up;
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use anyhow::Context;
+use parking_lot::Mutex;
+use starling_proto::{
+    NodeId,
+    members::{Member, View},
+    traffic::{Advert, PopName, Weights},
+};
+use tokio::sync::watch;
+use tokio_util::{
+    sync::{CancellationToken, DropGuard},
+    task::TaskTracker,
+};
+
+pub use self::{
+    drain::set_draining,
+    reloader::{Reloader, fixed},
+    reporter::RoutesReporter,
+};
+use self::{drain_watcher::DrainWatcher, leave::DrainTiming, warm_up::WarmUpGate};
+use crate::{
+    anycast::{self, Clients, Driver, Routes, bgp::Bgp, dns, driver::Mailbox},
+    clock::Clock,
+    edge::Edge,
+    front::GracefulClose,
+    gossip::Gossip,
+    region::Group,
+    trust::Trust,
+};
+
+/// What resolvers may remember where this node does not answer them itself, by the default of `dns.zones.ttl_s`.
+const TTL: Duration = Duration::from_secs(20);
+/// Clients land elsewhere so long after the routers were told.
+const CONVERGENCE: Duration = Duration::from_millis(500);
+
+/// The doors, open; nothing has been decided yet.
+pub struct Announcers {
+    settings: Option<anycast::Settings>,
+    /// A node without prefixes and DNS has nothing to decide.
+    routes: Option<(Routes, Mailbox)>,
+    ttl: Duration,
+    adverts: watch::Sender<Arc<Vec<Advert>>>,
+    weights: watch::Sender<Arc<Weights>>,
+    bgp: Option<Bgp>,
+    dns: Option<dns::Server>,
+    dns_addresses: Vec<SocketAddr>,
+    counters: Option<Arc<dns::Counters>>,
+    stop: DropGuard,
+}
+
+/// What the driver looks at.
+pub struct Deps {
+    /// This node.
+    pub me: NodeId,
+    /// The mesh as it is now.
+    pub view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
+    /// Changes of it.
+    pub changes: Option<watch::Receiver<Arc<View>>>,
+    /// Who serves clients.
+    pub edge: Edge,
+    /// The node's clock.
+    pub clock: Clock,
+    /// Whether the node is being emptied.
+    pub draining: watch::Sender<bool>,
+    /// How far the node trusts its store.
+    pub trust: Trust,
+    /// Sends clients elsewhere.
+    pub graceful_close: GracefulClose,
+    /// What it has in a mesh; none when the node stands alone.
+    pub mesh: Option<(Gossip, Group)>,
+}
+
+/// The node's routes, at work.
+pub struct Routing {
+    routes: Option<Routes>,
+    weights: watch::Receiver<Arc<Weights>>,
+    bgp: Option<Bgp>,
+    dns_addresses: Vec<SocketAddr>,
+    counters: Option<Arc<dns::Counters>>,
+    timing: Arc<Mutex<DrainTiming>>,
+    names: Option<dns::Names>,
+    pop: PopName,
+    graceful_close: GracefulClose,
+    view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
+    edge: Edge,
+    stop: CancellationToken,
+}
+
+impl Announcers {
+    /// Binds the DNS door and begins the BGP sessions, which have nothing to say yet. Dropped, it ends them.
+    pub fn open(
+        settings: Option<anycast::Settings>,
+        dns: Option<&dns::Settings>,
+        clock: Clock,
+        tasks: &TaskTracker,
+    ) -> anyhow::Result<Self> {
+        let stop = CancellationToken::new();
+        let ttl = ttl(dns);
+        let (adverts, wanted) = watch::channel(Arc::default());
+        let (weights, weighed) = watch::channel(Arc::default());
+        let dns = dns.map(|settings| dns::Server::bind(settings, weighed)).transpose()?;
+        let speaker = settings.as_ref().and_then(|settings| settings.bgp.as_ref());
+        let bgp = speaker
+            .map(|speaker| Bgp::start(speaker, &wanted, tasks, &stop))
+            .transpose()
+            .context("anycast.bgp")?;
+        let dns_addresses = dns.as_ref().map(dns::Server::addresses).unwrap_or_default();
+        let counters = dns.as_ref().map(dns::Server::counters);
+        let stop = stop.drop_guard();
+        let routes = (settings.is_some() || dns.is_some()).then(|| Routes::channel(clock));
+        Ok(Self { settings, routes, ttl, adverts, weights, bgp, dns, dns_addresses, counters, stop })
+    }
+
+    pub fn routes(&self) -> Option<Routes> {
+        self.routes.as_ref().map(|(routes, _)| routes.clone())
+    }
+
+    /// What DNS answers, if it is spoken.
+    pub fn names(&self) -> Option<dns::Names> {
+        self.dns.as_ref().map(dns::Server::names)
+    }
+
+    /// Has the driver decide from now on. Without prefixes and DNS there is nothing to decide.
+    pub fn run(self, pop: PopName, deps: Deps, tasks: &TaskTracker) -> Routing {
+        let names = self.names();
+        let stop = self.stop.disarm();
+        let settings = self.settings;
+        let timing =
+            settings.as_ref().map(|settings| DrainTiming::new(settings, &pop, self.ttl)).unwrap_or_default();
+        let (edge, view, bgp) = (deps.edge.clone(), Arc::clone(&deps.view), self.bgp.clone());
+        let (graceful_close, speaker) = (deps.graceful_close.clone(), self.bgp.clone());
+        let warm_up = WarmUpGate {
+            trust: deps.trust,
+            clock: deps.clock,
+            view: Arc::clone(&view),
+            is_alone: deps.changes.is_none(),
+            began_ms: deps.clock.up_ms(),
+        };
+        let weights = self.weights.subscribe();
+        let routes = self.routes.map(|(routes, mailbox)| {
+            let parts = anycast::Parts {
+                me: deps.me,
+                pop: pop.clone(),
+                settings: settings.unwrap_or_default(),
+                view: deps.view,
+                changes: deps.changes,
+                clients: Arc::new(move || clients(&deps.edge)),
+                is_met: Arc::new(move || warm_up.is_open()),
+                is_told: Arc::new(move || bgp.as_ref().is_none_or(Bgp::is_told)),
+                clock: deps.clock,
+                adverts: self.adverts,
+                weights: self.weights,
+            };
+            tasks.spawn(Driver::new(parts, mailbox).run(stop.clone()));
+            let drain_watcher = DrainWatcher {
+                routes: routes.clone(),
+                draining: deps.draining,
+                graceful_close: deps.graceful_close,
+                bgp: speaker,
+                pause: timing.sidecar_poll.max(CONVERGENCE),
+                mesh: deps.mesh,
+            };
+            tasks.spawn(stop.clone().run_until_cancelled_owned(drain_watcher.run()));
+            routes
+        });
+        if let Some(door) = self.dns {
+            tasks.spawn(door.run(stop.clone()));
+        }
+        Routing {
+            routes,
+            weights,
+            bgp: self.bgp,
+            dns_addresses: self.dns_addresses,
+            counters: self.counters,
+            timing: Arc::new(Mutex::new(timing)),
+            names,
+            pop,
+            graceful_close,
+            view,
+            edge,
+            stop,
+        }
+    }
+}
+
+impl Routing {
+    /// Who decides; none when there is nothing to decide.
+    pub fn routes(&self) -> Option<Routes> {
+        self.routes.clone()
+    }
+
+    /// What takes over other settings.
+    pub fn reloader(&self) -> Reloader {
+        Reloader {
+            routes: self.routes.clone(),
+            bgp: self.bgp.clone(),
+            names: self.names.clone(),
+            timing: Arc::clone(&self.timing),
+            pop: self.pop.clone(),
+        }
+    }
+
+    /// What tells of them.
+    pub fn reporter(&self, name: String, clock: Clock) -> RoutesReporter {
+        let (routes, weights, bgp) = (self.routes.clone(), self.weights.clone(), self.bgp.clone());
+        RoutesReporter {
+            name,
+            pop: self.pop.clone(),
+            routes,
+            view: Arc::clone(&self.view),
+            weights,
+            bgp,
+            clock,
+        }
+    }
+
+    /// The speaker in the node.
+    pub fn bgp(&self) -> Option<Bgp> {
+        self.bgp.clone()
+    }
+
+    /// Where DNS queries are answered.
+    pub fn dns_addresses(&self) -> &[SocketAddr] {
+        &self.dns_addresses
+    }
+
+    /// What DNS counts.
+    pub fn dns_counters(&self) -> Option<Arc<dns::Counters>> {
+        self.counters.clone()
+    }
+
+    /// Takes leave of the routers and answers no more DNS queries.
+    pub fn end(&self) {
+        self.stop.cancel();
+    }
+}
+
+/// How long resolvers remember a PoP.
+fn ttl(dns: Option<&dns::Settings>) -> Duration {
+    let ttl_s = dns.map(|dns| dns.zones.iter().map(|zone| zone.ttl_s).max().unwrap_or(0));
+    ttl_s.map_or(TTL, |ttl_s| Duration::from_secs(ttl_s.into()))
+}
+
+fn is_near(me: &Member, other: &Member) -> bool {
+    me.profile.ticket.claim.shares_pop(&other.profile.ticket.claim)
+}
+
+fn clients(edge: &Edge) -> Clients {
+    let counters = edge.counters();
+    Clients { requests: counters.requests(), in_flight: counters.in_flight }
+}

@@ -1,0 +1,65 @@
+//! What `/v1/routes` tells.
+
+use std::sync::Arc;
+
+use starling_proto::{
+    members::View,
+    traffic::{Advert, PopName, PopReport, Weights},
+};
+use tokio::sync::watch;
+
+use super::drain::status;
+use crate::{
+    admin::{PopStatus, RoutesReport},
+    anycast::{DrainScope, Routes, bgp::Bgp},
+    clock::Clock,
+};
+
+/// What `/v1/routes` is put together from.
+pub struct RoutesReporter {
+    pub(super) name: String,
+    pub(super) pop: PopName,
+    /// Who decides.
+    pub(super) routes: Option<Routes>,
+    /// The mesh as it is now.
+    pub(super) view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
+    /// The weights of now.
+    pub(super) weights: watch::Receiver<Arc<Weights>>,
+    /// The sessions with the routers.
+    pub(super) bgp: Option<Bgp>,
+    /// The node's clock.
+    pub(super) clock: Clock,
+}
+
+impl RoutesReporter {
+    /// What is announced now; none when nothing was decided lately.
+    pub fn adverts(&self) -> Option<Vec<Advert>> {
+        let Some(routes) = &self.routes else { return Some(Vec::new()) };
+        routes.now().map(|news| news.decision.adverts.clone())
+    }
+
+    /// The routes of now; none when nothing was decided lately.
+    pub fn report(&self) -> Option<RoutesReport> {
+        let Some(routes) = &self.routes else {
+            return Some(RoutesReport { node: self.name.clone(), ..RoutesReport::default() });
+        };
+        let news = routes.now()?;
+        let view = (self.view)();
+        let pop =
+            |name: &PopName, report: &PopReport| PopStatus { name: name.to_string(), report: report.clone() };
+        let others = view.pops.others.iter().map(|(name, report)| pop(name, report));
+        let sessions = self.bgp.as_ref().map(Bgp::state).unwrap_or_default();
+        Some(RoutesReport {
+            node: self.name.clone(),
+            decider: view.name_of(&news.decision.decider),
+            decided_ago_ms: self.clock.up_ms().saturating_sub(news.decided_up_ms),
+            adverts: news.decision.adverts.clone(),
+            notes: news.decision.notes.clone(),
+            drain_node: status(&news, DrainScope::Node),
+            drain_pop: status(&news, DrainScope::Pop),
+            pops: std::iter::once(pop(&self.pop, &view.pops.own)).chain(others).collect(),
+            weights: Weights::clone(&self.weights.borrow()),
+            routers: Some(sessions),
+        })
+    }
+}

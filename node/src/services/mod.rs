@@ -1,0 +1,292 @@
+//! Services that come, change and go while the node runs.
+//!
+//! ```text
+//!   admin ──check──▶ book           file ──▶ book ──▶ edge (table, health checks), admin (what is served)
+//!   admin ──set────▶ setter ──▶ region log ──▶ store's catalog ──▶ ▲
+//! ```
+//!
+//! [`begin`] makes what the edge starts with, from the file and from what the store knew when it was opened;
+//! [`Reconciler::run`] follows the catalog from there. A change is proposed by a [`Setter`].
+
+pub mod limits;
+mod registry;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use starling_proto::{
+    NodeId, UnixMs,
+    purge::{Catalog, Change, EntryId, Hlc, ServiceChange},
+};
+use tokio::sync::{Notify, watch};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use self::registry::{Listed, Parse, Registry};
+use crate::{
+    admin::{CheckService, ServiceSource, ServiceView, ServiceViews},
+    channels::seen,
+    clock::Clock,
+    edge::{Edge, Service, ServiceSettings, Services, ServicesError},
+    origin::Pool,
+    records::{Commit, CommitError},
+};
+
+/// Time for a change that is committed to reach this node's own edge, before whoever set it is answered.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Follows the catalog, and has the edge serve what it says.
+pub struct Reconciler {
+    registry: Arc<Mutex<Registry>>,
+    catalog: watch::Receiver<Arc<Catalog>>,
+    views: watch::Sender<Arc<ServiceViews>>,
+    /// The catalog that the edge serves by.
+    settled: watch::Sender<Arc<Catalog>>,
+    /// Told when the file was read again.
+    file_changed: Arc<Notify>,
+}
+
+/// The services of the node's own file, which may be read again.
+#[derive(Clone)]
+pub struct FileServices {
+    registry: Arc<Mutex<Registry>>,
+    changed: Arc<Notify>,
+}
+
+impl FileServices {
+    /// Their names.
+    pub fn names(&self) -> HashSet<String> {
+        self.registry.lock().file().keys().cloned().collect()
+    }
+
+    /// The file says these now. They are served as soon as they are set up.
+    pub fn replace(&self, services: Vec<ServiceSettings>) {
+        self.registry.lock().replace_file(services);
+        self.changed.notify_one();
+    }
+}
+
+/// Has services set in all of the mesh.
+pub struct Setter {
+    catalog: watch::Receiver<Arc<Catalog>>,
+    settled: watch::Receiver<Arc<Catalog>>,
+    me: NodeId,
+    clock: Clock,
+    /// The time of the last change from here: the next is after it, also before that is applied.
+    last: Mutex<Hlc>,
+    propose: Commit,
+}
+
+/// The services to start with, and what keeps them up to date.
+///
+/// Fails when a service of the file cannot be set up. What the mesh said never keeps a node from starting.
+pub fn begin(
+    file: Vec<ServiceSettings>,
+    parse: Parse,
+    catalog: watch::Receiver<Arc<Catalog>>,
+) -> Result<(Services, Reconciler), ServicesError> {
+    let registry = Arc::new(Mutex::new(Registry::new(file, parse)));
+    // By name, so that the same services have counters of their own on all nodes and after each start.
+    let mut of_file: Vec<_> = registry.lock().file().values().cloned().collect();
+    of_file.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+    let Update { services, views, catalog: known, .. } =
+        update(&registry, &catalog, &Services::build(of_file)?, ServiceViews::default());
+    let (views, settled) = (watch::Sender::new(Arc::new(views)), watch::Sender::new(known));
+    Ok((services, Reconciler { registry, catalog, views, settled, file_changed: Arc::default() }))
+}
+
+impl Reconciler {
+    /// What the admin API tells of the services.
+    pub fn views(&self) -> watch::Receiver<Arc<ServiceViews>> {
+        self.views.subscribe()
+    }
+
+    /// What takes in the node's file when it is read again.
+    pub fn of_file(&self) -> FileServices {
+        FileServices { registry: Arc::clone(&self.registry), changed: Arc::clone(&self.file_changed) }
+    }
+
+    /// How the admin API checks a definition before it has it set: also whether the catalog has room for it.
+    pub fn check(&self) -> CheckService {
+        let (registry, catalog) = (Arc::clone(&self.registry), self.catalog.clone());
+        Arc::new(move |name, definition| {
+            let mut registry = registry.lock();
+            let latest = Arc::clone(&catalog.borrow());
+            latest.room_for(name, Some(definition))?;
+            registry.apply(&latest);
+            let settings = registry.check(name, definition)?;
+            drop(registry);
+            Service::check(settings).map_err(|error| error.to_string())
+        })
+    }
+
+    /// What sets services in all of the mesh, in the name of `me`.
+    pub fn setter(&self, me: NodeId, clock: Clock, propose: Commit) -> Setter {
+        let (catalog, settled) = (self.catalog.clone(), self.settled.subscribe());
+        Setter { catalog, settled, me, clock, last: Mutex::default(), propose }
+    }
+
+    /// Follows the catalog until `stop`. Health checks run on `tracker`, for as long as their service is served.
+    pub async fn run(mut self, edge: Edge, tracker: TaskTracker, stop: CancellationToken) {
+        let mut checks = HealthChecks { running: HashMap::new(), tracker, stop: stop.clone() };
+        edge.services().iter().for_each(|service| checks.follow(&service.name, Some(service)));
+        loop {
+            let (is_followed, is_of_file) = tokio::select! {
+                () = stop.cancelled() => return,
+                () = self.file_changed.notified() => (true, true),
+                changed = self.catalog.changed() => (changed.is_ok(), false),
+            };
+            if !is_followed {
+                // The store is closed: nothing will change any more.
+                return stop.cancelled().await;
+            }
+            let catalog = Arc::clone(&self.catalog.borrow_and_update());
+            if !is_of_file && catalog.changed_services(&self.settled.borrow()).is_empty() {
+                continue;
+            }
+            let (registry, catalog, services) =
+                (Arc::clone(&self.registry), self.catalog.clone(), edge.services());
+            let views = ServiceViews::clone(&self.views.borrow());
+            // Certificates are read on the way.
+            match tokio::task::spawn_blocking(move || update(&registry, &catalog, &services, views)).await {
+                Ok(Update { services, views, names, catalog }) => {
+                    names.iter().for_each(|name| checks.follow(name, services.by_name(name)));
+                    edge.set_services(services);
+                    self.views.send_replace(Arc::new(views));
+                    self.settled.send_replace(catalog);
+                }
+                Err(error) => tracing::error!(%error, "the services stay as they were"),
+            }
+        }
+    }
+}
+
+/// The services after a change.
+struct Update {
+    services: Services,
+    views: ServiceViews,
+    /// Those that may differ from before.
+    names: Vec<String>,
+    /// The catalog that they follow.
+    catalog: Arc<Catalog>,
+}
+
+/// Brings services and views up to date, at the cost of what changed.
+fn update(
+    registry: &Mutex<Registry>,
+    catalog: &watch::Receiver<Arc<Catalog>>,
+    services: &Services,
+    mut views: ServiceViews,
+) -> Update {
+    let (catalog, list, names) = {
+        let mut registry = registry.lock();
+        // Read under the lock, so that the book never goes back to an earlier catalog.
+        let catalog = Arc::clone(&catalog.borrow());
+        registry.apply(&catalog);
+        let names = registry.take_changed();
+        (catalog, registry.list_of(&names), names)
+    };
+    let (services, errors) =
+        services.update(&names, list.iter().filter_map(|listed| listed.settings.clone()).collect());
+    let errors: HashMap<&str, String> =
+        errors.iter().map(|error| (error.service(), error.to_string())).collect();
+    errors.keys().for_each(|name| registry.lock().retry(name));
+    names.iter().for_each(|name| views.remove(name));
+    for listed in list {
+        let view = view(listed, &services, &errors);
+        if let Some(problem) = &view.problem {
+            tracing::error!(service = view.name, problem, "a service is not as it was set");
+        }
+        views.insert(view);
+    }
+    Update { services, views, names, catalog }
+}
+
+fn view(listed: Listed, services: &Services, errors: &HashMap<&str, String>) -> ServiceView {
+    let problem = errors.get(listed.name.as_str()).cloned().or(listed.problem);
+    let source = if listed.definition.is_some() { ServiceSource::Mesh } else { ServiceSource::File };
+    let served = services.by_name(&listed.name).map(|service| &*service.settings);
+    let origins = |settings: &ServiceSettings| settings.pool.origins.iter().map(|o| o.url.clone()).collect();
+    ServiceView {
+        hosts: served.map(|settings| settings.hosts.clone()).unwrap_or_default(),
+        origins: served.map(origins).unwrap_or_default(),
+        bucket: served.and_then(|settings| settings.bucket.clone()),
+        https_only: served.is_some_and(|settings| settings.https_only),
+        key: served.map(|settings| settings.key.clone()).unwrap_or_default(),
+        purge_ids: served.map(|settings| settings.purge_ids.clone()).unwrap_or_default(),
+        name: listed.name,
+        source,
+        definition: listed.definition,
+        problem,
+    }
+}
+
+/// The health checks that run.
+struct HealthChecks {
+    /// By service.
+    running: HashMap<String, Vec<(Pool, CancellationToken)>>,
+    tracker: TaskTracker,
+    stop: CancellationToken,
+}
+
+impl HealthChecks {
+    /// Starts those of a service's new pools, and ends those of its pools that are gone.
+    fn follow(&mut self, name: &str, service: Option<&Arc<Service>>) {
+        let mut before = self.running.remove(name).unwrap_or_default();
+        if let Some(service) = service {
+            let running =
+                service.ways().map(|way| match before.iter().position(|(pool, _)| way.pool.is(pool)) {
+                    Some(at) => before.swap_remove(at),
+                    None => {
+                        let stop = self.stop.child_token();
+                        way.pool.spawn_health_checks(&self.tracker, stop.clone());
+                        (way.pool.clone(), stop)
+                    }
+                });
+            let running = running.collect();
+            self.running.insert(name.to_owned(), running);
+        }
+        before.iter().for_each(|(_, stop)| stop.cancel());
+    }
+}
+
+impl Setter {
+    /// Has a service set, or deleted, and answers with the entry that says so. When it is committed this waits for a
+    /// moment until it is served here, so that whoever asks next is told of it.
+    pub async fn set(&self, name: String, definition: Option<String>) -> Result<EntryId, CommitError> {
+        let change = {
+            let mut last = self.last.lock();
+            let catalog = Arc::clone(&self.catalog.borrow());
+            // Also what deletes a service of the file is one name more.
+            catalog.room_for(&name, definition.as_deref()).map_err(CommitError::Refused)?;
+            let known = catalog.latest().max(*last);
+            let change = service_change(known, self.me, self.clock.now_ms(), name, definition);
+            *last = change.at;
+            change
+        };
+        let (name, at) = (change.name.clone(), change.at);
+        let id = (self.propose)(Change::Service(change)).await?;
+        let mut settled = self.settled.clone();
+        let is_served = |catalog: &Arc<Catalog>| catalog.service(&name).is_some_and(|change| change.at >= at);
+        if tokio::time::timeout(SETTLE_TIMEOUT, seen(&mut settled, is_served)).await.is_err() {
+            tracing::warn!(service = name, entry = %id, "a service that was set has not reached this node yet");
+        }
+        Ok(id)
+    }
+}
+
+/// What is said of a service now: after all that was said until `known`, whatever the clock shows.
+pub fn service_change(
+    known: Hlc,
+    me: NodeId,
+    now: UnixMs,
+    name: String,
+    definition: Option<String>,
+) -> ServiceChange {
+    ServiceChange { name, at: known.next(me, now), definition }
+}
