@@ -14,9 +14,9 @@ use crate::NodeId;
 
 /// How a node of the region fares, as its leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fare {
+pub enum Liveness {
     /// It is there, or no verdict has been reached.
-    There,
+    Alive,
     /// It is dead or not known any more, for so long, in milliseconds.
     Silent(u64),
     /// It said good-bye, so long ago, in milliseconds.
@@ -25,11 +25,11 @@ pub enum Fare {
 
 /// A node of the region that may shield, or that is in the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct Observed {
     /// Its PoP.
     pub pop: String,
     /// How it fares.
-    pub fare: Fare,
+    pub liveness: Liveness,
     /// Whether it has the log up to its end, or nearly.
     pub caught_up: bool,
 }
@@ -51,11 +51,11 @@ pub struct Bounds {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Take a node in as a learner.
-    Learn(NodeId),
+    AddLearner(NodeId),
     /// Let a learner go.
-    Forget(NodeId),
+    RemoveLearner(NodeId),
     /// These vote from now on; who voted before is a learner then.
-    Vote(BTreeSet<NodeId>),
+    SetVoters(BTreeSet<NodeId>),
 }
 
 /// The next change that the leader `me` of a group should make, if there is one.
@@ -63,24 +63,24 @@ pub fn next_change(
     me: NodeId,
     voters: &BTreeSet<NodeId>,
     learners: &BTreeSet<NodeId>,
-    seen: &BTreeMap<NodeId, Seen>,
+    seen: &BTreeMap<NodeId, Observed>,
     bounds: Bounds,
 ) -> Option<Step> {
-    let is_there = |node: &NodeId| seen.get(node).is_some_and(|seen| seen.fare == Fare::There);
-    let is_gone = |node: &NodeId| match seen.get(node).map(|seen| seen.fare) {
-        Some(Fare::There) => false,
-        Some(Fare::Silent(for_ms)) => for_ms >= bounds.replace_after_ms,
-        Some(Fare::Left(_)) | None => true,
+    let is_there = |node: &NodeId| seen.get(node).is_some_and(|seen| seen.liveness == Liveness::Alive);
+    let is_gone = |node: &NodeId| match seen.get(node).map(|seen| seen.liveness) {
+        Some(Liveness::Alive) => false,
+        Some(Liveness::Silent(for_ms)) => for_ms >= bounds.replace_after_ms,
+        Some(Liveness::Left(_)) | None => true,
     };
     let wanted = next_voters(me, voters, learners, seen, bounds);
     if wanted != *voters {
-        return Some(Step::Vote(wanted));
+        return Some(Step::SetVoters(wanted));
     }
     if let Some(gone) = learners.iter().find(|node| is_gone(node)) {
-        return Some(Step::Forget(*gone));
+        return Some(Step::RemoveLearner(*gone));
     }
     let new = seen.keys().find(|node| is_there(node) && !voters.contains(*node) && !learners.contains(*node));
-    new.copied().filter(|_| learners.len() < bounds.learners_max).map(Step::Learn)
+    new.copied().filter(|_| learners.len() < bounds.learners_max).map(Step::AddLearner)
 }
 
 /// Who should vote.
@@ -88,26 +88,26 @@ fn next_voters(
     me: NodeId,
     voters: &BTreeSet<NodeId>,
     learners: &BTreeSet<NodeId>,
-    seen: &BTreeMap<NodeId, Seen>,
+    seen: &BTreeMap<NodeId, Observed>,
     bounds: Bounds,
 ) -> BTreeSet<NodeId> {
-    let fare = |node: &NodeId| seen.get(node).map_or(Fare::Left(u64::MAX), |seen| seen.fare);
+    let liveness = |node: &NodeId| seen.get(node).map_or(Liveness::Left(u64::MAX), |seen| seen.liveness);
     let has_left = |node: &NodeId| {
-        *node != me && matches!(fare(node), Fare::Left(for_ms) if for_ms >= bounds.release_after_ms)
+        *node != me && matches!(liveness(node), Liveness::Left(for_ms) if for_ms >= bounds.release_after_ms)
     };
     let is_lost = |node: &NodeId| {
         *node != me
-            && match fare(node) {
-                Fare::There => false,
-                Fare::Silent(for_ms) => for_ms >= bounds.replace_after_ms,
-                Fare::Left(_) => true,
+            && match liveness(node) {
+                Liveness::Alive => false,
+                Liveness::Silent(for_ms) => for_ms >= bounds.replace_after_ms,
+                Liveness::Left(_) => true,
             }
     };
     let sound: Vec<NodeId> = voters.iter().copied().filter(|node| !is_lost(node)).collect();
     let ready = learners
         .iter()
         .copied()
-        .filter(|node| seen.get(node).is_some_and(|seen| seen.fare == Fare::There && seen.caught_up));
+        .filter(|node| seen.get(node).is_some_and(|seen| seen.liveness == Liveness::Alive && seen.caught_up));
     let candidates: Vec<NodeId> = sound.iter().copied().chain(ready).collect();
     let stayed = voters.iter().filter(|node| !has_left(node)).count();
     // Voters that are only silent are not given up for nothing.
@@ -119,7 +119,7 @@ fn next_voters(
             chosen.insert(*silent);
         }
     }
-    let present = chosen.iter().filter(|node| **node == me || fare(node) == Fare::There).count();
+    let present = chosen.iter().filter(|node| **node == me || liveness(node) == Liveness::Alive).count();
     if present * 2 > chosen.len() { chosen } else { voters.clone() }
 }
 
@@ -172,11 +172,11 @@ mod tests {
         numbers.iter().copied().map(id).collect()
     }
 
-    fn there(pop: &str) -> Seen {
-        Seen { pop: pop.to_owned(), fare: Fare::There, caught_up: true }
+    fn there(pop: &str) -> Observed {
+        Observed { pop: pop.to_owned(), liveness: Liveness::Alive, caught_up: true }
     }
 
-    fn region(nodes: &[(u8, &str)]) -> BTreeMap<NodeId, Seen> {
+    fn region(nodes: &[(u8, &str)]) -> BTreeMap<NodeId, Observed> {
         nodes.iter().map(|(number, pop)| (id(*number), there(pop))).collect()
     }
 
@@ -184,15 +184,15 @@ mod tests {
     fn settle(
         voters: &mut BTreeSet<NodeId>,
         learners: &mut BTreeSet<NodeId>,
-        seen: &BTreeMap<NodeId, Seen>,
+        seen: &BTreeMap<NodeId, Observed>,
         me: NodeId,
     ) -> usize {
         for steps in 0..100 {
             match next_change(me, voters, learners, seen, BOUNDS) {
                 None => return steps,
-                Some(Step::Learn(node)) => assert!(learners.insert(node) && !voters.contains(&node)),
-                Some(Step::Forget(node)) => assert!(learners.remove(&node)),
-                Some(Step::Vote(new)) => {
+                Some(Step::AddLearner(node)) => assert!(learners.insert(node) && !voters.contains(&node)),
+                Some(Step::RemoveLearner(node)) => assert!(learners.remove(&node)),
+                Some(Step::SetVoters(new)) => {
                     learners.extend(voters.difference(&new));
                     learners.retain(|node| !new.contains(node));
                     *voters = new;
@@ -222,13 +222,13 @@ mod tests {
     fn a_dead_voter_is_replaced_after_a_while_or_kept() {
         let mut seen = region(&[(1, "a"), (2, "a"), (3, "a")]);
         let (mut voters, mut learners) = (ids(&[1, 2, 3]), BTreeSet::new());
-        seen.get_mut(&id(3)).unwrap().fare = Fare::Silent(60_000);
+        seen.get_mut(&id(3)).unwrap().liveness = Liveness::Silent(60_000);
         assert_eq!(settle(&mut voters, &mut learners, &seen, id(1)), 0, "nobody is there instead");
         seen.insert(id(4), there("a"));
-        seen.get_mut(&id(3)).unwrap().fare = Fare::Silent(4_999);
+        seen.get_mut(&id(3)).unwrap().liveness = Liveness::Silent(4_999);
         settle(&mut voters, &mut learners, &seen, id(1));
         assert_eq!(voters, ids(&[1, 2, 3]), "it may come back");
-        seen.get_mut(&id(3)).unwrap().fare = Fare::Silent(5_000);
+        seen.get_mut(&id(3)).unwrap().liveness = Liveness::Silent(5_000);
         settle(&mut voters, &mut learners, &seen, id(1));
         assert_eq!((voters, learners), (ids(&[1, 2, 4]), ids(&[])));
     }
@@ -237,7 +237,7 @@ mod tests {
     fn who_says_good_bye_is_replaced_at_once_and_who_lags_does_not_vote() {
         let mut seen = region(&[(1, "a"), (2, "a"), (3, "a"), (4, "b"), (5, "c")]);
         let (mut voters, mut learners) = (ids(&[1, 2, 3]), ids(&[4, 5]));
-        seen.get_mut(&id(2)).unwrap().fare = Fare::Left(0);
+        seen.get_mut(&id(2)).unwrap().liveness = Liveness::Left(0);
         seen.get_mut(&id(4)).unwrap().caught_up = false;
         settle(&mut voters, &mut learners, &seen, id(1));
         assert_eq!((voters, learners), (ids(&[1, 3, 5]), ids(&[4])));
@@ -248,18 +248,18 @@ mod tests {
     fn who_said_good_bye_is_not_given_up_before_a_while() {
         let mut seen = region(&[(1, "a"), (2, "a"), (3, "a")]);
         let (mut voters, mut learners) = (ids(&[1, 2, 3]), BTreeSet::new());
-        seen.get_mut(&id(3)).unwrap().fare = Fare::Left(59_999);
+        seen.get_mut(&id(3)).unwrap().liveness = Liveness::Left(59_999);
         assert_eq!(settle(&mut voters, &mut learners, &seen, id(1)), 0, "it may only be started anew");
-        seen.get_mut(&id(3)).unwrap().fare = Fare::Left(60_000);
+        seen.get_mut(&id(3)).unwrap().liveness = Liveness::Left(60_000);
         settle(&mut voters, &mut learners, &seen, id(1));
         assert_eq!((voters, learners), (ids(&[1]), ids(&[2])));
     }
 
-    fn fare() -> impl Strategy<Value = Fare> {
+    fn liveness() -> impl Strategy<Value = Liveness> {
         prop_oneof![
-            4 => Just(Fare::There),
-            2 => (0..10_000u64).prop_map(Fare::Silent),
-            1 => (0..100_000u64).prop_map(Fare::Left),
+            4 => Just(Liveness::Alive),
+            2 => (0..10_000u64).prop_map(Liveness::Silent),
+            1 => (0..100_000u64).prop_map(Liveness::Left),
         ]
     }
 
@@ -267,12 +267,12 @@ mod tests {
         /// Whatever is seen, changes come to an end, keep the leader, a living majority and an odd number.
         #[test]
         fn it_settles_with_a_living_majority(
-            nodes in prop::collection::vec((fare(), any::<bool>(), 0..4u8, 0..3u8), 1..12),
+            nodes in prop::collection::vec((liveness(), any::<bool>(), 0..4u8, 0..3u8), 1..12),
         ) {
             let (mut voters, mut learners, mut seen) = (BTreeSet::new(), BTreeSet::new(), BTreeMap::new());
-            for (number, (fare, caught_up, pop, place)) in nodes.into_iter().enumerate() {
+            for (number, (liveness, caught_up, pop, place)) in nodes.into_iter().enumerate() {
                 let node = id(number as u8);
-                seen.insert(node, Seen { pop: pop.to_string(), fare, caught_up });
+                seen.insert(node, Observed { pop: pop.to_string(), liveness, caught_up });
                 match place {
                     0 => drop(voters.insert(node)),
                     1 => drop(learners.insert(node)),
@@ -282,12 +282,12 @@ mod tests {
             let me = id(0);
             learners.remove(&me);
             voters.insert(me);
-            seen.get_mut(&me).unwrap().fare = Fare::There;
+            seen.get_mut(&me).unwrap().liveness = Liveness::Alive;
             let before = voters.clone();
             settle(&mut voters, &mut learners, &seen, me);
             prop_assert!(voters.contains(&me));
             let lives = |set: &BTreeSet<NodeId>| {
-                set.iter().filter(|node| seen[node].fare == Fare::There).count() * 2 > set.len()
+                set.iter().filter(|node| seen[node].liveness == Liveness::Alive).count() * 2 > set.len()
             };
             prop_assert!(lives(&voters) || voters == before);
             prop_assert!(voters == before || (voters.len() % 2 == 1 && voters.len() <= 5) || voters.len() < before.len(),

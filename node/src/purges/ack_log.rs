@@ -25,7 +25,7 @@ const ENTRIES_MAX: u64 = 4_096;
 /// Times kept of one node.
 const STEPS_MAX: usize = 1_024;
 
-/// The book of one node; a cheap handle.
+/// The record of one node; a cheap handle.
 #[derive(Clone)]
 pub struct AckLog(Arc<Inner>);
 
@@ -49,7 +49,7 @@ struct Acks {
 struct Progress(VecDeque<(u64, u64)>);
 
 impl AckLog {
-    /// An empty book about the nodes of `view`.
+    /// An empty record about the nodes of `view`.
     pub fn new(view: watch::Receiver<Arc<View>>) -> Self {
         Self(Arc::new(Inner { state: Mutex::default(), generation: watch::Sender::new(0), view }))
     }
@@ -85,7 +85,7 @@ impl AckLog {
         }
     }
 
-    /// Who has applied an entry of the own region's log, as is known here; none when the log lives another life.
+    /// Who has applied an entry of the own region's log, as is known here; none when the log lives another epoch.
     pub fn receipt(&self, of: Version) -> Option<Receipt> {
         let view = Arc::clone(&self.0.view.borrow());
         self.0.state.lock().receipt(of, &view)
@@ -145,7 +145,7 @@ impl Acks {
         }
     }
 
-    /// Whether a life of the log is the book's; a later one begins a new book.
+    /// Whether an epoch of the log is the record's; a later one begins a new record.
     fn enter_epoch(&mut self, epoch: u64) -> bool {
         if epoch > self.epoch {
             *self = Self { epoch, ..Self::default() };

@@ -97,7 +97,7 @@ impl AckTracker {
         receipt
     }
 
-    /// Answers [`Call::Receipt`]: the leader by its book. Others pass a question of another region on to the leader;
+    /// Answers [`Call::Receipt`]: the leader by its record. Others pass a question of another region on to the leader;
     /// who is asked by its own region is taken for the leader, and says when it is not.
     pub async fn answer(&self, from: NodeId, id: EntryId, wait_ms: u32) -> Reply {
         self.0.parts.counters.answered.increment();

@@ -44,7 +44,7 @@ impl Replicator {
             let reported = reached.iter().find(|reach| reach.node == to).map(|reach| reach.at);
             acks.get_or_insert_default().extend(reached);
             let Some(reported) = reported else { return acks };
-            // It knows nothing of the log, or it knows another life of it: from the beginning then.
+            // It knows nothing of the log, or it knows another epoch of it: from the beginning then.
             let now = reported.filter(|now| now.epoch == sent.epoch).unwrap_or(Version { index: 0, ..sent });
             let is_behind = !is_probe && now.index < sent.index;
             // It has less than was thought, or could not write it down: once more from there, and no more.

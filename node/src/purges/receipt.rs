@@ -38,7 +38,7 @@ impl Purges {
         let committed =
             Committed { id, at_ms: entry.as_ref().map_or(0, |entry| entry.at_ms), fence_ms: u64::MAX };
         let commit = Commit {
-            // An entry that is here was applied, if in a former life of the log.
+            // An entry that is here was applied, if in a former epoch of the log.
             applied_after_ms: (entry.is_some() || self.is_applied(&committed.id)).then_some(0),
             acknowledged: purge.as_ref().and_then(|purge| purge.acknowledged).unwrap_or_else(Instant::now),
             committed,

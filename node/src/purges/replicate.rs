@@ -45,7 +45,7 @@ const LOGS_MAX: usize = 2_048;
 /// What nodes said of themselves and is not heard yet; what finds no place is said again.
 const REPORTS_MAX: usize = 4_096;
 
-/// Said in [`Call::Missing`] of a log that is not taken up: it is later than any life, so nothing of it is sent. It
+/// Said in [`Call::Missing`] of a log that is not taken up: it is later than any epoch, so nothing of it is sent. It
 /// is no word of what is applied.
 pub(super) const IGNORED: Version = Version { epoch: u64::MAX, index: u64::MAX };
 

@@ -173,10 +173,10 @@ fn a_fence_is_waited_for_in_whole() {
     assert_eq!(commit(0).fenced_at(), acknowledged, "nobody holds a lease");
 }
 
-/// Once a greater epoch was taken for "further": purges that a group committed in a former life of its log counted as
+/// Once a greater epoch was taken for "further": purges that a group committed in a former epoch of its log counted as
 /// applied everywhere, while every node left them out.
 #[tokio::test]
-async fn an_entry_of_a_former_life_of_the_log_is_not_applied_and_never_comes() {
+async fn an_entry_of_a_former_epoch_of_the_log_is_not_applied_and_never_comes() {
     let dir = tempfile::tempdir().expect("a directory");
     let purges = alone(&dir).await;
     let receipt = purges.purge(request(Wait::Committed)).await.expect("it is written");
@@ -186,7 +186,7 @@ async fn an_entry_of_a_former_life_of_the_log_is_not_applied_and_never_comes() {
     let after = Version { epoch: epoch + 1, index: index + 7 };
     let base = Some(Base::default());
     let batch = Batch { region: id.region.clone(), since: 0, after, base, entries: Vec::new() };
-    purges.0.parts.store.apply(batch).await.expect("a later life begins");
+    purges.0.parts.store.apply(batch).await.expect("a later epoch begins");
     assert!(!purges.is_applied(&id) && !purges.is_applied(&next));
     let far = Instant::now() + Duration::from_secs(3_600);
     assert!(!purges.await_applied(&next, None, far).await, "nobody waits for what cannot come");

@@ -27,7 +27,7 @@ use super::{
     member::{Member, Running},
     pieces::Incoming,
     types::{LogId, Types, end},
-    wire::{Ask, State, Told},
+    wire::{Request, Response, State},
 };
 use crate::channels::seen;
 
@@ -45,15 +45,15 @@ impl Member {
         let is_of_region = self.is_of_region(&from);
         match call {
             Call::Group(bytes) => {
-                let told = match self.running() {
-                    _ if !is_of_region => Told::No("the one who asks is not of this region".to_owned()),
-                    None => Told::No("its disk is not open".to_owned()),
+                let response = match self.running() {
+                    _ if !is_of_region => Response::No("the one who asks is not of this region".to_owned()),
+                    None => Response::No("its disk is not open".to_owned()),
                     Some(running) => match codec::decode(&bytes) {
-                        Ok(question) => self.tell(&running, from, question).await,
-                        Err(why) => Told::No(why),
+                        Ok(request) => self.handle(&running, from, request).await,
+                        Err(why) => Response::No(why),
                     },
                 };
-                match codec::encode(&told) {
+                match codec::encode(&response) {
                     Ok(bytes) => Reply::Group(Bytes::from(bytes)),
                     Err(_) => Reply::Refused(Refusal::NotServed),
                 }
@@ -79,85 +79,94 @@ impl Member {
         claim.is_some_and(|claim| claim.region == self.settings.region.as_str())
     }
 
-    async fn tell(self: &Arc<Self>, running: &Running, from: NodeId, question: Ask) -> Told {
-        let told = match question {
-            Ask::State => Ok(Told::State(self.state_here(running))),
-            Ask::Promise(promise) => self.promise(running, from, promise).await.map(|()| Told::Yes),
-            Ask::Append(birth, rpc) => match self.admit(running, birth).await {
-                Ok(()) => self.append(running, birth, rpc).await.map(Told::Append),
-                Err(told) => Ok(told),
+    async fn handle(self: &Arc<Self>, running: &Running, from: NodeId, request: Request) -> Response {
+        let response = match request {
+            Request::State => Ok(Response::State(self.state_here(running))),
+            Request::Promise(promise) => self.promise(running, from, promise).await.map(|()| Response::Yes),
+            Request::Append(group_id, rpc) => match self.admit(running, group_id).await {
+                Ok(()) => self.append(running, group_id, rpc).await.map(Response::Append),
+                Err(response) => Ok(response),
             },
-            Ask::Snapshot(birth, rpc) => match self.admit(running, birth).await {
+            Request::Snapshot(group_id, rpc) => match self.admit(running, group_id).await {
                 Ok(()) if is_overwritten(running, rpc.meta.last_log_id.as_slice()).await => {
                     Err(OVERWRITTEN.to_owned())
                 }
                 Ok(()) => {
-                    let told = running.raft.install_snapshot(rpc).await;
+                    let response = running.raft.install_snapshot(rpc).await;
                     *running.led.lock() = Some(Instant::now());
-                    told.map(Told::Snapshot).map_err(|error| error.to_string())
+                    response.map(Response::Snapshot).map_err(|error| error.to_string())
                 }
-                Err(told) => Ok(told),
+                Err(response) => Ok(response),
             },
-            Ask::Vote(birth, epoch, rpc) => match self.admit(running, birth).await {
-                Ok(()) => match self.may_vote(running, birth, epoch, &rpc).await {
-                    Ok(()) => running.raft.vote(rpc).await.map(Told::Vote).map_err(|error| error.to_string()),
+            Request::Vote(group_id, epoch, rpc) => match self.admit(running, group_id).await {
+                Ok(()) => match self.may_vote(running, group_id, epoch, &rpc).await {
+                    Ok(()) => {
+                        running.raft.vote(rpc).await.map(Response::Vote).map_err(|error| error.to_string())
+                    }
                     Err(why) => Err(why),
                 },
-                Err(told) => Ok(told),
+                Err(response) => Ok(response),
             },
-            Ask::Piece(birth, piece) => match self.admit(running, birth).await {
-                Ok(()) => Ok(Told::Held(running.incoming.lock().add(&piece))),
-                Err(told) => Ok(told),
+            Request::Piece(group_id, piece) => match self.admit(running, group_id).await {
+                Ok(()) => Ok(Response::Held(running.incoming.lock().add(&piece))),
+                Err(response) => Ok(response),
             },
-            Ask::AppendHeld(birth, mut rpc, id) => match self.admit(running, birth).await {
+            Request::AppendHeld(group_id, mut rpc, id) => match self.admit(running, group_id).await {
                 Ok(()) => match running.held(id) {
                     Ok(entries) => {
                         rpc.entries = entries;
-                        let told = self.append(running, birth, rpc).await;
-                        told.inspect(|_| *running.incoming.lock() = Incoming::default()).map(Told::Append)
+                        let response = self.append(running, group_id, rpc).await;
+                        response
+                            .inspect(|_| *running.incoming.lock() = Incoming::default())
+                            .map(Response::Append)
                     }
-                    Err(held) => Ok(Told::Held(held)),
+                    Err(held) => Ok(Response::Held(held)),
                 },
-                Err(told) => Ok(told),
+                Err(response) => Ok(response),
             },
-            Ask::Release(birth, node) => match self.admit(running, birth).await {
-                Ok(()) => self.let_go(running, node).map(|()| Told::Yes),
-                Err(told) => Ok(told),
+            Request::Release(group_id, node) => match self.admit(running, group_id).await {
+                Ok(()) => self.mark_released(running, node).map(|()| Response::Yes),
+                Err(response) => Ok(response),
             },
-            Ask::Elect(_) if self.is_leaving() => Err("it leaves, too".to_owned()),
-            Ask::Elect(birth) => match self.admit(running, birth).await {
-                Ok(()) => self.stand(running).await.map(|()| Told::Yes),
-                Err(told) => Ok(told),
+            Request::Elect(_) if self.is_leaving() => Err("it leaves, too".to_owned()),
+            Request::Elect(group_id) => match self.admit(running, group_id).await {
+                Ok(()) => self.campaign(running).await.map(|()| Response::Yes),
+                Err(response) => Ok(response),
             },
         };
-        told.unwrap_or_else(Told::No)
+        response.unwrap_or_else(Response::No)
     }
 
     fn state_here(&self, running: &Running) -> State {
         State {
-            birth: running.birth(),
+            group_id: running.group_id(),
             forming: *self.forming.lock(),
             applied: self.log.applied(),
             last: end(&running.metrics()),
-            promised: running.promised.load(Relaxed).max(running.birth_min),
+            promised: running.promised.load(Relaxed).max(running.group_id_min),
         }
     }
 
-    /// Whether a message of the group with this birth is for this node.
-    async fn admit(&self, running: &Running, birth: u64) -> Result<(), Told> {
-        match running.birth() {
-            Some(mine) if mine == birth => return Ok(()),
-            Some(mine) if mine > birth => return Err(Told::Outlived(mine)),
+    /// Whether a message of the group with this id is for this node.
+    async fn admit(&self, running: &Running, group_id: u64) -> Result<(), Response> {
+        match running.group_id() {
+            Some(mine) if mine == group_id => return Ok(()),
+            Some(mine) if mine > group_id => return Err(Response::Superseded(mine)),
             Some(_) => {
-                self.outlived.send_if_modified(|known| std::mem::replace(known, birth.max(*known)) < birth);
-                return Err(Told::No("it is leaving a group that was outlived".to_owned()));
+                self.superseded
+                    .send_if_modified(|known| std::mem::replace(known, group_id.max(*known)) < group_id);
+                return Err(Response::No("it is leaving a group that was superseded".to_owned()));
             }
-            None if running.birth_min > birth => return Err(Told::Outlived(running.birth_min)),
+            None if running.group_id_min > group_id => {
+                return Err(Response::Superseded(running.group_id_min));
+            }
             None => {}
         }
-        *self.lonely_since.lock() = Some(Instant::now());
-        match &*running.pledge.lock().await {
-            Some(promise) if promise.epoch != birth => Err(Told::No("it is promised to another".to_owned())),
+        *self.ungrouped_since.lock() = Some(Instant::now());
+        match &*running.held_promise.lock().await {
+            Some(promise) if promise.epoch != group_id => {
+                Err(Response::No("it is promised to another".to_owned()))
+            }
             _ => Ok(()),
         }
     }
@@ -165,27 +174,27 @@ impl Member {
     async fn append(
         &self,
         running: &Running,
-        birth: u64,
+        group_id: u64,
         rpc: AppendEntriesRequest<Types>,
     ) -> Result<AppendEntriesResponse<NodeId>, String> {
-        if running.birth().is_none() && !self.has_promised(running, birth).await {
+        if running.group_id().is_none() && !self.has_promised(running, group_id).await {
             self.be_newcomer(running, true).await?;
         }
         let entries = rpc.entries.iter().map(|entry| entry.log_id);
-        let told = rpc.prev_log_id.into_iter().chain(rpc.leader_commit).chain(entries);
-        if is_overwritten(running, &told.collect::<Vec<_>>()).await {
+        let ids = rpc.prev_log_id.into_iter().chain(rpc.leader_commit).chain(entries);
+        if is_overwritten(running, &ids.collect::<Vec<_>>()).await {
             return Err(OVERWRITTEN.to_owned());
         }
         let has = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
         let is_whole = has >= rpc.leader_commit && rpc.leader_commit.is_some();
-        let told = running.raft.append_entries(rpc).await.map_err(|error| error.to_string())?;
-        if !matches!(told, AppendEntriesResponse::HigherVote(_)) {
+        let response = running.raft.append_entries(rpc).await.map_err(|error| error.to_string())?;
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
             *running.led.lock() = Some(Instant::now());
         }
-        if is_whole && told.is_success() {
+        if is_whole && response.is_success() {
             self.be_newcomer(running, false).await?;
         }
-        Ok(told)
+        Ok(response)
     }
 
     async fn be_newcomer(&self, running: &Running, is_newcomer: bool) -> Result<(), String> {
@@ -197,23 +206,23 @@ impl Member {
         Ok(())
     }
 
-    async fn has_promised(&self, running: &Running, birth: u64) -> bool {
-        running.pledge.lock().await.as_ref().is_some_and(|promise| promise.epoch == birth)
+    async fn has_promised(&self, running: &Running, group_id: u64) -> bool {
+        running.held_promise.lock().await.as_ref().is_some_and(|promise| promise.epoch == group_id)
     }
 
     async fn may_vote(
         &self,
         running: &Running,
-        birth: u64,
+        group_id: u64,
         epoch: u64,
         rpc: &VoteRequest<NodeId>,
     ) -> Result<(), String> {
-        let is_empty = running.birth().is_none() && !self.has_promised(running, birth).await;
+        let is_empty = running.group_id().is_none() && !self.has_promised(running, group_id).await;
         if is_empty || running.is_newcomer.load(Relaxed) {
             return Err("it may have forgotten entries, and votes when it has all".to_owned());
         }
         let has = Version { epoch, index: rpc.last_log_id.map_or(0, |last| last.index + 1) };
-        match self.heard() {
+        match self.known_head() {
             Some(known) if known > has && !self.is_lost.load(Relaxed) => {
                 let last = running.disk.run(|disk| disk.last()).await.map_err(|error| error.to_string())?;
                 if last > rpc.last_log_id {
@@ -227,20 +236,20 @@ impl Member {
     }
 
     /// Stands for election until somebody else than before leads.
-    async fn stand(&self, running: &Running) -> Result<(), String> {
-        let (since, mut told) = (Instant::now(), running.raft.metrics());
-        let before = told.borrow().current_leader;
+    async fn campaign(&self, running: &Running) -> Result<(), String> {
+        let (since, mut metrics) = (Instant::now(), running.raft.metrics());
+        let before = metrics.borrow().current_leader;
         // Voters that still hear the old leader refuse: each attempt has time to depose it.
         let patience = self.settings.election.min(ELECT_EVERY);
         while since.elapsed() < ELECT_MAX {
             if running.leads() {
                 return Ok(());
             }
-            if self.has_lost(self.heard(), running).await || running.is_newcomer.load(Relaxed) {
+            if self.has_lost(self.known_head(), running).await || running.is_newcomer.load(Relaxed) {
                 return Err("it lacks entries".to_owned());
             }
             running.raft.trigger().elect().await.map_err(|error| error.to_string())?;
-            let led = seen(&mut told, |metrics| {
+            let led = seen(&mut metrics, |metrics| {
                 let is_other = metrics.current_leader.is_some() && metrics.current_leader != before;
                 metrics.state == ServerState::Leader || is_other
             });
@@ -257,10 +266,9 @@ impl Member {
 /// Whether a leader's log, of which these entries are, lacks some that are committed here. An entry of a later term
 /// stands after all that was committed in earlier ones (Ongaro 2014, section 3.6.3), unless disks were rolled back.
 /// Raft itself takes what is committed for equal everywhere, and would mix the two logs: this node's has to go.
-async fn is_overwritten(running: &Running, told: &[LogId]) -> bool {
-    let stands_in_place_of = |last: LogId| {
-        told.iter().any(|told| told.leader_id.term > last.leader_id.term && told.index <= last.index)
-    };
+async fn is_overwritten(running: &Running, ids: &[LogId]) -> bool {
+    let stands_in_place_of =
+        |last: LogId| ids.iter().any(|id| id.leader_id.term > last.leader_id.term && id.index <= last.index);
     let (applied, end) = {
         let metrics = running.raft.metrics();
         let metrics = metrics.borrow();

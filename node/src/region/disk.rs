@@ -58,9 +58,9 @@ pub(super) enum Name {
     Promise,
     /// The greatest epoch that was ever promised, to whomever: no group is formed with it, or a lower one, any more.
     Promised,
-    /// The birth of the last group that this node was of, or let go: an older one is not joined any more.
-    Birth,
-    /// Whether this node was taken in with an empty disk, and may lack what it acknowledged in an earlier life.
+    /// The id of the last group that this node was of, or let go: an older one is not joined any more.
+    GroupId,
+    /// Whether this node was taken in with an empty disk, and may lack what it acknowledged in an earlier epoch.
     Newcomer,
     /// What has to be there: a [`Tally`].
     Tally,
@@ -78,7 +78,7 @@ struct Tally {
 }
 
 /// Why a disk cannot be used as it is.
-enum Unfit {
+enum LoadError {
     /// Files are damaged, or something is missing.
     Damaged(String),
     Failed(io::Error),
@@ -100,9 +100,9 @@ pub(super) struct Disk {
     _closing: DropGuard,
 }
 
-/// What a node still knows when it forgot its group: see [`Name::Birth`] and [`Name::Promised`].
-pub(super) struct Outlasting {
-    pub birth: u64,
+/// What a node still knows when it forgot its group: see [`Name::GroupId`] and [`Name::Promised`].
+pub(super) struct Retained {
+    pub group_id: u64,
     pub promised: u64,
 }
 
@@ -127,11 +127,11 @@ impl Disk {
         let (why, kept) = match Self::open_files(path) {
             Ok(disk) => match disk.check() {
                 Ok(()) => return Ok(disk),
-                Err(Unfit::Damaged(why)) => (why, disk.outlasting().ok()),
-                Err(Unfit::Failed(error)) => return Err(error),
+                Err(LoadError::Damaged(why)) => (why, disk.retained().ok()),
+                Err(LoadError::Failed(error)) => return Err(error),
             },
-            Err(Unfit::Damaged(why)) => (why, None),
-            Err(Unfit::Failed(error)) => return Err(error),
+            Err(LoadError::Damaged(why)) => (why, None),
+            Err(LoadError::Failed(error)) => return Err(error),
         };
         tracing::error!(
             path = %path.display(), %why,
@@ -140,25 +140,25 @@ impl Disk {
         DB::destroy(&db_options(), path).map_err(|error| named(path, error))?;
         SyncedWrites::forget(path)?;
         let disk = Self::open_files(path).map_err(|unfit| match unfit {
-            Unfit::Damaged(why) => named(path, why),
-            Unfit::Failed(error) => error,
+            LoadError::Damaged(why) => named(path, why),
+            LoadError::Failed(error) => error,
         })?;
         if let Some(kept) = kept {
-            disk.begin_anew(kept)?;
+            disk.reset(kept)?;
         }
         Ok(disk)
     }
 
-    fn open_files(path: &Path) -> Result<Self, Unfit> {
+    fn open_files(path: &Path) -> Result<Self, LoadError> {
         if is_manifest_cut(path) {
-            return Err(Unfit::Damaged("RocksDB's MANIFEST is damaged".to_owned()));
+            return Err(LoadError::Damaged("RocksDB's MANIFEST is damaged".to_owned()));
         }
         let others = formats::other_families(path, &[LOG, META]);
         let families = [LOG, META].into_iter().chain(others.iter().map(String::as_str));
         let families = families.map(|name| ColumnFamilyDescriptor::new(name, family_options()));
         let db =
             DB::open_cf_descriptors(&db_options(), path, families).map_err(|error| unfit(path, &error))?;
-        let synced = SyncedWrites::open(path).map_err(|error| Unfit::Failed(named(path, error)))?;
+        let synced = SyncedWrites::open(path).map_err(|error| LoadError::Failed(named(path, error)))?;
         let closed = CancellationToken::new();
         let _closing = closed.clone().drop_guard();
         Ok(Self {
@@ -174,28 +174,28 @@ impl Disk {
     }
 
     /// Whether all is there that was written.
-    fn check(&self) -> Result<(), Unfit> {
+    fn check(&self) -> Result<(), LoadError> {
         for item in self.db.iterator_cf(self.family(META), IteratorMode::Start) {
             item.map_err(|error| unfit(&self.path, &error))?;
         }
-        let damaged = |why: String| Err(Unfit::Damaged(why));
-        let purged: Option<LogId> = self.get(Name::Purged).map_err(Unfit::Failed)?;
+        let damaged = |why: String| Err(LoadError::Damaged(why));
+        let purged: Option<LogId> = self.get(Name::Purged).map_err(LoadError::Failed)?;
         let mut end = purged.map_or(0, |purged| purged.index + 1);
         for item in self.db.iterator_cf(self.family(LOG), IteratorMode::Start) {
             let (key, value) = item.map_err(|error| unfit(&self.path, &error))?;
-            let entry = self.decode_entry(&key, &value).map_err(Unfit::Failed)?;
+            let entry = self.decode_entry(&key, &value).map_err(LoadError::Failed)?;
             if end != entry.log_id.index {
                 return damaged(format!("entries from {end} to {} are missing", entry.log_id.index));
             }
             end += 1;
         }
-        let applied: Applied = self.get(Name::Applied).map_err(Unfit::Failed)?.unwrap_or_default();
+        let applied: Applied = self.get(Name::Applied).map_err(LoadError::Failed)?.unwrap_or_default();
         if purged > applied.last {
             return damaged("entries were dropped before they were applied".to_owned());
         }
-        let vote: Option<Vote> = self.get(Name::Vote).map_err(Unfit::Failed)?;
+        let vote: Option<Vote> = self.get(Name::Vote).map_err(LoadError::Failed)?;
         let term = vote.map_or(0, |vote| vote.leader_id().term);
-        let tally: Tally = self.get(Name::Tally).map_err(Unfit::Failed)?.unwrap_or_default();
+        let tally: Tally = self.get(Name::Tally).map_err(LoadError::Failed)?.unwrap_or_default();
         if self.synced.lacks_some(tally.writes) {
             return damaged("writes that were acknowledged are missing".to_owned());
         }
@@ -281,21 +281,21 @@ impl Disk {
     }
 
     /// What keeps this node out of groups that are over.
-    pub fn outlasting(&self) -> io::Result<Outlasting> {
-        Ok(Outlasting {
-            birth: self.get(Name::Birth)?.unwrap_or_default(),
+    pub fn retained(&self) -> io::Result<Retained> {
+        Ok(Retained {
+            group_id: self.get(Name::GroupId)?.unwrap_or_default(),
             promised: self.get(Name::Promised)?.unwrap_or_default(),
         })
     }
 
     /// Forgets everything but this, at once: the node is a newcomer.
-    pub fn begin_anew(&self, kept: Outlasting) -> io::Result<()> {
+    pub fn reset(&self, kept: Retained) -> io::Result<()> {
         let mut writes = Writes { term: Some(0), ..Writes::default() };
         self.truncate(&mut writes, 0);
         for name in Name::ALL {
             writes.batch.delete_cf(self.family(META), name.key());
         }
-        self.set(&mut writes, Name::Birth, &kept.birth)?;
+        self.set(&mut writes, Name::GroupId, &kept.group_id)?;
         self.set(&mut writes, Name::Promised, &kept.promised)?;
         self.write(writes, true)
     }
@@ -403,7 +403,7 @@ impl Name {
         Self::Snapshot,
         Self::Promise,
         Self::Promised,
-        Self::Birth,
+        Self::GroupId,
         Self::Newcomer,
         Self::Tally,
     ];
@@ -417,17 +417,17 @@ impl Name {
             Self::Snapshot => b"snapshot",
             Self::Promise => b"promise",
             Self::Promised => b"promised",
-            Self::Birth => b"birth",
+            Self::GroupId => b"birth",
             Self::Newcomer => b"newcomer",
             Self::Tally => b"tally",
         }
     }
 }
 
-fn unfit(path: &Path, error: &rocksdb::Error) -> Unfit {
+fn unfit(path: &Path, error: &rocksdb::Error) -> LoadError {
     match is_damage(error) {
-        true => Unfit::Damaged(error.to_string()),
-        false => Unfit::Failed(named(path, error)),
+        true => LoadError::Damaged(error.to_string()),
+        false => LoadError::Failed(named(path, error)),
     }
 }
 

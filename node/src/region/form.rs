@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::{
     disk::{Disk, Name, Writes},
     member::{Member, Running},
-    wire::{Ask, Promise, State, Told, ask},
+    wire::{Promise, Request, Response, State, ask},
 };
 
 /// A question to who should form a group is answered within this.
@@ -39,7 +39,7 @@ impl Member {
     pub async fn form(&self, running: &Running, forming: &mut Forming) {
         let me = self.settings.me;
         let now = Instant::now();
-        let lonely_since = *self.lonely_since.lock().get_or_insert(now);
+        let ungrouped_since = *self.ungrouped_since.lock().get_or_insert(now);
         if !self.is_free(running, forming).await {
             return;
         }
@@ -60,34 +60,34 @@ impl Member {
             return;
         }
         let Some(states) = self.states(&ids).await else { return };
-        if states.iter().any(|state| state.birth.is_some()) {
-            *self.lonely_since.lock() = Some(Instant::now());
+        if states.iter().any(|state| state.group_id.is_some()) {
+            *self.ungrouped_since.lock() = Some(Instant::now());
             return;
         }
-        let told = states.iter().filter_map(|state| state.applied);
-        let known = told.chain(self.heard()).max();
-        let has_lived = known.is_some_and(|known| known.index > 0);
-        if has_lived && lonely_since.elapsed() < self.tuning.reborn_after {
+        let response = states.iter().filter_map(|state| state.applied);
+        let known = response.chain(self.known_head()).max();
+        let has_entries = known.is_some_and(|known| known.index > 0);
+        if has_entries && ungrouped_since.elapsed() < self.tuning.new_epoch_after {
             return;
         }
         let promised = states.iter().map(|state| state.promised).max().unwrap_or_default();
-        let promised = promised.max(running.promised.load(Relaxed)).max(running.birth_min);
+        let promised = promised.max(running.promised.load(Relaxed)).max(running.group_id_min);
         let epoch = self.clock.now_ms().max(known.map_or(0, |known| known.epoch).max(promised) + 1);
         let promise = Promise { by: me, epoch, set: ids.clone() };
         *self.forming.lock() = Some(epoch);
-        if self.pledge(running, Some(promise.clone())).await.is_ok()
+        if self.store_promise(running, Some(promise.clone())).await.is_ok()
             && self.all_promise(&promise).await
             && now.elapsed() < FRESH
         {
             let pops: BTreeMap<_, _> =
                 live.iter().map(|(id, node)| (*id, node.profile.ticket.claim.pop.clone())).collect();
             let voters = group::first_voters(me, &pops, self.settings.voters_max);
-            let seats: BTreeMap<_, _> = live
+            let member_infos: BTreeMap<_, _> = live
                 .iter()
                 .filter(|(id, _)| voters.contains(id))
-                .map(|(id, node)| (*id, Self::seat(node, (epoch, epoch))))
+                .map(|(id, node)| (*id, Self::member_info(node, (epoch, epoch))))
                 .collect();
-            match running.raft.initialize(seats).await {
+            match running.raft.initialize(member_infos).await {
                 Ok(()) => {
                     tracing::info!(region = %self.settings.region, epoch, ?voters, "the group is formed");
                     return;
@@ -98,7 +98,7 @@ impl Member {
             return;
         }
         *self.forming.lock() = None;
-        let _ = self.pledge(running, None).await;
+        let _ = self.store_promise(running, None).await;
     }
 
     /// For whom is waited before a group is formed, for people; `there` nodes of the region are.
@@ -111,7 +111,7 @@ impl Member {
                 )
             }),
             None if there > 1 || !self.settings.has_peers => None,
-            // A group that is formed alone outlives an older one, which may be where the peers are.
+            // A group that is formed alone supersedes an older one, which may be where the peers are.
             None => {
                 let view = self.view.borrow();
                 let others = view.members.iter().filter(|(id, _)| **id != self.settings.me);
@@ -149,8 +149,8 @@ impl Member {
 
     /// Answers who wants this node in its group.
     pub async fn promise(&self, running: &Running, from: NodeId, promise: Promise) -> Result<(), String> {
-        let mut held = running.pledge.lock().await;
-        if running.birth().is_some() {
+        let mut held = running.held_promise.lock().await;
+        if running.group_id().is_some() {
             return Err("it is in a group".to_owned());
         }
         if promise.by != from
@@ -162,15 +162,15 @@ impl Member {
         if let Some(other) = held.as_ref().filter(|held| held.by != from) {
             return Err(format!("it is promised to {}", other.by));
         }
-        let known = self.heard();
-        if promise.epoch <= known.map_or(0, |known| known.epoch).max(running.birth_min) {
+        let known = self.known_head();
+        if promise.epoch <= known.map_or(0, |known| known.epoch).max(running.group_id_min) {
             return Err("the region's log has lived later".to_owned());
         }
         if promise.epoch <= running.promised.load(Relaxed) {
             return Err("a later group was promised already, and may come to be".to_owned());
         }
-        let alone = self.lonely_since.lock().map_or(Duration::ZERO, |since| since.elapsed());
-        if known.is_some_and(|known| known.index > 0) && alone < self.tuning.reborn_after / 2 {
+        let alone = self.ungrouped_since.lock().map_or(Duration::ZERO, |since| since.elapsed());
+        if known.is_some_and(|known| known.index > 0) && alone < self.tuning.new_epoch_after / 2 {
             return Err("the region's log is known, and its group may come back".to_owned());
         }
         keep(running, &mut held, Some(promise)).await.map_err(|error| error.to_string())
@@ -178,16 +178,16 @@ impl Member {
 
     /// Whether no promise to another is held.
     async fn is_free(&self, running: &Running, forming: &mut Forming) -> bool {
-        let held = running.pledge.lock().await.clone();
+        let held = running.held_promise.lock().await.clone();
         let Some(Promise { by, epoch, .. }) = held else { return true };
         let is_given_up = if by == self.settings.me {
             // From before a restart: what is not formed then will not be.
             true
         } else {
-            match ask(&*self.wire, by, &Ask::State, ASK_MAX).await {
-                Ok(Told::State(State { birth, forming: asking, .. })) => {
+            match ask(&*self.wire, by, &Request::State, ASK_MAX).await {
+                Ok(Response::State(State { group_id, forming: asking, .. })) => {
                     forming.silent_since = None;
-                    birth.map_or(asking != Some(epoch), |birth| birth != epoch)
+                    group_id.map_or(asking != Some(epoch), |group_id| group_id != epoch)
                 }
                 _ => {
                     let since = *forming.silent_since.get_or_insert_with(Instant::now);
@@ -195,11 +195,11 @@ impl Member {
                 }
             }
         };
-        is_given_up && self.pledge(running, None).await.is_ok()
+        is_given_up && self.store_promise(running, None).await.is_ok()
     }
 
-    async fn pledge(&self, running: &Running, promise: Option<Promise>) -> io::Result<()> {
-        let mut held = running.pledge.lock().await;
+    async fn store_promise(&self, running: &Running, promise: Option<Promise>) -> io::Result<()> {
+        let mut held = running.held_promise.lock().await;
         if held.as_ref().is_some_and(|held| held.by != self.settings.me) && promise.is_some() {
             return Err(io::Error::other("another was promised"));
         }
@@ -209,24 +209,24 @@ impl Member {
     /// What all others say of themselves; none when one does not answer.
     pub async fn states(&self, nodes: &[NodeId]) -> Option<Vec<State>> {
         let others = nodes.iter().filter(|id| **id != self.settings.me);
-        let asked = others.map(|id| ask(&*self.wire, *id, &Ask::State, ASK_MAX));
-        let told = join_all(asked).await.into_iter().map(|told| match told {
-            Ok(Told::State(state)) => Some(state),
+        let asked = others.map(|id| ask(&*self.wire, *id, &Request::State, ASK_MAX));
+        let response = join_all(asked).await.into_iter().map(|response| match response {
+            Ok(Response::State(state)) => Some(state),
             _ => None,
         });
-        told.collect()
+        response.collect()
     }
 
     async fn all_promise(&self, promise: &Promise) -> bool {
         let others = promise.set.iter().filter(|id| **id != self.settings.me);
-        let question = Ask::Promise(promise.clone());
-        let asked = others.map(|id| ask(&*self.wire, *id, &question, ASK_MAX));
-        join_all(asked).await.iter().all(|told| matches!(told, Ok(Told::Yes)))
+        let request = Request::Promise(promise.clone());
+        let asked = others.map(|id| ask(&*self.wire, *id, &request, ASK_MAX));
+        join_all(asked).await.iter().all(|response| matches!(response, Ok(Response::Yes)))
     }
 }
 
 /// Holds a promise, or none any more. The greatest epoch that was promised stays: who asked for it may have formed its
-/// group all the same, and that group must not outlive a later one.
+/// group all the same, and that group must not supersede a later one.
 async fn keep(running: &Running, held: &mut Option<Promise>, promise: Option<Promise>) -> io::Result<()> {
     let epoch = promise.as_ref().map_or(0, |promise| promise.epoch);
     let promised = running.promised.load(Relaxed).max(epoch);

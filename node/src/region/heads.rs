@@ -63,7 +63,7 @@ impl Member {
 
     async fn head_here(&self, running: &Running) -> Option<Version> {
         // What is heard of before a quorum confirms the leader is in its log, or is lost.
-        let known = self.heard();
+        let known = self.known_head();
         let read = running.reads.read(async { running.raft.ensure_linearizable().await.ok()? }).await?;
         if self.is_lost.load(SeqCst) || self.has_lost(known, running).await {
             return None;

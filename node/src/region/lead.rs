@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use openraft::ChangeMembers;
 use starling_proto::{
     NodeId,
-    group::{Bounds, Fare, Seen, Step, next_change},
+    group::{Bounds, Liveness, Observed, Step, next_change},
     members::Status,
     purge::Version,
 };
@@ -19,7 +19,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     member::{Member, Running},
-    types::{Membership, Metrics, Seat, end, life},
+    types::{MemberInfo, Membership, Metrics, end, id_and_epoch},
 };
 
 /// Between two changes of the membership.
@@ -39,8 +39,8 @@ pub(super) struct Leading {
     changed: Option<Instant>,
     changing: Option<Changing>,
     /// How far the log was known to be applied at the last look.
-    heard: Option<Version>,
-    /// Since when a later life of the log is known than that of this group.
+    known_head: Option<Version>,
+    /// Since when a later epoch of the log is known than that of this group.
     outdated_since: Option<Instant>,
     /// Since when members are neither alive nor suspect.
     silent: HashMap<NodeId, Instant>,
@@ -52,7 +52,7 @@ pub(super) struct Leading {
 /// given up with the leadership only, never because it takes long.
 struct Changing {
     term: u64,
-    begins_life: bool,
+    begins_epoch: bool,
     task: AbortOnDropHandle<bool>,
 }
 
@@ -62,7 +62,7 @@ impl Member {
         if let Some(changing) = leading.changing.take() {
             if changing.task.is_finished() {
                 let is_done = changing.task.await.unwrap_or(false);
-                if is_done && changing.begins_life {
+                if is_done && changing.begins_epoch {
                     self.is_lost.store(false, Relaxed);
                 }
             } else if changing.term == running.metrics().current_term {
@@ -71,27 +71,27 @@ impl Member {
             }
         }
         // What is heard of may be on its way into the log: only what is still lacking at the next look is lost.
-        let known = leading.heard.take();
+        let known = leading.known_head.take();
         let metrics = running.metrics();
         let is_lost = self.is_lost.load(Relaxed);
         if is_lost || self.has_lost(known, running).await {
             let is_later = known.map(|known| known.epoch) > running.epoch();
             if is_lost || !is_later || self.is_the_last(running, leading).await {
                 leading.outdated_since = None;
-                self.begin_life(running, &metrics, leading);
+                self.begin_epoch(running, &metrics, leading);
             } else {
-                leading.heard = known;
+                leading.known_head = known;
             }
             return;
         }
         leading.outdated_since = None;
-        leading.heard = self.heard();
+        leading.known_head = self.known_head();
         if leading.changed.is_some_and(|changed| changed.elapsed() < PAUSE) {
             return;
         }
         leading.changed = Some(Instant::now());
         let membership = metrics.membership_config.membership();
-        let Some(life) = life(membership) else { return };
+        let Some(id_and_epoch) = id_and_epoch(membership) else { return };
         if let Some(voters) = unfinished(membership) {
             tracing::info!(region = %self.settings.region, ?voters, "a change of the voters is finished");
             self.change(running, leading, ChangeMembers::ReplaceAllVoters(voters), false);
@@ -109,57 +109,57 @@ impl Member {
         let Some(step) = next_change(self.settings.me, &voters, &learners, &seen, bounds) else { return };
         tracing::info!(region = %self.settings.region, ?step, "the group changes");
         let change = match step {
-            Step::Vote(voters) => ChangeMembers::ReplaceAllVoters(voters),
-            Step::Forget(node) => ChangeMembers::RemoveNodes(BTreeSet::from([node])),
-            Step::Learn(node) => {
+            Step::SetVoters(voters) => ChangeMembers::ReplaceAllVoters(voters),
+            Step::RemoveLearner(node) => ChangeMembers::RemoveNodes(BTreeSet::from([node])),
+            Step::AddLearner(node) => {
                 let region = self.region();
                 let Some((_, member)) = region.iter().find(|(id, _)| *id == node) else { return };
-                ChangeMembers::AddNodes(BTreeMap::from([(node, Self::seat(member, life))]))
+                ChangeMembers::AddNodes(BTreeMap::from([(node, Self::member_info(member, id_and_epoch))]))
             }
         };
         self.change(running, leading, change, false);
     }
 
     /// Entries that others have applied are not in the log that a quorum has: it was rolled back. What is written
-    /// from now on is of another life, so that nobody takes it for what was lost.
-    fn begin_life(&self, running: &Running, metrics: &Metrics, leading: &mut Leading) {
+    /// from now on is of another epoch, so that nobody takes it for what was lost.
+    fn begin_epoch(&self, running: &Running, metrics: &Metrics, leading: &mut Leading) {
         let membership = metrics.membership_config.membership();
-        let Some((birth, known)) = life(membership) else { return };
-        let heard = self.heard().map_or(0, |heard| heard.epoch);
-        let epoch = self.clock.now_ms().max(known.max(heard).saturating_add(1));
+        let Some((group_id, known)) = id_and_epoch(membership) else { return };
+        let known_head = self.known_head().map_or(0, |known_head| known_head.epoch);
+        let epoch = self.clock.now_ms().max(known.max(known_head).saturating_add(1));
         tracing::error!(region = %self.settings.region, epoch, "entries of the region's log are lost; it begins anew");
-        let seats = membership.nodes().map(|(id, seat)| {
-            let mut seat = seat.clone();
-            (seat.birth, seat.epoch) = (birth, epoch);
-            (*id, seat)
+        let member_infos = membership.nodes().map(|(id, member_info)| {
+            let mut member_info = member_info.clone();
+            (member_info.group_id, member_info.epoch) = (group_id, epoch);
+            (*id, member_info)
         });
-        self.change(running, leading, ChangeMembers::SetNodes(seats.collect()), true);
+        self.change(running, leading, ChangeMembers::SetNodes(member_infos.collect()), true);
     }
 
-    /// A later life of the log is known than that of this group: its disks are older copies, or it is to give way to a
+    /// A later epoch of the log is known than that of this group: its disks are older copies, or it is to give way to a
     /// later group. Whether it is known that there is none: every node of the region says so, or those that are there
     /// do, and the others had their time.
     async fn is_the_last(&self, running: &Running, leading: &mut Leading) -> bool {
         let since = *leading.outdated_since.get_or_insert_with(Instant::now);
         let others = self.region().into_iter().filter(|(id, _)| *id != self.settings.me);
-        let told = join_all(others.map(|(id, _)| self.state(id))).await;
-        let birth = told.iter().flatten().filter_map(|state| state.birth).max();
-        self.hear_of_group(birth.unwrap_or_default());
-        birth <= running.birth()
-            && (told.iter().all(Option::is_some) || since.elapsed() >= self.tuning.lost_after)
+        let response = join_all(others.map(|(id, _)| self.state(id))).await;
+        let group_id = response.iter().flatten().filter_map(|state| state.group_id).max();
+        self.observe_group(group_id.unwrap_or_default());
+        group_id <= running.group_id()
+            && (response.iter().all(Option::is_some) || since.elapsed() >= self.tuning.lost_after)
     }
 
-    /// A group with this birth is there: it takes the place of an older one.
-    fn hear_of_group(&self, birth: u64) {
-        self.outlived.send_if_modified(|known| std::mem::replace(known, birth.max(*known)) < birth);
+    /// A group with this id is there: it takes the place of an older one.
+    fn observe_group(&self, group_id: u64) {
+        self.superseded.send_if_modified(|known| std::mem::replace(known, group_id.max(*known)) < group_id);
     }
 
     fn change(
         &self,
         running: &Running,
         leading: &mut Leading,
-        change: ChangeMembers<NodeId, Seat>,
-        begins_life: bool,
+        change: ChangeMembers<NodeId, MemberInfo>,
+        begins_epoch: bool,
     ) {
         let (raft, region) = (running.raft.clone(), self.settings.region.clone());
         let task = self.tasks.spawn(async move {
@@ -167,10 +167,10 @@ impl Member {
             changed.inspect_err(|error| tracing::info!(%region, %error, "the group did not change")).is_ok()
         });
         let term = running.metrics().current_term;
-        leading.changing = Some(Changing { term, begins_life, task: AbortOnDropHandle::new(task) });
+        leading.changing = Some(Changing { term, begins_epoch, task: AbortOnDropHandle::new(task) });
     }
 
-    fn seen(&self, metrics: &Metrics, leading: &mut Leading) -> BTreeMap<NodeId, Seen> {
+    fn seen(&self, metrics: &Metrics, leading: &mut Leading) -> BTreeMap<NodeId, Observed> {
         let last = metrics.last_log_index.unwrap_or_default();
         let replication = metrics.replication.as_ref();
         let has = |id: &NodeId| {
@@ -178,30 +178,37 @@ impl Member {
             reached.is_some_and(|reached| reached.index + LAG_MAX >= last)
         };
         let known: BTreeMap<_, _> = self.region().into_iter().collect();
-        let members =
-            metrics.membership_config.membership().nodes().map(|(id, seat)| (*id, seat.pop.clone()));
+        let members = metrics
+            .membership_config
+            .membership()
+            .nodes()
+            .map(|(id, member_info)| (*id, member_info.pop.clone()));
         let mut all: BTreeMap<NodeId, String> = members.collect();
         all.extend(known.iter().map(|(id, node)| (*id, node.profile.ticket.claim.pop.clone())));
         let seen = all.into_iter().map(|(id, pop)| {
             let status = known.get(&id).map(|node| node.status);
-            let fare = match status {
-                Some(Status::Alive | Status::Suspect) => Fare::There,
+            let liveness = match status {
+                Some(Status::Alive | Status::Suspect) => Liveness::Alive,
                 other => {
                     let since = *leading.silent.entry(id).or_insert_with(Instant::now);
                     let for_ms = millis(since.elapsed());
-                    if other == Some(Status::Left) { Fare::Left(for_ms) } else { Fare::Silent(for_ms) }
+                    if other == Some(Status::Left) {
+                        Liveness::Left(for_ms)
+                    } else {
+                        Liveness::Silent(for_ms)
+                    }
                 }
             };
-            let fare = match fare {
-                Fare::There => {
+            let liveness = match liveness {
+                Liveness::Alive => {
                     leading.silent.remove(&id);
                     self.released.lock().remove(&id);
-                    fare
+                    liveness
                 }
-                _ if self.released.lock().contains(&id) => Fare::Left(u64::MAX),
-                _ => fare,
+                _ if self.released.lock().contains(&id) => Liveness::Left(u64::MAX),
+                _ => liveness,
             };
-            (id, Seen { pop, fare, caught_up: has(&id) })
+            (id, Observed { pop, liveness, caught_up: has(&id) })
         });
         seen.collect()
     }
@@ -211,13 +218,13 @@ impl Member {
         leading.silent.clear();
         self.released.lock().clear();
         leading.changing = None;
-        leading.heard = None;
-        let known = self.heard();
+        leading.known_head = None;
+        let known = self.known_head();
         let lacks = self.lacks(known, metrics);
-        let may_stand = !running.is_newcomer.load(Relaxed)
+        let may_campaign = !running.is_newcomer.load(Relaxed)
             && !self.is_leaving()
             && (!lacks || self.is_lost.load(Relaxed));
-        running.raft.runtime_config().elect(may_stand);
+        running.raft.runtime_config().elect(may_campaign);
         let is_heard = running.led.lock().is_some_and(|led| led.elapsed() < self.settings.election);
         if metrics.current_leader.is_some() && is_heard {
             self.is_lost.store(false, Relaxed);
@@ -235,12 +242,12 @@ impl Member {
         }
         leading.asked = Some(Instant::now());
         for (id, _) in self.live() {
-            if let Some(birth) = self.state(id).await.and_then(|state| state.birth) {
-                self.hear_of_group(birth);
+            if let Some(group_id) = self.state(id).await.and_then(|state| state.group_id) {
+                self.observe_group(group_id);
             }
         }
         if since.elapsed() >= self.tuning.lost_after {
-            self.bury(running, metrics).await;
+            self.abandon_if_unelectable(running, metrics).await;
         }
         let Some(known) = known.filter(|_| lacks) else { return };
         let voters: Vec<NodeId> = metrics.membership_config.membership().voter_ids().collect();
@@ -263,7 +270,7 @@ impl Member {
         self.is_lost.store(is_lost, Relaxed);
     }
 
-    /// Whether this log has as many entries as the leader's, and not the one that began the leader's life of it. So it
+    /// Whether this log has as many entries as the leader's, and not the one that began the leader's epoch of it. So it
     /// is when a leader that was rolled back was elected in the same term once more: it writes other entries under log
     /// ids that this node has, and Raft takes them for the same.
     async fn compare_with(&self, leader: NodeId, running: &Running, leading: &mut Leading) {
@@ -280,12 +287,12 @@ impl Member {
 
     /// Gives the group up when so many of its voters lost their disks that nobody can be elected any more: they vote
     /// when a leader has filled them again. Then a later group can be formed.
-    async fn bury(&self, running: &Running, metrics: &Metrics) {
-        let Some(birth) = running.birth() else { return };
+    async fn abandon_if_unelectable(&self, running: &Running, metrics: &Metrics) {
+        let Some(group_id) = running.group_id() else { return };
         let membership = metrics.membership_config.membership();
         let mut empty = BTreeSet::new();
         for voter in membership.voter_ids().filter(|voter| *voter != self.settings.me) {
-            if self.state(voter).await.is_some_and(|state| state.birth.is_none()) {
+            if self.state(voter).await.is_some_and(|state| state.group_id.is_none()) {
                 empty.insert(voter);
             }
         }
@@ -294,7 +301,7 @@ impl Member {
         if membership.get_joint_config().iter().any(has_no_quorum) {
             let region = &self.settings.region;
             tracing::error!(%region, ?empty, "voters of the region's group lost their disks, and it is given up");
-            self.hear_of_group(birth + 1);
+            self.observe_group(group_id + 1);
         }
     }
 

@@ -20,7 +20,7 @@ use super::{
     Log, codec,
     disk::{Disk, Name, Writes},
     storage::{reading, writing},
-    types::{Entry, LogId, Members, SnapshotMeta, StorageError, Types, entry, life, version},
+    types::{Entry, LogId, Members, SnapshotMeta, StorageError, Types, entry, id_and_epoch, version},
 };
 
 /// How long exact entries are looked for before a snapshot is stepped to.
@@ -51,14 +51,14 @@ pub(super) struct Machine {
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-struct Kept {
+struct StoredSnapshot {
     meta: SnapshotMeta,
     base: Vec<u8>,
 }
 
 impl Applied {
     fn epoch(&self) -> u64 {
-        life(self.members.membership()).map_or(0, |(_, epoch)| epoch)
+        id_and_epoch(self.members.membership()).map_or(0, |(_, epoch)| epoch)
     }
 
     /// Goes on to the next entry, and answers where that stands in the region's log.
@@ -83,10 +83,11 @@ impl Machine {
         if self.log.applied() >= Some(version(self.applied.epoch(), last.index)) {
             return Ok(());
         }
-        let read = |disk: &Disk| Ok((disk.get::<LogId>(Name::Purged)?, disk.get::<Kept>(Name::Snapshot)?));
+        let read =
+            |disk: &Disk| Ok((disk.get::<LogId>(Name::Purged)?, disk.get::<StoredSnapshot>(Name::Snapshot)?));
         let mut from = match self.disk.run(read).await? {
             (None, _) => Applied::default(),
-            (Some(_), Some(Kept { meta, base })) => {
+            (Some(_), Some(StoredSnapshot { meta, base })) => {
                 let to = Applied { last: meta.last_log_id, members: meta.last_membership };
                 let base = codec::decode(&base).map_err(io::Error::other)?;
                 self.step_to(&to, base).await.map_err(io::Error::other)?;
@@ -156,7 +157,7 @@ impl Machine {
         after: Version,
         entries: Vec<starling_proto::purge::Entry>,
     ) -> Result<(), StorageError> {
-        // The first entry of a later life may stand far into Raft's log, and the node's logs may be from an older
+        // The first entry of a later epoch may stand far into Raft's log, and the node's logs may be from an older
         // disk than Raft's: entries that nobody gives any more are stepped over.
         let is_behind = || {
             let known = self.log.applied().filter(|known| known.epoch == after.epoch);
@@ -172,11 +173,15 @@ impl Machine {
     }
 
     /// Keeps a snapshot, unless one is kept that goes further; answers the one that is kept then.
-    async fn keep(&self, kept: Kept, applied: Option<Applied>) -> Result<Kept, StorageError> {
+    async fn keep(
+        &self,
+        kept: StoredSnapshot,
+        applied: Option<Applied>,
+    ) -> Result<StoredSnapshot, StorageError> {
         let keeping = Arc::clone(&self.keeping);
         let write = move |disk: &Disk| {
             let _alone = (keeping.lock(), disk.purging.lock());
-            let known = disk.get::<Kept>(Name::Snapshot)?;
+            let known = disk.get::<StoredSnapshot>(Name::Snapshot)?;
             let further = known.filter(|known| known.meta.last_log_id > kept.meta.last_log_id);
             let mut writes = Writes::default();
             if let Some(applied) = applied {
@@ -256,12 +261,13 @@ impl RaftStateMachine<Types> for Machine {
             self.step_to(&applied, base).await?;
         }
         self.applied = applied.clone();
-        self.keep(Kept { meta: meta.clone(), base: bytes }, Some(applied)).await.map(drop)
+        self.keep(StoredSnapshot { meta: meta.clone(), base: bytes }, Some(applied)).await.map(drop)
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, StorageError> {
-        let kept: Option<Kept> = self.disk.run(|disk| disk.get(Name::Snapshot)).await.map_err(reading)?;
-        Ok(kept.map(|Kept { meta, base }| Snapshot { meta, snapshot: Box::new(Cursor::new(base)) }))
+        let kept: Option<StoredSnapshot> =
+            self.disk.run(|disk| disk.get(Name::Snapshot)).await.map_err(reading)?;
+        Ok(kept.map(|StoredSnapshot { meta, base }| Snapshot { meta, snapshot: Box::new(Cursor::new(base)) }))
     }
 }
 
@@ -271,7 +277,7 @@ impl RaftSnapshotBuilder<Types> for Machine {
         let id = last.map_or_else(|| "empty".to_owned(), |last| last.to_string());
         let meta = SnapshotMeta { last_log_id: last, last_membership: members, snapshot_id: id };
         let base = codec::encode(&self.log.catalog().base(&self.region)).map_err(refused)?;
-        let Kept { meta, base } = self.keep(Kept { meta, base }, None).await?;
+        let StoredSnapshot { meta, base } = self.keep(StoredSnapshot { meta, base }, None).await?;
         Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(base)) })
     }
 }

@@ -1,5 +1,5 @@
 //! A node's part in its group: opens what is on disk, keeps Raft running over it, and starts it anew when the disk
-//! failed or another group outlived this one.
+//! failed or another group superseded this one.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -27,7 +27,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     GroupStatus, Log, Settings,
-    disk::{Disk, Name, Outlasting},
+    disk::{Disk, Name, Retained},
     form::Forming,
     heads::Reads,
     lead::Leading,
@@ -35,7 +35,7 @@ use super::{
     network::Network,
     pieces::Incoming,
     storage::LogStore,
-    types::{Entry, Metrics, Raft, Seat, end, life, version},
+    types::{Entry, MemberInfo, Metrics, Raft, end, id_and_epoch, version},
     wire::{Promise, Wire},
 };
 use crate::clock::Clock;
@@ -46,7 +46,7 @@ const TICK: Duration = Duration::from_millis(200);
 const RETRY_MIN: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 /// A disk that held for so long is a good one.
-const HEALED: Duration = Duration::from_secs(60);
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
 /// Raft has so long to end.
 const END_MAX: Duration = Duration::from_secs(10);
 /// Proposals that wait here; more are refused.
@@ -68,7 +68,7 @@ pub(super) struct Tuning {
     /// And a node that sees nobody of its region looks for them so long, where it may form a group alone.
     pub alone_after: Duration,
     /// A group that nobody is of any more is given up after this.
-    pub reborn_after: Duration,
+    pub new_epoch_after: Duration,
     /// Silent members are replaced after this.
     pub replace_after: Duration,
     /// When not all voters answer, entries that none of those has are given up after this.
@@ -87,12 +87,12 @@ pub(super) struct Member {
     /// The disk, opened and not yet in use.
     pub opened: Mutex<Option<Arc<Disk>>>,
     pub running: Mutex<Option<Running>>,
-    /// The birth of a group that outlived this one.
-    pub outlived: watch::Sender<u64>,
+    /// The id of a group that superseded this one.
+    pub superseded: watch::Sender<u64>,
     /// The epoch of the group that this node asks others to form.
     pub forming: Mutex<Option<u64>>,
     /// Since when this node is of no group and hears of none.
-    pub lonely_since: Mutex<Option<Instant>>,
+    pub ungrouped_since: Mutex<Option<Instant>>,
     /// How far the region's log was ever heard of while this node runs. Who said so may be dead, and who had the
     /// entries may be back with an older disk: they were committed all the same.
     pub known: Mutex<Option<Version>>,
@@ -103,8 +103,8 @@ pub(super) struct Member {
     /// It is about to go, and stands for election no more: else who hands its leadership over may win it back.
     pub leaving: AtomicU32,
     /// Who writes with a key holds its lock until what became of it is known.
-    pub flights: Mutex<HashMap<u128, Arc<tokio::sync::Mutex<()>>>>,
-    pub places: Semaphore,
+    pub key_locks: Mutex<HashMap<u128, Arc<tokio::sync::Mutex<()>>>>,
+    pub proposal_permits: Semaphore,
     /// Proposals on their way to other nodes.
     pub forwards: Semaphore,
     /// Members that will not come back, as an operator said.
@@ -119,9 +119,9 @@ pub(super) struct Member {
 pub(super) struct Running {
     pub raft: Raft,
     pub disk: Arc<Disk>,
-    pub pledge: Arc<tokio::sync::Mutex<Option<Promise>>>,
-    /// Groups that were born before are not joined.
-    pub birth_min: u64,
+    pub held_promise: Arc<tokio::sync::Mutex<Option<Promise>>>,
+    /// Groups that were formed before are not joined.
+    pub group_id_min: u64,
     pub is_newcomer: Arc<AtomicBool>,
     /// The greatest epoch that was promised.
     pub promised: Arc<AtomicU64>,
@@ -138,7 +138,7 @@ enum Ended {
     Stopped,
     Failed(String),
     /// A later group took the place of this one, which is left for good.
-    Outlived(u64),
+    Superseded(u64),
     /// The group goes on with another log than this node's.
     Overwritten,
 }
@@ -151,7 +151,7 @@ impl Default for Tuning {
             retry: RETRY_MIN,
             stable: Duration::from_secs(3),
             alone_after: Duration::from_secs(5),
-            reborn_after: Duration::from_secs(30),
+            new_epoch_after: Duration::from_secs(30),
             replace_after: Duration::from_secs(5),
             lost_after: Duration::from_secs(30),
         }
@@ -163,14 +163,15 @@ impl Running {
         self.raft.metrics().borrow().clone()
     }
 
-    /// The birth of the group that this node is of.
-    pub fn birth(&self) -> Option<u64> {
-        life(self.raft.metrics().borrow().membership_config.membership()).map(|(birth, _)| birth)
+    /// The id of the group that this node is of.
+    pub fn group_id(&self) -> Option<u64> {
+        id_and_epoch(self.raft.metrics().borrow().membership_config.membership())
+            .map(|(group_id, _)| group_id)
     }
 
-    /// The life of its log.
+    /// The epoch of its log.
     pub fn epoch(&self) -> Option<u64> {
-        life(self.raft.metrics().borrow().membership_config.membership()).map(|(_, epoch)| epoch)
+        id_and_epoch(self.raft.metrics().borrow().membership_config.membership()).map(|(_, epoch)| epoch)
     }
 
     pub fn leads(&self) -> bool {
@@ -186,8 +187,9 @@ impl Running {
     /// Up to where the log goes, as its disk has it. Metrics are told once Raft has worked through all that was asked of
     /// it, which may be thousands of entries. None when Raft has ended, or the disk cannot be read.
     async fn end(&self) -> Option<Version> {
-        let life = self.raft.with_raft_state(|state| life(state.membership_state.effective().membership()));
-        let (_, epoch) = life.await.ok()??;
+        let id_and_epoch =
+            self.raft.with_raft_state(|state| id_and_epoch(state.membership_state.effective().membership()));
+        let (_, epoch) = id_and_epoch.await.ok()??;
         let last = self.disk.run(|disk| disk.last()).await.ok()?;
         Some(Version { epoch, index: last.map_or(0, |last| last.index + 1) })
     }
@@ -215,20 +217,26 @@ impl Member {
         region
     }
 
-    /// A node's place in a group of this life.
-    pub fn seat(node: &Node, (birth, epoch): (u64, u64)) -> Seat {
+    /// A node's place in a group of this epoch.
+    pub fn member_info(node: &Node, (group_id, epoch): (u64, u64)) -> MemberInfo {
         let claim = &node.profile.ticket.claim;
-        Seat { name: claim.name.clone(), pop: claim.pop.clone(), weight: node.profile.weight, birth, epoch }
+        MemberInfo {
+            name: claim.name.clone(),
+            pop: claim.pop.clone(),
+            weight: node.profile.weight,
+            group_id,
+            epoch,
+        }
     }
 
     /// How far the region's log is known to be, or to have been, applied anywhere.
-    pub fn heard(&self) -> Option<Version> {
-        let told = {
+    pub fn known_head(&self) -> Option<Version> {
+        let advertised = {
             let view = self.view.borrow();
             view.members.values().filter_map(|node| node.versions.get(&self.settings.region)).max()
         };
         let mut known = self.known.lock();
-        *known = (*known).max(told).max(self.log.applied());
+        *known = (*known).max(advertised).max(self.log.applied());
         *known
     }
 
@@ -236,12 +244,12 @@ impl Member {
     async fn listen(self: Arc<Self>) {
         let mut view = self.view.clone();
         while view.changed().await.is_ok() {
-            self.heard();
+            self.known_head();
             sleep(self.settings.heartbeat).await;
         }
     }
 
-    /// Whether entries are known that this log lacks, though it should have them: of its own life, or of a later one.
+    /// Whether entries are known that this log lacks, though it should have them: of its own epoch, or of a later one.
     /// While much is written the metrics lag behind, and it may seem so: see [`Self::has_lost`].
     pub fn lacks(&self, known: Option<Version>, metrics: &Metrics) -> bool {
         known.is_some_and(|known| end(metrics).is_some_and(|end| end < known))
@@ -263,7 +271,7 @@ impl Member {
                     let closed = running.disk.closed();
                     let raft = running.raft.clone();
                     *self.running.lock() = Some(running.clone());
-                    let ended = self.live_on(running, &stop).await;
+                    let ended = self.supervise(running, &stop).await;
                     *self.running.lock() = None;
                     self.end(raft, closed).await;
                     ended
@@ -273,9 +281,9 @@ impl Member {
             let region = &self.settings.region;
             let forgotten = match ended {
                 Ended::Stopped => break,
-                Ended::Outlived(birth) => {
-                    tracing::warn!(%region, birth, "a later group took the place of this one");
-                    self.forget(birth).await
+                Ended::Superseded(group_id) => {
+                    tracing::warn!(%region, group_id, "a later group took the place of this one");
+                    self.forget(group_id).await
                 }
                 Ended::Overwritten => {
                     tracing::error!(
@@ -290,7 +298,7 @@ impl Member {
                 Ok(()) => continue,
                 Err(error) => self.fail(error.to_string()),
             }
-            if since.elapsed() >= HEALED {
+            if since.elapsed() >= BACKOFF_RESET_AFTER {
                 pause = self.tuning.retry;
             }
             tokio::select! {
@@ -326,12 +334,12 @@ impl Member {
             Some(disk) => disk,
             None => open(&self.settings).await?,
         };
-        let (pledge, promised, birth_min, is_newcomer) = disk
+        let (held_promise, promised, group_id_min, is_newcomer) = disk
             .run(|disk| {
                 Ok((
                     disk.get::<Option<Promise>>(Name::Promise)?.flatten(),
                     disk.get::<u64>(Name::Promised)?.unwrap_or_default(),
-                    disk.get(Name::Birth)?.unwrap_or_default(),
+                    disk.get(Name::GroupId)?.unwrap_or_default(),
                     disk.get(Name::Newcomer)?.unwrap_or_default(),
                 ))
             })
@@ -344,8 +352,8 @@ impl Member {
         };
         machine.refill().await?;
         self.is_lost.store(self.is_rolled_back_alone(&machine, &disk).await?, Relaxed);
-        let (wire, outlived) = (Arc::clone(&self.wire), self.outlived.clone());
-        let network = Network { wire, disk: Arc::clone(&disk), outlived };
+        let (wire, superseded) = (Arc::clone(&self.wire), self.superseded.clone());
+        let network = Network { wire, disk: Arc::clone(&disk), superseded };
         let config = Arc::new(self.config().validate().map_err(io::Error::other)?);
         let log =
             LogStore { disk: Arc::clone(&disk), me: self.settings.me, sync_limit: self.settings.election };
@@ -354,8 +362,8 @@ impl Member {
         Ok(Running {
             raft,
             disk,
-            pledge: Arc::new(tokio::sync::Mutex::new(pledge)),
-            birth_min,
+            held_promise: Arc::new(tokio::sync::Mutex::new(held_promise)),
+            group_id_min,
             is_newcomer: Arc::new(AtomicBool::new(is_newcomer)),
             promised: Arc::new(AtomicU64::new(promised)),
             led: Arc::default(),
@@ -369,7 +377,7 @@ impl Member {
     async fn is_rolled_back_alone(&self, machine: &Machine, disk: &Arc<Disk>) -> io::Result<bool> {
         let membership = machine.applied.members.membership();
         let is_alone = membership.voter_ids().eq([self.settings.me]);
-        let epoch = life(membership).map(|(_, epoch)| epoch);
+        let epoch = id_and_epoch(membership).map(|(_, epoch)| epoch);
         let last = disk.run(|disk| disk.last()).await?.or(machine.applied.last);
         let next = last.map_or(0, |last| last.index + 1);
         let known = self.log.applied().filter(|known| Some(known.epoch) == epoch);
@@ -396,9 +404,9 @@ impl Member {
         }
     }
 
-    async fn live_on(self: &Arc<Self>, running: Running, stop: &CancellationToken) -> Ended {
+    async fn supervise(self: &Arc<Self>, running: Running, stop: &CancellationToken) -> Ended {
         let mut metrics = running.raft.metrics();
-        let mut outlived = self.outlived.subscribe();
+        let mut superseded = self.superseded.subscribe();
         let work = self.work(running.clone());
         tokio::pin!(work);
         loop {
@@ -406,16 +414,16 @@ impl Member {
             if let Err(fatal) = &metrics.borrow().running_state {
                 return Ended::Failed(fatal.to_string());
             }
-            let by = *outlived.borrow_and_update();
-            if running.birth().is_some_and(|birth| birth < by) {
-                return Ended::Outlived(by);
+            let by = *superseded.borrow_and_update();
+            if running.group_id().is_some_and(|group_id| group_id < by) {
+                return Ended::Superseded(by);
             }
             tokio::select! {
                 () = stop.cancelled() => return Ended::Stopped,
                 changed = metrics.changed() => if changed.is_err() {
                     return Ended::Failed("Raft ended".to_owned());
                 },
-                _ = outlived.changed() => {}
+                _ = superseded.changed() => {}
                 () = running.overwritten.cancelled() => return Ended::Overwritten,
                 () = &mut work => {}
             }
@@ -431,13 +439,13 @@ impl Member {
         loop {
             tick.tick().await;
             let metrics = running.metrics();
-            if life(metrics.membership_config.membership()).is_none() {
+            if id_and_epoch(metrics.membership_config.membership()).is_none() {
                 self.form(&running, &mut forming).await;
                 continue;
             }
             forming = Forming::default();
             *self.forming.lock() = None;
-            *self.lonely_since.lock() = None;
+            *self.ungrouped_since.lock() = None;
             match metrics.state {
                 ServerState::Leader => {
                     self.lead(&running, &mut leading).await;
@@ -445,7 +453,7 @@ impl Member {
                 _ => self.follow(&running, &metrics, &mut leading).await,
             }
             let is_lacking = self.has_lost(known, &running).await;
-            known = self.heard();
+            known = self.known_head();
             if self.is_lacking.swap(is_lacking, Relaxed) != is_lacking {
                 self.publish(&running.metrics());
             }
@@ -454,11 +462,11 @@ impl Member {
 
     fn publish(&self, metrics: &Metrics) {
         let membership = metrics.membership_config.membership();
-        let life = life(membership);
-        let epoch = life.map_or(0, |(_, epoch)| epoch);
+        let id_and_epoch = id_and_epoch(membership);
+        let epoch = id_and_epoch.map_or(0, |(_, epoch)| epoch);
         let voters: Vec<NodeId> = membership.voter_ids().collect();
         let role = match metrics.state {
-            _ if life.is_none() => "none",
+            _ if id_and_epoch.is_none() => "none",
             ServerState::Leader => "leader",
             ServerState::Candidate => "candidate",
             ServerState::Follower => "follower",
@@ -468,7 +476,7 @@ impl Member {
             .is_lacking
             .load(Relaxed)
             .then(|| "entries of the region's log are known that the group's disk here lacks".to_owned())
-            .or_else(|| self.waiting.lock().clone().filter(|_| life.is_none()));
+            .or_else(|| self.waiting.lock().clone().filter(|_| id_and_epoch.is_none()));
         let status = GroupStatus {
             role,
             leader: metrics.current_leader,
@@ -476,7 +484,7 @@ impl Member {
             epoch,
             voters,
             learners: membership.learner_ids().collect(),
-            names: membership.nodes().map(|(id, seat)| (*id, seat.name.clone())).collect(),
+            names: membership.nodes().map(|(id, member_info)| (*id, member_info.name.clone())).collect(),
             committed: metrics.last_applied.map(|last| version(epoch, last.index)),
             problem,
         };
@@ -494,12 +502,12 @@ impl Member {
         let _ = timeout(END_MAX, closed.cancelled()).await;
     }
 
-    /// Forgets the group, and all groups that were born before this.
-    async fn forget(&self, birth: u64) -> io::Result<()> {
+    /// Forgets the group, and all groups that were formed before this.
+    async fn forget(&self, group_id: u64) -> io::Result<()> {
         let disk = open(&self.settings).await?;
         let work = move |disk: &Disk| {
-            let kept = disk.outlasting()?;
-            disk.begin_anew(Outlasting { birth: birth.max(kept.birth), ..kept })
+            let kept = disk.retained()?;
+            disk.reset(Retained { group_id: group_id.max(kept.group_id), ..kept })
         };
         disk.run(work).await?;
         *self.opened.lock() = Some(disk);

@@ -116,7 +116,7 @@ pub struct GroupStatus {
     pub leader: Option<NodeId>,
     /// Raft's term.
     pub term: u64,
-    /// The life of the region's log; 0 before there is one.
+    /// The epoch of the region's log; 0 before there is one.
     pub epoch: u64,
     /// The voters of the committed membership.
     pub voters: Vec<NodeId>,
@@ -174,15 +174,15 @@ impl Group {
             status: watch::Sender::new(GroupStatus { role: "none", ..GroupStatus::default() }),
             opened: Mutex::new(Some(disk)),
             running: Mutex::default(),
-            outlived: watch::Sender::new(0),
+            superseded: watch::Sender::new(0),
             forming: Mutex::default(),
-            lonely_since: Mutex::default(),
+            ungrouped_since: Mutex::default(),
             known: Mutex::default(),
             is_lost: false.into(),
             is_lacking: false.into(),
             leaving: 0.into(),
-            flights: Mutex::default(),
-            places: Semaphore::new(PROPOSALS_MAX),
+            key_locks: Mutex::default(),
+            proposal_permits: Semaphore::new(PROPOSALS_MAX),
             forwards: Semaphore::new(FORWARDS_MAX),
             released: Mutex::default(),
             waiting: Mutex::default(),

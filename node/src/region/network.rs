@@ -17,8 +17,8 @@ use tokio::{sync::watch, time::Instant};
 use super::{
     disk::Disk,
     pieces::{Outgoing, Pace},
-    types::{Seat, Types},
-    wire::{Ask, Lost, Told, Wire, ask},
+    types::{MemberInfo, Types},
+    wire::{Lost, Request, Response, Wire, ask},
 };
 
 /// Between two attempts to reach a member that cannot be reached.
@@ -26,14 +26,14 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// A vote is on two disks before it is answered.
 const VOTE_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 
-type Failed<E = RaftError<NodeId>> = RPCError<NodeId, Seat, E>;
+type Failed<E = RaftError<NodeId>> = RPCError<NodeId, MemberInfo, E>;
 
 /// Makes the connections of a group's members.
 pub(super) struct Network {
     pub wire: Arc<dyn Wire>,
     pub disk: Arc<Disk>,
-    /// The birth of a group that outlived this one, when somebody told of it.
-    pub outlived: watch::Sender<u64>,
+    /// The id of a group that superseded this one, when somebody told of it.
+    pub superseded: watch::Sender<u64>,
 }
 
 /// The way to one member.
@@ -49,34 +49,39 @@ pub(super) struct Way {
 /// How one member is asked.
 struct Line {
     to: NodeId,
-    birth: u64,
-    /// The life of the log here when the way was made.
+    group_id: u64,
+    /// The epoch of the log here when the way was made.
     epoch: u64,
     wire: Arc<dyn Wire>,
     disk: Arc<Disk>,
-    outlived: watch::Sender<u64>,
+    superseded: watch::Sender<u64>,
 }
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = Way;
 
-    async fn new_client(&mut self, to: NodeId, seat: &Seat) -> Way {
-        let (wire, outlived) = (Arc::clone(&self.wire), self.outlived.clone());
+    async fn new_client(&mut self, to: NodeId, member_info: &MemberInfo) -> Way {
+        let (wire, superseded) = (Arc::clone(&self.wire), self.superseded.clone());
         let disk = Arc::clone(&self.disk);
-        let line = Line { to, birth: seat.birth, epoch: seat.epoch, wire, disk, outlived };
+        let line =
+            Line { to, group_id: member_info.group_id, epoch: member_info.epoch, wire, disk, superseded };
         Way { line, pace: Pace::default(), outgoing: None, goes_whole: false }
     }
 }
 
 impl Line {
-    async fn ask<E: std::error::Error>(&self, question: &Ask, timeout: Duration) -> Result<Told, Failed<E>> {
-        match ask(&*self.wire, self.to, question, timeout).await {
-            Ok(Told::Outlived(by)) => {
-                self.outlived.send_if_modified(|known| std::mem::replace(known, by.max(*known)) < by);
-                Err(unreachable(format!("a later group, born {by}, is in its place")))
+    async fn ask<E: std::error::Error>(
+        &self,
+        request: &Request,
+        timeout: Duration,
+    ) -> Result<Response, Failed<E>> {
+        match ask(&*self.wire, self.to, request, timeout).await {
+            Ok(Response::Superseded(by)) => {
+                self.superseded.send_if_modified(|known| std::mem::replace(known, by.max(*known)) < by);
+                Err(unreachable(format!("a later group, formed {by}, is in its place")))
             }
-            Ok(Told::No(why)) => Err(unreachable(why)),
-            Ok(told) => Ok(told),
+            Ok(Response::No(why)) => Err(unreachable(why)),
+            Ok(response) => Ok(response),
             Err(lost @ Lost { may_have_arrived: false, .. }) => Err(unreachable(lost.why)),
             Err(lost) => Err(RPCError::Network(NetworkError::new(&lost))),
         }
@@ -87,8 +92,8 @@ impl Line {
         rpc: AppendEntriesRequest<Types>,
         timeout: Duration,
     ) -> Result<AppendEntriesResponse<NodeId>, Failed> {
-        match self.ask(&Ask::Append(self.birth, rpc), timeout).await? {
-            Told::Append(response) => Ok(response),
+        match self.ask(&Request::Append(self.group_id, rpc), timeout).await? {
+            Response::Append(response) => Ok(response),
             _ => Err(unreachable("it answered something else".to_owned())),
         }
     }
@@ -107,18 +112,18 @@ impl Way {
         rpc.entries.clear();
         let Some(sent) = outgoing else { return line.append(rpc, limit).await };
         if sent.next(1).is_none() {
-            let told = line.ask(&Ask::AppendHeld(line.birth, rpc, sent.id), limit).await?;
+            let response = line.ask(&Request::AppendHeld(line.group_id, rpc, sent.id), limit).await?;
             let last = Some(sent.last);
-            return match told {
-                Told::Append(AppendEntriesResponse::Success) => {
+            return match response {
+                Response::Append(AppendEntriesResponse::Success) => {
                     *outgoing = None;
                     Ok(match last == wanted {
                         true => AppendEntriesResponse::Success,
                         false => AppendEntriesResponse::PartialSuccess(last),
                     })
                 }
-                Told::Append(response) => Ok(response),
-                Told::Held(held) => {
+                Response::Append(response) => Ok(response),
+                Response::Held(held) => {
                     sent.has(held);
                     Err(unreachable("it forgot a part of the entries".to_owned()))
                 }
@@ -130,9 +135,10 @@ impl Way {
             while let Some(piece) = sent.next(pace.bytes).filter(|_| begun.elapsed() < limit / 2) {
                 let length = piece.bytes.len();
                 pace.begin();
-                let told = line.ask::<RaftError<NodeId>>(&Ask::Piece(line.birth, piece), limit).await?;
+                let response =
+                    line.ask::<RaftError<NodeId>>(&Request::Piece(line.group_id, piece), limit).await?;
                 pace.end(length);
-                let Told::Held(held) = told else {
+                let Response::Held(held) = response else {
                     return Err(unreachable("it answered something else".to_owned()));
                 };
                 sent.has(held);
@@ -170,11 +176,11 @@ impl RaftNetwork<Types> for Way {
             return self.append_in_pieces(rpc, limit).await;
         }
         self.pace.begin();
-        let told = self.line.append(rpc, limit).await;
-        if !matches!(told, Err(RPCError::Network(_))) {
+        let response = self.line.append(rpc, limit).await;
+        if !matches!(response, Err(RPCError::Network(_))) {
             self.pace.end(length);
         }
-        told
+        response
     }
 
     async fn install_snapshot(
@@ -182,8 +188,8 @@ impl RaftNetwork<Types> for Way {
         rpc: InstallSnapshotRequest<Types>,
         option: RPCOption,
     ) -> Result<InstallSnapshotResponse<NodeId>, Failed<RaftError<NodeId, InstallSnapshotError>>> {
-        match self.line.ask(&Ask::Snapshot(self.line.birth, rpc), option.hard_ttl()).await? {
-            Told::Snapshot(response) => Ok(response),
+        match self.line.ask(&Request::Snapshot(self.line.group_id, rpc), option.hard_ttl()).await? {
+            Response::Snapshot(response) => Ok(response),
             _ => Err(unreachable("it answered something else".to_owned())),
         }
     }
@@ -194,8 +200,8 @@ impl RaftNetwork<Types> for Way {
         option: RPCOption,
     ) -> Result<VoteResponse<NodeId>, Failed> {
         let timeout = option.hard_ttl().max(VOTE_TIMEOUT_MIN);
-        match self.line.ask(&Ask::Vote(self.line.birth, self.line.epoch, rpc), timeout).await? {
-            Told::Vote(response) => Ok(response),
+        match self.line.ask(&Request::Vote(self.line.group_id, self.line.epoch, rpc), timeout).await? {
+            Response::Vote(response) => Ok(response),
             _ => Err(unreachable("it answered something else".to_owned())),
         }
     }

@@ -1,7 +1,7 @@
 //! Changes on their way into the log, and how far the log has come.
 //!
 //! A change with a key is written once: the leader looks the key up when everything that earlier leaders committed
-//! is applied here, and lets nobody else write with it until what became of its own write is known. In each life of
+//! is applied here, and lets nobody else write with it until what became of its own write is known. In each epoch of
 //! the log it is written anew.
 
 use std::{
@@ -23,8 +23,8 @@ use tokio::{
 use super::{
     calls::is_unwritten,
     member::{Member, PROPOSALS_MAX, Running},
-    types::{Proposed, life},
-    wire::{Ask, Told, ask},
+    types::{Proposed, id_and_epoch},
+    wire::{Request, Response, ask},
 };
 use crate::channels::seen;
 
@@ -39,7 +39,7 @@ const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 const ATTEMPT_MAX: Duration = Duration::from_secs(3);
 
 /// What came of an attempt.
-enum Tried {
+enum Attempt {
     Done(Committed),
     Never(NotCommitted),
     /// It may be tried again.
@@ -63,7 +63,7 @@ impl Member {
         if proposal.key == CATALOG {
             return Err(NotCommitted::Refused("it has no key".to_owned()));
         }
-        let Ok(_place) = self.places.try_acquire() else {
+        let Ok(_permit) = self.proposal_permits.try_acquire() else {
             // The asker may try elsewhere, or later.
             return Err(self.no_quorum(format!("{PROPOSALS_MAX} proposals wait here already")));
         };
@@ -71,9 +71,9 @@ impl Member {
         let (mut may_be_written, mut attempts, mut pause) = (false, 0, PAUSE);
         loop {
             let why = match self.attempt(&proposal, deadline, may_forward, attempts).await {
-                Tried::Done(committed) => return Ok(committed),
-                Tried::Never(error) => return Err(error),
-                Tried::Not { may_be_written: may, why } => {
+                Attempt::Done(committed) => return Ok(committed),
+                Attempt::Never(error) => return Err(error),
+                Attempt::Not { may_be_written: may, why } => {
                     may_be_written |= may;
                     why
                 }
@@ -114,7 +114,7 @@ impl Member {
         deadline: Instant,
         may_forward: bool,
         attempts: usize,
-    ) -> Tried {
+    ) -> Attempt {
         let running = self.running();
         if let Some(running) = running.as_ref().filter(|running| running.leads()) {
             return self.write(running, proposal, deadline).await;
@@ -123,7 +123,7 @@ impl Member {
             return not("this node does not lead the group");
         }
         // The link has few places for each peer, and Raft's own messages need them more.
-        let Ok(Ok(_place)) = timeout_at(deadline, self.forwards.acquire()).await else {
+        let Ok(Ok(_permit)) = timeout_at(deadline, self.forwards.acquire()).await else {
             return not("too many proposals of this node are under way to others");
         };
         // What is known of the leader may have changed meanwhile.
@@ -137,13 +137,13 @@ impl Member {
         let mut sent = proposal.clone();
         sent.deadline_ms = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
         match self.wire.call(to, Call::Propose(sent), limit).await {
-            Ok(Reply::Proposed(Ok(committed))) => Tried::Done(committed),
-            Ok(Reply::Proposed(Err(error @ NotCommitted::Refused(_)))) => Tried::Never(error),
+            Ok(Reply::Proposed(Ok(committed))) => Attempt::Done(committed),
+            Ok(Reply::Proposed(Err(error @ NotCommitted::Refused(_)))) => Attempt::Never(error),
             Ok(Reply::Proposed(Err(error))) => {
-                Tried::Not { may_be_written: !is_unwritten(&error), why: error.to_string() }
+                Attempt::Not { may_be_written: !is_unwritten(&error), why: error.to_string() }
             }
             Ok(_) => not("it was answered with something else"),
-            Err(lost) => Tried::Not { may_be_written: lost.may_have_arrived, why: format!("{to}: {lost}") },
+            Err(lost) => Attempt::Not { may_be_written: lost.may_have_arrived, why: format!("{to}: {lost}") },
         }
     }
 
@@ -161,34 +161,39 @@ impl Member {
     }
 
     /// Writes it as the leader, unless it is written already.
-    async fn write(self: &Arc<Self>, running: &Running, proposal: &Proposal, deadline: Instant) -> Tried {
-        let Some(held) = self.take_off(proposal.key, deadline).await else {
-            return Tried::Not { may_be_written: true, why: "the same is being written already".to_owned() };
+    async fn write(self: &Arc<Self>, running: &Running, proposal: &Proposal, deadline: Instant) -> Attempt {
+        let Some(held) = self.lock_key(proposal.key, deadline).await else {
+            return Attempt::Not {
+                may_be_written: true,
+                why: "the same is being written already".to_owned(),
+            };
         };
         if !self.is_current(running, deadline).await {
-            self.land(proposal.key, held);
+            self.unlock_key(proposal.key, held);
             return not("the leader has not yet applied what was committed before it");
         }
-        let known = self.heard();
+        let known = self.known_head();
         let metrics = running.metrics();
         let epoch = running.epoch();
         if self.is_lost.load(Relaxed) || self.has_lost(known, running).await {
-            self.land(proposal.key, held);
+            self.unlock_key(proposal.key, held);
             return not(match known.map(|known| known.epoch) > epoch {
-                true => "the region's log lived later than this group knows, and its next life has not begun",
-                false => "entries of the region's log are lost, and its next life has not begun",
+                true => {
+                    "the region's log lived later than this group knows, and its next epoch has not begun"
+                }
+                false => "entries of the region's log are lost, and its next epoch has not begun",
             });
         }
         let patience = 2 * u64::try_from(self.settings.election.as_millis()).unwrap_or(u64::MAX);
         if metrics.millis_since_quorum_ack.is_some_and(|silent| silent > patience) {
-            self.land(proposal.key, held);
+            self.unlock_key(proposal.key, held);
             return not("the leader hears no majority of the voters");
         }
-        // What was written in a former life may be what was lost.
+        // What was written in a former epoch may be what was lost.
         let found = self.log.find(proposal.key).filter(|(version, _)| Some(version.epoch) == epoch);
         if let Some((version, at_ms)) = found {
-            self.land(proposal.key, held);
-            return Tried::Done(self.committed(version, at_ms));
+            self.unlock_key(proposal.key, held);
+            return Attempt::Done(self.committed(version, at_ms));
         }
         let Proposal { key, at_ms, ref change, .. } = *proposal;
         // Purges are forgotten by this time: a proposer whose clock is behind must not have its own forgotten early.
@@ -196,28 +201,28 @@ impl Member {
         let setting = match change {
             Change::Service(_) | Change::Record(..) => match self.make_room(change, deadline).await {
                 Ok(setting) => Some(setting),
-                Err(tried) => {
-                    self.land(key, held);
-                    return tried;
+                Err(attempt) => {
+                    self.unlock_key(key, held);
+                    return attempt;
                 }
             },
             _ => None,
         };
         let proposed = Proposed { change: change.clone(), key, at_ms };
         let (member, raft) = (Arc::clone(self), running.raft.clone());
-        let (tell, told) = oneshot::channel();
+        let (sender, response) = oneshot::channel();
         // It goes on when nobody waits for it any more: its key is held until it is known what became of it.
         self.tasks.spawn(async move {
             let written = raft.client_write(proposed).await;
             if let Some(setting) = setting {
-                member.land(CATALOG, setting);
+                member.unlock_key(CATALOG, setting);
             }
-            member.land(key, held);
-            let _ = tell.send(written);
+            member.unlock_key(key, held);
+            let _ = sender.send(written);
         });
-        let unknown = |why: String| Tried::Not { may_be_written: true, why };
-        match timeout_at(deadline, told).await {
-            Ok(Ok(Ok(written))) => Tried::Done(self.committed(written.data, at_ms)),
+        let unknown = |why: String| Attempt::Not { may_be_written: true, why };
+        match timeout_at(deadline, response).await {
+            Ok(Ok(Ok(written))) => Attempt::Done(self.committed(written.data, at_ms)),
             Ok(Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))))) => {
                 unknown("the leader was replaced".to_owned())
             }
@@ -228,31 +233,31 @@ impl Member {
     }
 
     /// The lock of a key, once nobody else writes with it; none when the time is up.
-    async fn take_off(&self, key: u128, deadline: Instant) -> Option<OwnedMutexGuard<()>> {
-        let flight = Arc::clone(self.flights.lock().entry(key).or_default());
-        timeout_at(deadline, flight.lock_owned()).await.ok()
+    async fn lock_key(&self, key: u128, deadline: Instant) -> Option<OwnedMutexGuard<()>> {
+        let lock = Arc::clone(self.key_locks.lock().entry(key).or_default());
+        timeout_at(deadline, lock.lock_owned()).await.ok()
     }
 
     /// Lets one service or record at a time be set, and none that the catalog has no room for.
-    async fn make_room(&self, change: &Change, deadline: Instant) -> Result<OwnedMutexGuard<()>, Tried> {
-        let Some(setting) = self.take_off(CATALOG, deadline).await else {
+    async fn make_room(&self, change: &Change, deadline: Instant) -> Result<OwnedMutexGuard<()>, Attempt> {
+        let Some(setting) = self.lock_key(CATALOG, deadline).await else {
             return Err(not("another change of the catalog is under way"));
         };
         match self.log.catalog().admits(change) {
             Ok(()) => Ok(setting),
             Err(why) => {
-                self.land(CATALOG, setting);
-                Err(Tried::Never(NotCommitted::Refused(why)))
+                self.unlock_key(CATALOG, setting);
+                Err(Attempt::Never(NotCommitted::Refused(why)))
             }
         }
     }
 
     /// Lets the next one with this key write, and forgets keys that nobody waits for.
-    fn land(&self, key: u128, held: OwnedMutexGuard<()>) {
+    fn unlock_key(&self, key: u128, held: OwnedMutexGuard<()>) {
         drop(held);
-        let mut flights = self.flights.lock();
-        if flights.get(&key).is_some_and(|flight| Arc::strong_count(flight) == 1) {
-            flights.remove(&key);
+        let mut key_locks = self.key_locks.lock();
+        if key_locks.get(&key).is_some_and(|lock| Arc::strong_count(lock) == 1) {
+            key_locks.remove(&key);
         }
     }
 
@@ -294,25 +299,25 @@ impl Member {
             return;
         }
         let metrics = running.metrics();
-        let Some((birth, _)) = life(metrics.membership_config.membership()) else { return };
+        let Some((group_id, _)) = id_and_epoch(metrics.membership_config.membership()) else { return };
         let voters: Vec<NodeId> = metrics.membership_config.membership().voter_ids().collect();
         let reached = metrics.replication.iter().flatten();
-        let heirs = reached.filter(|(id, _)| voters.contains(id) && **id != self.settings.me);
-        let mut heirs: Vec<_> =
-            heirs.map(|(id, reached)| (reached.map(|reached| reached.index), *id)).collect();
-        heirs.sort_unstable_by(|a, b| b.cmp(a));
+        let successors = reached.filter(|(id, _)| voters.contains(id) && **id != self.settings.me);
+        let mut successors: Vec<_> =
+            successors.map(|(id, reached)| (reached.map(|reached| reached.index), *id)).collect();
+        successors.sort_unstable_by(|a, b| b.cmp(a));
         let deadline = Instant::now() + limit;
-        for (_, heir) in heirs {
+        for (_, successor) in successors {
             let left = deadline.saturating_duration_since(Instant::now());
             // One that leaves, too, refuses.
-            let told = ask(&*self.wire, heir, &Ask::Elect(birth), left).await;
-            if matches!(told, Ok(Told::Yes)) || !running.leads() {
+            let response = ask(&*self.wire, successor, &Request::Elect(group_id), left).await;
+            if matches!(response, Ok(Response::Yes)) || !running.leads() {
                 return;
             }
         }
     }
 }
 
-fn not(why: &str) -> Tried {
-    Tried::Not { may_be_written: false, why: why.to_owned() }
+fn not(why: &str) -> Attempt {
+    Attempt::Not { may_be_written: false, why: why.to_owned() }
 }

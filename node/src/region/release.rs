@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout};
 use super::{
     GroupStatus,
     member::{Member, Running},
-    wire::{Ask, Told, ask},
+    wire::{Request, Response, ask},
 };
 use crate::channels::seen;
 
@@ -35,31 +35,31 @@ impl Member {
             if left.is_zero() {
                 return Err(why);
             }
-            if let Err(refusal) = self.have_released(node, left.min(AGAIN)).await {
+            if let Err(refusal) = self.request_release(node, left.min(AGAIN)).await {
                 why = refusal;
             }
             let _ = timeout(left.min(AGAIN), seen(&mut status, is_out)).await;
         }
     }
 
-    async fn have_released(&self, node: NodeId, limit: Duration) -> Result<(), String> {
+    async fn request_release(&self, node: NodeId, limit: Duration) -> Result<(), String> {
         let running = self.running().ok_or("the region's log is not open at this node")?;
         if running.leads() {
-            return self.let_go(&running, node);
+            return self.mark_released(&running, node);
         }
         let leader = running.metrics().current_leader.filter(|leader| *leader != self.settings.me);
         let leader = leader.ok_or("the region has no leader")?;
-        let birth = running.birth().ok_or("the region has no group")?;
-        match ask(&*self.wire, leader, &Ask::Release(birth, node), limit).await {
-            Ok(Told::Yes) => Ok(()),
-            Ok(Told::No(why)) => Err(format!("the leader refuses: {why}")),
+        let group_id = running.group_id().ok_or("the region has no group")?;
+        match ask(&*self.wire, leader, &Request::Release(group_id, node), limit).await {
+            Ok(Response::Yes) => Ok(()),
+            Ok(Response::No(why)) => Err(format!("the leader refuses: {why}")),
             Ok(_) => Err("the leader does not know how".to_owned()),
             Err(lost) => Err(format!("the leader does not answer: {lost}")),
         }
     }
 
     /// As the leader: a member that is not there is counted on no more.
-    pub(super) fn let_go(&self, running: &Running, node: NodeId) -> Result<(), String> {
+    pub(super) fn mark_released(&self, running: &Running, node: NodeId) -> Result<(), String> {
         let status = self.view.borrow().members.get(&node).map(|member| member.status);
         match status {
             _ if !running.leads() => Err("this node does not lead the group".to_owned()),

@@ -79,8 +79,8 @@ impl Syncing {
     /// Waits until this entry is synced.
     pub async fn done(&self, entry: LogId) -> io::Result<()> {
         let mut state = self.0.subscribe();
-        let told = seen(&mut state, |state| state.has(entry) || state.failure.is_some()).await;
-        let failure = told.map_err(io::Error::other)?.failure.clone();
+        let response = seen(&mut state, |state| state.has(entry) || state.failure.is_some()).await;
+        let failure = response.map_err(io::Error::other)?.failure.clone();
         failure.map_or(Ok(()), |why| Err(io::Error::other(why)))
     }
 }

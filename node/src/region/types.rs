@@ -19,14 +19,14 @@ pub(super) struct Proposed {
 
 /// A member's place in the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Seat {
+pub(super) struct MemberInfo {
     pub name: String,
     pub pop: String,
     pub weight: u16,
     /// Which group this is: the epoch with which it was formed. It never changes while the group lives, and a group
     /// with a greater one takes the place of this.
-    pub birth: u64,
-    /// The life of the log, the same in all seats of a membership. It is the group's birth until entries that
+    pub group_id: u64,
+    /// The epoch of the log, the same in all members of a membership. It is the group's id until entries that
     /// others know are found to be lost.
     pub epoch: u64,
 }
@@ -36,7 +36,7 @@ openraft::declare_raft_types!(
         D = Proposed,
         R = Version,
         NodeId = NodeId,
-        Node = Seat,
+        Node = MemberInfo,
         Entry = openraft::Entry<Types>,
         SnapshotData = Cursor<Vec<u8>>,
 );
@@ -45,20 +45,20 @@ pub(super) type Raft = openraft::Raft<Types>;
 pub(super) type Entry = openraft::Entry<Types>;
 pub(super) type LogId = openraft::LogId<NodeId>;
 pub(super) type Vote = openraft::Vote<NodeId>;
-pub(super) type Members = StoredMembership<NodeId, Seat>;
-pub(super) type Membership = openraft::Membership<NodeId, Seat>;
-pub(super) type SnapshotMeta = openraft::SnapshotMeta<NodeId, Seat>;
-pub(super) type Metrics = openraft::RaftMetrics<NodeId, Seat>;
+pub(super) type Members = StoredMembership<NodeId, MemberInfo>;
+pub(super) type Membership = openraft::Membership<NodeId, MemberInfo>;
+pub(super) type SnapshotMeta = openraft::SnapshotMeta<NodeId, MemberInfo>;
+pub(super) type Metrics = openraft::RaftMetrics<NodeId, MemberInfo>;
 pub(super) type StorageError = openraft::StorageError<NodeId>;
 
-/// The group's birth and the life of its log; none before there is a membership.
-pub(super) fn life(membership: &Membership) -> Option<(u64, u64)> {
-    membership.nodes().next().map(|(_, seat)| (seat.birth, seat.epoch))
+/// The group's id and the epoch of its log; none before there is a membership.
+pub(super) fn id_and_epoch(membership: &Membership) -> Option<(u64, u64)> {
+    membership.nodes().next().map(|(_, member_info)| (member_info.group_id, member_info.epoch))
 }
 
 /// Up to where a node's Raft log goes; none before there is a membership.
 pub(super) fn end(metrics: &Metrics) -> Option<Version> {
-    let (_, epoch) = life(metrics.membership_config.membership())?;
+    let (_, epoch) = id_and_epoch(metrics.membership_config.membership())?;
     Some(Version { epoch, index: metrics.last_log_index.map_or(0, |last| last + 1) })
 }
 
@@ -66,7 +66,7 @@ pub(super) fn end(metrics: &Metrics) -> Option<Version> {
 pub(super) fn shields(membership: &Membership) -> Shields {
     let voters = membership.get_joint_config().last();
     let shield = |node: &NodeId| {
-        let weight = membership.get_node(node).map_or(0, |seat| seat.weight);
+        let weight = membership.get_node(node).map_or(0, |member_info| member_info.weight);
         Shield { node: *node, weight }
     };
     Shields(voters.into_iter().flatten().map(shield).collect())

@@ -22,10 +22,10 @@ use crate::link::{AskErrorKind, Link, Peer};
 
 /// A question to a member.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Ask {
-    /// A message of Raft, to a member of the group with this birth.
+pub(super) enum Request {
+    /// A message of Raft, to a member of the group with this id.
     Append(u64, AppendEntriesRequest<Types>),
-    /// With the life of the candidate's log.
+    /// With the epoch of the candidate's log.
     Vote(u64, u64, VoteRequest<NodeId>),
     Snapshot(u64, InstallSnapshotRequest<Types>),
     /// How do you stand?
@@ -34,17 +34,17 @@ pub(super) enum Ask {
     Promise(Promise),
     /// Stand for election: I want to leave.
     Elect(u64),
-    /// A part of entries that a message will name, to a member of the group with this birth.
+    /// A part of entries that a message will name, to a member of the group with this id.
     Piece(u64, Piece),
     /// As `Append`, with the entries of this name that went ahead.
     AppendHeld(u64, AppendEntriesRequest<Types>, u64),
-    /// To the leader of the group with this birth: this node will not come back.
+    /// To the leader of the group with this id: this node will not come back.
     Release(u64, NodeId),
 }
 
 /// Its answer.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Told {
+pub(super) enum Response {
     Append(AppendEntriesResponse<NodeId>),
     Vote(VoteResponse<NodeId>),
     Snapshot(InstallSnapshotResponse<NodeId>),
@@ -53,8 +53,8 @@ pub(super) enum Told {
     Yes,
     /// No, and why.
     No(String),
-    /// The group is outlived by one with this birth.
-    Outlived(u64),
+    /// The group is superseded by one with this id.
+    Superseded(u64),
     /// So many bytes of the entries are there.
     Held(u64),
 }
@@ -62,15 +62,15 @@ pub(super) enum Told {
 /// What a node says of itself.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct State {
-    /// The birth of the group that it is of.
-    pub birth: Option<u64>,
+    /// The id of the group that it is of.
+    pub group_id: Option<u64>,
     /// The epoch of the group that it asks others to form.
     pub forming: Option<u64>,
     /// How far the region's log is applied there.
     pub applied: Option<Version>,
     /// Up to where its Raft log goes.
     pub last: Option<Version>,
-    /// It is of no group that is formed later with this birth, or a lower one.
+    /// It is of no group that is formed later with this id, or a lower one.
     pub promised: u64,
 }
 
@@ -79,7 +79,7 @@ pub(super) struct State {
 pub(super) struct Promise {
     /// Who forms it.
     pub by: NodeId,
-    /// Its birth.
+    /// Its id.
     pub epoch: u64,
     /// Who is asked, in order.
     pub set: Vec<NodeId>,
@@ -130,11 +130,11 @@ impl Wire for Linked {
 pub(super) async fn ask(
     wire: &dyn Wire,
     to: NodeId,
-    question: &Ask,
+    request: &Request,
     timeout: Duration,
-) -> Result<Told, Lost> {
+) -> Result<Response, Lost> {
     let unfit = |why| Lost { may_have_arrived: false, why };
-    let bytes = Bytes::from(codec::encode(question).map_err(unfit)?);
+    let bytes = Bytes::from(codec::encode(request).map_err(unfit)?);
     match wire.call(to, Call::Group(bytes), timeout).await? {
         Reply::Group(bytes) => codec::decode(&bytes).map_err(|why| Lost { may_have_arrived: true, why }),
         other => Err(unfit(format!("{to} answered {other:?}"))),

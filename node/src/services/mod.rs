@@ -1,7 +1,7 @@
 //! Services that come, change and go while the node runs.
 //!
 //! ```text
-//!   admin ──check──▶ book           file ──▶ book ──▶ edge (table, health checks), admin (what is served)
+//!   admin ──check──▶ registry           file ──▶ registry ──▶ edge (table, health checks), admin (what is served)
 //!   admin ──set────▶ setter ──▶ region log ──▶ store's catalog ──▶ ▲
 //! ```
 //!
@@ -185,7 +185,7 @@ fn update(
 ) -> Update {
     let (catalog, list, names) = {
         let mut registry = registry.lock();
-        // Read under the lock, so that the book never goes back to an earlier catalog.
+        // Read under the lock, so that the registry never goes back to an earlier catalog.
         let catalog = Arc::clone(&catalog.borrow());
         registry.apply(&catalog);
         let names = registry.take_changed();

@@ -57,7 +57,7 @@ pub struct Listed {
 }
 
 impl Registry {
-    /// A book of the file's services.
+    /// A registry of the file's services.
     pub fn new(file: Vec<ServiceSettings>, parse: Parse) -> Self {
         let (overrides, applied, claims, changed) = Default::default();
         let mut registry = Self { file: HashMap::new(), parse, overrides, applied, claims, changed };

@@ -19,12 +19,12 @@ fn each_node_has_its_own_time_for_each_entry() {
     assert!(state.reach(node(1), at(3), 205) && state.reach(node(2), at(2), 150));
     assert!(!state.reach(node(2), at(2), 900), "it was known before");
     assert!(state.reach(node(2), at(5), 300));
-    let of = |index| state.receipt(at(index), &view).expect("it is this life of the log");
+    let of = |index| state.receipt(at(index), &view).expect("it is this epoch of the log");
     assert_eq!(of(1).applied, [(node(1), 1), (node(2), 50)].map(|it| it));
     assert_eq!(of(3).applied, [(node(1), 5), (node(2), 100)]);
     assert_eq!(of(4).applied, [(node(2), 0)], "no commit is known: no time is made up");
     assert_eq!(of(4).missing, [node(1), node(3)]);
-    assert!(state.receipt(Version { epoch: 6, index: 1 }, &view).is_none(), "a former life");
+    assert!(state.receipt(Version { epoch: 6, index: 1 }, &view).is_none(), "a former epoch");
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn a_node_whose_disk_is_older_than_its_word_has_not_applied_what_it_lost() {
 }
 
 #[test]
-fn a_later_life_of_the_log_begins_a_new_book_and_a_former_one_changes_nothing() {
+fn a_later_epoch_of_the_log_begins_a_new_record_and_a_former_one_changes_nothing() {
     let view = view(&[(1, Status::Alive)]);
     let mut state = Acks::default();
     state.reach(node(1), at(9), 10);
@@ -65,7 +65,7 @@ fn a_later_life_of_the_log_begins_a_new_book_and_a_former_one_changes_nothing() 
 }
 
 #[test]
-fn the_book_stays_small() {
+fn the_record_stays_small() {
     let mut state = Acks::default();
     for index in 1..=3 * ENTRIES_MAX {
         state.commit(at(index), index);

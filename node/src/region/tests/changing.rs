@@ -15,8 +15,8 @@ use super::{
         Log, codec,
         disk::Disk,
         machine::Machine,
-        types::{LogId, Members, Membership, Seat, SnapshotMeta},
-        wire::{Ask, Promise, Told},
+        types::{LogId, MemberInfo, Members, Membership, SnapshotMeta},
+        wire::{Promise, Request, Response},
     },
     world::{Logs, Memory, World, eventually, id, region},
 };
@@ -79,24 +79,24 @@ async fn a_group_is_formed_later_than_all_that_was_ever_promised() {
     world.start(2).await;
     let ask = |epoch| {
         let promise = Promise { by: id(1), epoch, set: vec![id(1), id(2)] };
-        Call::Group(Bytes::from(codec::encode(&Ask::Promise(promise)).expect("encoded")))
+        Call::Group(Bytes::from(codec::encode(&Request::Promise(promise)).expect("encoded")))
     };
     let two = world.group(2);
     eventually(|| two.0.running().map(drop)).await;
     let told = |reply| match reply {
-        Reply::Group(bytes) => codec::decode::<Told>(&bytes).expect("decoded"),
+        Reply::Group(bytes) => codec::decode::<Response>(&bytes).expect("decoded"),
         other => panic!("{other:?}"),
     };
-    assert!(matches!(told(two.answer(id(1), ask(far)).await), Told::Yes));
+    assert!(matches!(told(two.answer(id(1), ask(far)).await), Response::Yes));
     // The one who asked has given up, as it says.
     let running = two.0.running().expect("it runs");
     loop {
-        if running.pledge.lock().await.is_none() {
+        if running.held_promise.lock().await.is_none() {
             break;
         }
         tokio::task::yield_now().await;
     }
-    assert!(matches!(told(two.answer(id(1), ask(far)).await), Told::No(_)));
+    assert!(matches!(told(two.answer(id(1), ask(far)).await), Response::No(_)));
     drop((running, two));
     for number in [1, 2] {
         world.kill(number).await;
@@ -132,8 +132,9 @@ async fn a_snapshot_that_was_installed_is_not_replaced_by_an_older_one() {
     let mut machine = Machine::open(disk, log, region()).expect("opened");
     let meta = |index| {
         let last = LogId { leader_id: openraft::LeaderId::new(1, id(1)), index };
-        let seats = [(id(1), Seat { birth: 1, epoch: 1, ..Seat::default() })];
-        let members = Membership::new(vec![BTreeSet::from([id(1)])], std::collections::BTreeMap::from(seats));
+        let member_infos = [(id(1), MemberInfo { group_id: 1, epoch: 1, ..MemberInfo::default() })];
+        let members =
+            Membership::new(vec![BTreeSet::from([id(1)])], std::collections::BTreeMap::from(member_infos));
         SnapshotMeta {
             last_log_id: Some(last),
             last_membership: Members::new(Some(last), members),

@@ -51,7 +51,8 @@ fn known(disk: &Disk) -> (Option<Vote>, Option<LogId>) {
 /// without them.
 #[test]
 fn a_bit_that_flips_makes_a_newcomer_or_changes_nothing() {
-    let places = if std::env::var_os("STARLING_LONG").is_some_and(|long| long == "1") { 2_000 } else { 96 };
+    let positions =
+        if std::env::var_os("STARLING_LONG").is_some_and(|long| long == "1") { 2_000 } else { 96 };
     let dir = tempfile::tempdir().expect("a directory");
     let (live, past) = (dir.path().join("live"), dir.path().join("past"));
     // A part of it is in RocksDB's tables, and the rest in its log.
@@ -74,7 +75,7 @@ fn a_bit_that_flips_makes_a_newcomer_or_changes_nothing() {
     files.retain(|file| std::fs::metadata(file).expect("is there").len() > 0);
     files.sort();
     let mut newcomers = 0;
-    for place in 0..places {
+    for place in 0..positions {
         let random = xxh3_64_with_seed(&[], SEED + place);
         let hurt = dir.path().join(format!("{place}"));
         copy(&past, &hurt);
@@ -176,7 +177,7 @@ async fn a_voter_whose_disk_is_damaged_is_filled_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_region_whose_only_voter_lost_its_disk_forms_another_group() {
     let mut world = World::new(Some(2));
-    world.tuning.lost_after = world.tuning.reborn_after;
+    world.tuning.lost_after = world.tuning.new_epoch_after;
     world.start(1).await;
     world.start(2).await;
     let voter = world.settled(1).await;
@@ -228,8 +229,8 @@ async fn who_follows_a_leader_that_was_rolled_back_goes_on_with_its_log() {
         world.say(&[voter], last);
         world.applied(last).await;
         let is_led = |status: &GroupStatus| {
-            let is_of_life = status.epoch == last.epoch && status.problem.is_none();
-            is_of_life && status.leader == Some(id(voter))
+            let is_of_epoch = status.epoch == last.epoch && status.problem.is_none();
+            is_of_epoch && status.leader == Some(id(voter))
         };
         world.until(other, is_led).await;
     }

@@ -40,7 +40,7 @@ async fn a_region_grows_from_one_node_and_replaces_who_leaves() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_that_was_outlived_gives_way() {
+async fn a_group_that_was_superseded_gives_way() {
     let mut world = World::new(Some(1));
     world.start(3).await;
     world.settled(1).await;
@@ -60,7 +60,7 @@ async fn a_group_that_was_outlived_gives_way() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_region_whose_disks_are_all_lost_is_reborn_later() {
+async fn a_region_whose_disks_are_all_lost_is_recreated_later() {
     let mut world = World::formed(&[1, 2, 3]).await;
     let before = world.propose(1, 1).await.expect("committed").id.version;
     world.applied(before).await;

@@ -116,7 +116,7 @@ async fn who_heard_of_an_entry_while_its_disk_was_full_elects_nobody_who_lost_it
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_region_that_was_rolled_back_begins_another_life() {
+async fn a_region_that_was_rolled_back_begins_another_epoch() {
     // One lost entry has the place that the next leader's first entry takes.
     for (nodes, lost) in [(3, 20), (3, 1), (1, 5)] {
         rolled_back(&(1..=nodes).collect::<Vec<u8>>(), lost).await;
@@ -149,7 +149,7 @@ async fn rolled_back(numbers: &[u8], lost: u128) {
     assert!(after.epoch > told[0].1.epoch, "{after:?}");
     told.push((100, after));
     world.holds(&told).await;
-    // The old disks again: they know nothing of that life either.
+    // The old disks again: they know nothing of that epoch either.
     for (number, kept) in &kept {
         world.kill(*number).await;
         world.restore_disk(*number, kept);
@@ -214,9 +214,9 @@ async fn a_region_of_one_node_leads_again_in_a_later_term_without_a_pause() {
     world.holds(&[(1, told)]).await;
 }
 
-/// What such a group commits nobody applies, for every node has gone on to the later life: so it commits nothing.
+/// What such a group commits nobody applies, for every node has gone on to the later epoch: so it commits nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_that_is_older_than_its_log_acknowledges_nothing_until_it_began_another_life() {
+async fn a_group_that_is_older_than_its_log_acknowledges_nothing_until_it_began_another_epoch() {
     let mut world = World::new(Some(3));
     world.tuning.lost_after = Duration::from_secs(600);
     for number in [1, 2, 3] {
@@ -237,7 +237,7 @@ async fn a_group_that_is_older_than_its_log_acknowledges_nothing_until_it_began_
     let refused = propose(world.group(leader), 2, 2_500).await;
     assert!(matches!(refused, Err(NotCommitted::NoQuorum { .. })), "{refused:?}");
     world.mend();
-    let after = world.propose(leader, 2).await.expect("in another life").id.version;
+    let after = world.propose(leader, 2).await.expect("in another epoch").id.version;
     assert!(after.epoch > later.epoch, "{after:?}");
     world.holds(&[(2, after)]).await;
 }

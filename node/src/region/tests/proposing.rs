@@ -56,7 +56,7 @@ async fn a_key_is_written_once_though_it_is_proposed_again_elsewhere() {
 }
 
 /// While one purge follows another Raft tells nobody how far its log has come. Once that was taken for a log that had lost
-/// what the node had applied: it began another life, and all that the mesh had stored was asked of the origin again.
+/// what the node had applied: it began another epoch, and all that the mesh had stored was asked of the origin again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_storm_of_purges_loses_nothing() {
     let world = World::formed(&[1]).await;
@@ -146,7 +146,7 @@ async fn a_restart_of_all_keeps_what_was_acknowledged() {
     told.push((11, world.propose(3, 11).await.expect("committed").id.version));
     for number in [1, 2, 3] {
         assert_eq!(
-            world.logs[&number].places(11).len(),
+            world.logs[&number].positions(11).len(),
             usize::from(world.logs[&number].reached() == told[10].1)
         );
     }

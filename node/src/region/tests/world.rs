@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::super::{
     Group, GroupStatus, Log, Settings, codec,
     member::Tuning,
-    wire::{Ask, Lost, Told, Wire},
+    wire::{Lost, Request, Response, Wire},
 };
 use crate::channels::seen;
 
@@ -39,7 +39,7 @@ pub fn region() -> Region {
     Region::new("eu")
 }
 
-/// A node's logs, as the store keeps them; it outlives the node.
+/// A node's logs, as the store keeps them; it supersedes the node.
 #[derive(Default)]
 pub struct Memory {
     entries: Mutex<BTreeMap<(u64, u64), Entry>>,
@@ -87,18 +87,18 @@ impl Memory {
     }
 
     /// Where the entries with this key stand.
-    pub fn places(&self, key: u128) -> Vec<Version> {
+    pub fn positions(&self, key: u128) -> Vec<Version> {
         let entries = self.entries.lock();
         entries.values().filter(|entry| entry.key == key).map(|entry| entry.version).collect()
     }
 
-    /// The change of the entry at this index, in whatever life.
+    /// The change of the entry at this index, in whatever epoch.
     pub fn change(&self, index: u64) -> Option<Change> {
         let entries = self.entries.lock();
         entries.values().find(|entry| entry.version.index == index).map(|entry| entry.change.clone())
     }
 
-    /// As if entries of a later life had been heard of.
+    /// As if entries of a later epoch had been heard of.
     pub fn live_later(&self, at: Version) {
         *self.applied.lock() = Some(at);
     }
@@ -177,9 +177,10 @@ impl Wire for End {
             }
             if let Call::Group(bytes) = &call
                 && net.old.lock().contains(&to)
-                && let Ok(Ask::Piece(..) | Ask::AppendHeld(..) | Ask::Release(..)) = codec::decode(bytes)
+                && let Ok(Request::Piece(..) | Request::AppendHeld(..) | Request::Release(..)) =
+                    codec::decode(bytes)
             {
-                let refused = Told::No("it cannot be read".to_owned());
+                let refused = Response::No("it cannot be read".to_owned());
                 return Ok(Reply::Group(codec::encode(&refused).expect("encoded").into()));
             }
             let there = net.groups.lock().get(&to).cloned().ok_or_else(|| lost(false))?;
@@ -232,7 +233,7 @@ impl World {
             retry: short,
             stable: short,
             alone_after: short,
-            reborn_after: short,
+            new_epoch_after: short,
             replace_after: short,
             ..Tuning::default()
         };
@@ -409,7 +410,7 @@ impl World {
         self.applied(last).await;
         for number in self.nodes.keys() {
             for (key, at) in told {
-                assert_eq!(self.logs[number].places(*key), [*at], "node {number}, key {key}");
+                assert_eq!(self.logs[number].positions(*key), [*at], "node {number}, key {key}");
             }
         }
     }
