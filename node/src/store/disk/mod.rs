@@ -4,6 +4,7 @@
 //! its slices and no two changes of one key meet. Readers go to the [`segments`] themselves.
 
 mod free_space;
+mod read_pool;
 mod segments;
 mod sketch;
 mod writer;
@@ -21,6 +22,7 @@ use super::{
     stall::DiskHealth,
 };
 use free_space::FreeSpace;
+use read_pool::ReadPool;
 use sketch::Sketch;
 pub(super) use writer::DiskWriter;
 
@@ -53,8 +55,8 @@ pub(super) struct Disk {
     jobs: mpsc::Sender<Job>,
     dirty: Arc<Semaphore>,
     dirty_bytes_max: usize,
-    reads: Arc<Semaphore>,
-    lookups: Arc<Semaphore>,
+    reads: Arc<ReadPool>,
+    lookups: Arc<ReadPool>,
     sketch: Sketch,
     /// After a failed write: until when no other is tried, and no fill waits for the disk.
     rests_until: Mutex<Option<Instant>>,
@@ -76,8 +78,8 @@ impl Disk {
             jobs,
             dirty: Arc::new(Semaphore::new(dirty_bytes_max)),
             dirty_bytes_max,
-            reads: Arc::new(Semaphore::new(READS_MAX)),
-            lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
+            reads: ReadPool::new(READS_MAX),
+            lookups: ReadPool::new(LOOKUPS_MAX),
             sketch: Sketch::new(),
             rests_until: Mutex::new(None),
         };
@@ -124,26 +126,18 @@ impl Disk {
         self.blocking(&self.reads, read).await.unwrap_or_else(unread)
     }
 
-    /// Reads on a blocking thread, of which there are as many as `places` has. None when the disk does not answer, or the
-    /// runtime is stopping.
+    /// Returns `None` if the disk does not answer.
     async fn blocking<T: Send + 'static>(
         &self,
-        places: &Arc<Semaphore>,
+        pool: &Arc<ReadPool>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        let reads = &self.health.reads;
-        let done = async {
-            let place = places.clone().acquire_owned().await;
-            let reads = Arc::clone(reads);
-            let work = move || {
-                // A thread that is kept by the disk keeps its place.
-                let _place = place;
-                let _operation = reads.begin();
-                work()
-            };
-            tokio::task::spawn_blocking(work).await.ok()
+        let reads = Arc::clone(&self.health.reads);
+        let watched = move || {
+            let _operation = reads.begin();
+            work()
         };
-        reads.unless_stalled(done).await?
+        self.health.reads.unless_stalled(pool.run(watched)).await?
     }
 
     /// Reads a slice and proves it; blocks.
