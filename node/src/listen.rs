@@ -20,6 +20,10 @@ pub use self::{
     rate_limiter::{Rate, RateLimiter},
 };
 
+/// The length of a full TLS record, with its header. It is no multiple of a page: AMD processors copy twenty times slower if
+/// the target lies a few bytes further into its page than the source, as every record of a page-aligned body would.
+pub const TLS_RECORD_BYTES: usize = (16 << 10) - 64;
+
 /// Buffers of a UDP socket for QUIC, where the system allows.
 const QUIC_BYTES: usize = 4 << 20;
 

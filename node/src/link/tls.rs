@@ -86,6 +86,7 @@ impl Configs {
         server.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
+        server.max_fragment_size = Some(crate::listen::TLS_RECORD_BYTES);
         Ok(Self { client: Arc::new(client), server: Arc::new(server) })
     }
 }

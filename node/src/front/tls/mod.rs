@@ -68,6 +68,7 @@ impl Tls {
             .with_no_client_auth()
             .with_cert_resolver(chooser.clone());
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).chain(challenge).collect();
+        config.max_fragment_size = Some(crate::listen::TLS_RECORD_BYTES);
         config.ticketer = match secret {
             Some(secret) => Arc::new(Tickets { secret, clock: Clock::start() }),
             None => aws_lc_rs::Ticketer::new()?,
