@@ -24,6 +24,7 @@ pub mod cache;
 mod cow_map;
 pub mod fence;
 pub mod group;
+pub mod http2;
 pub mod http3;
 mod key;
 pub mod members;

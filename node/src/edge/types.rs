@@ -4,7 +4,7 @@ use std::{fs::File, future::Future, net::SocketAddr, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream::BoxStream};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, Version, header};
 use starling_proto::cache::fields;
 use tokio::sync::{mpsc, oneshot};
 
@@ -46,15 +46,6 @@ impl FieldSink for BytesMut {
         self.extend_from_slice(value);
         self.extend_from_slice(rest);
         self.extend_from_slice(b"\r\n");
-    }
-}
-
-impl FieldSink for HeaderMap {
-    fn put_joined(&mut self, name: &[u8], value: [&[u8]; 2]) {
-        let value = HeaderValue::from_maybe_shared(Bytes::from(value.concat()));
-        if let (Ok(name), Ok(value)) = (HeaderName::from_bytes(name), value) {
-            self.append(name, value);
-        }
     }
 }
 

@@ -4,7 +4,6 @@
 //! It is no second parser: it takes a part of what those of HTTP/1.1 and HTTP/2 take, in the same sense, and leaves all
 //! else to them.
 
-use http::HeaderMap;
 use starling_proto::cache::fields::trim;
 
 /// The fields of a plain head, as far as somebody wants to know them.
@@ -18,15 +17,15 @@ pub(crate) struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    /// Those that came by HTTP/2, if they are plain.
-    pub(crate) fn of(headers: &'a HeaderMap) -> Option<Self> {
+    /// Reads the regular fields of an HTTP/2 or HTTP/3 request, if they are plain.
+    pub(crate) fn of(headers: impl Iterator<Item = (&'a [u8], &'a [u8])>, count_max: usize) -> Option<Self> {
         let mut fields = Self::default();
-        for (name, value) in headers {
-            let value = value.as_bytes();
-            if trim(value).len() != value.len() {
+        for (nth, (name, value)) in headers.enumerate() {
+            if nth == count_max || trim(value).len() != value.len() || name.iter().any(u8::is_ascii_uppercase)
+            {
                 return None;
             }
-            fields.take(name.as_str().as_bytes(), value)?;
+            fields.take(name, value)?;
         }
         (fields.host.is_none() && fields.connection.is_none()).then_some(fields)
     }
@@ -146,9 +145,8 @@ mod tests {
     #[test]
     fn fields_of_http2_are_plain_where_those_of_http1_are() {
         let fields = |name: &'static str, value: &'static [u8]| {
-            let value = http::HeaderValue::from_bytes(value).unwrap();
-            let headers = HeaderMap::from_iter([(http::HeaderName::from_static(name), value)]);
-            Fields::of(&headers).map(|fields| fields.accept_encoding.map(<[u8]>::to_vec))
+            Fields::of([(name.as_bytes(), value)].into_iter(), 1)
+                .map(|fields| fields.accept_encoding.map(<[u8]>::to_vec))
         };
         assert_eq!(fields("accept-encoding", b"br"), Some(Some(b"br".to_vec())));
         assert_eq!(fields("user-agent", b"a"), Some(None));
@@ -156,6 +154,8 @@ mod tests {
             ("host", &b"a.test"[..]),
             ("connection", b"keep-alive"),
             ("accept", b" a"),
+            ("Accept", b"a"),
+            (":path", b"/"),
             ("accept", b"\xff"),
             ("range", b"bytes=0-"),
         ] {

@@ -31,6 +31,12 @@ pub(crate) fn authority(bytes: &[u8]) -> Result<String, Refusal> {
     str::from_utf8(bytes).ok().and_then(Authority::parse).map(Authority::to_lowercase).ok_or(Refusal::Host)
 }
 
+/// The same without an allocation, for an authority that is in lower case already.
+pub(crate) fn plain_authority(bytes: &[u8]) -> Option<&str> {
+    let text = str::from_utf8(bytes).ok().filter(|_| !bytes.iter().any(u8::is_ascii_uppercase))?;
+    Authority::parse(text).map(Authority::as_str)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,6 @@
 //! Field sections, as QPACK writes them without a dynamic table (RFC 9204 section 4.5).
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::{
     huffman, put_varint,
@@ -8,7 +8,7 @@ use super::{
 };
 
 /// What a field costs beyond its letters where field sections are measured (RFC 9114 section 4.2.2), in bytes.
-const FIELD_OVERHEAD: usize = 32;
+pub(crate) const FIELD_OVERHEAD: usize = 32;
 
 /// A field as it was sent; names and values are yet to be checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,14 +110,14 @@ impl Iterator for Fields {
 }
 
 /// An integer whose first byte has so many bits of it, and the bits before them (RFC 7541 section 5.1).
-fn take_integer(bytes: &mut Bytes, bits: u32) -> Option<(u64, u8)> {
+pub(crate) fn take_integer(bytes: &mut (impl Buf + AsRef<[u8]>), bits: u32) -> Option<(u64, u8)> {
     let mask = 0xff >> (8 - bits);
-    let first = *bytes.first()?;
+    let first = *bytes.as_ref().first()?;
     let mut value = u64::from(first & mask);
     let mut length = 1;
     if first & mask == mask {
         loop {
-            let byte = *bytes.get(length)?;
+            let byte = *bytes.as_ref().get(length)?;
             // Longer ones are of no use, and might overflow.
             let shift = 7 * (length as u32 - 1);
             if shift > 28 {
@@ -130,7 +130,7 @@ fn take_integer(bytes: &mut Bytes, bits: u32) -> Option<(u64, u8)> {
             }
         }
     }
-    let _ = bytes.split_to(length);
+    bytes.advance(length);
     Some((value, first.checked_shr(bits).unwrap_or(0)))
 }
 
@@ -188,7 +188,7 @@ impl Writer {
 }
 
 /// Writes an integer with so many bits in the first byte, after the bits `before` them.
-fn put_integer(out: &mut BytesMut, before: u8, bits: u32, value: u64) {
+pub(crate) fn put_integer(out: &mut BytesMut, before: u8, bits: u32, value: u64) {
     let mask = 0xff_u8 >> (8 - bits);
     let before = before.checked_shl(bits).unwrap_or(0);
     if value < u64::from(mask) {
@@ -204,7 +204,7 @@ fn put_integer(out: &mut BytesMut, before: u8, bits: u32, value: u64) {
 }
 
 /// Writes a string, compressed where that makes it shorter; the last of the bits `before` its length says so.
-fn put_string(out: &mut BytesMut, before: u8, length_bits: u32, text: &[u8]) {
+pub(crate) fn put_string(out: &mut BytesMut, before: u8, length_bits: u32, text: &[u8]) {
     let length = huffman::encoded_length(text);
     if length < text.len() {
         put_integer(out, before | 1, length_bits, length as u64);

@@ -92,7 +92,7 @@ impl Code {
 }
 
 /// Appends what `encoded` says; none if it is not the code of a string.
-pub(super) fn decode(encoded: &[u8], out: &mut BytesMut) -> Option<()> {
+pub(crate) fn decode(encoded: &[u8], out: &mut BytesMut) -> Option<()> {
     let (mut bits, mut filled, mut rest) = (0_u64, 0_u32, encoded);
     loop {
         while filled <= 56

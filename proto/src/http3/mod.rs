@@ -17,7 +17,7 @@
 pub mod control;
 pub mod fields;
 pub mod frames;
-mod huffman;
+pub(crate) mod huffman;
 pub mod priority;
 pub mod request;
 mod static_table;

@@ -46,10 +46,18 @@ impl From<FieldsError> for HeadError {
 impl RequestHead {
     /// Reads the section of a request's first frame. It has no more than so many bytes and fields.
     pub fn read(section: Bytes, bytes_max: usize, fields_max: usize) -> Result<Self, HeadError> {
+        Self::from_fields(Fields::read(section, bytes_max)?, fields_max)
+    }
+
+    /// HTTP/2 has the same rules (RFC 9113 section 8.3).
+    pub(crate) fn from_fields(
+        decoded: impl Iterator<Item = Result<Field, FieldsError>>,
+        fields_max: usize,
+    ) -> Result<Self, HeadError> {
         let mut pseudo: [Option<Bytes>; 4] = Default::default();
         let mut headers = HeaderMap::with_capacity(16);
         let mut fields = 0;
-        for field in Fields::read(section, bytes_max)? {
+        for field in decoded {
             let Field { name, value } = field?;
             let place = match &name[..] {
                 b":method" => 0,
@@ -94,7 +102,7 @@ pub fn check_trailers(section: Bytes, bytes_max: usize) -> Result<(), HeadError>
 }
 
 /// A field that may stand in HTTP/3: its name is in lower case, and it speaks of no connection (section 4.2).
-fn checked(name: &[u8], value: Bytes) -> Result<(HeaderName, HeaderValue), HeadError> {
+pub(crate) fn checked(name: &[u8], value: Bytes) -> Result<(HeaderName, HeaderValue), HeadError> {
     let name = HeaderName::from_lowercase(name).map_err(|_| HeadError::Malformed)?;
     let value = HeaderValue::from_maybe_shared(value).map_err(|_| HeadError::Malformed)?;
     let is_of_connection = match name {

@@ -90,10 +90,7 @@ impl Case {
             (_, kind::GOAWAY) if error == Some(code::NO_ERROR) => Ok(false),
             (Expectation::Connection(codes) | Expectation::Stream(codes), kind::GOAWAY)
             | (Expectation::Stream(codes), kind::RST_STREAM) => {
-                // The library below says PROTOCOL_ERROR of whatever it cannot parse, where the RFC has a finer
-                // code (RFC 9113 section 7 keeps it for want of one). That the error is one is what protects.
-                let named =
-                    error.is_some_and(|error| codes.contains(&error) || error == code::PROTOCOL_ERROR);
+                let named = error.is_some_and(|error| codes.contains(&error));
                 ensure!(named, "error {error:x?}, expected one of {codes:x?}");
                 Ok(true)
             }

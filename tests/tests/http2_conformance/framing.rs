@@ -191,7 +191,7 @@ pub fn states() -> Vec<Case> {
             clause,
             "closed by RST_STREAM: HEADERS",
             [post(1, "/slow"), reset(1, CANCEL), get(1, "/slow")].concat(),
-            Stream(&[STREAM_CLOSED]),
+            Stream(&[STREAM_CLOSED, PROTOCOL_ERROR]),
         ),
         case(
             clause,

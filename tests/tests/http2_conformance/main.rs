@@ -46,7 +46,7 @@ async fn play(cases: Vec<Case>) {
         faults.extend(fault.expect("a case does not panic"));
     }
     for request in origin.requests() {
-        if !matches!(request.target.as_str(), "/ok" | "/slow" | "/?q" | "*") {
+        if !matches!(request.target.as_str(), "/ok" | "/slow" | "*") {
             faults.push(format!("  the origin was asked: {:?}", request.raw_head));
         }
     }

@@ -176,6 +176,8 @@ pub fn pseudo() -> Vec<Case> {
     ]);
     for path in [
         "malformed",
+        "?q",
+        "/malformed#part",
         "http://hostile.test/malformed",
         "/mal formed",
         "/malformed HTTP/1.1",
@@ -193,20 +195,6 @@ pub fn pseudo() -> Vec<Case> {
     ] {
         cases.push(pseudo_bytes(clause, format!(":path {path:?}"), ":path", path.as_bytes()));
     }
-    // The library below reads an empty path as `/`, as a client's URI library would.
-    cases.push(case(
-        clause,
-        ":path of a query only",
-        headers(1, flag::END_BOTH, &request("GET", "?q")),
-        Decided(1),
-    ));
-    // The library below cuts a fragment off before anybody sees it: what is left is a request like any other.
-    cases.push(case(
-        clause,
-        ":path with a fragment",
-        headers(1, flag::END_BOTH, &request("GET", "/ok#part")),
-        Decided(1),
-    ));
     cases.push(pseudo_bytes(clause, ":path with a raw high byte", ":path", b"/malformed\xff"));
     for method in ["GE T", "GET /inner HTTP/1.1\r\nx:", "G\0T", "GET\r\n", "G(T", "G\u{c9}T", " GET", "GET "]
     {
@@ -325,8 +313,12 @@ pub fn bodies() -> Vec<Case> {
             [post(1, "/malformed"), headers(1, flag::END_HEADERS, &[("x-test", "ok")])].concat(),
             Stream(&[PROTOCOL_ERROR]),
         ),
-        // Not here: a pseudo-field among trailers. The `h2` crate drops it before anybody sees it, and the node
-        // drops all trailers.
+        case(
+            clause,
+            "a pseudo-field among trailers",
+            [post(1, "/malformed"), trailers(&[(":path", "/")])].concat(),
+            Malformed,
+        ),
         case(
             clause,
             "a name in upper case among trailers",

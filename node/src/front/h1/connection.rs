@@ -23,12 +23,13 @@ use std::{
 
 use bytes::{Buf, Bytes};
 use http::{Method, StatusCode, Version};
+use starling_proto::http2::PREFACE as HTTP2_PREFACE;
 use tokio::sync::mpsc;
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use super::{
     body::Piece,
-    head::{self, HTTP2_PREFACE, Head, Length, Scanner},
+    head::{self, Head, Length, Scanner},
     incoming::{self, Pump},
     respond::{DISCARD_BYTES_MAX, RequestInfo, Responder, poll_gone},
     tunnel,

@@ -18,9 +18,6 @@ use crate::{
     front::{client::Client, refusal::Refusal, settings::Limits, target},
 };
 
-/// What a client with prior knowledge of HTTP/2 sends first (RFC 9113 section 3.4).
-pub(super) const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-
 /// Looks for the end of a head that arrives in pieces; no byte is looked at twice.
 #[derive(Default)]
 pub(super) struct Scanner {

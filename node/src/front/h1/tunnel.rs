@@ -9,14 +9,12 @@ use std::{
 };
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
+use tokio_util::io::{InspectReader, InspectWriter};
 
 use super::wire::Wire;
 use crate::{
     edge::types::{ClientBody, Tunnel},
-    front::{
-        client::Shared,
-        transport::{Observed, Transport},
-    },
+    front::{client::Shared, transport::Transport},
 };
 
 /// What each way takes of memory, also while nothing happens.
@@ -24,9 +22,12 @@ const BUFFER_BYTES: usize = 4 << 10;
 
 /// Carries bytes to the end of the tunnel. What was read of the client already goes first.
 pub(super) async fn run<T: Transport>(wire: Wire<T>, tunnel: Tunnel, mut body: ClientBody, shared: &Shared) {
-    let (client, _) =
-        Observed::new(wire.io, wire.input.freeze(), shared.counters.clone(), shared.write_buffer_bytes());
-    let (client_read, client_write) = split(client);
+    let (client_read, client_write) = split(wire.io);
+    let client_read =
+        InspectReader::new(client_read, |bytes| shared.counters.bytes_in.add(bytes.len() as u64));
+    let client_read = io::Cursor::new(wire.input).chain(client_read);
+    let client_write =
+        InspectWriter::new(client_write, |bytes| shared.counters.bytes_out.add(bytes.len() as u64));
     let (origin_read, origin_write) = split(tunnel);
     let (up, down) = (AtomicU64::new(0), AtomicU64::new(0));
     let pouring = async {

@@ -1,184 +1,286 @@
-//! A connection, its streams, and what a client may do to it.
-//!
-//! The `h2` crate bounds CONTINUATION frames by the head size, header tables, PING and SETTINGS answers,
-//! streams that are reset before they were seen here, and resets that the client provokes. What it cannot
-//! see is counted here: a client that has requests started only to reset them.
+//! The task of a connection. It alone uses the transport, and it never holds the session's lock while it does.
 
-use std::{future::poll_fn, sync::Arc, time::Duration};
+use std::{
+    cell::RefCell,
+    future::poll_fn,
+    io,
+    pin::{Pin, pin},
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
 
-use bytes::Bytes;
-use h2::Reason;
-use tokio::{task::JoinSet, time::Instant};
+use bytes::{Buf, Bytes, BytesMut};
+use futures_util::task::AtomicWaker;
+use parking_lot::Mutex;
+use starling_proto::{
+    http2::{Code, FieldList, Limits, Output, Request, Session},
+    http3::request::{HeadError, RequestHead},
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    task::{JoinSet, coop},
+    time::{Instant, timeout},
+};
+use tokio_util::io::{poll_read_buf, poll_write_buf};
 
 use super::{
-    fast_path::{self, Answer},
-    stream,
+    fast_path,
+    stream::{self, SharedSession, StreamRef},
 };
 use crate::{
-    edge::types::Handler,
-    front::{
-        client::Client,
-        stream::End,
-        timer::Timer,
-        transport::{Observed, Transport, View},
-    },
+    edge::types::{ClientBody, Handler},
+    front::{client::Client, timer::Timer, transport::Transport},
 };
 
-/// What a client may send of one body before it is read, in bytes.
-const STREAM_WINDOW: u32 = 256 << 10;
-/// What a client may send of all bodies before they are read, in bytes: what a connection can hold of memory.
-const CONNECTION_WINDOW: u32 = 1 << 20;
-/// What of one response may wait in the connection, in bytes.
-const SEND_BUFFER_BYTES_MAX: usize = 128 << 10;
-/// Streams whose reset is remembered; frames for them may still be on their way.
-const RESET_STREAMS_MAX: usize = 64;
-/// Streams that were reset before they were accepted, at a time; more is an attack (CVE-2023-44487).
-const UNSEEN_RESETS_MAX: usize = 32;
-/// Errors of a client that make us reset a stream; more is an attack.
-const PROVOKED_RESETS_MAX: usize = 256;
-/// By how many the requests that a client cancels may outnumber those it waits for.
-const CANCELLED_MAX: u32 = 256;
-/// How often idleness and stalls are looked for.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// How long a client may take to acknowledge that the connection is to end.
-const GOODBYE_TIME: Duration = Duration::from_secs(5);
+const READ_BYTES: usize = 16 << 10;
+/// The interval of the check for idle and stalled connections.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// A client has this long to acknowledge GOAWAY.
+const GOAWAY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Input to a closed socket causes a reset, which discards what the client has not read. So the socket stays open this long.
+const LINGER_TIME: Duration = Duration::from_secs(2);
+const LINGER_BYTES_MAX: u64 = 64 << 10;
 
-/// Serves a connection to its end. `unread` was read of it already.
+thread_local! {
+    static REQUEST: RefCell<FieldList> = RefCell::default();
+}
+
+/// Serves a connection to its end. The caller has already read `unread` from it.
 pub(crate) async fn serve<T: Transport, H: Handler>(io: T, unread: Bytes, client: Arc<Client>, handler: &H) {
     let limits = &client.shared.limits;
-    let counters = &client.shared.counters;
-    let (io, view) = Observed::new(io, unread, counters.clone(), client.shared.write_buffer_bytes());
-    let mut builder = h2::server::Builder::new();
-    builder
-        .initial_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW)
-        .max_concurrent_streams(limits.streams_max)
-        .max_header_list_size(u32::try_from(limits.head_bytes_max).unwrap_or(u32::MAX))
-        .max_send_buffer_size(SEND_BUFFER_BYTES_MAX)
-        .max_concurrent_reset_streams(RESET_STREAMS_MAX)
-        .max_pending_accept_reset_streams(UNSEEN_RESETS_MAX)
-        .max_local_error_reset_streams(Some(PROVOKED_RESETS_MAX));
-    let inner = match tokio::time::timeout(limits.head_timeout, builder.handshake(io)).await {
-        Ok(Ok(inner)) => inner,
-        Ok(Err(_)) => return counters.http2_errors.increment(),
-        Err(_) => return counters.timeout_idle.increment(),
-    };
-    let connection = Connection {
-        inner,
-        view,
-        client,
-        timer: Timer::default(),
+    let session = Session::new(Limits {
+        streams_max: limits.streams_max,
+        head_bytes_max: limits.head_bytes_max,
+        output_bytes: client.shared.write_buffer_bytes(),
+    });
+    let mut connection = Connection {
+        io,
+        input: unread.into(),
+        output: Output::default(),
+        shared: Arc::new(SharedSession { session: Mutex::new(session), writer: AtomicWaker::new(), client }),
+        tasks: JoinSet::new(),
         idle_since: Instant::now(),
-        goodbye: None,
+        stalled_since: None,
+        goaway_sent: None,
         served: 0,
-        cancelled: 0,
+        has_failed: false,
     };
-    connection.run(handler).await;
+    if connection.run(handler).await.is_ok() {
+        // The connection ends either way.
+        let _ = timeout(LINGER_TIME, connection.close()).await;
+    }
 }
 
 struct Connection<T> {
-    inner: h2::server::Connection<Observed<T>, Bytes>,
-    view: View,
-    client: Arc<Client>,
-    timer: Timer,
+    io: T,
+    input: BytesMut,
+    /// The frames that are being written. The session collects the next ones meanwhile.
+    output: Output,
+    shared: Arc<SharedSession>,
+    tasks: JoinSet<()>,
     idle_since: Instant,
-    /// When the end of the connection was announced.
-    goodbye: Option<Instant>,
+    stalled_since: Option<Instant>,
+    goaway_sent: Option<Instant>,
     served: u64,
-    cancelled: u32,
+    /// The client caused a connection error.
+    has_failed: bool,
+}
+
+/// What a stream needs a task for.
+enum Work {
+    /// The head is `None` if it is too large.
+    Serve(Option<RequestHead>),
+    /// A hit waits until this many bytes of its body are sent.
+    Finish(ClientBody, usize),
 }
 
 impl<T: Transport> Connection<T> {
-    async fn run<H: Handler>(mut self, handler: &H) {
-        let shared = self.client.shared.clone();
-        let mut streams = JoinSet::new();
-        let mut drain = std::pin::pin!(self.client.graceful_close.clone().cancelled_owned());
-        self.timer.set(LOOK_EVERY);
-        // Streams that are still there when this returns end with the set.
+    async fn run<H: Handler>(&mut self, handler: &H) -> io::Result<()> {
+        let mut drain = pin!(self.shared.client.graceful_close.clone().cancelled_owned());
+        let mut is_drain_watched = false;
+        let mut timer = Timer::default();
+        timer.set(CHECK_INTERVAL.min(self.shared.client.shared.limits.head_timeout));
+        poll_fn(|cx| {
+            self.shared.writer.register(cx.waker());
+            // One poll makes the token wake this task. After that the flag is cheaper: all connections share the token's lock.
+            let asks_token = !std::mem::replace(&mut is_drain_watched, true);
+            if self.shared.client.is_leaving() || (asks_token && drain.as_mut().poll(cx).is_ready()) {
+                self.go_away();
+            }
+            while timer.poll_expired(cx).is_ready() {
+                if self.has_timed_out() {
+                    return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+                }
+                timer.set(CHECK_INTERVAL);
+            }
+            self.poll_io(cx, handler)
+        })
+        .await
+    }
+
+    /// Alternates between one read and one write, so neither direction starves the other.
+    fn poll_io<H: Handler>(&mut self, cx: &mut Context<'_>, handler: &H) -> Poll<io::Result<()>> {
         loop {
-            tokio::select! {
-                accepted = poll_fn(|cx| self.view.together(|| self.inner.poll_accept(cx))) => match accepted {
-                    Some(Ok((request, respond))) => {
-                        self.served += 1;
-                        match fast_path::answer(request, respond, &self.client, handler) {
-                            Answer::Ended(end) => {
-                                self.note(end);
-                                self.idle_since = Instant::now();
-                            }
-                            Answer::Waits(stream, body) => {
-                                streams.spawn(stream::finish(stream, body, self.client.clone()));
-                            }
-                            Answer::None(request, respond) => {
-                                let client = self.client.clone();
-                                streams.spawn(stream::serve(request, respond, client, handler.clone()));
-                            }
-                        }
-                        if self.served >= shared.limits.requests_per_connection_max {
-                            self.send_goaway();
-                        }
-                    }
-                    Some(Err(error)) => {
-                        if !error.is_io() && error.reason() != Some(Reason::NO_ERROR) {
-                            tracing::debug!(%error, peer = %self.client.peer, "an HTTP/2 connection failed");
-                            shared.counters.http2_errors.increment();
-                        }
-                        return;
-                    }
-                    None => return,
-                },
-                Some(ended) = streams.join_next() => {
-                    self.note(ended.unwrap_or(End::Answered));
-                    self.idle_since = Instant::now();
-                }
-                () = &mut drain, if self.goodbye.is_none() => self.send_goaway(),
-                () = poll_fn(|cx| self.timer.poll_expired(cx)) => {
-                    if self.is_over(streams.is_empty()) {
-                        return;
-                    }
-                    self.timer.set(LOOK_EVERY);
-                }
+            ready!(coop::poll_proceed(cx)).made_progress();
+            self.reap_tasks();
+            if !self.input.is_empty() {
+                REQUEST.with_borrow_mut(|fields| self.dispatch(fields, handler));
+            }
+            let mut session = self.shared.session.lock();
+            let may_read = !session.is_finished() && !session.is_congested();
+            if !self.output.has_remaining() {
+                session.swap_output(&mut self.output);
+            }
+            let is_finished = session.is_finished();
+            drop(session);
+            let written = self.poll_write(cx)?;
+            if is_finished && written == Poll::Ready(0) {
+                return Poll::Ready(Ok(()));
+            }
+            let has_read = may_read && self.poll_read(cx)?.is_ready();
+            if !has_read && !matches!(written, Poll::Ready(1..)) {
+                return Poll::Pending;
             }
         }
     }
 
-    fn send_goaway(&mut self) {
-        if self.goodbye.is_none() {
-            self.goodbye = Some(Instant::now());
-            self.inner.graceful_shutdown();
+    /// Returns the number of bytes written, or zero once everything is flushed.
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let has_output = self.output.has_remaining();
+        let written = match has_output {
+            true => poll_write_buf(Pin::new(&mut self.io), cx, &mut self.output)?,
+            false => Pin::new(&mut self.io).poll_flush(cx)?.map(|()| 0),
+        };
+        self.stalled_since = written.is_pending().then(|| self.stalled_since.unwrap_or_else(Instant::now));
+        let bytes = ready!(written);
+        self.shared.client.shared.counters.bytes_out.add(bytes as u64);
+        Poll::Ready(if has_output && bytes == 0 { Err(io::ErrorKind::WriteZero.into()) } else { Ok(bytes) })
+    }
+
+    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.input.reserve(READ_BYTES);
+        let read = poll_read_buf(Pin::new(&mut self.io), cx, &mut self.input)?;
+        if self.input.is_empty() {
+            // A waiting connection holds no read buffer.
+            self.input = BytesMut::new();
+        }
+        let bytes = ready!(read);
+        self.shared.client.shared.counters.bytes_in.add(bytes as u64);
+        Poll::Ready(if bytes == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) })
+    }
+
+    /// Handles the frames that have arrived. Tasks start afterwards, so a request that is reset at once costs none.
+    fn dispatch<H: Handler>(&mut self, fields: &mut FieldList, handler: &H) {
+        let (client, mut session) = (&self.shared.client, self.shared.session.lock());
+        let (served_before, mut pending) = (self.served, Vec::new());
+        while let Some(received) = session.receive(&mut self.input, fields).transpose() {
+            match received {
+                Ok(request) => {
+                    self.served += 1;
+                    pending.extend(
+                        accept(&mut session, request, fields, client, handler).map(|work| (request, work)),
+                    );
+                }
+                Err(code) => {
+                    tracing::debug!(?code, peer = %client.peer, "an HTTP/2 connection failed");
+                    client.shared.counters.http2_errors.increment();
+                    self.has_failed = true;
+                }
+            }
+        }
+        let accepted = pending.len();
+        pending.retain(|(request, _)| session.has_stream(request.id));
+        drop(session);
+        if pending.len() < accepted {
+            client.shared.counters.client_aborts.add((accepted - pending.len()) as u64);
+        }
+        for (Request { id, has_body }, work) in pending {
+            let stream = StreamRef { shared: Arc::clone(&self.shared), id };
+            match work {
+                Work::Serve(head) => self.tasks.spawn(stream::serve(stream, head, has_body, handler.clone())),
+                Work::Finish(body, unsent) => self.tasks.spawn(stream::finish(stream, body, unsent)),
+            };
+        }
+        if self.served > served_before {
+            self.idle_since = Instant::now();
+            if self.served >= client.shared.limits.requests_per_connection_max {
+                self.go_away();
+            }
         }
     }
 
-    /// Cancelling is a client's right; doing little else is an attack.
-    fn note(&mut self, end: End) {
-        match end {
-            End::Answered => self.cancelled = self.cancelled.saturating_sub(1),
-            End::Cancelled => self.cancelled += 1,
-        }
-        if self.cancelled == CANCELLED_MAX {
-            self.client.shared.counters.http2_errors.increment();
-            self.inner.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
+    fn reap_tasks(&mut self) {
+        while self.tasks.try_join_next().is_some() {
+            self.idle_since = Instant::now();
         }
     }
 
-    /// Whether nothing more is to be expected of the client.
-    fn is_over(&mut self, has_no_streams: bool) -> bool {
-        let limits = &self.client.shared.limits;
-        let counters = &self.client.shared.counters;
-        if self.view.stalled_since().is_some_and(|since| since.elapsed() >= limits.write_idle_timeout) {
+    fn go_away(&mut self) {
+        self.goaway_sent.get_or_insert_with(Instant::now);
+        self.shared.session.lock().go_away();
+    }
+
+    fn has_timed_out(&mut self) -> bool {
+        self.reap_tasks();
+        let front = &self.shared.client.shared;
+        let (limits, counters, idle) = (&front.limits, &front.counters, self.idle_since.elapsed());
+        if self.stalled_since.is_some_and(|since| since.elapsed() >= limits.write_idle_timeout) {
             counters.timeout_write.increment();
             return true;
         }
-        if !has_no_streams {
-            return false;
+        if !self.output.has_remaining() {
+            self.output = Output::default();
         }
-        match self.goodbye {
-            Some(since) => since.max(self.idle_since).elapsed() >= GOODBYE_TIME,
-            None if self.idle_since.elapsed() >= limits.idle_timeout => {
+        let mut session = self.shared.session.lock();
+        session.shrink();
+        if session.awaits_preface() && idle >= limits.head_timeout {
+            counters.timeout_idle.increment();
+            return true;
+        }
+        match self.goaway_sent {
+            Some(since) if since.elapsed() >= GOAWAY_TIMEOUT => session.stop_accepting(),
+            None if session.is_idle() && idle >= limits.idle_timeout => {
                 counters.timeout_idle.increment();
-                self.send_goaway();
-                false
+                drop(session);
+                self.go_away();
             }
-            None => false,
+            _ => {}
         }
+        false
+    }
+
+    async fn close(&mut self) -> io::Result<u64> {
+        self.io.shutdown().await?;
+        let bytes_max = if self.has_failed { 0 } else { LINGER_BYTES_MAX };
+        tokio::io::copy(&mut (&mut self.io).take(bytes_max), &mut tokio::io::sink()).await
+    }
+}
+
+impl<T> Drop for Connection<T> {
+    /// A request body may outlive the tasks. Its reader must learn that no more arrives.
+    fn drop(&mut self) {
+        self.shared.session.lock().abort(Code::Cancel);
+    }
+}
+
+fn accept(
+    session: &mut Session,
+    Request { id, has_body }: Request,
+    fields: &FieldList,
+    client: &Client,
+    handler: &impl Handler,
+) -> Option<Work> {
+    if !has_body && let Some((body, unsent)) = fast_path::answer(session, id, fields, client, handler) {
+        if unsent > 0 {
+            return Some(Work::Finish(body, unsent));
+        }
+        body.finish();
+        session.release(id);
+        return None;
+    }
+    match session.request_head(id, fields, client.shared.limits.headers_max) {
+        Err(HeadError::Malformed) => None,
+        head => Some(Work::Serve(head.ok())),
     }
 }

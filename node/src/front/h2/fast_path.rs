@@ -1,68 +1,66 @@
-//! Requests whose answer the edge has at hand, and which need no task unless the client's window is too small for it.
+//! Cache hits, which need no task unless their body has to wait for the client.
 
-use std::sync::Arc;
+use std::cell::RefCell;
 
-use bytes::Bytes;
-use h2::{RecvStream, SendStream, server::SendResponse};
-use http::{HeaderMap, Request, Response, Version};
+use http::{Method, Version};
+use starling_proto::http2::{FieldList, Session};
 
 use crate::{
-    edge::types::{ClientBody, Handler},
+    edge::types::{ClientBody, FieldSink, Handler},
     front::{
         client::Client,
-        stream::{End, fast_path, request::Pseudo},
+        stream::{fast_path, request::Pseudo},
     },
 };
 
-/// What became of a request.
-pub(super) enum Answer {
-    /// The answer is handed over, or the client did not want it.
-    Ended(End),
-    /// The head is; the body waits for the client.
-    Waits(SendStream<Bytes>, ClientBody),
-    /// It was not at hand.
-    None(Request<RecvStream>, SendResponse<Bytes>),
+thread_local! {
+    static RESPONSE: RefCell<FieldList> = RefCell::default();
 }
 
-/// Answers a request, if it can.
-pub(super) fn answer<H: Handler>(
-    request: Request<RecvStream>,
-    mut respond: SendResponse<Bytes>,
-    client: &Arc<Client>,
-    handler: &H,
-) -> Answer {
-    let mut headers = HeaderMap::with_capacity(16);
-    let asked = (request.method(), Version::HTTP_2);
-    let pseudo = Pseudo::of(request.uri());
-    let found = match request.body().is_end_stream() {
-        true => fast_path::find(asked, pseudo, request.headers(), client, handler, &mut headers),
-        false => None,
-    };
-    let Some(mut body) = found else { return Answer::None(request, respond) };
-    client.shared.counters.count_request(Version::HTTP_2);
-    let mut head = Response::new(());
-    *head.headers_mut() = headers;
-    let length = body.bytes().map_or(0, |bytes| bytes as usize);
-    let sent = respond.send_response(head, length == 0).and_then(|mut stream| {
-        if length == 0 {
-            return Ok(None);
-        }
-        stream.reserve_capacity(length);
-        if stream.capacity() < length {
-            return Ok(Some(stream));
-        }
-        stream.send_data(body.take_full().unwrap_or_default(), true).map(|()| None)
-    });
-    match sent {
-        Ok(None) => {
-            body.sent(length);
-            body.finish();
-            Answer::Ended(End::Answered)
-        }
-        Ok(Some(stream)) => Answer::Waits(stream, body),
-        Err(_) => {
-            client.shared.counters.client_aborts.increment();
-            Answer::Ended(End::Cancelled)
-        }
+/// Queues the response if the request is a plain hit. Returns its body, and the number of bytes that have to wait.
+pub(super) fn answer(
+    session: &mut Session,
+    id: u32,
+    request: &FieldList,
+    client: &Client,
+    handler: &impl Handler,
+) -> Option<(ClientBody, usize)> {
+    let mut fields = request.iter();
+    let [mut method, mut scheme, mut authority, mut path] = [None; 4];
+    for (name, value) in fields.by_ref().take(4) {
+        *match name {
+            b":method" => &mut method,
+            b":scheme" => &mut scheme,
+            b":authority" => &mut authority,
+            b":path" => &mut path,
+            _ => return None,
+        } = Some(value);
+    }
+    if method? != b"GET" || request.size() > client.shared.limits.head_bytes_max {
+        return None;
+    }
+    let pseudo = Pseudo { scheme, authority, path: path? };
+    RESPONSE.with_borrow_mut(|head| {
+        head.clear();
+        head.put(b":status", b"200");
+        let mut body =
+            fast_path::find((&Method::GET, Version::HTTP_2), pseudo, fields, client, handler, head)?;
+        client.shared.counters.count_request(Version::HTTP_2);
+        let data = body.take_full().unwrap_or_default();
+        let length = data.len();
+        session.send_fields(id, head.iter(), length == 0).ok()?;
+        let unsent = if length == 0 { 0 } else { session.send_data(id, data, true).ok()? };
+        body.sent(length - unsent);
+        Some((body, unsent))
+    })
+}
+
+impl FieldSink for FieldList {
+    fn put(&mut self, name: &[u8], value: &[u8]) {
+        self.push(name, &[value]);
+    }
+
+    fn put_joined(&mut self, name: &[u8], parts: [&[u8]; 2]) {
+        self.push(name, &parts);
     }
 }

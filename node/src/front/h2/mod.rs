@@ -1,13 +1,10 @@
-//! HTTP/2 as a server (RFC 9113), directly on the `h2` crate.
-//!
-//! Directly, because the server of hyper hides interim responses and the flow control of single streams,
-//! by which slow readers are found.
+//! The HTTP/2 server: tasks, timers and I/O around [`starling_proto::http2::Session`].
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | [`connection`] | a connection: its limits, its streams, its end |
-//! | [`fast_path`] | answers that need no task of their own |
-//! | [`stream`] | one stream, in the words of the `h2` crate |
+//! | [`connection`] | reads, writes, starts streams and closes |
+//! | [`fast_path`] | answers cache hits without a task |
+//! | [`stream`] | serves any other request in a task |
 
 mod connection;
 mod fast_path;

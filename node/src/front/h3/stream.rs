@@ -81,7 +81,14 @@ pub(super) fn answer_fast_path<H: Handler>(
     writer.begin();
     writer.field(b":status", b"200");
     let asked = (&head.method, Version::HTTP_3);
-    let found = fast_path::find(asked, pseudo(&head), &head.headers, &link.client, handler, &mut writer);
+    let found = fast_path::find(
+        asked,
+        Pseudo::of(&head),
+        stream::pairs(&head.headers),
+        &link.client,
+        handler,
+        &mut writer,
+    );
     let Some(mut body) = found else { return Answer::None(sender, arriving, Some(Ok(head))) };
     writer.end();
     let counters = &link.client.shared.counters;
@@ -187,15 +194,7 @@ async fn has_body(
 
 fn check(mut head: RequestHead, has_body: bool, client: &Client) -> Result<request::Head, Refusal> {
     let headers = std::mem::take(&mut head.headers);
-    request::read(head.method.clone(), pseudo(&head), headers, has_body, client)
-}
-
-fn pseudo(head: &RequestHead) -> Pseudo<'_> {
-    Pseudo {
-        scheme: head.scheme.as_deref(),
-        authority: head.authority.as_deref(),
-        path: head.path.as_deref().unwrap_or_default(),
-    }
+    request::read(head.method.clone(), Pseudo::of(&head), headers, has_body, client)
 }
 
 /// The way back to the client. Dropped before its end it is reset: a response that only stops would pass for a whole one.

@@ -1,6 +1,6 @@
 //! Requests whose answer the edge has at hand.
 
-use http::{HeaderMap, Method, Version};
+use http::{Method, Version};
 
 use super::request::Pseudo;
 use crate::{
@@ -9,29 +9,27 @@ use crate::{
 };
 
 /// Has the edge answer a request without a body, if it is plain and the answer is at hand.
-pub(crate) fn find<H: Handler>(
+pub(crate) fn find<'a, H: Handler>(
     (method, version): (&Method, Version),
     pseudo: Pseudo<'_>,
-    headers: &HeaderMap,
+    headers: impl Iterator<Item = (&'a [u8], &'a [u8])>,
     client: &Client,
     handler: &H,
     answer: &mut impl FieldSink,
 ) -> Option<ClientBody> {
     let limits = &client.shared.limits;
-    let is_plain = *method == Method::GET
-        && headers.len() <= limits.headers_max
-        && pseudo.scheme == Some(client.scheme.as_str().as_bytes());
+    let is_plain = *method == Method::GET && pseudo.scheme == Some(client.scheme.as_str().as_bytes());
     if !is_plain {
         return None;
     }
-    let fields = plain::Fields::of(headers)?;
-    let authority = target::authority(pseudo.authority?).ok()?;
-    client.check_directed(&authority).ok()?;
+    let fields = plain::Fields::of(headers, limits.headers_max)?;
+    let authority = target::plain_authority(pseudo.authority?)?;
+    client.check_directed(authority).ok()?;
     target::check(pseudo.path).ok().filter(|()| pseudo.path.len() <= limits.request_line_bytes_max)?;
     let plain = PlainGet {
         scheme: client.scheme,
         version,
-        authority: &authority,
+        authority,
         target: std::str::from_utf8(pseudo.path).ok()?,
         accept_encoding: fields.accept_encoding,
         user_agent: fields.user_agent,

@@ -104,9 +104,8 @@ pub(super) async fn serve<W: Wire, P: ChunkSource, H: Handler>(
     }
 }
 
-/// Sends a body whose head is sent.
-pub(super) async fn finish<W: Wire>(wire: &mut W, body: ClientBody, shared: &Shared) -> End {
-    ended(send_body(wire, body.bytes(), body).await, shared)
+pub(super) fn pairs(headers: &HeaderMap) -> impl Iterator<Item = (&[u8], &[u8])> {
+    headers.iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes()))
 }
 
 pub(super) fn ended(sent: Result<(), Abort>, shared: &Shared) -> End {

@@ -2,13 +2,13 @@
 //! the same form as one that came by HTTP/1.1.
 //!
 //! What reads the bytes has refused upper-case names, unknown or misplaced pseudo-fields, fields of a connection, and `TE`
-//! other than `trailers`. The `h2` crate cuts a fragment off the path before anybody sees it, so such a request is one for
-//! the path alone, here and at the origin.
+//! other than `trailers`.
 
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method,
     header::{CONTENT_LENGTH, COOKIE, EXPECT, HOST, TRANSFER_ENCODING},
 };
+use starling_proto::http3::request::RequestHead;
 
 use crate::front::{client::Client, forwarded, refusal::Refusal, target};
 
@@ -21,11 +21,11 @@ pub(crate) struct Pseudo<'a> {
 }
 
 impl<'a> Pseudo<'a> {
-    pub(crate) fn of(uri: &'a http::Uri) -> Self {
+    pub(crate) fn of(head: &'a RequestHead) -> Self {
         Self {
-            scheme: uri.scheme_str().map(str::as_bytes),
-            authority: uri.authority().map(|authority| authority.as_str().as_bytes()),
-            path: uri.path_and_query().map_or(b"", |path| path.as_str().as_bytes()),
+            scheme: head.scheme.as_deref(),
+            authority: head.authority.as_deref(),
+            path: head.path.as_deref().unwrap_or_default(),
         }
     }
 }

@@ -297,15 +297,14 @@ async fn a_reset_of_every_request_costs_the_attacker_its_connection() {
     while let Ok(ready) = client.clone().ready().await {
         client = ready;
         let Ok((response, mut body)) = client.send_request(get("/wait"), false) else { break };
-        front.seen.waiting.notified().await;
-        body.send_reset(Reason::CANCEL);
-        drop(response);
+        tokio::select! {
+            () = front.seen.waiting.notified() => body.send_reset(Reason::CANCEL),
+            _ = response => break,
+        }
         cancelled += 1;
         assert!(cancelled < 5000, "the front put up with all of it");
-        if front.counters.http2_errors.get() > 0 {
-            return;
-        }
     }
+    assert_eq!(front.counters.http2_errors.get(), 1);
 }
 
 #[tokio::test]

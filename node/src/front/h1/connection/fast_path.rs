@@ -19,13 +19,13 @@ impl<T: Transport> Connection<T> {
             return None;
         }
         let (target, fields) = plain::read(&self.wire.input[..head_bytes])?;
-        let authority = target::authority(fields.host?).ok()?;
+        let authority = target::plain_authority(fields.host?)?;
         target::check(target.as_bytes()).ok()?;
-        client.check_directed(&authority).ok()?;
+        client.check_directed(authority).ok()?;
         let request = PlainGet {
             scheme: client.scheme,
             version: Version::HTTP_11,
-            authority: &authority,
+            authority,
             target,
             accept_encoding: fields.accept_encoding,
             user_agent: fields.user_agent,
