@@ -170,7 +170,7 @@ async fn node(dir: &str, name: &str) -> Result<(Link, Events, NodeId, watch::Sen
         silence_timeout: Duration::from_secs(5),
         idle_timeout: Duration::from_secs(60),
         connections_max: 256,
-        questions_max: 256,
+        requests_max: 256,
     };
     let id = identity.id;
     let (link, events) = Link::bind(settings, Arc::new(identity), heard).await?;

@@ -41,7 +41,7 @@ pub(super) fn anycast(root: &Section<'_, '_>, node: &NodeSettings) -> (Option<Se
     damping(&section.table("damping"), &mut routes.damping);
     drain(&section.table("drain"), &mut routes.drain);
     routes.fail_after_ms = section.millis("fail_after_ms", routes.fail_after_ms);
-    routes.well_after_ms = section.millis("well_after_ms", routes.well_after_ms);
+    routes.healthy_after_ms = section.millis("well_after_ms", routes.healthy_after_ms);
     routes.providers = providers(&section);
     routes.places = places(&section, node);
     for problem in routes.problems() {
@@ -226,11 +226,11 @@ fn load(section: &Section<'_, '_>, load: &mut traffic::LoadSettings) {
     load.high_permille = percent("high_percent", load.high_permille);
     load.target_permille = percent("target_percent", load.target_permille);
     load.low_permille = percent("low_percent", load.low_permille);
-    load.taker_permille = percent("taker_percent", load.taker_permille);
-    load.hot_ms = section.millis("hot_ms", load.hot_ms);
+    load.failover_permille = percent("taker_percent", load.failover_permille);
+    load.shed_after_ms = section.millis("hot_ms", load.shed_after_ms);
     load.settle_ms = section.millis("settle_ms", load.settle_ms);
-    load.dwell_ms = section.millis("dwell_ms", load.dwell_ms);
-    load.forget_half_ms = section.millis("forget_half_ms", load.forget_half_ms);
+    load.restore_after_ms = section.millis("dwell_ms", load.restore_after_ms);
+    load.shed_decay_half_life_ms = section.millis("forget_half_ms", load.shed_decay_half_life_ms);
     load.weight_step = section.number("weight_step", 1..1_001, load.weight_step);
     section.close();
 }

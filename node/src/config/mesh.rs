@@ -156,7 +156,7 @@ pub(super) fn mesh(
         silence_timeout: section.duration("silence_timeout_ms", Duration::from_secs(2)),
         idle_timeout: IDLE_TIMEOUT,
         connections_max,
-        questions_max: section.number("questions_max", 1..1_000_001, 1024),
+        requests_max: section.number("questions_max", 1..1_000_001, 1024),
     };
     // Read even when the node stands alone, so that a mistake in `[mesh]` is told all the same.
     let alone =

@@ -256,7 +256,11 @@ fn store(section: &Section<'_, '_>, node: &NodeSettings) -> store::Settings {
         disk_bytes_max: section.bytes("disk_bytes_max", ANY, default.disk_bytes_max),
         object_bytes_max: section.bytes("object_bytes_max", ANY, default.object_bytes_max),
         slice_bytes: section.bytes("slice_bytes", 4096..(64 << 20), default.slice_bytes),
-        dirty_bytes_max: section.bytes("dirty_bytes_max", (1 << 20)..u64::MAX, default.dirty_bytes_max),
+        write_queue_bytes_max: section.bytes(
+            "dirty_bytes_max",
+            (1 << 20)..u64::MAX,
+            default.write_queue_bytes_max,
+        ),
         variants_max: section.number("variants_max", 1..4097, default.variants_max),
         region: node.region.clone(),
         object_lifetime_max_ms: section.millis("object_lifetime_max_ms", default.object_lifetime_max_ms),
@@ -266,7 +270,7 @@ fn store(section: &Section<'_, '_>, node: &NodeSettings) -> store::Settings {
     if !settings.slice_bytes.is_power_of_two() {
         section.problem("slice_bytes", format!("found {}, but this is a power of two", settings.slice_bytes));
     }
-    if u64::from(settings.slice_bytes) > settings.dirty_bytes_max {
+    if u64::from(settings.slice_bytes) > settings.write_queue_bytes_max {
         section.problem("dirty_bytes_max", "has no room for one slice: it is at least `slice_bytes`");
     }
     section.close();

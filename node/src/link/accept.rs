@@ -187,7 +187,7 @@ impl Inner {
         let Some(_permit) = self.permit(&self.connections, address) else { return };
         let admitted = Arc::new(self.admit(Greeting { from: id, address, hello: *hello }, expires_ms));
         framed.belongs_to(&admitted.peer);
-        quic::open_up(&connection, self.settings.questions_max);
+        quic::open_up(&connection, self.settings.requests_max);
         self.reception.put_hello(&mut framed);
         if framed.flush(within).await.is_err() {
             return;

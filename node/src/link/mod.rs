@@ -124,7 +124,7 @@ impl Link {
             limits,
             reception: Reception::new(identity, hello),
             doors,
-            peers: Peers::new(limits, settings.questions_max),
+            peers: Peers::new(limits, settings.requests_max),
             tls,
             endpoint,
             dialler,

@@ -102,13 +102,13 @@ impl PeerEntry {
 pub(super) struct Peers {
     entries: Mutex<HashMap<NodeId, Arc<PeerEntry>>>,
     limits: Limits,
-    questions_max: usize,
+    requests_max: usize,
     started: Instant,
 }
 
 impl Peers {
-    pub(super) fn new(limits: Limits, questions_max: usize) -> Self {
-        Self { entries: Mutex::default(), limits, questions_max, started: Instant::now() }
+    pub(super) fn new(limits: Limits, requests_max: usize) -> Self {
+        Self { entries: Mutex::default(), limits, requests_max, started: Instant::now() }
     }
 
     /// What is remembered of this peer, from now on if nothing is.
@@ -124,17 +124,17 @@ impl Peers {
         }
         let entry = Arc::new(PeerEntry {
             id,
-            asking: Arc::new(Semaphore::new(self.questions_max)),
+            asking: Arc::new(Semaphore::new(self.requests_max)),
             calling: Arc::new(Semaphore::new(CALLS_MAX)),
-            answering: Arc::new(Semaphore::new(self.questions_max)),
+            answering: Arc::new(Semaphore::new(self.requests_max)),
             counters: Counters::default(),
             acks: Mutex::default(),
             rate: Mutex::default(),
             protocol: AtomicU8::new(0),
             admitted_ms: AtomicU64::new(0),
-            quic: Connections::new(self.questions_max, self.limits.wide_fetches_max),
+            quic: Connections::new(self.requests_max, self.limits.wide_fetches_max),
             idle: Mutex::default(),
-            idle_max: self.questions_max,
+            idle_max: self.requests_max,
             seen_ms: AtomicU64::new(now_ms),
         });
         entries.insert(id, entry.clone());
@@ -172,7 +172,7 @@ impl Peers {
 
     pub(super) fn stats(&self) -> Vec<PeerStats> {
         let stats = |entry: &Arc<PeerEntry>| {
-            let under_way = |places: &Semaphore| self.questions_max - places.available_permits();
+            let under_way = |places: &Semaphore| self.requests_max - places.available_permits();
             PeerStats {
                 idle_connections: entry.idle.lock().len(),
                 asking: under_way(&entry.asking),

@@ -93,9 +93,9 @@ impl Dialler {
 }
 
 /// Lets a peer that was admitted ask: so many questions at a time, and a fetch's bytes for each.
-pub(super) fn open_up(connection: &Connection, questions_max: usize) {
-    let questions_max = u32::try_from(questions_max.saturating_add(CALLS_MAX)).unwrap_or(u32::MAX);
-    connection.set_max_concurrent_bi_streams(VarInt::from_u32(questions_max));
+pub(super) fn open_up(connection: &Connection, requests_max: usize) {
+    let requests_max = u32::try_from(requests_max.saturating_add(CALLS_MAX)).unwrap_or(u32::MAX);
+    connection.set_max_concurrent_bi_streams(VarInt::from_u32(requests_max));
     connection.set_receive_window(VarInt::from_u32(QUESTIONS_WINDOW));
 }
 

@@ -63,7 +63,7 @@ pub struct Settings {
     /// Connections that peers may have open to this node.
     pub connections_max: usize,
     /// Questions under way to one peer, and from one peer.
-    pub questions_max: usize,
+    pub requests_max: usize,
 }
 
 /// Limits that are no operator's business; tests tighten them.

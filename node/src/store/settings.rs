@@ -17,7 +17,7 @@ pub struct Settings {
     /// Length of a body slice, in bytes: what is read, checked and evicted as one. From 4 KiB to 8 MiB.
     pub slice_bytes: u32,
     /// Bytes that wait to be written to disk, over all fills; a fill that finds no room waits.
-    pub dirty_bytes_max: u64,
+    pub write_queue_bytes_max: u64,
     /// Variants kept for one key; the oldest goes.
     pub variants_max: usize,
     /// The region whose purge log this node keeps.
@@ -39,7 +39,7 @@ impl Default for Settings {
             disk_bytes_max: 10 << 30,
             object_bytes_max: 16 << 30,
             slice_bytes: 256 << 10,
-            dirty_bytes_max: 16 << 20,
+            write_queue_bytes_max: 16 << 20,
             variants_max: 64,
             region: "local".to_owned(),
             object_lifetime_max_ms: 30 * 24 * 3_600_000,

@@ -428,7 +428,7 @@ impl Tiers {
 
     /// How many slices each fill keeps for its followers while the disk does not.
     pub fn window_slices(&self) -> usize {
-        let share = self.settings.dirty_bytes_max / self.counters.fills.get().max(1);
+        let share = self.settings.write_queue_bytes_max / self.counters.fills.get().max(1);
         let bytes = share.clamp(WINDOW_BYTES.0, WINDOW_BYTES.1);
         (bytes / u64::from(self.settings.slice_bytes.max(1))).max(2) as usize
     }

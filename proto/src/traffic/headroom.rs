@@ -1,6 +1,6 @@
 //! Whether the neighbours could carry it.
 //!
-//! What a PoP sheds goes to its takers, each its part; a taker may be filled up to `taker_permille`. Several PoPs may
+//! What a PoP sheds goes to its takers, each its part; a taker may be filled up to `failover_permille`. Several PoPs may
 //! want the same room, and all compute from the same reports who gets it:
 //!
 //! | who | gets |
@@ -92,7 +92,7 @@ impl<'a> Headroom<'a> {
             failover_pops.iter().chain(others.iter().flat_map(|(_, failover_pops, _)| failover_pops))
         {
             let Some(report) = report_of(&failover.pop) else { continue };
-            let headroom = report.part(settings.taker_permille).saturating_sub(report.demand());
+            let headroom = report.part(settings.failover_permille).saturating_sub(report.demand());
             free.insert(&failover.pop, headroom);
         }
         let mut sums: BTreeMap<&PopName, u64> = BTreeMap::new();

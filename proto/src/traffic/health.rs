@@ -63,7 +63,7 @@ impl NodeHealth {
         self.healthy.note(is_healthy, now);
         self.unhealthy.note(!is_healthy, now);
         self.strained.note(is_strained, now);
-        let is_needed = self.strained.has_lasted(settings.load.hot_ms, now);
+        let is_needed = self.strained.has_lasted(settings.load.shed_after_ms, now);
         match self.state {
             State::Starting if !is_ready => {
                 "the mesh or the PoP's decision is not known yet".clone_into(&mut self.reason);
@@ -102,7 +102,7 @@ impl NodeHealth {
                     self.open("no other node is healthy".to_owned());
                 } else if self.damping.is_suppressed(&settings.damping, now) {
                     "it failed too often lately".clone_into(&mut self.reason);
-                } else if self.healthy.has_lasted(settings.well_after_ms, now) {
+                } else if self.healthy.has_lasted(settings.healthy_after_ms, now) {
                     self.open(String::new());
                 }
             }
@@ -118,7 +118,7 @@ impl NodeHealth {
     /// is no help.
     fn is_spared(&mut self, fitness: Fitness, settings: &Settings, now: u64) -> Result<(), String> {
         let Some(at) = self.needed_ms.filter(|_| fitness > Fitness::Failed) else { return Ok(()) };
-        let has_rested = now.saturating_sub(at) >= settings.load.dwell_ms;
+        let has_rested = now.saturating_sub(at) >= settings.load.restore_after_ms;
         if !has_rested || self.damping.is_suppressed(&settings.damping, now) {
             return Err("it was needed lately".to_owned());
         }

@@ -36,7 +36,7 @@ pub struct Settings {
     /// A node is unwell for this long before its route goes.
     pub fail_after_ms: u64,
     /// A node whose route went is well for this long before it comes back.
-    pub well_after_ms: u64,
+    pub healthy_after_ms: u64,
     /// What DNS answers with, by PoP; a PoP that is not here gets no answers.
     pub places: BTreeMap<PopName, Places>,
     /// Where no PoP can be answered DNS names another CDN. It takes over from a PoP that has no neighbour, if DNS alone
@@ -80,15 +80,15 @@ pub struct LoadSettings {
     /// Up to here it begins to take back.
     pub low_permille: u64,
     /// Up to here a neighbour may be filled by others: less than `high`, or it would shed what it was sent.
-    pub taker_permille: u64,
+    pub failover_permille: u64,
     /// It is above `high` for this long before it sheds.
-    pub hot_ms: u64,
+    pub shed_after_ms: u64,
     /// Between a change and the next in the same direction: as long as a change takes to show in the load.
     pub settle_ms: u64,
     /// Between the last shedding and the first taking back; it is below `low` for as long.
-    pub dwell_ms: u64,
+    pub restore_after_ms: u64,
     /// What was shed is thought to be half as much after this long, so that it is tried again some time.
-    pub forget_half_ms: u64,
+    pub shed_decay_half_life_ms: u64,
     /// DNS weights change by at least this much, of 1000.
     pub weight_step: u32,
 }
@@ -155,7 +155,7 @@ impl Settings {
             damping: Damping::default(),
             drain: DrainSettings::default(),
             fail_after_ms: 1_000,
-            well_after_ms: 10_000,
+            healthy_after_ms: 10_000,
             places: BTreeMap::new(),
             has_fallback: false,
         }
@@ -172,7 +172,7 @@ impl Settings {
         let all = [
             (is_rising, "load.target_percent", "is not between `low_percent` and `high_percent`"),
             (
-                load.taker_permille <= load.high_permille,
+                load.failover_permille <= load.high_permille,
                 "load.taker_percent",
                 "is above `high_percent`: who takes over would shed what it is sent",
             ),
@@ -233,11 +233,11 @@ impl Default for LoadSettings {
             high_permille: 900,
             target_permille: 800,
             low_permille: 600,
-            taker_permille: 850,
-            hot_ms: 3_000,
+            failover_permille: 850,
+            shed_after_ms: 3_000,
             settle_ms: 10_000,
-            dwell_ms: 60_000,
-            forget_half_ms: 300_000,
+            restore_after_ms: 60_000,
+            shed_decay_half_life_ms: 300_000,
             weight_step: 100,
         }
     }
@@ -273,7 +273,7 @@ mod tests {
             settings.problems().into_iter().map(|problem| problem.key).collect::<Vec<_>>()
         };
         assert_eq!(told(&|_| ()), [""; 0]);
-        assert_eq!(told(&|settings| settings.load.taker_permille = 910), ["load.taker_percent"]);
+        assert_eq!(told(&|settings| settings.load.failover_permille = 910), ["load.taker_percent"]);
         assert_eq!(told(&|settings| settings.load.low_permille = 800), ["load.target_percent"]);
         assert_eq!(told(&|settings| settings.load.settle_ms = 0), ["load.settle_ms"]);
         let nothing = |settings: &mut Settings| {

@@ -1,7 +1,7 @@
 //! Load becomes levels: which slices of the PoP's traffic are pushed away, and how hard.
 //!
 //! ```text
-//!   load ≥ high, for hot_ms                    load ≤ low, for dwell_ms, and nothing suppressed
+//!   load ≥ high, for shed_after_ms                    load ≤ low, for restore_after_ms, and nothing suppressed
 //!   ───────────────────────►  slices one       ───────────────────────►  one slice one level
 //!   since the last change     level up         what was shed fits below  down
 //!   settle_ms went by                          target again
@@ -85,14 +85,17 @@ impl Shedding {
             return (false, None);
         }
         let rested = |ms: u64| self.last.is_none_or(|(_, at)| now.saturating_sub(at) >= ms);
-        if self.hot.has_lasted(settings.load.hot_ms, now) && rested(settings.load.settle_ms) && may_move {
+        if self.hot.has_lasted(settings.load.shed_after_ms, now)
+            && rested(settings.load.settle_ms)
+            && may_move
+        {
             return self.shed(turn, headroom);
         }
         let rest_ms = match self.last {
             Some((Direction::Down, _)) => settings.load.settle_ms.saturating_mul(2),
-            _ => settings.load.dwell_ms,
+            _ => settings.load.restore_after_ms,
         };
-        if self.calm.has_lasted(settings.load.dwell_ms, now) && rested(rest_ms) {
+        if self.calm.has_lasted(settings.load.restore_after_ms, now) && rested(rest_ms) {
             return (false, self.take_back(turn));
         }
         (false, None)
@@ -218,7 +221,7 @@ impl Shedding {
 
     fn moved(&self, at: usize, settings: &Settings, now: u64) -> u64 {
         let slice = &self.slices[at];
-        halved(slice.moved, now.saturating_sub(slice.moved_ms), settings.load.forget_half_ms)
+        halved(slice.moved, now.saturating_sub(slice.moved_ms), settings.load.shed_decay_half_life_ms)
     }
 }
 

@@ -172,7 +172,7 @@ fn parts<'a>(
             continue;
         }
         let (_, capacity) = sums(of_it);
-        let room = capacity * u128::from(settings.load.taker_permille) / 1_000;
+        let room = capacity * u128::from(settings.load.failover_permille) / 1_000;
         let part = match rest {
             _ if parts.is_empty() => FULL,
             0 => 0,

@@ -15,7 +15,7 @@ fn greeting(keypair: &Keypair) -> Vec<u8> {
 #[tokio::test]
 async fn more_fetches_than_places_are_refused_as_busy() {
     for carrier in BOTH {
-        let tight = Settings { questions_max: 2, ..settings() };
+        let tight = Settings { requests_max: 2, ..settings() };
         let mut asked = Node::start_with(tight, Limits::default(), Keypair::generate_ed25519()).await;
         let asker = Node::start().await;
         let to = asked.peer(carrier);

@@ -40,7 +40,7 @@ fn settings() -> Settings {
         silence_timeout: Duration::from_secs(5),
         idle_timeout: Duration::from_secs(60),
         connections_max: 64,
-        questions_max: 32,
+        requests_max: 32,
     }
 }
 

@@ -100,7 +100,7 @@ async fn a_refusal_names_its_reason_and_the_connection_goes_on() {
 #[tokio::test]
 async fn calls_are_answered_also_while_all_places_for_fetches_are_taken() {
     for carrier in BOTH {
-        let tight = Settings { questions_max: 1, ..settings() };
+        let tight = Settings { requests_max: 1, ..settings() };
         let asker = Node::start_with(tight, Limits::default(), Keypair::generate_ed25519()).await;
         let mut asked = Node::start().await;
         let to = asked.peer(carrier);

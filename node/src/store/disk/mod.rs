@@ -54,7 +54,7 @@ pub(super) struct Disk {
     health: Arc<DiskHealth>,
     jobs: mpsc::Sender<Job>,
     dirty: Arc<Semaphore>,
-    dirty_bytes_max: usize,
+    write_queue_bytes_max: usize,
     reads: Arc<ReadPool>,
     lookups: Arc<ReadPool>,
     sketch: Sketch,
@@ -70,14 +70,15 @@ impl Disk {
     ) -> (Self, mpsc::Receiver<Job>) {
         let (jobs, queue) = mpsc::channel(JOBS_MAX);
         let least = 2 * u64::from(settings.slice_bytes);
-        let dirty_bytes_max = settings.dirty_bytes_max.max(least).min(u64::from(u32::MAX)) as usize;
+        let write_queue_bytes_max =
+            settings.write_queue_bytes_max.max(least).min(u64::from(u32::MAX)) as usize;
         let disk = Self {
             segments,
             free_space: FreeSpace::new(&settings.dir),
             health,
             jobs,
-            dirty: Arc::new(Semaphore::new(dirty_bytes_max)),
-            dirty_bytes_max,
+            dirty: Arc::new(Semaphore::new(write_queue_bytes_max)),
+            write_queue_bytes_max,
             reads: ReadPool::new(READS_MAX),
             lookups: ReadPool::new(LOOKUPS_MAX),
             sketch: Sketch::new(),
@@ -153,7 +154,7 @@ impl Disk {
     }
 
     pub fn dirty_bytes(&self) -> u64 {
-        (self.dirty_bytes_max - self.dirty.available_permits()) as u64
+        (self.write_queue_bytes_max - self.dirty.available_permits()) as u64
     }
 
     /// Whether nothing is to be written now: a write failed a moment ago, or does not return.

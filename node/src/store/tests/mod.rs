@@ -44,7 +44,7 @@ fn settings(dir: &Path) -> Settings {
         memory_bytes_max: 4 << 20,
         disk_bytes_max: 64 << 20,
         slice_bytes: SLICE,
-        dirty_bytes_max: 64 << 10,
+        write_queue_bytes_max: 64 << 10,
         ..Settings::default()
     }
 }
