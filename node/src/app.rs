@@ -45,7 +45,7 @@ use crate::{
     certificates::CertificateManager,
     clock::Clock,
     config::{self, Config, Sources},
-    edge::{self, Edge, EdgeParts, MeshParts},
+    edge::{Edge, EdgeParts, MeshParts},
     formats,
     front::{self, Certificates, Drained, Front},
     gossip::ReadLocal,
@@ -223,7 +223,7 @@ impl Running {
             view: mesh.gossip.view(),
             shields: mesh.shields.clone(),
             peers: Arc::new(mesh.link.clone()),
-            settings: edge::MeshSettings { shard_bytes: settings.shard_bytes, ..Default::default() },
+            settings: settings.edge.clone(),
         });
         let edge = Edge::new(EdgeParts {
             node: config.node.name.clone(),

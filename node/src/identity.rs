@@ -22,6 +22,35 @@ use crate::{clock::Clock, text};
 /// The file of the node's key, in its data directory: the ed25519 secret seed in hex.
 pub const KEY_FILE: &str = "node.key";
 
+starling_proto::settings! {
+    /// These keys name the node and its listeners.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct NodeSettings {
+        /// Status, receipts and logs call the node by this name.
+        name: String = name().computed("the host's name", hostname).flag("name", "NAME"),
+        /// The node belongs to this region. The region is part of the id of every purge.
+        region: String = name().default("local").flag("region", "NAME"),
+        /// The node belongs to this PoP of its region.
+        pop: String = name().default("local").flag("pop", "NAME"),
+        /// This directory holds everything that survives a restart.
+        data: PathBuf = text().map(expand_home).default("starling-data").flag("data", "DIR"),
+    }
+}
+
+fn hostname() -> String {
+    match fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim() {
+        "" => "node".to_owned(),
+        name => name.chars().filter(|c| c.is_ascii_alphanumeric() || "-_.".contains(*c)).take(64).collect(),
+    }
+}
+
+fn expand_home(path: String) -> PathBuf {
+    match (path.strip_prefix("~/"), std::env::home_dir()) {
+        (Some(below), Some(home)) => home.join(below),
+        _ => path.into(),
+    }
+}
+
 /// The node's identity; made once at start, shared by link and gossip.
 #[derive(Clone)]
 pub struct Identity {

@@ -14,6 +14,11 @@ pub fn read(file: &Path) -> io::Result<String> {
     read_from(fs::File::open(file)?)
 }
 
+/// Reads a file that the configuration names. The error is a message for the operator.
+pub fn read_configured(file: &Path) -> Result<String, String> {
+    read(file).map_err(|error| format!("{file:?} cannot be read: {error}"))
+}
+
 /// What a file says, or standard input where the file is `-`.
 pub fn read_or_input(file: &Path) -> io::Result<String> {
     if file.as_os_str() != "-" {

@@ -20,15 +20,18 @@ const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 /// Finished spans that may wait for the exporter.
 const SPANS_MAX: usize = 8_192;
 
-/// Which requests are traced.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sampling {
-    /// The share of requests.
-    pub per_million: u32,
-    /// Whether a client's `traceparent` decides instead.
-    pub parent_based: bool,
-    /// Traces that this node begins in one second, whatever clients ask for.
-    pub per_second_max: u32,
+starling_proto::settings! {
+    /// The keys of `[tracing]` that decide which requests are traced.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct Sampling {
+        /// The node traces this share of the requests, in steps of 0.0001 %.
+        per_million as "sample_percent": u32 =
+            decimal(0.0, 100.0).map(|percent| (percent * 10_000.0).round() as u32).default(1),
+        /// If a client sends `traceparent`, its sampled flag decides instead.
+        parent_based: bool = boolean().default(true),
+        /// The node begins at most this many traces per second, whatever clients ask for.
+        per_second_max as "traces_per_s_max": u32 = number(1..=100_000).default(1000),
+    }
 }
 
 /// A cheap handle. It traces nothing until it is [configured](Self::configure).

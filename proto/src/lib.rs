@@ -15,6 +15,7 @@
 //! | [`members`] | who is in the mesh, who is alive, how loaded they are |
 //! | [`traffic`] | which routes a node announces, and how much DNS sends to each PoP |
 //! | [`ring`] | which node owns an object, and whom to ask next |
+//! | [`settings`](mod@settings) | how a configuration key is declared, and which values it takes |
 //! | [`sim`] | a mesh in one thread of one process: thousands of nodes, faults, a seed |
 //! | [`ticket`] | who may join a mesh |
 //! | [`wire`] | what nodes say to each other, and how it is written |
@@ -32,6 +33,7 @@ mod node;
 pub mod popularity;
 pub mod purge;
 pub mod ring;
+pub mod settings;
 pub mod sim;
 pub mod ticket;
 pub mod traffic;

@@ -37,19 +37,25 @@ pub use self::{
     value::Value,
 };
 
-/// What an operator may set.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// Which requests are logged.
-    pub access: Access,
-    /// The share that is logged when `access` is sampled, in percent.
-    pub sample_percent: u32,
-    /// Where lines go; standard output when absent.
-    pub file: Option<PathBuf>,
-    /// Lines that may wait to be written; more are dropped and counted.
-    pub queue_max: usize,
-    /// Whether requests of other nodes are logged, too.
-    pub peers: bool,
+starling_proto::settings! {
+    /// The keys of `[log]` that concern the access log.
+    #[derive(Clone, Debug)]
+    pub struct Settings {
+        /// The access log is `off`, `sampled` or `full`. A sampled log also has all requests that failed.
+        access: Access = choice(&[("off", Access::Off), ("sampled", Access::Sampled), ("full", Access::Full)])
+            .default("off")
+            .flag("access-log", "WHICH")
+            .flag_variable("STARLING_ACCESS_LOG"),
+        /// A sampled log has this share of the requests.
+        sample_percent: u32 = percent().default(1),
+        /// The access log goes to this file, which SIGHUP reopens. `"-"` is standard output.
+        file as "access_file": Option<PathBuf> =
+            file().map(|file| (file.as_os_str() != "-").then_some(file)).default("-"),
+        /// This many lines may wait to be written. The node drops and counts further ones.
+        queue_max as "access_queue_max": usize = number(1..1 << 20).default(16_384),
+        /// The log also has the requests of other nodes, with the field `hop`.
+        peers as "access_peers": bool = boolean().default(false),
+    }
 }
 
 /// Which requests are logged.
@@ -61,12 +67,6 @@ pub enum Access {
     Sampled,
     /// All.
     Full,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self { access: Access::Off, sample_percent: 1, file: None, queue_max: 16 << 10, peers: false }
-    }
 }
 
 /// Receives every finished request, whatever [`Settings::access`] says.

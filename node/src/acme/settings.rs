@@ -1,37 +1,57 @@
-//! What an operator says of certificates that come by themselves.
+//! The keys of `[acme]`.
 
 use std::path::PathBuf;
 
-/// Where Let's Encrypt has its directory.
-pub const LETS_ENCRYPT: &str = "https://acme-v02.api.letsencrypt.org/directory";
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
+use starling_proto::settings::Section;
 
-/// Who signs, and for whom.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settings {
-    /// Whom the authority writes to.
-    pub email: String,
-    /// The authority's directory.
-    pub directory: String,
-    /// Whom its TLS may be signed by, beside those that the system trusts.
-    pub ca_file: Option<PathBuf>,
-    /// The account at the authority that ours belongs to, where it wants one.
-    pub external_account: Option<ExternalAccount>,
-    /// The kind of certificate, of those that the authority offers; none: its usual one.
-    pub profile: Option<String>,
-    /// How names are proved, in the order in which that is tried.
-    pub challenges: Vec<Challenge>,
+use crate::{pem, text};
+
+starling_proto::settings! {
+    /// With this section, the node orders and renews [certificates](certificates.md) for the hosts of all services.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Settings {
+        /// The certificate authority may write to this address. By setting it you accept the authority's terms of
+        /// service.
+        email: String = text().rule("this is an address such as \"ops@example.org\"", |text| is_email(text)).required(),
+        /// This is the URL of the authority's directory.
+        directory: String = text()
+            .rule("a directory is at an `https://` URL", |url| url.starts_with("https://"))
+            .default("https://acme-v02.api.letsencrypt.org/directory"),
+        /// The node trusts these PEM certificates, and those of the system, when it connects to the directory.
+        ca_file: Option<PathBuf> = file().try_map(checked_pem).optional(),
+        external_account: Option<ExternalAccount> = flatten().convert(AccountKeys::build),
+        /// The node orders certificates of this profile, such as `"shortlived"`.
+        profile: Option<String> = text().optional().shown("the authority's default"),
+        /// The authority validates a host on port 80, on port 443, or through the nodes' own DNS. Wildcards need
+        /// `"dns-01"`. After a failure the node tries the next challenge.
+        challenges: Vec<Challenge> = choice(&[
+            ("http-01", Challenge::Http01),
+            ("tls-alpn-01", Challenge::TlsAlpn01),
+            ("dns-01", Challenge::Dns01),
+        ]).list_or(&["http-01", "tls-alpn-01"]),
+    }
+    then Self::check;
+
+    /// The written form of an [`ExternalAccount`].
+    #[derive(Clone)]
+    struct AccountKeys {
+        /// This is the key id for external account binding, which some authorities require.
+        id as "external_account": Option<String> = text().optional(),
+        /// This file holds the key of that account, in base64url.
+        key as "external_account_key_file": Option<Vec<u8>> = file().try_map(account_key).optional(),
+    }
 }
 
 /// RFC 8555 section 7.3.4.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ExternalAccount {
-    /// Its name.
     pub id: String,
-    /// Its key, decoded.
+    /// The decoded key.
     pub key: Vec<u8>,
 }
 
-/// How an authority sees that a name leads here.
+/// How an authority validates a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Challenge {
     /// It asks for a path over HTTP, at port 80 (RFC 8555 section 8.3).
@@ -46,4 +66,36 @@ impl std::fmt::Debug for ExternalAccount {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ExternalAccount").field("id", &self.id).finish_non_exhaustive()
     }
+}
+
+impl Settings {
+    fn check(&mut self, _: &Section<'_>) {
+        if self.challenges.is_empty() {
+            self.challenges = Self::default().challenges;
+        }
+    }
+}
+
+impl AccountKeys {
+    fn build(self, section: &Section<'_>) -> Option<ExternalAccount> {
+        let (id, key) = ("external_account", "external_account_key_file");
+        section.needs(id, key, "the account needs its key: add `external_account_key_file`");
+        section.needs(key, id, "a key needs its account: add `external_account`");
+        Some(ExternalAccount { id: self.id?, key: self.key? })
+    }
+}
+
+fn is_email(text: &str) -> bool {
+    let is_clean = text.bytes().all(|byte| byte.is_ascii_graphic() && !b",?<>".contains(&byte));
+    is_clean && text.split_once('@').is_some_and(|(who, host)| !who.is_empty() && host.contains('.'))
+}
+
+fn checked_pem(file: PathBuf) -> Result<PathBuf, String> {
+    pem::certificates(&file).map_err(|error| format!("{} {error}", file.display()))?;
+    Ok(file)
+}
+
+fn account_key(file: PathBuf) -> Result<Vec<u8>, String> {
+    let key = URL_SAFE_NO_PAD.decode(text::read_configured(&file)?.trim().trim_end_matches('='));
+    key.ok().filter(|key| !key.is_empty()).ok_or_else(|| format!("{file:?} holds no key in base64url"))
 }

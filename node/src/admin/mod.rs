@@ -24,6 +24,7 @@ mod router;
 mod routes;
 mod s3;
 mod services;
+mod settings;
 mod signing;
 mod sigv4;
 mod status;
@@ -51,6 +52,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use self::connections::{Admission, Server};
+pub use self::settings::Settings;
 pub use aliases::add_route_aliases;
 pub use announce::{DrainBody, DrainState, DrainStatus, PopStatus, RoutesReport};
 pub use api::{PurgeBody, PurgesReport, WarmBody, WarmResult};
@@ -70,7 +72,7 @@ use crate::{
     bucket::{BucketSettings, Buckets},
     clock::Clock,
     metrics::Metrics,
-    tokens::{Token, Tokens},
+    tokens::Tokens,
 };
 
 /// What it may take until a region's group has let go of a member.
@@ -80,17 +82,6 @@ pub const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
 pub const WARM_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The client address of the requests that warm the cache, as the access log shows it.
 pub const WARM_PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
-
-/// What an operator may set.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// Where to listen; any address that is not loopback needs tokens.
-    pub listen: Vec<SocketAddr>,
-    /// Names, beside IP addresses and `localhost`, by which the API may be called without a token.
-    pub hosts: Vec<String>,
-    /// Who may ask what; with none, whoever reaches the listener may ask everything.
-    pub tokens: Vec<Token>,
-}
 
 /// A URL that was checked: to fetch, or to find in the ring.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -24,7 +24,7 @@ use starling_proto::{
 };
 
 use super::*;
-use crate::tokens::{Scope, TokenSecret};
+use crate::tokens::{Scope, Token, TokenSecret};
 
 struct Node {
     address: SocketAddr,

@@ -37,7 +37,7 @@ use std::{
     time::Duration,
 };
 
-use serde::{Deserialize, Serialize};
+use starling_proto::settings::Section;
 use starling_proto::traffic::{Advert, Attributes, Origin, Prefix};
 use tokio::{
     fs,
@@ -64,68 +64,46 @@ const RETRY_MAX: Duration = Duration::from_secs(2);
 /// At the end BIRD is asked so many times to take the routes back.
 const LAST_TRIES: usize = 3;
 
-/// Where BIRD is, and what the routes look like.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Settings {
-    /// The file that BIRD includes; its directory must be writable.
-    pub file: PathBuf,
-    /// BIRD's control socket.
-    #[serde(default = "control")]
-    pub control: PathBuf,
-    /// How the static protocols are called, with 4 or 6 behind it.
-    #[serde(default = "protocol")]
-    pub protocol: String,
-    /// The AS number that prepends repeat: that of BIRD.
-    pub asn: u32,
-    /// BIRD's neighbours are of its own AS: no prepends.
-    #[serde(default)]
-    pub is_internal: bool,
-    /// Routes lead here; none: BIRD runs on the node, and the routes lead nowhere (`blackhole`).
-    #[serde(default)]
-    pub via_v4: Option<Ipv4Addr>,
-    /// As `via_v4`, for IPv6.
-    #[serde(default)]
-    pub via_v6: Option<Ipv6Addr>,
-    /// BIRD watches `via` with BFD, and drops routes by itself.
-    #[serde(default)]
-    pub bfd: bool,
-    /// Time for BIRD to answer, in milliseconds.
-    #[serde(default = "answer_ms")]
-    pub answer_ms: u64,
-}
-
-fn control() -> PathBuf {
-    "/run/bird/bird.ctl".into()
-}
-
-fn protocol() -> String {
-    "starling".to_owned()
-}
-
-fn answer_ms() -> u64 {
-    2_000
+starling_proto::settings! {
+    /// This table configures `starling routes --bird`, a health-check sidecar that maintains a configuration file of
+    /// BIRD.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Settings {
+        /// The sidecar writes this file, and BIRD includes it. Its directory must be writable.
+        file: PathBuf = file().rule("this is the name of a file", |file| file.file_name().is_some()).required(),
+        /// This is BIRD's control socket.
+        control: PathBuf = file().default("/run/bird/bird.ctl"),
+        /// The static protocols have this name, followed by 4 or 6.
+        protocol: String =
+            text().rule("this is the name of a BIRD protocol", |name| is_symbol(name)).default("starling"),
+        /// Prepends repeat this AS number, which is BIRD's own.
+        asn: u32 = as_number().required(),
+        /// BIRD's neighbours are in the same AS, so routes have no prepends.
+        is_internal: bool = boolean().default(false),
+        /// IPv4 routes lead to this address. Without it they are `blackhole` routes, which suits a BIRD on the node's
+        /// machine.
+        via_v4: Option<Ipv4Addr> = ipv4().optional(),
+        /// IPv6 routes lead to this address. With prefixes of both families, set both addresses or neither.
+        via_v6: Option<Ipv6Addr> = ipv6().optional(),
+        /// BIRD monitors these addresses with BFD and withdraws the routes itself.
+        bfd: bool = boolean().default(false),
+        /// BIRD must answer within this time.
+        answer_ms: u64 = millis(..).default("2s"),
+    }
+    then Self::check;
 }
 
 impl Settings {
-    /// What is wrong with it, with the key.
-    pub fn problem(&self) -> Option<(&'static str, String)> {
-        let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
-        let begins = self.protocol.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
-        if !begins || self.protocol.len() > 48 || !self.protocol.chars().all(is_word) {
-            return Some(("protocol", format!("`{}` is not a valid BIRD protocol name", self.protocol)));
-        }
+    fn check(&mut self, section: &Section<'_>) {
         if self.bfd && self.via_v4.is_none() && self.via_v6.is_none() {
-            return Some(("bfd", "BFD needs `via_v4` or `via_v6`".to_owned()));
+            section.problem("bfd", "BFD has nothing to monitor without `via_v4` or `via_v6`");
         }
-        if let Err(message) = as_number(self.asn) {
-            return Some(("asn", message));
-        }
-        if self.file.file_name().is_none() {
-            return Some(("file", format!("{} is not a file", self.file.display())));
-        }
-        None
     }
+}
+
+fn is_symbol(name: &str) -> bool {
+    let begins = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
+    begins && name.len() <= 48 && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
 /// How the door stands.

@@ -18,7 +18,6 @@ use std::{
     time::Duration,
 };
 
-use serde::{Deserialize, Serialize};
 use starling_proto::traffic::{Advert, Attributes, Origin, Prefix};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
@@ -43,30 +42,20 @@ const UNANSWERED_MAX: usize = 4_096;
 /// A line from ExaBGP is not kept any longer.
 const LINE_BYTES_MAX: usize = 4_096;
 
-/// How routes are said.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Settings {
-    /// The AS number that prepends repeat: `local-as` of ExaBGP's neighbours.
-    pub asn: u32,
-    /// The neighbours are of the same AS: no prepends, which would look like a loop.
-    #[serde(default)]
-    pub is_internal: bool,
-    /// Whatever the node may announce; what a predecessor left of it and is not wanted any more is withdrawn.
-    #[serde(default)]
-    pub prefixes: Vec<Prefix>,
-    /// Where IPv4 prefixes are reached; none: ExaBGP's own address.
-    #[serde(default)]
-    pub next_hop_v4: Option<std::net::Ipv4Addr>,
-    /// Where IPv6 prefixes are reached. In a session over IPv4, ExaBGP does not know its own address.
-    #[serde(default)]
-    pub next_hop_v6: Option<std::net::Ipv6Addr>,
-}
-
-impl Settings {
-    /// What is wrong with it, with the key.
-    pub fn problem(&self) -> Option<(&'static str, String)> {
-        as_number(self.asn).err().map(|message| ("asn", message))
+starling_proto::settings! {
+    /// This table configures `starling routes --exabgp`, a health-check sidecar that ExaBGP runs.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Settings {
+        /// Prepends repeat this AS number, which is `local-as` in ExaBGP.
+        asn: u32 = as_number().required(),
+        /// The neighbours are in the same AS. Routes then have no prepends, which would look like a loop.
+        is_internal: bool = boolean().default(false),
+        /// The node may announce these prefixes. The sidecar withdraws unwanted ones that its predecessor left.
+        prefixes: Vec<Prefix> = prefix().list().shown("`anycast.prefixes`"),
+        /// IPv4 routes have this next hop.
+        next_hop_v4: Option<std::net::Ipv4Addr> = ipv4().optional().shown("ExaBGP's address"),
+        /// IPv6 routes have this next hop. IPv6 prefixes require it.
+        next_hop_v6: Option<std::net::Ipv6Addr> = ipv6().optional(),
     }
 }
 

@@ -11,7 +11,7 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use serde::{Deserialize, Serialize};
+use starling_proto::settings::Section;
 use starling_proto::traffic::Advert;
 use tokio::{
     sync::watch,
@@ -24,34 +24,24 @@ use tracing::{info, warn};
 /// than a step is held against the node.
 const STEPS: u32 = 10;
 
-/// How often the node is asked, and how long it may be silent.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Settings {
-    /// Between two questions, in milliseconds.
-    pub every_ms: u64,
-    /// Without a good answer for so long, in milliseconds, all routes are withdrawn. A node that is merely overloaded
-    /// answers within it: its clients would fall upon its neighbours, which are loaded too.
-    pub silence_ms: u64,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self { every_ms: 50, silence_ms: 2_000 }
+starling_proto::settings! {
+    /// The sidecars for BIRD and ExaBGP poll the node for its routes.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Settings {
+        /// The sidecar polls at this interval.
+        every_ms: u64 = millis(1..).default("50ms"),
+        /// The sidecar withdraws all routes after this long without a good answer. Allow more than an overloaded node
+        /// needs to answer, or its clients move to neighbours that are also busy. Time in which the whole machine is
+        /// suspended does not count.
+        silence_ms: u64 = millis(1..).default("2s"),
     }
+    then Self::check;
 }
 
 impl Settings {
-    /// What is wrong with it, with the key.
-    pub fn problem(&self) -> Option<(&'static str, String)> {
-        if self.every_ms == 0 {
-            return Some(("every_ms", "the interval must be greater than 0".to_owned()));
-        }
-        if self.silence_ms <= self.every_ms {
-            let message = format!("{} is not longer than `every_ms` ({})", self.silence_ms, self.every_ms);
-            return Some(("silence_ms", message));
-        }
-        None
+    fn check(&mut self, section: &Section<'_>) {
+        let message = format!("{} is not longer than `every_ms` ({})", self.silence_ms, self.every_ms);
+        section.ensure(self.silence_ms > self.every_ms, "silence_ms", message);
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::{sync::watch, time::Instant};
 use crate::{
     admin::ServiceViews,
     bucket::{BucketError, BucketSettings, Buckets, Host, Member, Progress},
-    config::NodeSettings,
+    identity::NodeSettings,
     metrics::Metrics,
     purges::{Purges, Wait},
     records::CommitError,

@@ -13,9 +13,9 @@ use prometheus_client::registry::Unit;
 use crate::{
     access_log::AccessLog,
     acme::{Acme, Counts},
-    config::NodeSettings,
     edge::{Edge, LATENCY_BOUNDS_MS},
     front,
+    identity::NodeSettings,
     metrics::{Exposition, Histogram, Metrics},
     store::Store,
 };

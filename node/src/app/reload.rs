@@ -10,8 +10,9 @@ use parking_lot::Mutex;
 use crate::{
     access_log::AccessLog,
     acme::Acme,
-    config::{self, Config, MeshSettings, Sources},
+    config::{self, Config, Sources},
     front::{CertificateError, Certificates, Change},
+    mesh::MeshSettings,
     routing::{self, Reloader},
     services::FileServices,
     telemetry::Telemetry,

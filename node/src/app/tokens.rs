@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use crate::{
-    config::MeshSettings,
     edge::PurgeGuard,
     identity::Identity,
+    mesh::MeshSettings,
     secret::ClusterSecret,
     tokens::{Scope, Tokens, bearer},
 };

@@ -1,33 +1,38 @@
-//! What an operator may set about buckets.
+//! The keys of `[buckets]` and `[services.bucket]`.
 
 use std::{path::PathBuf, time::Duration};
 
-/// The settings of a node: `[buckets]`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settings {
-    /// Where the blocks are kept.
-    pub dir: PathBuf,
-    /// The node takes no data blocks beyond this.
-    pub disk_bytes_max: u64,
-    /// A block is deleted after it has not been needed for this long.
-    pub gc_grace: Duration,
-}
+use super::check_key;
 
-/// The settings of a service: `[services.bucket]`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BucketSettings {
-    /// An upload is acknowledged when this many nodes have it on disk.
-    pub copies: usize,
-    /// The number of releases that are kept, the current one included.
-    pub releases_kept: usize,
-    /// The file that answers for a directory.
-    pub index: String,
-    /// The file that is the body of a 404.
-    pub not_found: String,
-}
-
-impl Default for BucketSettings {
-    fn default() -> Self {
-        Self { copies: 2, releases_kept: 5, index: "index.html".to_owned(), not_found: "404.html".to_owned() }
+starling_proto::settings! {
+    /// The node keeps [pushed content](push.md) in `buckets/` of its data directory.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Settings {
+        /// The node accepts no content beyond this size; with 0 it holds only indexes. Content always leaves 256 MiB,
+        /// or a third of a small disk, free. It does not count against `store.disk_bytes_max`.
+        disk_bytes_max: u64 = bytes(..).computed("no limit", || u64::MAX),
+        /// A block is deleted after no release has needed it for this long. The value must be the same on all nodes,
+        /// and at least four times `region.fence_ms` (4 s on a lone node).
+        gc_grace as "gc_grace_ms": Duration = duration().default("5m"),
+        dir: PathBuf = internal(PathBuf::new),
     }
+
+    /// With this table, which may be empty, the service serves [pushed content](push.md) before it asks an origin.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct BucketSettings {
+        /// An upload is acknowledged when this many nodes, or all nodes of a smaller mesh, have it on disk.
+        copies: usize = number(1..=16).default(2),
+        /// The bucket keeps this many releases for a rollback, the current one included.
+        releases_kept: usize = number(1..=50).default(5),
+        /// This file answers for a directory.
+        index: String = text().try_map(bucket_key).default("index.html"),
+        /// This file is the body of a 404.
+        not_found: String = text().try_map(bucket_key).default("404.html"),
+    }
+}
+
+fn bucket_key(path: String) -> Result<String, String> {
+    let key = path.trim_start_matches('/');
+    check_key(key).map_err(|error| error.to_string())?;
+    Ok(key.to_owned())
 }

@@ -26,7 +26,7 @@ use crate::{
         Sidecar, bird, exabgp,
         sidecar::{self, NoAnswer},
     },
-    config::{self, ConfigError, Door, GuardSettings, Sources, parse_duration},
+    config::{self, Announcer, ConfigError, SidecarSettings, Sources, parse_duration},
     output::complain,
 };
 
@@ -136,7 +136,7 @@ pub(super) async fn run(mut options: RoutesOptions) -> Result<u8, ClientError> {
     if !options.bird && !options.exabgp {
         return super::tell(&options.client, "/v1/routes", show::routes).await;
     }
-    let GuardSettings { guard, ask, log } = match guard(&mut options) {
+    let SidecarSettings { sidecar: guard, ask, log } = match guard(&mut options) {
         Ok(settings) => settings,
         Err(error) => {
             complain(error);
@@ -176,10 +176,11 @@ pub(super) async fn run(mut options: RoutesOptions) -> Result<u8, ClientError> {
 }
 
 /// What the configuration says of the guard that was asked for, and of where its node is.
-fn guard(options: &mut RoutesOptions) -> Result<GuardSettings, ConfigError> {
+fn guard(options: &mut RoutesOptions) -> Result<SidecarSettings, ConfigError> {
     let (file, flags) = (options.config.clone(), options.keys.flags());
     let sources = Sources { file, flags, ..Sources::default() }.with_environment();
-    let settings = config::load_guard(&sources, if options.bird { Door::Bird } else { Door::ExaBgp })?;
+    let settings =
+        config::load_sidecar(&sources, if options.bird { Announcer::Bird } else { Announcer::ExaBgp })?;
     if options.client.admin.is_none() {
         options.client.admin = Some(config::load_admin(&sources)?.to_string());
     }
@@ -246,7 +247,7 @@ mod tests {
             panic!("routes")
         };
         let settings = guard(&mut options).map_err(|error| error.to_string())?;
-        Ok((settings.guard, options.client.admin.unwrap()))
+        Ok((settings.sidecar, options.client.admin.unwrap()))
     }
 
     const BIRD: &str = "[anycast.bird]\nfile = \"/run/x\"\nasn = 64512\n";

@@ -124,8 +124,8 @@ pub(super) fn config(config: &Config) -> String {
     if let Some(mesh) = &config.mesh {
         let admission = if mesh.is_open() { "open, this machine only" } else { "by ticket" };
         let _ = write!(text, "\nmesh {} ({admission})", mesh.link.listen);
-        if !mesh.peers.is_empty() {
-            let _ = write!(text, ", peers {}", mesh.peers.join(", "));
+        if !mesh.gossip.peers.is_empty() {
+            let _ = write!(text, ", peers {}", mesh.gossip.peers.join(", "));
         }
         let group = &mesh.region;
         let formed = match group.expect {

@@ -31,7 +31,7 @@ fn flags_of_the_node_become_keys() {
     let line =
         "starling node --http 127.0.0.1:1 --http 127.0.0.1:2 --memory 1GiB --set limits.idle_timeout_ms=5s";
     let Command::Node(options) = parse(line).unwrap().command else { panic!("a node") };
-    let flags = options.flags();
+    let flags = options.keys.flags();
     assert_eq!(flags["node.http"].values, ["127.0.0.1:1", "127.0.0.1:2"]);
     assert_eq!(flags["store.memory_bytes_max"].flag, "--memory");
     assert_eq!(flags["limits.idle_timeout_ms"].values, ["5s"]);

@@ -1,5 +1,4 @@
-//! What is wrong with a configuration, and where: one line for people, with the place, the key, what was
-//! found and what would be right.
+//! Each problem of a configuration is one line that names the place, the key, what was found and what is valid.
 
 use std::fmt;
 
@@ -8,11 +7,22 @@ pub(super) const PRINTED_MAX: usize = 100;
 /// Bytes between two positions that [`Positions`] remembers.
 const STRIDE: usize = 128;
 
-/// All that was found wrong, in the order of the file.
+/// All problems, at least one, in the order of the file.
 #[derive(Debug, thiserror::Error)]
 pub struct ConfigError {
-    /// At least one.
     pub problems: Vec<Problem>,
+}
+
+impl ConfigError {
+    /// A problem with a source as a whole.
+    pub(super) fn about(source: &str, message: &str) -> Self {
+        Self { problems: vec![Problem::new(Place::Named(source.to_owned()), "", message)] }
+    }
+
+    pub(super) fn unless_empty(mut problems: Vec<Problem>) -> Result<(), Self> {
+        problems.sort_by(|a, b| a.place.cmp(&b.place));
+        if problems.is_empty() { Ok(()) } else { Err(Self { problems }) }
+    }
 }
 
 impl fmt::Display for ConfigError {
@@ -30,15 +40,18 @@ impl fmt::Display for ConfigError {
     }
 }
 
-/// One thing that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// Where it was said.
     pub place: Place,
-    /// The key, with the path to it: `services[0].origins`. Empty for the whole file.
+    /// The key, with the path to it: `services[0].origins`. It is empty for the whole file.
     pub key: String,
-    /// What was found, and what would be right.
     pub message: String,
+}
+
+impl Problem {
+    pub(super) fn new(place: Place, key: &str, message: &str) -> Self {
+        Self { place, key: printable(key), message: printable(message) }
+    }
 }
 
 impl fmt::Display for Problem {
@@ -50,19 +63,12 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Where a value was said.
+/// The source of a value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Place {
-    /// In the file; line and column count from 1.
-    File {
-        /// The file's name as it was given.
-        file: String,
-        /// The line.
-        line: usize,
-        /// The column, in characters.
-        column: usize,
-    },
-    /// In a flag or an environment variable, by its name; or nowhere, in words.
+    /// Line and column count from 1. The column counts characters.
+    File { file: String, line: usize, column: usize },
+    /// The name of a flag, of a variable, or of a whole file.
     Named(String),
 }
 
@@ -109,7 +115,7 @@ fn advance(from: (usize, usize), bytes: &[u8]) -> (usize, usize) {
 
 /// A text that quotes the configuration, made fit for a terminal: the middle of a long one is left out, and control characters
 /// are escaped.
-pub(super) fn printable(text: &str) -> String {
+fn printable(text: &str) -> String {
     const BYTES_MAX: usize = 1_000;
     const KEPT_BYTES: usize = 120;
     if text.len() > BYTES_MAX {

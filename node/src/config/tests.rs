@@ -1,12 +1,15 @@
 //! What a mistake in a configuration says, and which source wins.
 
+mod anycast;
+mod first_release;
 mod mesh;
+mod reference;
 mod services;
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use super::*;
-use crate::origin::OriginSettings;
+use crate::{edge::ServiceSettings, origin::OriginSettings};
 
 fn parsed(text: &str) -> Result<Config, ConfigError> {
     parse("site.toml", text, &Sources::default())
@@ -15,6 +18,17 @@ fn parsed(text: &str) -> Result<Config, ConfigError> {
 /// The problems of `text`, one line each.
 fn problems(text: &str) -> Vec<String> {
     parsed(text).expect_err("the configuration is wrong").problems.iter().map(ToString::to_string).collect()
+}
+
+/// The sources of `starling node` with these arguments and variables.
+fn sources(arguments: &str, variables: &[(&str, &str)]) -> Sources {
+    use clap::{Args, FromArgMatches};
+
+    use crate::cli::NodeOptions;
+    let command = NodeOptions::augment_args(clap::Command::new("node").no_binary_name(true));
+    let matches = command.try_get_matches_from(arguments.split_whitespace()).unwrap();
+    let environment = variables.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+    Sources { environment, ..NodeOptions::from_arg_matches(&matches).unwrap().sources() }
 }
 
 const SHOP: &str =
@@ -41,10 +55,10 @@ fn all_problems_are_told_together_in_the_order_of_the_file() {
     let found = problems(text);
     let expected = [
         "site.toml:2:19: limits.head_timeout_ms: found \"soon\", but this is a time above zero: milliseconds, or text such as \"5s\"",
-        "site.toml:3:1: services[0].origins: no usable origin is left",
-        "site.toml:7:1: services[1].origins: no usable origin is left",
-        "site.toml:7:1: services[1].name: another service is called \"a\" already",
+        "site.toml:6:11: services[0].origins: no usable origin is left",
+        "site.toml:8:8: services[1].name: another service is called \"a\" already",
         "site.toml:9:10: services[1].hosts[0]: \"a.example\" belongs to the service \"a\" already",
+        "site.toml:10:11: services[1].origins: no usable origin is left",
         "site.toml:10:12: services[1].origins[0]: found \"ftp://x\", but an origin is `http://host:port`, `https://host:port` or `h2c://host:port`, perhaps with a path: the scheme is another one",
         "site.toml:10:23: services[1].origins[1]: found \"http://x:0\", but an origin is `http://host:port`, `https://host:port` or `h2c://host:port`, perhaps with a path: a port is a number from 1 to 65535",
         "site.toml:11:24: services[1].origin.retry_percent: found 101, but this is a whole number from 0 to 100",
@@ -110,14 +124,9 @@ fn an_origin_alone_serves_every_host_and_beside_services_it_is_a_problem() {
 #[test]
 fn flags_win_over_the_environment_and_that_over_the_file() {
     let text = format!("[node]\nname = 'file'\nregion = 'file'\npop = 'file'\n{SHOP}");
-    let flag = Override { flag: "--name".to_owned(), values: vec!["flag".to_owned()] };
     let variables =
         [("STARLING_NAME", "env"), ("STARLING_REGION", "env"), ("STARLING_LIMITS_IDLE_TIMEOUT_MS", "9s")];
-    let sources = Sources {
-        flags: BTreeMap::from([("node.name".to_owned(), flag)]),
-        environment: variables.into_iter().map(|(k, v)| (k.to_owned(), v.to_owned())).collect(),
-        ..Sources::default()
-    };
+    let sources = sources("--name flag", &variables);
     let config = parse("site.toml", &text, &sources).unwrap();
     let node = &config.node;
     assert_eq!((node.name.as_str(), node.region.as_str(), node.pop.as_str()), ("flag", "env", "file"));
@@ -141,7 +150,10 @@ fn a_wrong_flag_or_variable_is_told_by_its_name() {
         "{error}"
     );
     assert_eq!(error.lines().count(), 2, "{error}");
-    assert!(error.contains("STARLING_HTTP: node.http: found everywhere, but this is an address"), "{error}");
+    assert!(
+        error.contains("STARLING_HTTP: node.http: found \"everywhere\", but this is an address"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -160,7 +172,7 @@ fn a_whole_service_is_read() {
     assert_eq!((url.as_str(), *priority, *weight), ("https://b", 1, 3));
     assert_eq!(service.policy.ttl_override[0].ttl_ms, 3_600_000);
     assert_eq!((service.bypass.len(), service.response_headers.len()), (3, 2));
-    assert_eq!(service.pool.health.as_ref().unwrap().status_range, (200, 299));
+    assert_eq!(service.pool.health.as_ref().unwrap().status_max, 299);
     assert!(!service.compression.enabled);
     assert_eq!(service.shield_region.as_ref().map(|region| region.as_str()), Some("us"));
     assert_eq!(parsed(SHOP).unwrap().services[0].shield_region, None);
@@ -185,7 +197,7 @@ fn a_header_edit_cannot_touch_the_framing() {
     assert_eq!(
         found,
         [
-            "site.toml:5:29: services[0].response_headers[0].set: `transfer-encoding` is the node's own business and is not edited"
+            "site.toml:5:29: services[0].response_headers[0].set: found \"transfer-encoding\", but the node sets this field itself"
         ]
     );
 }
@@ -201,13 +213,13 @@ fn a_route_says_for_whom_it_is_and_what_becomes_of_them() {
     assert_eq!(found("path_prefix = '/a'\nbypass = true"), "");
     assert_eq!(found("path_pattern = '^/@(.+)'\nredirect = '/users/{1}'"), "");
     for (route, expected) in [
-        ("bypass = true", "the route is for no requests"),
+        ("bypass = true", "the route has no condition"),
         ("path_prefix = 'a'", "a path begins with `/`"),
-        ("path_pattern = '('", "is no regular expression"),
+        ("path_pattern = '('", "is not a regular expression"),
         ("scheme = 'ftp'", "one of \"http\", \"https\""),
         ("path = '/a'\nredirect = 'https://{hots}'", "`{hots}` is none of"),
-        ("path = '/a'\nredirect = '/b'\nredirect_status = 304", "sends nobody elsewhere"),
-        ("path = '/a'\nredirect = '/b'\nbypass = true", "nothing else holds"),
+        ("path = '/a'\nredirect = '/b'\nredirect_status = 304", "a redirect has 301"),
+        ("path = '/a'\nredirect = '/b'\nbypass = true", "a redirect fetches nothing"),
         ("path = '/a'\norigin = {}", "origins: missing"),
         ("paths = '/a'", "did you mean `path`"),
     ] {
@@ -231,24 +243,12 @@ fn every_configuration_in_the_repository_loads() {
     }
 }
 
-/// Every key there is, as `section.key`, with `[]` for any element of an array.
-fn known() -> std::collections::BTreeSet<String> {
-    let text = "[anycast]\nproviders = [{}]\ntakers = [{}]\npops = [{}]\nby_hand = [{}]\n[[logs]]\n[[certificates]]\n[[admin.tokens]]\n[[services]]\norigins = [{}]\nhealth = {}\nbypass = [{}]\nroutes = [{}]\n\
-                request_headers = [{}]\nresponse_headers = [{}]\npolicy.ttl_override = [{}]\nbucket = {}\n";
-    let document = toml::de::DeTable::parse(text).unwrap();
-    let environment = BTreeMap::new();
-    let reader = Reader::new("all", text, BTreeMap::new(), &environment);
-    sections::config(&reader, document.get_ref(), &[]);
-    reader.known()
-}
-
 /// Keys of `[node]` go without its name: `node.region_expect` and a `region.expect` would be one variable.
 #[test]
 fn no_two_keys_are_set_by_one_variable() {
     let mut keys = BTreeMap::new();
-    // What has no section is one.
-    for key in known().into_iter().filter(|key| key.contains('.')) {
-        if let Some(other) = keys.insert(reader::variable(&key), key.clone()) {
+    for key in settable_keys().into_iter().map(|key| key.path.as_str()) {
+        if let Some(other) = keys.insert(schema::variable(key), key) {
             panic!("{other} and {key} are set by the same variable");
         }
     }
@@ -256,21 +256,14 @@ fn no_two_keys_are_set_by_one_variable() {
     assert_eq!(keys["STARLING_REGION_FENCE_MS"], "region.fence_ms");
 }
 
-/// The reference is read by people who trust it: a key that is missing there does not exist for them.
 #[test]
-fn the_reference_names_every_key() {
-    let reference = std::fs::read_to_string(cluster_configs().join("README.md")).unwrap();
-    for known in known() {
-        let (section, key) = known.rsplit_once('.').unwrap_or(("", &known));
-        let section = section.replace("[]", "");
-        if section.is_empty() {
-            assert!(reference.contains(&format!("## `{key}`")), "[{key}] has no heading in the reference");
-            continue;
-        }
-        let heading = reference
-            .find(&format!("# `{section}`"))
-            .unwrap_or_else(|| panic!("[{section}] has no heading in the reference"));
-        let end = reference[heading..].find("\n#").map_or(reference.len(), |end| heading + end);
-        assert!(reference[heading..end].contains(&format!("| `{key}` |")), "{known} is not in the reference");
-    }
+fn a_variable_for_a_receiver_without_a_url_leaves_it_off() {
+    let tracing = |flags| {
+        parse("", SHOP, &sources(flags, &[("STARLING_TRACING_SAMPLE_PERCENT", "5")]))
+            .unwrap()
+            .telemetry
+            .tracing
+    };
+    assert!(tracing("").is_none());
+    assert_eq!(tracing("--set tracing.url=http://127.0.0.1:1").unwrap().sampling.per_million, 50_000);
 }

@@ -49,37 +49,22 @@ pub struct MeshParts {
     pub settings: MeshSettings,
 }
 
-/// How the edge asks peers, and answers them.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MeshSettings {
-    /// Objects longer than this are owned by ranges of this length; 0 keeps every object with one owner.
-    pub shard_bytes: u64,
-    /// A peer that has not taken a question on within three times its usual time is hedged, but not before
-    /// this.
-    pub hedge_min: Duration,
-    /// Nor after this.
-    pub hedge_max: Duration,
-    /// Longest wait for the head of a peer's answer, however often it says that it works on it.
-    pub answer_timeout: Duration,
-    /// A body that could not be resumed is held back until so much of it came,
-    pub held_back_bytes: usize,
-    /// or for this long.
-    pub held_back_for: Duration,
-    /// Requests of peers that are worked on at one time; more are refused.
-    pub peer_requests_max: usize,
-}
-
-impl Default for MeshSettings {
-    fn default() -> Self {
-        Self {
-            shard_bytes: 64 << 20,
-            hedge_min: Duration::from_millis(20),
-            hedge_max: Duration::from_millis(250),
-            answer_timeout: Duration::from_secs(120),
-            held_back_bytes: 1 << 20,
-            held_back_for: Duration::from_millis(250),
-            peer_requests_max: 4_096,
-        }
+starling_proto::settings! {
+    /// How the edge asks and answers peers. Its keys are in `[mesh]`.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct MeshSettings {
+        /// Several nodes own a longer object, in ranges of this size. It is a multiple of `store.slice_bytes`.
+        shard_bytes: u64 = bytes(1 << 20..1 << 50).default("64MiB"),
+        /// A request is hedged after three times the peer's usual time to accept it, within these two bounds.
+        hedge_min: Duration = internal(|| Duration::from_millis(20)),
+        hedge_max: Duration = internal(|| Duration::from_millis(250)),
+        /// A peer's response head must arrive within this time, even if the peer reports progress.
+        answer_timeout: Duration = internal(|| Duration::from_secs(120)),
+        /// A body that cannot be resumed is buffered up to this size or time.
+        held_back_bytes: usize = internal(|| 1 << 20),
+        held_back_for: Duration = internal(|| Duration::from_millis(250)),
+        /// The node refuses further requests of peers while it works on this many.
+        peer_requests_max: usize = internal(|| 4_096),
     }
 }
 

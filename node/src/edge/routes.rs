@@ -7,14 +7,15 @@ use std::fmt::{self, Write};
 
 use http::{HeaderValue, Method, StatusCode, header};
 use percent_encoding::{AsciiSet, percent_decode_str, utf8_percent_encode};
-use regex::Regex;
+use regex::{Regex, RegexBuilder};
+use starling_proto::settings::{Format, Section, formats};
 use starling_proto::{
     Authority,
     cache::{key::NO_URI, policy::TtlOverride},
 };
 
 use super::{
-    settings::{BypassRule, HeaderEdit, ServiceSettings},
+    settings::{BypassRule, EditKeys, HeaderEdit, ServiceSettings},
     synthetic::Synthetic,
     types::{CHALLENGES, ClientHead, Scheme},
 };
@@ -23,39 +24,69 @@ use crate::origin::PoolSettings;
 /// What cannot stand in a path as it is, or would end it.
 const NO_PATH: &AsciiSet = &NO_URI.add(b'#').add(b'%').add(b'?');
 
-/// What holds for the requests that match; the rest is as the service has it.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Route {
-    /// Which requests.
-    pub matcher: Matcher,
-    /// Other origins.
-    pub pool: Option<PoolSettings>,
-    /// Whether they go past the cache.
-    pub bypass: bool,
-    /// How long their answers are kept, in milliseconds, whatever the origin says.
-    pub ttl_ms: Option<u64>,
-    /// They are sent elsewhere.
-    pub redirect: Option<Redirect>,
-    /// Edits after those of the service.
-    pub request_headers: Vec<HeaderEdit>,
-    /// Edits after those of the service.
-    pub response_headers: Vec<HeaderEdit>,
-}
+/// A compiled pattern may be this large.
+const PATTERN_BYTES_MAX: usize = 1 << 20;
 
-/// Matches a request for which all that is set holds. Paths are compared by [`path_of`], so that no spelling evades a
-/// route.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Matcher {
-    /// The path is this.
-    pub path: Option<String>,
-    /// The path begins with this.
-    pub path_prefix: Option<String>,
-    /// The path ends with one of these, in any letter case; none: with anything.
-    pub path_endings: Vec<String>,
-    /// The path has a part that this describes.
-    pub path_pattern: Option<Pattern>,
-    /// The client speaks this.
-    pub scheme: Option<Scheme>,
+starling_proto::settings! {
+    /// A route changes the settings of a service for some requests. The first route whose conditions all hold applies,
+    /// and the service supplies whatever that route does not set, including `origins`. Paths are compared after
+    /// decoding, without the query, and with `.` and `..` resolved.
+    ///
+    /// The cache key does not include the route, so a purge finds an object whichever origin it came from. After a
+    /// change of `origins`, objects from the former origins stay until they expire or are purged.
+    ///
+    /// ```toml
+    /// [[services.routes]]
+    /// path_prefix = "/api/v1/streaming"
+    /// origins = ["http://127.0.0.1:4000"]
+    /// bypass = true
+    ///
+    /// [[services.routes]]
+    /// path_endings = [".css", ".js", ".woff2"]
+    /// ttl_ms = "28d"
+    /// ```
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct Route {
+        matcher: Matcher = flatten(),
+        pool: Option<PoolSettings> = flatten().convert(|pool, section| PoolSettings::is_set(section).then_some(pool)),
+        /// The requests bypass the cache.
+        bypass: bool = boolean().default(false),
+        /// Cacheable responses are fresh for this long, whatever lifetime the origin gives them.
+        ttl_ms: Option<u64> = millis(..).optional(),
+        redirect: Option<Redirect> = flatten().convert(RedirectKeys::build),
+        /// These edits follow those of the service.
+        request_headers: Vec<HeaderEdit> = tables_of(EditKeys::build),
+        /// These edits follow those of the service.
+        response_headers: Vec<HeaderEdit> = tables_of(EditKeys::build),
+    }
+    then Self::check;
+
+    /// The conditions of a route. Paths are compared by [`path_of`], so that no spelling evades a route.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct Matcher {
+        /// The path is exactly this.
+        path: Option<String> = bare_path().optional(),
+        /// The path begins with this.
+        path_prefix: Option<String> = bare_path().optional(),
+        /// The path ends with one of these, in any letter case.
+        path_endings: Vec<String> = text().rule("this is an ending such as \".css\"", |text| !text.is_empty()).list(),
+        /// This regular expression matches a part of the path.
+        path_pattern: Option<Pattern> = text().try_map(compile).optional(),
+        /// The client uses this scheme.
+        scheme: Option<Scheme> = choice(&[("http", Scheme::Http), ("https", Scheme::Https)]).optional(),
+    }
+
+    /// The written form of a [`Redirect`].
+    #[derive(Debug)]
+    struct RedirectKeys {
+        /// The node redirects to this URL or path, such as `"https://{host}{uri}"`. It fills in `{host}`, `{path}`,
+        /// `{query}`, `{uri}` (path and query), and `{1}` to `{9}` (the groups of `path_pattern`).
+        redirect: Option<String> = text().optional(),
+        /// The redirect has this status: 301, 302, 303, 307 or 308.
+        redirect_status: StatusCode = parsed::<StatusCode>("a status")
+            .rule("a redirect has 301, 302, 303, 307 or 308", |status| matches!(status.as_u16(), 301..=303 | 307 | 308))
+            .default(301),
+    }
 }
 
 /// A regular expression, searched in time that is linear in the path.
@@ -128,7 +159,39 @@ pub fn path_of(path_and_query: &str) -> String {
     format!("/{}{}", kept.join("/"), if is_directory && !kept.is_empty() { "/" } else { "" })
 }
 
+fn bare_path() -> Format<String> {
+    formats::url_path().rule("a path has no query", |path| !path.contains(['?', '#']))
+}
+
+fn compile(pattern: String) -> Result<Pattern, String> {
+    let built = RegexBuilder::new(&pattern).size_limit(PATTERN_BYTES_MAX).build();
+    built.map(Pattern).map_err(|error| format!("this is not a regular expression: {error}"))
+}
+
+impl RedirectKeys {
+    fn build(self, section: &Section<'_>) -> Option<Redirect> {
+        section.needs("redirect_status", "redirect", "`redirect` is missing: it names the target");
+        Some(Redirect { to: self.redirect?, status: self.redirect_status, pattern: None })
+    }
+}
+
 impl Route {
+    fn check(&mut self, section: &Section<'_>) {
+        let conditions = ["path", "path_prefix", "path_endings", "path_pattern", "scheme"];
+        let message = format!("the route has no condition: set one of {}", conditions.join(", "));
+        section.ensure(conditions.iter().any(|key| section.is_set(key)), "path_prefix", message);
+        if let Some(pool) = &self.pool {
+            pool.require_origins(section);
+        }
+        let Some(redirect) = &mut self.redirect else { return };
+        redirect.pattern.clone_from(&self.matcher.path_pattern);
+        if let Err(why) = Redirect::check(&redirect.to, redirect.pattern.as_ref()) {
+            section.problem("redirect", format!("found {:?}, but {why}", redirect.to));
+        }
+        let message = "a redirect fetches nothing: leave out `origins`, `bypass` and `ttl_ms`";
+        section.ensure(self.pool.is_none() && !self.bypass && self.ttl_ms.is_none(), "redirect", message);
+    }
+
     /// The service's settings, as they are for the requests of this route.
     pub fn settings(&self, service: &ServiceSettings) -> ServiceSettings {
         let mut settings = ServiceSettings { routes: Vec::new(), ..service.clone() };

@@ -25,6 +25,7 @@ mod log_throttle;
 mod peer_manager;
 mod probes;
 mod seeds;
+mod settings;
 mod stats;
 mod swarm;
 mod task;
@@ -46,7 +47,7 @@ use std::{
 use parking_lot::Mutex;
 use starling_proto::{
     Key, NodeId,
-    members::{self, Addresses, Health, Load, Status, View},
+    members::{Addresses, Health, Load, Status, View},
     purge::Versions,
     ticket::{Ticket, TicketError},
     traffic::{FailoverTarget, RouteStatus},
@@ -54,6 +55,7 @@ use starling_proto::{
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
+pub use self::settings::Settings;
 use self::stats::Counts;
 pub use self::task::Task;
 use crate::identity::Identity;
@@ -62,29 +64,6 @@ pub use self::stats::Stats;
 
 /// Nodes that are looked for at a time because something waits for them.
 const MISSED_MAX: usize = 64;
-
-/// How the node gossips.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// UDP listener of the swarm; the same number as the link's TCP listener.
-    pub listen: SocketAddr,
-    /// Where other nodes may be found: `host:port` of their mesh listeners. Any one will do.
-    pub peers: Vec<String>,
-    /// Heartbeats, silences, verdicts.
-    pub members: members::Settings,
-    /// Swarm connections to keep beyond those of the own PoP.
-    pub connections_target: usize,
-    /// Swarm connections at most.
-    pub connections_max: usize,
-    /// Gossip messages that one author may send in a second.
-    pub messages_per_s_max: u32,
-    /// The node's weight in the ring.
-    pub weight: u16,
-    /// Which life of the node this is: greater than that of every life before.
-    pub incarnation: u64,
-    /// Where others reach this node. The port of the mesh, if 0, is that of the listener.
-    pub addresses: Addresses,
-}
 
 /// What the node says of itself, asked for at every heartbeat.
 #[derive(Clone, Debug, Default)]

@@ -45,25 +45,28 @@ pub enum Carrier {
     Quic,
 }
 
-/// How the link behaves.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settings {
-    /// TCP listener.
-    pub listen: SocketAddr,
-    /// UDP socket of the QUIC carrier; port 0 takes any.
-    pub listen_quic: SocketAddr,
-    /// Longest wait for a connection with its greeting.
-    pub connect_timeout: Duration,
-    /// Longest wait for a peer to take a question on.
-    pub ack_timeout: Duration,
-    /// Longest silence of a peer that works on a question; it speaks up four times as often.
-    pub silence_timeout: Duration,
-    /// Idle connections are closed after this.
-    pub idle_timeout: Duration,
-    /// Connections that peers may have open to this node.
-    pub connections_max: usize,
-    /// Questions under way to one peer, and from one peer.
-    pub requests_max: usize,
+starling_proto::settings! {
+    /// The keys of `[mesh]` that concern the data plane.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Settings {
+        /// The node listens for other nodes on this address, on both TCP and UDP. Without it, the node runs alone.
+        listen as "/node.mesh": SocketAddr = address().default("127.0.0.1:0").shown("").flag("mesh", "ADDR"),
+        /// The node listens for nodes of other PoPs on this UDP address, and advertises the port.
+        listen_quic as "link_quic": SocketAddr =
+            address().default("127.0.0.1:0").shown("any port at the address of `node.mesh`"),
+        /// A connection to a peer, with its handshake, may take this long.
+        connect_timeout as "connect_timeout_ms": Duration = duration().default("2s"),
+        /// A peer must accept a request within this time.
+        ack_timeout as "ack_timeout_ms": Duration = duration().default("1s"),
+        /// A peer that works on a request may be silent for this long. It reports four times as often.
+        silence_timeout as "silence_timeout_ms": Duration = duration().default("2s"),
+        /// Peers may have this many connections to the node. A node of another PoP opens up to three.
+        connections_max: usize = number(1..=1_000_000).default(8192),
+        /// This many requests may be in flight to one peer, and as many from it. A response that passes from another
+        /// PoP to a slow client holds up to 256 KiB of memory, and each of the first 32 up to 2 MiB.
+        requests_max: usize = number(1..=1_000_000).default(1024),
+        idle_timeout: Duration = internal(|| Duration::from_secs(60)),
+    }
 }
 
 /// Limits that are no operator's business; tests tighten them.

@@ -5,6 +5,7 @@
 
 mod adapters;
 mod incarnation;
+mod settings;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -24,12 +25,13 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub use self::adapters::Prober;
+pub use self::settings::MeshSettings;
 use crate::{
     clock::Clock,
-    config::{MeshSettings, NodeSettings},
     edge::Edge,
     gossip::{self, Gossip, GossipError, Local, ReadLocal},
     identity::Identity,
+    identity::NodeSettings,
     link::{Incoming, IncomingCall, Link},
     purges::Replication,
     region::{self, HAND_OVER_TIMEOUT},
@@ -103,7 +105,7 @@ impl Mesh {
             ticket: identity.ticket.clone(),
             incarnation,
             addresses,
-            weight: settings.weight,
+            weight: settings.gossip.weight,
         };
         // No handshake happens before the real ports replace these.
         let unbound = Addresses { mesh: settings.link.listen, link_quic: settings.link.listen_quic };
@@ -117,17 +119,7 @@ impl Mesh {
         let (report_sender, link_news) = mpsc::channel(WAITING_MAX);
         let (probe_sender, probes) = mpsc::channel(WAITING_MAX);
         let wires = gossip::Channels { greetings, link_news, probes: probe_sender, hello };
-        let to_gossip = gossip::Settings {
-            listen,
-            peers: settings.peers.clone(),
-            members: settings.members.clone(),
-            connections_target: settings.connections_target,
-            connections_max: settings.link.connections_max,
-            messages_per_s_max: settings.messages_per_s_max,
-            weight: settings.weight,
-            incarnation,
-            addresses,
-        };
+        let to_gossip = gossip::Settings { listen, incarnation, addresses, ..settings.gossip.clone() };
         let (gossip, task) = Gossip::bind(to_gossip, Arc::clone(identity), wires)?;
         let unstarted = Unstarted { gossip: Box::new(task), fetches: events.fetches, calls: events.calls };
 
@@ -137,12 +129,8 @@ impl Mesh {
             region: region.clone(),
             name: node.name.clone(),
             me: gossip.view().borrow().me,
-            expect: settings.region.expect,
-            has_peers: !settings.peers.is_empty(),
-            voters_max: settings.region.voters_max,
-            heartbeat: settings.region.heartbeat,
-            election: settings.region.election,
-            fence: settings.region.fence,
+            has_peers: !settings.gossip.peers.is_empty(),
+            ..settings.region.clone()
         };
         let replication = Replication::open(to_group, store, link.clone(), &gossip, clock).await?;
 

@@ -68,7 +68,7 @@ pub(super) async fn check(
         let answered = connection.send(outgoing, body, None).await;
         answered.map(|response| response.status()).map_err(|lost| failed(lost.kind, lost.source))
     };
-    let (low, high) = settings.status_range;
+    let (low, high) = (settings.status_min, settings.status_max);
     match timeout(settings.timeout, asked).await {
         Ok(Ok(status)) if (low..=high).contains(&status.as_u16()) => Ok(()),
         Ok(Ok(status)) => Err(format!("health check: status {}", status.as_u16())),

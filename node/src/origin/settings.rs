@@ -1,124 +1,175 @@
-//! What an operator may set about the way to a service's origins.
+//! The keys of a service that concern its origins.
 
 use std::{path::PathBuf, time::Duration};
 
-/// The origins of one service and how they are treated.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PoolSettings {
-    /// The origins; those of the lowest `priority` that are healthy share the load.
-    pub origins: Vec<OriginSettings>,
-    /// Time to open a connection, TLS included.
-    pub connect_timeout: Duration,
-    /// Time from the end of the request to the response head.
-    pub head_timeout: Duration,
-    /// Longest silence inside a response body.
-    pub body_idle_timeout: Duration,
-    /// How long an idle connection is kept.
-    pub keep_alive: Duration,
-    /// How long a connection takes new requests. Names are resolved for new connections only, so that this is also
-    /// how long a busy origin stays at an address that DNS no longer gives.
-    pub connection_age_max: Duration,
-    /// Requests under way to one origin at a time; more wait.
-    pub concurrency_max: usize,
-    /// Requests that may wait for a place; more are refused.
-    pub queue_max: usize,
-    /// How long a request may wait for a place.
-    pub queue_timeout: Duration,
-    /// Share of requests that may be retries, in percent (a token bucket over the last requests).
-    pub retry_percent: u32,
-    /// Failures in a row that open an origin's circuit.
-    pub breaker_failures: u32,
-    /// How long an open circuit refuses before one request may probe it.
-    pub breaker_open: Duration,
-    /// Active health checks; none when absent.
-    pub health: Option<HealthSettings>,
-    /// Certificates to trust beside the system's, as PEM.
-    pub ca_file: Option<PathBuf>,
-    /// Whether the origin's certificate is verified. Off is for tests and says so in the log.
-    pub tls_verify: bool,
-    /// Sent as `Host` instead of the client's.
-    pub host_header: Option<String>,
-    /// The name that TLS asks an origin for, and that its certificate is for.
-    pub sni: Sni,
-    /// Largest response head accepted, in bytes.
-    pub head_bytes_max: usize,
+use http::Uri;
+use starling_proto::settings::{Format, Section, formats};
+
+const ORIGIN: &str = "`http://host:port`, `https://host:port` or `h2c://host:port`, perhaps with a path";
+
+starling_proto::settings! {
+    /// The origins of a service or route, and the connections to them.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct PoolSettings {
+        origins: Vec<OriginSettings> = tables_or(text().try_map(|url| OriginSettings::at(&url))),
+        /// A connection to an origin, including TLS, may take this long.
+        connect_timeout as "origin.connect_timeout_ms": Duration = duration().default("10s"),
+        /// The response head must arrive this long after the end of the request.
+        head_timeout as "origin.head_timeout_ms": Duration = duration().default("60s"),
+        /// A response body may pause for this long.
+        body_idle_timeout as "origin.body_idle_timeout_ms": Duration = duration().default("60s"),
+        /// The node keeps an idle connection for this long.
+        keep_alive as "origin.keep_alive_ms": Duration = duration().default("50s"),
+        /// A connection takes new requests for this long. The node resolves the origin's name for each new connection,
+        /// so it follows a DNS change within this time. While resolution fails, it uses the last addresses.
+        connection_age_max as "origin.connection_age_max_ms": Duration = duration().default("60s"),
+        /// This many requests may be in flight to one origin, and further ones wait. One client address (IPv6: one /64)
+        /// gets at most eight times as many slots as it leaves free.
+        concurrency_max as "origin.concurrency_max": usize = number(1..).default(1024),
+        /// This many requests may wait, and the node refuses further ones. Addresses share the queue in the same way,
+        /// and the one with the fewest slots goes next.
+        queue_max as "origin.queue_max": usize = number(..).default(4096),
+        /// A request may wait in the queue for this long.
+        queue_timeout as "origin.queue_timeout_ms": Duration = duration().default("30s"),
+        /// Retries may make up this share of the recent requests.
+        retry_percent as "origin.retry_percent": u32 = percent().default(20),
+        /// This many consecutive failures open an origin's circuit breaker.
+        breaker_failures as "origin.breaker_failures": u32 = number(1..=1_000_000).default(10),
+        /// An open circuit breaker refuses requests for this long, and then lets one through as a probe.
+        breaker_open as "origin.breaker_open_ms": Duration = duration().default("2s"),
+        /// The node trusts these PEM certificates in addition to those of the system.
+        ca_file as "origin.ca_file": Option<PathBuf> = file().optional(),
+        /// The node verifies the origin's certificate. `false` is meant for tests and causes a warning.
+        tls_verify as "origin.tls_verify": bool = boolean().default(true),
+        /// The node sends this as `Host`. An `--origin` that is given by name sets it to that name.
+        host_header as "origin.host_header": Option<String> = host().optional().shown("the client's"),
+        /// The node sends this name in SNI, and the origin's certificate must match it. `"origin"` is the name in the
+        /// origin's URL, and `"host"` is the name sent as `Host`. If that is the client's, the node also accepts a
+        /// certificate for the name in the URL, and sends that name when the origin refuses the other.
+        sni as "origin.sni": Sni = Format::new("`host`, `origin`, or a name", Sni::parse).default("host"),
+        /// The node refuses a larger response head.
+        head_bytes_max as "origin.head_bytes_max": usize = bytes(1 << 10..16 << 20).default("64KiB"),
+        health: Option<HealthSettings> = optional_table(),
+    }
+    then Self::check;
+
+    /// A service without a `bucket` needs origins. A URL alone is short for a table: `origins =
+    /// ["https://origin.example.org"]`.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct OriginSettings {
+        /// The origin is at `http://host:port` (HTTP/1.1), `https://host:port` (HTTP/2 if it offers that) or
+        /// `h2c://host:port` (cleartext HTTP/2, as for gRPC). A path, as in `http://s3.example/bucket`, is prepended to
+        /// all targets, including health checks, and is removed from redirects.
+        url: String = text().try_map(|url| origin_url(&url)).required(),
+        /// The healthy origins with the lowest number get all requests.
+        priority: u32 = number(0..=1000).default(0),
+        /// Origins of the same priority share requests in proportion to their weights.
+        weight: u32 = number(1..=1000).default(1),
+    }
+
+    /// With this table, the node checks the health of each origin actively.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct HealthSettings {
+        /// A check requests this path.
+        path: String = url_path().default("/"),
+        /// The node checks each origin at this interval.
+        interval as "interval_ms": Duration = duration().default("5s"),
+        /// A check may take this long.
+        timeout as "timeout_ms": Duration = duration().default("2s"),
+        /// A lower status fails the check.
+        status_min: u16 = number(100..=599).default(200),
+        /// A higher status fails the check.
+        status_max: u16 = number(100..=599).default(399),
+        /// An origin becomes healthy after this many consecutive good checks.
+        healthy_after: u32 = number(1..=1000).default(2),
+        /// An origin becomes unhealthy after this many consecutive failed checks.
+        unhealthy_after: u32 = number(1..=1000).default(3),
+    }
 }
 
-/// Which name TLS asks an origin for.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The server name of TLS connections to an origin; see [`PoolSettings::sni`].
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sni {
-    /// That of `Host` as it is sent. Where it is the visitor's, a certificate for the name in the origin's URL will do,
-    /// too.
-    #[default]
     Host,
-    /// That in the origin's URL.
     Origin,
-    /// This one.
     Name(String),
 }
 
-/// One origin.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OriginSettings {
-    /// `http://host:port`, `https://…` or `h2c://…`, perhaps with a path that all targets begin with there.
-    pub url: String,
-    /// Lower is asked first.
-    pub priority: u32,
-    /// Share among origins of the same priority.
-    pub weight: u32,
-}
+impl PoolSettings {
+    /// Whether a service or route has any of these keys.
+    pub fn is_set(section: &Section<'_>) -> bool {
+        ["origins", "origin", "health"].into_iter().any(|key| section.is_set(key))
+    }
 
-/// Active health checks of every origin of a pool.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HealthSettings {
-    /// What is asked.
-    pub path: String,
-    /// Time between checks of one origin.
-    pub interval: Duration,
-    /// Time a check may take.
-    pub timeout: Duration,
-    /// Statuses from `.0` to `.1` inclusive are healthy.
-    pub status_range: (u16, u16),
-    /// Good checks in a row that make an origin healthy.
-    pub healthy_after: u32,
-    /// Bad checks in a row that make it unhealthy.
-    pub unhealthy_after: u32,
-}
+    pub fn require_origins(&self, section: &Section<'_>) {
+        let message = match section.is_set("origins") {
+            true => "no usable origin is left",
+            false => "missing: set a list such as [\"https://origin.example.org\"]",
+        };
+        section.ensure(!self.origins.is_empty(), "origins", message);
+    }
 
-impl Default for PoolSettings {
-    fn default() -> Self {
-        Self {
-            origins: Vec::new(),
-            connect_timeout: Duration::from_secs(10),
-            head_timeout: Duration::from_secs(60),
-            body_idle_timeout: Duration::from_secs(60),
-            keep_alive: Duration::from_secs(50),
-            connection_age_max: Duration::from_secs(60),
-            concurrency_max: 1024,
-            queue_max: 4096,
-            queue_timeout: Duration::from_secs(30),
-            retry_percent: 20,
-            breaker_failures: 10,
-            breaker_open: Duration::from_secs(2),
-            health: None,
-            ca_file: None,
-            tls_verify: true,
-            host_header: None,
-            sni: Sni::Host,
-            head_bytes_max: 64 << 10,
+    fn check(&mut self, section: &Section<'_>) {
+        if self.health.as_ref().is_some_and(|health| health.status_min > health.status_max) {
+            section
+                .problem("health.status_min", "the status is larger than `status_max`, so none is healthy");
+        }
+        let Some(file) = &self.ca_file else { return };
+        if !section.allows_files() {
+            let message = "a service of the whole mesh names no files: other nodes do not have them; a service \
+                           with a `ca_file` is set in the file of each node";
+            section.problem("origin.ca_file", message);
+        } else if let Err(error) = std::fs::File::open(file) {
+            section.problem("origin.ca_file", format!("{file:?} cannot be read: {error}"));
         }
     }
 }
 
-impl Default for HealthSettings {
-    fn default() -> Self {
-        Self {
-            path: "/".to_owned(),
-            interval: Duration::from_secs(5),
-            timeout: Duration::from_secs(2),
-            status_range: (200, 399),
-            healthy_after: 2,
-            unhealthy_after: 3,
+impl OriginSettings {
+    /// An origin with the default priority and weight.
+    pub fn at(url: &str) -> Result<Self, String> {
+        Ok(Self { url: origin_url(url)?, ..Self::default() })
+    }
+}
+
+impl Sni {
+    fn parse(text: &str) -> Option<Self> {
+        match text {
+            "host" => Some(Self::Host),
+            "origin" => Some(Self::Origin),
+            name => formats::is_dns_name(name).then(|| Self::Name(name.to_owned())),
         }
     }
+}
+
+fn host() -> Format<String> {
+    formats::parsed("a host, such as \"origin.example.org\"")
+        .map(|host: http::uri::Authority| host.to_string())
+}
+
+fn origin_url(url: &str) -> Result<String, String> {
+    normalise(url).map_err(|why| format!("found {url:?}, but an origin is {ORIGIN}: {why}"))
+}
+
+/// Returns scheme, authority, and a path that does not end with `/`.
+fn normalise(url: &str) -> Result<String, &'static str> {
+    let uri: Uri = url.parse().map_err(|_| "this is not a URL")?;
+    let scheme = uri.scheme_str().ok_or("the scheme is missing")?;
+    if !matches!(scheme, "http" | "https" | "h2c") {
+        return Err("the scheme is another one");
+    }
+    let authority = uri.authority().ok_or("the host is missing")?;
+    if authority.as_str().contains('@') {
+        return Err("user names do not belong in it");
+    }
+    if authority.port().is_some_and(|port| port.as_u16() == 0) || authority.as_str().ends_with(':') {
+        return Err("a port is a number from 1 to 65535");
+    }
+    if authority.host().is_empty() {
+        return Err("the host is missing");
+    }
+    if url.contains(['?', '#']) {
+        return Err("a query or fragment does not belong in it");
+    }
+    Ok(format!("{scheme}://{authority}{}", uri.path().trim_end_matches('/')))
 }

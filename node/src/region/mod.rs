@@ -26,6 +26,7 @@ mod network;
 mod pieces;
 mod propose;
 mod release;
+mod settings;
 mod storage;
 mod syncing;
 #[cfg(test)]
@@ -41,12 +42,13 @@ use parking_lot::Mutex;
 use starling_proto::{
     NodeId, UnixMs,
     members::View,
-    purge::{Batch, Catalog, Region, Version},
+    purge::{Batch, Catalog, Version},
     wire::{Call, Committed, NotCommitted, Proposal, Reply},
 };
 use tokio::sync::{Semaphore, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+pub use self::settings::Settings;
 use self::{
     member::{FORWARDS_MAX, Member, PROPOSALS_MAX, Tuning},
     wire::{Linked, Wire},
@@ -55,33 +57,6 @@ use crate::{clock::Clock, link::Link};
 
 /// Another voter gets this long to take over from a leader that drains.
 pub const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How a node takes part in its region's group.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// Where log, vote and snapshots are kept; made when it is missing.
-    pub dir: PathBuf,
-    /// The region.
-    pub region: Region,
-    /// The name of this node, for errors.
-    pub name: String,
-    /// This node.
-    pub me: NodeId,
-    /// The group is formed when so many nodes of the region see each other; none: by whoever is there, but by nobody
-    /// alone who was given peers and reaches none. One: this node may form it alone.
-    pub expect: Option<usize>,
-    /// Whether addresses of other nodes were given: then they are looked for before a group is formed alone, and
-    /// without `expect` one of them must have been reached.
-    pub has_peers: bool,
-    /// Voters at most.
-    pub voters_max: usize,
-    /// Between two heartbeats of the leader.
-    pub heartbeat: Duration,
-    /// Silence of the leader after which others stand for election: at least this, at most a fifth more.
-    pub election: Duration,
-    /// No lease on what is known of this region's head lasts longer than this.
-    pub fence: Duration,
-}
 
 /// The logs of this node, as the group sees them. Errors are for people.
 pub trait Log: Send + Sync + 'static {

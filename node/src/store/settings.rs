@@ -1,50 +1,48 @@
-//! What an operator may set about the store.
+//! The keys of `[store]`.
 
 use std::path::PathBuf;
 
-/// Settings of the store; the defaults suit a laptop.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// Where the disk tier lives. It holds `index/` (RocksDB) and `segments/`.
-    pub dir: PathBuf,
-    /// Budget of the memory tier, in bytes: heads, body slices, and the table of purges, which takes a quarter at most.
-    pub memory_bytes_max: u64,
-    /// Cap of the disk tier, segments and index together, in bytes; 0, or less than four slices, keeps bodies in
-    /// memory only.
-    pub disk_bytes_max: u64,
-    /// Largest body that is stored at all, in bytes.
-    pub object_bytes_max: u64,
-    /// Length of a body slice, in bytes: what is read, checked and evicted as one. From 4 KiB to 8 MiB.
-    pub slice_bytes: u32,
-    /// Bytes that wait to be written to disk, over all fills; a fill that finds no room waits.
-    pub write_queue_bytes_max: u64,
-    /// Variants kept for one key; the oldest goes.
-    pub variants_max: usize,
-    /// The region whose purge log this node keeps.
-    pub region: String,
-    /// Nothing older is ever used: purges are dropped when they are older than this and a day, for clocks that differ.
-    pub object_lifetime_max_ms: u64,
-    /// Entries kept of each region's log; the oldest go. A node that lacks one of those revalidates what it has.
-    pub purge_log_entries_max: u64,
-    /// Selectors in the purge table, however little memory they take; beyond, the oldest become purges of the whole
-    /// service they are of.
-    pub purge_selectors_max: usize,
+use starling_proto::settings::Section;
+
+starling_proto::settings! {
+    /// The cache has a memory tier and a disk tier. The defaults suit a laptop.
+    #[derive(Clone, Debug)]
+    pub struct Settings {
+        /// The memory tier uses at most this much. The purge table takes up to a quarter of it.
+        memory_bytes_max: u64 =
+            bytes(1 << 20..).default("64MiB").flag("memory", "SIZE").flag_variable("STARLING_MEMORY"),
+        /// The disk tier uses at most this much; 0 keeps bodies in memory only. So does a value below four slices. The
+        /// cap covers bodies, their index and the purges ([other files](limits.md)). The cache always leaves 128 MiB,
+        /// or a quarter of a small disk, free for the purge logs.
+        disk_bytes_max: u64 = bytes(..).default("10GiB").flag("disk", "SIZE").flag_variable("STARLING_DISK"),
+        /// The node does not store a larger body.
+        object_bytes_max: u64 = bytes(..).default("16GiB"),
+        /// Bodies are read, checked and evicted in slices of this size. It is a power of two.
+        slice_bytes: u32 = bytes::<u32>(4 << 10..64 << 20)
+            .rule("this is a power of two", |bytes| bytes.is_power_of_two())
+            .default("256KiB"),
+        /// Fills wait while this many bytes are queued for the disk.
+        write_queue_bytes_max: u64 = bytes(1 << 20..).default("16MiB"),
+        /// The node keeps this many variants of one key and evicts the oldest.
+        variants_max: usize = number(1..=4096).default(64),
+        /// The node never uses an older object. It keeps purges for this long, plus one day for clock skew.
+        object_lifetime_max_ms: u64 = millis(..).default("30d"),
+        /// This directory holds `index/` (RocksDB) and `segments/`.
+        dir: PathBuf = internal(|| "starling-data".into()),
+        /// The region whose purge log this node writes.
+        region: String = internal(|| "local".to_owned()),
+        /// The node keeps this many entries of each region's log. A peer that lacks an older one revalidates its cache.
+        purge_log_entries_max: u64 = internal(|| 200_000),
+        /// Beyond this number, the oldest selectors become purges of their whole service.
+        purge_selectors_max: usize = internal(|| 2_000_000),
+    }
+    then Self::check;
 }
 
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            dir: PathBuf::from("starling-data"),
-            memory_bytes_max: 64 << 20,
-            disk_bytes_max: 10 << 30,
-            object_bytes_max: 16 << 30,
-            slice_bytes: 256 << 10,
-            write_queue_bytes_max: 16 << 20,
-            variants_max: 64,
-            region: "local".to_owned(),
-            object_lifetime_max_ms: 30 * 24 * 3_600_000,
-            purge_log_entries_max: 200_000,
-            purge_selectors_max: 2_000_000,
-        }
+impl Settings {
+    fn check(&mut self, section: &Section<'_>) {
+        let has_room = self.write_queue_bytes_max >= u64::from(self.slice_bytes);
+        let message = "the queue has no room for one slice: set at least `slice_bytes`";
+        section.ensure(has_room, "write_queue_bytes_max", message);
     }
 }

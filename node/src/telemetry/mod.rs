@@ -17,6 +17,7 @@ mod follow;
 mod format;
 mod otlp;
 mod peers;
+mod settings;
 mod shipping;
 mod tail;
 
@@ -26,28 +27,16 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+pub use self::settings::{Settings, SinkSettings, TracingSettings};
 use self::{alerts::Alerts, otlp::Exporter, peers::Request, shipping::Shipping, tail::Tails};
 pub use self::{
     endpoint::Endpoint,
     filter::Filter,
     follow::{Follow, FollowError, Following},
     format::Format,
-    otlp::TracingSettings,
     peers::Peers,
-    shipping::SinkSettings,
 };
 use crate::{access_log::AccessLog, metrics::Exposition, tracer::Tracer};
-
-/// What an operator may set. A reload takes all of it over.
-#[derive(Clone, Debug, Default)]
-pub struct Settings {
-    /// `[[logs]]`.
-    pub logs: Vec<SinkSettings>,
-    /// `[tracing]`.
-    pub tracing: Option<TracingSettings>,
-    /// `[alerts]`.
-    pub alerts: Option<alerts::Settings>,
-}
 
 /// The names by which receivers tell nodes apart.
 #[derive(Clone, Debug, Default)]

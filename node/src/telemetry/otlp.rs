@@ -9,12 +9,12 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Endpoint, NodeLabels,
+    NodeLabels, TracingSettings,
     endpoint::{CLOSE_TIMEOUT, Health},
 };
 use crate::{
     metrics::{Counter, Exposition},
-    tracer::{Sampling, Span, Tracer},
+    tracer::{Span, Tracer},
 };
 
 const EXPORT_EVERY: Duration = Duration::from_secs(1);
@@ -22,17 +22,6 @@ const BATCH_SPANS_MAX: usize = 256;
 const SPAN_KIND_SERVER: u8 = 2;
 const SPAN_KIND_CLIENT: u8 = 3;
 const STATUS_CODE_ERROR: u8 = 2;
-
-/// `[tracing]`.
-#[derive(Clone, Debug)]
-pub struct TracingSettings {
-    /// The collector.
-    pub endpoint: Endpoint,
-    /// Which requests are traced.
-    pub sampling: Sampling,
-    /// The resource attribute `service.name`.
-    pub service_name: String,
-}
 
 pub(super) struct Exporter {
     tracer: Tracer,

@@ -10,9 +10,10 @@
 
 use std::borrow::Cow;
 
-use http::{HeaderMap, HeaderName, header::COOKIE};
+use http::{HeaderMap, header::COOKIE};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
+pub use super::key_rules::{KeyRules, QueryRule};
 use crate::{Authority, Key};
 
 /// What stands in no URI but for being encoded (RFC 3986 section 2), beside all that is not ASCII. Square brackets
@@ -28,33 +29,6 @@ pub const NO_URI: &AsciiSet = &CONTROLS
     .add(b'{')
     .add(b'|')
     .add(b'}');
-
-/// What makes a key, beyond service, host, path and query.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KeyRules {
-    /// Which query parameters count.
-    pub query: QueryRule,
-    /// Whether parameters are put in the order of their names; those of one name keep their order.
-    pub sort_query: bool,
-    /// Request headers whose values are part of the key.
-    pub headers: Vec<HeaderName>,
-    /// Cookies whose values are part of the key.
-    pub cookies: Vec<String>,
-}
-
-/// Which query parameters are part of the key. A name that ends in `*` stands for all that start so.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub enum QueryRule {
-    /// All of them.
-    #[default]
-    All,
-    /// None: the query is ignored.
-    None,
-    /// Only these.
-    Allow(Vec<String>),
-    /// All but these.
-    Deny(Vec<String>),
-}
 
 /// The name of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -21,6 +21,7 @@ mod head;
 pub mod hit;
 pub mod invalidate;
 pub mod key;
+mod key_rules;
 mod locations;
 pub mod packed;
 pub mod personal;

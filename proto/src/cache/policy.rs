@@ -4,35 +4,61 @@ use http::HeaderName;
 
 use super::tags;
 
-/// The caching policy of one service.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Policy {
-    /// Lifetime for a response that says nothing and has no `Last-Modified`, in milliseconds; 0: not stored for reuse.
-    pub default_ttl_ms: u64,
-    /// Replaces the origin's lifetime for cacheable responses of these statuses; empty: the origin decides.
-    /// Never applies to `private` or `no-store`, nor to pages with `Set-Cookie` (see [`SetCookie`]); `no-cache` stays in force beside it.
-    pub ttl_override: Vec<TtlOverride>,
-    /// Fraction of `Date - Last-Modified` used as heuristic lifetime (RFC 9111 section 4.2.2), in percent.
-    pub heuristic_percent: u64,
-    /// Upper bound of a heuristic lifetime, in milliseconds.
-    pub heuristic_max_ms: u64,
-    /// `stale-while-revalidate` used when the origin gave none, in milliseconds.
-    pub stale_while_revalidate_ms: u64,
-    /// `stale-if-error` used when the origin gave none, in milliseconds.
-    pub stale_if_error_ms: u64,
-    /// Longest time a stale response may stand in for an origin that cannot be reached (RFC 9111 section 4.2.4).
-    pub stale_when_disconnected_ms: u64,
-    /// Nothing older than this is ever used, not even to revalidate.
-    pub object_lifetime_max_ms: u64,
-    /// Whether `Cache-Control` in requests (`no-cache`, `max-age`, ...) is obeyed, so that any visitor can have the
-    /// origin asked. `only-if-cached` always is.
-    pub honour_request_directives: bool,
-    /// Whether `Surrogate-Control` is read; `CDN-Cache-Control` (RFC 9213) always is, and wins.
-    pub read_surrogate_control: bool,
-    /// Whether responses with `Set-Cookie` may be stored. The cookie itself never is.
-    pub store_set_cookie: SetCookie,
-    /// The fields by which the origin names the tags of a response.
-    pub tag_headers: Vec<HeaderName>,
+crate::settings! {
+    /// The policy decides which responses a service stores, and for how long.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct Policy {
+        /// This is the lifetime of a response that states none and has no `Last-Modified`. With 0, such a response is
+        /// not reused.
+        default_ttl_ms: u64 = millis(..).default(0),
+        ttl_override: Vec<TtlOverride> = tables(),
+        /// The heuristic lifetime is this share of the time since `Last-Modified` (RFC 9111 section 4.2.2). HTML, JSON,
+        /// XML and PDF that were requested with a `Cookie` have none.
+        heuristic_percent: u64 = percent().default(10),
+        /// No heuristic lifetime is longer.
+        heuristic_max_ms: u64 = millis(..).default("1d"),
+        /// This applies when the origin sends no `stale-while-revalidate`.
+        stale_while_revalidate_ms: u64 = millis(..).default(0),
+        /// This applies when the origin sends no `stale-if-error`.
+        stale_if_error_ms: u64 = millis(..).default(0),
+        /// The node serves a stale response for this long while the origin is unreachable (RFC 9111 section 4.2.4).
+        stale_when_disconnected_ms: u64 = millis(..).default("1d"),
+        /// The node never uses an older object, not even to revalidate it. The value cannot exceed the default.
+        object_lifetime_max_ms: u64 = millis(..).default("30d").shown("`store.object_lifetime_max_ms`"),
+        /// The node obeys `Cache-Control` in requests, so any visitor can cause an origin request. It always obeys
+        /// `only-if-cached`.
+        honour_request_directives: bool = boolean().default(false),
+        /// The node reads `Surrogate-Control`. It always reads `CDN-Cache-Control` (RFC 9213), which takes precedence.
+        read_surrogate_control: bool = boolean().default(true),
+        /// This decides whether a response with `Set-Cookie` is stored. The cookie itself is never stored and goes only
+        /// to the visitor whose request fetched it.
+        ///
+        /// With `store_set_cookie = "if-explicit"`, the node stores HTML, JSON, XML and PDF if the origin sends
+        /// `public`, `s-maxage`, `CDN-Cache-Control` or `Surrogate-Control`. For other files, `max-age`, `Expires` or a
+        /// `ttl_override` is also enough. With `"always"`, it stores whatever it would store without the cookie.
+        store_set_cookie: SetCookie = choice(&[
+            ("if-explicit", SetCookie::StoreIfExplicit),
+            ("always", SetCookie::Always),
+            ("never", SetCookie::Never),
+        ]).default("if-explicit"),
+        /// These response fields hold tags. Commas separate tags, and so do spaces except in `Cache-Groups`.
+        tag_headers: Vec<HeaderName> = header_name().list_or(&Vec::from(tags::FIELDS)),
+    }
+
+    /// An override replaces the origin's lifetime. It never applies to `private` or `no-store` responses, nor to pages
+    /// with `Set-Cookie`, and `no-cache` stays in force.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct TtlOverride {
+        /// The override applies to paths that begin with this.
+        path_prefix: String = url_path().default("/"),
+        /// The override applies to these statuses.
+        statuses: Vec<u16> = number(200..=599).list().shown("200, 203, 206, 300, 301, 308, 404, 410"),
+        /// Matching responses are fresh for this long.
+        ttl_ms: u64 = millis(..).required(),
+        /// The override skips pages that were requested with a cookie. A rule for file endings needs this, because an
+        /// origin may answer `/account/x.css` with the account page.
+        spares_visitors: bool = internal(|| false),
+    }
 }
 
 /// What to do with a cacheable response that sets a cookie. Whatever it is, the cookie goes to the visitor whose
@@ -47,37 +73,4 @@ pub enum SetCookie {
     Always,
     /// Never store it.
     Never,
-}
-
-/// One line of `ttl_override`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TtlOverride {
-    /// Paths that start with this; `/` means all.
-    pub path_prefix: String,
-    /// Statuses it applies to; empty means 200, 203, 206, 300, 301, 308, 404, 410.
-    pub statuses: Vec<u16>,
-    /// The lifetime, in milliseconds.
-    pub ttl_ms: u64,
-    /// Whether it leaves alone the pages that a visitor with a cookie asked for. A rule for files of some kind does: an
-    /// origin may answer `/account/x.css` with the account.
-    pub spares_visitors: bool,
-}
-
-impl Default for Policy {
-    fn default() -> Self {
-        Self {
-            default_ttl_ms: 0,
-            ttl_override: Vec::new(),
-            heuristic_percent: 10,
-            heuristic_max_ms: 24 * 3_600_000,
-            stale_while_revalidate_ms: 0,
-            stale_if_error_ms: 0,
-            stale_when_disconnected_ms: 24 * 3_600_000,
-            object_lifetime_max_ms: 30 * 24 * 3_600_000,
-            honour_request_directives: false,
-            read_surrogate_control: true,
-            store_set_cookie: SetCookie::StoreIfExplicit,
-            tag_headers: tags::FIELDS.to_vec(),
-        }
-    }
 }

@@ -1,42 +1,44 @@
-//! The bounds of silence.
+//! The timers of failure detection, which are keys of `[mesh]`.
 
-/// When silence becomes suspicion, and suspicion a verdict. All in milliseconds.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settings {
-    /// Between two heartbeats.
-    pub heartbeat_ms: u64,
-    /// Silence after which a node is suspected and passed over.
-    pub suspect_after_ms: u64,
-    /// Silence, on every path, after which it is dead.
-    pub dead_after_ms: u64,
-    /// The dead and those that left are forgotten after this.
-    pub forget_after_ms: u64,
-    /// Between two summaries of a PoP.
-    pub summary_ms: u64,
-    /// The previous ring is asked for this long after a change.
-    pub previous_ring_ms: u64,
-    /// A node that hears nobody trusts what it has stored for so long.
-    pub fence_ms: u64,
-    /// Nodes known at most.
-    pub members_max: usize,
-}
+use crate::settings::Section;
 
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            heartbeat_ms: 500,
-            suspect_after_ms: 2_000,
-            dead_after_ms: 6_000,
-            forget_after_ms: 120_000,
-            summary_ms: 2_000,
-            previous_ring_ms: 300_000,
-            fence_ms: 5_000,
-            members_max: 20_000,
-        }
+const HEARTBEATS_PER_SUMMARY: u64 = 4;
+
+crate::settings! {
+    /// The timers of failure detection.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Settings {
+        /// A node sends heartbeats at this interval. Every fourth one also informs the other PoPs.
+        heartbeat_ms: u64 = millis(1..).default("500ms"),
+        /// Requests avoid a node that has been silent for this long. The minimum is two heartbeats.
+        suspect_after_ms: u64 = millis(1..).default("2s"),
+        /// A node leaves the ring when it has been silent on every path for this long.
+        dead_after_ms: u64 = millis(1..).default("6s"),
+        /// Nodes that died or left are remembered for this long.
+        forget_after_ms: u64 = millis(1..).default("2m"),
+        /// A new owner may fill from the previous owner for this long after the ring changes.
+        previous_ring_ms: u64 = millis(..).default("5m"),
+        /// The interval between two summaries of a PoP.
+        summary_ms: u64 = internal(|| 2_000),
+        /// A copy of `region.fence_ms`.
+        fence_ms: u64 = internal(|| 5_000),
+        members_max: usize = internal(|| 20_000),
     }
+    then Self::check;
 }
 
 impl Settings {
+    fn check(&mut self, section: &Section<'_>) {
+        self.summary_ms = self.heartbeat_ms.saturating_mul(HEARTBEATS_PER_SUMMARY);
+        let message =
+            "the time is less than two heartbeats (`heartbeat_ms`): one lost message would raise suspicion";
+        section.ensure(self.suspect_after_ms / 2 >= self.heartbeat_ms, "suspect_after_ms", message);
+        let message = "the time is not more than `suspect_after_ms`: no time is left to probe the node";
+        section.ensure(self.dead_after_ms > self.suspect_after_ms, "dead_after_ms", message);
+        let message = "the time is less than `dead_after_ms`";
+        section.ensure(self.forget_after_ms >= self.dead_after_ms, "forget_after_ms", message);
+    }
+
     /// Silence of one who speaks for a PoP elsewhere, after which another's word counts.
     pub fn remote_late_after_ms(&self) -> u64 {
         self.summary_ms.saturating_mul(3) / 2

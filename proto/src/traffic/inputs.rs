@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{PopDecision, Prefix};
+use super::{Limits, Override, PopDecision};
 use crate::{
     NodeId,
     members::{Health, Load},
@@ -120,17 +120,6 @@ pub struct Pressure {
     pub bandwidth_permille: u32,
 }
 
-/// What one node bears.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
-    /// Requests under way.
-    pub in_flight: u32,
-    /// The time a request may wait, in microseconds.
-    pub queue_us: u32,
-    /// Body bytes sent in a second.
-    pub bytes_per_s: u64,
-}
-
 /// Who gets a part of what a PoP sheds.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct FailoverTarget {
@@ -157,19 +146,6 @@ pub struct Intents {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Drain {
     /// Even if the neighbours cannot carry it. The last route of all is kept nevertheless.
-    pub force: bool,
-}
-
-/// Prepends and MED by hand.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Override {
-    /// For this prefix; none: for all.
-    pub prefix: Option<Prefix>,
-    /// How many.
-    pub prepends: u8,
-    /// Added to the MED.
-    pub med: u32,
-    /// Even if the neighbours cannot carry it.
     pub force: bool,
 }
 

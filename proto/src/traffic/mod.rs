@@ -50,13 +50,13 @@ pub use attributes::{Advert, Attributes, Community, CommunityError, LargeCommuni
 pub use best::{Route, best};
 pub use drain::DrainStep;
 pub use inputs::{
-    Drain, FAILOVER_POPS_MAX, FailoverTarget, Fitness, Inputs, Intents, Limits, NODE_CAPACITY_MAX,
-    NodeReport, Override, PopName, PopReport, Pressure, failover_pops_by_rtt,
+    Drain, FAILOVER_POPS_MAX, FailoverTarget, Fitness, Inputs, Intents, NODE_CAPACITY_MAX, NodeReport,
+    PopName, PopReport, Pressure, failover_pops_by_rtt,
 };
 pub use pop_decision::PopDecision;
 pub use settings::{
-    Damping, DrainSettings, Levels, LoadSettings, PREFIXES_MAX, PREPENDS_MAX, PROVIDERS_MAX, Places, Problem,
-    Provider, Settings,
+    Damping, DrainSettings, Levels, Limits, LoadSettings, Override, PREFIXES_MAX, PREPENDS_MAX,
+    PROVIDERS_MAX, Places, Provider, Settings, check_prefixes,
 };
 pub use status::{PopDrain, Pops, RouteStatus};
 pub use weights::{PopWeight, Weights};

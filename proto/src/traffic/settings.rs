@@ -1,11 +1,12 @@
-//! When load becomes a route, and how often.
+//! The keys of `[anycast]` that decide what a PoP announces.
 
 use core::net::{Ipv4Addr, Ipv6Addr};
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Community, DrainStep, LargeCommunity, PopName, Prefix};
+use super::{Attributes, Community, DrainStep, LargeCommunity, PopName, Prefix};
+use crate::settings::{Format, Section, formats};
 
 /// Service prefixes, at most; further ones are left out.
 pub const PREFIXES_MAX: usize = 32;
@@ -15,127 +16,160 @@ pub const PROVIDERS_MAX: usize = 8;
 /// Prepends of one route in all, at most: routers drop paths that are much longer.
 pub const PREPENDS_MAX: u8 = 32;
 
-/// What a PoP announces, to whom, and when it changes that.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Settings {
-    /// The service prefixes. The more there are, the finer a PoP can shed: each is shed by itself.
-    pub prefixes: Vec<Prefix>,
-    /// Providers whose routers (or our own, facing them) act upon communities. With providers, load is told to
-    /// each by its communities; without, by MED and prepends to all alike.
-    pub providers: Vec<Provider>,
-    /// The attributes of a route that nothing is wrong with: communities on all routes, preference, MED.
-    pub usual: super::Attributes,
-    /// How MED, prepends and communities say how much a prefix is shed.
-    pub levels: Levels,
-    /// From which load on a PoP sheds, and when it takes back.
-    pub load: LoadSettings,
-    /// What makes a change of mind dearer.
-    pub damping: Damping,
-    /// The steps of a drain.
-    pub drain: DrainSettings,
-    /// A node is unwell for this long before its route goes.
-    pub fail_after_ms: u64,
-    /// A node whose route went is well for this long before it comes back.
-    pub healthy_after_ms: u64,
-    /// What DNS answers with, by PoP; a PoP that is not here gets no answers.
-    pub places: BTreeMap<PopName, Places>,
-    /// Where no PoP can be answered DNS names another CDN. It takes over from a PoP that has no neighbour, if DNS alone
-    /// sends clients there.
-    pub has_fallback: bool,
-}
+crate::settings! {
+    /// What a PoP announces, to whom, and when it changes that.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct Settings {
+        /// The node announces these service prefixes, at most 32. A PoP sheds each prefix separately, so more prefixes
+        /// allow finer steps. With one prefix and no `providers` it sheds all or nothing, and only above 100 % load and
+        /// if its neighbours have room for all of it.
+        prefixes: Vec<Prefix> = prefix().list(),
+        usual: Attributes = flatten().convert(AttributeKeys::build),
+        levels: Levels = flatten(),
+        /// A node withdraws its routes after it has been unhealthy for this long.
+        fail_after_ms: u64 = millis(..).default("1s"),
+        /// A node announces its routes again after it has been healthy for this long.
+        healthy_after_ms: u64 = millis(..).default("10s"),
+        load: LoadSettings = table(),
+        damping: Damping = table(),
+        drain: DrainSettings = table(),
+        providers: Vec<Provider> = tables(),
+        /// DNS answers only with the PoPs that are listed here.
+        places: BTreeMap<PopName, Places> = internal(BTreeMap::new),
+        /// All zones name another CDN, which takes over from a PoP that has no prefixes and no neighbour.
+        has_fallback: bool = internal(|| false),
+    }
+    then Self::check;
 
-/// A provider, and how it is told.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Provider {
-    /// As takers name it.
-    pub name: String,
-    /// The communities that say "less to me", mildest first: one is set at a time.
-    pub levels: Vec<Community>,
-    /// The same as large communities; the longer of both lists counts the levels.
-    #[serde(default)]
-    pub large_levels: Vec<LargeCommunity>,
-}
+    /// The attributes of a route that is neither shed nor drained.
+    #[derive(Debug)]
+    struct AttributeKeys {
+        /// Every route carries these communities.
+        communities: Vec<Community> = community().list(),
+        /// Every route carries these large communities.
+        large_communities: Vec<LargeCommunity> = large_community().list(),
+        /// A route has this local preference in normal operation.
+        local_preference: u32 = number(..).default(Attributes::default().local_preference),
+        /// A route has this MED in normal operation.
+        med: u32 = number(..).default(0),
+        /// A route has this many AS path prepends in normal operation.
+        prepends: u8 = number(0..=10).default(0),
+    }
 
-/// How a prefix is shed, from level 1 on.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Levels {
-    /// Added to the MED with each level; level 1 is MED alone. 0 where MED is not heard: level 1 prepends.
-    pub med_step: u32,
-    /// Prepends at most; each is a level.
-    pub prepends_max: u8,
-    /// Set besides MED and prepends, by level, mildest first; may be empty.
-    pub communities: Vec<Community>,
-    /// False where routers turn the communities into MED and prepends themselves. Then nodes of a PoP that are
-    /// told of a new level at slightly different times keep sharing its traffic meanwhile.
-    pub attributes: bool,
-}
+    /// How MED, prepends and communities express the level at which a prefix is shed.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Levels {
+        /// Each level of shedding adds this to the MED, and level 1 changes only the MED. Set 0 if routers ignore the
+        /// MED.
+        med_step: u32 = number(..).default(100),
+        /// Shedding adds at most this many prepends. Each one is a level.
+        prepends_max: u8 = number(0..=10).default(3),
+        /// Each level of shedding also sets one of these communities, the mildest first.
+        communities as "level_communities": Vec<Community> = community().list(),
+        /// Set `false` if the routers turn `level_communities` into MED and prepends themselves. The nodes of a PoP
+        /// then keep sharing its traffic while a new level spreads among them.
+        attributes as "level_attributes": bool = boolean().default(true),
+    }
 
-/// Load is in thousandths of a capacity, and may be above 1000.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LoadSettings {
-    /// From here on a PoP sheds.
-    pub high_permille: u64,
-    /// Down to here it sheds, and up to here it takes back.
-    pub target_permille: u64,
-    /// Up to here it begins to take back.
-    pub low_permille: u64,
-    /// Up to here a neighbour may be filled by others: less than `high`, or it would shed what it was sent.
-    pub failover_permille: u64,
-    /// It is above `high` for this long before it sheds.
-    pub shed_after_ms: u64,
-    /// Between a change and the next in the same direction: as long as a change takes to show in the load.
-    pub settle_ms: u64,
-    /// Between the last shedding and the first taking back; it is below `low` for as long.
-    pub restore_after_ms: u64,
-    /// What was shed is thought to be half as much after this long, so that it is tried again some time.
-    pub shed_decay_half_life_ms: u64,
-    /// DNS weights change by at least this much, of 1000.
-    pub weight_step: u32,
-}
+    /// These keys decide when a PoP sheds traffic and when it restores it. Load is relative to the capacity, so more
+    /// than 100 % is overload.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct LoadSettings {
+        /// A PoP begins to shed at this load.
+        high_permille as "high_percent": u64 = permille().default(90),
+        /// A PoP sheds down to this load, and restores up to it.
+        target_permille as "target_percent": u64 = permille().default(80),
+        /// A PoP begins to restore at or below this load.
+        low_permille as "low_percent": u64 = permille().default(60),
+        /// Other PoPs may fill a failover PoP up to this load. It must not exceed `high_percent`.
+        failover_permille as "failover_percent": u64 = permille().default(85),
+        /// A PoP sheds after its load has been above `high_percent` for this long.
+        shed_after_ms: u64 = millis(..).default("3s"),
+        /// A PoP waits this long between two changes in the same direction, so that the first shows in the load.
+        settle_ms: u64 = millis(1..).default("10s"),
+        /// A PoP restores traffic after it has shed nothing and stayed below `low_percent` for this long.
+        restore_after_ms: u64 = millis(..).default("1m"),
+        /// The estimate of the shed traffic halves in this time, so that the PoP eventually tries to restore it.
+        shed_decay_half_life_ms: u64 = millis(..).default("5m"),
+        /// A DNS weight, which is 1000 at most, changes by at least this much.
+        weight_step: u32 = number(1..=1000).default(100),
+    }
 
-/// Penalties as in RFC 2439: each change of mind adds 1000, and time halves the sum.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Damping {
-    /// From this penalty on nothing is taken back.
-    pub suppress: u32,
-    /// Below it, it is again.
-    pub reuse: u32,
-    /// The penalty halves in this time.
-    pub half_life_ms: u64,
-    /// It grows no further.
-    pub ceiling: u32,
-}
+    /// Flap damping follows RFC 2439. Each reversal adds a penalty of 1000.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Damping {
+        /// A PoP stops restoring traffic at this penalty.
+        suppress: u32 = number(..).default(2000),
+        /// A PoP restores traffic again below this penalty.
+        reuse: u32 = number(..).default(750),
+        /// The penalty halves in this time.
+        half_life_ms: u64 = millis(1..).default("5m"),
+        /// The penalty never exceeds this.
+        ceiling: u32 = number(..).default(12_000),
+    }
 
-/// The steps of a drain.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DrainSettings {
-    /// Says it to our own routers, besides graceful shutdown (RFC 8326).
-    pub community: Option<Community>,
-    /// Between two steps.
-    pub step_ms: u64,
-    /// A drain that began ends after this, with traffic or without.
-    pub limit_ms: u64,
-    /// Traffic is gone when no more requests than this come in a second,
-    pub quiet_requests_per_s: u64,
-    /// and no more than this are under way.
-    pub quiet_in_flight: u64,
-}
+    /// A node announces a drain to the other nodes and PoPs for three seconds first, so that two drains do not count on
+    /// the same headroom. A forced drain begins at once.
+    ///
+    /// A PoP without `prefixes` drains by DNS. It leaves the answers once its neighbours have room, and it is drained
+    /// when its traffic is gone. Resolvers may cache it for another `dns.zones.ttl_s`. If such a PoP has no neighbour
+    /// and all zones have a `fallback`, that other CDN takes over.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct DrainSettings {
+        /// A draining route carries this community in addition to graceful shutdown (RFC 8326).
+        community: Option<Community> = community().optional(),
+        /// A drain takes one step at this interval.
+        step_ms: u64 = millis(..).default("5s"),
+        /// A drain withdraws the routes after this time even if traffic remains, provided the neighbours have room.
+        limit_ms: u64 = millis(..).default("5m"),
+        /// Traffic counts as gone only at or below this rate of client requests, for the node or the whole PoP.
+        quiet_requests_per_s: u64 = number(..).default(0),
+        /// Traffic counts as gone only with at most this many requests in flight.
+        quiet_in_flight: u64 = number(..).default(0),
+    }
 
-/// Settings that cannot work, by the name that the configuration has for them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Problem {
-    /// As in `[anycast]`, with the section before it.
-    pub key: &'static str,
-    /// What is wrong with it.
-    pub message: &'static str,
+    /// A provider acts on communities. With providers, at most 8, a PoP sheds traffic from each one separately. Without
+    /// them it uses MED and prepends towards all alike.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Provider {
+        /// `failover_pops` refers to the provider by this name.
+        name: String = name().required(),
+        /// These communities ask the provider for less traffic, the mildest first. One is set at a time.
+        levels: Vec<Community> = community().list(),
+        /// These large communities do the same. The longer of the two lists gives the number of levels.
+        large_levels: Vec<LargeCommunity> = large_community().list(),
+    }
+
+    /// An override adds prepends and MED to those that result from the load.
+    #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub struct Override {
+        /// The override applies to this one of `anycast.prefixes`.
+        prefix: Option<Prefix> = prefix().optional().shown("all"),
+        /// The route gets this many more prepends.
+        prepends: u8 = number(0..=10).default(0),
+        /// The MED grows by this much.
+        med: u32 = number(..).default(0),
+        /// The override applies even if the neighbours cannot carry the traffic.
+        force: bool = boolean().default(false),
+    }
+
+    /// The load at which one node is full.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct Limits {
+        /// The node is full with this many requests in flight.
+        in_flight as "in_flight_max": u32 = number(1..).default(10_000),
+        /// The node is full when runnable tasks wait this long for a thread.
+        queue_us as "queue_ms": u32 =
+            millis(..).map(|ms: u64| ms.max(1).saturating_mul(1_000).try_into().unwrap_or(u32::MAX)).default("20ms"),
+        /// The node is full when it sends this many body bytes per second.
+        bytes_per_s as "bandwidth_bytes": u64 = bytes(1..).default("1.25GB"),
+    }
 }
 
 /// Where clients of a PoP are sent by DNS.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Places {
-    /// Its addresses.
     pub ipv4: Vec<Ipv4Addr>,
-    /// Its addresses.
     pub ipv6: Vec<Ipv6Addr>,
     /// Where it stands: latitude and longitude in degrees.
     pub location: Option<(f64, f64)>,
@@ -144,47 +178,39 @@ pub struct Places {
 }
 
 impl Settings {
-    /// The usual bounds, for these prefixes.
+    /// The defaults, for these prefixes.
     pub fn new(prefixes: Vec<Prefix>) -> Self {
-        Self {
-            prefixes,
-            providers: Vec::new(),
-            usual: super::Attributes::default(),
-            levels: Levels { med_step: 100, prepends_max: 3, communities: Vec::new(), attributes: true },
-            load: LoadSettings::default(),
-            damping: Damping::default(),
-            drain: DrainSettings::default(),
-            fail_after_ms: 1_000,
-            healthy_after_ms: 10_000,
-            places: BTreeMap::new(),
-            has_fallback: false,
-        }
+        Self { prefixes, ..Self::default() }
     }
 
-    /// What cannot work, of what the values alone do not show.
-    pub fn problems(&self) -> Vec<Problem> {
-        let load = &self.load;
+    fn check(&mut self, section: &Section<'_>) {
+        let Self { prefixes, providers, levels, load, damping, .. } = &*self;
+        check_prefixes(section, "prefixes", prefixes);
+        section.at_most("prefixes", PREFIXES_MAX);
+        section.at_most("providers", PROVIDERS_MAX);
+        section.unique("providers", "name", providers.iter().map(|provider| &provider.name));
+        for (provider, table) in providers.iter().zip(section.at("providers").items()) {
+            let has_levels = !provider.levels.is_empty() || !provider.large_levels.is_empty();
+            table.ensure(has_levels, "levels", "missing: a provider needs `levels` or `large_levels`");
+        }
         let is_rising = load.low_permille < load.target_permille && load.target_permille < load.high_permille;
-        let has_levels = match self.levels.attributes {
-            true => self.levels.med_step > 0 || self.levels.prepends_max > 0,
-            false => !self.levels.communities.is_empty(),
+        let message = "the value is not between `low_percent` and `high_percent`";
+        section.ensure(is_rising, "load.target_percent", message);
+        let message = "the value is above `high_percent`: a failover PoP would shed what it receives";
+        section.ensure(load.failover_permille <= load.high_permille, "load.failover_percent", message);
+        let is_rising = damping.reuse < damping.suppress && damping.suppress <= damping.ceiling;
+        section.ensure(
+            is_rising,
+            "damping.reuse",
+            "penalties rise from `reuse` over `suppress` to `ceiling`",
+        );
+        let has_levels = match levels.attributes {
+            true => levels.med_step > 0 || levels.prepends_max > 0,
+            false => !levels.communities.is_empty(),
         };
-        let all = [
-            (is_rising, "load.target_percent", "is not between `low_percent` and `high_percent`"),
-            (
-                load.failover_permille <= load.high_permille,
-                "load.taker_percent",
-                "is above `high_percent`: who takes over would shed what it is sent",
-            ),
-            (load.settle_ms > 0, "load.settle_ms", "0 sheds again before it shows what the last time did"),
-            (
-                has_levels || !self.providers.is_empty(),
-                "med_step",
-                "there is nothing to shed with: set `med_step`, `prepends_max`, `level_communities` or providers",
-            ),
-        ];
-        let wrong = all.into_iter().filter(|(is_fine, ..)| !is_fine);
-        wrong.map(|(_, key, message)| Problem { key, message }).collect()
+        let message =
+            "there is nothing to shed with: set `med_step`, `prepends_max`, `level_communities` or providers";
+        section.ensure(has_levels || !providers.is_empty(), "med_step", message);
     }
 
     pub(super) fn prefixes(&self) -> &[Prefix] {
@@ -227,59 +253,30 @@ impl Settings {
     }
 }
 
-impl Default for LoadSettings {
-    fn default() -> Self {
-        Self {
-            high_permille: 900,
-            target_permille: 800,
-            low_permille: 600,
-            failover_permille: 850,
-            shed_after_ms: 3_000,
-            settle_ms: 10_000,
-            restore_after_ms: 60_000,
-            shed_decay_half_life_ms: 300_000,
-            weight_step: 100,
-        }
+impl AttributeKeys {
+    fn build(self, _: &Section<'_>) -> Attributes {
+        let Self { communities, large_communities, local_preference, med, prepends } = self;
+        Attributes { communities, large_communities, local_preference, med, prepends, ..Default::default() }
     }
 }
 
-impl Default for Damping {
-    fn default() -> Self {
-        Self { suppress: 2_000, reuse: 750, half_life_ms: 300_000, ceiling: 12_000 }
+/// Reports the prefixes of a list that are repeated or have host bits.
+pub fn check_prefixes(section: &Section<'_>, key: &str, prefixes: &[Prefix]) {
+    section.unique(key, "", prefixes);
+    for (prefix, item) in prefixes.iter().zip(section.at(key).items()) {
+        let meant = prefix.trunc();
+        item.ensure(*prefix == meant, "", format!("{prefix} has bits beyond its length: {meant} is meant"));
     }
 }
 
-impl Default for DrainSettings {
-    fn default() -> Self {
-        Self {
-            community: None,
-            step_ms: 5_000,
-            limit_ms: 300_000,
-            quiet_requests_per_s: 0,
-            quiet_in_flight: 0,
-        }
-    }
+fn permille() -> Format<u64> {
+    formats::number(1..=1000).map(|percent: u64| percent * 10)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+fn community() -> Format<Community> {
+    formats::parsed("a community, such as \"64500:100\"")
+}
 
-    #[test]
-    fn settings_that_cannot_work_are_told_and_the_usual_can() {
-        let told = |change: &dyn Fn(&mut Settings)| {
-            let mut settings = Settings::new(Vec::new());
-            change(&mut settings);
-            settings.problems().into_iter().map(|problem| problem.key).collect::<Vec<_>>()
-        };
-        assert_eq!(told(&|_| ()), [""; 0]);
-        assert_eq!(told(&|settings| settings.load.failover_permille = 910), ["load.taker_percent"]);
-        assert_eq!(told(&|settings| settings.load.low_permille = 800), ["load.target_percent"]);
-        assert_eq!(told(&|settings| settings.load.settle_ms = 0), ["load.settle_ms"]);
-        let nothing = |settings: &mut Settings| {
-            (settings.levels.med_step, settings.levels.prepends_max) = (0, 0);
-        };
-        assert_eq!(told(&nothing), ["med_step"]);
-        assert_eq!(told(&|settings| settings.levels.attributes = false), ["med_step"]);
-    }
+fn large_community() -> Format<LargeCommunity> {
+    formats::parsed("a large community, such as \"64500:1:100\"")
 }

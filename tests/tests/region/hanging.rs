@@ -20,7 +20,7 @@ async fn a_disk_that_does_not_answer_holds_up_nobody() {
     let origin = TestOrigin::start(|request| Reply::file(request, object(request.path()), "\"1\"")).await;
     let mut mesh = Mesh::builder()
         .args(&["--region-expect", "3"])
-        .toml("[store]\ndirty_bytes_max = \"1MiB\"\n")
+        .toml("[store]\nwrite_queue_bytes_max = \"1MiB\"\n")
         .pop("eu", "lon", 3)
         .origin(origin.url())
         .faulty(&shim)

@@ -12,7 +12,6 @@ mod real;
 mod reasons;
 mod released;
 mod reload;
-mod settings;
 mod sidecars;
 
 use std::path::Path;
@@ -48,7 +47,7 @@ async fn beside_others() -> SemaphorePermit<'static> {
 fn anycast(more: &str) -> String {
     format!(
         "[anycast]\nprefixes = [\"{PREFIX}\", \"{PREFIX_V6}\"]\ncommunities = [\"64512:1\"]\n\
-         large_communities = [\"64512:1:2\"]\nwell_after_ms = 10\nqueue_ms = \"10s\"\n{more}\n\
+         large_communities = [\"64512:1:2\"]\nhealthy_after_ms = 10\nqueue_ms = \"10s\"\n{more}\n\
          [anycast.drain]\ncommunity = \"64512:900\"\nstep_ms = 10\n"
     )
 }

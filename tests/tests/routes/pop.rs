@@ -6,7 +6,7 @@ use super::*;
 
 /// Two nodes of one PoP that were told differently, which they should not be: it shows who decides.
 fn pair(one: &Router, two: &Router, origin: &TestOrigin) -> MeshBuilder {
-    let by_hand = |med: u32| format!("[[anycast.by_hand]]\nmed = {med}\nforce = true\n");
+    let by_hand = |med: u32| format!("[[anycast.overrides]]\nmed = {med}\nforce = true\n");
     Mesh::builder()
         .node("lon-1", "eu", "lon")
         .node("lon-2", "eu", "lon")

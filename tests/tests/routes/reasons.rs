@@ -15,7 +15,7 @@ ipv4 = ["203.0.113.2"]
 pop = "tyo"
 region = "ap"
 ipv6 = ["2001:db8::3"]
-[[anycast.by_hand]]
+[[anycast.overrides]]
 prefix = "192.0.2.0/24"
 med = 7
 force = true

@@ -38,7 +38,7 @@ pub use self::{
     machine::Phase,
     message::Family,
     password::Password,
-    settings::{PeerSettings, Settings, SettingsError},
+    settings::{PeerSettings, Settings},
     speaker::Bgp,
 };
 
@@ -89,9 +89,6 @@ impl PeerState {
 /// Why the speaker cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum BgpError {
-    /// What the operator said cannot be.
-    #[error("{0}")]
-    Settings(#[from] SettingsError),
     /// BFD has no socket.
     #[error("BFD cannot use {address}: {error} (does another BFD daemon run here?)")]
     Bfd {

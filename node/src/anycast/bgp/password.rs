@@ -7,7 +7,6 @@ use nix::{
     libc,
     sys::socket::{SetSockOpt, sockopt::SetStruct},
 };
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// The longest that the kernel takes, in bytes (`TCP_MD5SIG_MAXKEYLEN`).
 pub(super) const BYTES_MAX: usize = 80;
@@ -17,10 +16,11 @@ pub(super) const BYTES_MAX: usize = 80;
 pub struct Password(String);
 
 impl Password {
-    /// What is wrong with it.
-    pub(super) fn problem(&self) -> Option<String> {
-        (!(1..=BYTES_MAX).contains(&self.0.len()))
-            .then(|| format!("the password has {} bytes, but must have 1 to {BYTES_MAX}", self.0.len()))
+    pub(super) fn new(text: String) -> Result<Self, String> {
+        match text.len() {
+            1..=BYTES_MAX => Ok(Self(text)),
+            bytes => Err(format!("the password has {bytes} bytes, and may have 1 to {BYTES_MAX}")),
+        }
     }
 
     /// From now on this socket speaks with this router by this password, and not without.
@@ -30,64 +30,9 @@ impl Password {
     }
 }
 
-impl From<String> for Password {
-    fn from(text: String) -> Self {
-        Self(text)
-    }
-}
-
 impl fmt::Debug for Password {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Password(..)")
-    }
-}
-
-impl Serialize for Password {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str("..")
-    }
-}
-
-impl<'de> Deserialize<'de> for Password {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(Text)
-    }
-}
-
-/// Takes text. Of anything else serde would say what it found: `password = 1234` is one that lacks its quotes.
-struct Text;
-
-const NO_TEXT: &str = "a password is text, in quotes";
-
-impl de::Visitor<'_> for Text {
-    type Value = Password;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(NO_TEXT)
-    }
-
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<Password, E> {
-        Ok(Password(text.to_owned()))
-    }
-
-    fn visit_i64<E: de::Error>(self, _: i64) -> Result<Password, E> {
-        Err(E::custom(NO_TEXT))
-    }
-
-    fn visit_u64<E: de::Error>(self, _: u64) -> Result<Password, E> {
-        Err(E::custom(NO_TEXT))
-    }
-
-    fn visit_i128<E: de::Error>(self, _: i128) -> Result<Password, E> {
-        Err(E::custom(NO_TEXT))
-    }
-
-    fn visit_u128<E: de::Error>(self, _: u128) -> Result<Password, E> {
-        Err(E::custom(NO_TEXT))
-    }
-
-    fn visit_f64<E: de::Error>(self, _: f64) -> Result<Password, E> {
-        Err(E::custom(NO_TEXT))
     }
 }
 
@@ -128,35 +73,13 @@ fn signature(router: IpAddr, key: &[u8]) -> TcpMd5Sig {
 mod tests {
     use super::*;
 
-    #[test]
-    fn a_password_is_never_told() {
-        let password: Password = serde_json::from_str("\"s3cret\"").unwrap();
-        assert_eq!(password, Password::from("s3cret".to_owned()));
-        for told in [format!("{password:?}"), serde_json::to_string(&password).unwrap()] {
-            assert!(!told.contains("s3cret"), "{told}");
-        }
-        for wrong in ["1234", "-1234", "1234.5"] {
-            let error = serde_json::from_str::<Password>(wrong).unwrap_err().to_string();
-            assert!(error.contains("in quotes") && !error.contains("1234"), "{error}");
-        }
-        // As TOML has it.
-        type Error = de::value::Error;
-        let wide = [
-            Password::deserialize(de::value::I128Deserializer::<Error>::new(-1234)),
-            Password::deserialize(de::value::U128Deserializer::<Error>::new(1234)),
-        ];
-        for error in wide.map(|wide| wide.unwrap_err().to_string()) {
-            assert!(error.contains("in quotes") && !error.contains("1234"), "{error}");
-        }
-    }
-
     /// The kernel compares nothing before there is a connection, but refuses what it cannot read.
     #[test]
     fn the_kernel_takes_it_for_both_families() {
         for router in ["127.0.0.1", "::1"] {
             let router: IpAddr = router.parse().unwrap();
             let socket = std::net::TcpListener::bind((router, 0)).unwrap();
-            Password::from("x".repeat(BYTES_MAX)).sign(&socket, router).unwrap();
+            Password::new("x".repeat(BYTES_MAX)).unwrap().sign(&socket, router).unwrap();
         }
     }
 }

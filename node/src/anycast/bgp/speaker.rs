@@ -99,9 +99,6 @@ impl Bgp {
 
 impl Speaker {
     fn renew(&mut self, settings: &Settings) -> Result<(), BgpError> {
-        if let Some(problem) = settings.problems().into_iter().next() {
-            return Err(problem.into());
-        }
         // Without any the node ends, and so do all sessions.
         let Some(last_session) = self.last_session.upgrade() else { return Ok(()) };
         let paths = settings.peers.iter().filter_map(|peer| {

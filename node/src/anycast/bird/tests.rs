@@ -5,11 +5,8 @@ use super::*;
 use crate::channels::seen;
 
 fn settings(directory: &Path) -> Settings {
-    let text = format!(
-        r#"{{"file": "{0}/routes.conf", "control": "{0}/bird.ctl", "asn": 64512, "answer_ms": 500}}"#,
-        directory.display()
-    );
-    serde_json::from_str(&text).unwrap()
+    let (file, control) = (directory.join("routes.conf"), directory.join("bird.ctl"));
+    Settings { file, control, asn: 64512, answer_ms: 500, ..Settings::default() }
 }
 
 fn advert(prefix: &str, med: u32) -> Advert {
@@ -64,19 +61,6 @@ protocol static starling6 {
     let mut turned = adverts.to_vec();
     turned.reverse();
     assert_eq!(render(&settings, &turned), expected);
-}
-
-#[test]
-fn settings_that_bird_would_stumble_over_are_refused() {
-    let good = settings(Path::new("/x"));
-    assert_eq!(good.problem(), None);
-    let key = |settings: Settings| settings.problem().map(|(key, _)| key);
-    assert_eq!(key(Settings { protocol: "a { }".to_owned(), ..good.clone() }), Some("protocol"));
-    assert_eq!(key(Settings { protocol: "4x".to_owned(), ..good.clone() }), Some("protocol"));
-    assert_eq!(key(Settings { bfd: true, ..good.clone() }), Some("bfd"));
-    assert_eq!(key(Settings { asn: 0, ..good.clone() }), Some("asn"));
-    assert_eq!(key(Settings { asn: 23_456, ..good.clone() }), Some("asn"));
-    assert_eq!(key(Settings { file: "/".into(), ..good }), Some("file"));
 }
 
 /// A BIRD that gives these answers, one for each time it is asked, and then none; what it was asked, and what the

@@ -1,197 +1,146 @@
-//! What an operator may set about the DNS door.
+//! The keys of `[dns]`.
 
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
-use serde::{Deserialize, Serialize};
+use starling_proto::{settings::Section, traffic};
 
-/// Listeners, zones and limits of the door.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Settings {
-    /// Addresses for UDP and TCP. A reply leaves from the address that its query came to, also on `0.0.0.0` and `[::]`.
-    pub listen: Vec<SocketAddr>,
-    /// UDP sockets for each address, among which the system spreads clients; 0 for one per core.
-    pub udp_sockets: usize,
-    /// Largest UDP reply, in bytes; smaller if the client says so. 1232 passes everywhere in one piece.
-    pub udp_bytes_max: u16,
-    /// The zones answered; queries for others are refused.
-    pub zones: Vec<ZoneSettings>,
-    /// Bits of a client's IPv4 address that decide its PoP; longer client subnets are cut to this.
-    pub client_bits_v4: u8,
-    /// Bits of a client's IPv6 address that decide its PoP.
-    pub client_bits_v6: u8,
-    /// Whether DNS cookies are answered (RFC 7873): a client that returns ours is not rate limited.
-    pub cookies: bool,
-    /// Whether a reply says which node gave it, to whom it may concern (NSID, RFC 5001; `id.server`, RFC 4892).
-    pub nsid: bool,
-    /// What the node is called; it is not set here.
-    #[serde(skip)]
-    pub node: String,
-    /// Limits of replies over UDP, against reflection.
-    pub rate: RateSettings,
-    /// Limits of TCP connections.
-    pub tcp: TcpSettings,
-}
+starling_proto::settings! {
+    /// With this section, the node is an [authoritative name server](routing.md) that sends each client to the best
+    /// PoP.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Settings {
+        /// The server listens on these addresses, on UDP and TCP. A reply leaves from the address that received the
+        /// query, also on `0.0.0.0` and `[::]`.
+        listen: Vec<SocketAddr> = address().list().required(),
+        /// Each address has this many UDP sockets; 0 means one per core.
+        udp_sockets: usize = number(0..=256).default(0),
+        /// No UDP reply is larger. The default passes everywhere unfragmented, and the maximum passes Ethernet over
+        /// IPv6 (RFC 9715 section 3.1).
+        udp_bytes_max: u16 = bytes(512..=1452).default(1232),
+        /// This many bits of a client's IPv4 address decide its PoP. Longer client subnets are truncated.
+        client_bits_v4: u8 = number(1..=32).default(24),
+        /// This many bits of a client's IPv6 address decide its PoP.
+        client_bits_v6: u8 = number(1..=128).default(56),
+        /// The server supports DNS cookies (RFC 7873). A client that returns one is not rate limited.
+        cookies: bool = boolean().default(true),
+        /// The server reveals the node's name to `dig +nsid` (RFC 5001) and `dig CH TXT id.server` (RFC 4892).
+        nsid: bool = boolean().default(false),
+        zones: Vec<ZoneSettings> = tables(),
+        rate: RateSettings = table(),
+        tcp: TcpSettings = table(),
+        /// The node's name.
+        node: String = internal(String::new),
+    }
 
-/// A zone, and the names in it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct ZoneSettings {
-    /// The zone, such as `cdn.example.`
-    pub name: String,
-    /// Names that lead to the PoPs, relative to the zone: `www`, `a.b`, `*` for all that are not named, `*.b`, and
-    /// `@` for the zone itself.
-    pub names: Vec<String>,
-    /// Name servers of the zone, the first of which is the primary in the SOA record.
-    pub nameservers: Vec<NameserverSettings>,
-    /// Mailbox of who is responsible, as a name (`hostmaster.cdn.example.`); `hostmaster` in the zone if empty.
-    pub contact: String,
-    /// Serial number of the SOA record.
-    pub serial: u32,
-    /// How long an answer with a PoP's addresses may be kept, in seconds. It bounds how long clients stay with a
-    /// PoP that died.
-    pub ttl_s: u32,
-    /// How long the zone's own records (SOA, NS, addresses of name servers) may be kept, in seconds.
-    pub zone_ttl_s: u32,
-    /// How long it may be kept that a name or type does not exist, in seconds (RFC 2308 section 5).
-    pub negative_ttl_s: u32,
-    /// The name at another CDN that is answered (CNAME) when no PoP can be; without it, addresses of all PoPs are. Not
-    /// at the zone itself, where no CNAME may be: there it is always addresses.
-    pub fallback: Option<String>,
-    /// PoPs in one answer.
-    pub pops_max: usize,
-    /// Addresses in one answer.
-    pub addresses_max: usize,
-    /// Protocols told by HTTPS records (RFC 9460), such as `["h3", "h2"]`; no such records if empty.
-    pub alpn: Vec<String>,
-    /// What else is in the zone. A name that is here is none that `*` stands for.
-    pub records: Vec<RecordSettings>,
-}
+    /// The server answers for these zones, at least one, and refuses queries for others.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct ZoneSettings {
+        /// The zone has this name, such as `"cdn.example."`.
+        name: String = text().required(),
+        /// These names lead to the PoPs. They are relative to the zone: `www`, `a.b`, `*.b`, `*` for all others, and
+        /// `@` for the apex.
+        names: Vec<String> = text().list_or(&["*"]),
+        nameservers: Vec<NameserverSettings> = tables(),
+        /// The SOA record has this mailbox, written as a name.
+        contact: String = text().computed("`hostmaster` in the zone", String::new),
+        /// The SOA record has this serial number.
+        serial: u32 = number(..).default(1),
+        /// The addresses of a PoP have this TTL. It bounds how long clients stay with a PoP that died.
+        ttl_s: u32 = seconds(..).default("20s"),
+        /// SOA and NS records and the addresses of name servers have this TTL.
+        zone_ttl_s: u32 = seconds(..).default("1h"),
+        /// Negative answers have this TTL (RFC 2308 section 5).
+        negative_ttl_s: u32 = seconds(..).default("1m"),
+        /// When no PoP is available, the answer is a CNAME to this name at another CDN. Without the key, and at the
+        /// apex, the answer has the addresses of the PoPs regardless.
+        fallback: Option<String> = text().optional(),
+        /// An answer names at most this many PoPs.
+        pops_max: usize = number(1..).default(1),
+        /// An answer has at most this many addresses.
+        addresses_max: usize = number(1..).default(4),
+        /// HTTPS records (RFC 9460) advertise these protocols, such as `["h3", "h2"]`. Without the key there are no
+        /// such records.
+        alpn: Vec<String> = text().list(),
+        records: Vec<RecordSettings> = tables(),
+    }
 
-/// An ordinary record.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct RecordSettings {
-    /// Its name, as in `names`.
-    pub name: String,
-    /// `TXT`, `MX`, `CAA` and so on. `NS` hands the name on to other servers.
-    #[serde(rename = "type")]
-    pub kind: String,
-    /// As in a zone file, such as `10 mail.example.com.`; of a TXT record the text itself.
-    pub value: String,
-    /// How long it may be kept, in seconds; none: `zone_ttl_s`.
-    #[serde(default)]
-    pub ttl_s: Option<u32>,
-}
+    /// These are the other records of the zone. `*` does not cover a name that has one.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct RecordSettings {
+        /// The record has this name, written as in `names`.
+        name: String = text().required(),
+        /// The record has this type, such as `TXT`, `MX` or `CAA`. `NS` delegates the name.
+        kind as "type": String = text().required(),
+        /// The data is written as in a zone file, such as `"10 mail.example.com."`. For TXT it is the text itself.
+        value: String = text().required(),
+        /// The record has this TTL.
+        ttl_s: Option<u32> = seconds(..).optional().shown("`zone_ttl_s`"),
+    }
 
-/// A name server of a zone.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct NameserverSettings {
-    /// Its name, absolute.
-    pub name: String,
-    /// Its addresses; needed when the name lies in the zone, and told by another zone when it does not.
-    pub addresses: Vec<IpAddr>,
-}
+    /// A zone needs at least one name server. The first is the primary in the SOA record.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct NameserverSettings {
+        /// The server has this absolute name.
+        name: String = text().required(),
+        /// The server has these addresses. They are required if its name lies in the zone.
+        addresses: Vec<IpAddr> = ip().list(),
+    }
 
-/// How many replies a block of clients may get over UDP.
-///
-/// As it comes, no resolver meets the limit: one that asks for each client network once per TTL of 20 s has 400,000 of
-/// them. Above it a reply has no records, so that forged queries gain next to nothing.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct RateSettings {
-    /// Replies per second to one block of clients; 0 for no limit.
-    pub replies_per_second: u32,
-    /// Replies that a block may get at once after a pause.
-    pub burst: u32,
-    /// Every so manieth reply above the limit is sent, empty and with TC set, so that a real client comes again over
-    /// TCP; 1 for all, 0 for none.
-    pub slip: u32,
-    /// Bits of an IPv4 address that make a block.
-    pub block_bits_v4: u8,
-    /// Bits of an IPv6 address that make a block.
-    pub block_bits_v6: u8,
-    /// Clients without a limit, beside this machine's loopback.
-    pub exempt: Vec<IpNet>,
-    /// Blocks remembered at a time; the one seen least recently gives way.
-    pub blocks_max: usize,
-}
+    /// Response rate limiting protects against reflection over UDP. The default is enough for a resolver that asks for
+    /// 400,000 client networks every 20 s. A reply above the limit has no records.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct RateSettings {
+        /// One block of clients gets this many replies per second; 0 means no limit.
+        replies_per_second: u32 = number(..).default(20_000),
+        /// A block may get this many replies at once after a pause.
+        burst: u32 = number(..).default(40_000),
+        /// Above the limit, one in this many queries gets an empty, truncated reply, so that a real client retries over
+        /// TCP. With 0, none does.
+        slip: u32 = number(..).default(1),
+        /// An IPv4 block has this prefix length.
+        block_bits_v4: u8 = number(1..=32).default(24),
+        /// An IPv6 block has this prefix length.
+        block_bits_v6: u8 = number(1..=128).default(56),
+        /// These clients have no limit. Loopback never has one.
+        exempt: Vec<IpNet> = network().list(),
+        /// The server tracks this many blocks and evicts the least recently seen.
+        blocks_max: usize = number(1..=1 << 24).default(65_536),
+    }
 
-/// Limits of TCP connections.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct TcpSettings {
-    /// Connections at a time; more are closed at once.
-    pub connections_max: usize,
-    /// Connections at a time from one address (IPv6: one /64).
-    pub connections_per_address_max: usize,
-    /// Time from one whole query to the next, in milliseconds.
-    pub idle_timeout_ms: u64,
-    /// Time for a client to take its replies, in milliseconds.
-    pub write_timeout_ms: u64,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            listen: Vec::new(),
-            udp_sockets: 0,
-            udp_bytes_max: 1232,
-            zones: Vec::new(),
-            client_bits_v4: 24,
-            client_bits_v6: 56,
-            cookies: true,
-            nsid: false,
-            node: String::new(),
-            rate: RateSettings::default(),
-            tcp: TcpSettings::default(),
-        }
+    /// These limits apply to DNS over TCP.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct TcpSettings {
+        /// The server accepts this many connections at a time.
+        connections_max: usize = number(1..=1 << 20).default(2000),
+        /// One IPv4 address or IPv6 /64 may have this many connections.
+        connections_per_address_max: usize = number(1..=1 << 20).default(100),
+        /// The next complete query must arrive within this time.
+        idle_timeout_ms: u64 = millis(1..=3_600_000).default("10s"),
+        /// A client must read its replies within this time.
+        write_timeout_ms: u64 = millis(1..=3_600_000).default("5s"),
     }
 }
 
-impl Default for ZoneSettings {
-    fn default() -> Self {
-        Self {
-            name: String::new(),
-            names: vec!["*".to_owned()],
-            nameservers: Vec::new(),
-            contact: String::new(),
-            serial: 1,
-            ttl_s: 20,
-            zone_ttl_s: 3600,
-            negative_ttl_s: 60,
-            fallback: None,
-            pops_max: 1,
-            addresses_max: 4,
-            alpn: Vec::new(),
-            records: Vec::new(),
+impl Settings {
+    /// Checks the zones and the PoPs of `[anycast]`, and tells the routes whether there is a fallback.
+    pub fn complete(&self, section: &Section<'_>, routes: Option<&mut traffic::Settings>) {
+        if let Err(error) = self.check() {
+            section.problem(&error.key, error.message);
         }
-    }
-}
-
-impl Default for RateSettings {
-    fn default() -> Self {
-        Self {
-            replies_per_second: 20_000,
-            burst: 40_000,
-            slip: 1,
-            block_bits_v4: 24,
-            block_bits_v6: 56,
-            exempt: Vec::new(),
-            blocks_max: 1 << 16,
+        section.ensure(!self.listen.is_empty(), "listen", "the server needs at least one address");
+        section.ensure(!self.zones.is_empty(), "zones", "there is nothing to answer for: add [[dns.zones]]");
+        if self.rate.replies_per_second > 0 && self.rate.burst == 0 {
+            section.problem("rate.burst", "found 0, but a rate limit needs a burst of at least 1");
         }
-    }
-}
-
-impl Default for TcpSettings {
-    fn default() -> Self {
-        Self {
-            connections_max: 2000,
-            connections_per_address_max: 100,
-            idle_timeout_ms: 10_000,
-            write_timeout_ms: 5_000,
+        let Some(routes) = routes.filter(|routes| !routes.places.is_empty()) else {
+            return section.problem("zones", "no PoP has addresses to answer with: add [[anycast.pops]]");
+        };
+        routes.has_fallback = self.zones.iter().all(|zone| zone.fallback.is_some());
+        for (pop, places) in &routes.places {
+            for message in places.clients.iter().filter_map(|prefix| self.check_clients(prefix).err()) {
+                section.problem("/anycast.pops", format!("`clients` of {pop}: {message}"));
+            }
         }
     }
 }

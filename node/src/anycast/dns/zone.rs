@@ -22,8 +22,6 @@ use super::{
 const REFRESH_S: i32 = 3600;
 const RETRY_S: i32 = 600;
 const EXPIRE_S: i32 = 604_800;
-/// What Ethernet carries over IPv6 in one piece; replies are not sent in fragments (RFC 9715 section 3.1).
-const UDP_BYTES_MAX: u64 = 1452;
 /// RFC 2181 section 8.
 pub(super) const TTL_MAX_S: u32 = i32::MAX as u32;
 
@@ -90,9 +88,7 @@ impl Node {
 }
 
 impl Zones {
-    /// Checks all settings, those without a zone too.
     pub(super) fn new(settings: &Settings) -> Result<Self, SettingsError> {
-        check(settings)?;
         let mut zones: Vec<Zone> = Vec::new();
         for (index, zone) in settings.zones.iter().enumerate() {
             let key = |key: &str| format!("zones[{index}].{key}");
@@ -350,28 +346,4 @@ pub(super) fn relative(text: &str, apex: &Name) -> Result<Name, ProtoError> {
 
 pub(super) fn bad_name(key: String, text: &str, error: &ProtoError) -> SettingsError {
     SettingsError::new(key, format!("{text:?} is not a name: {error}"))
-}
-
-fn check(settings: &Settings) -> Result<(), SettingsError> {
-    let number = |key: &str, found: u64, range: std::ops::RangeInclusive<u64>| {
-        let (least, most) = (*range.start(), *range.end());
-        let message = || format!("{found} is not between {least} and {most}");
-        if range.contains(&found) { Ok(()) } else { Err(SettingsError::new(key, message())) }
-    };
-    let rate = &settings.rate;
-    let tcp = &settings.tcp;
-    number("udp_sockets", settings.udp_sockets as u64, 0..=256)?;
-    number("udp_bytes_max", settings.udp_bytes_max.into(), 512..=UDP_BYTES_MAX)?;
-    number("client_bits_v4", settings.client_bits_v4.into(), 1..=32)?;
-    number("client_bits_v6", settings.client_bits_v6.into(), 1..=128)?;
-    number("rate.block_bits_v4", rate.block_bits_v4.into(), 1..=32)?;
-    number("rate.block_bits_v6", rate.block_bits_v6.into(), 1..=128)?;
-    number("rate.blocks_max", rate.blocks_max as u64, 1..=1 << 24)?;
-    if rate.replies_per_second > 0 {
-        number("rate.burst", rate.burst.into(), 1..=u64::from(u32::MAX))?;
-    }
-    number("tcp.connections_max", tcp.connections_max as u64, 1..=1 << 20)?;
-    number("tcp.connections_per_address_max", tcp.connections_per_address_max as u64, 1..=1 << 20)?;
-    number("tcp.idle_timeout_ms", tcp.idle_timeout_ms, 1..=3_600_000)?;
-    number("tcp.write_timeout_ms", tcp.write_timeout_ms, 1..=3_600_000)
 }

@@ -4,7 +4,8 @@ use tokio::io::{AsyncBufReadExt, BufReader, DuplexStream, Lines, ReadHalf, Write
 use super::*;
 
 fn settings() -> Settings {
-    serde_json::from_str(r#"{"asn": 64512, "prefixes": ["192.0.2.0/24", "198.51.100.0/24"]}"#).unwrap()
+    let prefixes = ["192.0.2.0/24", "198.51.100.0/24"].map(|prefix| prefix.parse().unwrap()).to_vec();
+    Settings { asn: 64512, prefixes, ..Settings::default() }
 }
 
 fn advert(prefix: &str, med: u32) -> Advert {
@@ -55,14 +56,6 @@ fn only_what_changed_is_said() {
     );
     assert_eq!(said(&mut told, &[]), ["withdraw route 192.0.2.0/24 next-hop self"]);
     assert!(said(&mut told, &[]).is_empty());
-}
-
-#[test]
-fn an_as_number_that_is_nobodys_is_refused() {
-    assert_eq!(settings().problem(), None);
-    for asn in [0, 23_456] {
-        assert_eq!(Settings { asn, ..settings() }.problem().map(|(key, _)| key), Some("asn"));
-    }
 }
 
 /// ExaBGP, played by a test.

@@ -9,7 +9,7 @@ use std::{
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
 use prometheus_client::registry::Unit;
 
-use crate::{config::NodeSettings, metrics::Exposition};
+use crate::{identity::NodeSettings, metrics::Exposition};
 
 /// Ticks of a second in `/proc`: `USER_HZ`, which Linux keeps at 100 for all programs.
 const TICKS_PER_S: f64 = 100.0;

@@ -95,7 +95,7 @@ fn flags_of_the_mesh_become_keys() {
     let line = "starling node --mesh 127.0.0.1:7000 --peer a:1 --peer b:2 --cluster-key-pub c --ticket t --weight 50 \
                 --region-expect 3";
     let Command::Node(options) = parse(line).unwrap().command else { panic!("a node") };
-    let flags = options.flags();
+    let flags = options.keys.flags();
     assert_eq!(flags["node.peers"].values, ["a:1", "b:2"]);
     for (key, flag) in [
         ("node.mesh", "--mesh"),

@@ -9,6 +9,7 @@ use starling_proto::{
 };
 
 use super::*;
+use crate::mesh::MeshSettings;
 
 fn node(keys: &str) -> String {
     format!("[node]\nname = 'lon-1'\nregion = 'eu'\npop = 'lon'\n{keys}\n{SHOP}")
@@ -83,8 +84,8 @@ fn a_mesh_on_loopback_is_open_and_its_log_is_that_of_the_region() {
     let keys = "mesh = '127.0.0.1:7000'\npeers = ['127.0.0.1:7001', 'lon-2.example:7000', '[::1]:7002']\nweight = 200";
     let mesh = mesh(keys);
     assert!(mesh.is_open() && mesh.ticket.is_none());
-    assert_eq!(mesh.peers, ["127.0.0.1:7001", "lon-2.example:7000", "[::1]:7002"]);
-    assert_eq!((mesh.weight, mesh.members.summary_ms), (200, 2000));
+    assert_eq!(mesh.gossip.peers, ["127.0.0.1:7001", "lon-2.example:7000", "[::1]:7002"]);
+    assert_eq!((mesh.gossip.weight, mesh.gossip.members.summary_ms), (200, 2000));
     assert_eq!(mesh.link.listen_quic, "127.0.0.1:0".parse().unwrap());
     assert_eq!(parsed(&node(keys)).unwrap().store.region, "eu");
     for wrong in ["a", "a:", ":7000", "a:0", "a:65536", "a:+1", "::1:7000", "a b:1", "http://a:1"] {
@@ -168,17 +169,20 @@ fn suspicion_needs_two_heartbeats_and_a_verdict_more_than_suspicion() {
         "mesh = '127.0.0.1:0'\n[mesh]\nheartbeat_ms = '1s'\nsuspect_after_ms = 1999\ndead_after_ms = 1999\n\
          forget_after_ms = '1s'\nconnections_max = 8\nconnections_target = 9\nshard_bytes = 1_048_577",
     ));
-    for (key, line) in
-        ["suspect_after_ms", "dead_after_ms", "forget_after_ms", "connections_target", "shard_bytes"]
-            .iter()
-            .zip(&found)
-    {
-        assert!(line.starts_with(&format!("site.toml:6:1: mesh.{key}: ")), "{line}");
+    let expected = [
+        "8:20: mesh.suspect_after_ms",
+        "9:17: mesh.dead_after_ms",
+        "10:19: mesh.forget_after_ms",
+        "12:22: mesh.connections_target",
+        "13:15: mesh.shard_bytes",
+    ];
+    for (start, line) in expected.iter().zip(&found) {
+        assert!(line.starts_with(&format!("site.toml:{start}: ")), "{line}");
     }
     assert_eq!(found.len(), 5, "{found:?}");
     let quick =
         mesh("mesh = '127.0.0.1:0'\n[mesh]\nheartbeat_ms = 50\nsuspect_after_ms = 100\ndead_after_ms = 101");
-    assert_eq!((quick.members.heartbeat_ms, quick.members.summary_ms), (50, 200));
+    assert_eq!((quick.gossip.members.heartbeat_ms, quick.gossip.members.summary_ms), (50, 200));
 }
 
 #[test]
@@ -199,7 +203,6 @@ fn others_are_told_where_to_come_from_outside() {
 #[test]
 fn a_region_has_settings_of_its_own_and_a_flag_says_how_many_form_it() {
     let usual = mesh("mesh = '127.0.0.1:0'").region;
-    assert_eq!(usual, RegionSettings::default());
     assert_eq!((usual.expect, usual.voters_max), (None, 5));
     let ms = Duration::from_millis;
     assert_eq!((usual.heartbeat, usual.election, usual.fence), (ms(250), ms(2_000), ms(5_000)));
@@ -209,14 +212,8 @@ fn a_region_has_settings_of_its_own_and_a_flag_says_how_many_form_it() {
          fence_ms = '1s'",
     );
     let set = parsed(&text).unwrap().mesh.unwrap().region;
-    let expected = RegionSettings {
-        expect: Some(7),
-        voters_max: 9,
-        heartbeat: ms(100),
-        election: ms(300),
-        fence: ms(1_000),
-    };
-    assert_eq!(set, expected);
+    assert_eq!((set.expect, set.voters_max), (Some(7), 9));
+    assert_eq!((set.heartbeat, set.election, set.fence), (ms(100), ms(300), ms(1_000)));
     let environment = |name: &str| Sources {
         environment: BTreeMap::from([(name.to_owned(), "3".to_owned())]),
         ..Sources::default()
@@ -231,7 +228,7 @@ fn a_region_has_settings_of_its_own_and_a_flag_says_how_many_form_it() {
     both.environment.clear();
     let alone = parse("site.toml", SHOP, &both).unwrap_err().to_string();
     assert!(
-        alone.starts_with("--region-expect: node.region_expect: means nothing without a mesh"),
+        alone.starts_with("--region-expect: node.region_expect: the key means nothing without a mesh"),
         "{alone}"
     );
     let voters = parse("site.toml", &text, &environment("STARLING_REGION_VOTERS_MAX")).unwrap();
@@ -246,11 +243,10 @@ fn a_wrong_region_is_told_with_what_would_go_wrong() {
     ));
     let expected = [
         "site.toml:6:17: node.region_expect: found 0, but this is a whole number from 1 to 65535",
-        "site.toml:7:1: region.voters_max: found 4, but this is an odd number: one voter more than an odd number of them \
-         survives no more losses",
-        "site.toml:7:1: region.election_ms: is less than three heartbeats (`heartbeat_ms`): a lost message would cost the \
-         leader its place",
-        "site.toml:7:1: region.fence_ms: is less than 1000 ms: leases would run out on their way, and services with \
+        "site.toml:8:14: region.voters_max: found 4, but this is an odd number: one more voter survives no more losses",
+        "site.toml:10:15: region.election_ms: the time is less than three heartbeats (`heartbeat_ms`): one lost message \
+         would cause an election",
+        "site.toml:11:12: region.fence_ms: the time is less than 1000 ms: leases would expire in transit, and services with \
          freshness = \"strict\" would ask the origin for every hit",
         "site.toml:12:1: region.voter_max: there is no such key in `region`; did you mean `voters_max`?",
     ];
@@ -265,9 +261,15 @@ fn a_wrong_region_is_told_with_what_would_go_wrong() {
     assert_eq!(most, Duration::from_secs(3600));
     for wrong in ["3600001", "'2h'"] {
         let found = problems(&fence(wrong));
-        assert!(found[0].contains("region.fence_ms: is more than 3600000 ms: a node"), "{wrong}: {found:?}");
+        assert!(
+            found[0].contains("region.fence_ms: the time is more than 3600000 ms: a node"),
+            "{wrong}: {found:?}"
+        );
         assert_eq!(found.len(), 1, "{wrong}: {found:?}");
     }
     // A mistake in the section is told to a node that stands alone, too.
-    assert!(problems(&node("[region]\nfence_ms = 1"))[0].contains("region.fence_ms: is less than 1000 ms"));
+    assert!(
+        problems(&node("[region]\nfence_ms = 1"))[0]
+            .contains("region.fence_ms: the time is less than 1000 ms")
+    );
 }

@@ -36,7 +36,7 @@ fn a_mistake_is_told_with_its_line_as_in_the_file() {
     let expected = [
         (
             "hosts = '*'\norigins = 'ftp://a'\n",
-            "service shop:2:11: origins[0]: found \"ftp://a\", but an origin is `http://host:port`, \
+            "service shop:2:11: origins: found \"ftp://a\", but an origin is `http://host:port`, \
              `https://host:port` or `h2c://host:port`, perhaps with a path: the scheme is another one",
         ),
         (
@@ -45,14 +45,14 @@ fn a_mistake_is_told_with_its_line_as_in_the_file() {
         ),
         (
             "name = 'blog'\nhosts = '*'\norigins = 'http://a'\n",
-            "service shop: name: found \"blog\", but this is the definition of \"shop\"",
+            "service shop:1:8: name: found \"blog\", but this is the definition of \"shop\"",
         ),
         (
             "hosts = '*'\norigins = 'http://a'\npolicy.object_lifetime_max_ms = '2d'\n",
             "is longer than `store.object_lifetime_max_ms` (86400000)",
         ),
         ("hosts = \n", "service shop:1:"),
-        ("", "service shop: hosts: missing: a list such as"),
+        ("", "service shop: hosts: missing: the key is required. The service answers for these hosts"),
     ];
     for (text, message) in expected {
         assert!(problem(text).contains(message), "{text}: {}", problem(text));
@@ -85,6 +85,6 @@ fn a_node_of_a_mesh_may_begin_with_nothing_to_serve() {
     let token = "[[admin.tokens]]\nname = 'ci'\ntoken = '0123456789abcdef'\nscopes = ['purge']\nservices = ['later']\n";
     parsed(&format!("[node]\nmesh = '127.0.0.1:7000'\n{token}")).expect("its services may come later");
     assert!(
-        problems(&format!("{token}{SHOP}"))[0].contains("names the service \"later\", which there is not")
+        problems(&format!("{token}{SHOP}"))[0].contains("names the service \"later\", which does not exist")
     );
 }

@@ -31,21 +31,21 @@ pub use self::{
     observation::{Observation, Observe, OriginId, OriginState, Traffic},
     rules::Thresholds,
 };
-use super::{Endpoint, Peers, endpoint::Health};
+use super::{Endpoint, Peers, endpoint::Health, settings::EndpointKeys};
 use crate::{
     clock::unix_ms,
     metrics::{Counter, Exposition},
 };
 
-/// What an operator may set.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// The webhook.
-    pub endpoint: Endpoint,
-    /// The pause between two rounds.
-    pub interval: Duration,
-    /// When alerts fire.
-    pub thresholds: Thresholds,
+starling_proto::settings! {
+    /// With this section, the mesh sends [alerts](alerts.md) to a webhook.
+    #[derive(Clone, Debug)]
+    pub struct Settings {
+        endpoint: Endpoint = flatten().convert(EndpointKeys::build),
+        /// The rules are evaluated at this interval.
+        interval as "interval_ms": Duration = duration().default("10s"),
+        thresholds: Thresholds = flatten(),
+    }
 }
 
 /// The evaluator's question to each node.

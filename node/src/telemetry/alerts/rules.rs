@@ -14,19 +14,22 @@ const ERROR_RATE_HIGH: &str = "ErrorRateHigh";
 /// The window of the ratios moves in this many steps.
 const WINDOW_STEPS: u64 = 30;
 
-/// When alerts fire.
-#[derive(Clone, Copy, Debug)]
-pub struct Thresholds {
-    /// How long a problem lasts before its alert fires, and is gone before the alert is resolved.
-    pub for_ms: u64,
-    /// A service with a lower hit ratio has a problem.
-    pub hit_ratio_min_percent: u64,
-    /// A service with a higher share of 5xx responses has a problem.
-    pub errors_max_percent: u64,
-    /// The time over which both ratios are taken.
-    pub window_ms: u64,
-    /// Fewer requests in that time are not judged. It is at least 1.
-    pub requests_min: u64,
+starling_proto::settings! {
+    /// The keys of `[alerts]` that decide when an alert fires.
+    #[derive(Clone, Copy, Debug)]
+    pub struct Thresholds {
+        /// An alert fires after its condition has held for this long, and resolves after it has been absent for as
+        /// long.
+        for_ms: u64 = millis(..).default("30s"),
+        /// A service with a lower hit ratio raises `HitRatioLow`. 0 turns the rule off.
+        hit_ratio_min_percent: u64 = percent().default(50),
+        /// A service with a higher share of 5xx responses raises `ErrorRateHigh`. 100 turns the rule off.
+        errors_max_percent: u64 = percent().default(5),
+        /// Both ratios are measured over this time.
+        window_ms: u64 = millis(..).default("5m"),
+        /// Both rules skip a service that has fewer requests in that time.
+        requests_min: u64 = number(1..).default(100),
+    }
 }
 
 /// One node in one round.

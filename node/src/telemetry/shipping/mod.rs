@@ -11,7 +11,7 @@ mod batcher;
 mod sink;
 mod spool;
 
-use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
 use parking_lot::Mutex;
 use prometheus_client::registry::Unit;
@@ -19,34 +19,11 @@ use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 
 use self::{batcher::Batcher, sink::Sink};
-use super::{Endpoint, Filter, Format, NodeLabels};
+use super::{NodeLabels, SinkSettings};
 use crate::{
     access_log::{AccessLog, Subscriber},
     metrics::Exposition,
 };
-
-/// One `[[logs]]`.
-#[derive(Clone, Debug)]
-pub struct SinkSettings {
-    /// Names its spool and its metrics.
-    pub name: String,
-    /// The receiver.
-    pub endpoint: Endpoint,
-    /// The shape of a line.
-    pub format: Format,
-    /// Which requests are sent.
-    pub filter: Filter,
-    /// The share of those that is sent.
-    pub sample_percent: u32,
-    /// Whether batches are compressed.
-    pub gzip: bool,
-    /// The largest batch, before compression.
-    pub batch_bytes_max: usize,
-    /// The longest that a line waits for its batch to fill.
-    pub flush: Duration,
-    /// Beyond this the oldest batches are dropped.
-    pub spool_bytes_max: u64,
-}
 
 pub(super) struct Shipping {
     dir: PathBuf,

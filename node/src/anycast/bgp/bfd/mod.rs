@@ -24,7 +24,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -36,41 +36,19 @@ pub use self::packet::State;
 const PORT: u16 = 3784;
 const PORT_MULTIHOP: u16 = 4784;
 
-/// How fast the other side is missed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct Settings {
-    /// Between two packets, both ways, in milliseconds.
-    pub interval_ms: u32,
-    /// So many packets missing are one side missing.
-    pub multiplier: u8,
-    /// The node's runtime has not moved for so long, in milliseconds: the router is told that it is gone.
-    pub stall_ms: u64,
-    /// The router speaks as over several hops, though there is one: BIRD does inside an AS unless it is told `direct`.
-    pub multihop: bool,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        // A busy machine is late by a third of a second now and then. To be taken for dead costs more than what a
-        // dead node loses meanwhile.
-        Self { interval_ms: 300, multiplier: 3, stall_ms: 2_000, multihop: false }
-    }
-}
-
-impl Settings {
-    pub(super) fn problems(&self) -> Vec<(&'static str, String)> {
-        let mut problems = Vec::new();
-        if !(10..=60_000).contains(&self.interval_ms) {
-            problems.push(("bfd.interval_ms", format!("{} is not between 10 and 60000", self.interval_ms)));
-        }
-        if !(1..=50).contains(&self.multiplier) {
-            problems.push(("bfd.multiplier", format!("{} is not between 1 and 50", self.multiplier)));
-        }
-        if !(500..=600_000).contains(&self.stall_ms) {
-            problems.push(("bfd.stall_ms", format!("{} is not between 500 and 600000", self.stall_ms)));
-        }
-        problems
+starling_proto::settings! {
+    /// With this table, which may be empty, the router detects a frozen node by BFD, long before the hold time ends.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct Settings {
+        /// Both sides send packets at this interval. A busy machine is sometimes 300 ms late, and a false alarm costs
+        /// more than slow detection.
+        interval_ms: u32 = millis(10..=60_000).default("300ms"),
+        /// A side counts as down after this many missed packets.
+        multiplier: u8 = number(1..=50).default(3),
+        /// The node reports itself as down when its runtime has stalled for this long.
+        stall_ms: u64 = millis(500..=600_000).default("2s"),
+        /// The router uses multihop BFD. BIRD does so within an AS unless the session is `direct`.
+        multihop: bool = boolean().default(false),
     }
 }
 

@@ -253,11 +253,6 @@ fn settings_that_cannot_be_are_named() {
         (|s| s.zones[0].pops_max = 0, "zones[0].pops_max"),
         (|s| s.zones[0].addresses_max = 0, "zones[0].addresses_max"),
         (|s| s.zones[0].alpn = vec![String::new()], "zones[0].alpn"),
-        (|s| s.udp_bytes_max = 511, "udp_bytes_max"),
-        (|s| s.udp_bytes_max = 1453, "udp_bytes_max"),
-        (|s| s.client_bits_v4 = 33, "client_bits_v4"),
-        (|s| (s.rate.replies_per_second, s.rate.burst) = (1, 0), "rate.burst"),
-        (|s| s.tcp.connections_max = 0, "tcp.connections_max"),
     ];
     assert_eq!(settings().check(), Ok(()));
     for (change, key) in table {
@@ -266,13 +261,4 @@ fn settings_that_cannot_be_are_named() {
         let SettingsError { key: found, .. } = settings.check().expect_err(key);
         assert_eq!(found, *key);
     }
-}
-
-#[test]
-fn settings_are_read_from_what_an_operator_writes_and_a_wrong_key_is_told() {
-    let read = |text| serde_json::from_str::<Settings>(text);
-    let written =
-        read(r#"{"listen": ["127.0.0.1:53"], "zones": [{"name": "cdn.example.", "ttl_s": 5}]}"#).unwrap();
-    assert_eq!((written.zones[0].ttl_s, written.udp_bytes_max), (5, 1232));
-    assert!(read(r#"{"zones": [{"ttl": 5}]}"#).is_err());
 }

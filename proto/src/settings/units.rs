@@ -34,6 +34,27 @@ pub(super) fn millis(text: &str) -> Option<u64> {
     scaled(number, factor)
 }
 
+/// `20` (seconds), `20s`, `5m`.
+pub(super) fn seconds(text: &str) -> Option<u64> {
+    let (number, unit) = split(text)?;
+    let ms = if unit.is_empty() { scaled(number, 1_000) } else { millis(text) }?;
+    ms.is_multiple_of(1_000).then_some(ms / 1_000)
+}
+
+pub(super) fn show_bytes(bytes: u64) -> String {
+    show(bytes, &[(1 << 40, "TiB"), (1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")], "B")
+}
+
+pub(super) fn show_millis(ms: u64) -> String {
+    show(ms, &[(3_600_000, "h"), (60_000, "m"), (1_000, "s")], "ms")
+}
+
+fn show(number: u64, units: &[(u64, &str)], base: &str) -> String {
+    let (factor, unit) =
+        units.iter().copied().find(|(factor, _)| number.is_multiple_of(*factor)).unwrap_or((1, base));
+    format!("{}{unit}", number / factor)
+}
+
 /// A time on a command line, where a bare number would be ambiguous: `5s`, `250ms`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     match split(text) {
@@ -78,6 +99,7 @@ mod tests {
         assert_eq!(millis("1.5h"), Some(5_400_000));
         assert_eq!(millis("-1s"), None);
         assert_eq!(millis("soon"), None);
+        assert_eq!(["20", "5m", "1500ms", "1.5"].map(seconds), [Some(20), Some(300), None, None]);
         assert!(parse_duration("5").is_err());
         assert_eq!(parse_duration("250ms"), Ok(Duration::from_millis(250)));
     }

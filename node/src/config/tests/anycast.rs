@@ -1,4 +1,4 @@
-//! Mistakes in `[anycast]` and `[dns]`: `starling config check` names the key of each.
+//! Mistakes in `[anycast]` and `[dns]` are reported by their keys.
 
 use super::*;
 
@@ -34,7 +34,7 @@ step_ms = "5s"
 name = "transit-a"
 levels = ["64500:101"]
 
-[[anycast.takers]]
+[[anycast.failover_pops]]
 pop = "ams"
 provider = "transit-a"
 share = 2
@@ -46,7 +46,7 @@ latitude = 51.5
 longitude = -0.1
 clients = ["10.1.0.0/16"]
 
-[[anycast.by_hand]]
+[[anycast.overrides]]
 prefix = "192.0.2.0/24"
 prepends = 1
 
@@ -116,7 +116,7 @@ alpn = ["h2"]
 records = [{ name = "@", type = "MX", value = "10 mail.example.com." }]
 "#;
 
-/// What is written instead of what, and the key that is to be named.
+/// Each row has a text, its replacement, and the key that the problem must name.
 const MISTAKES: &[(&str, &str, &str)] = &[
     (r#""192.0.2.0/24", "2001"#, r#""192.0.2.0/33", "2001"#, "anycast.prefixes[0]"),
     (r#""192.0.2.0/24", "2001"#, r#""192.0.2.1/24", "2001"#, "anycast.prefixes[0]"),
@@ -129,7 +129,7 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     ("fail_after_ms = \"1s\"", "fail_after_ms = \"soon\"", "anycast.fail_after_ms"),
     ("capacity = 4000", "capacity = 0", "anycast.capacity"),
     ("capacity = 4000", "capacities = 4000", "anycast.capacities"),
-    ("low_percent = 60", "low_percent = 60\ntaker_percent = 95", "anycast.load.taker_percent"),
+    ("low_percent = 60", "low_percent = 60\nfailover_percent = 95", "anycast.load.failover_percent"),
     ("next_hop_v6 = \"2001:db8::2\"\n", "", "anycast.bgp.peers"),
     ("[anycast.exabgp]\nasn = 64512", "[anycast.exabgp]\nasn = 0", "anycast.exabgp.asn"),
     ("high_percent = 90", "high_percent = 70", "anycast.load.target_percent"),
@@ -141,22 +141,22 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     ("step_ms = \"5s\"", "step_s = 5", "anycast.drain.step_s"),
     ("name = \"transit-a\"\n", "", "anycast.providers[0].name"),
     ("levels = [\"64500:101\"]", "", "anycast.providers[0].levels"),
-    ("provider = \"transit-a\"", "provider = \"transit-b\"", "anycast.takers[0].provider"),
-    ("share = 2", "share = 0", "anycast.takers[0].share"),
-    ("pop = \"ams\"\n", "", "anycast.takers[0].pop"),
+    ("provider = \"transit-a\"", "provider = \"transit-b\"", "anycast.failover_pops[0].provider"),
+    ("share = 2", "share = 0", "anycast.failover_pops[0].share"),
+    ("pop = \"ams\"\n", "", "anycast.failover_pops[0].pop"),
     ("ipv4 = [\"203.0.113.1\"]", "", "anycast.pops[0].ipv4"),
     ("ipv4 = [\"203.0.113.1\"]", "ipv4 = [\"2001:db8::1\"]", "anycast.pops[0].ipv4"),
     ("latitude = 51.5", "latitude = 151.5", "anycast.pops[0].latitude"),
     ("longitude = -0.1\n", "", "anycast.pops[0].longitude"),
     ("clients = [\"10.1.0.0/16\"]", "clients = [\"10.1.1.0/16\"]", "anycast.pops[0].clients[0]"),
-    ("prefix = \"192.0.2.0/24\"", "prefix = \"198.51.100.0/24\"", "anycast.by_hand[0].prefix"),
+    ("prefix = \"192.0.2.0/24\"", "prefix = \"198.51.100.0/24\"", "anycast.overrides[0].prefix"),
     ("asn = 64512\nrouter_id", "asn = 0\nrouter_id", "anycast.bgp.asn"),
     ("router_id = \"10.0.0.2\"", "router_id = \"0.0.0.0\"", "anycast.bgp.router_id"),
-    ("router_id = \"10.0.0.2\"", "", "anycast.bgp: missing field `router_id`"),
+    ("router_id = \"10.0.0.2\"", "", "anycast.bgp.router_id"),
     ("address = \"10.0.0.1\"", "address = \"fe80::1\"", "anycast.bgp.peers[0].address"),
     ("asn = 64500", "asn = 23456", "anycast.bgp.peers[0].asn"),
     ("hold_s = 9", "hold_s = 2", "anycast.bgp.peers[0].hold_s"),
-    ("hold_s = 9", "hold = 9", "anycast.bgp: unknown field `hold`"),
+    ("hold_s = 9", "hold = 9", "anycast.bgp.peers[0].hold"),
     ("password = \"s3cret\"", "password = \"\"", "anycast.bgp.peers[0].password"),
     ("password = \"s3cret\"", "password_file = \"/nowhere\"", "anycast.bgp.peers[0].password_file"),
     ("fail_after_ms = \"1s\"", "without_address = \"maybe\"", "anycast.without_address"),
@@ -166,10 +166,10 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     ("protocol = \"starling\"", "via_v4 = \"10.0.0.2\"", "anycast.bird.via_v6"),
     ("protocol = \"starling\"", "via_v6 = \"2001:db8:1::2\"", "anycast.bird.via_v4"),
     ("next_hop_v6 = \"2001:db8:1::2\"\n", "", "anycast.exabgp.next_hop_v6"),
-    ("[anycast.exabgp]\nasn = 64512", "[anycast.exabgp]", "anycast.exabgp: missing field `asn`"),
+    ("[anycast.exabgp]\nasn = 64512", "[anycast.exabgp]", "anycast.exabgp.asn"),
     ("every_ms = 50", "every_ms = 0", "anycast.ask.every_ms"),
     ("silence_ms = 300", "silence_ms = 50", "anycast.ask.silence_ms"),
-    ("listen = [\"127.0.0.1:5353\"]", "listen = [\"127.0.0.1\"]", "dns"),
+    ("listen = [\"127.0.0.1:5353\"]", "listen = [\"127.0.0.1\"]", "dns.listen[0]"),
     ("listen = [\"127.0.0.1:5353\"]", "", "dns.listen"),
     ("udp_bytes_max = 1232", "udp_bytes_max = 100", "dns.udp_bytes_max"),
     ("client_bits_v4 = 24", "client_bits_v4 = 33", "dns.client_bits_v4"),
@@ -193,43 +193,63 @@ const MISTAKES: &[(&str, &str, &str)] = &[
         "",
         "dns.zones",
     ),
+    ("10.1.0.0/16", "10.1.0.0/25", "anycast.pops"),
+    ("low_percent = 60", "settle_ms = 0", "anycast.load.settle_ms"),
+    ("prepends_max = 3", "prepends_max = 0\nmed_step = 0", "anycast.med_step"),
+    ("[\"64512:71\"]\nlevel_attributes = true", "[]\nlevel_attributes = false", "anycast.med_step"),
+    ("\"10.0.0.1\"", "'ff02::1'", "anycast.bgp.peers[0].address"),
+    ("hold_s = 9", "local = '2001:db8::9'", "anycast.bgp.peers[0].local"),
+    ("hold_s = 9", "retry_min_ms = '20s'", "anycast.bgp.peers[0].retry_min_ms"),
+    ("interval_ms = 100", "multiplier = 0", "anycast.bgp.peers[0].bfd.multiplier"),
+    ("protocol = \"starling\"", "protocol = '4x'", "anycast.bird.protocol"),
+    ("asn = 64512\nprotocol", "asn = 65535\nprotocol", "anycast.bird.asn"),
+    ("/run/bird/starling.conf", "/", "anycast.bird.file"),
+    ("udp_bytes_max = 1232", "udp_bytes_max = 1453", "dns.udp_bytes_max"),
+    ("idle_timeout_ms = 10000", "connections_max = 0", "dns.tcp.connections_max"),
 ];
 
-#[tokio::test(flavor = "multi_thread")]
-async fn each_mistake_is_refused_by_its_key() {
-    let _turn = beside_others().await;
-    let dir = tempfile::tempdir().expect("a temporary directory can be made");
-    let file = dir.path().join("starling.toml");
-    let path = file.display().to_string();
-    let check = async |text: &str| {
-        std::fs::write(&file, text).expect("the configuration can be written");
-        starling(&["config", "check", &path]).await
-    };
-    let good = check(GOOD).await;
-    assert_eq!(good.code, DONE, "{good:?}");
-    let mut missed = Vec::new();
+#[test]
+fn each_mistake_is_refused_by_its_key() {
+    parsed(GOOD).unwrap();
     for (from, to, key) in MISTAKES {
-        assert_eq!(GOOD.matches(from).count(), 1, "{from:?} is not once in what is right");
-        let refused = check(&GOOD.replace(from, to)).await;
-        // The place, the key and what is wrong with it: `FILE:LINE:COLUMN: KEY: WORDS`. What is missing in a table that
-        // a door reads itself is named by the words.
-        let is_named = refused.stderr.lines().any(|line| is_at(line, key));
-        if !is_named || refused.code != FAILED {
-            missed.push(format!("{key} for {to:?} instead of {from:?}: {refused:?}"));
-        }
+        assert_eq!(GOOD.matches(from).count(), 1, "{from:?}");
+        let error = parsed(&GOOD.replace(from, to)).expect_err(key);
+        let is_named = |problem: &Problem| problem.key == *key && matches!(problem.place, Place::File { .. });
+        assert!(error.problems.iter().any(is_named), "{key}: {error}");
     }
-    assert!(missed.is_empty(), "{missed:#?}");
-    let refused = check(&GOOD.replace("\"10.1.0.0/16\"", "\"10.1.0.0/25\"")).await;
-    assert!(
-        refused.code == FAILED && refused.stderr.contains("anycast.pops: `clients` of eu/lon"),
-        "{refused:?}"
-    );
 }
 
-/// Whether a line of the check is a problem with this key, at some line of the file.
-fn is_at(line: &str, key: &str) -> bool {
-    let Some((place, problem)) = line.split_once(": ") else { return false };
-    let rest = problem.strip_prefix(key).unwrap_or_default();
-    let is_place = place.split_once("starling.toml:").is_some_and(|(_, at)| !at.is_empty());
-    is_place && (rest.starts_with(": ") || key.contains("field") && problem.starts_with(key))
+#[test]
+fn routers_differ_in_address_or_without_bfd_in_port() {
+    let bgp = |peers: &str| {
+        format!(
+            "{SHOP}[anycast]\nprefixes = '192.0.2.0/24'\n[anycast.bgp]\nasn = 1\nrouter_id = '10.0.0.2'\n{peers}"
+        )
+    };
+    let two = |second| bgp(&("[[anycast.bgp.peers]]\naddress = '10.0.0.1'\nasn = 2\n".repeat(2) + second));
+    assert!(problems(&bgp(""))[0].contains("anycast.bgp.peers: there is no router"));
+    parsed(&two("port = 1790")).unwrap();
+    for second in ["", "port = 1790\nbfd = {}"] {
+        assert!(problems(&two(second))[0].contains("anycast.bgp.peers[1].address"), "{second}");
+    }
+}
+
+#[test]
+fn no_output_repeats_a_password() {
+    assert!(!format!("{:?}", parsed(GOOD).unwrap()).contains("s3cret"));
+    for wrong in ["1234", "-1234", "1234.5", &format!("'{}'", "1234".repeat(21))] {
+        let found = problems(&GOOD.replace("\"s3cret\"", wrong)).concat();
+        assert!(found.contains("peers[0].password") && !found.contains("1234"), "{found}");
+    }
+}
+
+#[test]
+fn announcers_and_dns_take_units_flags_and_variables() {
+    let text = GOOD.replace("hold_s = 9", "hold_s = '1m'").replace("= 1232", "= '1KiB'");
+    let sources =
+        sources("--set dns.tcp.idle_timeout_ms=5s", &[("STARLING_ANYCAST_BGP_ROUTER_ID", "10.0.0.3")]);
+    let config = parse("site.toml", &text, &sources).unwrap();
+    let (bgp, dns) = (config.anycast.unwrap().bgp.unwrap(), config.dns.unwrap());
+    assert_eq!((bgp.peers[0].hold_s, bgp.router_id.octets()), (60, [10, 0, 0, 3]));
+    assert_eq!((dns.udp_bytes_max, dns.tcp.idle_timeout_ms), (1024, 5_000));
 }

@@ -1,0 +1,85 @@
+//! Lays flags and environment variables over the values of the file.
+
+use starling_proto::settings::{Content, Entry, Key, Shape, Source, Value, join, steps};
+
+use super::{
+    Place, Problem, Sources, aliases,
+    problem::did_you_mean,
+    schema::{settable_keys, split, variable},
+};
+
+/// These variables belong to flags that stand for no key.
+const OTHER_VARIABLES: [&str; 4] =
+    ["STARLING_CA_FILE", "STARLING_CONFIG", "STARLING_ORIGIN", "STARLING_TOKEN"];
+
+pub(super) fn apply(root: &mut Value, sources: &Sources) {
+    for key in settable_keys() {
+        let flag = spellings(key).find_map(|path| sources.flags.get(&path));
+        let given = flag.map(|given| (&given.flag, &given.values[..])).or_else(|| {
+            let (name, value) =
+                spellings(key).find_map(|path| sources.environment.get_key_value(&variable(&path)))?;
+            Some((name, std::slice::from_ref(value)))
+        });
+        let Some((name, texts)) = given else { continue };
+        let value = |content| Value { content, source: Source::Named(name.clone()) };
+        let content = if key.shape == Shape::List {
+            let items =
+                texts.iter().flat_map(|text| text.split(',')).map(str::trim).filter(|text| !text.is_empty());
+            Content::List(items.map(|text| value(Content::Text(text.to_owned()))).collect())
+        } else {
+            Content::Text(texts.last().cloned().unwrap_or_default())
+        };
+        if let Some(slot) = steps(&key.path).try_fold(&mut *root, |table, (name, _)| slot(table, name)) {
+            *slot = value(content);
+        }
+    }
+}
+
+pub(super) fn unknown_flags(sources: &Sources) -> Vec<Problem> {
+    let keys = settable_keys();
+    let known: Vec<String> = keys.iter().copied().flat_map(spellings).collect();
+    let unknown = sources.flags.iter().filter(|(path, _)| !known.contains(path));
+    let problems = unknown.map(|(path, given)| {
+        let message = match did_you_mean(path, keys.iter().map(|key| key.path.as_str())) {
+            Some(meant) => format!("there is no such key; did you mean `{meant}`?"),
+            None => "there is no such key, or it can be set in a file only".to_owned(),
+        };
+        Problem::new(Place::Named(given.flag.clone()), path, &message)
+    });
+    problems.collect()
+}
+
+/// Warns of variables that look like ours and set nothing, except those that Kubernetes generates for each service.
+pub(super) fn unknown_variables(sources: &Sources) -> Vec<String> {
+    let keys = settable_keys();
+    let documented: Vec<String> = keys.iter().map(|key| variable(&key.path)).collect();
+    let mut known: Vec<String> =
+        keys.iter().copied().flat_map(spellings).map(|path| variable(&path)).collect();
+    known.extend(keys.iter().filter_map(|key| key.flag?.variable).chain(OTHER_VARIABLES).map(str::to_owned));
+    let is_generated =
+        |name: &str| name.contains("_SERVICE_HOST") || name.contains("_PORT_") || name.ends_with("_PORT");
+    let unknown = sources.environment.keys().filter(|name| !known.contains(name) && !is_generated(name));
+    let notes = unknown.map(|name| match did_you_mean(name, documented.iter().map(String::as_str)) {
+        Some(meant) => format!("the variable {name} sets nothing; did you mean {meant}?"),
+        None => format!("the variable {name} sets nothing"),
+    });
+    notes.collect()
+}
+
+/// The path of a key, and then its aliases.
+fn spellings(key: &Key) -> impl Iterator<Item = String> {
+    let (table, name) = split(&key.path);
+    let released = aliases::of(table).filter(move |(_, today)| *today == name);
+    [key.path.clone()].into_iter().chain(released.map(move |(released, _)| join(table, released)))
+}
+
+/// The value of a key, which begins as an empty table. There is none if `table` is something else.
+fn slot<'a>(table: &'a mut Value, name: &str) -> Option<&'a mut Value> {
+    let Content::Table(entries) = &mut table.content else { return None };
+    let index = entries.iter().position(|entry| entry.name == name).unwrap_or(entries.len());
+    if index == entries.len() {
+        let value = Value { content: Content::Table(Vec::new()), source: table.source.clone() };
+        entries.push(Entry { name: name.to_owned(), alias: None, offset: 0, value });
+    }
+    Some(&mut entries[index].value)
+}
