@@ -131,7 +131,7 @@ impl<'a> Words<'a> {
     }
 
     fn next(&mut self, wanted: &str) -> Result<&'a str, String> {
-        self.0.next().ok_or_else(|| format!("expected {wanted} at the end"))
+        self.0.next().ok_or_else(|| format!("the command ends early; expected {wanted}"))
     }
 
     fn nodes(&mut self) -> Result<Nodes, String> {

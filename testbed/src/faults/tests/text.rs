@@ -81,9 +81,9 @@ fn every_command_of_the_table_is_read() {
 #[test]
 fn an_error_names_the_wrong_word_and_what_is_known() {
     let wrong = [
-        ("", vec!["at the end", "kill, stop"]),
+        ("", vec!["ends", "kill, stop"]),
         ("kil lon-1", vec!["\"kil\"", "kill, stop", "power-cut"]),
-        ("kill", vec!["at the end", "nodes"]),
+        ("kill", vec!["ends", "nodes"]),
         ("kill lon-1 lon-2", vec!["\"lon-2\"", "unexpected"]),
         ("kill lon-1+", vec!["\"lon-1+\"", "`+`"]),
         ("kill leader:", vec!["\"leader:\"", "region"]),
@@ -105,9 +105,9 @@ fn an_error_names_the_wrong_word_and_what_is_known() {
         ("link lon nyc delay 5", vec!["\"5\"", "200ms"]),
         ("link lon nyc rate 0mbit", vec!["\"0mbit\"", "1mbit"]),
         ("heal all", vec!["\"all\"", "unexpected"]),
-        ("origin", vec!["at the end", "dead"]),
+        ("origin", vec!["ends", "dead"]),
         ("origin gone", vec!["\"gone\"", "dead"]),
-        ("origin slow", vec!["at the end", "2s"]),
+        ("origin slow", vec!["ends", "2s"]),
         ("origin slow 100000s", vec!["\"100000s\"", "day"]),
     ];
     for (text, parts) in wrong {
