@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn the_help_has_every_command() {
         let known = "".parse::<Fault>().unwrap_err().why;
-        let words = known.split_once("a fault: ").unwrap().1.trim_end_matches(" belongs");
+        let words = known.split_once("a fault: ").unwrap().1;
         for word in words.split(", ") {
             assert!(
                 COMMANDS.contains(&format!("  {word}")) || COMMANDS.contains(&format!(", {word} ")),
