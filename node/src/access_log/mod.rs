@@ -2,7 +2,8 @@
 //!
 //! | file | what it holds |
 //! | --- | --- |
-//! | `record` | what is known of a request, and the table of its fields |
+//! | `fields` | the table of fields |
+//! | `record` | the facts that fields read, and the pool of records |
 //! | `value`, `time` | how a field is written |
 //! | `queue` | the bounded buffer between requests and a writing thread |
 //! | `file` | the thread that writes the file |
@@ -10,6 +11,7 @@
 //! Requests never wait for the log. The thread that ends a request formats its line and appends it to a buffer, which
 //! the writer takes as a whole. A line costs no allocation and, under load, no wake-up.
 
+mod fields;
 mod file;
 mod queue;
 mod record;
@@ -31,8 +33,9 @@ use parking_lot::RwLock;
 
 use self::file::LogFile;
 pub use self::{
+    fields::{FIELDS, HEADERS, Record},
     queue::{Batch, LineQueue, QueueLimits},
-    record::{FIELDS, Getter, Record, Text, VALUE_BYTES_MAX, request_id},
+    record::{End, Getter, Headers, Request, Response, Text, VALUE_BYTES_MAX, request_id},
     time::timestamp,
     value::Value,
 };

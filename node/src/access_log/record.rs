@@ -1,10 +1,15 @@
-//! What is known of a request, and the table of its fields.
+//! The record of a request: its inputs, its pool, and the macro that declares its fields.
 
 use std::{cell::RefCell, net::SocketAddr, time::Duration};
 
+use http::Version;
 use rand::{Rng as _, SeedableRng as _, rngs::SmallRng};
+use starling_proto::{Key, cache::status::HopStatus};
 
-use super::Value::{self, Absent, Bool, Hex, Millis, Null, Number, Socket, Time, Word};
+use super::{
+    Value,
+    fields::{HEADERS, Record},
+};
 use crate::tracer::SpanContext;
 
 /// The longest path or field that is written, in bytes.
@@ -24,52 +29,100 @@ pub fn request_id() -> u64 {
     IDS.with_borrow_mut(|ids| ids.random_range(1_000_000_000_000_000..1 << 53))
 }
 
-/// One request. `docs/logs.md` describes the fields.
-#[derive(Debug, Default)]
-#[allow(missing_docs)]
-pub struct Record {
-    /// When the request arrived, since the Unix epoch.
-    pub time: Duration,
-    pub request_id: u64,
-    pub peer: Option<SocketAddr>,
-    pub method: Text,
-    pub host: Text,
-    pub path: Text,
-    pub protocol: &'static str,
-    pub scheme: &'static str,
-    pub user_agent: Text,
-    pub referer: Text,
-    /// `owner` or `shield` for a request of another node.
-    pub hop: Option<&'static str>,
+/// The values of [`HEADERS`] in one request.
+pub type Headers<'a> = [Option<&'a [u8]>; HEADERS.len()];
+
+/// The facts that fields can read when a request arrives.
+pub struct Request<'a> {
+    pub id: u64,
     pub span: Option<SpanContext>,
+    pub hop: Option<&'static str>,
+    pub peer: SocketAddr,
+    pub version: Version,
+    pub scheme: &'static str,
+    pub method: &'a str,
+    pub host: &'a str,
+    pub target: &'a str,
+    pub headers: Headers<'a>,
+}
+
+impl Request<'_> {
+    pub(super) fn protocol(&self) -> &'static str {
+        match self.version {
+            Version::HTTP_10 => "HTTP/1.0",
+            Version::HTTP_2 => "HTTP/2.0",
+            Version::HTTP_3 => "HTTP/3.0",
+            _ => "HTTP/1.1",
+        }
+    }
+}
+
+/// The facts that fields can read when the response head is ready.
+pub struct Response<'a> {
+    pub after: Duration,
     pub status: u16,
-    pub first_byte: Duration,
-    pub cache: &'static str,
-    pub reason: &'static str,
-    pub service: Text,
-    pub key: Option<[u8; 16]>,
-    pub origin: Text,
-    pub origin_status: Option<u16>,
+    pub outcome: &'static str,
+    /// This node's member of `Cache-Status`, without its name and TTL.
+    pub cache: HopStatus<'static>,
+    pub service: Option<&'a str>,
+    pub key: Option<&'a Key>,
+    pub origin: Option<&'a str>,
+}
+
+/// The facts that fields can read when the response ends.
+pub struct End {
+    pub after: Duration,
     pub sent_bytes: u64,
-    pub duration: Duration,
     pub whole: bool,
-    /// The buffer in which its lines are formatted.
-    pub(super) scratch: Vec<u8>,
 }
 
 /// Reads one field.
 pub type Getter = for<'a> fn(&'a Record) -> Value<'a>;
 
-/// Declares the fields once: as a table for filters and templates, and as straight code for the JSON line.
+/// Expands the table in `fields.rs` to straight-line code, so that a log line needs no indirect call.
 macro_rules! fields {
-    ($record:ident; $($name:literal => $value:expr,)*) => {
+    ($request:ident, $response:ident, $end:ident; $(
+        $(#[doc = $doc:literal])+
+        $name:literal $member:ident: $type:ty,
+        $(header($header:literal))? $(on_request($first:expr))? $(on_response($second:expr))? $(on_end($last:expr))?
+        => $value:expr;
+    )*) => {
+        /// One request.
+        #[derive(Debug, Default)]
+        pub struct Record {
+            $(pub $member: $type,)*
+            /// The buffer in which its lines are formatted.
+            pub(super) scratch: Vec<u8>,
+        }
+
         /// The fields by name, in the order of a line.
-        pub const FIELDS: &[(&str, Getter)] = &[$(($name, |$record| $value),)*];
+        pub const FIELDS: &[(&str, Getter)] = &[$(($name, |Record { $member, .. }| $value),)*];
+        /// The request headers that fields read.
+        pub const HEADERS: &[&str] = &[$($($header,)?)*];
+        #[cfg(test)]
+        pub(super) const TABLE_ROWS: &str = concat!($("| `", $name, "` |", $($doc,)+ " |\n",)*);
 
         impl Record {
+            #[inline(always)]
+            pub(super) fn on_request(&mut self, $request: &Request<'_>) {
+                let mut headers = $request.headers.into_iter();
+                let mut next_header = |_name| headers.next().flatten();
+                $($(self.$member.set(next_header($header));)? $(self.$member.set($first);)?)*
+            }
+
+            #[inline(always)]
+            pub fn on_response(&mut self, $response: &Response<'_>) {
+                $($(self.$member.set($second);)?)*
+            }
+
+            #[inline]
+            pub fn on_end(&mut self, $end: &End) {
+                $($(self.$member.set($last);)?)*
+            }
+
             /// Appends the JSON object without its closing brace, so that the caller can add members.
             pub fn write_open_object(&self, out: &mut Vec<u8>) {
-                let ($record, start) = (self, out.len());
+                let (Self { $($member,)* .. }, start) = (self, out.len());
                 $(
                     let value = $value;
                     if !matches!(value, Absent) {
@@ -82,37 +135,24 @@ macro_rules! fields {
         }
     };
 }
+pub(super) use fields;
 
-fields! { record;
-    "time" => Time(record.time.as_millis() as u64),
-    "request_id" => Number(record.request_id),
-    "peer" => record.peer.as_ref().map_or(Null, Socket),
-    "method" => record.method.value(),
-    "host" => record.host.value(),
-    "path" => record.path.value(),
-    "protocol" => Word(record.protocol),
-    "status" => Number(record.status.into()),
-    "sent_bytes" => Number(record.sent_bytes),
-    "duration_ms" => Millis(record.duration),
-    "first_byte_ms" => Millis(record.first_byte),
-    "cache" => Word(record.cache),
-    "reason" => Word(record.reason),
-    "service" => record.service.value(),
-    "key" => record.key.as_ref().map_or(Null, Hex),
-    "origin" => record.origin.value(),
-    "whole" => Bool(record.whole),
-    "user_agent" => record.user_agent.value(),
-    "referer" => record.referer.value(),
-    "scheme" => Word(record.scheme),
-    "origin_status" => record.origin_status.map_or(Absent, |status| Number(status.into())),
-    "hop" => record.hop.map_or(Absent, Word),
-    "trace_id" => record.span.as_ref().map_or(Absent, |span| Hex(&span.trace_id)),
+/// Gives plain members the same `set` that [`Text`] has.
+pub(super) trait Set: Copy {
+    fn set(&mut self, value: Self) {
+        *self = value;
+    }
 }
 
+impl<T: Copy> Set for T {}
+
 impl Record {
-    /// A record from this thread's pool. It may hold an earlier request: the caller sets every field.
-    pub fn reused() -> Box<Self> {
-        POOL.with_borrow_mut(Vec::pop).unwrap_or_default()
+    /// Takes a record from this thread's pool. Until `on_response` and `on_end`, it holds values of an earlier request.
+    #[inline(always)]
+    pub fn begin(request: &Request<'_>) -> Box<Self> {
+        let mut record = POOL.with_borrow_mut(Vec::pop).unwrap_or_default();
+        record.on_request(request);
+        record
     }
 
     /// Gives the record to this thread's pool.
@@ -137,10 +177,10 @@ pub struct Text {
 impl Text {
     /// Copies `text`. A long one is cut, so that no request fills the disk alone.
     #[inline]
-    pub fn set(&mut self, text: Option<&[u8]>) {
+    pub fn set(&mut self, text: Option<impl AsRef<[u8]>>) {
         self.bytes.clear();
         self.is_set = text.is_some();
-        match text {
+        match text.as_ref().map(AsRef::as_ref) {
             Some(text) if text.len() > VALUE_BYTES_MAX => self.set_cut(text),
             Some(text) => self.bytes.extend_from_slice(text),
             None => {}
@@ -162,7 +202,7 @@ impl Text {
     /// The text as the value of a field.
     #[inline]
     pub fn value(&self) -> Value<'_> {
-        if self.is_set { Value::Text(&self.bytes) } else { Null }
+        if self.is_set { Value::Text(&self.bytes) } else { Value::Null }
     }
 }
 
@@ -172,7 +212,7 @@ impl Record {
     pub(crate) fn example(path: &str) -> Self {
         let text = |text: &str| {
             let mut bounded = Text::default();
-            bounded.set(Some(text.as_bytes()));
+            bounded.set(Some(text));
             bounded
         };
         Self {

@@ -26,10 +26,24 @@ fn a_line_has_the_released_fields_in_their_order() {
         r#""host":"example.org","path":"/a","protocol":"HTTP/1.1","status":200,"sent_bytes":1234,"#,
         r#""duration_ms":1.501,"first_byte_ms":0.025,"cache":"hit","reason":"","service":"shop","#,
         r#""key":"9a9a9a9a9a9a9a9a9a9a9a9a9a9a9a9a","origin":null,"whole":true,"#,
-        r#""user_agent":"evil\n\"agent\"","referer":null,"scheme":"https"}"#,
-        "\n"
+        r#""user_agent":"evil\n\"agent\"","referer":null,"scheme":"https""#
     );
-    assert_eq!(logged(Access::Full, 0, [Record::example("/a")]), expected);
+    let line = logged(Access::Full, 0, [Record::example("/a")]);
+    assert!(line.starts_with(expected) && line.ends_with("}\n"), "{line}");
+    assert!(["origin_status", "\"hop", "trace_id"].iter().all(|absent| !line.contains(absent)), "{line}");
+}
+
+#[test]
+fn the_manual_has_the_table_of_fields() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/logs.md");
+    let (page, head) = (fs::read_to_string(path).unwrap(), "## Fields\n\n");
+    let (before, rest) = page.split_once(head).unwrap();
+    let (rows, after) = (fields::TABLE_ROWS, rest.split_once("\n\n").unwrap().1);
+    let expected = format!("{before}{head}| field | description |\n| --- | --- |\n{rows}\n{after}");
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        return fs::write(path, expected).unwrap();
+    }
+    assert!(page == expected, "docs/logs.md is out of date; run this test with UPDATE_DOCS=1");
 }
 
 #[test]

@@ -93,7 +93,7 @@ impl CacheResult {
     }
 
     /// This node's member of `Cache-Status`.
-    pub fn hop<'a>(&'a self, node: &'a str, ttl_s: Option<i64>) -> HopStatus<'a> {
+    pub fn hop<'a>(&self, node: &'a str, ttl_s: Option<i64>) -> HopStatus<'a> {
         HopStatus {
             cache: node,
             hit: self.fwd.is_none() && matches!(self.outcome, Outcome::Hit | Outcome::Stale),

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use http::{HeaderName, HeaderValue, Version, header};
+use http::{HeaderName, HeaderValue};
 use starling_proto::{Authority, ring::Hop};
 
 use super::{
@@ -16,7 +16,7 @@ use super::{
     upstream::Requester,
 };
 use crate::{
-    access_log::{self, AccessLog, Record, Text},
+    access_log::{self, AccessLog, End, HEADERS, Record, Request, Response, Text},
     clock::unix_now,
     origin::{self, FetchError},
     tracer::{Span, SpanContext, Tracer},
@@ -45,15 +45,18 @@ impl Recorder {
         if !self.is_logged(requester.node.is_some()) && requester.span.is_none() {
             return None;
         }
-        let field = |name: HeaderName| request.headers.get(name).map(HeaderValue::as_bytes);
-        let mut record = begin(requester, request.version);
-        (record.peer, record.scheme) = (Some(request.peer), request.scheme.as_str());
-        record.method.set(Some(request.method.as_str().as_bytes()));
-        record.host.set(Some(request.authority.as_bytes()));
-        record.path.set(Some(request.path_and_query.as_bytes()));
-        record.user_agent.set(field(header::USER_AGENT));
-        record.referer.set(field(header::REFERER));
-        Some(record)
+        Some(Record::begin(&Request {
+            id: requester.request_id,
+            span: requester.span,
+            hop: requester.node.map(|_| if requester.hop == Hop::Owner { "owner" } else { "shield" }),
+            peer: request.peer,
+            version: request.version,
+            scheme: request.scheme.as_str(),
+            method: request.method.as_str(),
+            host: &request.authority,
+            target: &request.path_and_query,
+            headers: std::array::from_fn(|i| request.headers.get(HEADERS[i]).map(HeaderValue::as_bytes)),
+        }))
     }
 
     /// The same for a plain request, which has no `traceparent`.
@@ -64,23 +67,27 @@ impl Recorder {
 
     fn sample_plain(&self, request: &PlainGet<'_>) -> Option<Box<Record>> {
         let request_id = access_log::request_id();
-        let requester = Requester::client(request_id, self.tracer.sample(request_id, None));
-        if !self.log.is_on() && requester.span.is_none() {
+        let span = self.tracer.sample(request_id, None);
+        if !self.log.is_on() && span.is_none() {
             return None;
         }
-        let mut record = begin(&requester, request.version);
-        (record.peer, record.scheme) = (Some(request.peer), request.scheme.as_str());
-        record.method.set(Some(b"GET"));
-        record.host.set(Some(request.authority.as_bytes()));
-        record.path.set(Some(request.target.as_bytes()));
-        record.user_agent.set(request.user_agent);
-        record.referer.set(request.referer);
-        Some(record)
+        Some(Record::begin(&Request {
+            id: request_id,
+            span,
+            hop: None,
+            peer: request.peer,
+            version: request.version,
+            scheme: request.scheme.as_str(),
+            method: "GET",
+            host: request.authority,
+            target: request.target,
+            headers: request.logged_headers,
+        }))
     }
 
     /// Ends a record that was [decided].
     pub fn finish(&self, mut record: Box<Record>, duration: Duration, sent_bytes: u64, whole: bool) {
-        (record.duration, record.sent_bytes, record.whole) = (duration, sent_bytes, whole);
+        record.on_end(&End { after: duration, sent_bytes, whole });
         if self.is_logged(record.hop.is_some()) {
             self.log.write(&mut record);
         }
@@ -124,28 +131,17 @@ impl Recorder {
     }
 }
 
-fn begin(requester: &Requester, version: Version) -> Box<Record> {
-    let mut record = Record::reused();
-    (record.time, record.request_id, record.span) = (unix_now(), requester.request_id, requester.span);
-    record.hop = requester.node.map(|_| if requester.hop == Hop::Owner { "owner" } else { "shield" });
-    record.protocol = match version {
-        Version::HTTP_10 => "HTTP/1.0",
-        Version::HTTP_2 => "HTTP/2.0",
-        Version::HTTP_3 => "HTTP/3.0",
-        _ => "HTTP/1.1",
-    };
-    record
-}
-
 /// Notes the response's head.
 pub fn decided(record: &mut Record, after: Duration, status: u16, result: &CacheResult, labels: Labels<'_>) {
-    (record.first_byte, record.status) = (after, status);
-    record.cache = result.outcome.as_str();
-    record.reason = result.detail.or(result.fwd).unwrap_or_default();
-    record.service.set(labels.service.map(|service| service.name.as_bytes()));
-    record.key = labels.key.map(|key| *key.as_bytes());
-    record.origin.set(result.origin.as_deref().map(str::as_bytes));
-    record.origin_status = result.fwd_status;
+    record.on_response(&Response {
+        after,
+        status,
+        outcome: result.outcome.as_str(),
+        cache: result.hop("", None),
+        service: labels.service.map(|service| &*service.name),
+        key: labels.key,
+        origin: result.origin.as_deref(),
+    });
 }
 
 /// The record of another node's request. It is finished when dropped.

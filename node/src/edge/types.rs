@@ -2,6 +2,7 @@
 
 use std::{fs::File, future::Future, net::SocketAddr, sync::Arc};
 
+use crate::access_log;
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream::BoxStream};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, Version, header};
@@ -61,10 +62,7 @@ pub struct PlainGet<'a> {
     pub target: &'a str,
     /// `Accept-Encoding`, if it is there.
     pub accept_encoding: Option<&'a [u8]>,
-    /// `User-Agent`, for the log.
-    pub user_agent: Option<&'a [u8]>,
-    /// `Referer`, for the log.
-    pub referer: Option<&'a [u8]>,
+    pub logged_headers: access_log::Headers<'a>,
     /// Whose request it is.
     pub peer: SocketAddr,
     /// Whether the connection can send a body that is a [file](ClientBody::file).

@@ -6,13 +6,14 @@
 
 use starling_proto::cache::fields::trim;
 
+use crate::access_log;
+
 /// The fields of a plain head, as far as somebody wants to know them.
 #[derive(Default)]
 pub(crate) struct Fields<'a> {
     pub host: Option<&'a [u8]>,
     pub accept_encoding: Option<&'a [u8]>,
-    pub user_agent: Option<&'a [u8]>,
-    pub referer: Option<&'a [u8]>,
+    pub logged: access_log::Headers<'a>,
     connection: Option<&'a [u8]>,
 }
 
@@ -35,11 +36,13 @@ impl<'a> Fields<'a> {
         let known = match kind(name)? {
             Kind::Host => Some(&mut self.host),
             Kind::AcceptEncoding => Some(&mut self.accept_encoding),
-            Kind::UserAgent => Some(&mut self.user_agent),
-            Kind::Referer => Some(&mut self.referer),
             Kind::Connection => Some(&mut self.connection),
             Kind::Irrelevant => None,
         };
+        let logged = access_log::HEADERS.iter().position(|one| name.eq_ignore_ascii_case(one.as_bytes()));
+        if logged.is_some_and(|index| self.logged[index].replace(value).is_some()) {
+            return None;
+        }
         let is_text = value.iter().all(|byte| matches!(byte, b' '..=b'~' | b'\t'));
         let is_first = known.is_none_or(|known| known.replace(value).is_none());
         (is_text && is_first).then_some(())
@@ -69,9 +72,6 @@ enum Kind {
     Host,
     AcceptEncoding,
     Connection,
-    /// These two the log may want.
-    UserAgent,
-    Referer,
     /// It is looked at for variants, keys and rules alone; where there are such, no answer is at hand.
     Irrelevant,
 }
@@ -86,9 +86,9 @@ fn kind(name: &[u8]) -> Option<Kind> {
         10 if is(b"connection") => Kind::Connection,
         3 if is(b"dnt") => Kind::Irrelevant,
         6 if is(b"accept") || is(b"cookie") => Kind::Irrelevant,
-        7 if is(b"referer") => Kind::Referer,
+        7 if is(b"referer") => Kind::Irrelevant,
         8 if is(b"priority") => Kind::Irrelevant,
-        10 if is(b"user-agent") => Kind::UserAgent,
+        10 if is(b"user-agent") => Kind::Irrelevant,
         15 if is(b"accept-language") => Kind::Irrelevant,
         25 if is(b"upgrade-insecure-requests") => Kind::Irrelevant,
         // Client hints and what browsers say of a fetch. The rest is to be a token.

@@ -17,8 +17,7 @@ fn short(world: &TestMesh, path: &str, codings: Option<&str>) -> Option<(HeaderM
         authority: "shop.test",
         target: path,
         accept_encoding: codings.map(str::as_bytes),
-        user_agent: None,
-        referer: None,
+        logged_headers: Default::default(),
         takes_file: false,
         peer: "192.0.2.1:5000".parse().unwrap(),
     };

@@ -32,8 +32,7 @@ pub(crate) fn find<'a, H: Handler>(
         authority,
         target: std::str::from_utf8(pseudo.path).ok()?,
         accept_encoding: fields.accept_encoding,
-        user_agent: fields.user_agent,
-        referer: fields.referer,
+        logged_headers: fields.logged,
         peer: client.peer,
         takes_file: false,
     };

@@ -28,8 +28,7 @@ impl<T: Transport> Connection<T> {
             authority,
             target,
             accept_encoding: fields.accept_encoding,
-            user_agent: fields.user_agent,
-            referer: fields.referer,
+            logged_headers: fields.logged,
             peer: client.peer,
             takes_file: self.wire.io.as_cleartext().is_some(),
         };
