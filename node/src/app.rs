@@ -9,11 +9,8 @@
 mod buckets;
 mod calls;
 mod commands;
-mod exposition;
-mod observation;
 mod process;
 mod reload;
-mod report;
 #[cfg(test)]
 pub(crate) mod tests;
 mod tokens;
@@ -30,12 +27,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub use self::process::run;
-use self::{
-    calls::Calls,
-    commands::Commands,
-    reload::Reload,
-    report::{MeshReporter, Reporter},
-};
+use self::{calls::Calls, commands::Commands, reload::Reload};
 use crate::{
     access_log::AccessLog,
     acme::Answering,
@@ -50,13 +42,15 @@ use crate::{
     front::{self, Certificates, Drained, Front},
     gossip::ReadLocal,
     health::{NodeStats, QueueDelay},
+    link::LinkMetrics,
     mesh::{self, Mesh},
-    metrics::Metrics,
+    metrics::{self, Metrics},
     process::service_manager,
     purges::{self, Purges},
     records::Records,
     routing::{Announcers, Deps, Routing},
     services::{self, limits},
+    status::{self, MeshReporter, Reporter},
     store::Store,
     telemetry::{self, NodeLabels, Telemetry},
     tokens::{IssuedTokens, Tokens},
@@ -174,8 +168,9 @@ impl Running {
         let acme = certificate_manager.acme.clone();
 
         let (tracer, node) = (Tracer::default(), config.node.clone());
+        let labels = NodeLabels { node: node.name, pop: node.pop, region: node.region };
         let telemetry = Telemetry::new(telemetry::Parts {
-            labels: NodeLabels { node: node.name, pop: node.pop, region: node.region },
+            labels: labels.clone(),
             data: node.data,
             log: access_log.clone(),
             tracer: tracer.clone(),
@@ -308,7 +303,7 @@ impl Running {
         let routes_of = Arc::new(routing.reporter(config.node.name.clone(), clock));
         let adverts_of = Arc::clone(&routes_of);
         let reporter = Reporter {
-            identity: config.node,
+            labels,
             clock,
             store: store.clone(),
             store_limits: (config.store.memory_bytes_max, config.store.disk_bytes_max),
@@ -323,28 +318,35 @@ impl Running {
                 address: mesh.addresses.mesh,
                 is_open: settings.is_open(),
                 view: mesh.gossip.view(),
-                standing: mesh.replication.group.status(),
-                fence: mesh.replication.leases.clone(),
+                group: mesh.replication.group.status(),
+                leases: mesh.replication.leases.clone(),
             }),
             routes: routing.routes(),
         };
-        let mut metrics = Metrics::new();
-        exposition::register(&mut metrics, &edge, &store, front.counters(), access_log.clone());
         let certificates = vec![front.certificates(), admin_certificates.clone()];
-        let observe =
-            observation::observer(edge.clone(), store.clone(), purges.clone(), certificates.clone());
+        let observe = status::observer(edge.clone(), store.clone(), purges.clone(), certificates.clone());
         let peers =
             telemetry::Peers { view: Arc::clone(&view), link: mesh.as_ref().map(|mesh| mesh.link.clone()) };
         let following = telemetry.start(peers, observe, stop.child_token());
-        let (exposed, alerting) = (telemetry.clone(), telemetry.clone());
-        metrics.register(move |out| exposed.expose(out));
-        exposition::register_certificates(&mut metrics, certificates, orders.then(|| acme.clone()));
-        exposition::register_process(&mut metrics, &reporter.identity);
-        exposition::register_purging(&mut metrics, &purges);
-        buckets::register(&mut metrics, buckets.clone());
-        exposition::register_routes(&mut metrics, &routing);
+        let alerting = telemetry.clone();
+        let mut metrics = Metrics::default();
+        metrics.register(metrics::Process::new(&config.node.name, &config.node.pop, &config.node.region));
+        metrics.register(store.clone());
+        metrics.register(purges.clone());
+        metrics.register(buckets.clone());
+        metrics.register(edge.clone());
+        metrics.register(access_log.clone());
+        metrics.register(telemetry.clone());
+        metrics.register(front.counters());
+        certificates.into_iter().for_each(|set| metrics.register(set));
+        metrics.register(orders.then(|| acme.clone()));
+        metrics.register(routing.routes());
+        metrics.register(routing.bgp());
+        metrics.register(routing.dns_counters());
         if let Some(mesh) = &mesh {
-            exposition::register_mesh(&mut metrics, &edge, mesh);
+            metrics.register(LinkMetrics(mesh.link.clone(), mesh.gossip.view()));
+            metrics.register(mesh.gossip.clone());
+            metrics.register(mesh.replication.group.clone());
         }
         let targets = reload::Targets {
             services: reconciler.of_file(),

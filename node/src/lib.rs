@@ -37,6 +37,7 @@ pub mod region;
 pub mod routing;
 pub mod secret;
 pub mod services;
+mod status;
 pub mod store;
 mod synced;
 pub mod telemetry;

@@ -17,18 +17,18 @@ groups:
         annotations:
           summary: The node at {{ $labels.instance }} does not answer.
           runbook: >-
-            On its machine, ask `systemctl status starling` and `journalctl -u starling`. The other nodes of its PoP have
-            taken over its objects. If the machine is gone for good, run `starling peers remove NAME` at another node, so
-            that its region does not count on its vote.
+            Run `systemctl status starling` and `journalctl -u starling` on the machine. The other nodes of the PoP have taken
+            over its objects. If the machine will not return, run `starling peers remove NAME` on another node, so that the
+            region's quorum no longer includes it.
       - alert: StarlingMemoryNearLimit
         expr: process_resident_memory_bytes / on (job, instance) starling_memory_limit_bytes > 0.9
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the memory that it may have."
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory limit."
           runbook: >-
-            The system may end the node at any time. Lower `store.memory_bytes_max` and restart the node, or raise the
-            limit (`MemoryMax=` of the service, or the container's).
+            The kernel may kill the node at any time. Lower `store.memory_bytes_max` and restart the node, or raise the limit
+            of the container or the service (`MemoryMax=`).
       - alert: StarlingOpenFilesNearLimit
         expr: process_open_fds / process_max_fds > 0.9 and on (job, instance) starling_build_info
         for: 5m
@@ -36,8 +36,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its files open."
           runbook: >-
-            New clients are refused when none is left. Raise `LimitNOFILE=` of the service, or find out who holds so many
-            connections: `log.access` has the addresses.
+            At the limit the node refuses new clients. Raise `LimitNOFILE=` of the service, or use the access log to find the
+            clients that hold the connections.
       - alert: StarlingDiskFailing
         expr: >-
           starling_disk_stalled == 1 or starling_index_failing == 1
@@ -46,9 +46,8 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} does not answer, or refuses writes.
           runbook: >-
-            `starling status` names the problem, and `dmesg` that of the device. The node serves from memory and from the
-            origins meanwhile, and takes part again by itself once the disk takes writes. If the disk is full, make room on
-            it. If it is broken, stop the node until it has another.
+            Check `starling status` and `dmesg`. The node serves from memory and from the origins, and recovers when the disk
+            accepts writes again. If the disk is full, free some space. If it is broken, stop the node and replace it.
 
   - name: starling-purges
     rules:
@@ -62,9 +61,9 @@ groups:
         annotations:
           summary: Region {{ $labels.region }} has no leader.
           runbook: >-
-            The region takes no purge by itself; cached content is served. A leader needs more than half of the voters:
-            `starling status` names them, and `starling peers` says which are dead. Start those, or give up machines that
-            are gone for good with `starling peers remove NAME`.
+            The region serves cached content but cannot commit purges. An election needs a majority of the voters. `starling
+            status` lists them, and `starling peers` shows which are dead. Start those, or remove machines that will not
+            return with `starling peers remove NAME`.
       - alert: StarlingPurgeIncomplete
         expr: >-
           starling_purge_log_index
@@ -82,19 +81,19 @@ groups:
         expr: sum by (job, instance) (increase(starling_proposals_total{outcome=~"failed|unknown"}[10m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: Purges that were asked of {{ $labels.instance }} failed, or nobody knows what became of them.
+          summary: Purges sent to {{ $labels.instance }} failed, or their outcome is unknown.
           runbook: >-
-            Whoever asked was told so, and may ask again: purging twice is harmless. `starling status` says whether the
+            The caller got an error and can retry, because a repeated purge is harmless. `starling status` shows whether the
             region has a leader.
       - alert: StarlingNotFenced
         expr: starling_fence_remaining_seconds == 0 or starling_caught_up == 0
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} cannot tell whether it knows every purge."
+          summary: "{{ $labels.instance }} cannot confirm that it has every purge."
           runbook: >-
-            It revalidates what services with `freshness = "strict"` have cached, and all of its cache if it has just come, so
-            origins get more requests. It does not reach a region, or most voters of one: `starling peers` shows whom it sees.
+            The node revalidates hits of services with `freshness = "strict"`, or all hits if it has just joined, so origins
+            get more requests. It cannot reach a majority of some region's voters. `starling peers` shows which nodes it sees.
 
   - name: starling-services
     rules:
@@ -119,8 +118,8 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the responses of {{ $labels.service }} are errors."
           runbook: >-
-            If origins fail, too, begin there. Else the errors come from the application: the access log has their URLs, and
-            the field `origin` says which origin sent them.
+            If origins are failing too, start there. Otherwise the application sends the errors. The access log has their
+            URLs, and its field `origin` names the sender.
       - alert: StarlingOriginUnhealthy
         expr: starling_origin_healthy == 0
         for: 2m
@@ -139,9 +138,9 @@ groups:
         annotations:
           summary: Requests to the origins of {{ $labels.service }} fail.
           runbook: >-
-            `starling status` names the cause of each origin, and `starling_origin_failures_total` counts them by `kind`.
-            `connect` and `tls` mean that the origin, or a firewall before it, refuses; `head-timeout` and `queue-full` that
-            it is too slow for its requests.
+            `starling status` shows each origin's error, and `starling_origin_failures_total` counts them by `kind`. `connect`
+            and `tls` mean that the origin or a firewall refuses connections. `head-timeout` and `queue-full` mean that it is
+            too slow.
 
   - name: starling-dates
     rules:
@@ -153,11 +152,10 @@ groups:
           < (starling_certificate_end_time_seconds - starling_certificate_start_time_seconds) / 4
         labels: {severity: critical}
         annotations:
-          summary: "The certificate {{ $labels.file }} of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}."
+          summary: "The certificate {{ $labels.file }} of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
           runbook: >-
-            Put a new one in its place, and run `starling reload`. A file `@NAME.pem` was given to all nodes: renew it by
-            `starling certificates set NAME`. One that is ordered by ACME should have been renewed long
-            ago: `starling status` says what keeps it from that.
+            Replace the file and run `starling reload`. A file `@NAME.pem` is an uploaded certificate: renew it with `starling
+            certificates set NAME`. For an ACME certificate, `starling status` shows why the renewal fails.
       - alert: StarlingCertificateMissing
         expr: starling_acme_names{certificate="missing"} > 0
         for: 10m
@@ -165,16 +163,16 @@ groups:
         annotations:
           summary: "{{ $value }} names at {{ $labels.instance }} have no certificate."
           runbook: >-
-            HTTPS is refused for them. `starling status` says what the authority found: mostly the name does not lead to these
-            nodes, or port 80 is closed.
+            The node refuses HTTPS for these names. `starling status` shows the CA's error. Usually the name does not resolve
+            to these nodes, or port 80 is closed.
       - alert: StarlingTicketEndsSoon
         expr: starling_ticket_end_time_seconds - time() < 30 * 86400
         labels: {severity: critical}
         annotations:
-          summary: "The ticket of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}."
+          summary: "The ticket of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
           runbook: >-
-            Without a valid ticket no other node speaks to it. Make a new one with `starling cluster admit`, put it in the
-            place of the old one, and run `starling reload`.
+            Other nodes refuse a node without a valid ticket. Create a new one with `starling cluster admit`, replace the
+            file, and run `starling reload`.
 
   - name: starling-routes
     rules:
@@ -188,7 +186,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: PoP {{ $labels.pop }} announces no prefix, and nobody drains it.
+          summary: PoP {{ $labels.pop }} announces no prefix and is not being drained.
           runbook: >-
             Its clients go to other PoPs. `starling routes` at one of its nodes tells the reason for each prefix, such as
             origins that fail, a disk that fails, or a machine without the address.

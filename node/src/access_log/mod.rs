@@ -39,6 +39,7 @@ pub use self::{
     time::timestamp,
     value::Value,
 };
+use crate::metrics::{Collector, Scrape, expose};
 
 starling_proto::settings! {
     /// The keys of `[log]` that concern the access log.
@@ -169,6 +170,18 @@ impl AccessLog {
     /// Lines written, and lines dropped because the writer was behind, failing or gone.
     pub fn counts(&self) -> (u64, u64) {
         self.0.file.as_ref().map_or((0, 0), LogFile::counts)
+    }
+}
+
+impl Collector for AccessLog {
+    fn collect(&self, out: &mut Scrape) {
+        let (written, dropped) = self.counts();
+        expose! { out;
+            /// Lines written to the access log.
+            counter starling_access_log_lines_total = written;
+            /// Lines dropped because the access log could not keep up or could not be written.
+            counter starling_access_log_dropped_total = dropped;
+        }
     }
 }
 

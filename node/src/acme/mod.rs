@@ -25,6 +25,7 @@
 pub mod answers;
 mod authority;
 mod exchange;
+mod metrics;
 mod orderer;
 pub mod plan;
 pub mod records;
@@ -54,7 +55,7 @@ use self::{
     answers::{Answer, Answers},
     records::{ACCOUNT, Kept, Record, Shelf, UPLOADED},
 };
-use crate::{clock::Clock, front::Managed, metrics::Counter, pem::PemError};
+use crate::{clock::Clock, front::Managed, pem::PemError};
 
 /// Problems that a status tells one by one.
 const PROBLEMS_MAX: usize = 20;
@@ -93,8 +94,7 @@ struct Inner {
     writing: Mutex<()>,
     /// There is something new to look at.
     changed: Notify,
-    issued: Counter,
-    failed: Counter,
+    counters: metrics::Counters,
 }
 
 #[derive(Default)]
@@ -139,21 +139,6 @@ pub enum Source {
     Uploaded(String),
 }
 
-/// What is counted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
-    /// Names with a certificate that is good now.
-    pub valid: usize,
-    /// Names without.
-    pub missing: usize,
-    /// Orders that brought a certificate.
-    pub issued: u64,
-    /// Orders that did not.
-    pub failed: u64,
-    /// Handshakes refused because the certificate for their name is still to come.
-    pub refused: u64,
-}
-
 impl Acme {
     /// Reads what was kept in the node's data directory. Without settings nothing is ordered.
     pub fn open(
@@ -175,8 +160,7 @@ impl Acme {
             state: Mutex::new(State { records, ..State::default() }),
             writing: Mutex::new(()),
             changed: Notify::new(),
-            issued: Counter::default(),
-            failed: Counter::default(),
+            counters: metrics::Counters::default(),
         }));
         {
             let state = this.0.state.lock();
@@ -227,24 +211,6 @@ impl Acme {
         problems.truncate(PROBLEMS_MAX);
         problems.extend((more > 0).then(|| format!("{more} more names have no certificate, or an old one")));
         problems
-    }
-
-    /// What is counted.
-    pub fn counts(&self) -> Counts {
-        let now = self.0.clock.now_ms();
-        let state = self.0.state.lock();
-        let is_valid = |name: &&String| {
-            let kept = state.records.get(*name).and_then(|kept| kept.leaf.as_ref());
-            kept.is_some_and(|(_, valid)| valid.contains(&now))
-        };
-        let valid = state.names.keys().filter(is_valid).count();
-        Counts {
-            valid,
-            missing: state.names.len() - valid,
-            issued: self.0.issued.get(),
-            failed: self.0.failed.get(),
-            refused: self.0.front.refused(),
-        }
     }
 
     fn answer_to(&self, token: &str) -> Option<String> {

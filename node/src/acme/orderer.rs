@@ -185,7 +185,7 @@ impl Orderer {
         };
         let issued = authority.order(&account, name, known.as_ref(), challenge, publish).await?;
         self.keep(name, authority, issued.key + &issued.chain).await;
-        self.acme.0.issued.increment();
+        self.acme.0.counters.issued.increment();
         tracing::info!(name, "a certificate is there");
         match self.acme.is_due(name) {
             false => Ok(()),
@@ -326,7 +326,7 @@ impl Acme {
         about.rests_until = now.saturating_add(u64::try_from(pause.as_millis()).unwrap_or(u64::MAX));
         tracing::warn!(name, why, again_in = ?pause, "there is no certificate");
         about.problem = Some(why);
-        self.0.failed.increment();
+        self.0.counters.failed.increment();
     }
 }
 

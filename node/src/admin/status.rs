@@ -3,143 +3,107 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Answer of `GET /v1/status`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Status")]
 pub struct StatusReport {
-    /// The node's name.
     pub node: String,
-    /// Its region.
     pub region: String,
-    /// Its PoP.
     pub pop: String,
-    /// The program's version.
+    /// The release that the node runs.
     pub version: String,
-    /// Since the start.
     pub uptime_ms: u64,
-    /// Whether `/readyz` says yes: started, listening and not draining. A disk that fails is among the `problems`:
-    /// the node still serves.
+    /// Whether `/readyz` succeeds. A node with a failing disk stays ready and reports it in `problems`.
     pub ready: bool,
-    /// Whether it is being emptied of clients.
     pub draining: bool,
-    /// How far each region's log is applied: region → `epoch/index`.
+    /// The applied position of each region's log, as `epoch/index`.
     pub versions: std::collections::BTreeMap<String, String>,
-    /// Whether the node has caught up with the mesh since it came; until then it revalidates all that it has stored.
+    /// Whether the node has caught up with the mesh. Until then it revalidates every hit.
     pub caught_up: bool,
-    /// Whether the node knows that it knows every purge; else it revalidates hits of services whose freshness is strict.
+    /// Whether the node can confirm that it has every purge. If not, it revalidates hits of strict services.
     pub fence_valid: bool,
-    /// For how long it knows that without asking again; 0 while it does not.
+    /// The time until the first of its leases expires, or 0 without leases.
     pub fence_remaining_ms: u64,
-    /// Requests since the start.
+    /// Client requests since the node started.
     pub cache: CacheStatus,
-    /// What is stored.
     pub store: StoreStatus,
-    /// The origins of all services.
     pub origins: Vec<OriginStatus>,
-    /// Its place in the mesh; absent when it stands alone.
+    /// A standalone node has none.
     pub mesh: Option<MeshStatus>,
-    /// What an operator should look at, for people.
     #[serde(default)]
     pub problems: Vec<String>,
-    /// Its part in its region's group; absent when it stands alone.
+    /// The region's Raft group as this node sees it. A standalone node has none.
     pub group: Option<RegionStatus>,
 }
 
-/// The group of a region, as one of its nodes sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RegionStatus {
-    /// `none` (not in the group), `learner`, `follower`, `candidate`, `leader`, or `failed`.
+    /// `none` (not a member), `learner`, `follower`, `candidate`, `leader` or `failed`.
     pub role: String,
-    /// The name of the leader, if one is known.
     pub leader: Option<String>,
-    /// Raft's term.
     pub term: u64,
-    /// The life of the region's log, as 16 hexadecimal digits.
+    /// The epoch of the region's log, as 16 hexadecimal digits.
     pub epoch: String,
     /// The names of the voters, which are the region's shields.
     pub voters: Vec<String>,
-    /// The names of those that follow the log without a vote.
     pub learners: Vec<String>,
-    /// The last entry that is known to be committed, as `epoch/index`.
+    /// The last entry known to be committed, as `epoch/index`.
     pub committed: Option<String>,
-    /// What keeps the group from its work here, for people.
     pub problem: Option<String>,
 }
 
-/// A node's place in the mesh.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct MeshStatus {
-    /// The node's id.
     pub id: String,
-    /// Where it listens for other nodes.
+    /// The address that other nodes connect to.
     pub address: String,
-    /// Whether it lets in whoever reaches it, on this machine; else who shows a ticket of its cluster.
+    /// Whether nodes on this machine can join without a ticket.
     pub open: bool,
-    /// Nodes that are alive, itself included.
+    /// The number of live nodes, this one included.
     pub alive: usize,
-    /// Nodes that are suspected.
     pub suspect: usize,
-    /// Nodes that are dead and not yet forgotten.
     pub dead: usize,
-    /// Nodes that left and are not yet forgotten.
     pub left: usize,
-    /// Nodes in the ring of its PoP.
+    /// The number of nodes in the PoP's hash ring.
     pub ring_nodes: usize,
 }
 
-/// Requests since the start.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct CacheStatus {
-    /// All.
     pub requests: u64,
-    /// Answered from the store.
     pub hits: u64,
-    /// Of these, stale.
+    /// The hits that were stale.
     pub stale: u64,
-    /// Sent to an origin.
+    /// Requests that went upstream, including revalidations and passes.
     pub misses: u64,
-    /// Answered with a 5xx.
+    /// Responses with a 5xx status.
     pub errors: u64,
-    /// Body bytes sent.
+    /// Body bytes only.
     pub sent_bytes: u64,
 }
 
-/// What is stored.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct StoreStatus {
-    /// Objects in memory.
     pub memory_objects: u64,
-    /// Bytes in memory.
     pub memory_bytes: u64,
-    /// The budget of memory.
     pub memory_bytes_max: u64,
-    /// Objects on disk.
     pub disk_objects: u64,
-    /// Bytes on disk.
     pub disk_bytes: u64,
-    /// The cap of the disk.
     pub disk_bytes_max: u64,
-    /// Objects and slices that had to go.
+    /// Entries evicted from memory plus slices evicted from disk.
     pub evictions: u64,
-    /// Slices whose checksum was wrong.
+    /// Slices that failed their checksum.
     pub damaged_slices: u64,
-    /// Selectors in the purge table.
     pub purge_selectors: u64,
 }
 
-/// One origin.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct OriginStatus {
-    /// Whose it is.
     pub service: String,
-    /// Where it is.
     pub url: String,
-    /// Whether it is asked.
     pub healthy: bool,
-    /// Why not.
+    /// `health check`, `circuit open` or `circuit half-open`.
     pub reason: Option<String>,
-    /// What its last check or request failed of; none once one was answered.
+    /// The last error of a health check or a request. A success clears it.
     pub problem: Option<String>,
-    /// Requests under way.
     pub in_flight: u64,
 }

@@ -16,6 +16,7 @@ pub mod dns;
 pub mod driver;
 pub mod exabgp;
 mod local_address;
+mod metrics;
 mod settings;
 pub mod sidecar;
 mod wait;

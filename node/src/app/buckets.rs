@@ -1,9 +1,8 @@
-//! Wires buckets to the services, the region's log and the metrics.
+//! Wires buckets to the services and the region's log.
 
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
-use prometheus_client::registry::Unit;
 use starling_proto::{
     NodeId,
     purge::{Change, EntryId},
@@ -12,9 +11,8 @@ use tokio::{sync::watch, time::Instant};
 
 use crate::{
     admin::ServiceViews,
-    bucket::{BucketError, BucketSettings, Buckets, Host, Member, Progress},
+    bucket::{BucketError, BucketSettings, Host, Member, Progress},
     identity::NodeSettings,
-    metrics::Metrics,
     purges::{Purges, Wait},
     records::CommitError,
 };
@@ -76,36 +74,4 @@ impl Host for BucketHost {
 /// This node as a holder of blocks.
 pub fn member(id: NodeId, node: &NodeSettings) -> Member {
     Member { id, name: node.name.clone(), region: node.region.clone(), pop: node.pop.clone() }
-}
-
-/// Has the buckets read at every scrape.
-pub fn register(metrics: &mut Metrics, buckets: Buckets) {
-    metrics.register(move |out| {
-        let stats = buckets.stats();
-        out.gauge(
-            "bucket_disk",
-            "Pushed content on this node's disk.",
-            Some(Unit::Bytes),
-            stats.disk_bytes as f64,
-        );
-        let short = stats.under_replicated as f64;
-        out.gauge(
-            "bucket_under_replicated_blocks",
-            "Blocks of this node that have too few copies.",
-            None,
-            short,
-        );
-        out.counter(
-            "bucket_repaired_blocks",
-            "Blocks that repair has copied to other nodes.",
-            None,
-            stats.repaired,
-        );
-        out.counter(
-            "bucket_damaged_blocks",
-            "Blocks on disk that did not match their hash.",
-            None,
-            stats.damaged,
-        );
-    });
 }

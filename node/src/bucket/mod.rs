@@ -32,6 +32,7 @@ mod error;
 mod file;
 mod handle;
 mod head;
+mod metrics;
 mod placement;
 mod releases;
 mod repair;
@@ -64,7 +65,7 @@ pub use self::{
     handle::{Bucket, Holder, Progress, Receipt},
     placement::Member,
     releases::{Changes, Manifest, ManifestFile, RELEASE_FILES_MAX, ReleaseInfo, Released, Summary},
-    repair::{Copies, Stats},
+    repair::Copies,
     rules::{FILES as RULE_FILES, check_rules},
     settings::{BucketSettings, Settings},
     site::{Lookup, SiteRequest, SiteResponse},
@@ -129,7 +130,7 @@ struct Shared {
     backups: tokio::sync::Mutex<()>,
     transfers: rpc::Transfers,
     queues: commit::Queues,
-    counters: repair::Counters,
+    counters: metrics::Counters,
     /// When a request first found this node behind the logs.
     behind_since: Mutex<Option<Instant>>,
 }
@@ -146,7 +147,7 @@ impl Buckets {
             backups: tokio::sync::Mutex::default(),
             transfers: rpc::Transfers::default(),
             queues: commit::Queues::default(),
-            counters: repair::Counters::default(),
+            counters: metrics::Counters::default(),
             behind_since: Mutex::default(),
             parts,
         }))

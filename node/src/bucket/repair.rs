@@ -7,7 +7,6 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -25,7 +24,6 @@ use super::{
     replicas::{COPYING_MAX, Located},
     rpc::IDS_MAX,
 };
-use crate::metrics::Counter;
 
 const TICK: Duration = Duration::from_secs(1);
 /// While the members stay the same, passes over a bucket are at least this far apart.
@@ -46,24 +44,6 @@ pub struct Copies {
     pub under_replicated: usize,
     /// The blocks that have none.
     pub lost: usize,
-}
-
-/// The figures of this node.
-pub struct Stats {
-    /// The length of the blocks on its disk.
-    pub disk_bytes: u64,
-    /// Its blocks that had too few copies after the last pass.
-    pub under_replicated: u64,
-    /// The blocks that its repair has copied.
-    pub repaired: u64,
-    /// The blocks that did not match their hash.
-    pub damaged: u64,
-}
-
-#[derive(Default)]
-pub(super) struct Counters {
-    under_replicated: AtomicU64,
-    repaired: Counter,
 }
 
 /// The last pass over a bucket.
@@ -88,16 +68,6 @@ impl Buckets {
     /// Starts the task that repairs and collects.
     pub fn start(&self) {
         self.0.spawn(self.clone().maintain());
-    }
-
-    /// The figures of now.
-    pub fn stats(&self) -> Stats {
-        Stats {
-            disk_bytes: self.0.disk.used_bytes(),
-            under_replicated: self.0.counters.under_replicated.load(Relaxed),
-            repaired: self.0.counters.repaired.get(),
-            damaged: self.0.disk.damaged(),
-        }
     }
 
     async fn maintain(self) {
@@ -131,10 +101,7 @@ impl Buckets {
                     .ok();
                 passes.insert(name, Pass { generation, ended: Instant::now(), took: began.elapsed(), short });
             }
-            self.0
-                .counters
-                .under_replicated
-                .store(passes.values().filter_map(|pass| pass.short).sum(), Relaxed);
+            self.0.counters.under_replicated.set(passes.values().filter_map(|pass| pass.short).sum());
         }
     }
 }

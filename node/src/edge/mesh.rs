@@ -20,7 +20,7 @@ use starling_proto::{
 };
 use tokio::sync::watch;
 
-use super::{service::Service, upstream::Peers, ways::WayTallies};
+use super::{metrics::UpstreamCounters, service::Service, upstream::Peers};
 
 /// Changed keys that are remembered.
 const CHANGED_KEYS_MAX: usize = 65_536;
@@ -82,7 +82,7 @@ pub struct Mesh {
     popularity: Popularity,
     aged_ms: AtomicU64,
     /// How the ways upward went.
-    pub tallies: WayTallies,
+    pub counters: UpstreamCounters,
     /// When unsafe requests through this node changed what is behind a key: what peers had before is of no use.
     changed: Cache<Key, UnixMs>,
 }
@@ -99,7 +99,7 @@ impl Mesh {
             settings,
             popularity: Popularity::default(),
             aged_ms: AtomicU64::new(0),
-            tallies: WayTallies::default(),
+            counters: UpstreamCounters::default(),
             changed,
         }
     }

@@ -9,13 +9,13 @@
 //! | `collapse`, `fill` | one fill per object: who leads, who follows, and the errand upward |
 //! | `pass` | requests that go past the cache, and what unsafe methods invalidate |
 //! | `forward` | the request as the origin sees it |
-//! | `upstream`, `ways` | whom to ask next: the owner, the shield, those behind them, the origin; and how that went |
+//! | `upstream` | whom to ask next: the owner, the shield, those behind them, the origin; and how that went |
 //! | `source` | the bucket or the origin at the end of that way |
 //! | `peer` | what other nodes ask of this one |
 //! | `mesh` | who is in the mesh, and what is asked for often |
 //! | `deliver`, `stream`, `compress` | a stored object as the client sees it: preconditions, ranges, codings |
 //! | `trust` | how far what is stored may be trusted, by service |
-//! | `cache_result`, `request_log`, `tally` | how it went: `Cache-Status`, the access log, counters of the node and of each service |
+//! | `cache_result`, `request_log`, `metrics`, `tally` | how it went: `Cache-Status`, the access log, counters of the node and of each service |
 //! | `recorder` | the request id, the record for the access log, spans |
 //! | `sampling`, `latency` | what the analytics take beside counters: sampled URLs, errors, latency buckets |
 //! | `purge` | the `PURGE` method |
@@ -33,6 +33,7 @@ mod fill;
 mod forward;
 pub mod latency;
 mod mesh;
+mod metrics;
 mod pass;
 mod peer;
 mod purge;
@@ -52,7 +53,6 @@ mod tests;
 mod trust;
 pub mod types;
 mod upstream;
-mod ways;
 
 use std::{
     future::Future,
@@ -68,20 +68,12 @@ use starling_proto::{Key, NodeId, cache::status::HopStatus, wire};
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use self::{
-    collapse::InFlightFetches,
-    forward::Vias,
-    mesh::Mesh,
-    recorder::Recorder,
-    request_log::RequestLog,
-    types::{ClientBody, ClientHead, ClientRequest, ClientResponse, FieldSink, Handler, PlainGet},
-    ways::PeerTallies,
-};
 pub use self::{
+    cache_result::Outcome,
     mesh::{MeshParts, MeshSettings},
+    metrics::Counters,
     peer::PeerReply,
     purge::PurgeGuard,
-    request_log::{Counters, LATENCY_BOUNDS_MS, OutcomeCount},
     routes::{Matcher, Pattern, Redirect, Route},
     sampling::{Sample, Samples},
     service::{Service, Services, ServicesError},
@@ -89,7 +81,14 @@ pub use self::{
     tally::{Increase, OTHERS, Tally},
     types::Scheme,
     upstream::{Accepted, PeerAnswer, PeerBody, Peers},
-    ways::{PeerCounts, UpwardCounts, WayCount},
+};
+use self::{
+    collapse::InFlightFetches,
+    forward::Vias,
+    mesh::Mesh,
+    recorder::Recorder,
+    request_log::RequestLog,
+    types::{ClientBody, ClientHead, ClientRequest, ClientResponse, FieldSink, Handler, PlainGet},
 };
 use crate::{
     access_log::AccessLog, bucket::Buckets, clock::Clock, link, purges::Purges, store::Store, tracer::Tracer,
@@ -150,7 +149,6 @@ struct Shared {
     trust: Trust,
     mesh: Option<Mesh>,
     buckets: Option<Buckets>,
-    peers: PeerTallies,
     /// For the work that peers ask for.
     peer_places: Arc<Semaphore>,
     /// Peers are to ask others.
@@ -201,7 +199,6 @@ impl Edge {
             trust: parts.trust,
             mesh: parts.mesh.map(Mesh::new),
             buckets: parts.buckets,
-            peers: PeerTallies::default(),
             peer_places: Arc::new(Semaphore::new(peer_requests_max)),
             leaving: AtomicBool::new(false),
             tasks: TaskTracker::new(),
@@ -209,10 +206,8 @@ impl Edge {
         }))
     }
 
-    /// What has been counted since the start.
-    pub fn counters(&self) -> Counters {
-        let upstream = self.0.mesh.as_ref().map(|mesh| mesh.tallies.counts()).unwrap_or_default();
-        self.0.request_log.counters(upstream, self.0.peers.counts())
+    pub fn counters(&self) -> &Counters {
+        self.0.request_log.counters()
     }
 
     /// The URLs and errors that were sampled since the last call.
@@ -223,11 +218,6 @@ impl Edge {
     /// The counters of requests that belong to no service.
     pub fn tally_without_service(&self) -> &Arc<Tally> {
         self.0.request_log.without_service()
-    }
-
-    /// Fills that wait for a response head now.
-    pub fn fills_waiting(&self) -> usize {
-        self.0.fills.len()
     }
 
     /// The services this edge answers for now.

@@ -74,14 +74,14 @@ impl Work {
             return Err(Refusal::Draining);
         }
         let permit = Arc::clone(&shared.peer_places).try_acquire_owned().map_err(|_| Refusal::Busy)?;
-        shared.peers.in_flight.fetch_add(1, Relaxed);
+        shared.request_log.counters().peers.in_flight.increment();
         Ok(Self { shared: Arc::clone(shared), _permit: permit })
     }
 }
 
 impl Drop for Work {
     fn drop(&mut self) {
-        self.shared.peers.in_flight.fetch_sub(1, Relaxed);
+        self.shared.request_log.counters().peers.in_flight.decrement();
     }
 }
 
@@ -136,12 +136,13 @@ pub async fn serve(shared: &Arc<Shared>, from: NodeId, fetch: Fetch) -> Result<P
         },
         Err(refusal) => Err(refusal.clone()),
     };
+    let peers = &shared.request_log.counters().peers;
     let tally = match &served {
-        Ok((_, true)) => &shared.peers.hits,
-        Ok((_, false)) => &shared.peers.misses,
-        Err(_) => &shared.peers.refused,
+        Ok((_, true)) => &peers.hits,
+        Ok((_, false)) => &peers.misses,
+        Err(_) => &peers.refused,
     };
-    tally.fetch_add(1, Relaxed);
+    tally.increment();
     record.end_if(served.is_err());
     if matches!(served, Err(Refusal::NotStored)) {
         record.answered(404, Some("not-stored"));
@@ -153,7 +154,7 @@ pub async fn serve(shared: &Arc<Shared>, from: NodeId, fetch: Fetch) -> Result<P
         record.end_if(chunk.is_none());
         let chunk = chunk?;
         if let (Ok(chunk), Ok(work)) = (&chunk, &work) {
-            work.shared.peers.body_bytes.fetch_add(chunk.len() as u64, Relaxed);
+            work.shared.request_log.counters().peers.body_bytes.add(chunk.len() as u64);
             record.sent_bytes += chunk.len() as u64;
         }
         Some((chunk, (body, work, record)))

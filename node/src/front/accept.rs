@@ -19,8 +19,8 @@ use tokio_util::sync::CancellationToken;
 use super::{
     alt_svc::{Offer, WithAltSvc},
     client::{Client, Shared},
-    counters::Counters,
     forwarded, h1, h2, h3,
+    metrics::Counters,
     proxy_protocol::{self, ProxiedClient},
     settings::Limits,
     tls::Tls,

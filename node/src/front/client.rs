@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use starling_proto::Authority;
 use tokio_util::sync::CancellationToken;
 
-use super::{counters::Counters, refusal::Refusal, settings::Limits, tls::certificates::Certificate};
+use super::{metrics::Counters, refusal::Refusal, settings::Limits, tls::certificates::Certificate};
 use crate::edge::types::Scheme;
 
 /// Connections that get large write buffers.

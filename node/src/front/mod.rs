@@ -20,16 +20,16 @@
 //! | [`authority`], [`target`] | the host and the path of a request, the same for all |
 //! | [`forwarded`], [`proxy_protocol`] | whose request it is, behind a proxy that is trusted |
 //! | [`refusal`] | why a request is answered here |
-//! | [`counters`] | what is counted |
+//! | [`metrics`] | what is counted |
 
 mod accept;
 mod alt_svc;
 mod client;
-pub mod counters;
 mod forwarded;
 mod h1;
 mod h2;
 mod h3;
+pub mod metrics;
 mod plain;
 mod proxy_protocol;
 pub mod refusal;
@@ -51,7 +51,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 pub use crate::listen::Drained;
-pub use counters::Counters;
+pub use metrics::Counters;
 pub use refusal::Refusal;
 pub use settings::{CertificateSettings, Http3, Limits, Settings};
 pub use tls::{

@@ -22,11 +22,11 @@
 
 mod flood;
 mod log_throttle;
+mod metrics;
 mod peer_manager;
 mod probes;
 mod seeds;
 mod settings;
-mod stats;
 mod swarm;
 mod task;
 #[cfg(test)]
@@ -47,7 +47,7 @@ use std::{
 use parking_lot::Mutex;
 use starling_proto::{
     Key, NodeId,
-    members::{Addresses, Health, Load, Status, View},
+    members::{Addresses, Health, Load, View},
     purge::Versions,
     ticket::{Ticket, TicketError},
     traffic::{FailoverTarget, RouteStatus},
@@ -55,12 +55,9 @@ use starling_proto::{
 };
 use tokio::sync::{mpsc, oneshot, watch};
 
-pub use self::settings::Settings;
-use self::stats::Counts;
-pub use self::task::Task;
+use self::metrics::Counters;
+pub use self::{settings::Settings, task::Task};
 use crate::identity::Identity;
-
-pub use self::stats::Stats;
 
 /// Nodes that are looked for at a time because something waits for them.
 const MISSED_MAX: usize = 64;
@@ -143,7 +140,7 @@ pub type ReadLocal = Arc<dyn Fn() -> Local + Send + Sync>;
 #[derive(Clone)]
 pub struct Gossip {
     view: watch::Receiver<Arc<View>>,
-    counts: Arc<Counts>,
+    counts: Arc<Counters>,
     listening: SocketAddr,
     heartbeat_now: Arc<AtomicBool>,
     missed: Arc<Mutex<BTreeSet<NodeId>>>,
@@ -209,32 +206,5 @@ impl Gossip {
     /// Where the swarm listens (UDP).
     pub fn listening(&self) -> SocketAddr {
         self.listening
-    }
-
-    /// What it did so far, and how the mesh stands.
-    pub fn stats(&self) -> Stats {
-        let counts = &self.counts;
-        let mut stats = Stats {
-            connections: counts.connections.get(),
-            connections_refused: counts.connections_refused.get(),
-            messages_in: counts.messages_in.get(),
-            bytes_in: counts.bytes_in.get(),
-            messages_out: counts.messages_out.get(),
-            bytes_out: counts.bytes_out.get(),
-            invalid: counts.invalid.get(),
-            rate_limited: counts.rate_limited.get(),
-            barred: counts.barred.get(),
-            errands_dropped: counts.errands_dropped.get(),
-            ..Stats::default()
-        };
-        for member in self.view.borrow().members.values() {
-            *match member.status {
-                Status::Alive => &mut stats.alive,
-                Status::Suspect => &mut stats.suspect,
-                Status::Dead => &mut stats.dead,
-                Status::Left => &mut stats.left,
-            } += 1;
-        }
-        stats
     }
 }

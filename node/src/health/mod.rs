@@ -87,17 +87,17 @@ impl NodeStats {
         let counters = self.edge.counters();
         let totals = Totals {
             cpu_ticks: cpu_ticks().unwrap_or(0),
-            requests: counters.requests() + counters.peers.hits + counters.peers.misses,
-            sent_bytes: counters.body_bytes() + counters.peers.body_bytes,
-            disk_write_errors: stats.disk_write_errors,
+            requests: counters.requests() + counters.peers.hits.get() + counters.peers.misses.get(),
+            sent_bytes: counters.body_bytes() + counters.peers.body_bytes.get(),
+            disk_write_errors: self.store.counters().disk_write_errors.get(),
         };
         let sample = self.sample(totals, Instant::now());
         let draining = *self.draining.borrow();
         let mut local = Local {
             load: Load {
                 cpu_permille: sample.rates.cpu_permille,
-                in_flight: clamped(counters.in_flight),
-                peer_in_flight: clamped(counters.peers.in_flight),
+                in_flight: clamped(counters.in_flight.get()),
+                peer_in_flight: clamped(counters.peers.in_flight.get()),
                 requests_per_s: sample.rates.requests,
                 bytes_per_s: sample.rates.sent_bytes,
                 memory_permille: permille(stats.memory_bytes, self.memory_bytes_max),

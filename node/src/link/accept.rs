@@ -24,10 +24,10 @@ use super::{
     dial,
     events::Greeting,
     frame::{Expect, Frame, FrameError, Framed},
+    metrics::ConnectionIn,
     peers::PeerEntry,
     quic,
     reception::Unwelcome,
-    stats::ConnectionIn,
     tls,
 };
 use crate::listen::{self, ConnectionLimiter, ConnectionPermit, log_panic};

@@ -95,10 +95,6 @@ impl Connections {
         }
     }
 
-    pub(super) fn rtt(&self) -> Option<Duration> {
-        self.all().into_iter().find_map(Shared::rtt)
-    }
-
     fn all(&self) -> [&Shared; 3] {
         [&self.calls, &self.fetches, &self.overflow]
     }
@@ -157,10 +153,6 @@ impl Shared {
         if is_idle && let Some(old) = open.take_if(is_old) {
             close(&old.connection);
         }
-    }
-
-    fn rtt(&self) -> Option<Duration> {
-        self.open.lock().as_ref().map(|open| open.connection.rtt())
     }
 }
 

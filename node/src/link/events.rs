@@ -1,15 +1,12 @@
 //! What the link hands over to the rest of the node, and where.
 
-use std::{
-    net::SocketAddr,
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
-    time::Duration,
-};
+use std::{net::SocketAddr, time::Duration};
 
 use starling_proto::{NodeId, wire};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{answering::Answering, error::AskErrorKind};
+use crate::metrics::Counter;
 
 /// Fetches that wait to be taken by the edge.
 const FETCHES_MAX: usize = 1024;
@@ -79,7 +76,7 @@ pub(super) struct Doors {
     pub(super) calls: mpsc::Sender<IncomingCall>,
     greetings: mpsc::Sender<Greeting>,
     reports: mpsc::Sender<Report>,
-    pub(super) greetings_dropped: AtomicU64,
+    pub(super) greetings_dropped: Counter,
 }
 
 impl Doors {
@@ -88,7 +85,7 @@ impl Doors {
         let (calls, calls_out) = mpsc::channel(CALLS_MAX);
         let (greetings, greetings_out) = mpsc::channel(GREETINGS_MAX);
         let (reports, reports_out) = mpsc::channel(REPORTS_MAX);
-        let doors = Self { fetches, calls, greetings, reports, greetings_dropped: AtomicU64::new(0) };
+        let doors = Self { fetches, calls, greetings, reports, greetings_dropped: Counter::default() };
         let events =
             Events { fetches: fetches_out, calls: calls_out, greetings: greetings_out, reports: reports_out };
         (doors, events)
@@ -96,7 +93,7 @@ impl Doors {
 
     pub(super) fn greeted(&self, greeting: Greeting) {
         if self.greetings.try_send(greeting).is_err() {
-            self.greetings_dropped.fetch_add(1, Relaxed);
+            self.greetings_dropped.increment();
         }
     }
 

@@ -18,7 +18,7 @@
 //! | [`reception`] | greetings: who is let in |
 //! | [`tls`] | who is behind a connection |
 //! | [`frame`], [`carried`] | frames, and what carries them |
-//! | [`peers`], [`ack`], [`stats`] | what is remembered and counted of each peer |
+//! | [`peers`], [`ack`], [`metrics`] | what is remembered and counted of each peer |
 //! | [`events`], [`error`] | what comes in; what can go wrong |
 
 mod accept;
@@ -31,21 +31,17 @@ mod dial;
 mod error;
 mod events;
 mod frame;
+mod metrics;
 mod peers;
 mod quic;
 mod reception;
 mod settings;
-mod stats;
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "a test's tasks end with its runtime")]
 mod tests;
 mod tls;
 
-use std::{
-    net::SocketAddr,
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use starling_proto::{NodeId, wire};
@@ -56,10 +52,10 @@ pub use answering::{Answering, BodySender};
 pub use asking::{Answered, Asked, Body};
 pub use error::{AskError, AskErrorKind, Gone};
 pub use events::{Events, Greeting, Incoming, IncomingCall, Report};
+pub use metrics::LinkMetrics;
 pub use settings::{Carrier, LinkError, Peer, Settings};
-pub use stats::{LinkStats, PeerStats};
 
-use self::{events::Doors, peers::Peers, reception::Reception, settings::Limits, stats::Totals};
+use self::{events::Doors, metrics::Totals, peers::Peers, reception::Reception, settings::Limits};
 use crate::{
     identity::Identity,
     listen::{self, ConnectionLimiter, ConnectionLimits},
@@ -181,22 +177,5 @@ impl Link {
     /// there can be named. What this node knows is told only to who has shown a valid ticket.
     pub async fn greet(&self, address: SocketAddr, expected: Option<NodeId>) -> Result<Greeting, AskError> {
         self.0.greet(address, expected).await
-    }
-
-    /// What was counted of each peer, by id; of those that were not heard of for ten minutes nothing is known.
-    pub fn stats(&self) -> Vec<PeerStats> {
-        self.0.peers.stats()
-    }
-
-    /// What was counted of the link as a whole.
-    pub fn totals(&self) -> LinkStats {
-        let Inner { totals, reception, doors, .. } = &*self.0;
-        LinkStats {
-            strangers: reception.strangers.get(),
-            connections_refused: totals.connections_refused.get(),
-            cut_off: totals.cut_off.get(),
-            busy: totals.busy.get(),
-            greetings_dropped: doors.greetings_dropped.load(Relaxed),
-        }
     }
 }

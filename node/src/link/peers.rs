@@ -14,13 +14,7 @@ use parking_lot::Mutex;
 use starling_proto::NodeId;
 use tokio::sync::Semaphore;
 
-use super::{
-    ack::AckTimes,
-    connections::Connections,
-    frame::Framed,
-    settings::Limits,
-    stats::{Counters, PeerStats},
-};
+use super::{ack::AckTimes, connections::Connections, frame::Framed, metrics::Counters, settings::Limits};
 use crate::listen::{Rate, RateLimiter};
 
 /// Calls under way to one peer.
@@ -170,24 +164,13 @@ impl Peers {
         }
     }
 
-    pub(super) fn stats(&self) -> Vec<PeerStats> {
-        let stats = |entry: &Arc<PeerEntry>| {
-            let under_way = |places: &Semaphore| self.requests_max - places.available_permits();
-            PeerStats {
-                idle_connections: entry.idle.lock().len(),
-                asking: under_way(&entry.asking),
-                answering: under_way(&entry.answering),
-                ack: entry.acks.lock().mean(),
-                rtt: entry.quic.rtt(),
-                ..entry.counters.read(entry.id)
-            }
-        };
-        let mut all: Vec<_> = self.all().iter().map(stats).collect();
-        all.sort_by_key(|stats| stats.id);
-        all
+    /// The fetches in progress to and from a peer.
+    pub(super) fn in_flight(&self, peer: &PeerEntry) -> (usize, usize) {
+        let taken = |permits: &Semaphore| self.requests_max - permits.available_permits();
+        (taken(&peer.asking), taken(&peer.answering))
     }
 
-    fn all(&self) -> Vec<Arc<PeerEntry>> {
+    pub(super) fn all(&self) -> Vec<Arc<PeerEntry>> {
         self.entries.lock().values().cloned().collect()
     }
 

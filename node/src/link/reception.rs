@@ -12,11 +12,8 @@ use starling_proto::{NodeId, UnixMs, purge::Versions, ticket::TicketError, wire}
 use tokio::sync::watch;
 use tracing::{debug, warn};
 
-use super::{
-    frame::{Frame, FrameError, Framed, Kind},
-    stats::Counter,
-};
-use crate::{clock::Clock, identity::Identity};
+use super::frame::{Frame, FrameError, Framed, Kind};
+use crate::{clock::Clock, identity::Identity, metrics::Counter};
 
 /// Checks tickets and says hello.
 pub(super) struct Reception {

@@ -8,8 +8,8 @@ use super::{
     exchange::Connection,
     http1::Http1,
     http2::Shared,
+    metrics::Counters,
     settings::PoolSettings,
-    stats::{Counters, count},
     stream::Stream,
     target::OriginUrl,
     tls::{self, Tls},
@@ -102,7 +102,7 @@ impl Connections {
         if after.is_none()
             && let Some(connection) = self.take_idle(&name).await
         {
-            count(&self.counters.reuses);
+            self.counters.reuses.increment();
             return Ok(Connection::Http1(connection));
         }
         if !is_alone && let Some(stream) = self.take_shared(&name, after) {
@@ -165,7 +165,7 @@ impl Connections {
         let fits =
             |shared: &&Arc<Shared>| shared.name == *name && after.is_none_or(|after| shared.made > after);
         let stream = all.iter().filter(fits).find_map(|shared| shared.stream(true))?;
-        count(&self.counters.reuses);
+        self.counters.reuses.increment();
         Some(Connection::Http2(stream))
     }
 
@@ -200,7 +200,7 @@ impl Connections {
             (Some(tls), Some(name)) => Stream::tls(self.secure(tls, name, is_alone).await?),
             _ => Stream::plain(self.dial().await?, self.place.is_h2c && !is_alone),
         };
-        count(&self.counters.connects);
+        self.counters.connects.increment();
         let is_http2 = stream.is_http2();
         if !is_alone {
             self.speaks_http1.store(!is_http2, Relaxed);

@@ -10,10 +10,10 @@ use super::{
     health_check::HealthState,
     http1::Http1,
     last_error::LastError,
+    metrics::Counters,
     queue::{FairQueue, Permit},
     request::{Interim, Progress, RequestBody, TrackedBody, empty},
     response::{Open, Response, ResponseBody},
-    stats::{Counters, count},
     target::Outgoing,
     tunnel::Tunnel,
 };
@@ -192,7 +192,7 @@ impl Member {
             if lost.reach == SendState::Unsent {
                 unsent += 1;
             } else {
-                count(&self.counters.retries);
+                self.counters.retries.increment();
             }
             if lost.reach != SendState::Unsent || unsent == UNSENT_MAX {
                 after = Some(Instant::now());

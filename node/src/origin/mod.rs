@@ -50,13 +50,13 @@ mod http1;
 mod http2;
 mod last_error;
 mod member;
+mod metrics;
 mod pool;
 mod queue;
 mod request;
 mod response;
 mod selection;
 mod settings;
-mod stats;
 mod stream;
 mod target;
 #[cfg(test)]
@@ -66,9 +66,9 @@ mod tunnel;
 mod window;
 
 pub use error::{BadResponse, BoxError, FetchError, FetchErrorKind, PoolError};
+pub use metrics::{Usage, UsageMeter};
 pub use pool::{OriginHealth, Pool};
 pub use request::{Interim, Request, RequestBody};
 pub use response::{Response, ResponseBody};
 pub use settings::{HealthSettings, OriginSettings, PoolSettings, Sni};
-pub use stats::{LATENCY_BUCKETS_MS, OriginStats, Usage, UsageMeter};
 pub use tunnel::Tunnel;

@@ -9,12 +9,12 @@ use super::{
     health_check::{self, HealthState},
     last_error::LastError,
     member::{Attempt, Failed, Member},
+    metrics::Counters,
     queue::FairQueue,
     request::{Request, empty, take_in},
     response::Response,
     selection::{self, Candidate},
     settings::{HealthSettings, PoolSettings},
-    stats::{Counters, OriginStats, count},
     target::{self, OriginUrl, Outgoing},
     tls::{Tls, Trust},
 };
@@ -135,7 +135,7 @@ impl Pool {
                 if attempt.body.is_none() {
                     attempt.body = Some(empty());
                 }
-                count(&inner.members[chosen].counters.retries);
+                inner.members[chosen].counters.retries.increment();
             }
             tried[chosen] = true;
             match inner.members[chosen].visit(&mut attempt).await {
@@ -184,9 +184,9 @@ impl Pool {
         self.0.members.iter().map(of).collect()
     }
 
-    /// What was counted of each origin.
-    pub fn stats(&self) -> Vec<(Arc<str>, OriginStats)> {
-        self.0.members.iter().map(|member| (member.url.clone(), member.counters.read())).collect()
+    /// The counters of each origin, in the order of [`Self::health`].
+    pub fn counters(&self) -> Vec<&Counters> {
+        self.0.members.iter().map(|member| &*member.counters).collect()
     }
 
     /// Starts what goes on apart from requests: health checks, if any are set, and closing idle connections.

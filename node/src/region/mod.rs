@@ -22,6 +22,7 @@ mod heads;
 mod lead;
 mod machine;
 mod member;
+mod metrics;
 mod network;
 mod pieces;
 mod propose;

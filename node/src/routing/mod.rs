@@ -257,5 +257,5 @@ fn is_near(me: &Member, other: &Member) -> bool {
 
 fn clients(edge: &Edge) -> Clients {
     let counters = edge.counters();
-    Clients { requests: counters.requests(), in_flight: counters.in_flight }
+    Clients { requests: counters.requests(), in_flight: counters.in_flight.get() }
 }

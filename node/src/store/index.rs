@@ -30,7 +30,7 @@ use rocksdb::{Direction, IteratorMode, ReadOptions, WriteBatch};
 use starling_proto::Key;
 use tokio::sync::watch;
 
-use super::{codec, errors::IndexError, record::Record, stats::Counter};
+use super::{codec, errors::IndexError, record::Record};
 
 const OBJECTS: &str = "objects";
 const SEGMENTS: &str = "segments";
@@ -43,6 +43,7 @@ const OLDEST_SEGMENT: &[u8] = b"oldest_segment";
 /// Bytes of a key and a body id.
 const OBJECT_KEY_BYTES: usize = 24;
 
+use crate::metrics::Counter;
 pub(super) use handle::Failure;
 use handle::{DbGuard, Handle, Opened};
 pub(super) use logs::{Advance, AppliedState, StartupState};

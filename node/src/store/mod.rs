@@ -30,6 +30,7 @@ mod hot_files;
 mod index;
 mod index_recovery;
 mod memory;
+mod metrics;
 mod object;
 mod packed;
 mod pinned;
@@ -38,7 +39,6 @@ mod recent;
 mod record;
 mod settings;
 mod stall;
-mod stats;
 mod sweeper;
 #[cfg(test)]
 mod tests;
@@ -58,10 +58,10 @@ pub use body::{Body, BodyReader, BodyWriter};
 pub use codec::CodecError;
 pub use errors::{IndexError, OpenError, ReadError, StoreError, WriteError};
 pub use memory::CachedHead;
+pub use metrics::Stats;
 pub use object::{NewObject, Object, Variants};
 pub use packed::Packed;
 pub use settings::Settings;
-pub use stats::Stats;
 
 use disk::{Disk, DiskWriter, Job, Segments};
 use hot_files::HotFiles;
@@ -387,47 +387,6 @@ impl Store {
     /// The same for what is not an object yet.
     pub fn purged_subject(&self, subject: Subject<'_>, stamp: &Versions) -> Purged {
         self.0.purges.check_subject(subject, stamp)
-    }
-
-    /// What is held, and what was done since the store was opened.
-    pub fn stats(&self) -> Stats {
-        let Inner { tiers, purges, .. } = &*self.0;
-        let counters = &tiers.counters;
-        Stats {
-            memory_bytes: tiers.memory.bytes() + self.0.files.bytes(),
-            memory_entries: tiers.memory.entries(),
-            memory_evictions: tiers.memory.evictions(),
-            memory_hits: counters.memory_hits.get(),
-            memory_misses: counters.memory_misses.get(),
-            disk_hits: counters.disk_hits.get(),
-            disk_misses: counters.disk_misses.get(),
-            slices_from_memory: counters.slices_from_memory.get(),
-            slices_from_disk: counters.slices_from_disk.get(),
-            slices_damaged: counters.slices_damaged.get(),
-            slices_reinserted: counters.slices_reinserted.get(),
-            slices_evicted: counters.slices_evicted.get(),
-            records_written: counters.records_written.get(),
-            records_dropped: counters.records_dropped.get(),
-            records_damaged: tiers.index.damaged(),
-            disk_objects: counters.disk_objects.get(),
-            disk_bytes: counters.disk_bytes.get(),
-            index_bytes: counters.index_bytes.get(),
-            segments: counters.segments.get(),
-            segments_evicted: counters.segments_evicted.get(),
-            disk_write_errors: counters.disk_write_errors.get(),
-            index_problem: index_recovery::problem(&tiers.index),
-            disk_problem: self.0.health.problem(),
-            index_reopened: tiers.index.reopened(),
-            dirty_bytes: tiers.disk.as_ref().map_or(0, |disk| disk.dirty_bytes()),
-            fills: counters.fills.get(),
-            purge_selectors: purges.selectors(),
-            purge_bytes: purges.bytes(),
-            purge_table_percent: purges.percent(),
-            purge_selectors_merged: purges.merged.get(),
-            purge_log_entries: purges.entries(),
-            purge_log_entries_dropped: purges.dropped.get(),
-            versions: purges.stamp().as_ref().clone(),
-        }
     }
 
     /// Waits until all that was queued for the disk before is written.

@@ -31,8 +31,8 @@ use super::{
     pinned::PinnedEntries,
     recent::RecentEntries,
     settings::Settings,
-    stats::Counter,
 };
+use crate::metrics::Counter;
 
 /// Entries that are handed over at once, at most.
 const BATCH_ENTRIES_MAX: usize = 1024;

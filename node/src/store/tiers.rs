@@ -24,11 +24,11 @@ use super::{
     disk::{Disk, Job, SharedIndex},
     errors::IndexError,
     memory::{CachedHead, Memory, SliceBuf},
+    metrics::Counters,
     object::{NewObject, Object, Variants},
     packed::Packed,
     record::{Record, SliceLocation},
     settings::Settings,
-    stats::Counters,
 };
 
 const STRIPES: usize = 64;

@@ -36,7 +36,11 @@ pub use self::{
     format::Format,
     peers::Peers,
 };
-use crate::{access_log::AccessLog, metrics::Exposition, tracer::Tracer};
+use crate::{
+    access_log::AccessLog,
+    metrics::{Collector, Scrape},
+    tracer::Tracer,
+};
 
 /// The names by which receivers tell nodes apart.
 #[derive(Clone, Debug, Default)]
@@ -140,13 +144,6 @@ impl Telemetry {
         problems
     }
 
-    /// Writes its metrics.
-    pub fn expose(&self, out: &mut Exposition<'_>) {
-        self.0.shipping.expose(out);
-        self.0.exporter.expose(out);
-        self.0.alerts.expose(out);
-    }
-
     /// Leaves alerts to the other nodes. A node that is leaving the mesh no longer sees it as it is.
     pub fn step_down(&self) {
         *self.0.is_leaving.lock() = true;
@@ -159,5 +156,13 @@ impl Telemetry {
         self.0.shipping.configure(&[]);
         self.0.tasks.close();
         self.0.tasks.wait().await;
+    }
+}
+
+impl Collector for Telemetry {
+    fn collect(&self, out: &mut Scrape) {
+        self.0.shipping.expose(out);
+        self.0.exporter.expose(out);
+        self.0.alerts.expose(out);
     }
 }

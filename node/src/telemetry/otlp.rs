@@ -13,7 +13,7 @@ use super::{
     endpoint::{CLOSE_TIMEOUT, Health},
 };
 use crate::{
-    metrics::{Counter, Exposition},
+    metrics::{Counter, Scrape, expose},
     tracer::{Span, Tracer},
 };
 
@@ -101,15 +101,15 @@ impl Exporter {
         request.to_string().into()
     }
 
-    pub fn expose(&self, out: &mut Exposition<'_>) {
-        out.counter("trace_spans_sent", "Spans that the collector took.", None, self.sent.get());
-        out.counter("trace_spans_dropped", "Spans that were given up.", None, self.tracer.dropped().get());
-        out.counter(
-            "trace_export_failures",
-            "Failed requests to the collector.",
-            None,
-            self.health.failures.get(),
-        );
+    pub fn expose(&self, out: &mut Scrape) {
+        expose! { out;
+            /// Spans that the trace collector accepted.
+            counter starling_trace_spans_sent_total = &self.sent;
+            /// Spans dropped without reaching the trace collector.
+            counter starling_trace_spans_dropped_total = self.tracer.dropped();
+            /// Failed requests to the trace collector.
+            counter starling_trace_export_failures_total = &self.health.failures;
+        }
     }
 }
 

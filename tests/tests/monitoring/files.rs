@@ -8,7 +8,7 @@ use starling_tests::workspace;
 use super::promql::Query;
 
 /// A query of the dashboard or of the rules.
-pub struct Asked {
+pub struct Usage {
     /// What it is for.
     pub place: String,
     pub query: Query,
@@ -28,22 +28,22 @@ fn read(name: &str) -> String {
 }
 
 /// All queries of both files.
-pub fn asked() -> Vec<Asked> {
-    let mut asked = of_rules(&read("alerts.yml"));
-    assert!(asked.iter().any(|one| one.recorded_as.is_some()) && asked.len() > 10, "the rules are read");
-    let rules = asked.len();
-    asked.extend(of_dashboard(&read("dashboard.json")));
-    assert!(asked.len() > rules + 10, "the dashboard is read");
-    asked
+pub fn usages() -> Vec<Usage> {
+    let mut usages = of_rules(&read("alerts.yml"));
+    assert!(usages.iter().any(|one| one.recorded_as.is_some()) && usages.len() > 10, "the rules are read");
+    let rules = usages.len();
+    usages.extend(of_dashboard(&read("dashboard.json")));
+    assert!(usages.len() > rules + 10, "the dashboard is read");
+    usages
 }
 
-fn of_dashboard(text: &str) -> Vec<Asked> {
+fn of_dashboard(text: &str) -> Vec<Usage> {
     let dashboard: Value = serde_json::from_str(text).expect("the dashboard is JSON");
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let panels = list(&dashboard["panels"]).into_iter().flat_map(|panel| {
         let place = text(&panel["title"]);
-        list(&panel["targets"]).into_iter().map(move |target| Asked {
+        list(&panel["targets"]).into_iter().map(move |target| Usage {
             place: place.clone(),
             query: Query::read(&text(&target["expr"])),
             shown: between(&text(&target["legendFormat"]), "{{", "}}"),
@@ -54,16 +54,16 @@ fn of_dashboard(text: &str) -> Vec<Asked> {
         let query = text(&variable["query"]["query"]);
         let (series, label) = query.strip_prefix("label_values(")?.strip_suffix(')')?.rsplit_once(", ")?;
         let shown = vec![label.to_owned()];
-        Some(Asked { place: text(&variable["name"]), query: Query::read(series), shown, recorded_as: None })
+        Some(Usage { place: text(&variable["name"]), query: Query::read(series), shown, recorded_as: None })
     });
     panels.chain(variables).collect()
 }
 
 /// As much of YAML as the file has: `key: value`, and values that go on in deeper lines after `>-`.
-fn of_rules(text: &str) -> Vec<Asked> {
+fn of_rules(text: &str) -> Vec<Usage> {
     let depth = |line: &str| line.len() - line.trim_start().len();
     let mut lines = text.lines().peekable();
-    let (mut asked, mut name, mut is_recorded) = (Vec::<Asked>::new(), String::new(), false);
+    let (mut usages, mut name, mut is_recorded) = (Vec::<Usage>::new(), String::new(), false);
     while let Some(line) = lines.next() {
         let Some((key, value)) = line.trim().trim_start_matches("- ").split_once(": ") else { continue };
         let mut value = value.to_owned();
@@ -75,7 +75,7 @@ fn of_rules(text: &str) -> Vec<Asked> {
         }
         match key {
             "alert" | "record" => (name, is_recorded) = (value, key == "record"),
-            "expr" => asked.push(Asked {
+            "expr" => usages.push(Usage {
                 place: name.clone(),
                 query: Query::read(&value),
                 shown: Vec::new(),
@@ -83,12 +83,12 @@ fn of_rules(text: &str) -> Vec<Asked> {
             }),
             "summary" | "runbook" => {
                 let labels = between(&value, "$labels.", " ");
-                asked.last_mut().expect("a rule begins with its query").shown.extend(labels);
+                usages.last_mut().expect("a rule begins with its query").shown.extend(labels);
             }
             _ => {}
         }
     }
-    asked
+    usages
 }
 
 /// All that stands between two marks.

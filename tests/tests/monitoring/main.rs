@@ -1,17 +1,9 @@
-//! What operators load into Prometheus and Grafana, and the reference of metrics, against what nodes tell.
-//!
-//! The nodes have everything switched on that has metrics. What needs `promtool` says so where it is skipped.
+//! Checks the alert rules, the dashboard and the reference of metrics against a mesh with every feature enabled.
 
 mod files;
 mod promql;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs,
-    path::Path,
-    process::Stdio,
-    sync::Arc,
-};
+use std::{collections::BTreeSet, fs, path::Path, process::Stdio, sync::Arc};
 
 use serde_json::json;
 use starling_tests::{
@@ -20,13 +12,10 @@ use starling_tests::{
 };
 use tokio::{io::AsyncWriteExt, process::Command};
 
-use self::files::{Asked, asked, file};
+use self::files::{Usage, file, usages};
 
 /// What Prometheus puts on every series by itself.
 const OF_TARGETS: [&str; 2] = ["instance", "job"];
-
-/// Labels by metric.
-type Labels = BTreeMap<String, BTreeSet<String>>;
 
 /// Two nodes with tickets, certificates, routes and DNS, and what they need.
 struct Site {
@@ -109,32 +98,33 @@ router_id = "10.0.0.2"
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn queries_and_the_reference_name_what_nodes_tell() {
-    let asked = asked();
-    let page = fs::read_to_string(workspace().join("docs/monitoring.md")).expect("the page is there");
-    let alerts = asked.iter().filter(|one| one.place.starts_with("Starling"));
-    let untold: Vec<_> = alerts.filter(|one| !page.contains(&format!("| `{}` |", one.place))).collect();
-    assert!(untold.is_empty(), "no row says {:?}", untold.iter().map(|one| &one.place).collect::<Vec<_>>());
-    let reference = reference(&page);
+async fn nodes_export_what_was_released_what_queries_use_and_what_the_manual_lists() {
+    let (usages, path) = (usages(), workspace().join("docs/monitoring.md"));
+    let page = fs::read_to_string(&path).expect("the page is there");
+    for alert in usages.iter().filter(|one| one.place.starts_with("Starling")) {
+        assert!(page.contains(&format!("| `{}` |", alert.place)), "the manual lacks {}", alert.place);
+    }
     let site = Site::start().await;
-    until("the nodes tell all of it", async || {
+    let text = until("the node exports every series", async || {
         let text = site.scrape().await;
         let metrics = Metrics::parse(&text);
-        let mut wrong: Vec<String> = asked.iter().flat_map(|one| wrong(one, &asked, &metrics)).collect();
-        let told = told(&text, &metrics);
-        let differs = |(name, labels): &(&String, &BTreeSet<String>)| reference.get(*name) != Some(*labels);
-        wrong.extend(
-            told.iter().filter(differs).map(|(name, labels)| format!("no row says `{name}` {labels:?}")),
-        );
-        wrong.extend(
-            reference
-                .keys()
-                .filter(|name| !told.contains_key(*name))
-                .map(|name| format!("no node tells {name}")),
-        );
-        if wrong.is_empty() { Ok(()) } else { Err(format!("{wrong:#?}")) }
+        let mut wrong: Vec<String> = usages.iter().flat_map(|one| wrong(one, &usages, &metrics)).collect();
+        let released = include_str!("released.txt").lines().skip(1);
+        wrong.extend(released.filter(|line| !is_exported(line, &metrics)).map(str::to_owned));
+        if wrong.is_empty() { Ok(text) } else { Err(format!("{wrong:#?}")) }
     })
     .await;
+
+    let (prose, _) = page.split_once("| metric |").expect("the page ends with the table");
+    let expected = prose.to_owned() + &reference(&text);
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        return fs::write(path, expected).expect("the page is writable");
+    }
+    let first = page.lines().zip(expected.lines()).find(|(old, new)| old != new);
+    assert!(
+        page == expected,
+        "docs/monitoring.md is out of date; run this test with UPDATE_DOCS=1: {first:#?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -150,8 +140,8 @@ async fn promtool_takes_the_metrics_the_alerts_and_their_tests() {
         (&["check", "rules", &text(&rules)], String::new()),
         (&["test", "rules", &text(&tests)], String::new()),
     ] {
-        let (is_well, said) = promtool(arguments, &input).await.expect("it was here before");
-        assert!(is_well, "promtool {arguments:?}: {said}");
+        let (is_ok, said) = promtool(arguments, &input).await.expect("it was here before");
+        assert!(is_ok, "promtool {arguments:?}: {said}");
     }
 }
 
@@ -224,7 +214,7 @@ async fn promtool(arguments: &[&str], input: &str) -> Option<(bool, String)> {
 }
 
 /// What a query names and nobody has.
-fn wrong(one: &Asked, all: &[Asked], metrics: &Metrics) -> Vec<String> {
+fn wrong(one: &Usage, all: &[Usage], metrics: &Metrics) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut known: BTreeSet<&str> = OF_TARGETS.into();
     for selector in &one.query.selectors {
@@ -235,13 +225,13 @@ fn wrong(one: &Asked, all: &[Asked], metrics: &Metrics) -> Vec<String> {
         }
         let samples = metrics.labels_of(name);
         if samples.is_empty() && recorded.is_none() && name != "up" {
-            wrong.push(format!("{}: no node tells {name}", one.place));
+            wrong.push(format!("{}: no node exports {name}", one.place));
         }
         known.extend(samples.iter().flat_map(|labels| labels.keys()).map(String::as_str));
         for (label, values) in &selector.matchers {
             let has = |value: &String| samples.iter().any(|labels| labels.get(label) == Some(value));
-            let is_told = samples.iter().any(|labels| labels.contains_key(label)) && values.iter().all(has);
-            if !is_told && !OF_TARGETS.contains(&label.as_str()) {
+            let is_known = samples.iter().any(|labels| labels.contains_key(label)) && values.iter().all(has);
+            if !is_known && !OF_TARGETS.contains(&label.as_str()) {
                 wrong.push(format!("{}: {name} has no {label} of {values:?}", one.place));
             }
         }
@@ -251,27 +241,31 @@ fn wrong(one: &Asked, all: &[Asked], metrics: &Metrics) -> Vec<String> {
     wrong
 }
 
-/// The metrics of a scrape. The bounds of a histogram are no label of it.
-fn told(text: &str, metrics: &Metrics) -> Labels {
-    let declared = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
-    let labels = |(name, kind): (&str, &str)| {
-        let samples =
-            metrics.labels_of(&if kind == "histogram" { format!("{name}_sum") } else { name.to_owned() });
-        let labels = samples.iter().flat_map(|labels| labels.keys().cloned()).collect();
-        (name.to_owned(), labels)
-    };
-    declared.map(labels).collect()
+/// Checks a line of `released.txt`. The metric must have no further label, which would break a query's joins.
+fn is_exported(line: &str, metrics: &Metrics) -> bool {
+    let mut words = line.split(' ');
+    let series = metrics.labels_of(words.next().expect("a line starts with a name"));
+    let labels: Vec<_> = words.map(|word| word.split_once('=').unwrap_or((word, ""))).collect();
+    let names: BTreeSet<_> = labels.iter().map(|(name, _)| *name).collect();
+    let has = |name: &str, value: &str| series.iter().any(|one| one[name] == value);
+    !series.is_empty()
+        && series.iter().all(|one| one.keys().eq(names.iter().copied()))
+        && labels.iter().all(|(name, values)| values.split_terminator(',').all(|value| has(name, value)))
 }
 
-/// The rows of the reference: a metric, its labels, and what it is.
-fn reference(page: &str) -> Labels {
-    let rows =
-        page.lines().filter(|line| line.starts_with("| `starling_") || line.starts_with("| `process_"));
-    let cells = |row: &str| {
-        let mut cells =
-            row.split('|').skip(1).map(|cell| cell.split('`').skip(1).step_by(2).map(str::to_owned));
-        let name = cells.next().and_then(|mut names| names.next()).expect("a row names a metric");
-        (name, cells.next().map(Iterator::collect).unwrap_or_default())
+/// The manual's table for a scrape, without the aliases.
+fn reference(scrape: &str) -> String {
+    let metrics = Metrics::parse(scrape);
+    let comments = |start: &'static str| {
+        scrape.lines().filter_map(move |line| line.strip_prefix(start)?.split_once(' '))
     };
-    rows.map(cells).collect()
+    let mut table = "| metric | labels | type | description |\n| --- | --- | --- | --- |\n".to_owned();
+    for ((name, help), (_, kind)) in comments("# HELP ").zip(comments("# TYPE ")) {
+        let series = if kind == "histogram" { format!("{name}_sum") } else { name.to_owned() };
+        let labels: Vec<_> = metrics.labels_of(&series)[0].keys().map(|label| format!("`{label}`")).collect();
+        if !help.starts_with("Deprecated") {
+            table += &format!("| `{name}` | {} | {kind} | {help} |\n", labels.join(", "));
+        }
+    }
+    table
 }

@@ -22,15 +22,15 @@
 //! | [`responder`], [`reply`] | from a query to its reply |
 //! | [`limit`], [`cookie`] | against forged addresses |
 //! | [`listen`], [`udp`], [`tcp`] | sockets and loops |
-//! | [`counters`] | what is counted |
+//! | [`metrics`] | what is counted |
 
 mod challenges;
 mod cookie;
-pub mod counters;
 mod edns;
 mod family;
 mod limit;
 mod listen;
+pub mod metrics;
 mod query;
 mod records;
 mod reply;
@@ -57,8 +57,8 @@ use starling_proto::traffic::{Prefix, Weights};
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
-pub use counters::{Counters, Reason};
 pub use family::Family;
+pub use metrics::{Counters, Reason};
 pub use settings::{NameserverSettings, RateSettings, RecordSettings, Settings, TcpSettings, ZoneSettings};
 pub use zone::SettingsError;
 

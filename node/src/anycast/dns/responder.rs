@@ -19,10 +19,10 @@ use starling_proto::traffic::Weights;
 use super::{
     challenges::Challenges,
     cookie::Cookies,
-    counters::{Counters, Reason},
     edns::{COOKIE, Edns, NSID, SUBNET},
     family::Family,
     limit::{Action, ResponseLimits},
+    metrics::{Counters, Reason},
     query::{CLASS_CH, Query, QuestionSection},
     reply::{Reply, ReplyEdns},
     settings::Settings,

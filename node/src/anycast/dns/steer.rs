@@ -19,8 +19,8 @@ use starling_proto::traffic::{PopWeight, Weights};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::{
-    counters::{Counters, Reason},
     family::Family,
+    metrics::{Counters, Reason},
 };
 use crate::metrics::Counter;
 

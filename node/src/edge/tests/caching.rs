@@ -18,11 +18,11 @@ async fn what_others_own_leaves_nothing_behind() {
     }
     let requester = &world.stores[1];
     requester.flush().await;
-    let stats = requester.stats();
-    assert_eq!((stats.disk_bytes, stats.records_written), (0, 0));
+    let (stats, counters) = (requester.stats(), requester.counters());
+    assert_eq!((counters.disk_bytes.get(), counters.records_written.get()), (0, 0));
     assert_eq!(stats.memory_entries, 0, "slices go with their last reader");
     world.stores[0].flush().await;
-    assert!(world.stores[0].stats().disk_bytes > 100_000);
+    assert!(world.stores[0].counters().disk_bytes.get() > 100_000);
     world.close().await;
 }
 
@@ -91,7 +91,7 @@ async fn a_purge_at_the_asker_makes_the_owners_older_copy_useless() {
     assert_eq!(world.get(0, &path).await.whole(), "old", "the owner knows of no purge");
     let got = world.get(1, &path).await;
     assert_eq!(got.whole(), "new");
-    assert!(world.edges[1].counters().upstream.unusable >= 1, "it was asked, perhaps again after a moment");
+    assert!(world.upstream(1).stale_responses.get() >= 1, "it was asked, perhaps again after a moment");
     assert!(world.get(1, &path).await.field("cache-status").starts_with("lon-1; hit"), "it is kept");
     world.close().await;
 }
@@ -130,11 +130,11 @@ async fn a_kept_copy_is_validated_through_the_owner() {
         assert_eq!(world.get(1, &path).await.whole(), &content(20_000));
     }
     assert!(world.is_stored(1, &path), "it is asked for often");
-    let sent = world.edges[0].counters().peers.body_bytes;
+    let sent = world.edges[0].counters().peers.body_bytes.get();
     let got = world.get(1, &path).await;
     assert_eq!(got.whole(), &content(20_000));
     assert!(got.hops()[1].contains("fwd-status=304"), "{:?}", got.hops());
-    assert_eq!(world.edges[0].counters().peers.body_bytes, sent, "no body went over");
+    assert_eq!(world.edges[0].counters().peers.body_bytes.get(), sent, "no body went over");
     let asked = world.origin.asked(&path);
     assert!(asked.last().expect("asked").fields.contains_key("if-none-match"));
     world.close().await;

@@ -60,7 +60,7 @@ async fn a_body_without_a_validator_is_held_back_and_asked_for_elsewhere() {
     let got = soon(world.get(1, &path)).await;
     assert_eq!(got.whole(), &content(100_000));
     assert_eq!(world.origin.count(&path), 2, "the origin gave it to both");
-    assert_eq!(world.edges[1].counters().upstream.held_back, 1);
+    assert_eq!(world.upstream(1).buffered.get(), 1);
     world.close().await;
 }
 

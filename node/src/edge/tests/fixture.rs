@@ -29,7 +29,11 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use super::{super::*, origin::Origin};
 use crate::{
     access_log,
-    edge::types::{ClientHead, ConnectionOptions, Scheme},
+    edge::{
+        metrics::UpstreamCounters,
+        types::{ClientHead, ConnectionOptions, Scheme},
+        upstream::UpstreamKind,
+    },
     link::{AskError, AskErrorKind, Carrier, Peer},
     origin::{OriginSettings, PoolSettings},
     store::Settings,
@@ -303,8 +307,11 @@ impl TestMesh {
 
     /// How often a node asked the origin for what could be answered from a cache.
     pub fn origin_asked_by(&self, node: usize) -> u64 {
-        let ways = self.edges[node].counters().upstream.ways;
-        ways.iter().find(|way| way.way == "origin").expect("it is counted").asked
+        self.upstream(node).to(UpstreamKind::Origin).asked.get()
+    }
+
+    pub fn upstream(&self, node: usize) -> &UpstreamCounters {
+        &self.edges[node].0.mesh.as_ref().expect("the node is in a mesh").counters
     }
 
     /// Has a node see a ring of these nodes only.

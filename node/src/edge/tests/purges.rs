@@ -105,7 +105,7 @@ async fn a_purge_at_the_asker_is_heard_through_the_owner_by_the_shield() {
     let got = world.get(REQUESTER, &path).await;
     assert_eq!((got.whole().as_ref(), got.hops().len()), (&b"new"[..], 3), "{:?}", got.hops());
     assert_eq!(world.origin.count(&path), 1);
-    assert_eq!(world.edges[REQUESTER].counters().upstream.unusable, 0);
+    assert_eq!(world.upstream(REQUESTER).stale_responses.get(), 0);
     world.close().await;
 }
 

@@ -10,7 +10,7 @@ use super::{
     fixture::{Fault, Setup, TestMesh, ask, content, order, soon},
     origin::Page,
 };
-use crate::link::Carrier;
+use crate::{edge::upstream::UpstreamKind, link::Carrier};
 
 const LON: [usize; 3] = [0, 1, 2];
 const FRA: [usize; 3] = [3, 4, 5];
@@ -95,9 +95,9 @@ async fn every_hop_tells_of_itself_and_near_ones_are_asked_over_tcp() {
     assert_eq!((near.from, near.carrier, near.fetch.hop), (2, Carrier::Tcp, Hop::Owner));
     assert_eq!((far.from, far.carrier, far.fetch.hop), (1, Carrier::Quic, Hop::Shield));
     assert_eq!(near.fetch.trace, far.fetch.trace, "one trace, all the way");
-    let counted = world.edges[1].counters().upstream.ways;
-    let shield = counted.iter().find(|way| way.way == "shield").expect("it is counted");
-    assert_eq!((shield.asked, shield.answered), (1, 1));
+    let counted = world.upstream(1);
+    let shield = counted.to(UpstreamKind::Shield);
+    assert_eq!((shield.asked.get(), shield.answered.get()), (1, 1));
     let from_shield = world.get(5, &path).await;
     assert!(from_shield.hops()[0].starts_with("fra-3; hit"), "{:?}", from_shield.hops());
     world.close().await;
@@ -133,9 +133,9 @@ async fn a_validation_goes_through_owner_and_shield_without_a_body() {
     let path = far_shielded(&world, "page");
     world.origin.put(&path, Page::new(content(20_000)).with("cache-control", "no-cache"));
     assert_eq!(world.get(2, &path).await.whole(), &content(20_000));
-    let sent = world.edges[3].counters().peers.body_bytes;
+    let sent = world.edges[3].counters().peers.body_bytes.get();
     assert_eq!(world.get(2, &path).await.whole(), &content(20_000));
-    assert_eq!(world.edges[3].counters().peers.body_bytes, sent, "the shield sent no body again");
+    assert_eq!(world.edges[3].counters().peers.body_bytes.get(), sent, "the shield sent no body again");
     let asked = world.origin.asked(&path);
     assert_eq!(asked.len(), 2);
     assert!(asked[1].fields.contains_key("if-none-match"));

@@ -10,6 +10,7 @@ use super::{
     fixture::{TestMesh, ask, content, fetch, name, refusal, soon},
     origin::Page,
 };
+use crate::edge::upstream::UpstreamKind;
 
 #[tokio::test]
 async fn a_crowd_on_every_node_costs_the_origin_one_request() {
@@ -135,9 +136,9 @@ async fn who_is_slow_is_hedged_with_what_another_has() {
     assert_eq!(got.whole(), "hello");
     assert!(got.hops()[0].starts_with(&format!("{}; hit", name(second))), "{:?}", got.hops());
     assert_eq!(world.origin.count(&path), 1);
-    let counted = world.edges[requester].counters().upstream;
-    let hedges = counted.ways.iter().find(|way| way.way == "hedge").expect("it is counted");
-    assert_eq!((hedges.asked, hedges.answered, counted.failed_over), (1, 1, 1));
+    let counted = world.upstream(requester);
+    let hedges = counted.to(UpstreamKind::Hedge);
+    assert_eq!((hedges.asked.get(), hedges.answered.get(), counted.failovers.get()), (1, 1, 1));
     world.close().await;
 }
 
@@ -160,9 +161,9 @@ async fn peers_get_no_more_places_than_there_are() {
     assert_eq!(refusal(world.serve_peer(0, fetch("/page", false)).await), Refusal::Busy);
     drop(held);
     assert!(world.serve_peer(0, fetch("/page", false)).await.is_ok());
-    let peers = world.edges[0].counters().peers;
-    assert_eq!((peers.hits + peers.misses, peers.refused), (2, 1));
-    assert_eq!(world.edges[0].counters().outcomes.iter().map(|outcome| outcome.requests).sum::<u64>(), 0);
+    let peers = &world.edges[0].counters().peers;
+    assert_eq!((peers.hits.get() + peers.misses.get(), peers.refused.get()), (2, 1));
+    assert_eq!(world.edges[0].counters().requests(), 0);
     world.close().await;
 }
 

@@ -15,6 +15,7 @@
 //! The stamp of what the origin gives is taken right before it is asked; what a peer gives carries its own. So
 //! whoever stores an answer checks it against the purge table after, and promise P1 holds on every way.
 
+mod kind;
 mod peers;
 mod reply;
 mod request;
@@ -30,12 +31,13 @@ use starling_proto::{
     wire::{self, Refusal},
 };
 
+pub(super) use self::kind::UpstreamKind;
 pub use self::{
     peers::{Accepted, PeerAnswer, PeerBody, Peers},
     reply::{Reply, ReplyBody, UpstreamCacheStatus},
     request::{Requester, UpstreamRequest, range_cut},
 };
-use super::{Shared, mesh::Mesh, service::Service, ways::WayKind};
+use super::{Shared, mesh::Mesh, service::Service};
 use crate::{
     link::{AskError, AskErrorKind, Peer},
     origin::FetchError,
@@ -214,14 +216,14 @@ impl Upstream {
 
     fn count_failover(&mut self, mesh: &Mesh) {
         if std::mem::take(&mut self.failed) {
-            mesh.tallies.failed_over();
+            mesh.counters.failovers.increment();
         }
     }
 
     async fn ask_origin(&self, upstream_request: &UpstreamRequest<'_>) -> Result<Reply, FetchError> {
-        let tallies = self.shared.mesh.as_ref().map(|mesh| &mesh.tallies);
-        if let Some(tallies) = tallies {
-            tallies.asked(WayKind::Origin);
+        let counters = self.shared.mesh.as_ref().map(|mesh| mesh.counters.to(UpstreamKind::Origin));
+        if let Some(counters) = counters {
+            counters.asked.increment();
         }
         // Before the origin is asked, so that no purge that comes after is taken for one that came before.
         let stamp = self.requester.stamped(self.shared.store.stamp());
@@ -230,8 +232,8 @@ impl Upstream {
             .shared
             .ask_source(&self.requester, &self.service, upstream_request.forward, request, stamp)
             .await;
-        if let Some(tallies) = tallies {
-            if fetched.is_ok() { tallies.answered(WayKind::Origin) } else { tallies.failed(WayKind::Origin) }
+        if let Some(counters) = counters {
+            if fetched.is_ok() { counters.answered.increment() } else { counters.failed.increment() }
         }
         fetched
     }
@@ -243,10 +245,12 @@ impl Upstream {
         upstream_request: &UpstreamRequest<'_>,
     ) -> Result<Reply, UpstreamError> {
         match candidate {
-            Candidate::Owner(node) => self.ask_first(mesh, WayKind::Owner, node, upstream_request).await,
-            Candidate::Shield(node) => self.ask_first(mesh, WayKind::Shield, node, upstream_request).await,
+            Candidate::Owner(node) => self.ask_first(mesh, UpstreamKind::Owner, node, upstream_request).await,
+            Candidate::Shield(node) => {
+                self.ask_first(mesh, UpstreamKind::Shield, node, upstream_request).await
+            }
             Candidate::Previous(node) => {
-                self.ask_stored(mesh, WayKind::Previous, node, upstream_request).await
+                self.ask_stored(mesh, UpstreamKind::Previous, node, upstream_request).await
             }
             Candidate::Origin => Err(UpstreamError::Unknown),
         }
@@ -257,12 +261,12 @@ impl Upstream {
     async fn ask_first(
         &self,
         mesh: &Mesh,
-        kind: WayKind,
+        kind: UpstreamKind,
         node: NodeId,
         upstream_request: &UpstreamRequest<'_>,
     ) -> Result<Reply, UpstreamError> {
         let sent_ms = self.shared.clock.now_ms();
-        mesh.tallies.asked(kind);
+        mesh.counters.to(kind).asked.increment();
         let asked = async {
             let fetch = self.fetch(upstream_request, kind.hop(), false);
             let outcome = mesh.peers.ask(self.peer(node)?, fetch).await;
@@ -293,14 +297,14 @@ impl Upstream {
     async fn hedge(
         &self,
         mesh: &Mesh,
-        (kind, node): (WayKind, NodeId),
+        (kind, node): (UpstreamKind, NodeId),
         other: NodeId,
         upstream_request: &UpstreamRequest<'_>,
         first: impl Future<Output = Result<Reply, UpstreamError>>,
     ) -> Result<Reply, UpstreamError> {
         tracing::debug!(?node, ?other, url = %self.url, request_id = self.request_id(), "a peer is slow to accept a request");
         let mut first = pin!(first);
-        let mut second = pin!(self.ask_stored(mesh, WayKind::Hedge, other, upstream_request));
+        let mut second = pin!(self.ask_stored(mesh, UpstreamKind::Hedge, other, upstream_request));
         tokio::select! {
             biased;
             answered = &mut first => match self.count(mesh, kind, answered) {
@@ -318,14 +322,14 @@ impl Upstream {
     async fn ask_stored(
         &self,
         mesh: &Mesh,
-        kind: WayKind,
+        kind: UpstreamKind,
         node: NodeId,
         upstream_request: &UpstreamRequest<'_>,
     ) -> Result<Reply, UpstreamError> {
-        mesh.tallies.asked(kind);
+        mesh.counters.to(kind).asked.increment();
         let sent_ms = self.shared.clock.now_ms();
         let patience = match kind {
-            WayKind::Previous => self.patience(mesh, node),
+            UpstreamKind::Previous => self.patience(mesh, node),
             _ => STORED_ANSWER_TIMEOUT,
         };
         let answered = async {
@@ -340,12 +344,14 @@ impl Upstream {
     fn count(
         &self,
         mesh: &Mesh,
-        kind: WayKind,
+        kind: UpstreamKind,
         answered: Result<Reply, UpstreamError>,
     ) -> Result<Reply, UpstreamError> {
         match &answered {
-            Ok(_) | Err(UpstreamError::Outdated | UpstreamError::Ahead) => mesh.tallies.answered(kind),
-            Err(_) => mesh.tallies.failed(kind),
+            Ok(_) | Err(UpstreamError::Outdated | UpstreamError::Ahead) => {
+                mesh.counters.to(kind).answered.increment()
+            }
+            Err(_) => mesh.counters.to(kind).failed.increment(),
         }
         answered
     }
@@ -381,7 +387,7 @@ impl Upstream {
     async fn answer(
         &self,
         mesh: &Mesh,
-        kind: WayKind,
+        kind: UpstreamKind,
         (node, sent_ms): (NodeId, u64),
         taken: Accepted,
         upstream_request: &UpstreamRequest<'_>,
@@ -394,7 +400,7 @@ impl Upstream {
             .map_err(UpstreamError::Invalid)?;
         let is_bodiless = upstream_request.forward.method == http::Method::HEAD;
         if !is_bodiless && !reply.is_resumable() {
-            mesh.tallies.held_back();
+            mesh.counters.buffered.increment();
             let settings = &mesh.settings;
             reply.body.hold_back(settings.held_back_bytes, settings.held_back_for).await?;
         }
@@ -403,7 +409,7 @@ impl Upstream {
         }
         // Last, for nothing waits between this look and the reply's use.
         if self.is_outdated(mesh, &reply) {
-            mesh.tallies.unusable();
+            mesh.counters.stale_responses.increment();
             return Err(UpstreamError::Outdated);
         }
         Ok(reply)

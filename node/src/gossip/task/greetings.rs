@@ -146,7 +146,7 @@ impl Task {
     /// Greets a node that was only told of, or might be back; unless that is being done already.
     pub(super) fn greet(&mut self, node: NodeId, address: SocketAddr) {
         if !self.peers.is_busy(node) && !self.probes.greet(DialReason::Peer(node), address) {
-            self.counts.errands_dropped.add(1);
+            self.counts.probes_dropped.add(1);
         }
     }
 
@@ -163,7 +163,7 @@ impl Task {
         for step in self.peers.due(self.probes.room(), now) {
             match step {
                 Step::Greet(node, address) if !self.probes.greet(DialReason::Peer(node), address) => {
-                    self.counts.errands_dropped.add(1);
+                    self.counts.probes_dropped.add(1);
                     self.peers.failed(node, now);
                 }
                 Step::Greet(..) => {}

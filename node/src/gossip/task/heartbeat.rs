@@ -126,9 +126,7 @@ impl Task {
                 self.allow(node);
             }
         }
-        self.counts
-            .connections
-            .set(self.swarm.network_info().connection_counters().num_established() as usize);
+        self.counts.connections.set(self.swarm.network_info().connection_counters().num_established().into());
     }
 
     fn look_at_own_ticket(&mut self, now: UnixMs) {

@@ -32,10 +32,10 @@ use super::{
     Channels, GossipError, LinkUpdate, Local, ReadLocal, Settings, VerifiedHello,
     flood::FloodControl,
     log_throttle::LogThrottle,
+    metrics::Counters,
     peer_manager::PeerManager,
     probes::{ProbeResult, Probes},
     seeds::Seeds,
-    stats::Counts,
     swarm::{self, Behaviour, Topics},
     ticket_cache::TicketCache,
     validation::MessageValidator,
@@ -61,7 +61,7 @@ pub struct Task {
     peers: PeerManager,
     probes: Probes,
     throttle: LogThrottle,
-    counts: Arc<Counts>,
+    counts: Arc<Counters>,
     incoming: Incoming,
     hello: watch::Sender<Arc<wire::Hello>>,
     view: watch::Sender<Arc<View>>,
@@ -155,7 +155,7 @@ impl Task {
         self.renewed.clone()
     }
 
-    pub(super) fn counts(&self) -> Arc<Counts> {
+    pub(super) fn counts(&self) -> Arc<Counters> {
         self.counts.clone()
     }
 
@@ -218,7 +218,7 @@ impl Task {
             Some((_, None)) => return,
         };
         if !self.probes.probe(target, of_target, through) {
-            self.counts.errands_dropped.add(1);
+            self.counts.probes_dropped.add(1);
         }
     }
 

@@ -160,7 +160,7 @@ impl Task {
             let name = self.tickets.name(node);
             let minutes = flood::BAN_MS / 60_000;
             warn!(node = name, id = %node, minutes, "a peer is temporarily banned for flooding this node with gossip");
-            self.counts.barred.add(1);
+            self.counts.peers_banned.add(1);
             self.swarm.behaviour_mut().allowed.disallow_peer(*from);
         }
     }

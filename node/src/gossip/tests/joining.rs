@@ -27,7 +27,7 @@ fn three_nodes_with_one_seed_each_find_each_other() {
         node.waits_until("load of the others", |view| {
             view.members.values().all(|m| m.load.in_flight == 7 || m.profile.ticket.claim.node == view.me)
         });
-        node.waits_until_counted("a connection with each", |stats| stats.connections >= 2);
+        node.waits_until_counted("a connection with each", |stats| stats.connections.get() >= 2);
     }
 }
 

@@ -239,8 +239,8 @@ impl Node {
         greetings.blocking_send(VerifiedHello { from, hello }).expect("gossip takes greetings");
     }
 
-    fn stats(&self) -> super::Stats {
-        self.running().gossip.stats()
+    fn stats(&self) -> &super::Counters {
+        &self.running().gossip.counts
     }
 
     /// Waits until its view is so.
@@ -254,7 +254,7 @@ impl Node {
     }
 
     /// Waits until its counts are so; they have no watch of their own.
-    fn waits_until_counted(&self, what: &str, is_so: impl Fn(super::Stats) -> bool) {
+    fn waits_until_counted(&self, what: &str, is_so: impl Fn(&super::Counters) -> bool) {
         let came = self.running().runtime.block_on(async {
             let often = async {
                 while !is_so(self.stats()) {

@@ -47,7 +47,7 @@ fn a_stranger_gets_no_connection_and_hears_nothing() {
         assert!(!a.knows(id), "{:?}", a.sees());
         assert_eq!(swarm.dial(&a), Dialled::Refused);
     }
-    assert!(a.stats().connections_refused >= 8, "{:?}", a.stats());
+    assert!(a.stats().connections_refused.get() >= 8, "{:?}", a.stats());
 }
 
 #[test]
@@ -83,11 +83,11 @@ fn a_node_is_expelled_when_its_ticket_expires() {
     let soon = Clock::start().now_ms() + 3_000;
     let b = cluster.node_with(cluster.identity("lon-2", "eu", "lon", soon)).knowing(&a).started();
     a.waits_until_it_sees(&b, Status::Alive);
-    a.waits_until_counted("a connection", |stats| stats.connections > 0);
+    a.waits_until_counted("a connection", |stats| stats.connections.get() > 0);
     a.waits_until("lon-2 out", |view| {
         view.members.get(&b.id()).is_none_or(|member| member.status == Status::Dead)
     });
-    a.waits_until_counted("no connection", |stats| stats.connections == 0);
+    a.waits_until_counted("no connection", |stats| stats.connections.get() == 0);
     let mut late = Outsider::new(&b.identity);
     assert_eq!(late.dial(&a), Dialled::Refused);
 }
@@ -119,7 +119,7 @@ fn what_an_admitted_node_says_for_others_is_not_believed() {
     let (evil, mut swarm) = traitor(&cluster, &a, "lon-3", "lon");
     let (pop, world) = (swarm.topics.pop.clone(), swarm.topics.world.clone());
 
-    let invalid = |n| move |stats: super::super::Stats| stats.invalid >= n;
+    let invalid = |n| move |stats: &super::super::Counters| stats.invalid.get() >= n;
     let mut so_far = 0;
     let mut is_rejected = |swarm: &mut Outsider, what: &str| {
         so_far += 1;
@@ -167,8 +167,8 @@ fn a_heartbeat_from_outside_of_the_pop_is_not_believed() {
     moved.profile.ticket.claim.name = "lon-1".to_owned();
     let pop = swarm.topics.pop.clone();
     swarm.say(pop, &Gossip::State(Box::new(moved)));
-    swarm.goes_on_until(a.id(), || a.stats().invalid > 0);
-    assert_eq!(a.stats().invalid, 1);
+    swarm.goes_on_until(a.id(), || a.stats().invalid.get() > 0);
+    assert_eq!(a.stats().invalid.get(), 1);
     let view = a.running().gossip.view();
     assert_eq!(view.borrow().members[&evil.id()].profile.ticket.claim.name, "lon-2");
 }
@@ -189,15 +189,15 @@ fn an_admitted_node_that_says_too_much_is_ignored_and_one_that_floods_shut_out()
         }
     };
     say(&mut swarm, 100);
-    swarm.goes_on_until(a.id(), || a.stats().rate_limited > 0);
-    assert!(a.stats().rate_limited > 0, "{:?}", a.stats());
-    assert_eq!(a.stats().barred, 0, "too much is no flood: {:?}", a.stats());
+    swarm.goes_on_until(a.id(), || a.stats().rate_limited.get() > 0);
+    assert!(a.stats().rate_limited.get() > 0, "{:?}", a.stats());
+    assert_eq!(a.stats().peers_banned.get(), 0, "too much is no flood: {:?}", a.stats());
     while swarm.is_connected(a.id()) {
         say(&mut swarm, 400);
-        let before = a.stats().messages_in;
-        swarm.goes_on_until(a.id(), || a.stats().messages_in >= before + 100);
+        let before = a.stats().messages_in.get();
+        swarm.goes_on_until(a.id(), || a.stats().messages_in.get() >= before + 100);
     }
-    assert_eq!(a.stats().barred, 1, "{:?}", a.stats());
+    assert_eq!(a.stats().peers_banned.get(), 1, "{:?}", a.stats());
     assert_eq!(swarm.dial(&a), Dialled::Refused);
     a.is_greeted_with(evil.id(), evil.hello());
     assert_eq!(swarm.dial(&a), Dialled::Refused);

@@ -62,8 +62,8 @@ async fn giving_up_reaches_who_answers() {
             soon(async { while sender.send(pattern(100_000)).await.is_ok() {} }).await;
             assert_eq!(sender.finish().await, Err(Gone));
         }
-        eventually(|| asked.stats_of(&asker).answering == 0).await;
-        assert_eq!(asker.stats_of(&asked).asking, 0);
+        eventually(|| asked.in_flight(&asker).1 == 0).await;
+        assert_eq!(asker.in_flight(&asked).0, 0);
     }
 }
 
@@ -107,10 +107,10 @@ async fn a_body_dropped_at_its_end_costs_no_connection() {
         let mut body = soon(held.answer()).await.expect("answered").body;
         assert_eq!(soon(body.next()).await.expect("a piece").expect("bytes"), pattern(1_000));
         // The end is on its way, or here; that it is not read is no reason to connect anew.
-        eventually(|| asked.stats_of(&asker).answering == 0).await;
+        eventually(|| asked.in_flight(&asker).1 == 0).await;
         drop(body);
     }
-    assert_eq!(asker.stats_of(&asked).connects, 1);
+    assert_eq!(asker.entry_of(&asked).counters.connects.get(), 1);
 }
 
 #[tokio::test]

@@ -91,7 +91,7 @@ async fn somebody_else_at_the_address_is_asked_nothing() {
         let error = get(&asker, wrong, "/").await.expect_err("it is somebody else");
         assert!(matches!(error.kind, AskErrorKind::NotAdmitted(_)), "{:?}", error.kind);
         assert!(error.to_string().contains(&asked.identity.id.to_string()), "{error}");
-        assert!(asked.link.stats().is_empty(), "it was told nothing, so it let nobody in");
+        assert!(asked.link.0.peers.all().is_empty(), "it was told nothing, so it let nobody in");
         asked.serve();
         get(&asker, asked.peer(carrier), "/1").await.expect("the right one is asked");
         let myself = asker.peer(carrier);

@@ -18,8 +18,8 @@ async fn a_greeting_tells_both_sides_who_the_other_is_and_whom_it_knows() {
 
     other.serve();
     get(&one, other.peer(Carrier::Tcp), "/1").await.expect("answered");
-    let stats = one.stats_of(&other);
-    assert_eq!((stats.connects, stats.reuses), (1, 1), "the greeting's connection is used again");
+    let stats = &one.entry_of(&other).counters;
+    assert_eq!((stats.connects.get(), stats.reuses.get()), (1, 1), "the greeting's connection is used again");
     assert!(other.events.greetings.try_recv().is_err(), "a question is no greeting");
     assert!(one.events.greetings.try_recv().is_err(), "who greets is told by the answer alone");
 }
@@ -56,7 +56,7 @@ async fn who_is_not_expected_is_told_nothing() {
         .expect("bound");
     let error = soon(one.link.greet(nobody, None)).await.map(drop).expect_err("nobody");
     assert_eq!((error.peer, error.kind), (None, AskErrorKind::Connect));
-    eventually(|| other.link.totals().strangers == 1).await;
+    eventually(|| other.link.0.reception.strangers.get() == 1).await;
     assert!(other.events.greetings.try_recv().is_err());
 }
 
@@ -86,5 +86,5 @@ async fn greetings_that_nobody_takes_are_dropped_and_counted() {
     for _ in 0..70 {
         soon(one.link.greet(address, None)).await.expect("greeted");
     }
-    assert!(other.link.totals().greetings_dropped > 0);
+    assert!(other.link.0.doors.greetings_dropped.get() > 0);
 }

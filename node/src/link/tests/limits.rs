@@ -28,9 +28,9 @@ async fn more_fetches_than_places_are_refused_as_busy() {
         }
         let error = soon(asker.link.ask(to, &question)).await.map(drop).expect_err("busy");
         assert_eq!(error.kind, AskErrorKind::Refused(wire::Refusal::Busy));
-        assert_eq!(asked.link.totals().busy, 1);
+        assert_eq!(asked.link.0.totals.busy.get(), 1);
         held.clear();
-        eventually(|| asked.stats_of(&asker).answering == 0).await;
+        eventually(|| asked.in_flight(&asker).1 == 0).await;
         asked.serve();
         get(&asker, to, "/1").await.expect("there is room again");
     }
@@ -53,12 +53,12 @@ async fn more_connections_than_places_are_closed() {
     let keypair = Keypair::generate_ed25519();
     let mut first = dial(tcp, configs(&keypair).client).await.expect("there is room");
     send(&mut first, &greeting(&keypair)).await;
-    eventually(|| asked.link.stats().len() == 1).await;
+    eventually(|| asked.link.0.peers.all().len() == 1).await;
     // A seat is for who was let in, so a peer without one hears nothing after its greeting.
     let mut second = dial(tcp, configs(&keypair).client).await.expect("the lobby has room");
     send(&mut second, &greeting(&keypair)).await;
     assert!(all_of(&mut second).await.is_empty());
-    assert_eq!(asked.link.totals().connections_refused, 1);
+    assert_eq!(asked.link.0.totals.connections_refused.get(), 1);
     let other = Node::start().await;
     let error =
         get(&other, asked.peer(Carrier::Quic), "/1").await.expect_err("no seat by the other carrier either");
@@ -82,12 +82,12 @@ async fn a_peer_that_asks_too_fast_is_cut_off() {
         let asker = Node::start().await;
         let to = asked.peer(carrier);
         let cut_off = async {
-            while asked.link.totals().cut_off == 0 {
+            while asked.link.0.totals.cut_off.get() == 0 {
                 let _ = get(&asker, to, "/1").await;
             }
         };
         soon(cut_off).await;
-        assert!(asked.stats_of(&asker).answered >= 20, "{carrier:?}");
+        assert!(asked.entry_of(&asker).counters.answered.get() >= 20, "{carrier:?}");
     }
 }
 
@@ -106,7 +106,7 @@ async fn who_breaks_the_protocol_is_cut_off() {
         send(&mut tls, &[&greeting(&keypair), bytes].concat()).await;
         let said = all_of(&mut tls).await;
         assert!(said.first().is_none_or(|kind| *kind == Kind::Hello as u8));
-        eventually(|| asked.link.totals().cut_off == nth as u64 + 1).await;
+        eventually(|| asked.link.0.totals.cut_off.get() == nth as u64 + 1).await;
     }
     for (nth, bytes) in bad[..3].iter().enumerate() {
         let keypair = Keypair::generate_ed25519();
@@ -119,7 +119,7 @@ async fn who_breaks_the_protocol_is_cut_off() {
             let _ = soon(recv.read_to_end(1 << 20)).await;
         }
         soon(connection.closed()).await;
-        eventually(|| asked.link.totals().cut_off == nth as u64 + 5).await;
+        eventually(|| asked.link.0.totals.cut_off.get() == nth as u64 + 5).await;
     }
 }
 
@@ -132,7 +132,7 @@ async fn an_asker_that_never_reads_is_cut_in_the_end() {
         let asker = Node::start().await;
         let held = asker.link.ask(asked.peer(carrier), &fetch("/24000000")).await.expect("taken on");
         let mut body = soon(held.answer()).await.expect("answered").body;
-        eventually(|| asked.stats_of(&asker).answering == 0).await;
+        eventually(|| asked.in_flight(&asker).1 == 0).await;
         assert_eq!(read(&mut body).await.expect_err("cut").kind, AskErrorKind::Broken);
     }
 }
@@ -146,8 +146,8 @@ async fn idle_connections_close_and_old_peers_are_forgotten() {
         let mut asked = Node::start_with(settings(), limits, Keypair::generate_ed25519()).await;
         asked.serve();
         get(&asker, asked.peer(carrier), "/1").await.expect("answered");
-        assert_eq!(asked.stats_of(&asker).connections_in, 1);
-        eventually(|| asker.link.stats().is_empty() && asked.link.stats().is_empty()).await;
+        assert_eq!(asked.entry_of(&asker).counters.connections_in.get(), 1);
+        eventually(|| asker.link.0.peers.all().is_empty() && asked.link.0.peers.all().is_empty()).await;
     }
 }
 

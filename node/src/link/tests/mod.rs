@@ -154,14 +154,23 @@ impl Node {
         Peer { id: self.identity.id, address, carrier }
     }
 
-    fn stats_of(&self, other: &Node) -> PeerStats {
-        let all = self.link.stats();
-        all.into_iter().find(|stats| stats.id == other.identity.id).expect("it was heard of")
+    fn entry_of(&self, other: &Node) -> Arc<peers::PeerEntry> {
+        self.link
+            .0
+            .peers
+            .all()
+            .into_iter()
+            .find(|peer| peer.id == other.identity.id)
+            .expect("the peer is known")
+    }
+
+    fn in_flight(&self, other: &Node) -> (usize, usize) {
+        self.link.0.peers.in_flight(&self.entry_of(other))
     }
 
     fn failed(&self, other: &Node, kind: &str) -> u64 {
-        let failed = self.stats_of(other).failed;
-        failed.into_iter().find(|(name, _)| *name == kind).expect("a kind").1
+        let index = AskErrorKind::NAMES.iter().position(|name| *name == kind).expect("a kind");
+        self.entry_of(other).counters.failures[index].get()
     }
 
     async fn next_fetch(&mut self) -> Incoming {

@@ -91,5 +91,5 @@ async fn a_release_too_far_away_is_told_so() {
     let error = dial(address, far).await.map(drop).expect_err("nothing in common");
     let why = crate::link::dial::of_tls(&error).map(tls::why_failed).expect("TLS says it");
     assert!(why.contains("no protocol in common"), "{why}");
-    eventually(|| asked.link.totals().strangers == 1).await;
+    eventually(|| asked.link.0.reception.strangers.get() == 1).await;
 }

@@ -34,13 +34,18 @@ async fn bodies_of_all_sizes_arrive_whole_on_both_carriers() {
             let whole = get(&asker, asked.peer(carrier), &format!("/{bytes}")).await.expect("answered");
             assert!(whole == pattern(bytes), "{bytes} over {carrier:?}");
         }
-        let stats = asker.stats_of(&asked);
-        assert_eq!((stats.connects, stats.reuses, stats.asked, stats.asking), (1, 6, 7, 0), "{carrier:?}");
-        assert!(stats.bytes_in > 5 << 20, "{carrier:?}");
-        assert!(stats.ack.is_some() && asker.link.usual_ack(asked.identity.id) >= stats.ack);
-        let stats = asked.stats_of(&asker);
-        assert_eq!((stats.answered, stats.connections_in), (7, 1), "{carrier:?}");
-        assert!(stats.bytes_out > 5 << 20, "{carrier:?}");
+        let stats = &asker.entry_of(&asked).counters;
+        assert_eq!(
+            (stats.connects.get(), stats.reuses.get(), stats.asked.get(), asker.in_flight(&asked).0),
+            (1, 6, 7, 0),
+            "{carrier:?}"
+        );
+        assert!(stats.bytes_in.get() > 5 << 20, "{carrier:?}");
+        let ack = asker.entry_of(&asked).acks.lock().mean();
+        assert!(ack.is_some() && asker.link.usual_ack(asked.identity.id) >= ack);
+        let stats = &asked.entry_of(&asker).counters;
+        assert_eq!((stats.answered.get(), stats.connections_in.get()), (7, 1), "{carrier:?}");
+        assert!(stats.bytes_out.get() > 5 << 20, "{carrier:?}");
     }
 }
 
@@ -60,9 +65,9 @@ async fn many_questions_at_once_do_not_mix() {
             });
         }
         soon(askers.join_all()).await;
-        let stats = asker.stats_of(&asked);
-        assert_eq!(stats.connects + stats.reuses, 24);
-        assert!(carrier == Carrier::Tcp || stats.connects == 1, "one QUIC connection carries all");
+        let stats = &asker.entry_of(&asked).counters;
+        assert_eq!(stats.connects.get() + stats.reuses.get(), 24);
+        assert!(carrier == Carrier::Tcp || stats.connects.get() == 1, "one QUIC connection carries all");
     }
 }
 
@@ -92,7 +97,7 @@ async fn a_refusal_names_its_reason_and_the_connection_goes_on() {
         }
         asked.serve();
         assert_eq!(get(&asker, to, "/3").await.expect("answered"), pattern(3));
-        assert_eq!(asker.stats_of(&asked).connects, 1, "{carrier:?}");
+        assert_eq!(asker.entry_of(&asked).counters.connects.get(), 1, "{carrier:?}");
         assert_eq!(asker.failed(&asked, "refused"), 2);
     }
 }
@@ -119,7 +124,7 @@ async fn calls_are_answered_also_while_all_places_for_fetches_are_taken() {
             soon(async { tokio::join!(asker.link.call(to, wire::Call::Ping, SOON), answer) }).await;
         assert_eq!(reply, Ok(wire::Reply::Pong));
         drop((held, incoming));
-        assert_eq!(asker.stats_of(&asked).asking, 0);
+        assert_eq!(asker.in_flight(&asked).0, 0);
     }
 }
 

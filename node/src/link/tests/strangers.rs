@@ -55,10 +55,10 @@ fn other_protocols(keypair: &Keypair) -> Vec<Configs> {
 }
 
 async fn learnt_nothing(mut asked: Node, strangers: u64) {
-    eventually(|| asked.link.totals().strangers == strangers).await;
+    eventually(|| asked.link.0.reception.strangers.get() == strangers).await;
     assert!(asked.events.fetches.try_recv().is_err(), "nothing was acted on");
     assert!(asked.events.greetings.try_recv().is_err(), "nobody was introduced");
-    assert!(asked.link.stats().is_empty(), "nobody is remembered");
+    assert!(asked.link.0.peers.all().is_empty(), "nobody is remembered");
 }
 
 #[tokio::test]
@@ -210,6 +210,6 @@ async fn a_ticket_that_expires_ends_the_connection_at_the_next_question() {
             "{:?}",
             error.kind
         );
-        assert_eq!(asked.link.totals().cut_off, 1, "{carrier:?}");
+        assert_eq!(asked.link.0.totals.cut_off.get(), 1, "{carrier:?}");
     }
 }

@@ -86,7 +86,7 @@ async fn chunks_trailers_and_bodiless_answers_are_read() {
     assert_eq!(pool.fetch(get("/")).await.expect("answered").status, 304);
     let head = pool.fetch(request(Method::HEAD, "/")).await.expect("answered");
     assert_eq!(text(head).await.expect("whole"), "");
-    assert_eq!(pool.stats()[0].1.connects, 1, "one connection carried all three");
+    assert_eq!(pool.counters()[0].connects.get(), 1, "one connection carried all three");
 }
 
 #[tokio::test]

@@ -57,8 +57,8 @@ async fn a_connection_is_used_again() {
     for expected in ["one", "two"] {
         assert_eq!(text(pool.fetch(get("/")).await.expect("answered")).await.expect("whole"), expected);
     }
-    let (_, stats) = pool.stats().remove(0);
-    assert_eq!((stats.requests, stats.connects, stats.reuses), (2, 1, 1));
+    let stats = pool.counters()[0];
+    assert_eq!((stats.requests.get(), stats.connects.get(), stats.reuses.get()), (2, 1, 1));
 }
 
 #[tokio::test]
@@ -101,7 +101,7 @@ async fn a_connection_that_its_grant_says_is_over_is_not_used() {
     for _ in 0..2 {
         text(pool.fetch(get("/")).await.expect("answered")).await.expect("whole");
     }
-    assert_eq!(pool.stats()[0].1.connects, 2);
+    assert_eq!(pool.counters()[0].connects.get(), 2);
 }
 
 #[tokio::test]
@@ -116,7 +116,7 @@ async fn a_connection_that_is_old_takes_no_more_requests() {
         for _ in 0..3 {
             text(pool.fetch(get("/")).await.expect("answered")).await.expect("whole");
         }
-        assert_eq!(pool.stats()[0].1.connects, 3, "{url}");
+        assert_eq!(pool.counters()[0].connects.get(), 3, "{url}");
     }
 }
 

@@ -52,7 +52,7 @@ async fn the_name_that_is_asked_for_is_the_one_that_is_sent_as_host() {
         let expected = if host.starts_with("192") { "localhost" } else { &host[..9] };
         assert_eq!(text(pool.fetch(asked).await.expect("answered")).await.expect("whole"), expected);
     }
-    assert_eq!(pool.stats()[0].1.connects, 3, "one for each name");
+    assert_eq!(pool.counters()[0].connects.get(), 3, "one for each name");
     for (sni, host_header, expected) in [
         (Sni::Origin, None, "localhost"),
         (Sni::Origin, Some("c.example"), "localhost"),
@@ -97,8 +97,8 @@ async fn requests_share_a_connection_over_http2() {
         let body = body.expect("joined").expect("whole");
         assert_eq!(body, "GET https://client.example/a//b?x=%2f host=false");
     }
-    let (_, stats) = pool.stats().remove(0);
-    assert_eq!((stats.requests, stats.connects), (8, 1));
+    let stats = pool.counters()[0];
+    assert_eq!((stats.requests.get(), stats.connects.get()), (8, 1));
     assert_eq!(pool.health()[0].in_flight, 0);
 }
 

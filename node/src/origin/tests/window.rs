@@ -59,5 +59,5 @@ async fn windows_are_large_unless_much_is_unread() {
     while window().await > 128 << 10 {}
     drop(unread);
     while window().await < 8 << 20 {}
-    assert_eq!(pool.stats()[0].1.connects, 1);
+    assert_eq!(pool.counters()[0].connects.get(), 1);
 }

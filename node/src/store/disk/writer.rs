@@ -201,7 +201,6 @@ impl DiskWriter {
                 self.failed(&io::Error::other(error));
             }
         }
-        self.tiers.counters.records_dropped.add(1);
     }
 
     /// Deletes records that were to go while the disk did not answer.
@@ -269,7 +268,6 @@ impl DiskWriter {
             self.charge(cost);
         }
         self.tiers.counters.records_written.add(1);
-        self.tiers.counters.records_dropped.add(gone.len() as u64);
         Ok(())
     }
 
@@ -465,7 +463,6 @@ impl DiskWriter {
                 }
             } else {
                 self.index.delete(&key, id)?;
-                self.tiers.counters.records_dropped.add(1);
             }
         }
         self.index.forget_segment(segment)?;

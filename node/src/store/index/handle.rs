@@ -26,12 +26,13 @@ use rocksdb::{Cache, ColumnFamily, ColumnFamilyDescriptor, DB, Options, WriteBat
 use tokio::sync::watch;
 
 use super::{
-    super::{errors::IndexError, stats::Counter},
+    super::errors::IndexError,
     FAMILIES,
     tuning::{CACHE_BYTES, Tuning},
 };
 use crate::{
     formats,
+    metrics::Counter,
     synced::{SyncedWrites, is_damage},
 };
 

@@ -21,13 +21,15 @@ use super::{
     super::{
         codec,
         errors::{IndexError, OpenError},
-        stats::Counter,
     },
     AppliedState, Index, META, OBJECTS, OLDEST_SEGMENT, Opened, SEGMENTS, StartupState, Tuning,
     handle::{self, Handle},
     logs::{APPLIED, CHECKPOINT, FLOORS, OWN, PAST_ALL, STARTS, catalog, meta, put_known},
 };
-use crate::synced::{SyncedWrites, is_manifest_cut};
+use crate::{
+    metrics::Counter,
+    synced::{SyncedWrites, is_manifest_cut},
+};
 
 /// What the index has to have.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]

@@ -185,9 +185,9 @@ async fn memory_stays_within_its_budget_and_large_bodies_come_from_disk() {
         assert!(store.stats().memory_bytes <= 1 << 20);
     }
     assert_eq!(read_all(&object).await.expect("reads"), body);
-    let stats = store.stats();
-    assert!(stats.slices_from_disk > 500 && stats.memory_evictions > 500, "{stats:?}");
-    assert_eq!((stats.dirty_bytes, stats.fills, stats.slices_damaged), (0, 0, 0));
+    let (stats, counters) = (store.stats(), store.counters());
+    assert!(counters.slices_from_disk.get() > 500 && stats.memory_evictions > 500, "{stats:?}");
+    assert_eq!((stats.write_queue_bytes, counters.fills.get(), counters.slices_damaged.get()), (0, 0, 0));
 }
 
 #[tokio::test]
@@ -234,7 +234,7 @@ async fn readers_of_one_slice_share_one_read_and_one_allocation() {
     for reader in readers {
         chunks.push(reader.await.expect("no panic").expect("reads").expect("has bytes"));
     }
-    assert_eq!(store.stats().slices_from_disk, 1);
+    assert_eq!(store.counters().slices_from_disk.get(), 1);
     assert!(chunks.iter().all(|chunk| chunk.as_ptr() == chunks[0].as_ptr()));
 }
 
@@ -252,7 +252,7 @@ async fn a_transient_body_leaves_nothing_behind() {
     assert!(store.stats().memory_entries > 0 && find(&store, "a").await.is_none());
     drop(object);
     store.flush().await;
-    assert_eq!((store.stats().memory_entries, store.stats().disk_bytes), (0, 0));
+    assert_eq!((store.stats().memory_entries, store.counters().disk_bytes.get()), (0, 0));
     store.close().await;
 }
 

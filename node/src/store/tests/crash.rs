@@ -54,7 +54,7 @@ async fn after_kill_9_every_body_is_right_and_every_purge_is_known() {
                 found += 1;
             }
         }
-        assert_eq!(store.stats().slices_damaged, 0, "what was written before the kill is there");
+        assert_eq!(store.counters().slices_damaged.get(), 0, "what was written before the kill is there");
         println!("{found} objects and {applied} purges");
         store.close().await;
     }

@@ -155,7 +155,7 @@ async fn a_damaged_slice_is_a_miss_and_never_a_wrong_body() {
             }
         }
     }
-    let damaged = store.stats().slices_damaged;
+    let damaged = store.counters().slices_damaged.get();
     assert!(missed > 20 && damaged >= missed, "{missed} missed, {damaged} damaged");
 }
 
@@ -219,8 +219,8 @@ async fn the_cap_holds_under_churn_and_what_is_hot_stays() {
             assert!(bytes <= cap, "{bytes} bytes on disk");
         }
     }
-    let stats = store.stats();
-    assert!(stats.segments_evicted > 5 && stats.slices_reinserted > 0, "{stats:?}");
+    let counters = store.counters();
+    assert!(counters.segments_evicted.get() > 5 && counters.slices_reinserted.get() > 0, "{counters:?}");
     assert!(find(&store, "0").await.is_none(), "what is cold went with its segment");
     let mut left = 0;
     for number in 0..600 {
@@ -257,9 +257,13 @@ async fn a_disk_that_cannot_be_written_does_not_stop_the_cache() {
         let found = find(&store, &number.to_string()).await.expect("memory has it");
         assert_eq!(read_all(&found).await.expect("reads"), body);
     }
-    let stats = store.stats();
-    assert!(stats.disk_write_errors > 0, "{stats:?}");
-    assert_eq!((stats.records_written, stats.dirty_bytes), (0, 0), "no record names what was not written");
+    let (stats, counters) = (store.stats(), store.counters());
+    assert!(counters.disk_write_errors.get() > 0, "{counters:?}");
+    assert_eq!(
+        (counters.records_written.get(), stats.write_queue_bytes),
+        (0, 0),
+        "no record names what was not written"
+    );
 }
 
 #[tokio::test]
@@ -292,11 +296,11 @@ async fn the_cache_gives_back_what_purges_need_of_the_disk() {
     for number in 0..20 {
         put(&store, &number.to_string(), &content(number, 100_000)).await;
     }
-    let (before, object) = (store.stats(), find(&store, "7").await.expect("is stored"));
-    assert!(before.disk_bytes >= 2_000_000 && before.segments_evicted == 0, "{before:?}");
+    let (before, object) = (store.counters(), find(&store, "7").await.expect("is stored"));
+    assert!(before.disk_bytes.get() >= 2_000_000 && before.segments_evicted.get() == 0, "{before:?}");
     taken.store(u64::MAX, Relaxed);
     until("all that is not needed is given back", async || segment_files(dir.path()).is_empty()).await;
-    assert_eq!(store.stats().disk_bytes, 0);
+    assert_eq!(store.counters().disk_bytes.get(), 0);
     store.write(purge_url("7"), 0, NOW).await.expect("there is room");
     assert_eq!(store.purged(&object), Purged::Hard);
     put(&store, "new", &content(9, 9_000)).await;

@@ -162,7 +162,7 @@ async fn cramped_for_a_while() {
     assert!(problem.contains(&format!("{dir}/index")) && problem.contains("File too large"), "{problem}");
     let object = put(&store, "object", &content(1, 9_000)).await;
     assert_eq!(read_all(&object).await.expect("memory has it"), content(1, 9_000));
-    assert!(store.stats().records_written == 0 && store.stats().disk_write_errors > 0);
+    assert!(store.counters().records_written.get() == 0 && store.counters().disk_write_errors.get() > 0);
     assert_eq!(store.stamp().get(&region("us")).expect("some were applied").index, number);
 
     let raised = Command::new("prlimit")
@@ -175,7 +175,7 @@ async fn cramped_for_a_while() {
     assert_eq!(store.stats().index_reopened, 1);
     until("objects are written to disk again", async || {
         put(&store, "object", &content(2, 9_000)).await;
-        store.stats().records_written > 0
+        store.counters().records_written.get() > 0
     })
     .await;
     println!("applied {}", number + 1);

@@ -78,7 +78,7 @@ async fn objects_on_disk_are_counted_after_a_restart() {
     }
     let store = reopen(store, dir.path()).await;
     assert_eq!(store.0.tiers.index.objects_estimate(), 50);
-    until("the status has the index", async || store.stats().index_bytes > 0).await;
+    until("the status has the index", async || store.counters().index_bytes.get() > 0).await;
 }
 
 /// A fill writes its head twice. The second write counted as an eviction, and as a use that promoted the object.

@@ -34,7 +34,7 @@ pub use self::{
 use super::{Endpoint, Peers, endpoint::Health, settings::EndpointKeys};
 use crate::{
     clock::unix_ms,
-    metrics::{Counter, Exposition},
+    metrics::{Counter, Scrape, expose},
 };
 
 starling_proto::settings! {
@@ -121,18 +121,17 @@ impl Alerts {
         self.history.lock().alerts().iter().rev().map(|alert| alert.report(alert.ended_ms)).collect()
     }
 
-    pub fn expose(&self, out: &mut Exposition<'_>) {
-        let firing = self.history.lock().firing().count();
-        out.gauge("alerts_firing", "Alerts of the mesh that fire now.", None, firing as f64);
-        let is_evaluator = self.is_evaluator.load(Relaxed);
-        out.gauge("alerts_evaluator", "Whether this node evaluates alerts.", None, is_evaluator.into());
-        out.counter("alerts_sent", "Alerts and resolutions that the webhook took.", None, self.sent.get());
-        out.counter(
-            "alerts_webhook_failures",
-            "Failed requests to the webhook.",
-            None,
-            self.health.failures.get(),
-        );
+    pub fn expose(&self, out: &mut Scrape) {
+        expose! { out;
+            /// Built-in alerts that are firing in the mesh. Every node reports the same number.
+            gauge starling_alerts_firing = self.history.lock().firing().count();
+            /// 1 on the node that evaluates the built-in alerts.
+            gauge starling_alerts_evaluator = self.is_evaluator.load(Relaxed);
+            /// Alerts and resolutions that the webhook accepted from this node.
+            counter starling_alerts_sent_total = &self.sent;
+            /// Failed requests to the alert webhook.
+            counter starling_alerts_webhook_failures_total = &self.health.failures;
+        }
     }
 
     fn update(&self, change: impl FnOnce(&mut History)) {

@@ -14,7 +14,6 @@ mod spool;
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
 use parking_lot::Mutex;
-use prometheus_client::registry::Unit;
 use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 
@@ -22,7 +21,7 @@ use self::{batcher::Batcher, sink::Sink};
 use super::{NodeLabels, SinkSettings};
 use crate::{
     access_log::{AccessLog, Subscriber},
-    metrics::Exposition,
+    metrics::{By, Scrape, expose},
 };
 
 pub(super) struct Shipping {
@@ -72,30 +71,22 @@ impl Shipping {
         all.filter_map(|health| health.problem()).collect()
     }
 
-    pub fn expose(&self, out: &mut Exposition<'_>) {
-        let batchers = self.batchers.lock();
-        if batchers.is_empty() {
-            return;
+    pub fn expose(&self, out: &mut Scrape) {
+        for (name, batcher) in self.batchers.lock().iter() {
+            let sink = &batcher.sink;
+            out.with_label("sink", name, |out| {
+                expose! { out;
+                    /// Lines that a log receiver accepted.
+                    counter starling_log_sink_lines_total = &sink.sent;
+                    /// Failed requests to a log receiver.
+                    counter starling_log_sink_failures_total = &sink.health.failures;
+                    /// Size of the batches waiting for a log receiver.
+                    gauge starling_log_sink_spool_bytes = sink.spool.bytes();
+                    /// Lines that a log receiver will never get: `queue-full`, `spool-full`, `damaged` or `rejected`.
+                    counter starling_log_sink_dropped_lines_total = By("reason", sink.dropped());
+                }
+            });
         }
-        let sinks: Vec<_> =
-            batchers.iter().map(|(name, one)| ([("sink", name.as_str())], &*one.sink)).collect();
-        let each = |read: fn(&Sink) -> u64| -> Vec<_> {
-            sinks.iter().map(|(labels, sink)| (&labels[..], read(sink))).collect()
-        };
-        out.counters("log_sink_lines", "Lines that a receiver took.", None, &each(|sink| sink.sent.get()));
-        let failures = each(|sink| sink.health.failures.get());
-        out.counters("log_sink_failures", "Failed requests to a receiver.", None, &failures);
-        let spooled: Vec<_> =
-            sinks.iter().map(|(labels, sink)| (&labels[..], sink.spool.bytes() as f64)).collect();
-        out.gauges("log_sink_spool", "Batches that wait for a receiver.", Some(Unit::Bytes), &spooled);
-        let dropped: Vec<_> = sinks
-            .iter()
-            .flat_map(|([name], sink)| {
-                sink.dropped().map(|(reason, count)| ([*name, ("reason", reason)], count))
-            })
-            .collect();
-        let dropped: Vec<_> = dropped.iter().map(|(labels, count)| (&labels[..], *count)).collect();
-        out.counters("log_sink_dropped_lines", "Lines that will not reach a receiver.", None, &dropped);
     }
 }
 

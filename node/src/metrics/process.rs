@@ -1,56 +1,59 @@
-//! What `/metrics` tells of the process, of the room that it has on its machine, and of which node it is.
+//! Metrics of the process, and the node's identity.
 
-use std::{
-    fs,
-    path::Path,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+use std::{fs, path::Path, time::Duration};
+
+use nix::sys::{
+    resource::{Resource, UsageWho, getrlimit, getrusage},
+    time::TimeValLike,
 };
 
-use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
-use prometheus_client::registry::Unit;
+use super::{By, Collector, Scrape, expose};
+use crate::clock::unix_now;
 
-use crate::{identity::NodeSettings, metrics::Exposition};
-
-/// Ticks of a second in `/proc`: `USER_HZ`, which Linux keeps at 100 for all programs.
+/// The unit of times in `/proc`. Linux keeps `USER_HZ` at 100.
 const TICKS_PER_S: f64 = 100.0;
-/// Where control groups are, in version 2.
+/// The mount point of cgroups v2.
 const GROUPS: &str = "/sys/fs/cgroup";
 
-/// What every program tells, by the names that every program has for it.
-pub(super) fn process(out: &mut Exposition<'_>, started: Duration) {
-    if let Ok(usage) = getrusage(UsageWho::RUSAGE_SELF) {
-        let seconds = [usage.user_time(), usage.system_time()]
-            .map(|time| time.tv_sec() as f64 + time.tv_usec() as f64 / 1e6);
-        out.counter_seconds("process_cpu", "Processor time, user and system.", seconds.iter().sum());
-    }
-    if let Some(bytes) = resident_bytes() {
-        out.gauge("process_resident_memory", "Memory in use.", Some(Unit::Bytes), bytes as f64);
-    }
-    if let Some(files) = open_files() {
-        out.gauge("process_open_fds", "Open files, sockets among them.", None, files as f64);
-    }
-    if let Ok((soft, _)) = getrlimit(Resource::RLIMIT_NOFILE) {
-        out.gauge("process_max_fds", "Files that may be open.", None, soft as f64);
-    }
-    let help = "When the process started, in Unix time.";
-    out.gauge("process_start_time", help, Some(Unit::Seconds), started.as_secs_f64());
+pub struct Process {
+    labels: [String; 3],
+    started: Duration,
 }
 
-/// Which node this is, and which release; and what memory there is for it.
-pub(super) fn node(out: &mut Exposition<'_>, node: &NodeSettings) {
-    let version = [("version", env!("CARGO_PKG_VERSION"))];
-    out.gauges("build_info", "The release; always 1.", None, &[(&version, 1.0)]);
-    let place = [("node", node.name.as_str()), ("pop", &node.pop), ("region", &node.region)];
-    out.gauges("node_info", "Which node this is, and where; always 1.", None, &[(&place, 1.0)]);
-    if let Some(bytes) = memory_limit() {
-        let help = "What the machine, or the control group of the process, lets it have.";
-        out.gauge("memory_limit", help, Some(Unit::Bytes), bytes as f64);
+impl Process {
+    pub fn new(node: &str, pop: &str, region: &str) -> Self {
+        Self { labels: [node, pop, region].map(str::to_owned), started: started() }
     }
 }
 
-/// When this process started, since 1970; now, where there is no `/proc`.
-pub(super) fn started() -> Duration {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+impl Collector for Process {
+    fn collect(&self, out: &mut Scrape) {
+        let cpu = getrusage(UsageWho::RUSAGE_SELF).ok().map(|usage| usage.user_time() + usage.system_time());
+        let [node, pop, region] = self.labels.each_ref().map(String::as_str);
+        expose! { out;
+            /// User and system CPU time.
+            counter process_cpu_seconds_total = cpu.map(|time| time.num_microseconds() as f64 / 1e6);
+            /// Resident memory size.
+            gauge process_resident_memory_bytes = resident_bytes();
+            /// Open file descriptors, sockets included.
+            gauge process_open_fds = open_files();
+            /// Limit on open file descriptors.
+            gauge process_max_fds = getrlimit(Resource::RLIMIT_NOFILE).ok().map(|(soft, _)| soft as f64);
+            /// Unix time at which the process started.
+            gauge process_start_time_seconds = self.started.as_secs_f64();
+            /// Memory of the machine, or the lowest cgroup limit of the process if that is less.
+            gauge starling_memory_limit_bytes = memory_limit();
+            /// Always 1. The label names the release.
+            gauge starling_build_info = By("version", [(env!("CARGO_PKG_VERSION"), true)]);
+            /// Always 1. The labels name the node and its location.
+            gauge starling_node_info = [(&[("node", node), ("pop", pop), ("region", region)][..], true)];
+        }
+    }
+}
+
+/// The Unix time at which the process started, or the current time without `/proc`.
+fn started() -> Duration {
+    let now = unix_now();
     let ticks = fs::read_to_string("/proc/self/stat").ok().and_then(|stat| start_ticks(&stat));
     let machine = fs::read_to_string("/proc/uptime").ok();
     let machine = machine.and_then(|text| text.split(' ').next()?.parse::<f64>().ok());
@@ -103,14 +106,12 @@ fn limits(root: &Path, group: &str) -> impl Iterator<Item = u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::Metrics;
 
     #[test]
-    fn a_process_tells_of_itself_by_the_conventional_names() {
-        let mut metrics = Metrics::new();
-        let begun = started();
-        metrics.register_conventional(move |out| process(out, begun));
-        let text = metrics.render().unwrap();
+    fn the_process_metrics_have_the_conventional_names() {
+        let (process, mut scrape) = (Process::new("a", "lon", "eu"), Scrape::default());
+        process.collect(&mut scrape);
+        let text = scrape.into_text().unwrap();
         for name in
             ["cpu_seconds_total", "resident_memory_bytes", "open_fds", "max_fds", "start_time_seconds"]
         {
@@ -118,7 +119,7 @@ mod tests {
             let value: f64 = line.unwrap_or_else(|| panic!("{name} in {text}")).parse().unwrap();
             assert!(value > 0.0, "{name} is {value}");
         }
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
+        let (begun, now) = (process.started, unix_now());
         assert!(begun <= now && now < begun + Duration::from_secs(86_400), "{begun:?}");
     }
 

@@ -1,19 +1,19 @@
-//! What the rules of alerts read from the rooms of this node.
+//! The input of the alert rules.
 
 use std::collections::BTreeSet;
 
-use crate::purges::Purges;
 use crate::{
+    clock::unix_ms,
     edge::{Edge, Services},
     front::Certificates,
+    purges::Purges,
     store::Store,
     telemetry::alerts::{Observation, Observe, OriginId, OriginState, Traffic},
 };
 
-/// Hosts by which an alert names a certificate.
+/// An alert names a certificate by at most this many hosts.
 const HOSTS_MAX: usize = 3;
 
-/// Reads these rooms at each call.
 pub fn observer(edge: Edge, store: Store, purges: Purges, certificates: Vec<Certificates>) -> Observe {
     Box::new(move |watched| {
         let certificates = certificates.iter().flat_map(Certificates::validity);
@@ -30,20 +30,20 @@ pub fn observer(edge: Edge, store: Store, purges: Purges, certificates: Vec<Cert
 
 fn of_services(services: &Services, watched: &BTreeSet<OriginId>) -> Observation {
     let mut seen = Observation::default();
+    let age = |ms: u64| (ms > 0).then(|| unix_ms().saturating_sub(ms));
     let tallies: std::collections::HashMap<_, _> = services.tallies().collect();
     for service in services.iter() {
         let mut traffic = Traffic::default();
-        for (health, (_, stats)) in
-            service.ways().flat_map(|way| way.pool.health().into_iter().zip(way.pool.stats()))
+        for (health, counters) in
+            service.ways().flat_map(|route| route.pool.health().into_iter().zip(route.pool.counters()))
         {
-            traffic.fetches += stats.latency_buckets.iter().sum::<u64>();
+            traffic.fetches += counters.latency.count();
             let origin = OriginState {
                 id: (service.name.to_string(), health.url.to_string()),
                 is_unhealthy: !health.healthy,
-                failed_ms_ago: stats
-                    .failed_ms_ago
+                failed_ms_ago: age(counters.failed_ms.get())
                     .filter(|_| health.circuit != "closed" && health.problem.is_some()),
-                answered_ms_ago: stats.answered_ms_ago,
+                answered_ms_ago: age(counters.answered_ms.get()),
                 problem: health.problem.as_deref().unwrap_or("its health check fails").to_owned(),
             };
             if origin.is_failing() || watched.contains(&origin.id) {

@@ -1,10 +1,10 @@
-//! What the door counts; the admin room reads it.
+//! Metrics of the DNS server.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 
-use crate::metrics::Counter;
+use crate::metrics::{By, Collector, Counter, Scrape, counters, expose};
 
 /// Why an answer names the PoPs that it names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,61 +51,55 @@ impl Reason {
     }
 }
 
-/// Counters of all listeners together. All but `tcp_open` only grow.
-#[derive(Debug, Default)]
-pub struct Counters {
-    /// Messages received over UDP.
-    pub udp_messages: Counter,
-    /// Messages received over TCP.
-    pub tcp_messages: Counter,
-    /// Messages that get no reply: too short, or replies themselves.
-    pub ignored: Counter,
-    /// Replies NOERROR with an answer.
-    pub answers: Counter,
-    /// Replies NOERROR without one.
-    pub nodata: Counter,
-    /// Replies NXDOMAIN.
-    pub nxdomain: Counter,
-    /// Replies FORMERR.
-    pub formerr: Counter,
-    /// Replies NOTIMP.
-    pub notimp: Counter,
-    /// Replies REFUSED.
-    pub refused: Counter,
-    /// Replies BADVERS.
-    pub badvers: Counter,
-    /// Replies BADCOOKIE.
-    pub badcookie: Counter,
-    /// Replies SERVFAIL.
-    pub servfail: Counter,
-    /// Replies that had no room and say TC.
-    pub truncated: Counter,
-    /// Queries with a client subnet that was used.
-    pub subnet_used: Counter,
-    /// Queries with a client subnet of no bits: the client wants not to be located.
-    pub subnet_opt_out: Counter,
-    /// Queries with a cookie that we gave.
-    pub cookies_valid: Counter,
-    /// Replies dropped by the rate limit.
-    pub rate_dropped: Counter,
-    /// Replies above the rate limit sent empty with TC.
-    pub rate_slipped: Counter,
-    /// Replies that the system did not take.
-    pub send_errors: Counter,
-    /// Failures to receive or accept, such as too many open files.
-    pub receive_errors: Counter,
-    /// TCP connections there are now.
-    pub tcp_open: Counter,
-    /// TCP connections accepted, those closed at once included.
-    pub tcp_accepted: Counter,
-    /// TCP connections closed at once because there were too many, in total or from one address.
-    pub tcp_refused: Counter,
-    /// TCP connections closed for silence, or for not taking their replies.
-    pub tcp_timeouts: Counter,
-    /// Queries that made the door panic and got no reply.
-    pub panics: Counter,
-    reasons: [Counter; Reason::ALL.len()],
-    pops: Mutex<BTreeMap<Arc<str>, Arc<Counter>>>,
+counters! {
+    /// The counters of all listeners together.
+    pub struct Counters {
+        reasons: [Counter; Reason::ALL.len()],
+        pops: Mutex<BTreeMap<Arc<str>, Arc<Counter>>>,
+    }
+
+    /// DNS messages received over `udp` and `tcp`.
+    counter starling_dns_messages_total { udp_messages(carrier = "udp"), tcp_messages(carrier = "tcp") }
+    /// DNS messages ignored because they were too short or were replies.
+    counter starling_dns_messages_ignored_total { ignored }
+    /// DNS replies by response code. `nodata` is NOERROR without an answer.
+    counter starling_dns_replies_total {
+        answers(code = "noerror"), nodata(code = "nodata"), nxdomain(code = "nxdomain"),
+        formerr(code = "formerr"), notimp(code = "notimp"), refused(code = "refused"),
+        badvers(code = "badvers"), badcookie(code = "badcookie"), servfail(code = "servfail"),
+    }
+    /// DNS replies truncated because they were too long.
+    counter starling_dns_replies_truncated_total { truncated }
+    /// DNS queries with a client subnet: `located`, or `opted_out` by a prefix length of 0.
+    counter starling_dns_subnets_total { subnet_used(use = "located"), subnet_opt_out(use = "opted_out") }
+    /// DNS queries with a valid server cookie.
+    counter starling_dns_cookies_valid_total { cookies_valid }
+    /// DNS replies dropped by the rate limit.
+    counter starling_dns_rate_dropped_total { rate_dropped }
+    /// DNS replies that the rate limit replaced with an empty, truncated one.
+    counter starling_dns_rate_slipped_total { rate_slipped }
+    /// Socket errors of the DNS server when receiving or accepting (`in`) and sending (`out`).
+    counter starling_dns_errors_total { receive_errors(direction = "in"), send_errors(direction = "out") }
+    /// DNS queries that caused a panic. Each one is a bug.
+    counter starling_dns_panics_total { panics }
+    /// Open TCP connections of the DNS server.
+    gauge starling_dns_tcp_connections { tcp_open }
+    /// TCP connections that the DNS server accepted, including those that a limit closed at once.
+    counter starling_dns_tcp_accepted_total { tcp_accepted }
+    /// TCP connections that the DNS server closed because of a `limit` or a `timeout`.
+    counter starling_dns_tcp_closed_total { tcp_refused(reason = "limit"), tcp_timeouts(reason = "timeout") }
+}
+
+impl Collector for Counters {
+    fn collect(&self, out: &mut Scrape) {
+        self.expose(out);
+        expose! { out;
+            /// Answers to address queries, by the reason for the choice of PoPs.
+            counter starling_dns_choices_total = By("reason", Reason::ALL.map(|why| (why.as_str(), self.reasons(why))));
+            /// DNS answers that pointed to a PoP.
+            counter starling_dns_pop_answers_total = By("pop", self.pops());
+        }
+    }
 }
 
 impl Counters {

@@ -1,0 +1,26 @@
+//! Metrics of the certificates that the node orders.
+
+use super::Acme;
+use crate::metrics::{By, Collector, Scrape, counters, expose};
+
+counters! {
+    pub(super) struct Counters {}
+
+    /// Certificate orders: `issued` or `failed`.
+    counter starling_acme_orders_total { issued(result = "issued"), failed(result = "failed") }
+}
+
+impl Collector for Acme {
+    fn collect(&self, out: &mut Scrape) {
+        let (now, state) = (self.0.clock.now_ms(), self.0.state.lock());
+        let leaves = state.names.keys().filter_map(|name| state.records.get(name)?.leaf.as_ref());
+        let valid = leaves.filter(|(_, validity)| validity.contains(&now)).count();
+        self.0.counters.expose(out);
+        expose! { out;
+            /// Names managed by ACME whose certificate is `valid` or `missing`.
+            gauge starling_acme_names = By("certificate", [("valid", valid), ("missing", state.names.len() - valid)]);
+            /// TLS handshakes refused because the certificate has not been issued yet.
+            counter starling_tls_handshakes_without_certificate_total = self.0.front.refused();
+        }
+    }
+}

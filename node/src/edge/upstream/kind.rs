@@ -1,0 +1,41 @@
+//! The kinds of upstream that a fetch can go to.
+
+use starling_proto::ring::Hop;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UpstreamKind {
+    /// The owner of the key, or the replica that replaces it.
+    Owner,
+    /// The cache of the next replica, when the owner or the shield is slow to acknowledge.
+    Hedge,
+    /// The cache of the previous owner.
+    Previous,
+    /// A shield of the key.
+    Shield,
+    /// The origin, by a request that may be answered from a cache.
+    Origin,
+}
+
+impl UpstreamKind {
+    /// All of them, in the order of their counters.
+    pub const ALL: [Self; 5] = [Self::Owner, Self::Hedge, Self::Previous, Self::Shield, Self::Origin];
+
+    /// The hop of the upstream. A node that only looks in its cache waits for no other, so it ranks as the origin.
+    pub fn hop(self) -> Hop {
+        match self {
+            Self::Owner => Hop::Owner,
+            Self::Shield => Hop::Shield,
+            Self::Hedge | Self::Previous | Self::Origin => Hop::Origin,
+        }
+    }
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Owner => "owner",
+            Self::Hedge => "hedge",
+            Self::Previous => "previous",
+            Self::Shield => "shield",
+            Self::Origin => "origin",
+        }
+    }
+}

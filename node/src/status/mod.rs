@@ -1,0 +1,169 @@
+//! Builds `/v1/status` and the input of the alert rules, from the same counters that `/metrics` exports.
+
+mod observation;
+mod problems;
+
+use std::{net::SocketAddr, sync::Arc};
+
+use starling_proto::{
+    NodeId,
+    members::{Status, View},
+};
+use tokio::sync::watch;
+
+pub use self::observation::observer;
+use crate::{
+    acme::Acme,
+    admin::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, ServiceViews, StatusReport, StoreStatus},
+    anycast::Routes,
+    clock::Clock,
+    edge::{
+        Edge,
+        Outcome::{Hit, Miss, Pass, Revalidated, Stale, Uncacheable},
+        Service,
+    },
+    front,
+    purges::Leases,
+    region::GroupStatus,
+    store::Store,
+    telemetry::{NodeLabels, Telemetry},
+    trust::Trust,
+};
+
+pub struct Reporter {
+    pub labels: NodeLabels,
+    pub clock: Clock,
+    pub store: Store,
+    /// The budgets of memory and disk, in bytes.
+    pub store_limits: (u64, u64),
+    pub edge: Edge,
+    pub services: watch::Receiver<Arc<ServiceViews>>,
+    /// The certificates for clients come first, then those of the admin API.
+    pub certificates: Vec<front::Certificates>,
+    pub acme: Acme,
+    pub telemetry: Telemetry,
+    pub draining: watch::Receiver<bool>,
+    pub trust: Trust,
+    pub mesh: Option<MeshReporter>,
+    pub routes: Option<Routes>,
+}
+
+pub struct MeshReporter {
+    pub address: SocketAddr,
+    pub is_open: bool,
+    pub view: watch::Receiver<Arc<View>>,
+    pub group: watch::Receiver<GroupStatus>,
+    pub leases: Leases,
+}
+
+impl MeshReporter {
+    fn report(&self) -> MeshStatus {
+        let view = Arc::clone(&self.view.borrow());
+        let count = |status| view.members.values().filter(|member| member.status == status).count();
+        MeshStatus {
+            id: view.me.to_string(),
+            address: self.address.to_string(),
+            open: self.is_open,
+            alive: count(Status::Alive),
+            suspect: count(Status::Suspect),
+            dead: count(Status::Dead),
+            left: count(Status::Left),
+            ring_nodes: view.ring.nodes().len(),
+        }
+    }
+
+    fn group(&self, is_caught_up: bool) -> RegionStatus {
+        let (view, group) = (Arc::clone(&self.view.borrow()), self.group.borrow().clone());
+        let name = |node: &NodeId| match group.names.get(node) {
+            Some(name) if !view.members.contains_key(node) => name.clone(),
+            _ => view.name_of(node),
+        };
+        let names = |nodes: &[_]| nodes.iter().map(name).collect();
+        let behind = "this node has not caught up with the mesh yet, so it revalidates its cache";
+        RegionStatus {
+            role: group.role.to_owned(),
+            leader: group.leader.as_ref().map(name),
+            term: group.term,
+            epoch: format!("{:016x}", group.epoch),
+            voters: names(&group.voters),
+            learners: names(&group.learners),
+            committed: group.committed.map(|at| at.to_string()),
+            problem: group.problem.or_else(|| (!is_caught_up).then(|| behind.to_owned())),
+        }
+    }
+}
+
+impl Reporter {
+    pub fn report(&self) -> StatusReport {
+        let draining = *self.draining.borrow();
+        let (stats, counters) = (self.store.stats(), self.store.counters());
+        StatusReport {
+            node: self.labels.node.clone(),
+            region: self.labels.region.clone(),
+            pop: self.labels.pop.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            uptime_ms: self.clock.up_ms(),
+            ready: !draining,
+            draining,
+            versions: stats
+                .versions
+                .iter()
+                .map(|(region, at)| (region.to_string(), at.to_string()))
+                .collect(),
+            caught_up: self.trust.is_caught_up(),
+            fence_valid: self.trust.is_fenced(self.clock.up_ms()),
+            // A standalone node needs no lease.
+            fence_remaining_ms: self.mesh.as_ref().map_or(0, |mesh| mesh.leases.remaining_ms()),
+            cache: self.cache(),
+            store: StoreStatus {
+                memory_objects: stats.memory_entries,
+                memory_bytes: stats.memory_bytes,
+                memory_bytes_max: self.store_limits.0,
+                disk_objects: counters.disk_objects.get(),
+                disk_bytes: counters.disk_bytes.get() + counters.index_bytes.get(),
+                disk_bytes_max: self.store_limits.1,
+                evictions: stats.memory_evictions + counters.slices_evicted.get(),
+                damaged_slices: counters.slices_damaged.get(),
+                purge_selectors: stats.purge_selectors,
+            },
+            origins: self.origins(),
+            mesh: self.mesh.as_ref().map(MeshReporter::report),
+            problems: self.problems(&stats),
+            group: self.mesh.as_ref().map(|mesh| mesh.group(self.trust.is_caught_up())),
+        }
+    }
+
+    fn cache(&self) -> CacheStatus {
+        let counters = self.edge.counters();
+        CacheStatus {
+            requests: counters.requests(),
+            hits: counters.requests_with(&[Hit, Stale]),
+            stale: counters.requests_with(&[Stale]),
+            misses: counters.requests_with(&[Miss, Revalidated, Uncacheable, Pass]),
+            errors: counters.statuses[5].get(),
+            sent_bytes: counters.body_bytes(),
+        }
+    }
+
+    fn origins(&self) -> Vec<OriginStatus> {
+        let of_service = |service: &Service| {
+            let name = service.settings.name.clone();
+            service.pool.health().into_iter().map(move |origin| OriginStatus {
+                service: name.clone(),
+                url: origin.url.to_string(),
+                healthy: origin.healthy && origin.circuit != "open",
+                reason: match (origin.healthy, origin.circuit) {
+                    (false, _) => Some("health check".to_owned()),
+                    (true, "closed") => None,
+                    (true, circuit) => Some(format!("circuit {circuit}")),
+                },
+                problem: origin.problem.map(|problem| problem.to_string()),
+                in_flight: origin.in_flight as u64,
+            })
+        };
+        let mut all: Vec<_> =
+            self.edge.services().iter().flat_map(|service| service.ways()).flat_map(of_service).collect();
+        all.sort_by(|one, other| one.service.cmp(&other.service));
+        all
+    }
+}

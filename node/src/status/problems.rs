@@ -1,0 +1,64 @@
+//! The list of problems that need an operator's attention.
+
+use std::collections::HashMap;
+
+use starling_proto::{NodeId, members::View};
+
+use super::Reporter;
+use crate::{
+    anycast::Routes, front::Certificates, identity::warning_of_ticket, services::limits, store::Stats,
+};
+
+impl Reporter {
+    pub(super) fn problems(&self, store: &Stats) -> Vec<String> {
+        let mut problems: Vec<_> = store.disk_problem.iter().chain(&store.index_problem).cloned().collect();
+        if let Some(mesh) = &self.mesh {
+            let (group, region) = (mesh.group.borrow(), &self.labels.region);
+            problems.extend(group.problem.iter().filter(|_| group.role == "failed").map(|problem| {
+                format!("this node is out of the group of region {region}, and tries again: {problem}")
+            }));
+        }
+        problems.extend(limits::warnings(&self.store));
+        if let Some(mesh) = &self.mesh {
+            let view = mesh.view.borrow().clone();
+            let expires_ms = view.members.get(&view.me).map(|me| me.profile.ticket.claim.expires_ms);
+            problems.extend(expires_ms.and_then(|ms| warning_of_ticket(ms, self.clock.now_ms())));
+            problems.extend(shared_name(&view));
+        }
+        for certificate in self.certificates.iter().flat_map(Certificates::validity) {
+            let file = certificate.file.display();
+            problems
+                .extend(certificate.warning.map(|warning| format!("the certificate in {file} {warning}")));
+        }
+        problems.extend(self.acme.problems());
+        problems.extend(self.routes.iter().filter_map(Routes::now).flat_map(|now| now.problems.clone()));
+        problems.extend(self.telemetry.problems());
+        let services = self.services.borrow().clone();
+        for service in services.iter() {
+            problems.extend(service.problem.iter().map(|text| format!("service {}: {text}", service.name)));
+        }
+        problems.extend(services.iter().filter(|service| service.https_only).filter_map(|service| {
+            let host = service.hosts.iter().find(|host| *host != "*" && self.certificates[0].lacks(host))?;
+            let name = &service.name;
+            Some(format!("service {name} sends clients of {host} to HTTPS, and no certificate is for them"))
+        }));
+        problems
+    }
+}
+
+/// Finds two nodes of this region with the same name, which would make receipts ambiguous.
+fn shared_name(view: &View) -> Option<String> {
+    let region = &view.members.get(&view.me)?.profile.ticket.claim.region;
+    let mut known: HashMap<&str, &NodeId> = HashMap::new();
+    view.members.iter().find_map(|(id, member)| {
+        let claim = &member.profile.ticket.claim;
+        if !member.status.is_in_ring() || claim.region != *region {
+            return None;
+        }
+        let other = known.insert(&claim.name, id)?;
+        Some(format!(
+            "two nodes of this region are called {}: {other} and {id}; give one another name",
+            claim.name
+        ))
+    })
+}
