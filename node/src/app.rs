@@ -30,7 +30,7 @@ pub use self::process::run;
 use self::{calls::Calls, commands::Commands, reload::Reload};
 use crate::{
     access_log::AccessLog,
-    acme::Answering,
+    acme::ChallengeResponder,
     admin::{Admin, AdminState, CommandError, TargetUrl},
     analytics::{self, Analytics},
     bucket::{self, Buckets},
@@ -422,10 +422,10 @@ impl Running {
         unless_started.disarm();
         Ok(Self {
             addresses,
-            front: tasks.spawn(
-                front
-                    .run(Answering { acme: orders.then_some(acme), inner: edge.clone() }, stop_front.clone()),
-            ),
+            front: tasks.spawn(front.run(
+                ChallengeResponder { acme: orders.then_some(acme), inner: edge.clone() },
+                stop_front.clone(),
+            )),
             admin: tasks.spawn(admin.run(admin_state, stop_admin.clone())),
             store,
             edge,

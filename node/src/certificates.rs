@@ -16,7 +16,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use crate::{
     access_log::timestamp,
     acme::{
-        Acme, Exchange, OTHER_SECRET, Orderer, Peers, Prove, Settings, Source, UploadError, Uploads, Wires,
+        Acme, Channels, Exchange, OTHER_SECRET, Orderer, Peers, Prove, Settings, Source, UploadError, Uploads,
     },
     admin::{self, ApiError, CertificateSource, CertificateStatus, ServiceViews},
     anycast::dns,
@@ -102,7 +102,7 @@ impl CertificateManager {
         if self.orders {
             tasks.spawn(stop.child_token().run_until_cancelled_owned(following));
         }
-        tasks.spawn(self.orderer.among(exchange).run(Wires { hosts, files }, stop.child_token()));
+        tasks.spawn(self.orderer.among(exchange).run(Channels { hosts, files }, stop.child_token()));
         Arc::new(api)
     }
 }

@@ -32,7 +32,7 @@ fn advert(prefix: &str, med: u32) -> Advert {
 }
 
 /// A speaker with one router on loopback, which is played by the test.
-struct Stage {
+struct Fixture {
     listener: TcpListener,
     speaker: Bgp,
     adverts: watch::Sender<Arc<Vec<Advert>>>,
@@ -40,7 +40,7 @@ struct Stage {
     stop: CancellationToken,
 }
 
-impl Stage {
+impl Fixture {
     async fn new(hold_s: u16) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut peer = PeerSettings::new([127, 0, 0, 1].into(), 64500);
@@ -140,132 +140,133 @@ const PREFIX: [u8; 4] = [24, 192, 0, 2];
 
 #[tokio::test]
 async fn routes_are_told_changed_refreshed_and_taken_back() {
-    let stage = Stage::new(9).await;
-    let mut router = stage.agreed(90).await;
+    let fixture = Fixture::new(9).await;
+    let mut router = fixture.agreed(90).await;
     router.hears_route(&PREFIX, 1).await;
-    let state = stage.state(|state| state.phase == Phase::Established && !state.advertised.is_empty()).await;
+    let state =
+        fixture.state(|state| state.phase == Phase::Established && !state.advertised.is_empty()).await;
     assert_eq!((state.hold_ms, state.sessions, state.fault), (9_000, 1, None));
-    stage.adverts.send_replace(Arc::new(vec![advert("192.0.2.0/24", 2)]));
+    fixture.adverts.send_replace(Arc::new(vec![advert("192.0.2.0/24", 2)]));
     router.hears_route(&PREFIX, 2).await;
     router.say(REFRESH, &[0, 1, 0, 1]).await;
     router.hears_route(&PREFIX, 2).await;
-    stage.adverts.send_replace(Arc::default());
+    fixture.adverts.send_replace(Arc::default());
     assert_eq!(router.hear_news().await, (UPDATE, vec![0, 4, 24, 192, 0, 2, 0, 0]));
-    stage.stop.cancel();
+    fixture.stop.cancel();
     let (kind, body) = router.hear_news().await;
     assert_eq!((kind, &body[..2], &body[3..]), (NOTIFICATION, &[6, 2][..], &b"the node leaves"[..]));
     assert_eq!(router.hear().await.0, 0);
     drop(router);
-    stage.end().await;
+    fixture.end().await;
 }
 
 #[tokio::test]
 async fn a_router_of_another_as_is_refused_and_named() {
-    let stage = Stage::new(9).await;
-    let mut router = stage.router().await;
+    let fixture = Fixture::new(9).await;
+    let mut router = fixture.router().await;
     router.hear().await;
     router.say(OPEN, &open(64501, 90)).await;
     assert_eq!(router.hear().await, (NOTIFICATION, vec![2, 2]));
-    let state = stage.state(|state| state.fault.is_some()).await;
+    let state = fixture.state(|state| state.fault.is_some()).await;
     assert!(state.fault.unwrap().contains("AS 64501, not 64500"));
     drop(router);
     // And it comes again.
-    stage.agreed(90).await.hears_route(&PREFIX, 1).await;
-    stage.end().await;
+    fixture.agreed(90).await.hears_route(&PREFIX, 1).await;
+    fixture.end().await;
 }
 
 #[tokio::test]
 async fn a_silent_router_is_left_after_the_hold_time() {
-    let stage = Stage::new(3).await;
-    let mut router = stage.agreed(90).await;
+    let fixture = Fixture::new(3).await;
+    let mut router = fixture.agreed(90).await;
     router.hears_route(&PREFIX, 1).await;
     assert_eq!(router.hear_news().await, (NOTIFICATION, vec![4, 0]));
-    let state = stage.state(|state| state.fault.is_some()).await;
+    let state = fixture.state(|state| state.fault.is_some()).await;
     assert!(state.fault.unwrap().contains("hold timer expired"));
     assert!(state.advertised.is_empty());
-    stage.end().await;
+    fixture.end().await;
 }
 
 #[tokio::test]
 async fn the_words_of_a_router_that_ends_the_session_are_told() {
-    let stage = Stage::new(9).await;
-    let mut router = stage.agreed(90).await;
+    let fixture = Fixture::new(9).await;
+    let mut router = fixture.agreed(90).await;
     router.hears_route(&PREFIX, 1).await;
     router.say(NOTIFICATION, &[&[6, 2, 5][..], b"lunch"].concat()).await;
     assert_eq!(router.hear().await.0, 0, "it is not answered");
-    let state = stage.state(|state| state.fault.is_some()).await;
+    let state = fixture.state(|state| state.fault.is_some()).await;
     assert!(state.fault.unwrap().contains("\"lunch\""));
-    stage.end().await;
+    fixture.end().await;
 }
 
 #[tokio::test]
 async fn a_router_that_closes_is_told_all_again() {
-    let stage = Stage::new(9).await;
+    let fixture = Fixture::new(9).await;
     for session in 1..=3 {
-        let mut router = stage.agreed(90).await;
+        let mut router = fixture.agreed(90).await;
         router.hears_route(&PREFIX, 1).await;
-        let state = stage.state(|state| state.sessions == session).await;
+        let state = fixture.state(|state| state.sessions == session).await;
         assert_eq!(state.phase, Phase::Established);
     }
-    stage.end().await;
+    fixture.end().await;
 }
 
 #[tokio::test]
 async fn a_giant_is_refused_before_it_has_come() {
-    let stage = Stage::new(9).await;
-    let mut router = stage.agreed(90).await;
+    let fixture = Fixture::new(9).await;
+    let mut router = fixture.agreed(90).await;
     router.hears_route(&PREFIX, 1).await;
     router.0.write_all(&[&[0xff; 16][..], &[0xff, 0xff, UPDATE]].concat()).await.unwrap();
     assert_eq!(router.hear_news().await, (NOTIFICATION, vec![1, 2, 0xff, 0xff]));
     drop(router);
-    stage.end().await;
+    fixture.end().await;
 }
 
 #[tokio::test]
 async fn noise_is_refused_and_the_speaker_goes_on() {
-    let stage = Stage::new(9).await;
-    let mut router = stage.router().await;
+    let fixture = Fixture::new(9).await;
+    let mut router = fixture.router().await;
     router.hear().await;
     router.0.write_all(b"GET / HTTP/1.1\r\nHost: router\r\n\r\n").await.unwrap();
     assert_eq!(router.hear().await, (NOTIFICATION, vec![1, 1]));
     drop(router);
-    stage.agreed(90).await.hears_route(&PREFIX, 1).await;
-    stage.end().await;
+    fixture.agreed(90).await.hears_route(&PREFIX, 1).await;
+    fixture.end().await;
 }
 
 #[tokio::test]
 async fn what_the_router_announces_is_ignored_whatever_it_is() {
-    let stage = Stage::new(9).await;
-    let mut router = stage.agreed(90).await;
+    let fixture = Fixture::new(9).await;
+    let mut router = fixture.agreed(90).await;
     router.hears_route(&PREFIX, 1).await;
     for n in 0..2_000_u32 {
         // Attributes and prefixes that no one can read.
         router.say(UPDATE, &[&[0, 0, 0, 3][..], &n.to_be_bytes(), &[99]].concat()).await;
     }
-    let state = stage.state(|state| state.updates_ignored == 2_000).await;
+    let state = fixture.state(|state| state.updates_ignored == 2_000).await;
     assert_eq!(state.phase, Phase::Established);
-    stage.adverts.send_replace(Arc::new(vec![advert("192.0.2.0/24", 2)]));
+    fixture.adverts.send_replace(Arc::new(vec![advert("192.0.2.0/24", 2)]));
     router.hears_route(&PREFIX, 2).await;
     drop(router);
-    stage.end().await;
+    fixture.end().await;
 }
 
 /// Questions without number from a router that does not read the answers: it is answered once for many, so that
 /// the latest routes are not behind hours of answers.
 #[tokio::test]
 async fn a_router_that_only_asks_is_not_answered_without_end() {
-    let stage = Stage::new(60).await;
+    let fixture = Fixture::new(60).await;
     let many: Vec<Advert> =
         (0..1_000_u32).map(|n| advert(&format!("{}/32", Ipv4Addr::from(0x0a00_0000 + n)), n)).collect();
-    let mut router = stage.agreed(90).await;
-    stage.adverts.send_replace(Arc::new(many));
-    stage.state(|state| state.advertised.len() == 1_000).await;
+    let mut router = fixture.agreed(90).await;
+    fixture.adverts.send_replace(Arc::new(many));
+    fixture.state(|state| state.advertised.len() == 1_000).await;
     let refresh = [&[0xff; 16][..], &[0, 23, REFRESH, 0, 1, 0, 1]].concat().repeat(1_000);
     for _ in 0..200 {
         timeout(PATIENCE, router.0.write_all(&refresh)).await.expect("it listens").unwrap();
     }
     // The session is alive, and what changed meanwhile comes.
-    stage.adverts.send_replace(Arc::new(vec![advert("198.51.100.0/24", 9)]));
+    fixture.adverts.send_replace(Arc::new(vec![advert("198.51.100.0/24", 9)]));
     let (mut last, mut heard) = ([0; 4], 0_usize);
     let hear = async {
         let mut bytes = vec![0; 1 << 16];
@@ -284,18 +285,18 @@ async fn a_router_that_only_asks_is_not_answered_without_end() {
     timeout(PATIENCE, hear).await.expect("the latest routes come");
     assert!(heard < 64 << 20, "{heard} bytes; one by one, the answers would have been 10 GB");
     drop(router);
-    stage.end().await;
+    fixture.end().await;
 }
 
 /// A router that never pauses: it was read from and read from, and heard neither news nor that the node is there.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_router_that_talks_without_end_is_told_all_the_same() {
-    let stage = Stage::new(3).await;
-    let mut router = stage.agreed(90).await;
+    let fixture = Fixture::new(3).await;
+    let mut router = fixture.agreed(90).await;
     router.hears_route(&PREFIX, 1).await;
     let (reader, mut writer) = router.0.into_split();
     let update = [&[0xff; 16][..], &[0, 23, UPDATE, 0, 0, 0, 0]].concat().repeat(4_000);
-    stage.tasks.spawn(async move { while writer.write_all(&update).await.is_ok() {} });
+    fixture.tasks.spawn(async move { while writer.write_all(&update).await.is_ok() {} });
     let mut reader = tokio::io::BufReader::new(reader);
     let mut hear = async || {
         let mut header = [0; 19];
@@ -304,8 +305,8 @@ async fn a_router_that_talks_without_end_is_told_all_the_same() {
         reader.read_exact(&mut body).await.unwrap();
         (header[18], body)
     };
-    stage.state(|state| state.updates_ignored > 100_000).await;
-    stage.adverts.send_replace(Arc::default());
+    fixture.state(|state| state.updates_ignored > 100_000).await;
+    fixture.adverts.send_replace(Arc::default());
     let (mut is_withdrawn, mut keepalives) = (false, 0);
     let told = async {
         while !is_withdrawn || keepalives < 2 {
@@ -316,18 +317,18 @@ async fn a_router_that_talks_without_end_is_told_all_the_same() {
         }
     };
     timeout(PATIENCE, told).await.expect("it is told");
-    let state = stage.state(|state| state.advertised.is_empty()).await;
+    let state = fixture.state(|state| state.advertised.is_empty()).await;
     assert_eq!((state.phase, state.sessions), (Phase::Established, 1));
-    stage.end().await;
+    fixture.end().await;
 }
 
 /// What waits to be written counted as told: the node would have left before its router had heard of it.
 #[tokio::test]
 async fn what_is_not_written_yet_does_not_count_as_told() {
-    let stage = Stage::new(60).await;
-    let mut router = stage.agreed(90).await;
+    let fixture = Fixture::new(60).await;
+    let mut router = fixture.agreed(90).await;
     router.hears_route(&PREFIX, 1).await;
-    stage.state(|state| state.advertised.len() == 1).await;
+    fixture.state(|state| state.advertised.len() == 1).await;
     // A message for each, and with all its communities 1 KiB: more than a connection takes while nobody reads.
     let long = |n: u32| {
         let mut advert = advert(&format!("{}/32", Ipv4Addr::from(0x0a00_0000 + n)), n);
@@ -336,12 +337,12 @@ async fn what_is_not_written_yet_does_not_count_as_told() {
         attributes.large_communities = (0..64).map(|part| LargeCommunity(64512, part, n)).collect();
         advert
     };
-    stage.adverts.send_replace(Arc::new((0..4_000).map(long).collect()));
+    fixture.adverts.send_replace(Arc::new((0..4_000).map(long).collect()));
     assert_eq!(router.hear_news().await.0, UPDATE, "it is being written");
-    assert_eq!(stage.speaker.state()[0].advertised, ["192.0.2.0/24".parse().unwrap()]);
+    assert_eq!(fixture.speaker.state()[0].advertised, ["192.0.2.0/24".parse().unwrap()]);
     let read = async {
         let mut bytes = vec![0; 1 << 16];
-        while stage.speaker.state()[0].advertised.len() != 4_000 {
+        while fixture.speaker.state()[0].advertised.len() != 4_000 {
             tokio::select! {
                 read = router.0.read(&mut bytes) => assert!(read.unwrap() > 0, "it closed the connection"),
                 () = tokio::task::yield_now() => {}
@@ -350,16 +351,16 @@ async fn what_is_not_written_yet_does_not_count_as_told() {
     };
     timeout(PATIENCE, read).await.expect("all is written in the end");
     drop(router);
-    stage.end().await;
+    fixture.end().await;
 }
 
 #[tokio::test]
 async fn a_router_that_is_not_there_is_tried_again_and_the_end_does_not_wait_for_it() {
-    let mut stage = Stage::new(9).await;
-    stage.listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let state = stage.state(|state| state.fault.is_some()).await;
+    let mut fixture = Fixture::new(9).await;
+    fixture.listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let state = fixture.state(|state| state.fault.is_some()).await;
     assert!(state.fault.unwrap().contains("cannot connect"));
-    stage.end().await;
+    fixture.end().await;
 }
 
 #[tokio::test]

@@ -72,14 +72,14 @@ impl Answers {
 
 /// Answers authorities, and has `inner` answer everybody else: also what asks for a token of somebody behind it.
 #[derive(Clone)]
-pub struct Answering<H> {
+pub struct ChallengeResponder<H> {
     /// Who knows the answers; none where no certificates are ordered.
     pub acme: Option<Acme>,
     /// Who answers the rest.
     pub inner: H,
 }
 
-impl<H: Handler> Handler for Answering<H> {
+impl<H: Handler> Handler for ChallengeResponder<H> {
     fn handle(&self, request: ClientRequest) -> impl Future<Output = ClientResponse> + Send {
         let answer = self.acme.as_ref().and_then(|acme| {
             let token = request.head.path_and_query.strip_prefix(CHALLENGES)?;

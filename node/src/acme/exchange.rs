@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use starling_proto::{NodeId, UnixMs};
 
 use super::{
-    Acme, Kept,
+    Acme, StoredRecord,
     answers::Answer,
     records::{self, Record},
 };
@@ -65,7 +65,7 @@ pub struct Exchange {
 /// What one node tells another; also the answer.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Parcel {
+struct SyncMessage {
     answers: Vec<Answer>,
     records: BTreeMap<String, String>,
     /// What the sender has, and since when; what is later at the other side is wanted.
@@ -76,8 +76,8 @@ struct Parcel {
 }
 
 impl Exchange {
-    async fn send(&self, node: NodeId, parcel: &Parcel) -> Result<Parcel, String> {
-        let plain = serde_json::to_vec(parcel).map_err(|error| error.to_string())?;
+    async fn send(&self, node: NodeId, message: &SyncMessage) -> Result<SyncMessage, String> {
+        let plain = serde_json::to_vec(message).map_err(|error| error.to_string())?;
         let sealed = self.secret.seal(PURPOSE, &plain).ok_or("it cannot be sealed")?;
         let answer = self.peers.tell(node, sealed, CALL_TIMEOUT).await?;
         let plain = self.secret.open(PURPOSE, &answer).ok_or(OTHER_SECRET)?;
@@ -88,34 +88,36 @@ impl Exchange {
 impl Acme {
     /// Answers what a node sent to the [`Exchange`] of this one; none when it was not sealed with the cluster's secret.
     pub async fn answer(&self, secret: &ClusterSecret, sealed: &[u8]) -> Option<Vec<u8>> {
-        let parcel: Parcel = serde_json::from_slice(&secret.open(PURPOSE, sealed)?).ok()?;
-        let has = parcel.has.clone();
-        self.unpack(parcel).await;
-        let parcel = match has {
-            Some(has) => Parcel { records: self.later_than(&has), rests: self.rests(), ..Parcel::default() },
-            None => Parcel::default(),
+        let message: SyncMessage = serde_json::from_slice(&secret.open(PURPOSE, sealed)?).ok()?;
+        let has = message.has.clone();
+        self.unpack(message).await;
+        let message = match has {
+            Some(has) => {
+                SyncMessage { records: self.later_than(&has), rests: self.rests(), ..SyncMessage::default() }
+            }
+            None => SyncMessage::default(),
         };
-        secret.seal(PURPOSE, &serde_json::to_vec(&parcel).ok()?)
+        secret.seal(PURPOSE, &serde_json::to_vec(&message).ok()?)
     }
 
     /// Has all nodes know an answer before an authority asks. One that cannot be told may be the one that is asked: then
     /// the order fails, and is tried again.
     pub(super) async fn publish(&self, exchange: &Exchange, answer: Answer) {
-        self.tell_all(exchange, &Parcel { answers: vec![answer], ..Parcel::default() }).await;
+        self.tell_all(exchange, &SyncMessage { answers: vec![answer], ..SyncMessage::default() }).await;
     }
 
     /// Hands a record to all nodes. Who misses it finds it by comparison; answers with their names, and why.
     pub(super) async fn hand_out(&self, exchange: &Exchange, name: &str) -> Vec<String> {
         let Some(record) = self.record(name) else { return Vec::new() };
         let records = [(name.to_owned(), record.to_string())].into();
-        let mut missed = self.tell_all(exchange, &Parcel { records, ..Parcel::default() }).await;
+        let mut missed = self.tell_all(exchange, &SyncMessage { records, ..SyncMessage::default() }).await;
         missed.extend(exchange.peers.away().into_iter().map(|name| format!("{name}: it is not there")));
         missed
     }
 
-    async fn tell_all(&self, exchange: &Exchange, parcel: &Parcel) -> Vec<String> {
+    async fn tell_all(&self, exchange: &Exchange, message: &SyncMessage) -> Vec<String> {
         let told = stream::iter(exchange.peers.alive()).map(async |(node, name)| {
-            let why = exchange.send(node, parcel).await.err()?;
+            let why = exchange.send(node, message).await.err()?;
             tracing::warn!(node = name, why, "a node was not told of a certificate");
             Some(format!("{name}: {why}"))
         });
@@ -127,8 +129,8 @@ impl Acme {
         let nodes = exchange.peers.alive().into_iter().take(COMPARED_MAX);
         let compared = stream::iter(nodes).map(async |(node, name)| {
             for _ in 0..ROUNDS_MAX {
-                let parcel = Parcel { has: Some(self.has()), ..Parcel::default() };
-                match exchange.send(node, &parcel).await {
+                let message = SyncMessage { has: Some(self.has()), ..SyncMessage::default() };
+                match exchange.send(node, &message).await {
                     Ok(answer) => {
                         if !self.unpack(answer).await {
                             break;
@@ -149,20 +151,20 @@ impl Acme {
     }
 
     /// Whether there was anything that was not known here.
-    async fn unpack(&self, parcel: Parcel) -> bool {
+    async fn unpack(&self, message: SyncMessage) -> bool {
         let mut is_new = false;
         {
             let mut state = self.0.state.lock();
-            for (name, until) in parcel.rests {
+            for (name, until) in message.rests {
                 if let Some(about) = state.names.get_mut(&name) {
                     about.rests_until = about.rests_until.max(until);
                 }
             }
         }
-        for answer in parcel.answers {
+        for answer in message.answers {
             self.keep_answer(answer);
         }
-        for (name, text) in parcel.records {
+        for (name, text) in message.records {
             match Record::parse(&text).filter(|_| records::is_name(&name)) {
                 Some(record) => is_new |= self.take_in(&name, record).await,
                 None => tracing::warn!(name, "a node gave a record that is none"),
@@ -184,7 +186,7 @@ impl Acme {
 
     fn later_than(&self, has: &BTreeMap<String, UnixMs>) -> BTreeMap<String, String> {
         let (state, now) = (self.0.state.lock(), self.0.clock.now_ms());
-        let is_later = |(name, kept): &(&String, &Kept)| {
+        let is_later = |(name, kept): &(&String, &StoredRecord)| {
             has.get(*name).is_none_or(|at_ms| *at_ms < kept.record.at_ms) && !kept.is_forgotten(now)
         };
         let mut bytes = 0;

@@ -45,15 +45,15 @@ use starling_proto::UnixMs;
 use tokio::sync::Notify;
 
 pub use self::{
-    answers::Answering,
+    answers::ChallengeResponder,
     exchange::{Exchange, OTHER_SECRET, Peers},
-    orderer::{Orderer, Wires},
+    orderer::{Channels, Orderer},
     settings::{Challenge, ExternalAccount, Settings},
     uploads::{UploadError, Uploads},
 };
 use self::{
     answers::{Answer, Answers},
-    records::{ACCOUNT, Kept, Record, Shelf, UPLOADED},
+    records::{ACCOUNT, Record, RecordStore, StoredRecord, UPLOADED},
 };
 use crate::{clock::Clock, front::Managed, pem::PemError};
 
@@ -86,7 +86,7 @@ pub struct Acme(Arc<Inner>);
 struct Inner {
     /// The authority's; none where nothing is ordered.
     directory: Option<String>,
-    shelf: Shelf,
+    store: RecordStore,
     clock: Clock,
     front: Arc<Managed>,
     prove: Option<Prove>,
@@ -105,7 +105,7 @@ struct State {
     is_idle: bool,
     /// A node that seals with another secret.
     stranger: Option<String>,
-    records: BTreeMap<String, Kept>,
+    records: BTreeMap<String, StoredRecord>,
     /// Records that are not on disk yet.
     unwritten: BTreeSet<String>,
     names: BTreeMap<String, Name>,
@@ -149,11 +149,11 @@ impl Acme {
         prove: Option<Prove>,
     ) -> Result<Self, AcmeError> {
         let failed = |source| AcmeError::Disk { data: data.to_owned(), source };
-        let shelf = Shelf::of(data);
-        let records = shelf.read(clock.now_ms()).map_err(failed)?;
+        let store = RecordStore::of(data);
+        let records = store.read(clock.now_ms()).map_err(failed)?;
         let this = Self(Arc::new(Inner {
             directory: settings.map(|settings| settings.directory.clone()),
-            shelf,
+            store,
             clock,
             front,
             prove,
@@ -166,7 +166,7 @@ impl Acme {
             let state = this.0.state.lock();
             let uploaded = state.records.iter().filter(|(name, _)| name.starts_with(UPLOADED));
             let files: Vec<_> =
-                uploaded.map(|(name, kept)| (this.0.shelf.file(name), &*kept.record.secret)).collect();
+                uploaded.map(|(name, kept)| (this.0.store.file(name), &*kept.record.secret)).collect();
             for error in this.0.front.set_uploaded(&files) {
                 tracing::error!(%error, "a certificate cannot be shown");
             }
@@ -269,7 +269,7 @@ impl Acme {
             if name != ACCOUNT {
                 self.show(name, &record);
             }
-            state.records.insert(name.to_owned(), Kept::of(record));
+            state.records.insert(name.to_owned(), StoredRecord::of(record));
             state.unwritten.insert(name.to_owned());
             if let Some(name) = state.names.get_mut(name) {
                 *name = Name { since_ms: name.since_ms, is_busy: name.is_busy, ..Name::default() };
@@ -290,8 +290,8 @@ impl Acme {
             let unwritten = std::mem::take(&mut this.0.state.lock().unwritten);
             for name in unwritten {
                 let Some(record) = this.record(&name) else { continue };
-                if let Err(error) = this.0.shelf.write(&name, &record) {
-                    let file = this.0.shelf.file(&name);
+                if let Err(error) = this.0.store.write(&name, &record) {
+                    let file = this.0.store.file(&name);
                     tracing::error!(file = %file.display(), %error, "a certificate is not on disk yet");
                     this.0.state.lock().unwritten.insert(name);
                 }
@@ -320,7 +320,7 @@ impl Acme {
 
     /// Where a certificate is from that stands in this file.
     pub fn source_of(&self, file: &Path) -> Source {
-        match self.0.shelf.name_in(file) {
+        match self.0.store.name_in(file) {
             None => Source::File,
             Some(name) => match name.strip_prefix(UPLOADED) {
                 Some(label) => Source::Uploaded(label.to_owned()),
@@ -340,7 +340,7 @@ impl Acme {
     }
 
     fn show(&self, name: &str, record: &Record) {
-        let (file, front) = (self.0.shelf.file(name), &self.0.front);
+        let (file, front) = (self.0.store.file(name), &self.0.front);
         let shown = match name.starts_with(UPLOADED) {
             true => front.set_uploaded(&[(file, &record.secret)]).pop().map_or(Ok(()), Err),
             false => front.show(name, &file, &record.secret),

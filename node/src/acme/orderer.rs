@@ -21,7 +21,7 @@ use super::{
     answers::Answer,
     authority::{AcmeClient, Failure},
     plan,
-    records::{ACCOUNT, Kept},
+    records::{ACCOUNT, StoredRecord},
 };
 use crate::{front::Certificates, pem::PemError};
 
@@ -40,7 +40,7 @@ const COMPARE_EVERY: Duration = Duration::from_secs(60);
 const ASK_WINDOW_MS: Range<u64> = 3_600_000..24 * 3_600_000;
 
 /// What the orderer hears.
-pub struct Wires {
+pub struct Channels {
     /// The hosts of all services.
     pub hosts: watch::Receiver<Arc<BTreeSet<String>>>,
     /// The certificates of files: what those cover is not ordered.
@@ -73,7 +73,7 @@ impl Orderer {
 
     /// Orders until `stop`. What is under way then is given up. Certificates that were kept are shown to clients once this
     /// returns; the rest happens when its future is awaited.
-    pub fn run(self, wires: Wires, stop: CancellationToken) -> impl Future<Output = ()> + Send {
+    pub fn run(self, wires: Channels, stop: CancellationToken) -> impl Future<Output = ()> + Send {
         self.look(&wires);
         async move {
             stop.run_until_cancelled_owned(self.follow(wires)).await;
@@ -81,7 +81,7 @@ impl Orderer {
     }
 
     /// Takes in for which names certificates are wanted.
-    fn look(&self, wires: &Wires) {
+    fn look(&self, wires: &Channels) {
         let hosts = Arc::clone(&wires.hosts.borrow());
         let challenges = self.authority.as_ref().map_or(&[][..], |authority| &authority.settings.challenges);
         let has_wildcards = challenges.contains(&Challenge::Dns01);
@@ -100,7 +100,7 @@ impl Orderer {
         self.acme.0.state.lock().is_idle = names.is_empty() && wires.files.lack_any();
     }
 
-    async fn follow(self, mut wires: Wires) {
+    async fn follow(self, mut wires: Channels) {
         let mut orders = JoinSet::new();
         let (began, mut compared) = (Instant::now(), None::<Instant>);
         loop {
@@ -289,7 +289,11 @@ impl Acme {
     }
 
     /// What there is for a name from the authority of the settings: what another one signed is to be replaced.
-    fn current<'a>(&self, records: &'a BTreeMap<String, Kept>, name: &str) -> Option<&'a Kept> {
+    fn current<'a>(
+        &self,
+        records: &'a BTreeMap<String, StoredRecord>,
+        name: &str,
+    ) -> Option<&'a StoredRecord> {
         records.get(name).filter(|kept| Some(&kept.record.directory) == self.0.directory.as_ref())
     }
 
@@ -332,7 +336,7 @@ impl Acme {
 
 impl Name {
     /// When its certificate is to be ordered, given the one that there is.
-    fn due_at(&self, name: &str, kept: Option<&Kept>) -> UnixMs {
+    fn due_at(&self, name: &str, kept: Option<&StoredRecord>) -> UnixMs {
         match kept.and_then(|kept| kept.leaf.as_ref()) {
             Some((_, valid)) => {
                 plan::renew_at(valid, self.window.as_ref(), plan::point_of(name, valid.start))

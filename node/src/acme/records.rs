@@ -73,14 +73,14 @@ impl std::fmt::Display for Record {
 }
 
 /// A record, and what is to be known of it at each look.
-pub struct Kept {
+pub struct StoredRecord {
     /// The record.
     pub record: Record,
     /// Its certificate, and from when until when that is good; none of the account.
     pub leaf: Option<(CertificateDer<'static>, Range<UnixMs>)>,
 }
 
-impl Kept {
+impl StoredRecord {
     /// Reads the certificate in it.
     pub fn of(record: Record) -> Self {
         Self { leaf: record.leaf(), record }
@@ -102,9 +102,9 @@ impl Kept {
 
 /// The directory of all records.
 #[derive(Clone, Debug)]
-pub struct Shelf(PathBuf);
+pub struct RecordStore(PathBuf);
 
-impl Shelf {
+impl RecordStore {
     /// The one in a data directory; it is made with the first record.
     pub fn of(data: &Path) -> Self {
         Self(data.join("acme"))
@@ -122,7 +122,7 @@ impl Shelf {
     }
 
     /// All records that there are. One that cannot be read is told of, and will be made anew.
-    pub fn read(&self, now: UnixMs) -> io::Result<BTreeMap<String, Kept>> {
+    pub fn read(&self, now: UnixMs) -> io::Result<BTreeMap<String, StoredRecord>> {
         let mut records = BTreeMap::new();
         let entries = match fs::read_dir(&self.0) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(records),
@@ -132,7 +132,7 @@ impl Shelf {
             let file = entry?.path();
             let Some(name) = self.name_in(&file).filter(|name| is_name(name)) else { continue };
             let record = text::read(&file).map(|text| Record::parse(&text));
-            match record.map(|record| record.map(Kept::of)) {
+            match record.map(|record| record.map(StoredRecord::of)) {
                 Ok(Some(kept)) if kept.is_forgotten(now) => fs::remove_file(&file)?,
                 Ok(Some(kept)) => drop(records.insert(name, kept)),
                 Ok(None) => tracing::warn!(file = %file.display(), "it holds no certificate of ours"),
@@ -172,27 +172,27 @@ mod tests {
     #[test]
     fn a_record_is_read_as_it_was_written_and_for_its_owner_alone() {
         let dir = tempfile::tempdir().expect("a directory");
-        let shelf = Shelf::of(dir.path());
-        assert!(shelf.read(0).expect("there is none yet").is_empty());
+        let store = RecordStore::of(dir.path());
+        assert!(store.read(0).expect("there is none yet").is_empty());
         let record = |at_ms| Record {
             directory: "https://ca.example/dir".to_owned(),
             at_ms,
             secret: "one\n\ntwo\n".to_owned(),
         };
         for at_ms in [1, 2] {
-            shelf.write("a.example", &record(at_ms)).expect("written");
+            store.write("a.example", &record(at_ms)).expect("written");
         }
-        shelf.write(ACCOUNT, &record(3)).expect("written");
-        shelf.write("@shop", &Record { secret: String::new(), ..record(4) }).expect("written");
-        fs::write(shelf.file("b.example"), "Directory: cut off").expect("written");
+        store.write(ACCOUNT, &record(3)).expect("written");
+        store.write("@shop", &Record { secret: String::new(), ..record(4) }).expect("written");
+        fs::write(store.file("b.example"), "Directory: cut off").expect("written");
         fs::write(dir.path().join("acme/a.example.pem.new"), "cut off").expect("written");
-        let read = shelf.read(0).expect("read").into_iter().map(|(name, kept)| (name, kept.record));
+        let read = store.read(0).expect("read").into_iter().map(|(name, kept)| (name, kept.record));
         let deleted = Record { secret: String::new(), ..record(4) };
         let expected = [("@shop", deleted), ("a.example", record(2)), (ACCOUNT, record(3))];
         assert!(read.eq(expected.map(|(name, record)| (name.to_owned(), record))));
-        let later = shelf.read(DELETED_FOR_MS + 5).expect("read");
+        let later = store.read(DELETED_FOR_MS + 5).expect("read");
         assert!(!later.contains_key("@shop"), "all nodes know by then");
-        let mode = fs::metadata(shelf.file("a.example")).expect("it is there").permissions().mode();
+        let mode = fs::metadata(store.file("a.example")).expect("it is there").permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }
 }

@@ -6,7 +6,7 @@ use axum::{Extension, Json, extract::State};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::{AdminState, Answer, Api, ApiError, extract::Params, guard::Permit};
+use super::{AdminState, Answer, Api, ApiError, auth::Permit, extract::Params};
 use crate::analytics::{Analytics, Filter, TopReport, TrafficReport, Window};
 
 const ROWS_DEFAULT: usize = 10;

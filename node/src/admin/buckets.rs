@@ -16,8 +16,8 @@ use tokio::sync::Semaphore;
 
 use super::{
     Answer, Api, ApiError,
+    auth::Permit,
     extract::{Empty, JsonBody, Params, json_within},
-    guard::Permit,
     openapi::Describe,
 };
 use crate::{

@@ -7,6 +7,7 @@ mod aliases;
 mod analytics;
 mod announce;
 mod api;
+mod auth;
 mod buckets;
 mod certificates;
 mod commands;
@@ -14,7 +15,6 @@ mod connections;
 mod dashboard;
 mod error;
 mod extract;
-mod guard;
 mod mesh;
 mod node;
 mod openapi;
@@ -163,7 +163,7 @@ pub struct AdminState {
 #[derive(Clone)]
 struct Api {
     state: AdminState,
-    guard: Arc<guard::Guard>,
+    guard: Arc<auth::Authorizer>,
 }
 
 /// The result of a handler.
@@ -218,7 +218,7 @@ impl Admin {
 
     /// Answers until `stop`, then finishes what is under way, within bounds.
     pub async fn run(self, state: AdminState, stop: CancellationToken) {
-        let api = Api { state, guard: Arc::new(guard::Guard::new(&self.settings, self.tokens)) };
+        let api = Api { state, guard: Arc::new(auth::Authorizer::new(&self.settings, self.tokens)) };
         let (cleartext, router) = (router::health_only(api.clone()), router::router(api));
         let admission = Admission::default();
         let mut listeners = JoinSet::new();

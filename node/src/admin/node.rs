@@ -7,8 +7,8 @@ use serde::Serialize;
 
 use super::{
     Answer, Api, ApiError, StatusReport, WarmBody, WarmResult,
+    auth::Permit,
     extract::{Empty, JsonBody},
-    guard::Permit,
     target_url,
 };
 

@@ -20,8 +20,8 @@ use starling_proto::{
 use super::{
     Answer, Api, ApiError, PurgeBody, PurgeReceipt, PurgeRequest, PurgesReport, ServiceView, ServiceViews,
     Wait,
+    auth::Permit,
     extract::{JsonBody, Params},
-    guard::Permit,
 };
 
 use names::{host_name, split};

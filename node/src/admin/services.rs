@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Answer, Api, ApiError, ServiceView,
+    auth::Permit,
     extract::{body_of, demand_type, json},
-    guard::Permit,
 };
 use crate::tokens::Scope;
 

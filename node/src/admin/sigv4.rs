@@ -6,7 +6,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_perc
 
 use super::signing::{demand_near, field, hex, hmac, is_same, unsigned};
 use crate::{
-    admin::{Api, ApiError, guard::Permit},
+    admin::{Api, ApiError, auth::Permit},
     tokens::Scope,
 };
 

@@ -8,7 +8,7 @@ use http::{HeaderMap, header};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Answer, Api, ApiError, extract::Params, guard::Permit};
+use super::{Answer, Api, ApiError, auth::Permit, extract::Params};
 use crate::{
     telemetry::{FollowError, alerts::AlertReport},
     tokens::Scope,

@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_proto::{UnixMs, purge::EntryId, ticket::is_name};
 
-use super::{Answer, Api, ApiError, ServiceSource, Wait, extract::JsonBody, guard::Permit};
+use super::{Answer, Api, ApiError, ServiceSource, Wait, auth::Permit, extract::JsonBody};
 use crate::{
     access_log::timestamp,
     tokens::{IssueError, IssuedTokens, Scope, Token},

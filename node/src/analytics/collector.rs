@@ -13,7 +13,7 @@ use super::{
     table::{self, HOUR, TABLES},
     top::Top,
 };
-use crate::edge::{Edge, Services, Tally};
+use crate::edge::{Edge, ServiceCounters, Services};
 
 /// A node that is killed loses the counts of about this time.
 const TICK_MS: u64 = 250;
@@ -28,7 +28,7 @@ pub(super) struct Collector {
     edge: Edge,
     /// The table that `tallies` was made from, so that a tick does not walk through all services.
     services: Weak<Services>,
-    tallies: Vec<(String, Arc<Tally>)>,
+    service_counters: Vec<(String, Arc<ServiceCounters>)>,
     traffic: ByService,
     top: Top,
     /// The time of the last reading. It never goes back, since replicas follow a history in order.
@@ -89,7 +89,7 @@ impl Collector {
         let mut collector = Self {
             edge,
             services: Weak::new(),
-            tallies: Vec::new(),
+            service_counters: Vec::new(),
             traffic: ByService::default(),
             top: Top::default(),
             read_ms: 0,
@@ -106,18 +106,19 @@ impl Collector {
         let services = self.edge.services();
         if self.services.as_ptr() != Arc::as_ptr(&services) {
             // A deleted service is read once more.
-            self.read_tallies();
-            let all = services.tallies().chain([(NO_SERVICE, self.edge.tally_without_service())]);
-            self.tallies = all.map(|(name, tally)| (name.to_owned(), Arc::clone(tally))).collect();
+            self.read_counters();
+            let all = services.service_counters().chain([(NO_SERVICE, self.edge.counters_without_service())]);
+            self.service_counters =
+                all.map(|(name, counters)| (name.to_owned(), Arc::clone(counters))).collect();
             self.services = Arc::downgrade(&services);
         }
-        self.read_tallies();
+        self.read_counters();
         self.top.merge(&Top::of(self.edge.take_samples(), at_ms));
     }
 
-    fn read_tallies(&mut self) {
-        for (service, tally) in &self.tallies {
-            if let Some(increase) = tally.take_increase() {
+    fn read_counters(&mut self) {
+        for (service, counters) in &self.service_counters {
+            if let Some(increase) = counters.take_increase() {
                 self.traffic.add(service, &Counts::from(&increase));
             }
         }

@@ -26,7 +26,7 @@ use starling_proto::{
         encoding::Coding,
         key::PrimaryKey,
         personal,
-        reuse::{self, Decision, Reuse, StaleReason, Trouble, Trust},
+        reuse::{self, Decision, OriginFailure, Reuse, StaleReason, Trust},
         storing::{self, Fetched},
         validate,
     },
@@ -223,7 +223,7 @@ impl Fill {
 
     /// A stale object, where one may stand in for the failure.
     fn failed(&self, error: FetchError, stored: Option<&Arc<Object>>) -> FetchOutcome {
-        let failure = if error.is_timeout() { Trouble::TimedOut } else { Trouble::Disconnected };
+        let failure = if error.is_timeout() { OriginFailure::TimedOut } else { OriginFailure::Disconnected };
         if !error.is_clients_fault()
             && let Some(object) = stored
             && let Ok(reason) = reuse::serve_stale_on(failure, &self.reuse(object))
@@ -280,7 +280,8 @@ impl Fill {
     ) -> FillResult {
         if reply.status.is_server_error()
             && let Some(object) = stored
-            && let Ok(reason) = reuse::serve_stale_on(Trouble::Status(reply.status), &self.reuse(object))
+            && let Ok(reason) =
+                reuse::serve_stale_on(OriginFailure::Status(reply.status), &self.reuse(object))
         {
             return shared(FetchOutcome::Stale(Arc::clone(object), reason, reply.upper));
         }

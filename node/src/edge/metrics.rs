@@ -1,6 +1,6 @@
 //! Metrics of client requests, of services, and of fetches between nodes.
 
-use super::{Edge, cache_result::Outcome, tally::Tally, upstream::UpstreamKind};
+use super::{Edge, cache_result::Outcome, service_counters::ServiceCounters, upstream::UpstreamKind};
 use crate::metrics::{By, Collector, Counter, Histogram, Scrape, counters, expose};
 
 const CLASSES: [(&str, usize); 5] = [("1xx", 1), ("2xx", 2), ("3xx", 3), ("4xx", 4), ("5xx", 5)];
@@ -81,10 +81,10 @@ impl Collector for Edge {
             gauge starling_fills_waiting = self.0.fills.len();
         }
         let services = self.services();
-        for (name, tally) in services.tallies() {
-            out.with_label("service", name, |out| expose_service(tally, out));
+        for (name, counters) in services.service_counters() {
+            out.with_label("service", name, |out| expose_service(counters, out));
         }
-        for service in services.iter().flat_map(|service| service.ways()) {
+        for service in services.iter().flat_map(|service| service.with_routes()) {
             out.with_label("service", &service.name, |out| match &service.route {
                 Some(route) => out.with_label("route", route, |out| service.pool.collect(out)),
                 None => service.pool.collect(out),
@@ -100,14 +100,14 @@ impl Collector for Edge {
     }
 }
 
-fn expose_service(tally: &Tally, out: &mut Scrape) {
+fn expose_service(counters: &ServiceCounters, out: &mut Scrape) {
     expose! { out;
         /// Finished client requests of a service, with the outcomes of `starling_requests_total`.
-        counter starling_service_requests_total = By("outcome", tally.outcomes());
+        counter starling_service_requests_total = By("outcome", counters.outcomes());
         /// Finished client requests of a service by status class.
-        counter starling_service_responses_total = By("class", CLASSES.map(|(class, digit)| (class, tally.class(digit))));
+        counter starling_service_responses_total = By("class", CLASSES.map(|(class, digit)| (class, counters.class(digit))));
         /// Body bytes that a service sent to clients.
-        counter starling_service_response_body_bytes_total = tally.body_bytes();
+        counter starling_service_response_body_bytes_total = counters.body_bytes();
     }
 }
 

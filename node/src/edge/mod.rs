@@ -15,7 +15,7 @@
 //! | `mesh` | who is in the mesh, and what is asked for often |
 //! | `deliver`, `stream`, `compress` | a stored object as the client sees it: preconditions, ranges, codings |
 //! | `trust` | how far what is stored may be trusted, by service |
-//! | `cache_result`, `request_log`, `metrics`, `tally` | how it went: `Cache-Status`, the access log, counters of the node and of each service |
+//! | `cache_result`, `request_log`, `metrics`, `service_counters` | how it went: `Cache-Status`, the access log, counters of the node and of each service |
 //! | `recorder` | the request id, the record for the access log, spans |
 //! | `sampling`, `latency` | what the analytics take beside counters: sampled URLs, errors, latency buckets |
 //! | `purge` | the `PURGE` method |
@@ -43,11 +43,11 @@ mod request_log;
 mod routes;
 mod sampling;
 mod service;
+mod service_counters;
 mod settings;
 mod source;
 mod stream;
 mod synthetic;
-mod tally;
 #[cfg(test)]
 mod tests;
 mod trust;
@@ -77,8 +77,8 @@ pub use self::{
     routes::{Matcher, Pattern, Redirect, Route},
     sampling::{Sample, Samples},
     service::{Service, Services, ServicesError},
+    service_counters::{Increase, OTHERS, ServiceCounters},
     settings::{BypassRule, CompressionSettings, Freshness, HeaderEdit, ServiceSettings},
-    tally::{Increase, OTHERS, Tally},
     types::Scheme,
     upstream::{Accepted, PeerAnswer, PeerBody, Peers},
 };
@@ -216,7 +216,7 @@ impl Edge {
     }
 
     /// The counters of requests that belong to no service.
-    pub fn tally_without_service(&self) -> &Arc<Tally> {
+    pub fn counters_without_service(&self) -> &Arc<ServiceCounters> {
         self.0.request_log.without_service()
     }
 

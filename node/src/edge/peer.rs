@@ -137,12 +137,12 @@ pub async fn serve(shared: &Arc<Shared>, from: NodeId, fetch: Fetch) -> Result<P
         Err(refusal) => Err(refusal.clone()),
     };
     let peers = &shared.request_log.counters().peers;
-    let tally = match &served {
+    let counter = match &served {
         Ok((_, true)) => &peers.hits,
         Ok((_, false)) => &peers.misses,
         Err(_) => &peers.refused,
     };
-    tally.increment();
+    counter.increment();
     record.end_if(served.is_err());
     if matches!(served, Err(Refusal::NotStored)) {
         record.answered(404, Some("not-stored"));

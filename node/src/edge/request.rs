@@ -29,7 +29,7 @@ use starling_proto::{
         fields,
         key::{self, PrimaryKey},
         purging,
-        range::{self, Asked, ByteRange},
+        range::{self, ByteRange, RangeRequest},
         reuse::{self, FetchReason, Reuse, StaleReason, Trust},
         vary,
     },
@@ -469,8 +469,8 @@ impl RequestContext {
     fn part_of(&self, object: &Object) -> Option<Range<u64>> {
         let total = object.body.total()?;
         match self.asked() {
-            Asked::One(asked) => asked.within(total),
-            Asked::None if self.is_sharded(object) => Some(0..self.until.unwrap_or(total).min(total)),
+            RangeRequest::One(asked) => asked.within(total),
+            RangeRequest::None if self.is_sharded(object) => Some(0..self.until.unwrap_or(total).min(total)),
             _ => None,
         }
     }
@@ -525,14 +525,18 @@ impl RequestContext {
         })
     }
 
-    fn asked(&self) -> Asked {
-        if self.request.method == Method::GET { range::asked(&self.request.headers) } else { Asked::None }
+    fn asked(&self) -> RangeRequest {
+        if self.request.method == Method::GET {
+            range::asked(&self.request.headers)
+        } else {
+            RangeRequest::None
+        }
     }
 
     /// The first byte that is asked for, where the request says one.
     pub fn offset(&self) -> u64 {
         match self.asked() {
-            Asked::One(ByteRange::FromTo(first, _) | ByteRange::From(first)) => first,
+            RangeRequest::One(ByteRange::FromTo(first, _) | ByteRange::From(first)) => first,
             _ => 0,
         }
     }
@@ -541,8 +545,9 @@ impl RequestContext {
     /// does not reach from the beginning to the end.
     fn part(&self) -> Part {
         match (self.asked(), self.request.headers.get(header::RANGE)) {
-            (Asked::One(ByteRange::From(0)) | Asked::None | Asked::Other, _) | (_, None) => Part::Whole,
-            (Asked::One(_), Some(range)) => Part::Range(range.clone()),
+            (RangeRequest::One(ByteRange::From(0)) | RangeRequest::None | RangeRequest::Other, _)
+            | (_, None) => Part::Whole,
+            (RangeRequest::One(_), Some(range)) => Part::Range(range.clone()),
         }
     }
 }

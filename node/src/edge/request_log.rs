@@ -11,7 +11,7 @@ use super::{
     recorder::{self, Recorder},
     sampling::Sampler,
     service::Service,
-    tally::Tally,
+    service_counters::ServiceCounters,
     types::{ClientHead, OnResponseEnd, PlainGet},
     upstream::Requester,
 };
@@ -28,7 +28,7 @@ struct Shared {
     recorder: Arc<Recorder>,
     counters: Counters,
     sampler: Sampler,
-    without_service: Arc<Tally>,
+    without_service: Arc<ServiceCounters>,
 }
 
 /// A request that has been opened and waits for its verdict. Dropped without one, its client has left.
@@ -65,7 +65,7 @@ impl RequestLog {
         &self.shared.sampler
     }
 
-    pub(super) fn without_service(&self) -> &Arc<Tally> {
+    pub(super) fn without_service(&self) -> &Arc<ServiceCounters> {
         &self.shared.without_service
     }
 
@@ -118,7 +118,7 @@ impl Opened {
             outcome: result.outcome as usize,
             status: status.as_u16(),
             collapsed: result.collapsed,
-            of_service: labels.service.map(|service| Arc::clone(&service.counted.tally)),
+            of_service: labels.service.map(|service| Arc::clone(&service.counted.counters)),
             seen,
         }
     }
@@ -143,7 +143,7 @@ struct PendingEntry {
     outcome: usize,
     status: u16,
     collapsed: bool,
-    of_service: Option<Arc<Tally>>,
+    of_service: Option<Arc<ServiceCounters>>,
     seen: Option<Box<Record>>,
 }
 

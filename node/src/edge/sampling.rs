@@ -77,7 +77,7 @@ impl Sampler {
         self.requests.offer(&service.name, labels.url);
         if !matches!(result.outcome, Outcome::Hit | Outcome::Stale | Outcome::Answered) {
             if result.is_upstream_hit() {
-                service.counted.tally.count_upstream_hit();
+                service.counted.counters.count_upstream_hit();
             } else {
                 self.misses.offer(&service.name, labels.url);
             }

@@ -9,8 +9,8 @@ use starling_proto::{Authority, CowMap};
 
 use super::{
     routes::{Matcher, path_of},
+    service_counters::{CounterSlot, OTHERS, SERVICES_MAX, ServiceCounters},
     settings::ServiceSettings,
-    tally::{Counted, OTHERS, SERVICES_MAX, Tally},
     types::ClientHead,
 };
 use crate::origin::{Pool, PoolError, PoolSettings};
@@ -28,7 +28,7 @@ pub struct Service {
     /// The route whose requests it is for, in words; none for all that have none.
     pub route: Option<String>,
     /// Where its requests are counted.
-    pub(super) counted: Counted,
+    pub(super) counted: CounterSlot,
     /// What it is for the requests of its routes.
     routes: Vec<(Matcher, Arc<Service>)>,
 }
@@ -43,7 +43,7 @@ pub struct Services {
     wildcard: CowMap<Arc<Service>>,
     catch_all: Option<Arc<Service>>,
     /// Where those are counted that have no counters of their own.
-    others: Counted,
+    others: CounterSlot,
     /// How many have counters of their own.
     counted_alone: usize,
 }
@@ -84,14 +84,14 @@ impl ServicesError {
 impl Service {
     /// Whether a service can be set up with these settings.
     pub fn check(settings: ServiceSettings) -> Result<(), ServicesError> {
-        Self::set_up(Arc::new(settings), None, Counted::default()).map(drop)
+        Self::set_up(Arc::new(settings), None, CounterSlot::default()).map(drop)
     }
 
     /// Sets up the ways to its origins; nobody is connected to yet. Those that `known` has already are kept.
     fn set_up(
         settings: Arc<ServiceSettings>,
         known: Option<&Self>,
-        counted: Counted,
+        counted: CounterSlot,
     ) -> Result<Self, ServicesError> {
         let name: Arc<str> = settings.name.as_str().into();
         let pool = |wanted: &PoolSettings, kept: Option<&Self>| match kept {
@@ -121,7 +121,7 @@ impl Service {
         }
         let mut service = Self { name, pool: own, is_plain: false, settings, route: None, counted, routes };
         service.is_plain = service.has_plain_rules();
-        service.ways().for_each(|way| way.pool.count_in(&service.counted.tally.origin));
+        service.with_routes().for_each(|route| route.pool.count_in(&service.counted.counters.origin));
         Ok(service)
     }
 
@@ -136,7 +136,7 @@ impl Service {
     }
 
     /// Itself, and its routes that have origins of their own.
-    pub fn ways(&self) -> impl Iterator<Item = &Self> {
+    pub fn with_routes(&self) -> impl Iterator<Item = &Self> {
         let routes = self.routes.iter().map(|(_, service)| &**service);
         std::iter::once(self).chain(routes.filter(|route| !route.pool.is(&self.pool)))
     }
@@ -175,7 +175,7 @@ impl Services {
                         Some(known) if !known.counted.is_shared => known.counted.clone(),
                         _ if counted_alone < SERVICES_MAX => {
                             counted_alone += 1;
-                            Counted::default()
+                            CounterSlot::default()
                         }
                         _ => services.others.clone(),
                     };
@@ -259,12 +259,12 @@ impl Services {
     }
 
     /// What was counted of each service, by name, and of those beyond [`SERVICES_MAX`] together.
-    pub fn tallies(&self) -> impl Iterator<Item = (&str, &Arc<Tally>)> {
+    pub fn service_counters(&self) -> impl Iterator<Item = (&str, &Arc<ServiceCounters>)> {
         let alone = self.iter().filter(|service| !service.counted.is_shared);
         let has_others = self.all.len() > self.counted_alone;
         alone
-            .map(|service| (&*service.name, &service.counted.tally))
-            .chain(has_others.then_some((OTHERS, &self.others.tally)))
+            .map(|service| (&*service.name, &service.counted.counters))
+            .chain(has_others.then_some((OTHERS, &self.others.counters)))
     }
 
     fn by_wildcard(&self, host: &str) -> Option<&Arc<Service>> {
@@ -280,7 +280,7 @@ impl Default for Services {
             wildcard: CowMap::default(),
             counted_alone: 0,
             catch_all: None,
-            others: Counted { is_shared: true, ..Counted::default() },
+            others: CounterSlot { is_shared: true, ..CounterSlot::default() },
         }
     }
 }
@@ -368,13 +368,16 @@ mod tests {
     async fn so_many_are_counted_alone_and_the_rest_together() {
         let many = |from: usize| (from..from + SERVICES_MAX + 2).map(|n| service(&n.to_string(), &[]));
         let names = |services: &Services| -> Vec<String> {
-            services.tallies().map(|(name, _)| name.to_owned()).collect()
+            services.service_counters().map(|(name, _)| name.to_owned()).collect()
         };
         let count = |services: &Services, name: &str| {
-            services.by_name(name).unwrap().counted.tally.count(0, 200, 1, 1.0);
+            services.by_name(name).unwrap().counted.counters.count(0, 200, 1, 1.0);
         };
         let total = |services: &Services, wanted: &str| {
-            services.tallies().find(|(name, _)| *name == wanted).map(|(_, tally)| tally.body_bytes())
+            services
+                .service_counters()
+                .find(|(name, _)| *name == wanted)
+                .map(|(_, counters)| counters.body_bytes())
         };
         let before = Services::build(many(0).collect()).unwrap();
         assert_eq!(names(&before).len(), SERVICES_MAX + 1);

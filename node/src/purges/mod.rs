@@ -10,7 +10,7 @@
 //! | 4 catch up | `catch_up` | A node pulls what it missed, periodically and before it serves a peer that is ahead. |
 //! | 5 acknowledge | `acknowledge`, `ack_log` | The leader records which nodes have applied the entry. |
 //! | 6 lease | `lease` | A node that cannot confirm every region's head stops trusting its cache. |
-//! | 7 respond | `receipt`, `recent` | The caller gets a receipt once the purge is committed, applied or fenced. |
+//! | 7 respond | `receipt`, `recent_purges` | The caller gets a receipt once the purge is committed, applied or fenced. |
 //!
 //! A standalone node needs only the first and the last step. [`Replication`] holds the others.
 //!
@@ -29,7 +29,7 @@ mod metrics;
 mod propose;
 mod push;
 mod receipt;
-mod recent;
+mod recent_purges;
 mod replicate;
 mod replication;
 #[cfg(test)]
@@ -57,7 +57,7 @@ use self::{
     commit::{COMMITTING_MAX, Commit},
     metrics::Proposals,
     propose::Regions,
-    recent::RecentPurges,
+    recent_purges::RecentPurges,
 };
 use crate::{
     clock::Clock,

@@ -14,7 +14,7 @@ use super::{
     Applied, CommitError, Parts, PurgeReceipt, Purges, Replication, Wait,
     commit::{Commit, is_passed},
     millis,
-    recent::RecentPurge,
+    recent_purges::RecentPurge,
 };
 use crate::access_log::timestamp;
 

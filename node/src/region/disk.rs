@@ -62,13 +62,13 @@ pub(super) enum Name {
     GroupId,
     /// Whether this node was taken in with an empty disk, and may lack what it acknowledged in an earlier epoch.
     Newcomer,
-    /// What has to be there: a [`Tally`].
-    Tally,
+    /// What has to be there: a [`Checkpoint`].
+    Checkpoint,
 }
 
 /// What was written, so that it is seen when some of it is missing.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-struct Tally {
+struct Checkpoint {
     /// Writes that are synced, or will be, this one among them.
     writes: u64,
     /// The index after the last entry.
@@ -90,7 +90,7 @@ pub(super) struct Disk {
     path: PathBuf,
     synced: SyncedWrites,
     /// Held while it is written.
-    tally: Mutex<Tally>,
+    checkpoint: Mutex<Checkpoint>,
     /// The leader's entries.
     pub syncing: Syncing,
     /// Held while it is decided where the log begins.
@@ -165,7 +165,7 @@ impl Disk {
             db,
             path: path.to_owned(),
             synced,
-            tally: Mutex::default(),
+            checkpoint: Mutex::default(),
             syncing: Syncing::default(),
             purging: Mutex::default(),
             _closing,
@@ -195,17 +195,18 @@ impl Disk {
         }
         let vote: Option<Vote> = self.get(Name::Vote).map_err(LoadError::Failed)?;
         let term = vote.map_or(0, |vote| vote.leader_id().term);
-        let tally: Tally = self.get(Name::Tally).map_err(LoadError::Failed)?.unwrap_or_default();
-        if self.synced.lacks_some(tally.writes) {
+        let checkpoint: Checkpoint =
+            self.get(Name::Checkpoint).map_err(LoadError::Failed)?.unwrap_or_default();
+        if self.synced.lacks_some(checkpoint.writes) {
             return damaged("writes that were acknowledged are missing".to_owned());
         }
-        if term < tally.term {
-            return damaged(format!("the vote of term {} is missing", tally.term));
+        if term < checkpoint.term {
+            return damaged(format!("the vote of term {} is missing", checkpoint.term));
         }
-        if tally.term == term && end < tally.end {
-            return damaged(format!("entries from {end} to {} are missing", tally.end));
+        if checkpoint.term == term && end < checkpoint.end {
+            return damaged(format!("entries from {end} to {} are missing", checkpoint.end));
         }
-        *self.tally.lock() = Tally { end, term, ..tally };
+        *self.checkpoint.lock() = Checkpoint { end, term, ..checkpoint };
         Ok(())
     }
 
@@ -309,15 +310,15 @@ impl Disk {
         if !synced && writes.end.is_none() {
             return self.db.write_opt(writes.batch, &options).map_err(|error| self.wrong(error));
         }
-        let mut tally = self.tally.lock();
-        let next = Tally {
-            writes: tally.writes + 1,
-            end: writes.end.unwrap_or(tally.end).max(writes.end_min),
-            term: writes.term.unwrap_or(tally.term),
+        let mut checkpoint = self.checkpoint.lock();
+        let next = Checkpoint {
+            writes: checkpoint.writes + 1,
+            end: writes.end.unwrap_or(checkpoint.end).max(writes.end_min),
+            term: writes.term.unwrap_or(checkpoint.term),
         };
-        self.set(&mut writes, Name::Tally, &next)?;
+        self.set(&mut writes, Name::Checkpoint, &next)?;
         self.db.write_opt(writes.batch, &options).map_err(|error| self.wrong(error))?;
-        *tally = next;
+        *checkpoint = next;
         if synced {
             self.synced.note(next.writes);
         }
@@ -328,7 +329,7 @@ impl Disk {
     pub fn sync(&self) -> io::Result<()> {
         #[cfg(test)]
         super::tests::faults::check(&self.path)?;
-        let writes = self.tally.lock().writes;
+        let writes = self.checkpoint.lock().writes;
         self.db.flush_wal(true).map_err(|error| self.wrong(error))?;
         self.synced.note(writes);
         Ok(())
@@ -336,7 +337,7 @@ impl Disk {
 
     /// Whether this node writes the entry as the leader: nobody else has its term.
     pub fn is_own(&self, entry: &LogId, me: NodeId) -> bool {
-        entry.leader_id.voted_for() == Some(me) && entry.leader_id.term == self.tally.lock().term
+        entry.leader_id.voted_for() == Some(me) && entry.leader_id.term == self.checkpoint.lock().term
     }
 
     /// The entries of a range, until they have `bytes_max` together; one at least.
@@ -405,7 +406,7 @@ impl Name {
         Self::Promised,
         Self::GroupId,
         Self::Newcomer,
-        Self::Tally,
+        Self::Checkpoint,
     ];
 
     fn key(self) -> &'static [u8] {
@@ -419,7 +420,7 @@ impl Name {
             Self::Promised => b"promised",
             Self::GroupId => b"birth",
             Self::Newcomer => b"newcomer",
-            Self::Tally => b"tally",
+            Self::Checkpoint => b"tally",
         }
     }
 }

@@ -16,7 +16,7 @@ use tokio::{sync::watch, time::Instant};
 
 use super::{
     disk::Disk,
-    pieces::{Outgoing, Pace},
+    pieces::{Outgoing, Throughput},
     types::{MemberInfo, Types},
     wire::{Lost, Request, Response, Wire, ask},
 };
@@ -37,9 +37,9 @@ pub(super) struct Network {
 }
 
 /// The way to one member.
-pub(super) struct Way {
+pub(super) struct RaftClient {
     line: Line,
-    pace: Pace,
+    throughput: Throughput,
     /// Entries that go ahead of their message.
     outgoing: Option<Outgoing>,
     /// The next message goes whole, whatever its length: releases that know no pieces refuse them.
@@ -58,14 +58,14 @@ struct Line {
 }
 
 impl RaftNetworkFactory<Types> for Network {
-    type Network = Way;
+    type Network = RaftClient;
 
-    async fn new_client(&mut self, to: NodeId, member_info: &MemberInfo) -> Way {
+    async fn new_client(&mut self, to: NodeId, member_info: &MemberInfo) -> RaftClient {
         let (wire, superseded) = (Arc::clone(&self.wire), self.superseded.clone());
         let disk = Arc::clone(&self.disk);
         let line =
             Line { to, group_id: member_info.group_id, epoch: member_info.epoch, wire, disk, superseded };
-        Way { line, pace: Pace::default(), outgoing: None, goes_whole: false }
+        RaftClient { line, throughput: Throughput::default(), outgoing: None, goes_whole: false }
     }
 }
 
@@ -99,7 +99,7 @@ impl Line {
     }
 }
 
-impl Way {
+impl RaftClient {
     /// Sends pieces of what is outgoing for half of the time, and says meanwhile that the leader is there. To be asked
     /// again: the last answer is that of the message that names them.
     async fn append_in_pieces(
@@ -107,7 +107,7 @@ impl Way {
         mut rpc: AppendEntriesRequest<Types>,
         limit: Duration,
     ) -> Result<AppendEntriesResponse<NodeId>, Failed> {
-        let Self { line, pace, outgoing, goes_whole } = self;
+        let Self { line, throughput, outgoing, goes_whole } = self;
         let wanted = rpc.entries.pop().map(|last| last.log_id);
         rpc.entries.clear();
         let Some(sent) = outgoing else { return line.append(rpc, limit).await };
@@ -132,12 +132,12 @@ impl Way {
         }
         let (begun, before) = (Instant::now(), rpc.prev_log_id);
         let push = async {
-            while let Some(piece) = sent.next(pace.bytes).filter(|_| begun.elapsed() < limit / 2) {
+            while let Some(piece) = sent.next(throughput.bytes).filter(|_| begun.elapsed() < limit / 2) {
                 let length = piece.bytes.len();
-                pace.begin();
+                throughput.begin();
                 let response =
                     line.ask::<RaftError<NodeId>>(&Request::Piece(line.group_id, piece), limit).await?;
-                pace.end(length);
+                throughput.end(length);
                 let Response::Held(held) = response else {
                     return Err(unreachable("it answered something else".to_owned()));
                 };
@@ -155,7 +155,7 @@ impl Way {
     }
 }
 
-impl RaftNetwork<Types> for Way {
+impl RaftNetwork<Types> for RaftClient {
     async fn append_entries(
         &mut self,
         mut rpc: AppendEntriesRequest<Types>,
@@ -172,13 +172,13 @@ impl RaftNetwork<Types> for Way {
         let length = self.outgoing.as_ref().map_or(0, Outgoing::len);
         let goes_whole = std::mem::take(&mut self.goes_whole);
         // Raft takes no part of a log's beginning for an answer; that is short.
-        if length > self.pace.bytes && rpc.prev_log_id.is_some() && !goes_whole {
+        if length > self.throughput.bytes && rpc.prev_log_id.is_some() && !goes_whole {
             return self.append_in_pieces(rpc, limit).await;
         }
-        self.pace.begin();
+        self.throughput.begin();
         let response = self.line.append(rpc, limit).await;
         if !matches!(response, Err(RPCError::Network(_))) {
-            self.pace.end(length);
+            self.throughput.end(length);
         }
         response
     }

@@ -173,8 +173,8 @@ impl Announcers {
             tasks.spawn(stop.clone().run_until_cancelled_owned(drain_watcher.run()));
             routes
         });
-        if let Some(door) = self.dns {
-            tasks.spawn(door.run(stop.clone()));
+        if let Some(server) = self.dns {
+            tasks.spawn(server.run(stop.clone()));
         }
         Routing {
             routes,

@@ -239,15 +239,16 @@ impl HealthChecks {
     fn follow(&mut self, name: &str, service: Option<&Arc<Service>>) {
         let mut before = self.running.remove(name).unwrap_or_default();
         if let Some(service) = service {
-            let running =
-                service.ways().map(|way| match before.iter().position(|(pool, _)| way.pool.is(pool)) {
+            let running = service.with_routes().map(|route| {
+                match before.iter().position(|(pool, _)| route.pool.is(pool)) {
                     Some(at) => before.swap_remove(at),
                     None => {
                         let stop = self.stop.child_token();
-                        way.pool.spawn_health_checks(&self.tracker, stop.clone());
-                        (way.pool.clone(), stop)
+                        route.pool.spawn_health_checks(&self.tracker, stop.clone());
+                        (route.pool.clone(), stop)
                     }
-                });
+                }
+            });
             let running = running.collect();
             self.running.insert(name.to_owned(), running);
         }

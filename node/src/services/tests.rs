@@ -162,17 +162,17 @@ fn hosts_of_others_are_refused_those_of_losers_too() {
 }
 
 #[derive(Clone, Debug)]
-struct Told {
+struct TestChange {
     name: &'static str,
     ms: u64,
     hosts: Option<BTreeSet<&'static str>>,
 }
 
-fn changes() -> impl Strategy<Value = Vec<Told>> {
+fn changes() -> impl Strategy<Value = Vec<TestChange>> {
     let hosts = proptest::collection::btree_set(prop::sample::select(vec!["a", "b", "c", "d"]), 1..3);
     let one =
         (prop::sample::select(vec!["p", "q", "r", "s"]), 0..4u64, proptest::option::weighted(0.8, hosts));
-    proptest::collection::vec(one.prop_map(|(name, ms, hosts)| Told { name, ms, hosts }), 1..12)
+    proptest::collection::vec(one.prop_map(|(name, ms, hosts)| TestChange { name, ms, hosts }), 1..12)
 }
 
 proptest! {
@@ -187,7 +187,7 @@ proptest! {
         }),
     ) {
         let overrides = |number: usize| {
-            let Told { name, ms, hosts } = &changes[number];
+            let TestChange { name, ms, hosts } = &changes[number];
             let hosts = hosts.as_ref().map(|hosts| Vec::from_iter(hosts.iter().copied()).join(" "));
             // No two times of a clock are the same.
             change(name, Hlc { count: number as u32, ..at(*ms) }, hosts.as_deref())

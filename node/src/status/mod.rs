@@ -161,8 +161,13 @@ impl Reporter {
                 in_flight: origin.in_flight as u64,
             })
         };
-        let mut all: Vec<_> =
-            self.edge.services().iter().flat_map(|service| service.ways()).flat_map(of_service).collect();
+        let mut all: Vec<_> = self
+            .edge
+            .services()
+            .iter()
+            .flat_map(|service| service.with_routes())
+            .flat_map(of_service)
+            .collect();
         all.sort_by(|one, other| one.service.cmp(&other.service));
         all
     }

@@ -31,11 +31,11 @@ pub fn observer(edge: Edge, store: Store, purges: Purges, certificates: Vec<Cert
 fn of_services(services: &Services, watched: &BTreeSet<OriginId>) -> Observation {
     let mut seen = Observation::default();
     let age = |ms: u64| (ms > 0).then(|| unix_ms().saturating_sub(ms));
-    let tallies: std::collections::HashMap<_, _> = services.tallies().collect();
+    let service_counters: std::collections::HashMap<_, _> = services.service_counters().collect();
     for service in services.iter() {
         let mut traffic = Traffic::default();
         for (health, counters) in
-            service.ways().flat_map(|route| route.pool.health().into_iter().zip(route.pool.counters()))
+            service.with_routes().flat_map(|route| route.pool.health().into_iter().zip(route.pool.counters()))
         {
             traffic.fetches += counters.latency.count();
             let origin = OriginState {
@@ -50,8 +50,8 @@ fn of_services(services: &Services, watched: &BTreeSet<OriginId>) -> Observation
                 seen.origins.push(origin);
             }
         }
-        let Some(tally) = tallies.get(&*service.name) else { continue };
-        for (outcome, count) in tally.outcomes() {
+        let Some(counters) = service_counters.get(&*service.name) else { continue };
+        for (outcome, count) in counters.outcomes() {
             traffic.requests += count;
             match outcome {
                 "answered" => {}
@@ -59,7 +59,7 @@ fn of_services(services: &Services, watched: &BTreeSet<OriginId>) -> Observation
                 _ => traffic.lookups += count,
             }
         }
-        traffic.errors = tally.class(5);
+        traffic.errors = counters.class(5);
         if traffic.requests + traffic.fetches > 0 {
             seen.traffic.insert(service.name.to_string(), traffic);
         }

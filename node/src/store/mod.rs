@@ -35,7 +35,7 @@ mod object;
 mod packed;
 mod pinned;
 mod purges;
-mod recent;
+mod recent_entries;
 mod record;
 mod settings;
 mod stall;

@@ -29,7 +29,7 @@ use super::{
     index::{Advance, AppliedState, Index, StartupState},
     object::Object,
     pinned::PinnedEntries,
-    recent::RecentEntries,
+    recent_entries::RecentEntries,
     settings::Settings,
 };
 use crate::metrics::Counter;

@@ -15,7 +15,7 @@ const OVERLAPS_MAX: usize = 2;
 
 /// What a range request asks, before the total is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Asked {
+pub enum RangeRequest {
     /// The whole: no `Range`, one in a unit other than bytes, or one that is malformed.
     None,
     /// One range.
@@ -49,11 +49,11 @@ pub enum Selected {
 }
 
 /// What the request asks. Fields that are repeated or malformed ask for nothing.
-pub fn asked(request_headers: &HeaderMap) -> Asked {
+pub fn asked(request_headers: &HeaderMap) -> RangeRequest {
     match parse(request_headers).as_deref() {
-        None => Asked::None,
-        Some([range]) => Asked::One(*range),
-        Some(_) => Asked::Other,
+        None => RangeRequest::None,
+        Some([range]) => RangeRequest::One(*range),
+        Some(_) => RangeRequest::Other,
     }
 }
 
@@ -338,7 +338,7 @@ mod tests {
             "bytes=,",
         ] {
             assert_eq!(of_ten(value), Selected::Whole, "{value}");
-            assert_eq!(asked(&with(value)), Asked::None, "{value}");
+            assert_eq!(asked(&with(value)), RangeRequest::None, "{value}");
         }
         let mut twice = with("bytes=0-1");
         twice.append(RANGE, HeaderValue::from_static("bytes=2-3"));
@@ -383,11 +383,11 @@ mod tests {
 
     #[test]
     fn what_is_asked_is_known_before_the_total() {
-        assert_eq!(asked(&with("bytes=1-2")), Asked::One(ByteRange::FromTo(1, 2)));
-        assert_eq!(asked(&with("bytes=1-")), Asked::One(ByteRange::From(1)));
-        assert_eq!(asked(&with("bytes=-2")), Asked::One(ByteRange::Suffix(2)));
-        assert_eq!(asked(&with("bytes=1-2,4-5")), Asked::Other);
-        assert_eq!(asked(&HeaderMap::new()), Asked::None);
+        assert_eq!(asked(&with("bytes=1-2")), RangeRequest::One(ByteRange::FromTo(1, 2)));
+        assert_eq!(asked(&with("bytes=1-")), RangeRequest::One(ByteRange::From(1)));
+        assert_eq!(asked(&with("bytes=-2")), RangeRequest::One(ByteRange::Suffix(2)));
+        assert_eq!(asked(&with("bytes=1-2,4-5")), RangeRequest::Other);
+        assert_eq!(asked(&HeaderMap::new()), RangeRequest::None);
     }
 
     #[test]

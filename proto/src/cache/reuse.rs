@@ -251,7 +251,7 @@ impl NoStaleReason {
 
 /// How an origin failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub enum OriginFailure {
     /// No connection, or it broke before a response head.
     Disconnected,
     /// No response head in time.
@@ -317,7 +317,7 @@ pub fn only_if_cached(request_headers: &HeaderMap) -> bool {
 ///
 /// A grant by `stale-if-error` covers every failure; without one, only an origin that cannot be reached is
 /// stood in for, and only where no directive forbids it (RFC 9111 section 4.2.4).
-pub fn serve_stale_on(trouble: Trouble, reuse: &Reuse<'_>) -> Result<StaleReason, NoStaleReason> {
+pub fn serve_stale_on(failure: OriginFailure, reuse: &Reuse<'_>) -> Result<StaleReason, NoStaleReason> {
     let Reuse { stored, purged, policy, now, .. } = *reuse;
     if !is_method_cached(reuse.method) {
         return Err(NoStaleReason::Method);
@@ -334,7 +334,7 @@ pub fn serve_stale_on(trouble: Trouble, reuse: &Reuse<'_>) -> Result<StaleReason
     if stored.rules.no_cache {
         return Err(NoStaleReason::NoCache);
     }
-    if let Trouble::Status(status) = trouble
+    if let OriginFailure::Status(status) = failure
         && !matches!(status.as_u16(), 500 | 502..=504)
     {
         return Err(NoStaleReason::Answered);
@@ -357,8 +357,8 @@ pub fn serve_stale_on(trouble: Trouble, reuse: &Reuse<'_>) -> Result<StaleReason
     if staleness_ms < error_window_ms(stored, &request, policy) {
         return Ok(standing_in(StaleReason::StaleIfError));
     }
-    match trouble {
-        Trouble::Status(_) => Err(NoStaleReason::WindowPassed),
+    match failure {
+        OriginFailure::Status(_) => Err(NoStaleReason::WindowPassed),
         _ if stored.rules.stale == StaleRule::OnlyAsGranted => Err(NoStaleReason::SharedMaxAge),
         _ if staleness_ms < policy.stale_when_disconnected_ms => Ok(standing_in(StaleReason::Disconnected)),
         _ => Err(NoStaleReason::WindowPassed),

@@ -57,8 +57,8 @@ impl Case {
         decide(&self.reuse(after_ms))
     }
 
-    fn stale_on(&self, trouble: Trouble, after_ms: u64) -> Result<StaleReason, NoStaleReason> {
-        serve_stale_on(trouble, &self.reuse(after_ms))
+    fn stale_on(&self, failure: OriginFailure, after_ms: u64) -> Result<StaleReason, NoStaleReason> {
+        serve_stale_on(failure, &self.reuse(after_ms))
     }
 }
 
@@ -129,10 +129,10 @@ fn stale_while_revalidate_has_an_end() {
 fn a_purge_is_felt_at_once() {
     let hard = case("max-age=60, stale-while-revalidate=60").purged(Purged::Hard);
     assert_eq!(hard.decided(0), Decision::Fetch(FetchReason::Purged));
-    assert_eq!(hard.stale_on(Trouble::Disconnected, 0), Err(NoStaleReason::Purged));
+    assert_eq!(hard.stale_on(OriginFailure::Disconnected, 0), Err(NoStaleReason::Purged));
     let soft = case("max-age=60").purged(Purged::Soft);
     assert_eq!(soft.decided(0), Decision::Revalidate(FetchReason::SoftPurged));
-    assert_eq!(soft.stale_on(Trouble::Disconnected, 0), Ok(StaleReason::Disconnected));
+    assert_eq!(soft.stale_on(OriginFailure::Disconnected, 0), Ok(StaleReason::Disconnected));
     let granted = case("max-age=60, stale-while-revalidate=60").purged(Purged::Soft);
     assert_eq!(granted.decided(0), Decision::ServeStaleAndRevalidate(StaleReason::SoftPurged));
 }
@@ -143,7 +143,7 @@ fn what_may_have_been_purged_is_revalidated_whatever_is_granted() {
     let unknown = || case("max-age=60, stale-while-revalidate=60").purged(Purged::Unknown);
     assert_eq!(unknown().decided(0), Decision::Revalidate(FetchReason::MayBePurged));
     assert_eq!(unknown().decided(61_000), Decision::Revalidate(FetchReason::MayBePurged));
-    assert_ne!(unknown().stale_on(Trouble::Disconnected, 0), Ok(StaleReason::StillFresh));
+    assert_ne!(unknown().stale_on(OriginFailure::Disconnected, 0), Ok(StaleReason::StillFresh));
 }
 
 #[test]
@@ -166,8 +166,8 @@ fn what_is_not_trusted_is_revalidated_whatever_is_granted() {
 fn who_has_not_caught_up_stands_in_as_a_stale_response_may() {
     let unsure = |said: &str| case(said).trusted(Trust::Unsure);
     let stands_in = Ok(StaleReason::NotCaughtUp);
-    let error = Trouble::Status(StatusCode::SERVICE_UNAVAILABLE);
-    assert_eq!(unsure("max-age=60").stale_on(Trouble::Disconnected, 0), stands_in);
+    let error = OriginFailure::Status(StatusCode::SERVICE_UNAVAILABLE);
+    assert_eq!(unsure("max-age=60").stale_on(OriginFailure::Disconnected, 0), stands_in);
     assert_eq!(
         unsure("max-age=60").stale_on(error, 0),
         Err(NoStaleReason::WindowPassed),
@@ -178,9 +178,9 @@ fn who_has_not_caught_up_stands_in_as_a_stale_response_may() {
         [("must-revalidate", NoStaleReason::MustRevalidate), ("s-maxage=60", NoStaleReason::SharedMaxAge)]
     {
         let said = format!("max-age=60, {forbidden}");
-        assert_eq!(unsure(&said).stale_on(Trouble::Disconnected, 0), Err(reason), "{said}");
+        assert_eq!(unsure(&said).stale_on(OriginFailure::Disconnected, 0), Err(reason), "{said}");
     }
-    let stale = unsure("max-age=2").stale_on(Trouble::Disconnected, 5_000);
+    let stale = unsure("max-age=2").stale_on(OriginFailure::Disconnected, 5_000);
     assert_eq!(stale, Ok(StaleReason::Disconnected), "what is stale anyway says why");
     assert_eq!(StaleReason::NotCaughtUp.as_str(), "not-caught-up");
 }
@@ -188,9 +188,13 @@ fn who_has_not_caught_up_stands_in_as_a_stale_response_may() {
 #[test]
 fn who_is_unfenced_stands_in_for_nobody() {
     for said in ["max-age=60", "max-age=60, stale-if-error=600", "max-age=0, stale-if-error=600"] {
-        for trouble in [Trouble::Disconnected, Trouble::TimedOut, Trouble::Status(StatusCode::BAD_GATEWAY)] {
+        for failure in [
+            OriginFailure::Disconnected,
+            OriginFailure::TimedOut,
+            OriginFailure::Status(StatusCode::BAD_GATEWAY),
+        ] {
             let unfenced = case(said).asked("stale-if-error=600").trusted(Trust::Unfenced);
-            assert_eq!(unfenced.stale_on(trouble, 1_000), Err(NoStaleReason::Unfenced), "{said}");
+            assert_eq!(unfenced.stale_on(failure, 1_000), Err(NoStaleReason::Unfenced), "{said}");
         }
     }
     assert_eq!(NoStaleReason::Unfenced.as_str(), "unfenced");
@@ -202,29 +206,32 @@ fn nothing_outlives_the_longest_life() {
     let life_ms = case.policy.object_lifetime_max_ms;
     assert_eq!(case.decided(life_ms), Decision::Serve);
     assert_eq!(case.decided(life_ms + 1), Decision::Fetch(FetchReason::TooOld));
-    assert_eq!(case.stale_on(Trouble::Disconnected, life_ms + 1), Err(NoStaleReason::TooOld));
+    assert_eq!(case.stale_on(OriginFailure::Disconnected, life_ms + 1), Err(NoStaleReason::TooOld));
 }
 
 #[test]
 fn a_lost_origin_is_stood_in_for_unless_forbidden() {
-    assert_eq!(case("max-age=2").stale_on(Trouble::Disconnected, 5_000), Ok(StaleReason::Disconnected));
-    assert_eq!(case("max-age=2").stale_on(Trouble::TimedOut, 5_000), Ok(StaleReason::Disconnected));
-    assert_eq!(case("max-age=2").stale_on(Trouble::TimedOut, 25 * HOUR_MS), Err(NoStaleReason::WindowPassed));
+    assert_eq!(case("max-age=2").stale_on(OriginFailure::Disconnected, 5_000), Ok(StaleReason::Disconnected));
+    assert_eq!(case("max-age=2").stale_on(OriginFailure::TimedOut, 5_000), Ok(StaleReason::Disconnected));
+    assert_eq!(
+        case("max-age=2").stale_on(OriginFailure::TimedOut, 25 * HOUR_MS),
+        Err(NoStaleReason::WindowPassed)
+    );
     for (forbidden, reason) in [
         ("max-age=2, must-revalidate", NoStaleReason::MustRevalidate),
         ("max-age=2, proxy-revalidate", NoStaleReason::ProxyRevalidate),
         ("max-age=2, no-cache", NoStaleReason::NoCache),
         ("max-age=2, s-maxage=2", NoStaleReason::SharedMaxAge),
     ] {
-        assert_eq!(case(forbidden).stale_on(Trouble::Disconnected, 5_000), Err(reason), "{forbidden}");
+        assert_eq!(case(forbidden).stale_on(OriginFailure::Disconnected, 5_000), Err(reason), "{forbidden}");
     }
     let reload = case("max-age=60").asked("no-cache");
-    assert_eq!(reload.stale_on(Trouble::Disconnected, 0), Err(NoStaleReason::RequestNoCache));
+    assert_eq!(reload.stale_on(OriginFailure::Disconnected, 0), Err(NoStaleReason::RequestNoCache));
 }
 
 #[test]
 fn an_error_is_stood_in_for_only_by_grant() {
-    let error = |code| Trouble::Status(StatusCode::from_u16(code).expect("a status"));
+    let error = |code| OriginFailure::Status(StatusCode::from_u16(code).expect("a status"));
     assert_eq!(case("max-age=2").stale_on(error(503), 5_000), Err(NoStaleReason::WindowPassed));
     let granted = case("max-age=2, stale-if-error=60");
     for code in [500, 502, 503, 504] {
@@ -263,7 +270,7 @@ proptest! {
         let Ok(stored) = stored(&lines) else { return Ok(()) };
         let case = Case { stored, request, policy: Policy::default(), purged, trust };
         let decision = case.decided(after_ms);
-        let stale = case.stale_on(Trouble::Disconnected, after_ms);
+        let stale = case.stale_on(OriginFailure::Disconnected, after_ms);
         let is_too_old = after_ms > case.policy.object_lifetime_max_ms;
         if purged == Purged::Hard || is_too_old {
             prop_assert!(matches!(decision, Decision::Fetch(_)) && stale.is_err());

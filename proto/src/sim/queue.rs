@@ -26,8 +26,8 @@ pub(super) struct Queue<E> {
     done: usize,
     /// Its number since time began.
     day: u64,
-    far: BinaryHeap<Reverse<Overflow<E>>>,
-    far_seq: u64,
+    overflow: BinaryHeap<Reverse<Overflow<E>>>,
+    overflow_seq: u64,
     /// Emptied buckets, to be used again: the wheel's memory follows what is in flight, not its size.
     spare: Vec<Vec<E>>,
     len: usize,
@@ -46,8 +46,8 @@ impl<E: Timed> Queue<E> {
             today: Vec::new(),
             done: 0,
             day: 0,
-            far: BinaryHeap::new(),
-            far_seq: 0,
+            overflow: BinaryHeap::new(),
+            overflow_seq: 0,
             spare: Vec::new(),
             len: 0,
         }
@@ -63,8 +63,8 @@ impl<E: Timed> Queue<E> {
         } else if day < self.day + BUCKETS {
             self.bucket(day).push(event);
         } else {
-            self.far.push(Reverse(Overflow { at: event.at(), seq: self.far_seq, event }));
-            self.far_seq += 1;
+            self.overflow.push(Reverse(Overflow { at: event.at(), seq: self.overflow_seq, event }));
+            self.overflow_seq += 1;
         }
     }
 
@@ -89,9 +89,9 @@ impl<E: Timed> Queue<E> {
     fn next_day(&mut self) {
         self.day += 1;
         let last = self.day + BUCKETS - 1;
-        while self.far.peek().is_some_and(|far| far.0.at >> BUCKET_BITS <= last) {
-            if let Some(Reverse(far)) = self.far.pop() {
-                self.bucket(far.at >> BUCKET_BITS).push(far.event);
+        while self.overflow.peek().is_some_and(|overflow| overflow.0.at >> BUCKET_BITS <= last) {
+            if let Some(Reverse(overflow)) = self.overflow.pop() {
+                self.bucket(overflow.at >> BUCKET_BITS).push(overflow.event);
             }
         }
         self.today.clear();

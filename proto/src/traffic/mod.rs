@@ -55,8 +55,8 @@ pub use inputs::{
 };
 pub use pop_decision::PopDecision;
 pub use settings::{
-    Damping, DrainSettings, Levels, Limits, LoadSettings, Override, PREFIXES_MAX, PREPENDS_MAX,
-    PROVIDERS_MAX, Places, Provider, Settings, check_prefixes,
+    Damping, DrainSettings, Limits, LoadSettings, Override, PREFIXES_MAX, PREPENDS_MAX, PROVIDERS_MAX,
+    Places, Provider, Settings, ShedLevels, check_prefixes,
 };
 pub use status::{PopDrain, Pops, RouteStatus};
 pub use weights::{PopWeight, Weights};

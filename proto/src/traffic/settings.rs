@@ -25,7 +25,7 @@ crate::settings! {
         /// if its neighbours have room for all of it.
         prefixes: Vec<Prefix> = prefix().list(),
         usual: Attributes = flatten().convert(AttributeKeys::build),
-        levels: Levels = flatten(),
+        levels: ShedLevels = flatten(),
         /// A node withdraws its routes after it has been unhealthy for this long.
         fail_after_ms: u64 = millis(..).default("1s"),
         /// A node announces its routes again after it has been healthy for this long.
@@ -58,7 +58,7 @@ crate::settings! {
 
     /// How MED, prepends and communities express the level at which a prefix is shed.
     #[derive(Clone, Debug, PartialEq, Eq)]
-    pub struct Levels {
+    pub struct ShedLevels {
         /// Each level of shedding adds this to the MED, and level 1 changes only the MED. Set 0 if routers ignore the
         /// MED.
         med_step: u32 = number(..).default(100),

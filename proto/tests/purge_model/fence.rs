@@ -47,11 +47,11 @@ pub struct State {
 struct Node {
     applied: u64,
     fence: Fence,
-    question: Option<Question>,
+    question: Option<LeaseRequest>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Question {
+struct LeaseRequest {
     asked_ms: u64,
     /// The head and how long it may be trusted.
     answer: Option<(u64, u64)>,
@@ -121,12 +121,12 @@ impl Model for Leases {
             }
             match &node.question {
                 None => actions.push(Action::Ask(id)),
-                Some(Question { answer: Some(_), .. }) => actions.push(Action::Receive(id)),
-                Some(Question { answer: None, .. }) if id == 0 => {
+                Some(LeaseRequest { answer: Some(_), .. }) => actions.push(Action::Receive(id)),
+                Some(LeaseRequest { answer: None, .. }) if id == 0 => {
                     let first = if self.quorum { state.head() } else { 0 };
                     actions.extend((first..=state.head()).map(|head| Action::Answer(id, head)));
                 }
-                Some(Question { answer: None, .. }) => actions.push(Action::Answer(id, 0)),
+                Some(LeaseRequest { answer: None, .. }) => actions.push(Action::Answer(id, 0)),
             }
         }
     }
@@ -138,7 +138,7 @@ impl Model for Leases {
             Action::Commit => state.committed_ms.push(last.now_ms),
             Action::Apply(id) => state.nodes[id].applied += 1,
             Action::Ask(id) => {
-                state.nodes[id].question = Some(Question { asked_ms: last.now_ms, answer: None });
+                state.nodes[id].question = Some(LeaseRequest { asked_ms: last.now_ms, answer: None });
             }
             Action::Answer(0, head) => state.nodes[0].question.as_mut()?.answer = Some((head, FENCE_MS)),
             Action::Answer(id, _) => {
@@ -149,7 +149,7 @@ impl Model for Leases {
                 state.nodes[id].question.as_mut()?.answer = Some((head.index, remaining_ms));
             }
             Action::Receive(id) => {
-                let Question { asked_ms, answer } = state.nodes[id].question.take()?;
+                let LeaseRequest { asked_ms, answer } = state.nodes[id].question.take()?;
                 let (head, remaining_ms) = answer?;
                 let from_ms = if self.from_question { asked_ms } else { last.now_ms };
                 let lease = Lease { region: region(), head: version(head), remaining_ms };

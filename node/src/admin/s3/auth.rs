@@ -10,7 +10,7 @@ use super::error::{Result, S3Error};
 use crate::{
     admin::{
         Api,
-        guard::Permit,
+        auth::Permit,
         signing::{SKEW_MS_MAX, demand_near, field, hex, hmac, is_same, unix_s},
         sigv4::{self, ALGORITHM, Claim, sha256},
     },

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     access_log::timestamp,
-    admin::{guard::Permit, sigv4},
+    admin::{auth::Permit, sigv4},
     bucket::{Buckets, File},
 };
 

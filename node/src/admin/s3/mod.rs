@@ -28,7 +28,7 @@ use self::{
     payload::{Incoming, Payload},
     xml::Xml,
 };
-use super::{Api, guard::Permit, signing};
+use super::{Api, auth::Permit, signing};
 use crate::bucket::{Bucket, Buckets};
 
 /// Query parameters that modify an operation. Any other selects one, so `PUT /b/k?acl` is never taken for an upload.

@@ -24,12 +24,12 @@ use crate::{
     tokens::{Token, TokenSecret},
 };
 
-type Asked = Arc<Mutex<Vec<(String, Option<String>)>>>;
+type SeenCalls = Arc<Mutex<Vec<(String, Option<String>)>>>;
 
 struct Node {
     address: SocketAddr,
     /// The changes that were asked for.
-    asked: Asked,
+    asked: SeenCalls,
     stop: CancellationToken,
     tasks: JoinSet<()>,
 }
@@ -88,7 +88,7 @@ impl Node {
             metrics: Arc::default(),
             certificates: Arc::new(crate::admin::tests::NoCertificates),
         };
-        let (asked, stop, mut tasks) = (Asked::default(), CancellationToken::new(), JoinSet::new());
+        let (asked, stop, mut tasks) = (SeenCalls::default(), CancellationToken::new(), JoinSet::new());
         tasks.spawn(admin.run(state, stop.clone()));
         let noted = Arc::clone(&asked);
         tasks.spawn(async move {

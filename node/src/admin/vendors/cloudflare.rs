@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::{id_of, purge_of, service};
 use crate::{
-    admin::{Answer, Api, ApiError, PurgeBody, ServiceView, ServiceViews, extract::body_of, guard::Permit},
+    admin::{Answer, Api, ApiError, PurgeBody, ServiceView, ServiceViews, auth::Permit, extract::body_of},
     tokens::{Scope, bearer},
 };
 

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::signing::{SKEW_MS_MAX, demand_near, field, hmac, is_same, unsigned};
 use crate::{
-    admin::{Api, ApiError, guard::Permit},
+    admin::{Api, ApiError, auth::Permit},
     tokens::Scope,
 };
 

@@ -18,8 +18,8 @@ use super::{id_of, purge_of, service};
 use crate::{
     admin::{
         Answer, Api, ApiError, PurgeBody, PurgeReceipt,
+        auth::Permit,
         extract::{Empty, body_of},
-        guard::Permit,
         purge,
     },
     tokens::{Scope, bearer},

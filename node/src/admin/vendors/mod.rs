@@ -28,7 +28,7 @@ use axum::{
 use http::{Request, StatusCode, header, request::Parts};
 
 use super::{
-    Api, ApiError, PurgeBody, PurgeReceipt, ServiceView, extract::body_of, guard::Permit, purge, signing,
+    Api, ApiError, PurgeBody, PurgeReceipt, ServiceView, auth::Permit, extract::body_of, purge, signing,
     sigv4,
 };
 

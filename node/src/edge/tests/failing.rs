@@ -80,15 +80,15 @@ async fn what_cannot_be_carried_on_is_cut_off_and_never_short() {
 async fn pieces_of_two_versions_are_never_put_together() {
     let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
-    let gate = Arc::new(Semaphore::new(0));
-    let first = Page { within_body: Some((40_000, gate.clone())), ..Page::new(content(100_000)) };
+    let latch = Arc::new(Semaphore::new(0));
+    let first = Page { within_body: Some((40_000, latch.clone())), ..Page::new(content(100_000)) };
     world.origin.put(&path, first);
     world.net.fail(0, Fault::DiesAfter(50_000));
     let response = begin(world.edges[1].clone(), Method::GET, path.clone(), &[]).await;
     world.origin.put(&path, Page::new(vec![7; 100_000]).with("etag", "\"v2\""));
     world.purge(0, &path).await;
     assert_eq!(world.get(0, &path).await.whole(), &vec![7; 100_000]);
-    gate.add_permits(1);
+    latch.add_permits(1);
     let got = soon(read(response)).await;
     assert!(got.body.is_none(), "nobody has the rest of the first version");
     let asked = world.origin.asked(&path);

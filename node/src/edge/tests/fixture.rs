@@ -100,7 +100,7 @@ impl Peers for TestPeers {
             let fault = net.faults.lock().get(&to).cloned();
             match &fault {
                 Some(Fault::Gone) => return Err(failed(AskErrorKind::Connect)),
-                Some(Fault::Slow(gate)) => gate.acquire().await.expect("open").forget(),
+                Some(Fault::Slow(latch)) => latch.acquire().await.expect("open").forget(),
                 _ => {}
             }
             let edge = net.edges.lock()[to].clone();

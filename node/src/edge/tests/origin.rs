@@ -116,8 +116,8 @@ async fn talk(mut stream: TcpStream, site: Arc<Site>) {
         site.asked.lock().push(asked.clone());
         let page = site.pages.lock().get(&asked.path).cloned();
         let page = page.unwrap_or_else(|| Page { status: "404 Not Found", ..Page::new("none") });
-        if let Some(gate) = &page.before_head {
-            gate.acquire().await.expect("open").forget();
+        if let Some(latch) = &page.before_head {
+            latch.acquire().await.expect("open").forget();
         }
         if page.status.is_empty() || answer(&mut stream, &asked, page).await.is_none() {
             return;
@@ -148,11 +148,11 @@ async fn answer(stream: &mut TcpStream, asked: &SeenRequest, page: Page) -> Opti
     if asked.method == "HEAD" {
         return Some(());
     }
-    if let Some((at, gate)) = &page.within_body
+    if let Some((at, latch)) = &page.within_body
         && body.len() > *at
     {
         stream.write_all(&body[..*at]).await.ok()?;
-        gate.acquire().await.expect("open").forget();
+        latch.acquire().await.expect("open").forget();
         body = body.slice(*at..);
     }
     stream.write_all(&body).await.ok()

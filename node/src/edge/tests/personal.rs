@@ -60,14 +60,14 @@ async fn a_cookie_of_a_304_goes_to_whose_request_brought_it() {
 #[tokio::test]
 async fn who_waits_for_anothers_answer_gets_it_without_the_cookie() {
     let world = TestMesh::new(1).await;
-    let gate = std::sync::Arc::new(tokio::sync::Semaphore::new(0));
-    let gated = Page { before_head: Some(gate.clone()), ..page("sid=alice") };
+    let latch = std::sync::Arc::new(tokio::sync::Semaphore::new(0));
+    let gated = Page { before_head: Some(latch.clone()), ..page("sid=alice") };
     world.origin.put("/page", gated);
     let opens = async {
         while world.edges[0].0.fills.waiting() < 3 {
             tokio::task::yield_now().await;
         }
-        gate.add_permits(1);
+        latch.add_permits(1);
     };
     let visitors =
         async { tokio::join!(world.get(0, "/page"), world.get(0, "/page"), world.get(0, "/page")) };

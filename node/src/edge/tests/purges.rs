@@ -53,15 +53,15 @@ async fn a_slow_fill_at_the_shield_does_not_outlive_a_purge_that_came_meanwhile(
     {
         let world = three_tiers().await;
         let path = path_of(&world, &format!("page{number}"));
-        let gate = Arc::new(Semaphore::new(0));
-        world.origin.put(&path, Page { before_head: Some(gate.clone()), ..old() });
+        let latch = Arc::new(Semaphore::new(0));
+        world.origin.put(&path, Page { before_head: Some(latch.clone()), ..old() });
         let mut client = JoinSet::new();
         client.spawn(ask(world.edges[REQUESTER].clone(), Method::GET, path.clone(), &[]));
         soon(world.until_asked(&path, 1)).await;
         world.origin.put(&path, new());
         world.purge(REQUESTER, &path).await;
         world.tell(REQUESTER, knowing.iter().copied()).await;
-        gate.add_permits(1);
+        latch.add_permits(1);
         let got = soon(client.join_next()).await.expect("one client").expect("no panic");
         assert_eq!(got.whole(), "new", "{knowing:?}: {:?}", got.hops());
         assert_eq!(world.get(REQUESTER, &path).await.whole(), "new");
@@ -113,8 +113,8 @@ async fn a_purge_at_the_asker_is_heard_through_the_owner_by_the_shield() {
 async fn who_follows_a_streaming_fill_is_not_led_back_before_a_purge() {
     let world = three_tiers().await;
     let path = path_of(&world, "page");
-    let gate = Arc::new(Semaphore::new(0));
-    let page = Page { within_body: Some((2 * SLICE, gate.clone())), ..Page::new(content(8 * SLICE)) };
+    let latch = Arc::new(Semaphore::new(0));
+    let page = Page { within_body: Some((2 * SLICE, latch.clone())), ..Page::new(content(8 * SLICE)) };
     world.origin.put(&path, page);
     // The first client reads what was there when it asked.
     let first = begin(world.edges[REQUESTER].clone(), Method::GET, path.clone(), &[]).await;
@@ -122,7 +122,7 @@ async fn who_follows_a_streaming_fill_is_not_led_back_before_a_purge() {
     world.purge(SHIELD, &path).await;
     world.tell(SHIELD, ALL).await;
     all_give_new(&world, &path).await;
-    gate.add_permits(1);
+    latch.add_permits(1);
     assert_eq!(soon(read(first)).await.whole(), &content(8 * SLICE), "it ends whole");
     all_give_new(&world, &path).await;
     world.close().await;
@@ -201,9 +201,9 @@ async fn a_piece_on_its_way_since_before_a_purge_does_not_join_what_was_fetched_
     for node in [SHIELD, OWNER, REQUESTER] {
         let world = three_tiers().await;
         let path = path_of(&world, "film");
-        let gate = Arc::new(Semaphore::new(0));
+        let latch = Arc::new(Semaphore::new(0));
         let page = Page::new(content(8 * SLICE));
-        world.origin.put(&path, Page { before_head: Some(gate.clone()), ..page });
+        world.origin.put(&path, Page { before_head: Some(latch.clone()), ..page });
         let piece = |slice: usize| format!("bytes={}-{}", slice * SLICE, (slice + 1) * SLICE - 1);
         let mut client = JoinSet::new();
         let (edge, target, second) = (world.edges[node].clone(), path.clone(), piece(1));
@@ -214,7 +214,7 @@ async fn a_piece_on_its_way_since_before_a_purge_does_not_join_what_was_fetched_
         world.tell(node, ALL).await;
         let first = soon(world.ask(node, Method::GET, &path, &[("range", &piece(0))])).await;
         assert_eq!(first.whole(), &vec![7; SLICE]);
-        gate.add_permits(1);
+        latch.add_permits(1);
         soon(client.join_next()).await.expect("one client").expect("no panic");
         for slice in [1, 0, 2] {
             let got = soon(world.ask(node, Method::GET, &path, &[("range", &piece(slice))])).await;
@@ -257,13 +257,13 @@ async fn a_purge_by_tag_takes_what_is_being_stored() {
     for is_before_head in [true, false] {
         let world = three_tiers().await;
         let path = path_of(&world, "page");
-        let gate = Arc::new(Semaphore::new(0));
+        let latch = Arc::new(Semaphore::new(0));
         let page = Page::new(content(8 * SLICE)).with("surrogate-key", "news");
         world.origin.put(
             &path,
             match is_before_head {
-                true => Page { before_head: Some(gate.clone()), ..page },
-                false => Page { within_body: Some((2 * SLICE, gate.clone())), ..page },
+                true => Page { before_head: Some(latch.clone()), ..page },
+                false => Page { within_body: Some((2 * SLICE, latch.clone())), ..page },
             },
         );
         let mut client = JoinSet::new();
@@ -275,7 +275,7 @@ async fn a_purge_by_tag_takes_what_is_being_stored() {
         world.origin.put(&path, new().with("surrogate-key", "news"));
         world.purge_by(SHIELD, Selector::Tag("news".to_owned())).await;
         world.tell(SHIELD, ALL).await;
-        gate.add_permits(1);
+        latch.add_permits(1);
         let got = soon(client.join_next()).await.expect("one client").expect("no panic");
         if is_before_head {
             assert_eq!(got.whole(), "new", "nothing had come when the purge did");

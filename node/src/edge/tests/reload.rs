@@ -40,15 +40,15 @@ async fn where_reloads_are_obeyed_those_of_one_moment_are_one_request() {
     let world = TestMesh::of(setup).await;
     world.origin.put("/page", Page::new("old"));
     world.get(0, "/page").await;
-    let gate = Arc::new(Semaphore::new(0));
+    let latch = Arc::new(Semaphore::new(0));
     let new = Page::new("new").with("etag", "\"v2\"");
-    world.origin.put("/page", Page { before_head: Some(gate.clone()), ..new });
+    world.origin.put("/page", Page { before_head: Some(latch.clone()), ..new });
     let reload = |number: usize| world.ask(0, Method::GET, "/page", &RELOADS[number..][..1]);
     let opens = async {
         while world.edges[0].0.fills.waiting() < 3 {
             tokio::task::yield_now().await;
         }
-        gate.add_permits(3);
+        latch.add_permits(3);
     };
     let (a, b, c, ()) = soon(async { tokio::join!(reload(0), reload(1), reload(2), opens) }).await;
     assert!([a, b, c].iter().all(|got| got.whole() == "new"));

@@ -29,13 +29,13 @@ fn far_shielded(world: &TestMesh, start: &str) -> String {
 
 /// All nodes are asked for a cold object at once, some of them twice; answers how often the origin was.
 async fn crowd(world: &TestMesh, path: &str) -> usize {
-    let gate = Arc::new(Semaphore::new(0));
-    world.origin.put(path, Page { before_head: Some(gate.clone()), ..Page::new(content(50_000)) });
+    let latch = Arc::new(Semaphore::new(0));
+    world.origin.put(path, Page { before_head: Some(latch.clone()), ..Page::new(content(50_000)) });
     let mut clients = JoinSet::new();
     for edge in world.edges.iter().chain(&world.edges) {
         clients.spawn(ask(edge.clone(), Method::GET, path.to_owned(), &[]));
     }
-    gate.add_permits(100);
+    latch.add_permits(100);
     while let Some(got) = soon(clients.join_next()).await {
         assert_eq!(got.expect("no panic").whole(), &content(50_000));
     }
@@ -205,14 +205,14 @@ async fn a_shield_whose_client_asks_for_what_another_owns_asks_the_origin_once()
     let world = TestMesh::of(two_regions()).await;
     for round in 0..20 {
         let path = world.path_for(&format!("page{round}"), &[(&FRA, 5), (&EU_SHIELDS, 3)]);
-        let gate = Arc::new(Semaphore::new(0));
-        let page = Page { within_body: Some((5_000, gate.clone())), ..Page::new(content(30_000)) };
+        let latch = Arc::new(Semaphore::new(0));
+        let page = Page { within_body: Some((5_000, latch.clone())), ..Page::new(content(30_000)) };
         world.origin.put(&path, page);
         let mut clients = JoinSet::new();
         for node in [3, 5, 4, 3, 1] {
             clients.spawn(ask(world.edges[node].clone(), Method::GET, path.clone(), &[]));
         }
-        gate.add_permits(10);
+        latch.add_permits(10);
         while let Some(got) = soon(clients.join_next()).await {
             assert_eq!(got.expect("no panic").whole(), &content(30_000));
         }
@@ -226,18 +226,18 @@ async fn a_shield_whose_client_asks_for_what_another_owns_asks_the_origin_once()
 async fn nodes_whose_shield_rings_disagree_do_not_wait_for_each_other() {
     let world = TestMesh::of(Setup::at([("eu", "lon"); 2])).await;
     for round in 0..20 {
-        let (path, gate) = (format!("/page-{round}"), Arc::new(Semaphore::new(0)));
+        let (path, latch) = (format!("/page-{round}"), Arc::new(Semaphore::new(0)));
         for node in [0, 1] {
             world.show_shields(node, &[1 - node]);
             world.show(node, if round % 2 == 0 { [1 - node] } else { [node] }.as_slice(), None);
         }
-        let page = Page { before_head: Some(gate.clone()), ..Page::new(content(12_000)) };
+        let page = Page { before_head: Some(latch.clone()), ..Page::new(content(12_000)) };
         world.origin.put(&path, page);
         let mut clients = JoinSet::new();
         for node in [0, 1, 0, 1] {
             clients.spawn(ask(world.edges[node].clone(), Method::GET, path.clone(), &[]));
         }
-        gate.add_permits(10);
+        latch.add_permits(10);
         while let Some(got) = soon(clients.join_next()).await {
             assert_eq!(got.expect("no panic").whole(), &content(12_000));
         }

@@ -134,13 +134,13 @@ async fn without_a_fence_the_word_of_a_node_that_has_one_is_good() {
 #[tokio::test]
 async fn without_a_fence_nobody_shares_a_flight_that_began_before_it_came() {
     let world = TestMesh::of(strict(1)).await;
-    let gate = Arc::new(Semaphore::new(0));
-    world.origin.put("/page", Page { before_head: Some(gate.clone()), ..Page::new("old") });
+    let latch = Arc::new(Semaphore::new(0));
+    world.origin.put("/page", Page { before_head: Some(latch.clone()), ..Page::new("old") });
     lose_fence(&world, 0);
     let mut early = JoinSet::new();
     early.spawn(ask(world.edges[0].clone(), Method::GET, "/page".to_owned(), &[]));
     soon(world.until_asked("/page", 1)).await;
-    let page = Page { before_head: Some(gate.clone()), ..Page::new("new") };
+    let page = Page { before_head: Some(latch.clone()), ..Page::new("new") };
     world.origin.put("/page", page.with("etag", "\"v2\""));
     let mut late = JoinSet::new();
     for _ in 0..5 {
@@ -152,11 +152,11 @@ async fn without_a_fence_nobody_shares_a_flight_that_began_before_it_came() {
         }
     };
     soon(all_wait(6)).await;
-    gate.add_permits(1);
+    latch.add_permits(1);
     assert_eq!(soon(early.join_next()).await.expect("one").expect("no panic").whole(), "old");
     // Who comes to the second flight when it has landed is told no lie, but asks once more.
     soon(all_wait(5)).await;
-    gate.add_permits(10);
+    latch.add_permits(10);
     while let Some(got) = soon(late.join_next()).await {
         assert_eq!(got.expect("no panic").whole(), "new");
     }
@@ -167,13 +167,13 @@ async fn without_a_fence_nobody_shares_a_flight_that_began_before_it_came() {
 #[tokio::test]
 async fn with_a_fence_a_flight_is_shared_as_ever() {
     let world = TestMesh::of(strict(1)).await;
-    let gate = Arc::new(Semaphore::new(0));
-    world.origin.put("/page", Page { before_head: Some(gate.clone()), ..Page::new("hello") });
+    let latch = Arc::new(Semaphore::new(0));
+    world.origin.put("/page", Page { before_head: Some(latch.clone()), ..Page::new("hello") });
     let mut clients = JoinSet::new();
     for _ in 0..5 {
         clients.spawn(ask(world.edges[0].clone(), Method::GET, "/page".to_owned(), &[]));
     }
-    gate.add_permits(10);
+    latch.add_permits(10);
     while let Some(got) = soon(clients.join_next()).await {
         assert_eq!(got.expect("no panic").whole(), "hello");
     }

@@ -15,13 +15,13 @@ use crate::edge::upstream::UpstreamKind;
 #[tokio::test]
 async fn a_crowd_on_every_node_costs_the_origin_one_request() {
     let world = TestMesh::new(4).await;
-    let gate = Arc::new(Semaphore::new(0));
-    world.origin.put("/viral", Page { before_head: Some(gate.clone()), ..Page::new(content(100_000)) });
+    let latch = Arc::new(Semaphore::new(0));
+    world.origin.put("/viral", Page { before_head: Some(latch.clone()), ..Page::new(content(100_000)) });
     let mut clients = JoinSet::new();
     for edge in world.edges.iter().flat_map(|edge| std::iter::repeat_n(edge, 50)) {
         clients.spawn(ask(edge.clone(), Method::GET, "/viral".to_owned(), &[]));
     }
-    gate.add_permits(1);
+    latch.add_permits(1);
     while let Some(got) = soon(clients.join_next()).await {
         assert_eq!(got.expect("no panic").whole(), &content(100_000));
     }
@@ -61,14 +61,14 @@ async fn nodes_whose_rings_disagree_do_not_wait_for_each_other() {
     world.show(0, &[1], None);
     world.show(1, &[0], None);
     for round in 0..20 {
-        let (path, gate) = (format!("/page-{round}"), Arc::new(Semaphore::new(0)));
-        let page = Page { before_head: Some(gate.clone()), ..Page::new(content(3 * super::fixture::SLICE)) };
+        let (path, latch) = (format!("/page-{round}"), Arc::new(Semaphore::new(0)));
+        let page = Page { before_head: Some(latch.clone()), ..Page::new(content(3 * super::fixture::SLICE)) };
         world.origin.put(&path, page);
         let mut clients = JoinSet::new();
         for node in [0, 1, 0, 1] {
             clients.spawn(ask(world.edges[node].clone(), Method::GET, path.clone(), &[]));
         }
-        gate.add_permits(10);
+        latch.add_permits(10);
         while let Some(got) = soon(clients.join_next()).await {
             assert_eq!(got.expect("no panic").whole(), &content(3 * super::fixture::SLICE));
         }
@@ -81,8 +81,8 @@ async fn nodes_whose_rings_disagree_do_not_wait_for_each_other() {
 async fn what_is_asked_for_as_stored_waits_for_nobody() {
     let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
-    let gate = Arc::new(Semaphore::new(0));
-    let page = Page { within_body: Some((5_000, gate.clone())), ..Page::new(content(20_000)) };
+    let latch = Arc::new(Semaphore::new(0));
+    let page = Page { within_body: Some((5_000, latch.clone())), ..Page::new(content(20_000)) };
     world.origin.put(&path, page);
     let nothing = soon(world.serve_peer(0, fetch(&path, true))).await;
     assert_eq!(refusal(nothing), Refusal::NotStored);
@@ -94,7 +94,7 @@ async fn what_is_asked_for_as_stored_waits_for_nobody() {
     let arriving = soon(world.serve_peer(0, fetch(&path, true))).await;
     assert_eq!(refusal(arriving), Refusal::NotStored);
     assert_eq!(world.origin.count(&path), 1, "nobody was asked");
-    gate.add_permits(1);
+    latch.add_permits(1);
     let got = client.join_next().await.expect("one client").expect("no panic");
     assert_eq!(got.whole(), &content(20_000));
     let whole = soon(world.serve_peer(0, fetch(&path, true))).await;

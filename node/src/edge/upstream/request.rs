@@ -5,7 +5,7 @@ use std::sync::Arc;
 use http::{HeaderMap, HeaderValue, header};
 use starling_proto::{
     NodeId,
-    cache::range::{Asked, ByteRange, asked},
+    cache::range::{ByteRange, RangeRequest, asked},
     purge::Versions,
     ring::Hop,
     wire::{HttpRequest, RequestParts},
@@ -92,8 +92,8 @@ pub fn range_cut(range: &HeaderValue, end: u64) -> Option<HeaderValue> {
     let mut headers = HeaderMap::new();
     headers.insert(header::RANGE, range.clone());
     let (first, last) = match asked(&headers) {
-        Asked::One(ByteRange::FromTo(first, last)) => (first, last),
-        Asked::One(ByteRange::From(first)) => (first, u64::MAX),
+        RangeRequest::One(ByteRange::FromTo(first, last)) => (first, last),
+        RangeRequest::One(ByteRange::From(first)) => (first, u64::MAX),
         _ => return None,
     };
     if end == u64::MAX || first >= end || last < end {

@@ -2,7 +2,7 @@
 
 use super::{
     purges::SKEW_MAX_MS,
-    recent::{KEYS_MAX, RecentEntries},
+    recent_entries::{KEYS_MAX, RecentEntries},
     *,
 };
 

@@ -378,7 +378,7 @@ fn regions() -> [Region; 2] {
 
 /// The logs as they are, and a table that came by them step by step.
 #[derive(Default)]
-struct Story {
+struct Model {
     table: PurgeTable,
     entries: Vec<Entry>,
     /// Places before which entries may be missing.
@@ -387,13 +387,13 @@ struct Story {
     lives: Vec<(Region, u64)>,
 }
 
-impl Story {
+impl Model {
     fn tell(steps: &[(usize, Step)]) -> Self {
-        let mut story = Self::default();
+        let mut model = Self::default();
         for (number, (region, step)) in steps.iter().enumerate() {
-            story.step(&regions()[*region], step, 10 * number as u64);
+            model.step(&regions()[*region], step, 10 * number as u64);
         }
-        story
+        model
     }
 
     fn step(&mut self, region: &Region, step: &Step, at_ms: UnixMs) {
@@ -461,22 +461,22 @@ proptest! {
         turn in 0usize..16,
         oldest_ms in 0u64..160,
     ) {
-        let story = Story::tell(&steps);
+        let model = Model::tell(&steps);
         let subject = Subject { service: "shop", url: &url, tags: &tags };
-        let expected = story.says(subject, &stamp, 0);
-        prop_assert_eq!(story.table.check(subject, &stamp), expected);
+        let expected = model.says(subject, &stamp, 0);
+        prop_assert_eq!(model.table.check(subject, &stamp), expected);
 
-        let mut restored = PurgeTable::new(story.table.applied().clone(), story.table.floors().clone());
-        let mut entries = story.entries.clone();
+        let mut restored = PurgeTable::new(model.table.applied().clone(), model.table.floors().clone());
+        let mut entries = model.entries.clone();
         entries.reverse();
-        entries.rotate_left(turn.min(story.entries.len()));
+        entries.rotate_left(turn.min(model.entries.len()));
         entries.iter().for_each(|entry| restored.restore(entry));
         prop_assert_eq!(restored.check(subject, &stamp), expected);
-        prop_assert_eq!(restored.applied(), story.table.applied());
-        prop_assert_eq!(restored.len(), story.table.len());
+        prop_assert_eq!(restored.applied(), model.table.applied());
+        prop_assert_eq!(restored.len(), model.table.len());
 
         // What was fetched earlier is purged at least as hard, as far as the lives of its logs are known here.
-        let is_known = |(region, at): (&Region, Version)| story.lives.contains(&(region.clone(), at.epoch));
+        let is_known = |(region, at): (&Region, Version)| model.lives.contains(&(region.clone(), at.epoch));
         if stamp.iter().all(is_known) {
             prop_assert!(restored.check(subject, &stamp.meet(&other)) >= expected);
         }
@@ -484,7 +484,7 @@ proptest! {
         // The sweep may leave a purge, and takes none that is young enough.
         restored.sweep(oldest_ms);
         let swept = restored.check(subject, &stamp);
-        prop_assert!(swept <= expected && swept >= story.says(subject, &stamp, oldest_ms));
+        prop_assert!(swept <= expected && swept >= model.says(subject, &stamp, oldest_ms));
     }
 
     /// What is purged stays purged, as hard as it was, however little room there is.

@@ -1,7 +1,7 @@
 //! The world of the simulation: PoPs, their providers and clients, and how far apart they are.
 
 use super::super::{
-    Attributes, Community, FailoverTarget, Levels, PopName, Prefix, Provider, Route, Settings, best,
+    Attributes, Community, FailoverTarget, PopName, Prefix, Provider, Route, Settings, ShedLevels, best,
 };
 use crate::sim::{REGIONS, Rng, World};
 
@@ -208,7 +208,7 @@ impl Topology {
         });
         Settings {
             providers: providers.collect(),
-            levels: Levels { med_step: 100, prepends_max: 3, communities: Vec::new(), attributes: false },
+            levels: ShedLevels { med_step: 100, prepends_max: 3, communities: Vec::new(), attributes: false },
             ..Settings::new((0..prefixes).filter_map(prefix).collect())
         }
     }

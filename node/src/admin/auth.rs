@@ -15,7 +15,7 @@ use crate::tokens::{PREFIX, Refusal, Scope, Token, Tokens};
 
 /// Decides for each request.
 #[derive(Clone, Debug)]
-pub(super) struct Guard {
+pub(super) struct Authorizer {
     pub tokens: Tokens,
     hosts: Vec<String>,
 }
@@ -29,7 +29,7 @@ pub(super) struct Permit {
     pub services: Option<Vec<String>>,
 }
 
-impl Guard {
+impl Authorizer {
     pub fn new(settings: &Settings, tokens: Tokens) -> Self {
         Self { tokens, hosts: settings.hosts.clone() }
     }

@@ -22,19 +22,19 @@ const CLASSES: usize = 6;
 
 /// Counters of one service, or of several.
 #[derive(Debug, Default)]
-pub struct Tally {
+pub struct ServiceCounters {
     /// Finished requests by outcome, then by class of status: one addition serves both.
     requests: [[AtomicU64; CLASSES]; Outcome::ALL.len()],
     body_bytes: AtomicU64,
     /// The load on its origins since the analytics took it.
     pub(super) origin: UsageMeter,
     /// It is allocated at the first request, so that an idle service costs little.
-    recent: OnceLock<Box<Recent>>,
+    unreported: OnceLock<Box<Unreported>>,
 }
 
 /// What the analytics have yet to take.
 #[derive(Debug)]
-struct Recent {
+struct Unreported {
     latency: [AtomicU64; latency::BUCKETS],
     upstream_hits: AtomicU64,
     /// The tally's own counters only grow. These are their values when they were last taken.
@@ -57,24 +57,24 @@ pub struct Increase {
     pub origin: Usage,
 }
 
-impl Tally {
+impl ServiceCounters {
     /// A request is over. `outcome` is its place in [`Outcome::ALL`].
     pub(super) fn count(&self, outcome: usize, status: u16, body_bytes: u64, took_ms: f64) {
         let class = usize::from(status / 100);
         self.requests[outcome][if class < CLASSES { class } else { 0 }].fetch_add(1, Relaxed);
         self.body_bytes.fetch_add(body_bytes, Relaxed);
-        self.recent().latency[latency::bucket((took_ms * 1_000.0) as u64)].fetch_add(1, Relaxed);
+        self.unreported().latency[latency::bucket((took_ms * 1_000.0) as u64)].fetch_add(1, Relaxed);
     }
 
     pub(super) fn count_upstream_hit(&self) {
-        self.recent().upstream_hits.fetch_add(1, Relaxed);
+        self.unreported().upstream_hits.fetch_add(1, Relaxed);
     }
 
     /// What was counted since the last call, if anything. There must be one caller at a time.
     pub fn take_increase(&self) -> Option<Increase> {
         let mut increase =
             Increase { origin: std::mem::take(&mut *self.origin.lock()), ..Increase::default() };
-        if let Some(recent) = self.recent.get() {
+        if let Some(unreported) = self.unreported.get() {
             let growth = |counter: &AtomicU64, taken: &AtomicU64| {
                 let (now, before) = (counter.load(Relaxed), taken.load(Relaxed));
                 taken.store(now, Relaxed);
@@ -82,21 +82,21 @@ impl Tally {
             };
             for (place, outcome) in Outcome::ALL.iter().enumerate() {
                 for class in 0..CLASSES {
-                    let more = growth(&self.requests[place][class], &recent.requests_taken[place][class]);
+                    let more = growth(&self.requests[place][class], &unreported.requests_taken[place][class]);
                     increase.requests.extend((more > 0).then_some((outcome.as_str(), class as u8, more)));
                 }
             }
-            let used = (0..).zip(&recent.latency).filter(|(_, count)| count.load(Relaxed) > 0);
+            let used = (0..).zip(&unreported.latency).filter(|(_, count)| count.load(Relaxed) > 0);
             increase.latency = used.map(|(bucket, count)| (bucket, count.swap(0, Relaxed))).collect();
-            increase.body_bytes = growth(&self.body_bytes, &recent.body_bytes_taken);
-            increase.upstream_hits = recent.upstream_hits.swap(0, Relaxed);
+            increase.body_bytes = growth(&self.body_bytes, &unreported.body_bytes_taken);
+            increase.upstream_hits = unreported.upstream_hits.swap(0, Relaxed);
         }
         (increase != Increase::default()).then_some(increase)
     }
 
-    fn recent(&self) -> &Recent {
-        self.recent.get_or_init(|| {
-            Box::new(Recent {
+    fn unreported(&self) -> &Unreported {
+        self.unreported.get_or_init(|| {
+            Box::new(Unreported {
                 latency: std::array::from_fn(|_| AtomicU64::default()),
                 upstream_hits: AtomicU64::default(),
                 requests_taken: Default::default(),
@@ -126,8 +126,8 @@ impl Tally {
 
 /// Where a service is counted.
 #[derive(Clone, Default)]
-pub(super) struct Counted {
-    pub(super) tally: Arc<Tally>,
+pub(super) struct CounterSlot {
+    pub(super) counters: Arc<ServiceCounters>,
     /// Whether others are counted here, too.
     pub(super) is_shared: bool,
 }
@@ -138,17 +138,17 @@ mod tests {
 
     #[test]
     fn a_request_counts_for_its_outcome_and_for_its_class() {
-        let tally = Tally::default();
+        let counters = ServiceCounters::default();
         let place = |outcome| Outcome::ALL.iter().position(|one| *one == outcome).unwrap();
-        tally.count(place(Outcome::Hit), 200, 10, 1.0);
-        tally.count(place(Outcome::Hit), 404, 5, 1.0);
-        tally.count(place(Outcome::Answered), 999, 0, 1.0);
-        let increase = tally.take_increase().unwrap();
+        counters.count(place(Outcome::Hit), 200, 10, 1.0);
+        counters.count(place(Outcome::Hit), 404, 5, 1.0);
+        counters.count(place(Outcome::Answered), 999, 0, 1.0);
+        let increase = counters.take_increase().unwrap();
         assert_eq!(increase.requests, [("hit", 2, 1), ("hit", 4, 1), ("answered", 0, 1)]);
-        assert_eq!(tally.take_increase(), None);
-        let outcomes = tally.outcomes();
+        assert_eq!(counters.take_increase(), None);
+        let outcomes = counters.outcomes();
         assert_eq!((outcomes[0], outcomes[6]), (("hit", 2), ("answered", 1)));
-        assert_eq!([1, 2, 3, 4, 5].map(|digit| tally.class(digit)), [0, 1, 0, 1, 0]);
-        assert_eq!(tally.body_bytes(), 15);
+        assert_eq!([1, 2, 3, 4, 5].map(|digit| counters.class(digit)), [0, 1, 0, 1, 0]);
+        assert_eq!(counters.body_bytes(), 15);
     }
 }
