@@ -1,6 +1,6 @@
 //! Speaks JSON with a node's admin API, over HTTP/1.1, in the clear or with TLS.
 
-use std::{net::IpAddr, path::Path, sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{Method, Request, StatusCode, Uri, header};
@@ -13,6 +13,7 @@ use hyper_util::{
 };
 use rustls::{ClientConfig, crypto::aws_lc_rs};
 use serde_json::Value;
+use starling_proto::Authority;
 
 use super::{ClientOptions, FAILED, TIMED_OUT};
 use crate::{admin::ErrorBody, output::complain, pem, text};
@@ -110,8 +111,7 @@ impl Client {
             _ => return Err(ClientError::Url(admin.to_owned())),
         }
         let is_near = |host: &str| {
-            let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
-            host == "localhost" || address.is_ok_and(|address| address.is_loopback())
+            host == "localhost" || Authority::split(host).ip().is_some_and(|ip| ip.is_loopback())
         };
         if options.token.is_some() && base != given && !uri.host().is_some_and(is_near) {
             complain(format_args!(
