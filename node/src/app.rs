@@ -122,7 +122,7 @@ impl Running {
         let store = Store::open(config.store.clone(), clock.now_ms()).await?;
         if let Err(error) = formats::note(&config.store.dir) {
             // It is looked at by earlier releases alone.
-            tracing::warn!(%error, "the data directory does not say which release writes to it");
+            tracing::warn!(%error, "the release could not be recorded in the data directory");
         }
         let node = Self::build((config, sources), clock, access_log, store.clone()).await;
         if node.is_err() {
@@ -476,8 +476,8 @@ impl Running {
         }
         self.stop_front.cancel();
         match self.front.await {
-            Ok(drained) => tracing::info!(?drained, "clients are gone"),
-            Err(error) => tracing::error!(%error, "the front was lost"),
+            Ok(drained) => tracing::info!(?drained, "all client connections are closed"),
+            Err(error) => tracing::error!(%error, "the task of the client listeners failed"),
         }
         self.routing.end();
         self.stop.cancel();
@@ -508,15 +508,13 @@ impl Running {
 async fn reload_now(reload: Arc<Reload>) -> Result<Vec<String>, CommandError> {
     service_manager::reloading();
     let reloaded = tokio::task::spawn_blocking(move || reload.run()).await;
-    let reloaded = reloaded.unwrap_or_else(|error| Err(format!("the reload was lost: {error}")));
+    let reloaded = reloaded.unwrap_or_else(|error| Err(format!("the reload task failed: {error}")));
     match &reloaded {
         Ok(notes) => {
-            tracing::info!(
-                "services, certificates, the ticket, routes and DNS zones are read again, the access log is opened anew"
-            );
+            tracing::info!("the node has reloaded its configuration and reopened the access log");
             notes.iter().for_each(|note| tracing::warn!("{note}"));
         }
-        Err(error) => tracing::error!(error, "nothing is read again, all stays as it was"),
+        Err(error) => tracing::error!(error, "the reload failed, so all stays as it was"),
     }
     service_manager::ready(match &reloaded {
         Ok(_) => "ready",

@@ -179,7 +179,7 @@ impl Peers for ByLink {
             match link.call(peer, Call::Certificates(message.into()), timeout).await {
                 Ok(Reply::Certificates(answer)) => Ok(answer.into()),
                 Ok(Reply::Refused(Refusal::Failed(why))) => Err(why),
-                Ok(_) => Err("it answers something else".to_owned()),
+                Ok(_) => Err("it sent an unexpected reply".to_owned()),
                 Err(error) => match error.kind {
                     AskErrorKind::Refused(Refusal::NotServed) => Err("it runs an earlier release".to_owned()),
                     kind => Err(kind.to_string()),

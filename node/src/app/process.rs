@@ -14,7 +14,7 @@ use crate::{
     output::say,
     process::{
         open_files,
-        service_manager::{self, Pulse},
+        service_manager::{self, KeepAlive},
         watchdog::Watchdog,
     },
 };
@@ -24,13 +24,13 @@ use crate::{
 /// On SIGHUP the configuration is read again from its `sources`: see [`reload`]. An error is returned only when the node
 /// cannot start; what was opened by then is closed.
 pub async fn run(mut config: Config, sources: Sources) -> anyhow::Result<()> {
-    let mut terminate = signal(SignalKind::terminate()).context("SIGTERM cannot be listened for")?;
-    let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT cannot be listened for")?;
-    let mut hangup = signal(SignalKind::hangup()).context("SIGHUP cannot be listened for")?;
+    let mut terminate = signal(SignalKind::terminate()).context("SIGTERM cannot be handled")?;
+    let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT cannot be handled")?;
+    let mut hangup = signal(SignalKind::hangup()).context("SIGHUP cannot be handled")?;
 
     let sources = (sources, reload::fixed(&config));
     let _watchdog = Watchdog::start(&Handle::current()).context("the watchdog cannot start")?;
-    let _pulse = Pulse::start(&Handle::current());
+    let _keep_alive = KeepAlive::start(&Handle::current());
     let limits = &mut config.front.limits;
     limits.connections_max = open_files::raise(limits.connections_max);
     let node = Running::start_from(config, Some(sources)).await?;
@@ -42,7 +42,7 @@ pub async fn run(mut config: Config, sources: Sources) -> anyhow::Result<()> {
         tokio::select! {
             _ = terminate.recv() => break,
             _ = interrupt.recv() => {
-                tracing::info!("ending when what is under way is finished; Ctrl-C again ends at once");
+                tracing::info!("the node stops after the requests in progress; press Ctrl-C again to stop at once");
                 break;
             }
             _ = hangup.recv() => node.reload().await,
@@ -51,7 +51,7 @@ pub async fn run(mut config: Config, sources: Sources) -> anyhow::Result<()> {
     service_manager::stopping(node.stop_limit());
     tokio::select! {
         () = node.stop() => tracing::info!("stopped"),
-        _ = interrupt.recv() => tracing::warn!("asked again to end: what is under way is cut off"),
+        _ = interrupt.recv() => tracing::warn!("a second signal aborts the requests in progress"),
     }
     Ok(())
 }

@@ -127,9 +127,7 @@ impl Reload {
         self.telemetry.configure(&config.telemetry);
         self.services.replace(config.services);
         let changed = now.iter().filter(|(section, text)| before.get(*section) != Some(*text));
-        notes.extend(
-            changed.map(|(section, _)| format!("[{section}] has changed, which a restart takes over")),
-        );
+        notes.extend(changed.map(|(section, _)| format!("[{section}] has changed, which needs a restart")));
         *before = now;
         Ok(notes)
     }

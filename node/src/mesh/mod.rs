@@ -270,7 +270,7 @@ pub fn identity(node: &NodeSettings, mesh: Option<&MeshSettings>) -> anyhow::Res
     let ticket = mesh.and_then(|mesh| mesh.ticket.as_deref());
     let identity = Identity::load(&node.data, &node.name, &node.region, &node.pop, ticket, admission);
     let identity = identity.context("the node has no identity")?;
-    tracing::info!(id = %identity.id, name = node.name, "the key is there");
+    tracing::info!(id = %identity.id, name = node.name, "the node key is loaded");
     Ok(Arc::new(identity))
 }
 

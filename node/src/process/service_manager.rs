@@ -70,11 +70,11 @@ pub fn keep_listeners(front: &mut Front) {
 
 /// Tells that the runtime goes on, for as long as it is held.
 #[must_use = "it tells nothing more when it is dropped"]
-pub struct Pulse {
+pub struct KeepAlive {
     _beat: JoinSet<()>,
 }
 
-impl Pulse {
+impl KeepAlive {
     /// Begins if the service manager wants to hear it.
     pub fn start(runtime: &Handle) -> Self {
         let mut beat = JoinSet::new();
@@ -111,7 +111,7 @@ fn tell(message: &str) {
 
 fn said(sent: io::Result<()>) {
     if let Err(error) = sent {
-        tracing::warn!(%error, "the service manager cannot be told how the node is");
+        tracing::warn!(%error, "the service manager could not be notified");
     }
 }
 

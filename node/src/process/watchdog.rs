@@ -46,13 +46,13 @@ const FILE_CALLS: [c_long; 7] = [
 /// Looks for as long as it is held.
 #[must_use = "it looks no more when it is dropped"]
 pub struct Watchdog {
-    _pulse: JoinSet<()>,
+    _keep_alive: JoinSet<()>,
     _watching: SyncSender<()>,
 }
 
 /// What a look found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Look {
+enum Observation {
     /// The runtime went on.
     Moving,
     /// It did not, for a reason that passes.
@@ -88,24 +88,24 @@ impl Watchdog {
                 }
                 let now = beats.load(Relaxed);
                 let look = match () {
-                    () if now != known => Look::Moving,
-                    () if since.elapsed() > 2 * every || !is_asleep() => Look::HeldUp,
-                    () => Look::Still,
+                    () if now != known => Observation::Moving,
+                    () if since.elapsed() > 2 * every || !is_asleep() => Observation::HeldUp,
+                    () => Observation::Still,
                 };
                 known = now;
                 still = after(still, look);
             }
             end();
         })?;
-        Ok(Self { _pulse: pulse, _watching: watching })
+        Ok(Self { _keep_alive: pulse, _watching: watching })
     }
 }
 
 /// So many looks in a row found it still.
-fn after(still: u32, look: Look) -> u32 {
+fn after(still: u32, look: Observation) -> u32 {
     match look {
-        Look::Moving | Look::HeldUp => 0,
-        Look::Still => still + 1,
+        Observation::Moving | Observation::HeldUp => 0,
+        Observation::Still => still + 1,
     }
 }
 
@@ -223,9 +223,9 @@ mod tests {
 
     #[test]
     fn only_looks_in_a_row_count() {
-        let looks = |last| (1..STILL_LOOKS).map(|_| Look::Still).chain([last]).fold(0, after);
-        assert_eq!(looks(Look::Still), STILL_LOOKS);
-        assert_eq!((looks(Look::HeldUp), looks(Look::Moving)), (0, 0));
+        let looks = |last| (1..STILL_LOOKS).map(|_| Observation::Still).chain([last]).fold(0, after);
+        assert_eq!(looks(Observation::Still), STILL_LOOKS);
+        assert_eq!((looks(Observation::HeldUp), looks(Observation::Moving)), (0, 0));
     }
 
     #[test]

@@ -212,7 +212,7 @@ impl Purges {
                     let receipt = this.wait(&commit, Wait::Committed, deadline).await;
                     this.0.recent.lock().update(number, |purge| purge.receipt = receipt);
                 }
-                Err(error) => tracing::error!(%error, "an accepted purge was not carried out"),
+                Err(error) => tracing::error!(%error, "an accepted purge failed"),
             }
         }));
         Ok(PurgeReceipt { complete: true, ..PurgeReceipt::default() })

@@ -51,7 +51,7 @@ pub enum Failure {
     #[error("unknown whether it was committed: {0}")]
     Unknown(String),
     /// Nobody was asked.
-    #[error("failed, nothing was committed: too many changes are on their way from this node; try again")]
+    #[error("failed, nothing was committed: too many changes are in progress on this node; try again")]
     Busy,
     /// It can never be committed.
     #[error("failed: {0}")]
@@ -119,7 +119,7 @@ pub async fn commit(
                 Some(node) => proposer.remote(node, proposal),
             };
             let answer = timeout(slice, asked).await.unwrap_or_else(|_| {
-                let text = whom.map_or_else(|| "the own region".to_owned(), |node| node.to_string());
+                let text = whom.map_or_else(|| "the local region".to_owned(), |node| node.to_string());
                 Err(NotCommitted::Unknown(format!("{text} did not answer in {} ms", slice.as_millis())))
             });
             match answer {
@@ -225,12 +225,12 @@ impl Proposer for Replication {
             match self.link.call(peer, Call::Propose(proposal), within).await {
                 Ok(Reply::Proposed(outcome)) => outcome,
                 Ok(Reply::Refused(why)) => Err(unreached(format!("{name} says: {why}"))),
-                Ok(_) => Err(NotCommitted::Unknown(format!("{name} gave an answer to something else"))),
+                Ok(_) => Err(NotCommitted::Unknown(format!("{name} sent an unexpected reply"))),
                 Err(error) => Err(match error.kind {
                     AskErrorKind::Connect | AskErrorKind::NotAdmitted(_) | AskErrorKind::Full => {
                         unreached(format!("{name} was not reached: {error}"))
                     }
-                    _ => NotCommitted::Unknown(format!("{name} of {region} was asked, and then: {error}")),
+                    _ => NotCommitted::Unknown(format!("the request to {name} of {region} failed: {error}")),
                 }),
             }
         }

@@ -66,7 +66,7 @@ impl Replicator {
                 Some(reached)
             }
             Ok(other) => {
-                tracing::debug!(?other, node = %to, %region, "a push was not taken");
+                tracing::debug!(?other, node = %to, %region, "a peer refused a push");
                 None
             }
             Err(error) => {

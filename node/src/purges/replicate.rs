@@ -135,7 +135,7 @@ impl Replicator {
                 match self.0.parts.store.missing(Stamp::new(there)).await {
                     Ok(batches) => Reply::Batches(batches),
                     Err(error) => {
-                        tracing::error!(%error, "what a peer misses could not be read");
+                        tracing::error!(%error, "the entries that a peer lacks could not be read");
                         Reply::Refused(Refusal::Failed(error.to_string()))
                     }
                 }

@@ -36,7 +36,7 @@ const HEAD_MAX: Duration = Duration::from_secs(2);
 /// Who is to lead has so long to be elected.
 const ELECT_MAX: Duration = Duration::from_secs(5);
 /// Why a leader is refused that was rolled back.
-const OVERWRITTEN: &str = "the leader lacks entries that are committed here; this node's log begins anew";
+const OVERWRITTEN: &str = "the leader lacks entries that are committed here; this node resets its log";
 /// Between two attempts to be elected, at most.
 const ELECT_EVERY: Duration = Duration::from_secs(1);
 
@@ -46,7 +46,7 @@ impl Member {
         match call {
             Call::Group(bytes) => {
                 let response = match self.running() {
-                    _ if !is_of_region => Response::No("the one who asks is not of this region".to_owned()),
+                    _ if !is_of_region => Response::No("the sender belongs to another region".to_owned()),
                     None => Response::No("its disk is not open".to_owned()),
                     Some(running) => match codec::decode(&bytes) {
                         Ok(request) => self.handle(&running, from, request).await,
@@ -128,7 +128,7 @@ impl Member {
                 Ok(()) => self.mark_released(running, node).map(|()| Response::Yes),
                 Err(response) => Ok(response),
             },
-            Request::Elect(_) if self.is_leaving() => Err("it leaves, too".to_owned()),
+            Request::Elect(_) if self.is_leaving() => Err("the node is leaving too".to_owned()),
             Request::Elect(group_id) => match self.admit(running, group_id).await {
                 Ok(()) => self.campaign(running).await.map(|()| Response::Yes),
                 Err(response) => Ok(response),
@@ -219,7 +219,7 @@ impl Member {
     ) -> Result<(), String> {
         let is_empty = running.group_id().is_none() && !self.has_promised(running, group_id).await;
         if is_empty || running.is_newcomer.load(Relaxed) {
-            return Err("it may have forgotten entries, and votes when it has all".to_owned());
+            return Err("the node may have lost entries, and votes only after it has caught up".to_owned());
         }
         let has = Version { epoch, index: rpc.last_log_id.map_or(0, |last| last.index + 1) };
         match self.known_head() {

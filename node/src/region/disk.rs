@@ -135,7 +135,7 @@ impl Disk {
         };
         tracing::error!(
             path = %path.display(), %why,
-            "the region's log is damaged here: this node begins as a newcomer, and gets the log from the others"
+            "the region's log is damaged here: this node rejoins with an empty log, and copies it from the leader"
         );
         DB::destroy(&db_options(), path).map_err(|error| named(path, error))?;
         SyncedWrites::forget(path)?;

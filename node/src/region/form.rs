@@ -157,17 +157,17 @@ impl Member {
             || promise.set.first() != Some(&from)
             || !promise.set.contains(&self.settings.me)
         {
-            return Err("it is not the lowest of those that it asks".to_owned());
+            return Err("the sender does not have the lowest id among the founders".to_owned());
         }
         if let Some(other) = held.as_ref().filter(|held| held.by != from) {
             return Err(format!("it is promised to {}", other.by));
         }
         let known = self.known_head();
         if promise.epoch <= known.map_or(0, |known| known.epoch).max(running.group_id_min) {
-            return Err("the region's log has lived later".to_owned());
+            return Err("the region's log has a later epoch".to_owned());
         }
         if promise.epoch <= running.promised.load(Relaxed) {
-            return Err("a later group was promised already, and may come to be".to_owned());
+            return Err("the node has promised to join a later group".to_owned());
         }
         let alone = self.ungrouped_since.lock().map_or(Duration::ZERO, |since| since.elapsed());
         if known.is_some_and(|known| known.index > 0) && alone < self.tuning.new_epoch_after / 2 {
@@ -201,7 +201,7 @@ impl Member {
     async fn store_promise(&self, running: &Running, promise: Option<Promise>) -> io::Result<()> {
         let mut held = running.held_promise.lock().await;
         if held.as_ref().is_some_and(|held| held.by != self.settings.me) && promise.is_some() {
-            return Err(io::Error::other("another was promised"));
+            return Err(io::Error::other("the node has promised to join another group"));
         }
         keep(running, &mut held, promise).await
     }

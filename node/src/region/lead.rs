@@ -127,7 +127,7 @@ impl Member {
         let Some((group_id, known)) = id_and_epoch(membership) else { return };
         let known_head = self.known_head().map_or(0, |known_head| known_head.epoch);
         let epoch = self.clock.now_ms().max(known.max(known_head).saturating_add(1));
-        tracing::error!(region = %self.settings.region, epoch, "entries of the region's log are lost; it begins anew");
+        tracing::error!(region = %self.settings.region, epoch, "entries of the region's log are lost, so a new epoch begins");
         let member_infos = membership.nodes().map(|(id, member_info)| {
             let mut member_info = member_info.clone();
             (member_info.group_id, member_info.epoch) = (group_id, epoch);
@@ -300,7 +300,7 @@ impl Member {
             |voters: &BTreeSet<NodeId>| 2 * voters.intersection(&empty).count() >= voters.len();
         if membership.get_joint_config().iter().any(has_no_quorum) {
             let region = &self.settings.region;
-            tracing::error!(%region, ?empty, "voters of the region's group lost their disks, and it is given up");
+            tracing::error!(%region, ?empty, "voters of the region's group lost their disks, so the group is abandoned");
             self.observe_group(group_id + 1);
         }
     }

@@ -282,13 +282,13 @@ impl Member {
             let forgotten = match ended {
                 Ended::Stopped => break,
                 Ended::Superseded(group_id) => {
-                    tracing::warn!(%region, group_id, "a later group took the place of this one");
+                    tracing::warn!(%region, group_id, "a later Raft group has superseded this one");
                     self.forget(group_id).await
                 }
                 Ended::Overwritten => {
                     tracing::error!(
                         %region,
-                        "the leader lost entries that are applied here: this node begins its part of the log anew"
+                        "the leader lost entries that are applied here: this node resets its Raft log"
                     );
                     self.forget(0).await
                 }
@@ -321,7 +321,7 @@ impl Member {
     }
 
     fn fail(&self, why: String) {
-        tracing::error!(region = %self.settings.region, %why, "the region's log failed here; it is tried again");
+        tracing::error!(region = %self.settings.region, %why, "the Raft log failed on this node and will be reopened");
         self.status.send_modify(|status| {
             let GroupStatus { epoch, term, .. } = *status;
             *status =
@@ -475,7 +475,7 @@ impl Member {
         let problem = self
             .is_lacking
             .load(Relaxed)
-            .then(|| "entries of the region's log are known that the group's disk here lacks".to_owned())
+            .then(|| "this node's Raft log lacks entries that are known to be committed".to_owned())
             .or_else(|| self.waiting.lock().clone().filter(|_| id_and_epoch.is_none()));
         let status = GroupStatus {
             role,

@@ -16,7 +16,7 @@ use tokio::{sync::watch, time::Instant};
 
 use super::{
     disk::Disk,
-    pieces::{Outgoing, Throughput},
+    pieces::{Outgoing, PieceSizer},
     types::{MemberInfo, Types},
     wire::{Lost, Request, Response, Wire, ask},
 };
@@ -37,9 +37,9 @@ pub(super) struct Network {
 }
 
 /// The way to one member.
-pub(super) struct RaftClient {
-    line: Line,
-    throughput: Throughput,
+pub(super) struct PeerClient {
+    channel: Channel,
+    sizer: PieceSizer,
     /// Entries that go ahead of their message.
     outgoing: Option<Outgoing>,
     /// The next message goes whole, whatever its length: releases that know no pieces refuse them.
@@ -47,7 +47,7 @@ pub(super) struct RaftClient {
 }
 
 /// How one member is asked.
-struct Line {
+struct Channel {
     to: NodeId,
     group_id: u64,
     /// The epoch of the log here when the way was made.
@@ -58,18 +58,18 @@ struct Line {
 }
 
 impl RaftNetworkFactory<Types> for Network {
-    type Network = RaftClient;
+    type Network = PeerClient;
 
-    async fn new_client(&mut self, to: NodeId, member_info: &MemberInfo) -> RaftClient {
+    async fn new_client(&mut self, to: NodeId, member_info: &MemberInfo) -> PeerClient {
         let (wire, superseded) = (Arc::clone(&self.wire), self.superseded.clone());
         let disk = Arc::clone(&self.disk);
-        let line =
-            Line { to, group_id: member_info.group_id, epoch: member_info.epoch, wire, disk, superseded };
-        RaftClient { line, throughput: Throughput::default(), outgoing: None, goes_whole: false }
+        let channel =
+            Channel { to, group_id: member_info.group_id, epoch: member_info.epoch, wire, disk, superseded };
+        PeerClient { channel, sizer: PieceSizer::default(), outgoing: None, goes_whole: false }
     }
 }
 
-impl Line {
+impl Channel {
     async fn ask<E: std::error::Error>(
         &self,
         request: &Request,
@@ -78,7 +78,7 @@ impl Line {
         match ask(&*self.wire, self.to, request, timeout).await {
             Ok(Response::Superseded(by)) => {
                 self.superseded.send_if_modified(|known| std::mem::replace(known, by.max(*known)) < by);
-                Err(unreachable(format!("a later group, formed {by}, is in its place")))
+                Err(unreachable(format!("the group {by} has superseded this one")))
             }
             Ok(Response::No(why)) => Err(unreachable(why)),
             Ok(response) => Ok(response),
@@ -94,12 +94,12 @@ impl Line {
     ) -> Result<AppendEntriesResponse<NodeId>, Failed> {
         match self.ask(&Request::Append(self.group_id, rpc), timeout).await? {
             Response::Append(response) => Ok(response),
-            _ => Err(unreachable("it answered something else".to_owned())),
+            _ => Err(unreachable("the peer sent an unexpected reply".to_owned())),
         }
     }
 }
 
-impl RaftClient {
+impl PeerClient {
     /// Sends pieces of what is outgoing for half of the time, and says meanwhile that the leader is there. To be asked
     /// again: the last answer is that of the message that names them.
     async fn append_in_pieces(
@@ -107,12 +107,12 @@ impl RaftClient {
         mut rpc: AppendEntriesRequest<Types>,
         limit: Duration,
     ) -> Result<AppendEntriesResponse<NodeId>, Failed> {
-        let Self { line, throughput, outgoing, goes_whole } = self;
+        let Self { channel, sizer, outgoing, goes_whole } = self;
         let wanted = rpc.entries.pop().map(|last| last.log_id);
         rpc.entries.clear();
-        let Some(sent) = outgoing else { return line.append(rpc, limit).await };
+        let Some(sent) = outgoing else { return channel.append(rpc, limit).await };
         if sent.next(1).is_none() {
-            let response = line.ask(&Request::AppendHeld(line.group_id, rpc, sent.id), limit).await?;
+            let response = channel.ask(&Request::AppendHeld(channel.group_id, rpc, sent.id), limit).await?;
             let last = Some(sent.last);
             return match response {
                 Response::Append(AppendEntriesResponse::Success) => {
@@ -125,27 +125,27 @@ impl RaftClient {
                 Response::Append(response) => Ok(response),
                 Response::Held(held) => {
                     sent.has(held);
-                    Err(unreachable("it forgot a part of the entries".to_owned()))
+                    Err(unreachable("the peer lost a part of the entries".to_owned()))
                 }
-                _ => Err(unreachable("it answered something else".to_owned())),
+                _ => Err(unreachable("the peer sent an unexpected reply".to_owned())),
             };
         }
         let (begun, before) = (Instant::now(), rpc.prev_log_id);
         let push = async {
-            while let Some(piece) = sent.next(throughput.bytes).filter(|_| begun.elapsed() < limit / 2) {
+            while let Some(piece) = sent.next(sizer.bytes).filter(|_| begun.elapsed() < limit / 2) {
                 let length = piece.bytes.len();
-                throughput.begin();
+                sizer.begin();
                 let response =
-                    line.ask::<RaftError<NodeId>>(&Request::Piece(line.group_id, piece), limit).await?;
-                throughput.end(length);
+                    channel.ask::<RaftError<NodeId>>(&Request::Piece(channel.group_id, piece), limit).await?;
+                sizer.end(length);
                 let Response::Held(held) = response else {
-                    return Err(unreachable("it answered something else".to_owned()));
+                    return Err(unreachable("the peer sent an unexpected reply".to_owned()));
                 };
                 sent.has(held);
             }
             Ok(())
         };
-        let (led, pushed) = join(line.append(rpc, limit), push).await;
+        let (led, pushed) = join(channel.append(rpc, limit), push).await;
         match led? {
             AppendEntriesResponse::Success => {}
             response => return Ok(response),
@@ -155,16 +155,16 @@ impl RaftClient {
     }
 }
 
-impl RaftNetwork<Types> for RaftClient {
+impl RaftNetwork<Types> for PeerClient {
     async fn append_entries(
         &mut self,
         mut rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<NodeId>, Failed> {
         let limit = option.hard_ttl();
-        rpc.leader_commit = self.line.disk.syncing.visible(rpc.leader_commit);
+        rpc.leader_commit = self.channel.disk.syncing.visible(rpc.leader_commit);
         if rpc.entries.is_empty() {
-            return self.line.append(rpc, limit).await;
+            return self.channel.append(rpc, limit).await;
         }
         if !self.outgoing.as_ref().is_some_and(|outgoing| outgoing.begins(&rpc.entries)) {
             self.outgoing = Outgoing::new(&rpc.entries).map_err(unreachable)?;
@@ -172,13 +172,13 @@ impl RaftNetwork<Types> for RaftClient {
         let length = self.outgoing.as_ref().map_or(0, Outgoing::len);
         let goes_whole = std::mem::take(&mut self.goes_whole);
         // Raft takes no part of a log's beginning for an answer; that is short.
-        if length > self.throughput.bytes && rpc.prev_log_id.is_some() && !goes_whole {
+        if length > self.sizer.bytes && rpc.prev_log_id.is_some() && !goes_whole {
             return self.append_in_pieces(rpc, limit).await;
         }
-        self.throughput.begin();
-        let response = self.line.append(rpc, limit).await;
+        self.sizer.begin();
+        let response = self.channel.append(rpc, limit).await;
         if !matches!(response, Err(RPCError::Network(_))) {
-            self.throughput.end(length);
+            self.sizer.end(length);
         }
         response
     }
@@ -188,9 +188,9 @@ impl RaftNetwork<Types> for RaftClient {
         rpc: InstallSnapshotRequest<Types>,
         option: RPCOption,
     ) -> Result<InstallSnapshotResponse<NodeId>, Failed<RaftError<NodeId, InstallSnapshotError>>> {
-        match self.line.ask(&Request::Snapshot(self.line.group_id, rpc), option.hard_ttl()).await? {
+        match self.channel.ask(&Request::Snapshot(self.channel.group_id, rpc), option.hard_ttl()).await? {
             Response::Snapshot(response) => Ok(response),
-            _ => Err(unreachable("it answered something else".to_owned())),
+            _ => Err(unreachable("the peer sent an unexpected reply".to_owned())),
         }
     }
 
@@ -200,9 +200,13 @@ impl RaftNetwork<Types> for RaftClient {
         option: RPCOption,
     ) -> Result<VoteResponse<NodeId>, Failed> {
         let timeout = option.hard_ttl().max(VOTE_TIMEOUT_MIN);
-        match self.line.ask(&Request::Vote(self.line.group_id, self.line.epoch, rpc), timeout).await? {
+        match self
+            .channel
+            .ask(&Request::Vote(self.channel.group_id, self.channel.epoch, rpc), timeout)
+            .await?
+        {
             Response::Vote(response) => Ok(response),
-            _ => Err(unreachable("it answered something else".to_owned())),
+            _ => Err(unreachable("the peer sent an unexpected reply".to_owned())),
         }
     }
 

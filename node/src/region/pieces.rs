@@ -47,7 +47,7 @@ pub(super) struct Incoming {
 }
 
 /// How much comes through between two heartbeats.
-pub(super) struct Throughput {
+pub(super) struct PieceSizer {
     pub bytes: usize,
     /// Something is under way. If it still is when the next begins, it took too long.
     is_waiting: bool,
@@ -107,13 +107,13 @@ impl Incoming {
     }
 }
 
-impl Default for Throughput {
+impl Default for PieceSizer {
     fn default() -> Self {
         Self { bytes: MESSAGE_BYTES_MAX, is_waiting: false }
     }
 }
 
-impl Throughput {
+impl PieceSizer {
     /// Something is sent now.
     pub fn begin(&mut self) {
         if std::mem::replace(&mut self.is_waiting, true) {

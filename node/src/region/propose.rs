@@ -61,7 +61,7 @@ impl Member {
             return Err(NotCommitted::Refused(why));
         }
         if proposal.key == CATALOG {
-            return Err(NotCommitted::Refused("it has no key".to_owned()));
+            return Err(NotCommitted::Refused("the proposal has no key".to_owned()));
         }
         let Ok(_permit) = self.proposal_permits.try_acquire() else {
             // The asker may try elsewhere, or later.
@@ -142,7 +142,7 @@ impl Member {
             Ok(Reply::Proposed(Err(error))) => {
                 Attempt::Not { may_be_written: !is_unwritten(&error), why: error.to_string() }
             }
-            Ok(_) => not("it was answered with something else"),
+            Ok(_) => not("the peer sent an unexpected reply"),
             Err(lost) => Attempt::Not { may_be_written: lost.may_have_arrived, why: format!("{to}: {lost}") },
         }
     }
@@ -165,7 +165,7 @@ impl Member {
         let Some(held) = self.lock_key(proposal.key, deadline).await else {
             return Attempt::Not {
                 may_be_written: true,
-                why: "the same is being written already".to_owned(),
+                why: "a proposal with the same key is in progress".to_owned(),
             };
         };
         if !self.is_current(running, deadline).await {
@@ -179,7 +179,7 @@ impl Member {
             self.unlock_key(proposal.key, held);
             return not(match known.map(|known| known.epoch) > epoch {
                 true => {
-                    "the region's log lived later than this group knows, and its next epoch has not begun"
+                    "the region's log has a later epoch than this group, and its next epoch has not begun"
                 }
                 false => "entries of the region's log are lost, and its next epoch has not begun",
             });
@@ -187,7 +187,7 @@ impl Member {
         let patience = 2 * u64::try_from(self.settings.election.as_millis()).unwrap_or(u64::MAX);
         if metrics.millis_since_quorum_ack.is_some_and(|silent| silent > patience) {
             self.unlock_key(proposal.key, held);
-            return not("the leader hears no majority of the voters");
+            return not("the leader cannot reach a majority of the voters");
         }
         // What was written in a former epoch may be what was lost.
         let found = self.log.find(proposal.key).filter(|(version, _)| Some(version.epoch) == epoch);

@@ -53,7 +53,7 @@ impl Member {
         match ask(&*self.wire, leader, &Request::Release(group_id, node), limit).await {
             Ok(Response::Yes) => Ok(()),
             Ok(Response::No(why)) => Err(format!("the leader refuses: {why}")),
-            Ok(_) => Err("the leader does not know how".to_owned()),
+            Ok(_) => Err("the leader does not support the removal of members".to_owned()),
             Err(lost) => Err(format!("the leader does not answer: {lost}")),
         }
     }

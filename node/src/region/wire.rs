@@ -110,7 +110,7 @@ impl Wire for Linked {
         let peer = Peer::of(&self.view.borrow(), to);
         let link = self.link.clone();
         Box::pin(async move {
-            let unknown = || Lost { may_have_arrived: false, why: format!("nobody knows where {to} is") };
+            let unknown = || Lost { may_have_arrived: false, why: format!("the address of {to} is unknown") };
             let peer = peer.ok_or_else(unknown)?;
             link.call(peer, call, timeout).await.map_err(|error| Lost {
                 may_have_arrived: !matches!(

@@ -24,7 +24,7 @@ pub async fn set_draining(
 ) -> Result<DrainStatus, CommandError> {
     let Some(routes) = routes else {
         if body.pop {
-            let why = "this node has no [anycast], so nothing empties its PoP".to_owned();
+            let why = "this node has no [anycast], so it cannot drain its PoP".to_owned();
             return Err(CommandError::Failed(why));
         }
         said.send_replace(draining);

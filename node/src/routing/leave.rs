@@ -99,7 +99,7 @@ impl Routing {
         match timeout_at(limit, told).await {
             Ok(()) => tracing::info!("routes are withdrawn, and traffic is gone"),
             Err(_) => {
-                tracing::warn!("routes are withdrawn; traffic still comes, and is not waited for any longer")
+                tracing::warn!("routes are withdrawn; traffic still arrives, but the time limit has passed")
             }
         }
     }

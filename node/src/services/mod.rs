@@ -200,7 +200,7 @@ fn update(
     for listed in list {
         let view = view(listed, &services, &errors);
         if let Some(problem) = &view.problem {
-            tracing::error!(service = view.name, problem, "a service is not as it was set");
+            tracing::error!(service = view.name, problem, "a service is not served as configured");
         }
         views.insert(view);
     }

@@ -197,15 +197,18 @@ impl Registry {
     }
 
     fn read(&self, change: &ServiceChange, before: Option<(Hlc, Arc<ServiceSettings>)>) -> Override {
-        let (parsed, problem) =
-            match change.definition.as_deref().map(|text| (self.parse)(&change.name, text)) {
-                None => (None, None),
-                Some(Ok(settings)) => (Some((change.at, Arc::new(settings))), None),
-                Some(Err(why)) => {
-                    tracing::error!(service = change.name, why, "a definition is not understood here");
-                    (before, Some(why))
-                }
-            };
+        let (parsed, problem) = match change
+            .definition
+            .as_deref()
+            .map(|text| (self.parse)(&change.name, text))
+        {
+            None => (None, None),
+            Some(Ok(settings)) => (Some((change.at, Arc::new(settings))), None),
+            Some(Err(why)) => {
+                tracing::error!(service = change.name, why, "this node cannot parse a service definition");
+                (before, Some(why))
+            }
+        };
         Override { definition: change.definition.clone(), problem, parsed }
     }
 
@@ -213,7 +216,7 @@ impl Registry {
         let overrides = self.overrides.get(name);
         let misread = overrides.and_then(|overrides| overrides.problem.as_ref()).map(|why| match settings {
             Some(_) => format!(
-                "this node goes on with what it knew, as it does not understand the definition: {why}"
+                "this node keeps the previous settings, because it does not understand the definition: {why}"
             ),
             None => format!("this node does not understand the definition: {why}"),
         });

@@ -322,8 +322,8 @@ impl World {
 
     /// Cuts all ways between the two sides.
     pub fn cut(&self, one: &[u8], other: &[u8]) {
-        let ways = one.iter().flat_map(|a| other.iter().map(|b| (id(*a), id(*b))));
-        self.net.cut.lock().extend(ways.flat_map(|(a, b)| [(a, b), (b, a)]));
+        let pairs = one.iter().flat_map(|a| other.iter().map(|b| (id(*a), id(*b))));
+        self.net.cut.lock().extend(pairs.flat_map(|(a, b)| [(a, b), (b, a)]));
     }
 
     pub fn mend(&self) {
