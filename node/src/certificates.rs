@@ -18,7 +18,7 @@ use crate::{
     acme::{
         Acme, Channels, Exchange, OTHER_SECRET, Orderer, Peers, Prove, Settings, Source, UploadError, Uploads,
     },
-    admin::{self, ApiError, CertificateSource, CertificateStatus, ServiceViews},
+    admin::{self, ApiError, CertificateSource, CertificateStatus},
     anycast::dns,
     clock::Clock,
     front::{self, Managed},
@@ -26,6 +26,7 @@ use crate::{
     mesh::Mesh,
     region::GroupStatus,
     secret::ClusterSecret,
+    services::ServiceViews,
 };
 
 /// What is known of certificates, and what it is sealed with on its way to other nodes.

@@ -108,7 +108,7 @@ pub(super) async fn set_draining<const DRAINING: bool>(
     State(api): State<Api>,
     JsonBody(body): JsonBody<DrainBody>,
 ) -> Answer<Json<DrainStatus>> {
-    api.set_draining(DRAINING, body).await.map(Json)
+    api.state.set_draining(DRAINING, body).await.map(Json)
 }
 
 fn undecided() -> ApiError {

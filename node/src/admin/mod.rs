@@ -10,7 +10,6 @@ mod api;
 mod auth;
 mod buckets;
 mod certificates;
-mod commands;
 mod connections;
 mod dashboard;
 mod error;
@@ -18,6 +17,7 @@ mod extract;
 mod mesh;
 mod node;
 mod openapi;
+mod operations;
 mod overview;
 mod purge;
 mod router;
@@ -33,7 +33,6 @@ mod telemetry;
 mod tests;
 mod tokens;
 mod vendors;
-mod views;
 
 use std::{
     io,
@@ -42,12 +41,8 @@ use std::{
     time::Duration,
 };
 
-use starling_proto::{Key, cache::key::KeyRules, members::View, traffic::Advert};
-use tokio::{
-    net::TcpListener,
-    sync::{mpsc, watch},
-    task::JoinSet,
-};
+use starling_proto::{Key, members::View, traffic::Advert};
+use tokio::{net::TcpListener, sync::watch, task::JoinSet};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
@@ -57,23 +52,18 @@ pub use aliases::add_route_aliases;
 pub use announce::{DrainBody, DrainState, DrainStatus, PopStatus, RoutesReport};
 pub use api::{PurgeBody, PurgesReport, WarmBody, WarmResult};
 pub use certificates::{CertificateSet, CertificateSource, CertificateStatus, Certificates};
-pub use commands::{Command, CommandError};
 pub use error::{ApiError, ErrorBody};
 pub use mesh::{PeerState, PeerStatus, PeersReport, RingNode, RingReport};
+pub use operations::{Control, ControlError, Operation, Operations};
 pub use purge::names::target_url;
-pub use services::{CheckService, ServiceSet, ServiceSource, ServiceStatus};
+pub use services::{ServiceSet, ServiceStatus};
 pub use status::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, StatusReport, StoreStatus};
 pub use tokens::{TokenChange, TokenStatus};
-pub use views::ServiceViews;
 
 pub use crate::purges::{Applied, PurgeReceipt, PurgeRequest, Wait};
+pub use crate::services::{CheckService, ServiceSource, ServiceView, ServiceViews};
 
-use crate::{
-    bucket::{BucketSettings, Buckets},
-    clock::Clock,
-    metrics::Metrics,
-    tokens::Tokens,
-};
+use crate::{bucket::Buckets, clock::Clock, metrics::Metrics, purges::Purger, tokens::Tokens};
 
 /// What it may take until a region's group has let go of a member.
 pub const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -96,39 +86,15 @@ pub struct TargetUrl {
     pub path_and_query: String,
 }
 
-/// What the API knows of a service, to tell it and to normalise URLs as its cache keys are.
-#[derive(Clone, Debug, Default)]
-pub struct ServiceView {
-    /// Its name.
-    pub name: String,
-    /// The hosts it answers for; none when it is not served.
-    pub hosts: Vec<String>,
-    /// Its origins' URLs.
-    pub origins: Vec<String>,
-    /// Its bucket, if it has one.
-    pub bucket: Option<BucketSettings>,
-    /// Whether it sends clients to HTTPS.
-    pub https_only: bool,
-    /// How its keys are made.
-    pub key: KeyRules,
-    /// What clients of other CDNs call it, beside its name and hosts.
-    pub purge_ids: Vec<String>,
-    /// Who said last what it is.
-    pub source: ServiceSource,
-    /// It as TOML, if it is of the mesh.
-    pub definition: Option<String>,
-    /// Why it is not served, or not as it was set last; for people.
-    pub problem: Option<String>,
-}
-
 /// Finds the key of a URL's object.
 pub type KeyOf = Arc<dyn Fn(&TargetUrl) -> Option<Key> + Send + Sync>;
 
 /// How the API reaches the rest of the node.
 #[derive(Clone)]
 pub struct AdminState {
-    /// Where commands go.
-    pub commands: mpsc::Sender<Command>,
+    pub purges: Arc<dyn Purger>,
+    pub control: Arc<dyn Control>,
+    pub operations: Operations,
     /// The status of now; cheap, never blocks.
     pub status: Arc<dyn Fn() -> StatusReport + Send + Sync>,
     /// The services of now.

@@ -18,10 +18,9 @@ use starling_proto::{
     members::{Load, Status, View},
     wire::{Call, Reply},
 };
-use tokio::{sync::oneshot, time::timeout};
 
 use super::{
-    AdminState, Answer, Api, ApiError, Command, DrainBody, DrainStatus, PeerState, StatusReport,
+    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, PeerState, StatusReport,
     announce::WithAliases, extract::JsonBody,
 };
 use crate::{
@@ -169,11 +168,7 @@ impl AdminState {
 
     async fn execute(&self, request: Relayed) -> Result<Value, String> {
         let Relayed::Drain { draining, body } = request else { return Ok(self.report()) };
-        let (reply, answer) = oneshot::channel();
-        let command = Command::SetDraining { draining, body, reply };
-        self.commands.try_send(command).map_err(|_| "it is busy or stopping")?;
-        let answer = timeout(DRAIN_TIMEOUT, answer).await.map_err(|_| "it did not answer in time")?;
-        Ok(json!(answer.map_err(|_| "it is stopping")?.map_err(|error| error.to_string())?))
+        Ok(json!(self.set_draining(draining, body).await.map_err(|error| error.message)?))
     }
 
     /// The size of a report depends neither on the number of services nor on that of PoPs.

@@ -62,7 +62,7 @@ pub(super) async fn receipt(
 }
 
 pub(super) async fn receipts(State(api): State<Api>) -> Answer<Json<PurgesReport>> {
-    Ok(Json(PurgesReport { purges: api.receipts().await? }))
+    Ok(Json(PurgesReport { purges: api.state.purges.receipts() }))
 }
 
 /// Checks a purge against the services there are, and against those of them that its sender may touch: others are

@@ -1,7 +1,7 @@
 //! `/v1/services`: what is served, and changes of it in all of the mesh.
 //!
 //! A definition is the table of one `[[services]]`, as TOML or as JSON of the same keys; it is kept as TOML. What it
-//! may say is known elsewhere, and asked for by [`CheckService`].
+//! may say is known elsewhere, and asked for by [`super::CheckService`].
 
 use std::sync::Arc;
 
@@ -15,28 +15,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Answer, Api, ApiError, ServiceView,
-    auth::Permit,
+    Answer, Api, ApiError, ServiceSource, ServiceView,
     extract::{body_of, demand_type, json},
 };
 use crate::tokens::Scope;
 
 #[cfg(test)]
 mod tests;
-
-/// Says whether a service may be set like this, by name and TOML; the error is for people.
-pub type CheckService = Arc<dyn Fn(&str, &str) -> Result<(), String> + Send + Sync>;
-
-/// Who said last what a service is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum ServiceSource {
-    /// The node's own configuration.
-    #[default]
-    File,
-    /// The mesh, at run time.
-    Mesh,
-}
 
 /// A service.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]

@@ -1,6 +1,7 @@
 //! The API over a real socket, with a node behind it that notes what it is asked.
 
 mod connections;
+pub(super) mod fake;
 mod openapi;
 mod purge;
 mod vendors;
@@ -24,7 +25,10 @@ use starling_proto::{
 };
 
 use super::*;
-use crate::tokens::{Scope, Token, TokenSecret};
+use crate::{
+    records::CommitError,
+    tokens::{Scope, Token, TokenSecret},
+};
 
 struct Node {
     address: SocketAddr,
@@ -58,7 +62,7 @@ fn service(name: &str, hosts: &[&str]) -> ServiceView {
     }
 }
 
-fn token(name: &str, scope: Scope, services: Option<&str>) -> Token {
+pub(super) fn token(name: &str, scope: Scope, services: Option<&str>) -> Token {
     let hash = blake3::hash(name.as_bytes());
     Token {
         name: name.to_owned(),
@@ -151,89 +155,15 @@ impl Node {
         let listen = vec![SocketAddr::from(([127, 0, 0, 1], 0))];
         let admin = Admin::bind(Settings { listen, hosts: vec!["ops.example".to_owned()], tokens }).unwrap();
         let address = admin.addresses()[0];
-        let (commands, mut asked) = mpsc::channel(4);
-        let draining = Arc::new(Mutex::new(false));
-        let (_, services) = watch::channel(Arc::new(super::ServiceViews::from_iter([
+        let services = [
             service("shop", &["shop.example", "*.shop.example"]),
             service("blog", &["*"]),
             ServiceView { purge_ids: vec!["E2NEWS".to_owned()], ..service("news", &["news.example"]) },
-        ])));
-        let shown = Arc::clone(&draining);
-        let status = move || StatusReport {
-            node: "n1".to_owned(),
-            region: "eu".to_owned(),
-            ready: true,
-            draining: *shown.lock(),
-            ..StatusReport::default()
-        };
-        let view = Arc::new(view());
-        let state = AdminState {
-            buckets: crate::bucket::Buckets::none(),
-            commands,
-            status: Arc::new(status),
-            services,
-            check: Arc::new(|_, _| Ok(())),
-            view: Arc::new(move || Arc::clone(&view)),
-            key_of: Arc::new(|url| (url.authority == "shop.example").then(|| Key::of(&url.path_and_query))),
-            follow: Arc::new(|_, _| Err(crate::telemetry::FollowError::Busy)),
-            alerts: Arc::new(Vec::new),
-            routes: Arc::new(|| None),
-            adverts: Arc::new(|| None),
-            analytics: None,
-            clock: Clock::start(),
-            metrics: Arc::default(),
-            certificates: Arc::new(NoCertificates),
-        };
-        let stop = CancellationToken::new();
-        let purges = Arc::new(Mutex::new(Vec::new()));
-        let waits = Arc::new(Mutex::new(Vec::new()));
-        let (noted, waited) = (Arc::clone(&purges), Arc::clone(&waits));
-        let mut tasks = JoinSet::new();
+        ];
+        let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
+        let (node, state) = fake::FakeNode::start(services, &stop);
         tasks.spawn(admin.run(state, stop.clone()));
-        tasks.spawn(async move {
-            let mut slow = Vec::new();
-            while let Some(command) = asked.recv().await {
-                match command {
-                    Command::Purge { request, reply } => {
-                        let answer = purge::answer(&request);
-                        noted.lock().push(request);
-                        // Without an answer the reply is dropped, as by a node that goes away.
-                        if let Some(answer) = answer {
-                            let _ = reply.send(answer);
-                        }
-                    }
-                    Command::Receipt { id, wait, timeout, reply } => {
-                        let id = id.to_string();
-                        let known = (id == KNOWN).then(|| receipt(Some(KNOWN)));
-                        waited.lock().push((id, wait, timeout));
-                        let _ = reply.send(Ok(known));
-                    }
-                    Command::Receipts { reply } => {
-                        let _ = reply.send(Ok(vec![receipt(Some(KNOWN))]));
-                    }
-                    Command::SetDraining { draining: to, body, reply } => {
-                        *draining.lock() = to && !body.pop;
-                        let state = if body.pop { DrainState::Staged } else { DrainState::Draining };
-                        let status = DrainStatus { draining: to && !body.pop, state, notes: Vec::new() };
-                        let _ = reply.send(Ok(if to { status } else { DrainStatus::default() }));
-                    }
-                    // It takes as long as the test.
-                    Command::Warm { urls, reply } if urls[0].path_and_query == "/slow" => {
-                        slow.push(reply);
-                        waited.lock().push(("/slow".to_owned(), Wait::Applied, Duration::MAX));
-                    }
-                    Command::Warm { reply, .. } => drop(reply),
-                    Command::SetService { reply, .. } => drop(reply),
-                    Command::RemovePeer { node, reply } => {
-                        let _ = reply.send(Ok(node == "old-1"));
-                    }
-                    Command::Reload { reply } => {
-                        let _ = reply.send(Ok(vec!["[limits] has changed".to_owned()]));
-                    }
-                }
-            }
-        });
-        Self { address, stop, tasks, purges, waits }
+        Self { address, stop, tasks, purges: Arc::clone(&node.purges), waits: Arc::clone(&node.waits) }
     }
 
     async fn send(

@@ -10,11 +10,11 @@ use starling_proto::{
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    admin::ServiceViews,
     bucket::{BucketError, BucketSettings, Host, Member, Progress},
     identity::NodeSettings,
     purges::{Purges, Wait},
     records::CommitError,
+    services::ServiceViews,
 };
 
 /// A write waits this long for all live nodes.

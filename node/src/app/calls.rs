@@ -9,13 +9,19 @@ use starling_proto::{
 use tokio::{sync::Semaphore, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
+use super::core::Core;
 use crate::{
-    admin::AdminState, analytics::Analytics, certificates::Certificates, link::IncomingCall, mesh::Prober,
-    purges::Replication, telemetry::Telemetry,
+    admin::AdminState,
+    analytics::Analytics,
+    certificates::Certificates,
+    link::IncomingCall,
+    mesh::{Mesh, Prober},
+    purges::Replication,
+    telemetry::Telemetry,
 };
 
 /// So many calls for analytics and the admin API run at a time. The rest of their class waits.
-pub const OPERATOR_CALLS_MAX: usize = 128;
+const OPERATOR_CALLS_MAX: usize = 128;
 
 /// Returns the class of a call and the limit of calls in progress for that class, so that no class can starve another.
 fn class(call: &Call) -> (&'static str, usize) {
@@ -36,18 +42,37 @@ fn class(call: &Call) -> (&'static str, usize) {
 }
 
 pub struct Calls {
-    pub prober: Prober,
-    pub replication: Replication,
-    pub certificates: Option<Certificates>,
-    pub telemetry: Telemetry,
-    pub analytics: Analytics,
-    pub admin: AdminState,
-    pub operator_permits: Semaphore,
+    prober: Prober,
+    replication: Replication,
+    certificates: Option<Certificates>,
+    telemetry: Telemetry,
+    analytics: Analytics,
+    admin: AdminState,
+    operator_permits: Semaphore,
     /// Ends the calls for analytics and the admin API, which stop before the link does.
-    pub stop_operator: CancellationToken,
+    stop_operator: CancellationToken,
 }
 
 impl Calls {
+    pub fn new(
+        core: &Core,
+        mesh: &Mesh,
+        certificates: Option<Certificates>,
+        analytics: Analytics,
+        admin: AdminState,
+    ) -> Self {
+        Self {
+            prober: mesh.prober.clone(),
+            replication: mesh.replication.clone(),
+            certificates,
+            telemetry: core.telemetry.clone(),
+            analytics,
+            admin,
+            operator_permits: Semaphore::new(OPERATOR_CALLS_MAX),
+            stop_operator: core.stop.child_token(),
+        }
+    }
+
     /// Returns a handler that never waits. Dropping it aborts the calls in progress.
     pub fn into_handler(self) -> impl FnMut(IncomingCall) + Send {
         let (this, mut classes) = (Arc::new(self), HashMap::<_, JoinSet<()>>::new());

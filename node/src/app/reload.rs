@@ -3,20 +3,27 @@
 //!
 //! The sources are read as at the start. What is wrong with them is told, and everything stays as it was.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 
+use super::{core::Core, listeners::Listeners};
 use crate::{
     access_log::AccessLog,
     acme::Acme,
     config::{self, Config, Sources},
-    front::{CertificateError, Certificates, Change},
+    front::{CertificateError, Certificates},
+    gossip::Gossip,
+    identity::Identity,
     mesh::MeshSettings,
-    routing::{self, Reloader},
-    services::FileServices,
+    process::service_manager,
+    routing::{self, Reloader, Routing},
+    services::{FileServices, Reconciler},
     telemetry::Telemetry,
 };
+
+/// The sources of a node's configuration, and the result of [`fixed`] at its start.
+pub type Started = (Sources, BTreeMap<&'static str, String>);
 
 /// Reads the configuration again.
 pub struct Reload {
@@ -26,35 +33,13 @@ pub struct Reload {
     /// Those of the admin API.
     admin_certificates: Certificates,
     acme: Acme,
-    ticket: RenewTicket,
+    identity: Arc<Identity>,
+    gossip: Option<Gossip>,
     access_log: AccessLog,
     telemetry: Telemetry,
     routes: Reloader,
     /// What only a start takes over, by section, as it was when that was told last.
     fixed: Mutex<BTreeMap<&'static str, String>>,
-}
-
-/// Reads the ticket in this file; if it is good, the mesh is shown it once the change is made. The error is for people.
-pub type RenewTicket = Box<dyn Fn(&Path) -> Result<Change, String> + Send + Sync>;
-
-/// What a reload hands out.
-pub struct Targets {
-    /// Who serves the services of the file.
-    pub services: FileServices,
-    /// What clients are shown.
-    pub certificates: Certificates,
-    /// What callers of the admin API are shown.
-    pub admin_certificates: Certificates,
-    /// Certificates that come by themselves.
-    pub acme: Acme,
-    /// Who shows the ticket.
-    pub ticket: RenewTicket,
-    /// What is to open its file anew.
-    pub access_log: AccessLog,
-    /// Sends logs, traces and alerts.
-    pub telemetry: Telemetry,
-    /// Who announces, and answers queries.
-    pub routes: Reloader,
 }
 
 /// The sections that only a start takes over, each in a form that shows a change.
@@ -79,30 +64,52 @@ pub fn fixed(config: &Config) -> BTreeMap<&'static str, String> {
 }
 
 impl Reload {
-    /// For a node that was started with these. Without sources nothing but files is read again.
+    /// Without sources, a reload only reads the certificates again and reopens the access log.
     pub fn new(
-        started: Option<(Sources, BTreeMap<&'static str, String>)>,
-        Targets { services, certificates, admin_certificates, acme, ticket, access_log, telemetry, routes }: Targets,
+        started: Option<Started>,
+        core: &Core,
+        listeners: &Listeners,
+        services: &Reconciler,
+        routing: &Routing,
+        acme: &Acme,
     ) -> Self {
         let (sources, fixed) = started.unzip();
-        let fixed = fixed.unwrap_or_default();
-        let fixed = Mutex::new(fixed);
         Self {
             sources,
-            services,
-            certificates,
-            admin_certificates,
-            acme,
-            ticket,
-            access_log,
-            telemetry,
-            routes,
-            fixed,
+            services: services.of_file(),
+            certificates: listeners.front.certificates(),
+            admin_certificates: listeners.admin_certificates.clone(),
+            acme: acme.clone(),
+            identity: Arc::clone(&core.identity),
+            gossip: core.mesh.as_ref().map(|mesh| mesh.gossip.clone()),
+            access_log: core.access_log.clone(),
+            telemetry: core.telemetry.clone(),
+            routes: routing.reloader(),
+            fixed: Mutex::new(fixed.unwrap_or_default()),
         }
     }
 
+    /// Reloads on a blocking thread, and reports the result to the log and the service manager.
+    pub async fn run(self: Arc<Self>) -> Result<Vec<String>, String> {
+        service_manager::reloading();
+        let reloaded = tokio::task::spawn_blocking(move || self.apply()).await;
+        let reloaded = reloaded.unwrap_or_else(|error| Err(format!("the reload task failed: {error}")));
+        match &reloaded {
+            Ok(notes) => {
+                tracing::info!("the node has reloaded its configuration and reopened the access log");
+                notes.iter().for_each(|note| tracing::warn!("{note}"));
+            }
+            Err(error) => tracing::error!(error, "the reload failed, so all stays as it was"),
+        }
+        service_manager::ready(match &reloaded {
+            Ok(_) => "ready",
+            Err(_) => "ready; the last reload failed, the log says why",
+        });
+        reloaded
+    }
+
     /// Takes over what can be. Answers with what waits for a restart; the error is for people.
-    pub fn run(&self) -> Result<Vec<String>, String> {
+    fn apply(&self) -> Result<Vec<String>, String> {
         // One at a time, whoever asks.
         let mut before = self.fixed.lock();
         self.access_log.reopen();
@@ -115,8 +122,9 @@ impl Reload {
         let of_admin = config.as_ref().map(|config| config.admin_certificate.clone().into_iter().collect());
         let mut changes = vec![read(&self.certificates, named)?, read(&self.admin_certificates, of_admin)?];
         let mesh = config.as_ref().and_then(|config| config.mesh.as_ref());
-        if let Some(file) = mesh.and_then(|mesh| mesh.ticket.as_deref()) {
-            changes.push((self.ticket)(file)?);
+        if let Some((file, gossip)) = mesh.and_then(|mesh| mesh.ticket.as_deref()).zip(self.gossip.clone()) {
+            let ticket = self.identity.renewed(file).map_err(|error| error.to_string())?;
+            changes.push(Box::new(move || gossip.renew_ticket(ticket)));
         }
         // From here on nothing can be wrong.
         changes.into_iter().for_each(|change| change());

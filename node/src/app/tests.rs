@@ -1,6 +1,9 @@
 //! Nodes that stand alone, in this process.
 
-use std::io::{Read, Write};
+use std::{
+    io::{Read, Write},
+    net::SocketAddr,
+};
 
 use super::*;
 use crate::config::{self, Override, Sources};

@@ -38,6 +38,7 @@ mod types;
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use starling_proto::{
     NodeId,
@@ -216,6 +217,37 @@ impl Purges {
             }
         }));
         Ok(PurgeReceipt { complete: true, ..PurgeReceipt::default() })
+    }
+}
+
+/// The methods of [`Purges`] that the admin API calls. Its tests substitute a script.
+pub trait Purger: Send + Sync {
+    fn purge(&self, request: PurgeRequest) -> BoxFuture<'_, Result<PurgeReceipt, CommitError>>;
+    fn receipt(
+        &self,
+        id: EntryId,
+        wait: Wait,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Option<PurgeReceipt>, CommitError>>;
+    fn receipts(&self) -> Vec<PurgeReceipt>;
+}
+
+impl Purger for Purges {
+    fn purge(&self, request: PurgeRequest) -> BoxFuture<'_, Result<PurgeReceipt, CommitError>> {
+        Box::pin(Self::purge(self, request))
+    }
+
+    fn receipt(
+        &self,
+        id: EntryId,
+        wait: Wait,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Option<PurgeReceipt>, CommitError>> {
+        Box::pin(Self::receipt(self, id, wait, timeout))
+    }
+
+    fn receipts(&self) -> Vec<PurgeReceipt> {
+        Self::receipts(self)
     }
 }
 

@@ -195,6 +195,18 @@ impl Group {
         self.0.release(node, timeout).await
     }
 
+    /// Releases the member with this name or id. Returns whether there was one.
+    pub async fn remove(&self, node: &str, timeout: Duration) -> Result<bool, String> {
+        let names = self.0.status.borrow().names.clone();
+        if names.is_empty() {
+            return Err("it does not know the members of its region's group yet".to_owned());
+        }
+        match names.iter().find(|(id, name)| *name == node || id.to_string() == node) {
+            Some((id, _)) => self.release(*id, timeout).await.map(|()| true),
+            None => Ok(false),
+        }
+    }
+
     /// Answers [`Call::Group`], [`Call::Propose`] and [`Call::Head`].
     pub async fn answer(&self, from: NodeId, call: Call) -> Reply {
         self.0.answer(from, call).await

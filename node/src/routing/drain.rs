@@ -6,7 +6,7 @@ use starling_proto::traffic::{Drain, DrainStep};
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
-    admin::{CommandError, DrainBody, DrainState, DrainStatus},
+    admin::{ControlError, DrainBody, DrainState, DrainStatus},
     anycast::{DrainScope, Routes, Snapshot},
     channels::seen,
 };
@@ -18,16 +18,16 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(7);
 /// Drains the node or its PoP, or ends that. Without routes the node only says that it is not ready.
 pub async fn set_draining(
     routes: Option<Routes>,
-    said: &watch::Sender<bool>,
+    is_draining: watch::Sender<bool>,
     draining: bool,
     body: DrainBody,
-) -> Result<DrainStatus, CommandError> {
+) -> Result<DrainStatus, ControlError> {
     let Some(routes) = routes else {
         if body.pop {
             let why = "this node has no [anycast], so it cannot drain its PoP".to_owned();
-            return Err(CommandError::Failed(why));
+            return Err(ControlError::Failed(why));
         }
-        said.send_replace(draining);
+        is_draining.send_replace(draining);
         let state = if draining { DrainState::Draining } else { DrainState::Off };
         return Ok(DrainStatus { draining, state, notes: Vec::new() });
     };
@@ -39,7 +39,7 @@ pub async fn set_draining(
             Ok(status(&news, what))
         }
         Some(news) => Ok(status(&news, what)),
-        None => Err(CommandError::Unavailable("it ends".to_owned())),
+        None => Err(ControlError::Unavailable("the node is stopping".to_owned())),
     }
 }
 

@@ -12,6 +12,7 @@ pub mod limits;
 mod registry;
 #[cfg(test)]
 mod tests;
+mod views;
 
 use std::{
     collections::{HashMap, HashSet},
@@ -28,8 +29,9 @@ use tokio::sync::{Notify, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use self::registry::{Listed, Parse, Registry};
+pub(crate) use self::views::id_of;
+pub use self::views::{ServiceSource, ServiceView, ServiceViews};
 use crate::{
-    admin::{CheckService, ServiceSource, ServiceView, ServiceViews},
     channels::seen,
     clock::Clock,
     edge::{Edge, Service, ServiceSettings, Services, ServicesError},
@@ -39,6 +41,9 @@ use crate::{
 
 /// Time for a change that is committed to reach this node's own edge, before whoever set it is answered.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Says whether a service may be set like this, by name and TOML; the error is for people.
+pub type CheckService = Arc<dyn Fn(&str, &str) -> Result<(), String> + Send + Sync>;
 
 /// Follows the catalog, and has the edge serve what it says.
 pub struct Reconciler {

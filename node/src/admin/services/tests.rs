@@ -5,48 +5,24 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper_util::{client::legacy::Client, rt::TokioExecutor};
-use parking_lot::Mutex;
 use serde_json::{Value, json};
-use starling_proto::{
-    members::View,
-    purge::{EntryId, Region, Version},
-};
-use tokio::{
-    sync::{mpsc, watch},
-    task::JoinSet,
-};
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::{
-    admin::{Admin, AdminState, Command, CommandError, Settings, StatusReport},
-    clock::Clock,
-    tokens::{Token, TokenSecret},
+    admin::{
+        Admin, Settings,
+        tests::{fake::FakeNode, token},
+    },
+    tokens::Token,
 };
-
-type SeenCalls = Arc<Mutex<Vec<(String, Option<String>)>>>;
 
 struct Node {
     address: SocketAddr,
-    /// The changes that were asked for.
-    asked: SeenCalls,
+    fake: Arc<FakeNode>,
     stop: CancellationToken,
     tasks: JoinSet<()>,
-}
-
-fn view() -> View {
-    panic!("nobody asks who is in the mesh")
-}
-
-fn token(name: &str, scope: Scope, services: Option<&str>) -> Token {
-    let hash = blake3::hash(name.as_bytes());
-    Token {
-        name: name.to_owned(),
-        hash,
-        scopes: vec![scope],
-        services: services.map(|s| vec![s.to_owned()]),
-        secret: Some(TokenSecret::new(name)),
-    }
 }
 
 impl Node {
@@ -65,57 +41,14 @@ impl Node {
             definition: Some("hosts = 'blog.org'".to_owned()),
             ..named("blog")
         };
-        let views =
-            watch::Sender::new(Arc::new(crate::admin::ServiceViews::from_iter([named("shop"), blog])));
-        let (commands, mut taken) = mpsc::channel(4);
-        let state = AdminState {
-            follow: Arc::new(|_, _| Err(crate::telemetry::FollowError::Busy)),
-            alerts: Arc::new(Vec::new),
-            buckets: crate::bucket::Buckets::none(),
-            routes: Arc::new(|| None),
-            adverts: Arc::new(|| None),
-            commands,
-            status: Arc::new(StatusReport::default),
-            services: views.subscribe(),
-            check: Arc::new(|name, text| match text.contains("wrong") {
-                true => Err(format!("service {name}: it is wrong\nservice {name}: in two ways")),
-                false => Ok(()),
-            }),
-            view: Arc::new(|| Arc::new(view())),
-            key_of: Arc::new(|_| None),
-            analytics: None,
-            clock: Clock::start(),
-            metrics: Arc::default(),
-            certificates: Arc::new(crate::admin::tests::NoCertificates),
-        };
-        let (asked, stop, mut tasks) = (SeenCalls::default(), CancellationToken::new(), JoinSet::new());
-        tasks.spawn(admin.run(state, stop.clone()));
-        let noted = Arc::clone(&asked);
-        tasks.spawn(async move {
-            while let Some(command) = taken.recv().await {
-                let Command::SetService { name, definition, reply } = command else { panic!("{command:?}") };
-                let mut list = crate::admin::ServiceViews::clone(&views.borrow());
-                list.remove(&name);
-                if definition.is_some() {
-                    let problem = name.starts_with("late").then(|| "it lost".to_owned());
-                    list.insert(ServiceView { name: name.clone(), problem, ..ServiceView::default() });
-                }
-                views.send_replace(Arc::new(list));
-                if name == "gone" {
-                    // Without an answer, as by a node that goes away.
-                    noted.lock().push((name, definition));
-                    continue;
-                }
-                let version = Version { epoch: 0x19a, index: 7 };
-                let _ = reply.send(match name.as_str() {
-                    "busy" => Err(CommandError::Unavailable("no quorum".to_owned())),
-                    "full" => Err(CommandError::Failed("the disk is full".to_owned())),
-                    _ => Ok(EntryId { region: Region::new("eu"), version }),
-                });
-                noted.lock().push((name, definition));
-            }
+        let (stop, mut tasks) = (CancellationToken::new(), JoinSet::new());
+        let (fake, mut state) = FakeNode::start([named("shop"), blog], &stop);
+        state.check = Arc::new(|name, text| match text.contains("wrong") {
+            true => Err(format!("service {name}: it is wrong\nservice {name}: in two ways")),
+            false => Ok(()),
         });
-        Self { address, asked, stop, tasks }
+        tasks.spawn(admin.run(state, stop.clone()));
+        Self { address, fake, stop, tasks }
     }
 
     async fn send(&self, method: &str, path: &str, fields: &[(&str, &str)], body: &str) -> (u16, Value) {
@@ -181,7 +114,7 @@ async fn a_service_is_created_changed_and_deleted() {
         ("more", None),
     ];
     let asked = asked.map(|(name, text)| (name.to_owned(), text.map(str::to_owned)));
-    assert_eq!(*node.asked.lock(), asked);
+    assert_eq!(*node.fake.service_changes.lock(), asked);
     node.stop().await;
 }
 
@@ -193,7 +126,7 @@ async fn a_definition_in_json_is_kept_as_toml() {
                    "origins": [{"url": "http://a", "weight": 2}]}"#;
     let json = [("content-type", "application/json; charset=utf-8")];
     assert_eq!(node.send("POST", "/v1/services", &json, body).await.0, 201);
-    let (name, kept) = node.asked.lock()[0].clone();
+    let (name, kept) = node.fake.service_changes.lock()[0].clone();
     let kept: toml::Table = kept.unwrap().parse().expect("it is TOML");
     assert_eq!((name.as_str(), kept["policy"]["default_ttl_ms"].as_str()), ("new", Some("1m")));
     assert_eq!(serde_json::to_value(&kept).unwrap(), serde_json::from_str::<Value>(body).unwrap());
@@ -216,7 +149,7 @@ async fn what_is_wrong_is_told_and_nothing_is_set() {
         assert_eq!(node.send("PUT", "/v1/services/new", fields, "hosts = '*'").await.0, 415);
     }
     assert_eq!(node.toml("PUT", "/v1/services/new", &"#".repeat(2 << 20)).await.0, 413);
-    assert!(node.asked.lock().is_empty());
+    assert!(node.fake.service_changes.lock().is_empty());
     node.stop().await;
 }
 
@@ -262,7 +195,7 @@ async fn only_who_may_do_all_sets_services_and_reads_definitions() {
         }
     }
     assert_eq!(node.toml("PUT", "/v1/services/blog", "").await.0, 401);
-    assert_eq!(node.asked.lock().len(), 3);
+    assert_eq!(node.fake.service_changes.lock().len(), 3);
     let bearer = bearer("blog-token-000000");
     assert_eq!(node.send("GET", "/v1/services/shop", &[("authorization", &bearer)], "").await.0, 403);
     node.stop().await;

@@ -5,20 +5,18 @@ use std::collections::BTreeSet;
 use super::*;
 
 /// What the node behind the API says to a purge: it goes by its first tag.
-pub(super) fn answer(request: &PurgeRequest) -> Option<Result<PurgeReceipt, CommandError>> {
+pub(super) fn answer(request: &PurgeRequest) -> Option<Result<PurgeReceipt, CommitError>> {
     let Some(Selector::Tag(tag)) = request.selectors.first() else {
         return Some(Ok(receipt(Some(KNOWN))));
     };
     match tag.as_str() {
         "accepted" => Some(Ok(receipt(None))),
         "late" => Some(Ok(PurgeReceipt { complete: false, ..receipt(Some(KNOWN)) })),
-        "no-quorum" => Some(Err(CommandError::NoQuorum("the region eu has no quorum: 1 of 3".to_owned()))),
-        "not-durable" => {
-            Some(Err(CommandError::NotDurable("lon-1 could not write it down: full".to_owned())))
-        }
-        "unknown" => Some(Err(CommandError::Unknown("it is not known whether it was committed".to_owned()))),
-        "failed" => Some(Err(CommandError::Failed("the region is called by another name".to_owned()))),
-        "unavailable" => Some(Err(CommandError::Unavailable("it is starting".to_owned()))),
+        "no-quorum" => Some(Err(CommitError::NoQuorum("the region eu has no quorum: 1 of 3".to_owned()))),
+        "not-durable" => Some(Err(CommitError::NotDurable("lon-1 could not write it down: full".to_owned()))),
+        "unknown" => Some(Err(CommitError::Unknown("it is not known whether it was committed".to_owned()))),
+        "failed" => Some(Err(CommitError::Refused("the region is called by another name".to_owned()))),
+        "unavailable" => Some(Err(CommitError::Unavailable("it is starting".to_owned()))),
         "gone" => None,
         _ => Some(Ok(receipt(Some(KNOWN)))),
     }

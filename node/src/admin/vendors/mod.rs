@@ -31,6 +31,7 @@ use super::{
     Api, ApiError, PurgeBody, PurgeReceipt, ServiceView, auth::Permit, extract::body_of, purge, signing,
     sigv4,
 };
+use crate::services::id_of;
 
 /// Tells an error as one vendor does.
 type Refusal = fn(&ApiError) -> Response;
@@ -77,11 +78,6 @@ async fn received(request: Request<Body>) -> Result<(Parts, Bytes), ApiError> {
     let (head, body) = request.into_parts();
     let body = body_of(Request::new(body)).await?;
     Ok((head, body))
-}
-
-/// What stands for a service where vendors have an id of 32 hexadecimal digits: it is the same at all nodes.
-pub(super) fn id_of(name: &str) -> String {
-    blake3::hash(name.as_bytes()).to_hex()[..32].to_owned()
 }
 
 /// The service that an id stands for: that of its name, its name, one of its `purge_ids`, or a host.

@@ -39,7 +39,7 @@ impl Node {
     }
 
     fn replicator(&self) -> &Replicator {
-        &self.running.purges.0.parts.replication.as_ref().expect("it is in a mesh").replicator
+        &self.running.core.purges.0.parts.replication.as_ref().expect("it is in a mesh").replicator
     }
 
     fn id(&self) -> NodeId {

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use starling_proto::CowMap;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_proto::{CowMap, cache::key::KeyRules};
 
-use super::{ServiceView, vendors::id_of};
+use crate::bucket::BucketSettings;
 
 /// The services of a node. Clones share their memory.
 #[derive(Clone, Debug, Default)]
@@ -52,7 +54,7 @@ impl ServiceViews {
     }
 
     /// The service that a vendor's client means by its name, its id, or one of its `purge_ids`.
-    pub(super) fn for_id(&self, id: &str) -> Option<&ServiceView> {
+    pub(crate) fn for_id(&self, id: &str) -> Option<&ServiceView> {
         let indexed = self.by_name.get(id).or_else(|| self.by_id.get(id)).map(|view| &**view);
         indexed.or_else(|| self.iter().find(|view| view.purge_ids.iter().any(|other| other == id)))
     }
@@ -84,4 +86,45 @@ impl FromIterator<ServiceView> for ServiceViews {
         all.into_iter().for_each(|view| views.insert(view));
         views
     }
+}
+
+/// What the API knows of a service, to tell it and to normalise URLs as its cache keys are.
+#[derive(Clone, Debug, Default)]
+pub struct ServiceView {
+    /// Its name.
+    pub name: String,
+    /// The hosts it answers for; none when it is not served.
+    pub hosts: Vec<String>,
+    /// Its origins' URLs.
+    pub origins: Vec<String>,
+    /// Its bucket, if it has one.
+    pub bucket: Option<BucketSettings>,
+    /// Whether it sends clients to HTTPS.
+    pub https_only: bool,
+    /// How its keys are made.
+    pub key: KeyRules,
+    /// What clients of other CDNs call it, beside its name and hosts.
+    pub purge_ids: Vec<String>,
+    /// Who said last what it is.
+    pub source: ServiceSource,
+    /// It as TOML, if it is of the mesh.
+    pub definition: Option<String>,
+    /// Why it is not served, or not as it was set last; for people.
+    pub problem: Option<String>,
+}
+
+/// Who said last what a service is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum ServiceSource {
+    /// The node's own configuration.
+    #[default]
+    File,
+    /// The mesh, at run time.
+    Mesh,
+}
+
+/// What stands for a service where vendors have an id of 32 hexadecimal digits: it is the same at all nodes.
+pub(crate) fn id_of(name: &str) -> String {
+    blake3::hash(name.as_bytes()).to_hex()[..32].to_owned()
 }

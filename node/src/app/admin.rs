@@ -1,0 +1,136 @@
+//! Connects the admin API, the metrics and the alerts to the rooms.
+
+use std::sync::Arc;
+
+use http::HeaderMap;
+use starling_proto::{Key, cache::key::primary_key};
+
+use super::{
+    control::NodeControl,
+    core::{Core, ReadView},
+    listeners::Listeners,
+    reload::Reload,
+};
+use crate::{
+    acme::Acme,
+    admin::{AdminState, Operations, TargetUrl},
+    analytics::Analytics,
+    certificates::CertificateManager,
+    config::Config,
+    edge::Edge,
+    link::LinkMetrics,
+    metrics::{self, Metrics},
+    routing::Routing,
+    services::Reconciler,
+    status::{self, MeshReporter, Reporter},
+    telemetry,
+};
+
+pub struct Rooms<'a> {
+    pub config: &'a Config,
+    pub core: &'a Core,
+    pub listeners: &'a Listeners,
+    pub reconciler: &'a Reconciler,
+    pub routing: &'a Routing,
+    pub analytics: &'a Analytics,
+    pub acme: &'a Acme,
+    pub reload: &'a Arc<Reload>,
+}
+
+impl Rooms<'_> {
+    /// Also starts the alerts and the certificate manager, whose handles the API needs.
+    pub fn admin_state(&self, view: ReadView, certificates: CertificateManager) -> AdminState {
+        let Self { config, core, listeners, reconciler, routing, .. } = *self;
+        let Core { store, purges, mesh, tasks, stop, .. } = core;
+        let (reporter, edge, telemetry) = (self.reporter(), core.edge.clone(), core.telemetry.clone());
+        let observe = status::observer(edge.clone(), store.clone(), purges.clone(), listeners.certificates());
+        let peers = telemetry::Peers { view: Arc::clone(&view), link: core.link() };
+        let following = telemetry.start(peers, observe, stop.child_token());
+        let routes = Arc::new(routing.reporter(config.node.name.clone(), core.clock));
+        let (adverts, files) = (Arc::clone(&routes), listeners.front.certificates());
+        AdminState {
+            purges: Arc::new(purges.clone()),
+            control: Arc::new(NodeControl {
+                services: Arc::new(reconciler.setter(core.identity.id, core.clock, purges.committer())),
+                edge: edge.clone(),
+                draining: core.draining.clone(),
+                routes: routing.routes(),
+                group: mesh.as_ref().map(|mesh| mesh.replication.group.clone()),
+                reload: Arc::clone(self.reload),
+            }),
+            operations: Operations::new(tasks.clone(), stop.child_token()),
+            status: Arc::new(move || reporter.report()),
+            services: reconciler.views(),
+            check: reconciler.check(),
+            follow: Arc::new(move |filter, services| following.follow(filter, services)),
+            alerts: Arc::new(move || telemetry.alerts()),
+            buckets: core.buckets.clone(),
+            routes: Arc::new(move || routes.report()),
+            adverts: Arc::new(move || adverts.adverts()),
+            view,
+            key_of: Arc::new(move |url| key_of(&edge, url)),
+            analytics: Some(self.analytics.clone()),
+            clock: core.clock,
+            metrics: Arc::new(self.metrics()),
+            certificates: certificates.run(reconciler.views(), files, mesh.as_ref(), tasks, stop),
+        }
+    }
+
+    fn reporter(&self) -> Reporter {
+        let Self { config, core, .. } = *self;
+        Reporter {
+            labels: core.labels.clone(),
+            clock: core.clock,
+            store: core.store.clone(),
+            store_limits: (config.store.memory_bytes_max, config.store.disk_bytes_max),
+            edge: core.edge.clone(),
+            services: self.reconciler.views(),
+            certificates: self.listeners.certificates(),
+            acme: self.acme.clone(),
+            telemetry: core.telemetry.clone(),
+            draining: core.draining.subscribe(),
+            trust: core.trust.clone(),
+            mesh: core.mesh.as_ref().zip(config.mesh.as_ref()).map(|(mesh, settings)| MeshReporter {
+                address: mesh.addresses.mesh,
+                is_open: settings.is_open(),
+                view: mesh.gossip.view(),
+                group: mesh.replication.group.status(),
+                leases: mesh.replication.leases.clone(),
+            }),
+            routes: self.routing.routes(),
+        }
+    }
+
+    fn metrics(&self) -> Metrics {
+        let Self { config, core, listeners, routing, acme, .. } = *self;
+        let mut metrics = Metrics::default();
+        metrics.register(metrics::Process::new(&config.node.name, &config.node.pop, &config.node.region));
+        metrics.register(core.store.clone());
+        metrics.register(core.purges.clone());
+        metrics.register(core.buckets.clone());
+        metrics.register(core.edge.clone());
+        metrics.register(core.access_log.clone());
+        metrics.register(core.telemetry.clone());
+        metrics.register(listeners.front.counters());
+        listeners.certificates().into_iter().for_each(|set| metrics.register(set));
+        metrics.register(config.acme.is_some().then(|| acme.clone()));
+        metrics.register(routing.routes());
+        metrics.register(routing.bgp());
+        metrics.register(routing.dns_counters());
+        if let Some(mesh) = &core.mesh {
+            metrics.register(LinkMetrics(mesh.link.clone(), mesh.gossip.view()));
+            metrics.register(mesh.gossip.clone());
+            metrics.register(mesh.replication.group.clone());
+        }
+        metrics
+    }
+}
+
+/// The key under which a GET without any fields is stored.
+fn key_of(edge: &Edge, url: &TargetUrl) -> Option<Key> {
+    let services = edge.services();
+    let service = services.for_authority(&url.authority)?;
+    let rules = &service.settings.key;
+    let (scheme, target) = (&url.scheme, &url.path_and_query);
+    Some(primary_key(&service.name, scheme, &url.authority, target, &HeaderMap::new(), rules).key)
+}

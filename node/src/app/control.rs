@@ -1,0 +1,60 @@
+//! Connects the operations of the admin API to the rooms that perform them.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::FutureExt;
+use starling_proto::purge::EntryId;
+use tokio::sync::watch;
+
+use super::reload::Reload;
+use crate::{
+    admin::{
+        Control, ControlError, DrainBody, DrainStatus, Operation, REMOVE_TIMEOUT, TargetUrl, WarmResult,
+    },
+    anycast::Routes,
+    edge::Edge,
+    records::CommitError,
+    region::Group,
+    routing,
+    services::Setter,
+    warm::warm,
+};
+
+/// A removal gives up this much earlier than its caller, so that the caller learns the reason.
+const MARGIN: Duration = Duration::from_secs(1);
+
+pub struct NodeControl {
+    pub services: Arc<Setter>,
+    pub edge: Edge,
+    pub draining: watch::Sender<bool>,
+    pub routes: Option<Routes>,
+    pub group: Option<Group>,
+    pub reload: Arc<Reload>,
+}
+
+impl Control for NodeControl {
+    fn set_service(&self, name: String, definition: Option<String>) -> Operation<EntryId, CommitError> {
+        let services = Arc::clone(&self.services);
+        async move { services.set(name, definition).await }.boxed()
+    }
+
+    fn remove_peer(&self, node: String) -> Operation<bool> {
+        let group = self.group.clone();
+        Box::pin(async move {
+            let Some(group) = group else { return Ok(false) };
+            group.remove(&node, REMOVE_TIMEOUT - MARGIN).await.map_err(ControlError::Unavailable)
+        })
+    }
+
+    fn warm(&self, urls: Vec<TargetUrl>) -> Operation<Vec<WarmResult>> {
+        warm(self.edge.clone(), urls).map(Ok).boxed()
+    }
+
+    fn set_draining(&self, draining: bool, body: DrainBody) -> Operation<DrainStatus> {
+        routing::set_draining(self.routes.clone(), self.draining.clone(), draining, body).boxed()
+    }
+
+    fn reload(&self) -> Operation<Vec<String>> {
+        Arc::clone(&self.reload).run().map(|notes| notes.map_err(ControlError::Failed)).boxed()
+    }
+}

@@ -1,0 +1,228 @@
+//! Builds the rooms on the path of a request, and starts the background work around them.
+
+use std::sync::Arc;
+
+use starling_proto::{members::View, traffic::PopName};
+use tokio::sync::watch;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use super::{buckets, listeners::Listeners, tokens};
+use crate::{
+    access_log::AccessLog,
+    analytics::{self, Analytics},
+    anycast::Routes,
+    bucket::{self, Buckets},
+    clock::Clock,
+    config::Config,
+    edge::{Edge, EdgeParts, MeshParts, Services},
+    gossip::ReadLocal,
+    health::{NodeStats, QueueDelay},
+    identity::Identity,
+    link::Link,
+    mesh::{self, Mesh, Unstarted},
+    purges::{self, Purges},
+    records::Records,
+    routing::{Announcers, Deps, Routing},
+    services::{Reconciler, ServiceViews, limits},
+    store::Store,
+    telemetry::{self, NodeLabels, Telemetry},
+    tokens::{IssuedTokens, Tokens},
+    tracer::Tracer,
+    trust::Trust,
+};
+
+/// Returns the current view of the mesh. A standalone node sees only itself.
+pub type ReadView = Arc<dyn Fn() -> Arc<View> + Send + Sync>;
+
+pub struct Core {
+    pub clock: Clock,
+    pub identity: Arc<Identity>,
+    pub labels: NodeLabels,
+    pub access_log: AccessLog,
+    pub telemetry: Telemetry,
+    pub store: Store,
+    pub mesh: Option<Mesh>,
+    pub trust: Trust,
+    pub purges: Purges,
+    pub tokens: Tokens,
+    pub buckets: Buckets,
+    pub edge: Edge,
+    /// An operator's drain and the shutdown both set this.
+    pub draining: watch::Sender<bool>,
+    /// The shutdown sets this once the routes are withdrawn.
+    pub ending: watch::Sender<bool>,
+    pub tasks: TaskTracker,
+    pub stop: CancellationToken,
+}
+
+impl Core {
+    pub(super) async fn open(
+        config: &Config,
+        clock: Clock,
+        access_log: AccessLog,
+        store: Store,
+        tasks: TaskTracker,
+        services: Services,
+        views: watch::Receiver<Arc<ServiceViews>>,
+    ) -> anyhow::Result<(Self, Option<Unstarted>)> {
+        let node = &config.node;
+        let identity = mesh::identity(node, config.mesh.as_ref())?;
+        let (mesh, unstarted) = match &config.mesh {
+            Some(settings) => {
+                let parts = mesh::Parts { settings, node, identity: &identity, store: &store, clock };
+                Some(Mesh::open(parts).await?).unzip()
+            }
+            None => (None, None),
+        };
+        let (tracer, stop) = (Tracer::default(), CancellationToken::new());
+        let labels =
+            NodeLabels { node: node.name.clone(), pop: node.pop.clone(), region: node.region.clone() };
+        let telemetry = Telemetry::new(telemetry::Parts {
+            labels: labels.clone(),
+            data: node.data.clone(),
+            log: access_log.clone(),
+            tracer: tracer.clone(),
+        });
+        telemetry.configure(&config.telemetry);
+
+        let trust = mesh.as_ref().map_or_else(Trust::alone, |mesh| mesh.replication.trust.clone());
+        let purges = Purges::new(purges::Parts {
+            store: store.clone(),
+            clock,
+            me: identity.id,
+            name: node.name.clone(),
+            replication: mesh.as_ref().map(|mesh| mesh.replication.clone()),
+        });
+        let records = Records::new(store.catalog(), identity.id, clock, purges.committer());
+        let secret =
+            config.front.secret.clone().or_else(|| tokens::default_secret(&identity, config.mesh.as_ref()));
+        let tokens = Tokens::new(config.admin.tokens.clone()).and(IssuedTokens::new(records, secret));
+
+        let buckets = Buckets::new(bucket::Parts {
+            settings: config.buckets.clone(),
+            me: buckets::member(identity.id, node),
+            clock,
+            trust: trust.clone(),
+            catalog: store.catalog(),
+            stamps: store.stamps(),
+            mesh: mesh.as_ref().map(|mesh| (mesh.link.clone(), mesh.gossip.view())),
+            host: Arc::new(buckets::BucketHost { services: views, purges: purges.clone() }),
+            tasks: tasks.clone(),
+            stop: stop.child_token(),
+        });
+        buckets.start();
+
+        let parts_of_mesh = mesh.as_ref().zip(config.mesh.as_ref()).map(|(mesh, settings)| MeshParts {
+            view: mesh.gossip.view(),
+            shields: mesh.shields.clone(),
+            peers: Arc::new(mesh.link.clone()),
+            settings: settings.edge.clone(),
+        });
+        let managed = Arc::clone(&config.front.managed);
+        let edge = Edge::new(EdgeParts {
+            node: node.name.clone(),
+            store: store.clone(),
+            services,
+            clock,
+            access_log: access_log.clone(),
+            tracer,
+            purge_guard: tokens::purge_guard(tokens.clone()),
+            purges: purges.clone(),
+            awaits_certificate: Arc::new(move |host| managed.is_awaited(host)),
+            trust: trust.clone(),
+            mesh: parts_of_mesh,
+            buckets: Some(buckets.clone()),
+        });
+        let (draining, ending) = Default::default();
+        let core = Self {
+            clock,
+            identity,
+            labels,
+            access_log,
+            telemetry,
+            store,
+            mesh,
+            trust,
+            purges,
+            tokens,
+            buckets,
+            edge,
+            draining,
+            ending,
+            tasks,
+            stop,
+        };
+        Ok((core, unstarted))
+    }
+
+    pub(super) fn start_health(&self, config: &Config, routes: Option<Routes>) -> ReadLocal {
+        let queue_delay = QueueDelay::default();
+        self.tasks.spawn(queue_delay.clone().run(self.stop.child_token()));
+        let stats = NodeStats {
+            edge: self.edge.clone(),
+            store: self.store.clone(),
+            memory_bytes_max: config.store.memory_bytes_max,
+            draining: self.draining.subscribe(),
+            ending: self.ending.subscribe(),
+            trust: self.trust.clone(),
+            clock: self.clock,
+            queue_delay,
+            capacity: config.capacity,
+            routes,
+            sampled: Default::default(),
+        };
+        Arc::new(move || stats.local())
+    }
+
+    pub(super) fn view(&self, local: ReadLocal) -> ReadView {
+        let (identity, clock) = (Arc::clone(&self.identity), self.clock);
+        match self.mesh.as_ref().map(|mesh| mesh.gossip.view()) {
+            Some(view) => Arc::new(move || Arc::clone(&view.borrow())),
+            None => Arc::new(move || mesh::alone(&identity, local(), clock.now_ms())),
+        }
+    }
+
+    pub(super) fn start_routing(
+        &self,
+        announcers: Announcers,
+        view: &ReadView,
+        listeners: &Listeners,
+    ) -> Routing {
+        let deps = Deps {
+            me: self.identity.id,
+            view: Arc::clone(view),
+            changes: self.mesh.as_ref().map(|mesh| mesh.gossip.view()),
+            edge: self.edge.clone(),
+            clock: self.clock,
+            draining: self.draining.clone(),
+            trust: self.trust.clone(),
+            graceful_close: listeners.front.graceful_close(),
+            mesh: self.mesh.as_ref().map(|mesh| (mesh.gossip.clone(), mesh.replication.group.clone())),
+        };
+        announcers.run(PopName::new(self.labels.region.as_str(), self.labels.pop.as_str()), deps, &self.tasks)
+    }
+
+    pub(super) fn start_analytics(&self, config: &Config, view: &ReadView) -> Analytics {
+        let analytics = Analytics::new(analytics::Parts {
+            dir: config.node.data.join("analytics"),
+            edge: self.edge.clone(),
+            store: self.store.clone(),
+            peers: analytics::Peers::new(Arc::clone(view), self.link()),
+            clock: self.clock,
+        });
+        self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(analytics.clone().run()));
+        analytics
+    }
+
+    pub(super) fn start_services(&self, reconciler: Reconciler, lifetime_max_ms: u64) {
+        let (store, trust) = (self.store.clone(), self.trust.clone());
+        let forget =
+            limits::forget_deletions(store, reconciler.of_file(), trust, self.clock, lifetime_max_ms);
+        self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(forget));
+        self.tasks.spawn(reconciler.run(self.edge.clone(), self.tasks.clone(), self.stop.child_token()));
+    }
+
+    pub(super) fn link(&self) -> Option<Link> {
+        self.mesh.as_ref().map(|mesh| mesh.link.clone())
+    }
+}

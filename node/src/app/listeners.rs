@@ -1,0 +1,66 @@
+//! Binds the listeners for clients and operators.
+
+use std::net::SocketAddr;
+
+use anyhow::Context;
+
+use crate::{
+    admin::Admin,
+    config::Config,
+    front::{self, Certificates, Front},
+    mesh::Mesh,
+    process::service_manager,
+    routing::Routing,
+};
+
+/// The addresses that a node listens on, with the ports that the system chose.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Addresses {
+    pub http: Vec<SocketAddr>,
+    pub https: Vec<SocketAddr>,
+    pub admin: Vec<SocketAddr>,
+    pub mesh: Option<SocketAddr>,
+    pub dns: Vec<SocketAddr>,
+}
+
+pub struct Listeners {
+    pub front: Front,
+    pub admin: Admin,
+    pub admin_certificates: Certificates,
+}
+
+impl Listeners {
+    /// Only the node that owns the process shares its listeners with the service manager.
+    pub fn bind(config: &Config, owns_process: bool) -> anyhow::Result<Self> {
+        let mut front = Front::bind(config.front.clone())?;
+        if owns_process {
+            service_manager::keep_listeners(&mut front);
+        }
+        let mut admin = Admin::bind(config.admin.clone())?;
+        let mut admin_certificates = Certificates::default();
+        if let Some(pair) = config.admin_certificate.clone() {
+            let (acceptor, certificates) =
+                front::acceptor(pair).context("the admin API has no certificate")?;
+            admin.speak_tls(acceptor);
+            admin_certificates = certificates;
+        }
+        Ok(Self { front, admin, admin_certificates })
+    }
+
+    /// The certificates for clients, then those of the admin API.
+    pub fn certificates(&self) -> Vec<Certificates> {
+        vec![self.front.certificates(), self.admin_certificates.clone()]
+    }
+
+    pub fn addresses(&self, config: &Config, mesh: Option<&Mesh>, routing: &Routing) -> Addresses {
+        let all = self.front.addresses();
+        let (http, https) = all.split_at(config.front.http.len().min(all.len()));
+        Addresses {
+            http: http.to_vec(),
+            https: https.to_vec(),
+            admin: self.admin.addresses(),
+            mesh: mesh.map(|mesh| mesh.listen),
+            dns: routing.dns_addresses().to_vec(),
+        }
+    }
+}
