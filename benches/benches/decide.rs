@@ -1,4 +1,4 @@
-//! What a hit and a fill pay for the decisions of RFC 9111: `decide`, `matches` and `admit` on usual heads.
+//! Benchmarks the RFC 9111 decisions `decide`, `matches` and `admit` on typical heads.
 
 #![expect(missing_docs, reason = "criterion_group! makes a public function")]
 

@@ -1,4 +1,4 @@
-//! What every request pays for its key: `primary_key` on short and long targets, without and with rules.
+//! Benchmarks `primary_key` on short and long targets, with and without rules.
 
 #![expect(missing_docs, reason = "criterion_group! makes a public function")]
 

@@ -1,8 +1,7 @@
-//! What the link's carriers cost: TCP with TLS 1.3 against QUIC, between two processes on loopback.
+//! Compares the link's transports, TCP with TLS 1.3 and QUIC, between two processes on loopback.
 //!
-//! One process answers from memory, another asks, 16 questions at a time; both print what they cost. Rounds of
-//! the carriers take turns, so that a disturbance meets both; the medians count. CPU is user and system time of
-//! both processes together.
+//! One process serves from memory, and the other sends 16 concurrent requests. The transports alternate so that noise
+//! affects both, and medians are reported. CPU is the user and system time of both processes.
 //!
 //! `cargo bench -p starling-benches --bench link_carriers -- [--rounds N] [--seconds N]`
 
@@ -37,7 +36,7 @@ use tokio_util::sync::CancellationToken;
 const AT_ONCE: usize = 16;
 const SIZES: [(&str, usize); 3] = [("1 KiB", 1 << 10), ("64 KiB", 64 << 10), ("1 MiB", 1 << 20)];
 const CARRIERS: [(&str, Carrier); 2] = [("TCP", Carrier::Tcp), ("QUIC", Carrier::Quic)];
-/// The answering side hands its body over in pieces of this size, as the store does.
+/// The server sends its body in chunks of this size, as the store does.
 const PIECE_BYTES: usize = 256 << 10;
 /// `/proc/PID/stat` counts in hundredths of a second.
 const TICKS_PER_S: f64 = 100.0;
@@ -61,7 +60,7 @@ fn runtime() -> Result<tokio::runtime::Runtime> {
     Ok(tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?)
 }
 
-/// A child that ends with this process's interest in it.
+/// A child process that is killed on drop.
 struct Running(Child);
 
 impl Drop for Running {
@@ -197,7 +196,7 @@ async fn answer(dir: &str) -> Result<()> {
                 cache_status: String::new(),
                 source: String::new(),
             };
-            // An asker that has gone is at the end of its time.
+            // The client disconnects when its time is up.
             let Ok(mut body) = answering.answer(head).await else { return };
             for at in (0..bytes).step_by(PIECE_BYTES) {
                 if body.send(whole.slice(at..bytes.min(at + PIECE_BYTES))).await.is_err() {

@@ -1,5 +1,5 @@
-//! What a node pays for purges that reach it: `Store::apply`, by the number of entries in a batch. Each batch is
-//! durable and applied when it returns, so this is one sync of the disk and what the entries cost beside it.
+//! Benchmarks `Store::apply` by batch size. Each batch is durable and applied on return, so the time is one disk sync
+//! plus the cost of the entries.
 
 #![expect(missing_docs, reason = "criterion_group! makes a public function")]
 
@@ -15,7 +15,7 @@ use starling_proto::{
 /// 2026-01-01 00:00:00 GMT.
 const T0: UnixMs = 1_767_225_600_000;
 
-/// URLs that are purged in turn: the table is as large as a busy site makes it, and no larger the longer this runs.
+/// The number of distinct URLs purged. It bounds the table at the size of a busy site's.
 const URLS: u64 = 100_000;
 
 fn settings(dir: &Path) -> Settings {

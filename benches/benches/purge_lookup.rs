@@ -1,7 +1,7 @@
-//! What a hit pays the first time after a purge: `PurgeTable::check`, by the number of selectors it holds.
-//! The cost must not grow with that number, nor with the number of objects, which the table does not know.
+//! Benchmarks `PurgeTable::check`, which the first hit after a purge calls. Its cost must not grow with the number of
+//! selectors or objects.
 //!
-//! What it pays every other time, one integer comparison, is `purged/checked` of the bench `store_hit`.
+//! Later hits cost one integer comparison: see `purged/checked` in the `store_hit` bench.
 
 #![expect(missing_docs, reason = "criterion_group! makes a public function")]
 

@@ -1,5 +1,5 @@
-//! What a purge costs: commits per second and their latency in groups of one, three and five nodes, beside what the
-//! disk takes to sync one small write; and how long a purge takes to be applied by twelve nodes in three regions.
+//! Measures purge throughput and commit latency in groups of one, three and five nodes, against the latency of a disk
+//! sync. Also measures how long a purge takes to reach twelve nodes in three regions.
 //!
 //! All nodes run in this process, on loopback, with their data in one directory (`--dir`, else a temporary one). A
 //! purge is one URL, sent to the admin API of a node; nodes take turns.
@@ -30,7 +30,7 @@ use starling_benches::client::{Answer, connect, read_answer};
 use starling_testbed::cluster::{Node, start_mesh};
 use tokio::runtime::Runtime;
 
-/// Purges that are under way at one time, in the rounds of commits.
+/// Concurrent purges in the commit rounds.
 const AT_A_TIME: [usize; 3] = [1, 16, 64];
 /// Purges that are followed to all nodes.
 const FOLLOWED: usize = 200;
@@ -73,7 +73,7 @@ fn value(arguments: &[String], name: &str) -> Result<Option<String>> {
     Ok(Some(arguments.get(at + 1).with_context(|| format!("{name} takes a value"))?.clone()))
 }
 
-/// The time a small write takes to be on the disk: half of them, and all but one in a hundred, at most.
+/// Returns the p50 and p99 latency of a small synced write.
 fn sync(dir: &Path) -> Result<(String, String)> {
     let path = dir.join("sync");
     let mut file = File::create(&path)?;

@@ -1,4 +1,4 @@
-//! What a hit pays the store: finding the object, asking whether it is purged, reading a small body.
+//! Benchmarks the store's part of a hit: the lookup, the purge check and reading a small body.
 
 #![expect(missing_docs, reason = "criterion_group! makes a public function")]
 
@@ -86,7 +86,7 @@ fn hits(criterion: &mut Criterion) {
     let mut at = 0;
     criterion.bench_function("lookup_memory/all over 100000 objects", |bencher| {
         bencher.iter(|| {
-            // A stride without a common factor comes to every object, and never to a neighbour.
+            // A coprime stride visits every object, and never two neighbours in a row.
             at = (at + 61_803) % keys.len();
             store.lookup_memory(black_box(&keys[at])).expect("is there")
         });

@@ -1,7 +1,6 @@
-//! Asks one thing over HTTP/1.1, in clear or over TLS, and looks at the whole answer.
+//! A minimal HTTP/1.1 client, cleartext or TLS.
 //!
-//! It shares no parser with any server under test, and understands only what they need to say here: a head,
-//! and a body whose length the head gives.
+//! It shares no parser with any server under test, and supports only bodies with a `Content-Length`.
 
 use std::{
     io::{BufRead, BufReader, Read, Write},
@@ -22,23 +21,20 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 /// The longest head that is read.
 const HEAD_BYTES_MAX: u64 = 64 << 10;
 
-/// An answer.
 #[derive(Debug)]
 pub struct Answer {
-    /// Its status.
     pub status: u16,
-    /// Its body.
     pub body: Vec<u8>,
 }
 
-/// Asks over a connection of its own.
+/// Sends a GET on a new connection.
 pub fn get(addr: SocketAddr, path: &str) -> Result<Answer> {
     let mut stream = connect(addr)?;
     stream.write_all(request(path).as_bytes())?;
     read_answer(&mut BufReader::new(stream))
 }
 
-/// Asks over TLS 1.3; also answers which cipher suite was agreed on.
+/// Sends a GET over TLS 1.3. Also returns the negotiated cipher suite.
 pub fn get_tls(
     addr: SocketAddr,
     path: &str,
@@ -60,7 +56,7 @@ pub fn get_tls(
     Ok((answer, format!("{:?}", suite.suite())))
 }
 
-/// A connection that does not wait for ever.
+/// Connects with timeouts.
 pub fn connect(addr: SocketAddr) -> Result<TcpStream> {
     let stream = TcpStream::connect(addr).with_context(|| format!("cannot connect to {addr}"))?;
     stream.set_nodelay(true)?;
@@ -74,7 +70,7 @@ pub fn request(path: &str) -> String {
     format!("GET {path} HTTP/1.1\r\nHost: {HOST}\r\n\r\n")
 }
 
-/// Reads one answer; the reader stands behind it afterwards.
+/// Reads exactly one response.
 pub fn read_answer(reader: &mut impl BufRead) -> Result<Answer> {
     let mut status = None;
     let mut length = None;

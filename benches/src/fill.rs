@@ -1,4 +1,4 @@
-//! Makes a server store many objects: some connections, each with one request under way.
+//! Fills a server's cache over several connections, with one request at a time on each.
 
 use std::{
     io::{BufReader, Write},
@@ -12,7 +12,7 @@ use crate::{client, origin};
 
 const CONNECTIONS: usize = 32;
 
-/// Asks for the objects with these numbers, each once, each of `bytes`; fails unless every answer is whole and right.
+/// Requests each numbered object once. Fails unless every response is complete and correct.
 pub fn fill(addr: SocketAddr, bytes: usize, numbers: impl Iterator<Item = u64> + Clone + Send) -> Result<()> {
     let expected = &origin::body(bytes);
     let shares = (0..CONNECTIONS).map(|first| numbers.clone().skip(first).step_by(CONNECTIONS));

@@ -9,7 +9,7 @@ use crate::{
     wrk::{Load, Pressure},
 };
 
-/// Requests under way on each connection of HTTP/2.
+/// Concurrent requests per HTTP/2 connection.
 pub const STREAMS: u32 = 8;
 
 /// Asks for `url` as fast as the server answers, or at `rate` requests a second. Any answer but 2xx is an error.

@@ -1,21 +1,21 @@
-//! The parts of `side-by-side`, which holds a node against nginx, HAProxy and Varnish on one machine, and of `mesh-sim`
-//! and `purge-sim`, which simulate many nodes.
+//! Shared code of `side-by-side`, which compares a node with nginx, HAProxy and Varnish, and of the simulators
+//! `mesh-sim` and `purge-sim`.
 //!
 //! | module | what it does |
 //! | --- | --- |
-//! | [`machine`] | which core serves and which asks, and what the machine is |
-//! | [`origin`] | the origin behind all three |
+//! | [`machine`] | core assignment and hardware description |
+//! | [`origin`] | the origin behind all servers |
 //! | [`servers`] | configures and starts each server |
 //! | [`process`] | a pinned process: its CPU time, its memory, its end |
-//! | [`client`] | asks one thing and looks at the answer |
+//! | [`client`] | a minimal HTTP/1.1 client |
 //! | [`fill`] | makes a server store many objects |
 //! | [`versions`] | clients of each version of HTTP, for what connections cost |
-//! | [`wrk`], [`h2load`] | run a load generator and read what it says |
+//! | [`wrk`], [`h2load`] | run a load generator and parse its output |
 //! | [`rounds`] | the order of measuring, and medians |
 //! | [`report`], [`plot`] | tables, JSON and charts |
 //! | [`policies`] | eviction policies to compare with |
 //! | [`mesh`] | a simulated mesh, phase by phase |
-//! | [`push`] | purges on their way through a simulated world |
+//! | [`push`] | simulated purge propagation |
 //!
 //! Everything is on loopback; what is started here is ended here, also when this process is interrupted.
 

@@ -1,4 +1,4 @@
-//! Which core serves and which asks, and what the machine is.
+//! Core assignment and hardware description.
 
 use std::{fs, path::PathBuf, process::Command};
 
@@ -31,15 +31,12 @@ impl Cores {
 /// The programs that are run beside the node's own binary.
 #[derive(Clone, Debug)]
 pub struct Programs {
-    /// The node.
     pub starling: PathBuf,
     /// nginx, with TLS.
     pub nginx: PathBuf,
     /// HAProxy, with TLS.
     pub haproxy: PathBuf,
-    /// Varnish.
     pub varnishd: PathBuf,
-    /// The load generator.
     pub wrk: PathBuf,
     /// The load generator for HTTP/2 and for fixed rates.
     pub h2load: PathBuf,
@@ -58,7 +55,7 @@ pub fn starling() -> Result<PathBuf> {
 }
 
 impl Programs {
-    /// Finds all of them, or tells what is missing and how to get it. Installs nothing.
+    /// Finds all programs, or reports which is missing and how to install it.
     pub fn find() -> Result<Self> {
         for tool in ["taskset", "setpriv", "kill"] {
             which(tool).with_context(|| format!("needs `{tool}`: apt-get install util-linux procps"))?;
@@ -83,7 +80,7 @@ impl Programs {
         Ok(Self { starling, nginx, haproxy, varnishd, wrk, h2load })
     }
 
-    /// What is compared: the first line in which each says its version.
+    /// Returns each server's version line.
     pub fn versions(&self) -> Vec<String> {
         let asked = [
             (&self.starling, "--version"),
@@ -97,7 +94,7 @@ impl Programs {
     }
 }
 
-/// What the machine is, one fact per line; nothing that names its owner.
+/// Describes the machine, one fact per line, without identifying its owner.
 pub fn facts() -> Vec<String> {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let cpuinfo = read("/proc/cpuinfo");

@@ -1,4 +1,4 @@
-//! The simulated mesh, put through what meshes suffer: one phase after another on one town, a table line each.
+//! Runs a simulated cluster through a series of fault phases, and prints a table row for each.
 
 use std::time::Instant;
 
@@ -10,12 +10,9 @@ use starling_proto::{
     },
 };
 
-/// What to simulate.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// The town.
     pub cluster: ClusterSettings,
-    /// Of all chance in it.
     pub seed: u64,
     /// How long each phase without deaths lasts, in simulated seconds.
     pub seconds: u64,
@@ -27,13 +24,13 @@ pub struct Plan {
 pub const PHASES: [&str; 10] =
     ["quiet", "kill", "power-off", "stop", "join", "loss", "lossy-node", "cut", "restart", "part"];
 
-/// After this many seconds a death is known to all who ever know it.
+/// Time for news of a death to finish spreading.
 const DEATH_SECONDS: u64 = 9;
 
-/// A phase: what is done, and what came of it.
+/// Runs one phase of the simulation.
 type Phase = fn(&mut SimCluster, &Plan);
 
-/// Runs the plan and prints what came of it, as Markdown.
+/// Runs the plan and prints the results as Markdown.
 pub fn run(plan: &Plan) {
     let began = Instant::now();
     let ClusterSettings { nodes, pop_size, regions, pops_that_listen, .. } = plan.cluster;

@@ -1,4 +1,4 @@
-//! The origin behind all three servers: it makes bodies of any length, and counts what it was asked.
+//! The origin behind all servers. It generates bodies of any length and counts requests.
 
 use std::{
     net::SocketAddr,
@@ -47,7 +47,6 @@ impl Behind {
         Ok(Self { origin, interrupted, _runtime: runtime })
     }
 
-    /// Where it listens.
     pub fn addr(&self) -> SocketAddr {
         self.origin.addr()
     }
@@ -62,7 +61,7 @@ impl Behind {
         self.origin.stats().body_bytes
     }
 
-    /// An error once somebody wants this to end; asked between the steps, so that all is put away in order.
+    /// Fails after SIGINT or SIGTERM. Callers check it between steps to clean up in order.
     pub fn go_on(&self) -> Result<()> {
         anyhow::ensure!(!self.interrupted.load(Ordering::Relaxed), "interrupted");
         Ok(())

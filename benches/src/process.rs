@@ -1,4 +1,4 @@
-//! A process that is bound to one core: what it and its children cost, and its end.
+//! A process pinned to one core, and the resource usage of its process tree.
 
 use std::{
     fs,
@@ -18,7 +18,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// as ABI, whatever the kernel's own tick is.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// A process, its children, and the file that takes what they say.
+/// A process, its children and their log file.
 #[derive(Debug)]
 pub struct Process {
     name: &'static str,
@@ -42,7 +42,7 @@ impl Process {
         Ok(Self { name, child, log })
     }
 
-    /// What it has said so far.
+    /// Returns its output so far.
     pub fn said(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
@@ -101,7 +101,7 @@ impl Process {
     }
 
     fn signal(&self, signal: &str) {
-        // A group that is gone already is what was wanted.
+        // The group may have exited already.
         let _ = Command::new("kill")
             .args([signal, "--", &format!("-{}", self.child.id())])
             .stderr(Stdio::null())

@@ -47,27 +47,24 @@ const CITIES: [(&str, &str, f64, f64); 20] = [
     ("los", "af", 6.5, 3.4),
 ];
 
-/// What a node does with a push before it answers or passes it on: a synced write of its disk, in microseconds.
+/// Time to apply a push (one synced write), in microseconds.
 const APPLY_US: u64 = 1_000;
 /// A call that is not answered in this time has failed.
 const CALL_US: u64 = 2_000_000;
-/// A relay tells what it knows after this.
+/// A relay reports the acknowledgements it has after this time.
 const RELAYED_US: u64 = 500_000;
 
-/// What to simulate.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Nodes.
     pub nodes: u16,
     /// Nodes of one PoP.
     pub pop_size: u16,
     /// Purges, each from another leader in turn.
     pub purges: u32,
-    /// Of all chance in it.
     pub seed: u64,
 }
 
-/// What is wrong in the world.
+/// The injected faults.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Faults {
     /// Messages lost, per million.
@@ -76,20 +73,20 @@ pub struct Faults {
     pub dead_relays: bool,
 }
 
-/// What came of it; times in microseconds.
+/// Simulation results, in microseconds.
 #[derive(Clone, Debug, Default)]
 pub struct Figures {
-    /// Until a node had applied the purge, for each node and purge.
+    /// Time to apply, per node and purge.
     pub each: Vec<u64>,
-    /// Until all nodes had, for each purge.
+    /// Time until all nodes have applied, per purge.
     pub all: Vec<u64>,
-    /// One way to the farthest node, for each purge.
+    /// One-way delay to the farthest node, per purge.
     pub farthest: Vec<u64>,
     /// Messages that carried the purge.
     pub messages: u64,
 }
 
-/// Runs the plan under each set of faults, and prints what came of it as Markdown.
+/// Runs the plan under each set of faults, and prints the results as Markdown.
 pub fn run(plan: &Plan) {
     println!("# A purge to {} nodes in PoPs of {}, seed {}\n", plan.nodes, plan.pop_size, plan.seed);
     println!(
@@ -120,7 +117,7 @@ pub fn run(plan: &Plan) {
     }
 }
 
-/// Runs the plan: one purge at a time, until all have it that live.
+/// Runs one purge at a time, until all live nodes have it.
 pub fn simulate(plan: &Plan, faults: Faults) -> Figures {
     let world = World::new(plan);
     let leaders: Vec<u16> = (0..plan.nodes).step_by(usize::from(plan.pop_size)).take(6).collect();
@@ -128,7 +125,7 @@ pub fn simulate(plan: &Plan, faults: Faults) -> Figures {
     let mut rng = Rng::new(plan.seed);
     for purge in 0..plan.purges {
         let leader = leaders[purge as usize % leaders.len()];
-        // One that has learned nothing of the purges before, such as that a relay is dead.
+        // A new leader has no state from earlier purges, such as which relay is dead.
         let done = Leader::new(leader, &world).purge(&world, faults, &mut rng);
         let lives = |node: &u16| *node != leader && !(faults.dead_relays && world.is_doomed(*node));
         let times: Vec<u64> = (0..plan.nodes).filter(lives).map(|node| done.applied[&node]).collect();
@@ -179,7 +176,7 @@ impl World {
         self.ways[self.city(from)][self.city(to)]
     }
 
-    /// The second node of each PoP: it relays for leaders that know no better.
+    /// The second node of each PoP, which leaders pick as a relay by default.
     fn is_doomed(&self, node: u16) -> bool {
         node % self.pop_size == 1
     }
@@ -203,7 +200,6 @@ struct Leader {
     replica: Replica,
 }
 
-/// How one purge went.
 struct Done {
     applied: BTreeMap<u16, u64>,
     messages: u64,
@@ -211,17 +207,17 @@ struct Done {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
-    /// A push arrives, to be passed on to these.
+    /// A push arrives, with the nodes to relay it to.
     Arrives {
         to: u16,
         relay: Vec<u16>,
     },
-    /// A node's answer: it, and those it told, have it.
+    /// A node acknowledges for itself and the nodes it relayed to.
     Answers {
         from: u16,
         reached: Vec<u16>,
     },
-    /// No answer comes.
+    /// The call times out.
     Fails {
         to: u16,
     },
@@ -236,7 +232,7 @@ impl Leader {
         view.me = id(node);
         replica.handle(Input::Leads(Some(region.clone())), 0);
         replica.handle(Input::View(Arc::new(view)), 0);
-        // Everybody has what was before.
+        // All nodes have the earlier entries.
         for other in 0..world.nodes {
             let at = Some(Version { epoch: 1, index: 1 });
             replica.handle(Input::Told { node: id(other), region: region.clone(), at }, 0);
@@ -279,7 +275,7 @@ impl Leader {
                 Event::Arrives { to, .. } if is_dead(to) => {}
                 Event::Arrives { to, relay } => {
                     done.applied.entry(to).or_insert(now + APPLY_US);
-                    // It is passed on while it is written.
+                    // The node relays while it writes.
                     let mut told = now + APPLY_US;
                     let mut reached = vec![to];
                     for other in relay {

@@ -1,4 +1,4 @@
-//! What was measured, as Markdown for people and JSON for machines.
+//! Formats the results as Markdown and JSON.
 
 use std::fmt::Write as _;
 
@@ -12,16 +12,13 @@ use crate::{
 
 const HEADER: &str = "Starling | nginx | HAProxy | Varnish | Starling ÷ the best other |";
 
-/// All that was measured, and on what.
 #[derive(Debug)]
 pub struct Report {
-    /// Command line that brings the like.
+    /// The command line that reproduces the run.
     pub command: String,
-    /// What was compared.
+    /// The servers' versions.
     pub versions: Vec<String>,
-    /// Hits.
     pub hits: Hits,
-    /// Many small objects.
     pub memory: Vec<Memory>,
 }
 

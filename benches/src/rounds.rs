@@ -1,4 +1,4 @@
-//! The order of measuring: every server in every round, so that what disturbs the machine disturbs all.
+//! Measures every server in every round, so that noise affects all equally.
 
 use std::{thread, time::Duration};
 
@@ -13,12 +13,11 @@ use crate::{
     wrk::{self, Pressure},
 };
 
-/// How long and how hard to measure.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
     /// Rounds; the median of them counts.
     pub rounds: u32,
-    /// What is asked in each, and for how long.
+    /// The load in each round.
     pub pressure: Pressure,
     /// Objects that are stored to learn what one costs in memory.
     pub objects: u64,
@@ -26,7 +25,6 @@ pub struct Plan {
     pub latency: bool,
 }
 
-/// How clients ask.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
     /// HTTP/1.1 in clear.
@@ -38,7 +36,6 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// As it stands in tables.
     pub fn name(self) -> &'static str {
         match self {
             Self::Http1 => "HTTP/1.1",
@@ -51,9 +48,7 @@ impl Protocol {
 /// One thing that is measured: hits on a body of some length, over some protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Case {
-    /// The length of the body.
     pub bytes: usize,
-    /// How it is asked for.
     pub protocol: Protocol,
 }
 
@@ -68,14 +63,12 @@ impl Case {
         protocols.into_iter().flat_map(|protocol| sizes.map(|bytes| Self { bytes, protocol })).collect()
     }
 
-    /// As it stands in tables.
     pub fn name(self) -> String {
         let (size, unit) =
             if self.bytes < 1 << 20 { (self.bytes >> 10, "KiB") } else { (self.bytes >> 20, "MiB") };
         format!("{size} {unit}, {}", self.protocol.name())
     }
 
-    /// Whether it is asked for over TLS.
     pub fn is_tls(self) -> bool {
         self.protocol != Protocol::Http1
     }
@@ -90,29 +83,24 @@ impl Case {
 /// Medians of one server in one case.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Figures {
-    /// Hits per second.
     pub requests_per_s: f64,
     /// CPU time of the server for one hit, user and system, in microseconds.
     pub cpu_us: f64,
-    /// The latency that 99 of 100 hits did not exceed at 70 % of the best peer's rate, in microseconds. None for a server
-    /// that does not reach that rate.
+    /// The p99 latency at 70 % of the best peer's rate, in microseconds. `None` if the server does not reach that rate.
     pub p99_us: Option<f64>,
     /// How much of its core the generator used, in percent.
     pub generator_percent: f64,
 }
 
-/// What one server showed in one case; `None` where it has no such listener.
+/// One server's result in one case; `None` if it has no such listener.
 #[derive(Clone, Copy, Debug)]
 pub struct Cell {
-    /// What was asked.
     pub case: Case,
-    /// Of whom.
     pub kind: Kind,
     /// The medians.
     pub figures: Option<Figures>,
 }
 
-/// What the rounds brought.
 #[derive(Clone, Debug)]
 pub struct Hits {
     /// Every case of every server.
@@ -123,10 +111,9 @@ pub struct Hits {
     pub suites: Vec<(Kind, String)>,
 }
 
-/// What many small objects cost one server.
+/// One server's footprint per small object.
 #[derive(Clone, Copy, Debug)]
 pub struct Memory {
-    /// Of whom.
     pub kind: Kind,
     /// Resident memory that one object added, in bytes.
     pub resident_bytes_per_object: f64,
@@ -134,7 +121,7 @@ pub struct Memory {
     pub disk_bytes_per_object: f64,
 }
 
-/// Measures hits, after each server was seen to answer them, and to answer them right.
+/// Measures hits, after checking that each server serves them correctly.
 pub fn hits(setup: &Setup, plan: Plan, cases: &[Case], behind: &Behind) -> Result<Hits> {
     let servers = Kind::ALL.into_iter().map(|kind| Server::start(kind, setup)).collect::<Result<Vec<_>>>()?;
     let mut suites = Vec::new();
@@ -206,7 +193,7 @@ pub fn memory(setup: &Setup, plan: Plan, behind: &Behind) -> Result<Vec<Memory>>
 
 fn fill_and_weigh(server: &Server, objects: u64, behind: &Behind) -> Result<Memory> {
     const BYTES: usize = 1 << 10;
-    // What a first request sets up once is not the price of an object.
+    // Keep one-time allocations out of the per-object cost.
     fill(server.http, BYTES / 2, 0..1000)?;
     settle();
     let (resident, disk) = (server.process.resident_bytes(), server.disk_bytes());
@@ -220,7 +207,7 @@ fn fill_and_weigh(server: &Server, objects: u64, behind: &Behind) -> Result<Memo
         resident_bytes_per_object: grown(server.process.resident_bytes(), resident),
         disk_bytes_per_object: grown(server.disk_bytes(), disk),
     };
-    // An object that was not kept cost nothing: that would be a lie about the others.
+    // Objects that were not stored would understate the mean cost.
     let asked = behind.requests();
     let sample = (0..objects).step_by((objects / 1000).max(1) as usize);
     let sampled = sample.clone().count();

@@ -34,24 +34,19 @@ const PER_ADDRESS: usize = 100;
 /// What a server may send over one stream of HTTP/2 before it is read, in bytes.
 const WINDOW: u32 = 6 << 20;
 
-/// A way to speak with a server, always over TLS 1.3.
+/// The protocol, always over TLS 1.3.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Version {
-    /// HTTP/1.1.
     One,
-    /// HTTP/2.
     Two,
-    /// HTTP/3.
     Three,
     /// QUIC alone: the path goes over a stream, and the body comes back.
     Quic,
 }
 
 impl Version {
-    /// All of them.
     pub const ALL: [Self; 4] = [Self::One, Self::Two, Self::Three, Self::Quic];
 
-    /// As it stands in tables.
     pub fn name(self) -> &'static str {
         match self {
             Self::One => "HTTP/1.1",
@@ -71,7 +66,7 @@ impl Version {
     }
 }
 
-/// Whom to ask, and how.
+/// A client for one server and protocol.
 #[derive(Clone)]
 pub struct Client {
     version: Version,
@@ -86,14 +81,14 @@ pub enum Connection {
     One(Arc<Mutex<TlsStream<TcpStream>>>),
     /// The task moves its bytes.
     Two(h2::client::SendRequest<Bytes>, Arc<JoinSet<()>>),
-    /// What a client says of the connection goes over the stream.
+    /// The connection and its control stream.
     Three(quinn::Connection, Arc<SendStream>),
     /// See [`Version::Quic`].
     Quic(quinn::Connection),
 }
 
 impl Client {
-    /// One that trusts `identity` alone.
+    /// Creates a client that trusts only `identity`.
     pub fn new(version: Version, server: SocketAddr, identity: &Identity) -> Result<Self> {
         let mut roots = RootCertStore::empty();
         roots.add(identity.certificate.clone())?;
@@ -132,7 +127,7 @@ impl Client {
         if self.version == Version::One {
             return Ok(Connection::One(Arc::new(Mutex::new(tls))));
         }
-        // As browsers do: with the least windows a client would ask for more all the time.
+        // Use large windows, as browsers do, to avoid constant window updates.
         let mut settings = h2::client::Builder::new();
         settings.initial_window_size(WINDOW).initial_connection_window_size(2 * WINDOW);
         let (sender, connection) = settings.handshake(tls).await?;
@@ -160,8 +155,7 @@ impl Client {
     }
 }
 
-/// Asks over open connections, so many requests at a time over each, until the time is over. Answers with how many were
-/// answered, each by `bytes`.
+/// Sends concurrent requests on each connection until the time is up. Returns the number of responses, each of `bytes`.
 pub async fn load(
     connections: &[Connection],
     at_a_time: usize,
@@ -196,7 +190,7 @@ async fn ask_until(
 }
 
 impl Connection {
-    /// Asks for a path, and reads the answer; its length.
+    /// Requests a path and returns the length of the response.
     async fn ask(&self, path: &str) -> Result<usize> {
         match self {
             Self::One(stream) => ask_one(&mut *stream.lock().await, path).await,
@@ -310,7 +304,7 @@ pub async fn serve_quic(identity: &Identity, bytes: usize) -> Result<()> {
             while let Ok((mut send, mut receive)) = connection.accept_bi().await {
                 let body = body.clone();
                 streams.spawn(async move {
-                    // Who left needs no answer.
+                    // The client may have disconnected.
                     if receive.read_to_end(1 << 10).await.is_ok() && send.write_chunk(body).await.is_ok() {
                         let _ = send.finish();
                     }

@@ -1,4 +1,4 @@
-//! Runs the load generator `wrk`, and reads what it says.
+//! Runs the load generator `wrk` and parses its output.
 
 use std::{path::Path, process::Command};
 
@@ -6,27 +6,24 @@ use anyhow::{Context, Result, ensure};
 
 use crate::{client::HOST, process};
 
-/// What one run brought.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Load {
     /// Answers received.
     pub requests: u64,
-    /// Answers per second.
     pub requests_per_s: f64,
-    /// The latency that 99 of 100 answers did not exceed, where it was recorded.
+    /// The p99 latency, if recorded.
     pub p99_us: Option<f64>,
     /// How much of its core the generator used, in percent: near 100 it was the bottleneck, not the server.
     pub generator_percent: f64,
 }
 
-/// How hard to ask.
+/// Load generator settings.
 #[derive(Clone, Copy, Debug)]
 pub struct Pressure {
     /// The core that the generator is bound to.
     pub core: usize,
-    /// Connections, each with one request under way.
+    /// Connections, each with one request in flight.
     pub connections: u32,
-    /// For how long.
     pub seconds: u32,
 }
 

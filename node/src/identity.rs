@@ -72,7 +72,6 @@ pub enum IdentityError {
     Read {
         /// Which.
         path: PathBuf,
-        /// Why.
         source: io::Error,
     },
     /// A file cannot be written.
@@ -80,7 +79,6 @@ pub enum IdentityError {
     Write {
         /// Which.
         path: PathBuf,
-        /// Why.
         source: io::Error,
     },
     /// The key file holds something else.

@@ -1,11 +1,11 @@
-//! What the targets have in common: what must hold of any bytes whatsoever.
+//! Properties that all fuzz targets check.
 
 use std::fmt::Debug;
 
 use starling_proto::wire::{self, Message};
 
-/// Decodes; what comes out can be written again, no longer than it was, and is the same then. A length that is a
-/// lie must not buy memory, which `-malloc_limit_mb` watches.
+/// Checks that a decoded message round-trips without growing. `-malloc_limit_mb` catches allocations caused by false
+/// lengths.
 pub fn decodes<M: Message + PartialEq + Debug>(bytes: &[u8]) -> Option<M> {
     let message = wire::decode::<M>(bytes).ok()?;
     let again = wire::encode(&message).expect("what was read can be written");

@@ -19,17 +19,14 @@ pub struct CowMap<V> {
 }
 
 impl<V> CowMap<V> {
-    /// The number of keys.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether there are no keys.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// The value of a key.
     pub fn get(&self, key: &str) -> Option<&V> {
         if self.is_empty() {
             return None;
@@ -37,12 +34,10 @@ impl<V> CowMap<V> {
         find(self.shard(shard_of(key)), key)
     }
 
-    /// All keys with their values.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &V)> {
         self.shards.iter().flatten().flat_map(|shard| shard.iter()).map(|(key, value)| (&**key, value))
     }
 
-    /// All values.
     pub fn values(&self) -> impl Iterator<Item = &V> {
         self.iter().map(|(_, value)| value)
     }

@@ -1,17 +1,16 @@
 //! The fence: for how long a node may trust that it knows every region's head (promise P5).
 //!
-//! A region answers the question for its head with a [`Lease`]: whatever it commits later, it acknowledges as
-//! fenced only when the lease has run out. It is counted from the moment the *asker sent* its question, so
-//! it ends at the asker before it ends at who gave it (Gray and Cheriton, "Leases", 1989). It is handed on as time
-//! remaining, which the next asker counts from when it sent its own question; so no clock is ever compared.
+//! A region answers a request for its head with a [`Lease`], and acknowledges later commits as fenced only after the
+//! lease expires. The requester counts from when it *sent* the request, so the lease ends there before it ends at the
+//! grantor (Gray and Cheriton, "Leases", 1989). Leases are relayed as time remaining, counted the same way, so clocks
+//! are never compared.
 //!
 //! Invariants:
-//! - A lease is of use only to who has applied its head.
-//! - What is handed on ends, in true time, before what is held, though either clock runs [`RATE_PER_MILLE`] fast
-//!   or slow.
-//! - A lease on a later life of a log voids those on the lives before it.
-//! - A region that was heard of is not forgotten: its leases running out ends the fence, and does not mend it.
-//! - A region whose head is not known is handed on by its name: who asks is not fenced without it either.
+//! - A lease is valid only at a node that has applied its head.
+//! - A relayed lease ends before the original in real time, even if either clock drifts by [`RATE_PER_MILLE`].
+//! - A lease on a later epoch of a log voids those on earlier epochs.
+//! - A known region is never forgotten, so the fence ends when its leases expire.
+//! - A region with an unknown head is relayed by name, so the requester needs a lease on it too.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +29,7 @@ const RATE_PER_MILLE: u64 = 1;
 /// A node's leases; times are of its own monotonic clock, in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Fence {
-    /// Of one life of each log; heads and ends fall from the first to the last.
+    /// Leases from one epoch of each log, in descending order of head and expiry.
     held: BTreeMap<Region, Vec<Held>>,
     /// Whether there are regions that there was no room for.
     is_overrun: bool,
@@ -44,8 +43,8 @@ struct Held {
 }
 
 impl Fence {
-    /// Takes in leases whose question was sent at `asked_ms`. One without any time left only [names](named) its
-    /// region: it grants nothing and voids nothing.
+    /// Adds leases requested at `asked_ms`. One with no time left only [names](named) its region: it grants and voids
+    /// nothing.
     pub fn granted(&mut self, asked_ms: u64, leases: &[Lease]) {
         for held in self.held.values_mut() {
             held.retain(|held| held.until_ms > asked_ms);
@@ -74,7 +73,7 @@ impl Fence {
         until_ms.filter(|_| !self.is_overrun)
     }
 
-    /// What can be handed on to who asks now.
+    /// Returns the leases to relay to a requester now.
     pub fn hand_on(&self, applied: &Versions, now_ms: u64) -> Vec<Lease> {
         let best = |region: &Region| {
             let held = self.best(region, applied)?;
@@ -87,13 +86,13 @@ impl Fence {
     /// When the last lease on a region ends that holds, or will hold once its head is applied; none when there is
     /// none. It may be in the past.
     pub fn ends_ms(&self, region: &Region, applied: &Versions) -> Option<u64> {
-        // The life that is applied may be a later one than that of the leases: they will never hold.
+        // Leases from before the applied epoch can never become valid.
         let epoch = applied.get(region).map_or(0, |at| at.epoch);
         let last = self.held.get(region)?.iter().find(|held| held.head.epoch >= epoch);
         last.map(|held| held.until_ms)
     }
 
-    /// The regions that were heard of by leases, also of those that have run out.
+    /// Returns all regions known from leases, including expired ones.
     pub fn regions(&self) -> impl Iterator<Item = &Region> {
         self.held.keys()
     }
@@ -106,12 +105,12 @@ impl Fence {
     }
 }
 
-/// Says that there is this region, and nothing of its head.
+/// Returns an empty lease, which only shows that the region exists.
 pub fn named(region: Region) -> Lease {
     Lease { region, head: Version::default(), remaining_ms: 0 }
 }
 
-/// Keeps what may still be of use: of the last life that was heard of, the leases that no other one outdoes.
+/// Adds a lease, keeping only those of the latest epoch that no other supersedes.
 fn take_in(all: &mut Vec<Held>, new: Held) {
     if all.iter().any(|held| held.head.epoch > new.head.epoch) {
         return;
@@ -131,8 +130,7 @@ fn take_in(all: &mut Vec<Held>, new: Held) {
     }
 }
 
-/// What of this is sure to be left: less than a millisecond of it was gone when the clock was read, this clock may
-/// be fast, and the one that will count it slow.
+/// Returns a lower bound on the time left, allowing for rounding and for drift of both clocks.
 fn surely_left(remaining_ms: u64) -> u64 {
     // (1 - r) / (1 + r) > 1 - 2r
     let for_rates_ms = remaining_ms.saturating_mul(2 * RATE_PER_MILLE).div_ceil(1_000);

@@ -1,12 +1,11 @@
-//! Who is in a region's group: who founds it, who is taken in, who votes.
+//! Membership of a region's Raft group: founders, learners and voters.
 //!
 //! One change at a time, each decided anew from what is seen. Invariants:
 //! - The number of voters is odd unless fewer are there, and at most `voters_max`.
-//! - A voter that is silent is replaced by a learner that has caught up, or kept: a loss never makes the group
-//!   smaller, because fewer copies of an acknowledged entry would be left to lose. Only who said good-bye, and is not
-//!   back after a while, goes without a replacement: nodes that are started anew one after the other must not leave
-//!   the log to a single voter.
-//! - Of the new voters a majority is there.
+//! - An unresponsive voter is replaced by a caught-up learner, or kept, since shrinking the group would leave fewer
+//!   copies of acknowledged entries. Only a voter that left gracefully goes without a replacement, and only after a
+//!   delay, so that a rolling restart cannot leave a single voter.
+//! - A majority of the new voters is alive.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,16 +16,15 @@ use crate::NodeId;
 pub enum Liveness {
     /// It is there, or no verdict has been reached.
     Alive,
-    /// It is dead or not known any more, for so long, in milliseconds.
+    /// Dead or unknown for this many milliseconds.
     Silent(u64),
-    /// It said good-bye, so long ago, in milliseconds.
+    /// Left gracefully this many milliseconds ago.
     Left(u64),
 }
 
 /// A node of the region that may shield, or that is in the group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observed {
-    /// Its PoP.
     pub pop: String,
     /// How it fares.
     pub liveness: Liveness,
@@ -34,16 +32,14 @@ pub struct Observed {
     pub caught_up: bool,
 }
 
-/// How large a group may be, and how patient it is.
+/// Size limits and timeouts of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// Voters at most.
     pub voters_max: usize,
-    /// Learners at most.
     pub learners_max: usize,
-    /// Who is silent for so long is replaced, in milliseconds.
+    /// Silence after which a voter is replaced.
     pub replace_after_ms: u64,
-    /// Who said good-bye so long ago goes even without a replacement, in milliseconds.
+    /// Time after a graceful departure until a voter is removed even without a replacement.
     pub release_after_ms: u64,
 }
 
@@ -83,7 +79,7 @@ pub fn next_change(
     new.copied().filter(|_| learners.len() < bounds.learners_max).map(Step::AddLearner)
 }
 
-/// Who should vote.
+/// Returns the desired voters.
 fn next_voters(
     me: NodeId,
     voters: &BTreeSet<NodeId>,
@@ -110,7 +106,7 @@ fn next_voters(
         .filter(|node| seen.get(node).is_some_and(|seen| seen.liveness == Liveness::Alive && seen.caught_up));
     let candidates: Vec<NodeId> = sound.iter().copied().chain(ready).collect();
     let stayed = voters.iter().filter(|node| !has_left(node)).count();
-    // Voters that are only silent are not given up for nothing.
+    // Unresponsive voters are not removed without a replacement.
     let count = odd(candidates.len().min(bounds.voters_max)).max(odd(stayed.min(bounds.voters_max)));
     let pop = |node: &NodeId| seen.get(node).map_or("", |seen| seen.pop.as_str());
     let mut chosen = spread(&candidates, count, |node| (*node != me, !voters.contains(node)), pop);
@@ -123,7 +119,7 @@ fn next_voters(
     if present * 2 > chosen.len() { chosen } else { voters.clone() }
 }
 
-/// Who votes first in a group that `founders` form.
+/// Returns the initial voters among `founders`.
 pub fn first_voters(me: NodeId, founders: &BTreeMap<NodeId, String>, voters_max: usize) -> BTreeSet<NodeId> {
     let all: Vec<NodeId> = founders.keys().copied().collect();
     let pop = |node: &NodeId| founders.get(node).map_or("", String::as_str);
@@ -150,7 +146,7 @@ fn spread<'a>(
     chosen
 }
 
-/// The greatest odd number that is not more; 1 at least.
+/// Rounds down to an odd number, at least 1.
 fn odd(number: usize) -> usize {
     number.saturating_sub(1) / 2 * 2 + 1
 }

@@ -1,4 +1,4 @@
-//! Who a node is.
+//! Node identity.
 
 use std::{fmt, str::FromStr};
 
@@ -46,7 +46,7 @@ impl NodeId {
         key.map(PublicKey::from).map_err(|_| NodeIdError(self.to_string()))
     }
 
-    /// As libp2p names it.
+    /// Returns the libp2p peer id.
     pub fn peer_id(&self) -> PeerId {
         let mut bytes = vec![0, 36, 8, 1, 18, 32];
         bytes.extend_from_slice(&self.0);

@@ -1,9 +1,8 @@
 //! Who may join a mesh: tickets, signed by the cluster key.
 //!
-//! A cluster has one ed25519 key, kept by its operator. For each node the operator signs a [`Claim`]: this node
-//! id has this name, stands in this PoP of this region, until then. A node shows its [`Ticket`] as the first
-//! thing on every connection; whoever sees it checks it against the cluster's public key alone. A stolen ticket
-//! is of no use without the node's secret key, which the transport proves.
+//! The operator keeps the cluster's ed25519 key, and signs a [`Claim`] for each node: its id, name, PoP, region and
+//! expiry. A node presents its [`Ticket`] first on every connection, and the peer verifies it with the cluster's public
+//! key alone. A stolen ticket is useless without the node's secret key, which the transport authenticates.
 //!
 //! What is signed is `starling ticket v1`, a zero byte and the claim in bincode, so that no signature made for
 //! another purpose passes for a ticket, and none of this version for one of the next. In a file a ticket is one
@@ -20,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{NodeId, UnixMs};
 
-/// Stands before the claim in what is signed.
+/// The domain separation prefix of the signed bytes.
 const SIGNED: &[u8] = b"starling ticket v1\0";
 
 /// The first word of a ticket's text.
@@ -29,7 +28,7 @@ const TICKET_WORD: &str = "starling-ticket-v1";
 /// The first word of the text of a cluster's public key.
 const CLUSTER_WORD: &str = "starling-cluster-v1";
 
-/// The longest text that is looked at; three names of 64 letters make some 800.
+/// The length limit of a ticket's text. Three 64-character names need about 800 bytes.
 const TEXT_BYTES_MAX: usize = 2_048;
 
 /// The longest name of a node, region or PoP.
@@ -38,17 +37,13 @@ pub const NAME_BYTES_MAX: usize = 64;
 /// What a ticket says of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
-    /// The node.
     pub node: NodeId,
-    /// How its operator calls it.
     pub name: String,
-    /// The region it stands in.
     pub region: String,
-    /// Its PoP.
     pub pop: String,
     /// Whether it may be a member of the region's Raft group.
     pub may_shield: bool,
-    /// The ticket is void from here on; `u64::MAX` never.
+    /// The expiry time; `u64::MAX` for never.
     pub expires_ms: UnixMs,
 }
 
@@ -59,64 +54,46 @@ impl Claim {
     }
 }
 
-/// A claim and the cluster key's word for it.
+/// A claim signed by the cluster key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ticket {
-    /// What is claimed.
     pub claim: Claim,
     /// The cluster key's ed25519 signature (64 bytes); none in an open mesh.
     pub signature: Option<Vec<u8>>,
 }
 
-/// Whose tickets a node takes.
+/// Which tickets a node accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Admission {
-    /// Anybody's on this machine: the ticket need not be signed (a signature is not looked at), but must come
-    /// from a loopback address.
+    /// Any ticket from a loopback address. Signatures are ignored.
     Open,
-    /// Those signed by the cluster with this public key, from anywhere.
+    /// Tickets signed by this cluster key, from any address.
     Cluster(NodeId),
 }
 
-/// Why a node is not let in, or a text or claim is no ticket. Always the fault of who shows it; showing the same
-/// ticket again changes nothing.
+/// Why a ticket is invalid. The presenter is at fault, and retrying the same ticket cannot help.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TicketError {
     /// The mesh is closed, and nobody signed this ticket.
     #[error("the ticket of {name} is not signed, and this cluster takes signed ones only")]
-    Unsigned {
-        /// Whom it names.
-        name: String,
-    },
+    Unsigned { name: String },
     /// The signature is not the cluster's, or not of this claim.
     #[error("the ticket of {name} was signed by another cluster, or changed since")]
-    NotOurs {
-        /// Whom it names.
-        name: String,
-    },
-    /// It was good once.
+    NotOurs { name: String },
     #[error("the ticket of {name} expired on {}", date(*expires_ms))]
-    Expired {
-        /// Whom it names.
-        name: String,
-        /// When it ended.
-        expires_ms: UnixMs,
-    },
-    /// It was given to another node than the one that shows it.
+    Expired { name: String, expires_ms: UnixMs },
+    /// The ticket was issued to a different node.
     #[error("the ticket is that of {claimed}, but {shown_by} shows it")]
     OtherNode {
-        /// To whom it was given.
+        /// The node in the claim.
         claimed: NodeId,
-        /// Who came with it.
+        /// The node that presented it.
         shown_by: NodeId,
     },
-    /// An open mesh does not reach beyond the machine.
+    /// An open mesh accepts only loopback addresses.
     #[error("{from} is not a loopback address, and a mesh without a cluster key admits no others")]
-    NotLoopback {
-        /// Where it came from.
-        from: IpAddr,
-    },
-    /// A name in the claim is none.
+    NotLoopback { from: IpAddr },
+    /// A name in the claim is invalid.
     #[error(
         "the {part} {text:?} is not a valid name: use 1 to 64 letters, digits, dots, hyphens and \
      underscores"
@@ -124,22 +101,22 @@ pub enum TicketError {
     Name {
         /// `name`, `region` or `pop`.
         part: &'static str,
-        /// What stands there, cut to a length that fits a log.
+        /// The invalid name, truncated for logs.
         text: String,
     },
-    /// The key that shall sign is none that can.
+    /// The key cannot sign tickets.
     #[error("a cluster key is an ed25519 key")]
     Key,
-    /// A text is not a ticket's.
+    /// The text is not a ticket.
     #[error("this is not a ticket, which is {TICKET_WORD} followed by hexadecimal digits")]
     Text,
-    /// A text is not that of a cluster's public key.
+    /// The text is not a cluster public key.
     #[error("this is no public key of a cluster: it begins with {CLUSTER_WORD} and goes on with a peer id")]
     ClusterText,
 }
 
 impl Claim {
-    /// Whether its names are names.
+    /// Validates the node, region and PoP names.
     pub fn check_names(&self) -> Result<(), TicketError> {
         for (part, text) in [("name", &self.name), ("region", &self.region), ("pop", &self.pop)] {
             if !is_name(text) {
@@ -158,7 +135,7 @@ impl Claim {
 }
 
 impl Ticket {
-    /// The cluster's word for a claim.
+    /// Signs a claim with the cluster key.
     pub fn issue(claim: Claim, cluster: &Keypair) -> Result<Self, TicketError> {
         claim.check_names()?;
         NodeId::of(&cluster.public()).map_err(|_| TicketError::Key)?;
@@ -166,13 +143,12 @@ impl Ticket {
         Ok(Self { claim, signature: Some(signature) })
     }
 
-    /// A claim without anybody's word for it, for an open mesh.
+    /// Creates an unsigned ticket for an open mesh.
     pub fn open(claim: Claim) -> Result<Self, TicketError> {
         claim.check_names()?;
         Ok(Self { claim, signature: None })
     }
 
-    /// Whether it is void at `now`.
     pub fn has_expired(&self, now: UnixMs) -> bool {
         self.claim.expires_ms != UnixMs::MAX && self.claim.expires_ms <= now
     }
@@ -276,7 +252,7 @@ fn encode(value: &impl Serialize) -> Vec<u8> {
         .expect("numbers, byte strings and short texts can always be encoded")
 }
 
-/// What follows the word that a text must begin with.
+/// Strips the required first word.
 fn after_word<'a>(text: &'a str, word: &str) -> Option<&'a str> {
     let text = text.trim();
     let rest = text.strip_prefix(word)?;
@@ -292,7 +268,7 @@ fn from_hex(text: &str) -> Option<Vec<u8>> {
     Some(text.as_bytes().chunks_exact(2).map(byte).collect())
 }
 
-/// A time that is over, for people.
+/// Formats a past time for messages.
 fn date(ms: UnixMs) -> String {
     httpdate::fmt_http_date(std::time::UNIX_EPOCH + std::time::Duration::from_millis(ms))
 }

@@ -1,4 +1,4 @@
-//! What many threads count at once. (`proto` itself has no threads; who holds a [`Popularity`] has.)
+//! Concurrent use of [`Popularity`]. These tests live here because `proto` has no threads.
 
 use std::thread;
 

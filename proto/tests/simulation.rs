@@ -1,4 +1,4 @@
-//! Membership in a simulated mesh of 200 nodes, by seeds: who is healthy stays, who is dead is found out.
+//! Seeded membership simulations of 200 nodes: healthy nodes stay, and dead ones are detected.
 //!
 //! A failure names its seed; `STARLING_SEED=N` runs that seed alone. Figures for thousands of nodes are printed
 //! by `cargo run --release -p starling-benches --bin mesh-sim`.
@@ -11,7 +11,7 @@ use starling_proto::{
     },
 };
 
-/// Runs a story once for each seed.
+/// Runs a scenario once for each seed.
 fn on_every_seed(story: impl Fn(u64)) {
     let named = option_env!("STARLING_SEED");
     let seeds = named.map_or(vec![1, 2, 3], |seed| vec![seed.parse().expect("STARLING_SEED is a number")]);
@@ -21,7 +21,7 @@ fn on_every_seed(story: impl Fn(u64)) {
     }
 }
 
-/// Says how to run a seed again when its story fails.
+/// Prints how to rerun a failing seed.
 struct Repro(u64);
 
 impl Drop for Repro {
@@ -230,7 +230,7 @@ fn a_pop_that_restarts_as_a_whole_knows_itself_again() {
 fn a_newcomer_is_known_to_its_pop_in_a_second_and_to_the_world_in_a_few() {
     on_every_seed(|seed| {
         let settings = ClusterSettings::default();
-        // One with a high id: it will not speak for its PoP, so others must bring word of it to the world.
+        // A node with a high id is not a speaker, so others must report it to the mesh.
         let unborn = SimCluster::new(seed, &settings);
         let pop = unborn.world().pop(0);
         let joiner =

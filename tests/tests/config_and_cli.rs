@@ -63,7 +63,7 @@ async fn every_example_configuration_passes_its_check() {
     let files: Vec<PathBuf> = entries
         .filter_map(|entry| Some(entry.ok()?.path()))
         .filter(|path| path.extension().is_some_and(|extension| extension == "toml"))
-        // What a package installs.
+        // The configuration that the package installs.
         .chain([workspace().join("node/packaging/node.toml")])
         .collect();
     assert!(files.len() > 1, "no example in {}", dir.display());
@@ -141,7 +141,7 @@ async fn exit_codes_tell_what_went_wrong() {
     assert_eq!(waited.code, TIMED_OUT, "{waited:?}");
 }
 
-/// `starling purge --all | head -1` did as it was told, and then died with a panic, which scripts took for a failure.
+/// Regression: `starling purge --all | head -1` purged and then panicked, which scripts saw as a failure.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_whose_answer_nobody_reads_ends_as_any_other() {
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
@@ -293,7 +293,7 @@ async fn sighup_brings_new_certificates_and_keeps_the_old_when_they_are_broken()
             if now != first {
                 return now;
             }
-            // A reload says nothing to its clients: all that can be done is to ask again.
+            // Clients cannot observe a reload, so poll.
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     });
@@ -359,7 +359,7 @@ async fn a_list_of_urls_is_purged_however_long_it_is() {
     assert!(!node.get("/0").await.is_hit() && !node.get("/2499").await.is_hit());
 }
 
-/// All nodes that were admitted on one day once left the mesh on one day, and only a restart read a new ticket.
+/// Regression: tickets issued on one day expired together, and only a restart read a new one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ticket_that_ends_soon_is_told_and_renewed_without_a_restart() {
     let dir = tempfile::tempdir().expect("a temporary directory can be made");
@@ -415,7 +415,7 @@ async fn the_admin_listener_speaks_tls_with_whoever_begins_it() {
     let (cert, key) = (files.cert.display(), files.key.display());
     let toml = format!("[admin]\ncert_file = \"{cert}\"\nkey_file = \"{key}\"\n");
     let node = Node::builder().origin(origin.url()).toml(toml).start().await;
-    // Who is on this machine may go without.
+    // Local clients are exempt.
     node.admin_get("/readyz").await.expect_status(200);
     let admin = format!("https://localhost:{}", node.admin().port());
     let strange = starling(&["status", "--admin", &admin]).await;

@@ -10,7 +10,7 @@ use std::{
 
 use starling_tests::workspace;
 
-/// What no file of `proto` may name (its `clippy.toml` bans the calls, this bans the imports).
+/// Imports that are banned in `proto`. Its `clippy.toml` bans the calls.
 const NOT_IN_PROTO: &[&str] = &[
     "tokio",
     "std::net",
@@ -163,7 +163,7 @@ impl Table {
     }
 }
 
-/// The room (or single module) that a file of `node/src` belongs to.
+/// The top-level module of a file in `node/src`.
 fn place_of(source: &Path, file: &Path) -> String {
     let inside = file.strip_prefix(source).expect("the file lies under the source");
     let first =

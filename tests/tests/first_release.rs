@@ -1,4 +1,4 @@
-//! A data directory that the first release left is taken up by this one, with all that is in it.
+//! This release opens a data directory of the first release without losing anything.
 //!
 //! `tests/fixtures/first-release.tar.gz` is that directory; `tests/fixtures/README.md` tells how it is made.
 
@@ -22,7 +22,6 @@ const SHOP: &str = "hosts = [\"shop.example.org\"]\norigins = [\"http://127.0.0.
 const OBJECTS: [(&str, usize); 2] = [("/short", 100), ("/long", 40_000)];
 const PURGED: [&str; 2] = ["/purged-by-url", "/purged-by-tag"];
 
-/// Where the directory is kept.
 fn archive() -> PathBuf {
     workspace().join("tests/fixtures/first-release.tar.gz")
 }
@@ -32,13 +31,13 @@ fn tar(arguments: &[&str], dir: &Path) {
     assert!(status.success(), "tar {arguments:?}: {status}");
 }
 
-/// Answers all there is, for ever; `version` is in each body.
+/// Serves every object with a long lifetime. Each body contains `version`.
 async fn origin(version: &'static str) -> TestOrigin {
     TestOrigin::start(move |request| {
         let length =
             OBJECTS.iter().find(|(path, _)| *path == request.path()).map_or(10, |(_, length)| *length);
         let mut body = version.as_bytes().to_vec();
-        // Text packs well.
+        // Text keeps the archive small.
         body.extend(content(7, length).iter().map(|byte| b'a' + byte % 4));
         Reply::new(200)
             .header("cache-control", "public, max-age=2147483647")
@@ -48,7 +47,7 @@ async fn origin(version: &'static str) -> TestOrigin {
     .await
 }
 
-/// A node that stands alone in its region, with what is in `dir`.
+/// The only node of its region, using the data in `dir`.
 fn node(dir: &Path, origin: &TestOrigin) -> NodeBuilder {
     let mesh = format!("127.0.0.1:{}", free_port());
     let (key, ticket) = (dir.join("cluster.pub"), dir.join("node.ticket"));
@@ -103,7 +102,7 @@ async fn what_the_first_release_left_is_taken_up() {
     let services = node.admin_json("/v1/services").await;
     assert!(services.to_string().contains("shop.example.org"), "{services}");
 
-    // Its logs go on.
+    // The logs accept new entries.
     node.purge(json!({"service": "site", "urls": [format!("http://{HOST}/short")], "wait": "applied"})).await;
     assert!(get(&node, "/short").await.text().starts_with("new "));
     for options in rocksdb_options(&path.join("data")) {
@@ -115,7 +114,7 @@ async fn what_the_first_release_left_is_taken_up() {
     }
 }
 
-/// What each RocksDB of a data directory was last opened with.
+/// The latest options file of each RocksDB in a data directory.
 fn rocksdb_options(data: &Path) -> Vec<PathBuf> {
     let files = |dir: &Path| {
         let entries = fs::read_dir(dir).into_iter().flatten().flatten();
@@ -132,7 +131,7 @@ fn rocksdb_options(data: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Makes the archive anew, with the binary that `STARLING_BINARY` names.
+/// Regenerates the archive with the binary in `STARLING_BINARY`.
 #[tokio::test]
 #[ignore = "it is for who makes the archive"]
 async fn make() {

@@ -1,4 +1,4 @@
-//! The language of the tests is tested itself: its client against its origin, with no node between.
+//! Tests the harness's client against its origin, without a node.
 
 use std::time::Duration;
 

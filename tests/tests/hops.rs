@@ -1,4 +1,4 @@
-//! What a client asks of its connection, and the node of the origin's: other protocols, and fields after a body.
+//! Hop-by-hop features: protocol upgrades and trailers.
 
 use std::net::SocketAddr;
 
@@ -12,8 +12,8 @@ use tokio::{
 const HANDSHAKE: &str = "GET /chat HTTP/1.1\r\nHost: chat.test\r\nConnection: keep-alive, Upgrade\r\n\
                          Upgrade: websocket\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
 
-/// An origin that agrees to any other protocol, says hello, and gives back what it hears. It tells the head of each
-/// request, and at last that a connection has ended.
+/// An origin that accepts any upgrade, sends a greeting, and echoes. It reports each request head and each closed
+/// connection.
 async fn echo() -> (SocketAddr, mpsc::UnboundedReceiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
     let address = listener.local_addr().expect("bound");
@@ -57,7 +57,7 @@ async fn a_chat_goes_both_ways_until_both_have_ended() {
     let (origin, mut told) = echo().await;
     let node = Node::builder().origin(format!("http://{origin}")).start().await;
     let mut client = node.connect().await;
-    // Its first words come with the handshake.
+    // The first data is sent with the handshake.
     client.write([HANDSHAKE, "early"].concat()).await.expect("the node reads");
     let head = client.read_head().await.expect("an answer");
     assert_eq!((head.status, head.header("upgrade"), head.header("a")), (101, Some("websocket"), Some("b")));
@@ -182,7 +182,7 @@ async fn a_load_balancer_says_whose_bytes_it_carries() {
     }
 }
 
-/// A gRPC server refuses a call with a head that is all (Trailers-Only); clients take an end after that for a fault.
+/// A gRPC server rejects a call with a Trailers-Only response. Clients treat a separate end of stream as an error.
 #[tokio::test]
 async fn an_answer_that_ends_with_its_head_does_so_for_the_client() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");

@@ -5,7 +5,7 @@ use std::time::Duration;
 use starling_tests::{Closed, Node, Received, Reply, Request, TestOrigin};
 use tokio::time::timeout;
 
-/// An origin that answers with what it was asked, uncached.
+/// An origin that echoes the request, uncached.
 async fn fixture() -> (TestOrigin, Node) {
     let origin = TestOrigin::start(|request: &Received| {
         let body =
@@ -259,7 +259,7 @@ async fn an_expectation_nobody_knows_is_refused_or_ignored() {
 #[tokio::test]
 async fn an_upgrade_is_not_passed_on() {
     let (origin, node) = fixture().await;
-    // h2c smuggling: an origin that upgrades would be spoken to past the node.
+    // h2c smuggling: after an upgrade, requests would bypass the node's checks.
     let fields = b"Upgrade: h2c\r\nHTTP2-Settings: AAMAAABkAARAAAAAAAIAAAAA\r\nConnection: Upgrade, HTTP2-Settings\r\n";
     let bytes = [
         b"GET /upgrade HTTP/1.1\r\nHost: accepted.test\r\n".as_slice(),

@@ -1,8 +1,7 @@
-//! Floods and bombs over HTTP/2 cost their sender, not the node: its memory stays bounded, other clients are
-//! served, and the origin hears of little or nothing.
+//! Under HTTP/2 floods and bombs, memory stays bounded, other clients are served, and little or nothing reaches the
+//! origin.
 //!
-//! Where the node can tell abuse from use it also ends the connection, and the test asks for that; a flood that
-//! the node answers frame by frame, reading no faster than its answers leave, is contained without.
+//! Where abuse is detectable, the node must also close the connection. Other floods are contained by back-pressure.
 
 use std::time::Duration;
 
@@ -14,7 +13,7 @@ use starling_tests::{
     },
 };
 
-/// What an attack may add to the most memory the node ever held.
+/// How much an attack may add to the node's peak memory.
 const MEMORY_BYTES_MAX: u64 = 96 << 20;
 
 /// A node whose origin answers `/held/...` only when the test is over.
@@ -59,16 +58,15 @@ impl Fixture {
     }
 }
 
-/// How a flood went.
 #[derive(Debug, PartialEq, Eq)]
 enum Flood {
-    /// The node ended the connection; the code of its GOAWAY if one was heard.
+    /// The node closed the connection, with this GOAWAY code if one was received.
     Ended(Option<u32>),
     /// All of it was taken, or the node stopped reading.
     Taken,
 }
 
-/// Sends batch after batch, listening in between so that the node is never blocked by our silence.
+/// Sends batches, and reads between them so that the node's writes never block.
 async fn flood(peer: &mut Peer, batches: u32, mut batch: impl FnMut(u32) -> Vec<u8>) -> Flood {
     let mut goaway = None;
     for index in 0..batches {
@@ -170,7 +168,7 @@ async fn malformed_requests_without_end_end_the_connection_or_cost_nothing() {
     fixture.is_contained(0).await;
 }
 
-/// CVE-2024-27316 and its kin.
+/// CVE-2024-27316 and similar.
 #[tokio::test]
 async fn a_continuation_flood_ends_the_connection() {
     let mut fields = Vec::new();

@@ -4,9 +4,9 @@ use starling_tests::{H3Client, Latch, Node, Received, Reply, TestCa, TestOrigin}
 use tempfile::TempDir;
 
 const HOST: &str = "www.example.org";
-/// What an attack may add to the most memory the node ever held.
+/// How much an attack may add to the node's peak memory.
 const MEMORY_BYTES_MAX: u64 = 96 << 20;
-/// A frame of a kind that is not known is to be stepped over (RFC 9114 section 9).
+/// Frames of unknown type must be skipped (RFC 9114 section 9).
 const UNKNOWN: u8 = 0x21;
 
 /// A node whose origin answers `/held/...` only when the test is over.
@@ -52,7 +52,7 @@ impl Fixture {
     }
 }
 
-/// CVE-2023-44487, one version later.
+/// The HTTP/3 equivalent of CVE-2023-44487.
 #[tokio::test(flavor = "multi_thread")]
 async fn rapid_reset_ends_the_connection() {
     let fixture = Fixture::new().await;
@@ -96,7 +96,7 @@ async fn fields_that_unfold_are_refused() {
 async fn heads_and_frames_without_end_do_not_pile_up() {
     let fixture = Fixture::new().await;
     let attacker = fixture.client().await;
-    // A length of four octets: a head of 1 GiB, and a frame of no kind that is as long.
+    // A four-octet length: a HEADERS frame and an unknown frame of 1 GiB each.
     for kind in [0x1, UNKNOWN] {
         let mut streams = Vec::new();
         for _ in 0..50 {

@@ -1,4 +1,4 @@
-//! What a client may cost: heads, bodies, time and connections. One client at its limit is no other's trouble.
+//! Per-client limits on heads, bodies, time and connections. A client at its limit does not affect others.
 //!
 //! Outcomes are asserted, never how long they took; the limits are set small so that they come soon.
 
@@ -26,7 +26,7 @@ async fn closed(connection: &mut RawConn) -> Closed {
     closed
 }
 
-/// Sends these bytes and tells the statuses of what came before the connection was closed.
+/// Sends these bytes and returns the statuses received before the close.
 async fn refused(node: &Node, bytes: impl AsRef<[u8]>) -> Vec<u16> {
     let mut connection = node.connect().await;
     let _ = connection.write(bytes).await;
@@ -89,7 +89,7 @@ async fn a_client_that_does_not_read_is_cut_off() {
     let (_origin, node) = fixture("write_idle_timeout_ms = 500").await;
     let mut deaf = node.connect().await;
     deaf.write("GET /large HTTP/1.1\r\nHost: limits.test\r\n\r\n").await.expect("the node reads");
-    // A closed connection refuses what is written to it; an empty line is none of a request's business.
+    // Writing detects the close, and an empty line does not start a request.
     let cut = async {
         while deaf.write("\r\n").await.is_ok() {
             node.get("/other").await.expect_status(200);
@@ -130,7 +130,7 @@ async fn a_client_that_reads_is_not_cut_off() {
     let mut steady = node.connect().await;
     let head = steady.begin(&Request::get("/large")).await.expect("a head");
     assert_eq!((head.status, head.header("content-length")), (200, Some(LARGE_BYTES.to_string().as_str())));
-    // All of it takes longer than any limit; no pause does.
+    // The total time exceeds every limit, but no single pause does.
     for part in 0..PARTS {
         let read = steady.read_exactly((LARGE_BYTES / PARTS) as u64, &mut |_| {}).await;
         read.unwrap_or_else(|error| panic!("cut off in part {part}: {error}"));
@@ -178,7 +178,7 @@ async fn bodies_are_limited() {
     assert_eq!(refused(&node, chunked("/fits", 10)).await, [200]);
     let statuses = refused(&node, chunked("/large", 11)).await;
     assert!(matches!(statuses[..], [] | [413]), "{statuses:?}");
-    // Not a byte need come for a length to be too much.
+    // An excessive length is refused before any body byte arrives.
     assert_eq!(
         refused(&node, "POST /large HTTP/1.1\r\nHost: limits.test\r\nContent-Length: 1001\r\n\r\n").await,
         [413]
@@ -242,7 +242,7 @@ async fn connections_of_one_address_are_limited() {
     room_again(&node).await;
 }
 
-/// The node hears of closed connections in its own time; then there is room.
+/// Waits until the node has noticed the closed connections and accepts new ones.
 async fn room_again(node: &Node) {
     let served = async {
         while !node.try_send(Request::get("/room")).await.is_ok_and(|response| response.status == 200) {

@@ -2,10 +2,10 @@
 
 use starling_tests::{Load, Received, Reply, Site, TestOrigin};
 
-/// Requests after which every lie of an origin has been told.
+/// Enough requests to trigger every kind of wrong response.
 const REQUESTS: usize = 60;
 
-/// What an origin of a site answers instead of the truth.
+/// Produces a wrong response.
 type Lie = fn(&Site, &Received) -> Reply;
 
 async fn failures(handler: impl Fn(&Site, &Received) -> Reply + Send + Sync + 'static) -> Vec<String> {

@@ -1,4 +1,4 @@
-//! What a node tells the service manager that started it, and the listeners it finds again. The test plays systemd.
+//! Service manager notifications and inherited listeners, against a mock of systemd.
 
 use std::{
     io::IoSliceMut,
@@ -20,13 +20,12 @@ use tokio::{sync::mpsc, time::timeout};
 
 const WORDS_MAX: usize = 1_024;
 
-/// A service manager: it hears what is said to its socket, and keeps the files that come with it.
+/// A mock service manager that receives notifications and keeps their file descriptors.
 struct Manager {
     dir: TempDir,
     words: mpsc::Receiver<Word>,
 }
 
-/// One message.
 #[derive(Debug)]
 struct Word {
     text: String,
@@ -48,7 +47,8 @@ impl Manager {
         Node::builder().origin(origin.url()).env("NOTIFY_SOCKET", &socket.display().to_string())
     }
 
-    /// The next message but the pulse; each of its lines is one of `lines`, or begins with one that ends in `=`.
+    /// The next message other than a watchdog ping. Each of its lines must equal one of `lines`, or start with one that
+    /// ends in `=`.
     async fn hears(&mut self, lines: &[&str]) -> Word {
         loop {
             let word = timeout(PATIENCE, self.words.recv()).await;
@@ -70,7 +70,7 @@ impl Manager {
     }
 }
 
-/// Files that come with a message are this process's, and those of whatever it starts.
+/// Received file descriptors are inherited by this process's children.
 fn next_word(socket: &UnixDatagram) -> Word {
     let (mut text, mut space) = ([0; 4096], cmsg_space!([RawFd; 4]));
     let mut pieces = [IoSliceMut::new(&mut text)];
@@ -131,7 +131,7 @@ async fn who_connects_during_a_restart_is_served_by_the_next_process() {
     let kept = manager.hears(&["FDSTORE=1", "FDNAME="]).await.files;
     assert!(node.stop().await.success());
 
-    // Nobody is there: the system takes the connection, and what is sent on it.
+    // No node is running, so the kernel queues the connection and its data.
     let mut early = RawConn::connect(address).await.expect("the listener is open");
     early.write(format!("GET /early HTTP/1.1\r\nHost: {address}\r\n\r\n")).await.expect("it is taken");
 
@@ -150,7 +150,7 @@ async fn an_address_that_is_not_configured_any_more_is_free() {
     let kept = manager.hears(&["FDSTORE=1", "FDNAME="]).await.files;
     assert!(node.stop().await.success());
 
-    // All addresses, which the old listener would stand in the way of.
+    // The wildcard address conflicts with the old listener.
     let all = SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()));
     let next = manager.node(&origin).http(all).env("LISTEN_FDS", "1");
     let _next = next.env("LISTEN_FDS_FIRST_FD", &kept[0].to_string()).start().await;

@@ -1,4 +1,4 @@
-//! What a mesh of real nodes costs: a hit through the owner, a purge, and gossip while nothing else happens.
+//! Measures a mesh of real nodes: hits through the owner, purges, and idle gossip.
 
 use std::{
     io::{BufReader, Write},
@@ -32,9 +32,9 @@ struct Arguments {
     gossip: Vec<usize>,
 }
 
-/// Purges under way at a time.
+/// Concurrent purges.
 const PURGERS: usize = 64;
-/// For so long an idle PoP is watched.
+/// How long an idle PoP is measured.
 const IDLE: Duration = Duration::from_secs(10);
 
 fn main() -> Result<()> {
@@ -77,7 +77,7 @@ fn pop(setup: &mut Setup, size: usize, on_both_cores: bool) -> Result<Vec<Server
     Ok(nodes)
 }
 
-/// The sum over all nodes of the series whose names begin so.
+/// Sums the series with this name prefix over all nodes.
 fn metric(nodes: &[Server], name: &str) -> Result<f64> {
     let mut sum = 0.0;
     for node in nodes {

@@ -19,13 +19,13 @@ struct Arguments {
     /// Regions, over which the PoPs are spread; there are ten
     #[arg(long, default_value_t = 10)]
     regions: u8,
-    /// Of all chance in it
+    /// Random seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Simulated seconds of each phase in which nobody dies
     #[arg(long, default_value_t = 20)]
     seconds: u64,
-    /// PoPs that keep what other PoPs say of themselves; the rest only pass it on
+    /// PoPs that store other PoPs' summaries; the rest only relay them
     #[arg(long, default_value_t = 20)]
     listening_pops: u16,
     /// Only these phases

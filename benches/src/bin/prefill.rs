@@ -42,7 +42,7 @@ struct Arguments {
     /// The share of the requests that make the peak hour
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..100))]
     peak_percent: u8,
-    /// Replay all requests for one in so many objects
+    /// Sample one object in this many, and replay all its requests
     #[arg(long, default_value_t = 1)]
     sample: u64,
     /// The size of objects for which the trace has none

@@ -1,4 +1,4 @@
-//! Simulates purges on their way through a world of many nodes, and prints how long they take.
+//! Simulates purge propagation in a large mesh, and prints its latency.
 
 use clap::Parser;
 use starling_benches::push::{self, Plan};
@@ -19,7 +19,7 @@ struct Arguments {
     /// Purges, one at a time
     #[arg(long, default_value_t = 120)]
     purges: u32,
-    /// Of all chance in it
+    /// Random seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
 }

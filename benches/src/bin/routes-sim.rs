@@ -15,7 +15,7 @@ struct Arguments {
     /// PoPs, spread over ten regions
     #[arg(long, default_value_t = 1_000)]
     pops: u32,
-    /// Of all chance in it
+    /// Random seed
     #[arg(long, default_value_t = 1)]
     seed: u64,
     /// Simulated minutes
@@ -27,10 +27,10 @@ struct Arguments {
     /// Random faults in a minute among a thousand PoPs
     #[arg(long, default_value_t = 6)]
     faults_per_minute: u64,
-    /// Writes changes and shares of each second there
+    /// Write the changes and shares of each second to this file
     #[arg(long)]
     csv: Option<PathBuf>,
-    /// Draws the load over time of the PoPs that were loaded most there
+    /// Plot the load of the busiest PoPs in this file
     #[arg(long)]
     svg: Option<PathBuf>,
     /// How many PoPs are drawn

@@ -1,4 +1,4 @@
-//! Holds a node against nginx, HAProxy and Varnish: hits per second, CPU per hit, memory per object.
+//! Compares a node with nginx, HAProxy and Varnish: hits per second, CPU per hit, memory per object.
 
 use std::path::PathBuf;
 
@@ -37,7 +37,7 @@ struct Arguments {
     /// Have every server write its access log
     #[arg(long)]
     access_log: bool,
-    /// Store so many objects first, and spread the hits of 1 KiB over HTTP/1.1 over all of them
+    /// Store this many objects first, and spread the 1 KiB HTTP/1.1 hits over them
     #[arg(long, value_name = "OBJECTS", default_value_t = 1)]
     spread: u64,
     /// Rounds, of which the median counts [default: 5, quick: 3]

@@ -1,4 +1,4 @@
-//! What an upload by `PUT` costs nginx, a lone node, and a mesh that keeps two copies.
+//! Measures the cost of a `PUT` upload to nginx, a single node, and a mesh that keeps two copies.
 
 use std::{
     fs,
@@ -46,10 +46,10 @@ const SETUPS: [(&str, &[&str]); 4] = [
 ];
 
 struct Cost {
-    /// For each copy.
+    /// CPU time per copy.
     cpu_s: f64,
     wall_s: f64,
-    /// Of the process that grew most.
+    /// The largest memory growth of any process.
     grown_bytes: u64,
 }
 

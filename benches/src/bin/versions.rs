@@ -1,4 +1,4 @@
-//! What the versions of HTTP cost a node over TLS: CPU for a hit, and memory for a connection that waits.
+//! Measures CPU per hit and memory per idle connection for each HTTP version over TLS.
 
 use std::{path::PathBuf, process::Command, time::Duration};
 
@@ -27,7 +27,7 @@ struct Arguments {
     /// Connections that are left open, to learn what one costs
     #[arg(long, default_value_t = 10_000)]
     idle: usize,
-    /// Only answer over QUIC with the identity in this directory, each time with so many bytes
+    /// Only serve QUIC, with the identity in this directory and responses of this many bytes
     #[arg(long, num_args = 2, value_names = ["DIR", "BYTES"], hide = true)]
     serve: Option<Vec<String>>,
 }
@@ -70,7 +70,7 @@ fn main() -> Result<()> {
         let mut costs = vec![Vec::new(); Version::ALL.len()];
         for round in 0..arguments.rounds {
             for at in 0..Version::ALL.len() {
-                // Another one goes first each time.
+                // Rotate the order in each round.
                 let which = (at + round) % Version::ALL.len();
                 let version = Version::ALL[which];
                 let (process, server) = match version {
@@ -110,11 +110,11 @@ fn main() -> Result<()> {
             let server = Server::start(kind, &setup)?;
             let client = Client::new(version, server.https.context("it speaks TLS")?, &setup.identity)?;
             let path = origin::path(1 << 10);
-            // What a server takes with its first clients is not theirs.
+            // Keep one-time allocations out of the per-connection cost.
             drop(runtime.block_on(client.open(100, &path))?);
             let before = server.process.resident_bytes();
             let open = runtime.block_on(client.open(arguments.idle, &path))?;
-            // Connections that wait give memory back.
+            // Idle connections release memory.
             std::thread::sleep(Duration::from_secs(4));
             let grown = server.process.resident_bytes().saturating_sub(before);
             cells.push(format!("{:.1} KiB", grown as f64 / open.len() as f64 / 1024.0));

@@ -1,4 +1,4 @@
-//! HAProxy with its cache in memory: a block that is taken at the start, so that nothing is learnt of what one object costs.
+//! HAProxy with its memory cache. The cache is preallocated, so memory per object cannot be measured.
 
 use std::{path::Path, process::Command};
 

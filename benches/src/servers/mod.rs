@@ -31,7 +31,6 @@ use crate::{
 /// The servers, in the order of the tables.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The node.
     Starling,
     /// nginx with `proxy_cache`.
     Nginx,
@@ -42,10 +41,8 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// All of them.
     pub const ALL: [Self; 4] = [Self::Starling, Self::Nginx, Self::Haproxy, Self::Varnish];
 
-    /// As it stands in tables.
     pub fn name(self) -> &'static str {
         match self {
             Self::Starling => "Starling",
@@ -64,11 +61,8 @@ impl Kind {
 /// What every server is started with.
 #[derive(Debug)]
 pub struct Setup {
-    /// The programs.
     pub programs: Programs,
-    /// Which core is whose.
     pub cores: Cores,
-    /// The origin behind them.
     pub origin: SocketAddr,
     /// The certificate of those that speak TLS.
     pub identity: Identity,
@@ -110,7 +104,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Makes one (ECDSA P-256) and writes both parts to `dir`.
+    /// Generates an ECDSA P-256 identity and writes it to `dir`.
     pub fn make(dir: &Path) -> Result<Self> {
         let made = rcgen::generate_simple_self_signed([client::HOST.to_owned()])?;
         let (cert_file, key_file) = (dir.join("cert.pem"), dir.join("key.pem"));
@@ -125,24 +119,20 @@ impl Identity {
         Ok(Self { certificate: CertificateDer::from_pem_file(&cert_file)?, cert_file, key_file })
     }
 
-    /// Its key.
     pub fn key(&self) -> Result<PrivateKeyDer<'static>> {
         Ok(PrivateKeyDer::from_pem_file(&self.key_file)?)
     }
 }
 
-/// A server that listens.
 #[derive(Debug)]
 pub struct Server {
-    /// Which it is.
     pub kind: Kind,
-    /// Its process.
     pub process: Process,
-    /// Where it answers in clear.
+    /// The cleartext listener.
     pub http: SocketAddr,
-    /// Where it answers over TLS, if it does.
+    /// The TLS listener, if any.
     pub https: Option<SocketAddr>,
-    /// Its files; they go when it has ended, as fields are dropped in this order.
+    /// Declared after `process`, so the files are removed only after it has exited.
     dir: tempfile::TempDir,
 }
 
@@ -207,7 +197,7 @@ pub fn wait_until_listening(process: &mut Process, addr: SocketAddr) -> Result<(
     process.wait_for(|_| std::net::TcpStream::connect(addr).ok().map(drop))
 }
 
-/// Blocks that are taken, of files below `dir`; those that vanish meanwhile take none.
+/// Sums the allocated blocks under `dir`, ignoring files that vanish meanwhile.
 fn tree_bytes(dir: &Path) -> u64 {
     use std::os::unix::fs::MetadataExt;
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();

@@ -1,4 +1,4 @@
-//! What authorities are told that ask whether a name leads here.
+//! Responses to ACME challenges.
 
 use std::collections::VecDeque;
 
@@ -14,52 +14,50 @@ use crate::edge::types::{
     CHALLENGES, ClientBody, ClientRequest, ClientResponse, FieldSink, Handler, PlainGet,
 };
 
-/// Answers that are kept. An order needs one, for some seconds; the oldest give way.
+/// An order needs one response for a few seconds. The oldest are evicted.
 const ANSWERS_MAX: usize = 1_024;
-/// Texts at one name of the DNS.
+/// TXT records per DNS name.
 const TEXTS_MAX: usize = 4;
 
-/// The answer to one question, in either way of asking it.
+/// The response to one challenge, of any type.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
-    /// Which name is asked about.
+    /// The name being validated.
     pub name: String,
-    /// What is asked for.
     pub token: String,
-    /// What is told: the token, and whose account it is.
+    /// The key authorization: the token and the account's thumbprint.
     pub authorization: String,
-    /// Whether the DNS of the name is asked. Else what stands there is somebody else's affair.
+    /// Whether the challenge is DNS-01. Otherwise the name's TXT records are left alone.
     #[serde(default)]
     pub is_in_dns: bool,
 }
 
 impl Answer {
-    /// What stands for it where it is public.
+    /// The digest of the key authorization.
     pub fn digest(&self) -> [u8; 32] {
         let digest = digest::digest(&digest::SHA256, self.authorization.as_bytes());
         digest.as_ref().try_into().expect("SHA-256 has 32 bytes")
     }
 }
 
-/// The name whose DNS tells of this one: a wildcard stands below it.
+/// Returns the name without its wildcard label.
 pub(super) fn base_of(name: &str) -> &str {
     name.strip_prefix("*.").unwrap_or(name)
 }
 
-/// The answers of the latest orders.
+/// The challenge responses of recent orders.
 #[derive(Default)]
 pub(super) struct Answers(VecDeque<Answer>);
 
 impl Answers {
-    /// Keeps one more; answers with the name about which nothing is known any more, if there is one.
+    /// Adds a response. Returns the name whose last response was evicted, if any.
     pub fn keep(&mut self, answer: Answer) -> Option<String> {
         let oldest = if self.0.len() >= ANSWERS_MAX { self.0.pop_front() } else { None };
         self.0.push_back(answer);
         oldest.map(|oldest| oldest.name).filter(|name| self.0.iter().all(|answer| answer.name != *name))
     }
 
-    /// The digests of the latest answers about a name, as they stand in its DNS. There may be two at a time: for the name
-    /// itself, and for the wildcard below it.
+    /// Returns the latest TXT values for a name. The name and its wildcard may each have one at the same time.
     pub fn texts(&self, name: &str) -> Vec<String> {
         let answers = self.0.iter().rev().filter(|answer| answer.is_in_dns && base_of(&answer.name) == name);
         answers.take(TEXTS_MAX).map(|answer| URL_SAFE_NO_PAD.encode(answer.digest())).collect()
@@ -70,12 +68,12 @@ impl Answers {
     }
 }
 
-/// Answers authorities, and has `inner` answer everybody else: also what asks for a token of somebody behind it.
+/// Answers HTTP-01 challenges. All other requests go to `inner`, including those for unknown tokens.
 #[derive(Clone)]
 pub struct ChallengeResponder<H> {
-    /// Who knows the answers; none where no certificates are ordered.
+    /// `None` if ACME is off.
     pub acme: Option<Acme>,
-    /// Who answers the rest.
+    /// Handles all other requests.
     pub inner: H,
 }
 

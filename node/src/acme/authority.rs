@@ -1,4 +1,4 @@
-//! The authority: an account with it, and one order from the first question to the certificate.
+//! The ACME client: accounts and orders.
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
@@ -24,40 +24,37 @@ use super::{
 };
 use crate::pem::{self, PemError};
 
-/// For one request; an authority signs within some seconds.
+/// A CA normally signs within seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Longest answer; a chain has some KiB.
+/// Response size limit. A chain has a few KiB.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
-/// How long an authority may look at a name, and then sign.
+/// How long to poll for validation, and then for issuance.
 const PATIENCE: RetryPolicy = RetryPolicy::new()
     .initial_delay(Duration::from_millis(500))
     .backoff(1.5)
     .timeout(Duration::from_secs(120));
 
-/// Why there is no certificate. The text is for people, and names who is at fault.
+/// Why an order failed. The message is for operators and names the party at fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
 pub struct Failure {
-    /// What went wrong.
     pub why: String,
-    /// The authority wants to hear less of us.
+    /// The CA reported a rate limit.
     pub is_limited: bool,
-    /// It does not know the account any more.
+    /// The CA no longer knows the account.
     pub has_no_account: bool,
 }
 
-/// The authority that the settings name.
+/// A client for the configured CA.
 pub struct AcmeClient {
-    /// Which one, and how it is asked.
     pub settings: Settings,
     tls: ClientConfig,
 }
 
 /// A chain and its key, PEM.
 pub struct Issued {
-    /// The certificate, and who signed it.
+    /// The leaf and its issuers.
     pub chain: String,
-    /// Its key.
     pub key: String,
 }
 
@@ -72,18 +69,18 @@ impl AcmeClient {
         Ok(Self { settings, tls })
     }
 
-    /// The account that was made before.
+    /// Loads an existing account.
     pub async fn account(&self, credentials: &str) -> Result<Account, Failure> {
         let credentials: AccountCredentials =
             serde_json::from_str(credentials).map_err(|error| self.failure(&Error::from(error)))?;
         let builder = Account::builder_with_http(Box::new(self.client()));
         let account = builder.from_credentials(credentials).await.map_err(|error| self.failure(&error))?;
-        // The address may be another one since.
+        // The contact address may have changed.
         account.update_contacts(&[&self.contact()]).await.map_err(|error| self.failure(&error))?;
         Ok(account)
     }
 
-    /// A new account, and what it is known by.
+    /// Creates an account, and returns it with its credentials.
     pub async fn new_account(&self) -> Result<(Account, String), Failure> {
         let external = self.settings.external_account.as_ref();
         let external = external.map(|external| ExternalAccountKey::new(external.id.clone(), &external.key));
@@ -98,8 +95,8 @@ impl AcmeClient {
         Ok((account, credentials))
     }
 
-    /// Orders a certificate for one name, in place of `former`. Whoever may be asked by the authority knows the answer
-    /// once `publish` has returned.
+    /// Orders a certificate for one name to replace `former`. When `publish` returns, every node that the CA may
+    /// contact must have the challenge response.
     pub async fn order<F: Future<Output = ()> + Send>(
         &self,
         account: &Account,
@@ -141,8 +138,8 @@ impl AcmeClient {
         Ok(Issued { chain, key })
     }
 
-    /// An authority that renews by hints may count an order that names what it replaces less; one that does not like the
-    /// hint is asked without.
+    /// Creates the order. Naming the replaced certificate (ARI) may ease rate limits. If the CA rejects that, retries
+    /// without it.
     async fn begin(
         &self,
         account: &Account,
@@ -204,7 +201,7 @@ impl AcmeClient {
     }
 }
 
-/// What the authority met when it looked at the name.
+/// Returns the CA's validation error.
 async fn why_invalid(order: &mut Order, name: &str) -> String {
     let mut authorizations = order.authorizations();
     while let Some(Ok(mut authorization)) = authorizations.next().await {
@@ -216,7 +213,7 @@ async fn why_invalid(order: &mut Order, name: &str) -> String {
     format!("{name} was not proved")
 }
 
-/// Carries the library's requests, within bounds of its own.
+/// The ACME library's HTTP client, with time and size limits.
 struct Http(Client<HttpsConnector<HttpConnector>, BodyWrapper<Bytes>>);
 
 impl HttpClient for Http {

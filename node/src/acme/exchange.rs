@@ -1,8 +1,8 @@
-//! Records and answers go from node to node, sealed with the cluster's secret.
+//! Replicates records and challenge responses between nodes, sealed with the cluster secret.
 //!
-//! Whoever orders tells all others, and waits for them, before the authority is asked to look. What a node missed, since
-//! it was away or nobody reached it, it is given when it compares what it has with another: at its start, from time to time,
-//! and always before it orders. So it matters to nobody which node ordered, or whether that one is still there.
+//! The ordering node sends the challenge response to all others, and waits for them, before it requests validation.
+//! Nodes recover missed records by anti-entropy: at startup, periodically, and before each order. Nothing therefore
+//! depends on the node that ordered.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -21,44 +21,42 @@ use super::{
 };
 use crate::secret::ClusterSecret;
 
-/// What is told of a node, or by it, that cannot open what was sealed here.
+/// The error for a node that cannot unseal our messages.
 pub const OTHER_SECRET: &str = "it has another mesh.secret_file";
-/// What these messages are sealed for.
+/// The sealing context of these messages.
 const PURPOSE: &str = "certificates";
-/// Records in one message, in bytes; more follow when the other one compares again.
+/// Bytes of records per message. The rest follows in the next round.
 const RECORDS_BYTES_MAX: usize = 1 << 20;
-/// Nodes that are told at a time.
+/// Concurrent sends.
 const TOLD_MAX: usize = 32;
-/// Nodes that are compared with at a time, the nearest first.
+/// Peers per anti-entropy pass, nearest first.
 const COMPARED_MAX: usize = 5;
-/// Messages in which one node gives what another lacks; the next comparison goes on.
+/// Rounds per peer in one pass. The next pass continues.
 const ROUNDS_MAX: usize = 64;
-/// For a node to take a message in, and write it down.
+/// Time for a peer to process and persist a message.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The other nodes.
 pub trait Peers: Send + Sync {
-    /// Those that are alive, the nearest first, with what people call them.
+    /// Returns the live peers and their names, nearest first.
     fn alive(&self) -> Vec<(NodeId, String)>;
-    /// Brings a sealed message to one of them, and its answer back. The error is for people.
+    /// Sends a sealed message and returns the reply. The error is for operators.
     fn tell(
         &self,
         node: NodeId,
         message: Vec<u8>,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Vec<u8>, String>>;
-    /// Those that are not there, and may come back; what people call them.
+    /// Returns the names of absent peers that may return.
     fn away(&self) -> Vec<String>;
-    /// The place of this node's region among those that are there, if it is this node that orders for the region.
+    /// Returns the rank of this node's region among live regions, if this node orders for its region.
     fn place(&self) -> Option<usize>;
 }
 
-/// What this node shares with others; a cheap handle.
+/// A cheap handle for replicating to peers.
 #[derive(Clone)]
 pub struct Exchange {
-    /// What is sealed with.
     pub secret: ClusterSecret,
-    /// With whom.
     pub peers: Arc<dyn Peers>,
 }
 
@@ -68,10 +66,9 @@ pub struct Exchange {
 struct SyncMessage {
     answers: Vec<Answer>,
     records: BTreeMap<String, String>,
-    /// What the sender has, and since when; what is later at the other side is wanted.
+    /// The timestamps of the sender's records. The receiver replies with newer ones.
     has: Option<BTreeMap<String, UnixMs>>,
-    /// Names for which the sender's own orders failed, and until when it lets them rest. An authority counts failures of all
-    /// nodes together.
+    /// Backoff deadlines for names whose orders failed at the sender. A CA counts the failures of all nodes together.
     rests: BTreeMap<String, UnixMs>,
 }
 
@@ -86,7 +83,7 @@ impl Exchange {
 }
 
 impl Acme {
-    /// Answers what a node sent to the [`Exchange`] of this one; none when it was not sealed with the cluster's secret.
+    /// Handles a peer's [`Exchange`] message. Returns `None` if it is not sealed with the cluster secret.
     pub async fn answer(&self, secret: &ClusterSecret, sealed: &[u8]) -> Option<Vec<u8>> {
         let message: SyncMessage = serde_json::from_slice(&secret.open(PURPOSE, sealed)?).ok()?;
         let has = message.has.clone();
@@ -100,13 +97,12 @@ impl Acme {
         secret.seal(PURPOSE, &serde_json::to_vec(&message).ok()?)
     }
 
-    /// Has all nodes know an answer before an authority asks. One that cannot be told may be the one that is asked: then
-    /// the order fails, and is tried again.
+    /// Sends a challenge response to all nodes. If the CA contacts one that missed it, the order fails and is retried.
     pub(super) async fn publish(&self, exchange: &Exchange, answer: Answer) {
         self.tell_all(exchange, &SyncMessage { answers: vec![answer], ..SyncMessage::default() }).await;
     }
 
-    /// Hands a record to all nodes. Who misses it finds it by comparison; answers with their names, and why.
+    /// Sends a record to all nodes. Returns those that missed it, with reasons; anti-entropy repairs them.
     pub(super) async fn hand_out(&self, exchange: &Exchange, name: &str) -> Vec<String> {
         let Some(record) = self.record(name) else { return Vec::new() };
         let records = [(name.to_owned(), record.to_string())].into();
@@ -124,7 +120,7 @@ impl Acme {
         told.buffer_unordered(TOLD_MAX).filter_map(ready).collect().await
     }
 
-    /// Gets what other nodes have that is later than what is here. Whether any of them answered.
+    /// Fetches newer records from peers. Returns whether any peer replied.
     pub(super) async fn compare(&self, exchange: &Exchange) -> bool {
         let nodes = exchange.peers.alive().into_iter().take(COMPARED_MAX);
         let compared = stream::iter(nodes).map(async |(node, name)| {
@@ -150,7 +146,7 @@ impl Acme {
         answered.contains(&Ok(()))
     }
 
-    /// Whether there was anything that was not known here.
+    /// Returns whether the message held anything new.
     async fn unpack(&self, message: SyncMessage) -> bool {
         let mut is_new = false;
         {

@@ -1,5 +1,4 @@
-//! Certificates that come and renew by themselves: by ACME (RFC 8555), for the hosts of the services. Those that somebody
-//! uploads are kept in the same way.
+//! Issues and renews certificates for service hosts by ACME (RFC 8555), and stores uploaded certificates.
 //!
 //! ```text
 //!   hosts of services ─▶ orderer ─▶ authority ─▶ record ─▶ disk, front
@@ -7,20 +6,19 @@
 //!                           └─ answer ─▶ front (TLS), clients' listeners (HTTP)
 //! ```
 //!
-//! Each name has a certificate and an order of its own, so that one that fails keeps no other from its own. What was had
-//! last stays in use, whatever becomes of its successor. In a mesh the leader of one region orders for all, and all nodes have
-//! what any of them has.
+//! Each name has its own certificate and order, so one failure does not block other names. A certificate stays in use
+//! if its renewal fails. In a mesh, one region's leader orders, and all nodes get a copy.
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | [`settings`] | what an operator may set |
-//! | [`plan`] | when what is ordered: pure functions |
+//! | [`settings`] | configuration |
+//! | [`plan`] | order scheduling, as pure functions |
 //! | `orderer` | the task that orders |
-//! | `authority` | an account, and one order from its first question to the certificate |
-//! | [`answers`] | what authorities are told that ask whether a name leads here |
-//! | [`records`] | what is kept on disk |
-//! | `exchange` | what nodes of a mesh tell each other |
-//! | [`uploads`] | certificates that somebody gives |
+//! | `authority` | the ACME client |
+//! | [`answers`] | challenge responses |
+//! | [`records`] | storage on disk |
+//! | `exchange` | replication between nodes |
+//! | [`uploads`] | uploaded certificates |
 
 pub mod answers;
 mod authority;
@@ -57,34 +55,29 @@ use self::{
 };
 use crate::{clock::Clock, front::Managed, pem::PemError};
 
-/// Problems that a status tells one by one.
+/// Problems listed individually in the status.
 const PROBLEMS_MAX: usize = 20;
 
 /// Why certificates cannot be ordered at all.
 #[derive(Debug, thiserror::Error)]
 pub enum AcmeError {
-    /// The directory of records is of no use.
+    /// The records directory is unusable.
     #[error("certificates cannot be kept in {}: {source}", data.join("acme").display())]
-    Disk {
-        /// The data directory.
-        data: std::path::PathBuf,
-        /// Why.
-        source: io::Error,
-    },
-    /// The authority's own signer is unknown.
+    Disk { data: std::path::PathBuf, source: io::Error },
+    /// The trust roots for the CA cannot be loaded.
     #[error("acme.ca_file {0}")]
     Roots(#[from] PemError),
 }
 
-/// Has these texts stand at a name of the DNS that this node answers for, for as long as an order may take.
+/// Publishes TXT records in this node's DNS server for the duration of an order.
 pub type Prove = Box<dyn Fn(&str, Vec<String>) + Send + Sync>;
 
-/// What is known of certificates that come by themselves; a cheap handle.
+/// A cheap handle to the state of managed certificates.
 #[derive(Clone)]
 pub struct Acme(Arc<Inner>);
 
 struct Inner {
-    /// The authority's; none where nothing is ordered.
+    /// The CA's directory URL; `None` if ACME is off.
     directory: Option<String>,
     store: RecordStore,
     clock: Clock,
@@ -92,14 +85,14 @@ struct Inner {
     prove: Option<Prove>,
     state: Mutex<State>,
     writing: Mutex<()>,
-    /// There is something new to look at.
+    /// Wakes the orderer.
     changed: Notify,
     counters: metrics::Counters,
 }
 
 #[derive(Default)]
 struct State {
-    /// How much later than they are due this node orders certificates; none: another node does.
+    /// This node's delay before it orders a due certificate; `None` if another node orders.
     orders_after_ms: Option<u64>,
     /// Nothing is to be ordered, and no file has a certificate.
     is_idle: bool,
@@ -116,26 +109,25 @@ struct State {
 #[derive(Default)]
 struct Name {
     since_ms: UnixMs,
-    /// An order or a question about it is under way.
+    /// An order or a renewal-info request is in progress.
     is_busy: bool,
-    /// Should what is under way fail, it is tried again at once.
+    /// Retry immediately if the current attempt fails.
     is_asked_again: bool,
     failures: u32,
     rests_until: UnixMs,
     problem: Option<String>,
-    /// When the authority would have its certificate replaced, and when to ask that again.
+    /// The CA's suggested renewal window, and when to poll it again.
     window: Option<Range<UnixMs>>,
     asks_window_at: UnixMs,
 }
 
-/// Where a certificate is from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// The node's configuration names its file.
+    /// A file named in the node's configuration.
     File,
-    /// An authority signed it for this mesh.
+    /// Issued by ACME.
     Ordered,
-    /// Somebody uploaded it under this name.
+    /// Uploaded under this name.
     Uploaded(String),
 }
 
@@ -174,7 +166,7 @@ impl Acme {
         Ok(this)
     }
 
-    /// Has all that failed tried again at once: whoever asks may have mended what was wrong.
+    /// Retries all failed orders immediately, since the operator may have fixed the cause.
     pub fn retry(&self) {
         for name in self.0.state.lock().names.values_mut() {
             (name.rests_until, name.is_asked_again) = (0, name.is_busy);
@@ -182,7 +174,7 @@ impl Acme {
         self.0.changed.notify_one();
     }
 
-    /// What an operator should know: names without a certificate, and those whose renewal fails.
+    /// Lists names that have no certificate or whose renewal is failing.
     pub fn problems(&self) -> Vec<String> {
         let state = self.0.state.lock();
         let told = |(name, about): (&String, &Name)| {
@@ -217,7 +209,7 @@ impl Acme {
         self.0.state.lock().answers.of(token).map(|answer| answer.authorization.clone())
     }
 
-    /// From now on an authority that asks is told this.
+    /// Starts serving this challenge response.
     fn keep_answer(&self, answer: Answer) {
         let (name, is_in_dns) = (answer.name.clone(), answer.is_in_dns);
         if plan::is_orderable(&name)
@@ -239,7 +231,7 @@ impl Acme {
         }
     }
 
-    /// These names are to have certificates, and no others.
+    /// Replaces the set of names that need certificates.
     fn expect(&self, names: &BTreeSet<String>) {
         let now = self.0.clock.now_ms();
         self.0.front.expect(names);
@@ -258,8 +250,7 @@ impl Acme {
         }
     }
 
-    /// Takes in a record that was made here or elsewhere, if it is later than the one that is known: shows it to clients,
-    /// and writes it down. Whether it did.
+    /// Installs and persists a record if it is newer than the known one. Returns whether it was.
     async fn take_in(&self, name: &str, record: Record) -> bool {
         {
             let mut state = self.0.state.lock();
@@ -276,16 +267,16 @@ impl Acme {
             }
         }
         self.write_down().await;
-        // Other names may need one of their own now, or none any more.
+        // This may change which other names need their own certificate.
         self.0.changed.notify_one();
         true
     }
 
-    /// Writes what is not on disk yet. What fails is tried again with the next look at what is due.
+    /// Persists unwritten records. Failed writes are retried at the orderer's next check.
     async fn write_down(&self) {
         let this = self.clone();
         let written = tokio::task::spawn_blocking(move || {
-            // One at a time: what another one took is on disk when this returns, and in order.
+            // Serialise writers, so that writes are ordered and a concurrent caller's are done before this returns.
             let _turn = this.0.writing.lock();
             let unwritten = std::mem::take(&mut this.0.state.lock().unwritten);
             for name in unwritten {
@@ -302,7 +293,7 @@ impl Acme {
         }
     }
 
-    /// Whether there is a certificate for a name that is good now.
+    /// Whether the name has a currently valid certificate.
     fn has_valid(&self, name: &str) -> bool {
         let now = self.0.clock.now_ms();
         let state = self.0.state.lock();
@@ -318,7 +309,7 @@ impl Acme {
         uploaded.map(|(name, _)| name.clone()).collect()
     }
 
-    /// Where a certificate is from that stands in this file.
+    /// Returns the source of the certificate in this file.
     pub fn source_of(&self, file: &Path) -> Source {
         match self.0.store.name_in(file) {
             None => Source::File,
@@ -329,7 +320,7 @@ impl Acme {
         }
     }
 
-    /// A record that is later than the one before it, whatever the clock of who made that one said.
+    /// Creates a record that is newer than its predecessor, regardless of clock skew.
     fn next_record(&self, name: &str, directory: String, secret: String) -> Record {
         let former_ms = self.record(name).map_or(0, |former| former.at_ms);
         Record { directory, at_ms: self.0.clock.now_ms().max(former_ms.saturating_add(1)), secret }

@@ -1,4 +1,4 @@
-//! The task that looks at what is due, and has it ordered.
+//! The task that orders certificates when they are due.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,25 +25,24 @@ use super::{
 };
 use crate::{front::Certificates, pem::PemError};
 
-/// Orders under way; more names wait for their turn.
+/// Concurrent orders.
 const ORDERS_MAX: usize = 8;
 /// An order that takes longer is given up.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
-/// What is due is looked at so often at least.
+/// The longest interval between checks for due certificates.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// The same until others were heard.
+/// The check interval until a peer has replied.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// How often a node that lacks nothing looks whether others have something later.
+/// The anti-entropy interval when no certificate is missing.
 const COMPARE_EVERY: Duration = Duration::from_secs(60);
-/// How often an authority is asked when it would have a certificate replaced: as it says, within these bounds (RFC 9773
-/// section 4.3.2).
+/// Bounds on the CA's polling interval for renewal info (RFC 9773 section 4.3.2).
 const ASK_WINDOW_MS: Range<u64> = 3_600_000..24 * 3_600_000;
 
 /// What the orderer hears.
 pub struct Channels {
     /// The hosts of all services.
     pub hosts: watch::Receiver<Arc<BTreeSet<String>>>,
-    /// The certificates of files: what those cover is not ordered.
+    /// Certificates from files. Names that they cover are not ordered.
     pub files: Certificates,
 }
 
@@ -51,28 +50,27 @@ pub struct Channels {
 #[derive(Clone)]
 pub struct Orderer {
     acme: Acme,
-    /// None where nothing is ordered: then it only gets what others have.
+    /// `None` if ACME is off; the orderer then only replicates from peers.
     authority: Option<Arc<AcmeClient>>,
-    /// Once it was made or found. Whoever makes it lets the others wait.
+    /// The cached account. The lock is held while it is created.
     account: Arc<Mutex<Option<Account>>>,
     /// The other nodes; none when this one stands alone.
     exchange: Option<Exchange>,
 }
 
 impl Orderer {
-    /// For the authority of the settings, if there is one.
+    /// Creates an orderer for the configured CA, if any.
     pub fn new(acme: Acme, settings: Option<Settings>) -> Result<Self, PemError> {
         let authority = settings.map(AcmeClient::new).transpose()?.map(Arc::new);
         Ok(Self { acme, authority, account: Arc::default(), exchange: None })
     }
 
-    /// Has it share what it has with other nodes, and order when it is its turn.
+    /// Enables replication, and ordering in turn with other nodes.
     pub fn among(self, exchange: Option<Exchange>) -> Self {
         Self { exchange, ..self }
     }
 
-    /// Orders until `stop`. What is under way then is given up. Certificates that were kept are shown to clients once this
-    /// returns; the rest happens when its future is awaited.
+    /// Installs stored certificates before it returns. The future orders until `stop`, which cancels pending orders.
     pub fn run(self, wires: Channels, stop: CancellationToken) -> impl Future<Output = ()> + Send {
         self.look(&wires);
         async move {
@@ -80,14 +78,14 @@ impl Orderer {
         }
     }
 
-    /// Takes in for which names certificates are wanted.
+    /// Updates the set of names that need certificates.
     fn look(&self, wires: &Channels) {
         let hosts = Arc::clone(&wires.hosts.borrow());
         let challenges = self.authority.as_ref().map_or(&[][..], |authority| &authority.settings.challenges);
         let has_wildcards = challenges.contains(&Challenge::Dns01);
         let is_covered = |host: &str| {
             let wildcard = plan::wildcard_over(host).filter(|name| hosts.contains(name));
-            // Until that one is there, each goes on with its own.
+            // Each host keeps its own certificate until the wildcard is issued.
             has_wildcards && wildcard.is_some_and(|wildcard| self.acme.has_valid(&wildcard))
         };
         let is_wanted = |host: &&String| {
@@ -133,7 +131,7 @@ impl Orderer {
         }
     }
 
-    /// Asks when the certificate of a name is to be replaced, if that is not known; orders one, if it is due.
+    /// Fetches a name's renewal window if unknown, and orders a certificate if due.
     async fn attend(self, name: String) {
         let Some(authority) = self.authority.clone() else { return };
         let outcome = tokio::time::timeout(ORDER_TIMEOUT, self.order_if_due(&name, &authority)).await;
@@ -198,7 +196,7 @@ impl Orderer {
         }
     }
 
-    /// Keeps a new secret, here and at all nodes.
+    /// Stores a new secret and replicates it to all nodes.
     async fn keep(&self, name: &str, authority: &AcmeClient, secret: String) {
         let record = self.acme.next_record(name, authority.settings.directory.clone(), secret);
         self.acme.take_in(name, record).await;
@@ -207,7 +205,7 @@ impl Orderer {
         }
     }
 
-    /// The account: as it was kept, else a new one.
+    /// Loads the stored account, or creates one.
     async fn account(&self, authority: &AcmeClient) -> Result<Account, Failure> {
         let mut known = self.account.lock().await;
         if let Some(account) = &*known {
@@ -233,7 +231,7 @@ impl Orderer {
     }
 }
 
-/// When the authority would have this certificate replaced, and after how many milliseconds to ask again.
+/// Returns the CA's renewal window, and the milliseconds until the next poll.
 async fn window_of(
     account: &Account,
     leaf: &rustls_pki_types::CertificateDer<'static>,
@@ -256,8 +254,7 @@ async fn window_of(
 }
 
 impl Acme {
-    /// Says whether this node orders, by its [place](Peers::place). Answers whether there is something to order, or to get
-    /// from others.
+    /// Sets whether this node orders, by its [rank](Peers::place). Returns whether anything needs ordering or fetching.
     fn take_place(&self, place: Option<usize>) -> bool {
         let after = place.map(|place| plan::stand_in_after(place).as_millis());
         let now = self.0.clock.now_ms();
@@ -269,7 +266,7 @@ impl Acme {
             .any(|(name, about)| !about.is_busy && about.due_at(name, self.current(records, name)) <= now)
     }
 
-    /// Names that there is something to do about, `max` at most; they are busy from now on.
+    /// Returns up to `max` due names and marks them busy.
     fn begin_due(&self, max: usize) -> Vec<String> {
         let now = self.0.clock.now_ms();
         let mut state = self.0.state.lock();
@@ -288,7 +285,7 @@ impl Acme {
         begun.collect()
     }
 
-    /// What there is for a name from the authority of the settings: what another one signed is to be replaced.
+    /// Returns the name's record if the configured CA issued it. Certificates from other CAs get replaced.
     fn current<'a>(
         &self,
         records: &'a BTreeMap<String, StoredRecord>,
@@ -315,7 +312,7 @@ impl Acme {
         self.0.state.lock().names.get(name).map_or(0, |about| about.failures)
     }
 
-    /// What was begun for a name has ended.
+    /// Records the outcome of an attempt.
     fn end(&self, name: &str, failure: Option<Failure>) {
         let now = self.0.clock.now_ms();
         let mut state = self.0.state.lock();
@@ -335,7 +332,7 @@ impl Acme {
 }
 
 impl Name {
-    /// When its certificate is to be ordered, given the one that there is.
+    /// Returns when to order, given the current certificate.
     fn due_at(&self, name: &str, kept: Option<&StoredRecord>) -> UnixMs {
         match kept.and_then(|kept| kept.leaf.as_ref()) {
             Some((_, valid)) => {

@@ -1,20 +1,19 @@
-//! When what is ordered, as functions of what is known: no clock is read here, and no dice are thrown.
+//! Order scheduling, as pure functions without clock or randomness.
 
 use std::{net::IpAddr, ops::Range, time::Duration};
 
 use starling_proto::UnixMs;
 
-/// After the first failure; each further one waits twice as long.
+/// The initial backoff. It doubles with each failure.
 const FIRST_PAUSE_MS: u64 = 60_000;
 /// The longest pause. Authorities forget failures within an hour or so; a certificate of six days must not be missed.
 const PAUSE_MAX_MS: u64 = 6 * 3_600_000;
-/// What an authority that says "too much" is given at least.
+/// The minimum backoff after a rate-limit error.
 const LIMITED_PAUSE_MS: u64 = 3_600_000;
-/// How much later the next region orders what is due, should the one before it not be able to.
+/// The delay before the next region orders a due certificate in place of the previous one.
 const STAND_IN_MS: u64 = 10 * 60_000;
 
-/// Whether a certificate for this host of a service can be had by showing that the host leads here: it is one name of the
-/// public DNS.
+/// Whether the host is a single public DNS name, which a CA can validate by connecting to it.
 pub fn is_orderable(host: &str) -> bool {
     let is_label = |label: &str| {
         (1..=63).contains(&label.len())
@@ -28,25 +27,25 @@ pub fn is_orderable(host: &str) -> bool {
         && host.parse::<IpAddr>().is_err()
 }
 
-/// Whether a certificate for this host can be had by the DNS of the name alone: it stands for all names of one level.
+/// Whether the host is a single-level wildcard, which only DNS-01 can validate.
 pub fn is_wildcard(host: &str) -> bool {
     host.strip_prefix("*.").is_some_and(is_orderable)
 }
 
-/// The wildcard that stands for this host among others.
+/// Returns the wildcard that covers this host.
 pub fn wildcard_over(host: &str) -> Option<String> {
     host.split_once('.').map(|(_, parent)| format!("*.{parent}"))
 }
 
-/// When a certificate is to be replaced: at some point of the window that its authority names (RFC 9773 section 4.2),
-/// else after two thirds of its time and a little. `point`, from 0 to 1, spreads the certificates of many nodes and names.
+/// Returns the renewal time: within the CA's window (RFC 9773 section 4.2), or else shortly after two thirds of the
+/// lifetime. `point` is jitter from 0 to 1.
 pub fn renew_at(valid: &Range<UnixMs>, window: Option<&Range<UnixMs>>, point: f64) -> UnixMs {
     let within = |range: &Range<UnixMs>| {
         let length = range.end.saturating_sub(range.start) as f64;
         range.start.saturating_add((length * point) as u64)
     };
     match window {
-        // An authority may name a time after the end.
+        // The CA's window may extend past expiry.
         Some(window) => within(window).min(valid.end),
         None => {
             let lifetime = valid.end.saturating_sub(valid.start);
@@ -56,20 +55,20 @@ pub fn renew_at(valid: &Range<UnixMs>, window: Option<&Range<UnixMs>>, point: f6
     }
 }
 
-/// How long a name rests after it has failed so often in a row, a fifth more or less by `point`.
+/// Returns the backoff after consecutive failures, with ±20 % jitter from `point`.
 pub fn pause(failures: u32, is_limited: bool, point: f64) -> Duration {
     let doubled = FIRST_PAUSE_MS.saturating_mul(1 << failures.saturating_sub(1).min(20)).min(PAUSE_MAX_MS);
     let least = if is_limited { doubled.max(LIMITED_PAUSE_MS) } else { doubled };
     Duration::from_millis((least as f64 * (0.8 + 0.4 * point)) as u64)
 }
 
-/// How much later than it is due a leader orders, whose region is at this place among those that are there. The first one
-/// orders for all; where it has no leader the next one does.
+/// Returns the ordering delay for the leader of the region with this rank. The first region orders for all; the next
+/// takes over if it has no leader.
 pub fn stand_in_after(place: usize) -> Duration {
     Duration::from_millis(STAND_IN_MS.saturating_mul(place as u64))
 }
 
-/// A point from 0 to 1 that is the same whenever the same is asked.
+/// Returns deterministic jitter from 0 to 1.
 pub fn point_of(name: &str, of: u64) -> f64 {
     let hash = blake3::Hasher::new().update(name.as_bytes()).update(&of.to_le_bytes()).finalize();
     let bytes = hash.as_bytes().first_chunk().expect("it has 32 bytes");

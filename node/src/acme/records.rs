@@ -1,7 +1,7 @@
-//! What must outlive a restart: the account at the authority, and each name's certificate with its key.
+//! Persistent ACME state: the account, and each name's certificate and key.
 //!
-//! A record is a file that its owner alone can read. After two lines that say where it is from and when it was made
-//! comes the secret: PEM as any program reads it, or the account as `instant-acme` writes it.
+//! A record is a file readable only by its owner. Two header lines give its source and creation time. The secret
+//! follows: standard PEM, or the account in the format of `instant-acme`.
 
 use std::{
     collections::BTreeMap,
@@ -17,31 +17,29 @@ use starling_proto::UnixMs;
 use super::plan;
 use crate::{identity, pem, text};
 
-/// What the account's record is called; a host has a dot in its name.
+/// The account's record name. It cannot collide with a host, which contains a dot.
 pub const ACCOUNT: &str = "account";
-/// How the name of a record begins whose certificate was uploaded; no host begins so.
+/// The name prefix of uploaded certificates. No host starts with it.
 pub const UPLOADED: char = '@';
-/// Longer ones are none: a chain has some certificates of two or three KiB.
+/// Record size limit. A chain has a few certificates of 2 to 3 KiB.
 const BYTES_MAX: usize = 128 << 10;
 const DAY_MS: u64 = 24 * 3_600_000;
-/// A certificate that ended so long ago, and was not replaced, is of a name that nobody serves any more.
+/// A certificate is dropped this long after expiry, since its name is no longer served.
 const FORGOTTEN_AFTER_MS: u64 = 30 * DAY_MS;
-/// That one was deleted is remembered for longer than any is good: a node that was away may still have it.
+/// Tombstones outlast any certificate, because an absent node may still have the deleted one.
 const DELETED_FOR_MS: u64 = 400 * DAY_MS;
 
-/// A secret, and how it came about.
+/// A secret and its provenance.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Record {
-    /// The directory of the authority that it is from.
+    /// The directory URL of the issuing CA.
     pub directory: String,
-    /// When it was made. Of two records of one name the later one holds.
+    /// The creation time. The newer of two records wins.
     pub at_ms: UnixMs,
-    /// The secret.
     pub secret: String,
 }
 
 impl Record {
-    /// The record in this text.
     pub fn parse(text: &str) -> Option<Self> {
         let (head, secret) = text.split_once("\n\n").filter(|_| text.len() <= BYTES_MAX)?;
         let mut lines = head.lines();
@@ -55,7 +53,7 @@ impl Record {
         self.to_string().len() <= BYTES_MAX
     }
 
-    /// The leaf of its chain, and from when until when that is good, if it is a certificate's.
+    /// Returns the leaf certificate and its validity period, if the record has one.
     fn leaf(&self) -> Option<(CertificateDer<'static>, Range<UnixMs>)> {
         let leaf = pem::certificates_in(self.secret.clone().into()).ok()?.into_iter().next()?;
         let (_, parsed) = x509_parser::parse_x509_certificate(&leaf).ok()?;
@@ -74,9 +72,8 @@ impl std::fmt::Display for Record {
 
 /// A record, and what is to be known of it at each look.
 pub struct StoredRecord {
-    /// The record.
     pub record: Record,
-    /// Its certificate, and from when until when that is good; none of the account.
+    /// The leaf and its validity period; `None` for the account.
     pub leaf: Option<(CertificateDer<'static>, Range<UnixMs>)>,
 }
 
@@ -86,12 +83,12 @@ impl StoredRecord {
         Self { leaf: record.leaf(), record }
     }
 
-    /// Whether it says that there is nothing any more: nodes that were away are to hear of that, too.
+    /// Whether this is a tombstone, which carries a deletion to nodes that were absent.
     pub fn is_deleted(&self) -> bool {
         self.record.secret.is_empty()
     }
 
-    /// Whether nobody wants it any more.
+    /// Whether the record is old enough to drop.
     pub fn is_forgotten(&self, now: UnixMs) -> bool {
         match &self.leaf {
             Some((_, valid)) => valid.end.saturating_add(FORGOTTEN_AFTER_MS) < now,
@@ -105,7 +102,7 @@ impl StoredRecord {
 pub struct RecordStore(PathBuf);
 
 impl RecordStore {
-    /// The one in a data directory; it is made with the first record.
+    /// The directory is created on the first write.
     pub fn of(data: &Path) -> Self {
         Self(data.join("acme"))
     }
@@ -115,13 +112,13 @@ impl RecordStore {
         self.0.join(if name == ACCOUNT { ACCOUNT.to_owned() } else { format!("{name}.pem") })
     }
 
-    /// Which record is in this file, if it is one.
+    /// Returns the record name for this path, if any.
     pub fn name_in(&self, file: &Path) -> Option<String> {
         let name = file.strip_prefix(&self.0).ok()?.to_str()?;
         Some(name.strip_suffix(".pem").unwrap_or(name).to_owned())
     }
 
-    /// All records that there are. One that cannot be read is told of, and will be made anew.
+    /// Reads all records. Unreadable ones are logged and later re-created.
     pub fn read(&self, now: UnixMs) -> io::Result<BTreeMap<String, StoredRecord>> {
         let mut records = BTreeMap::new();
         let entries = match fs::read_dir(&self.0) {
@@ -142,7 +139,7 @@ impl RecordStore {
         Ok(records)
     }
 
-    /// Puts a record down; durable when this returns.
+    /// Writes a record durably.
     pub fn write(&self, name: &str, record: &Record) -> io::Result<()> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
         identity::replace_secret(&self.file(name), &record.to_string())

@@ -54,11 +54,11 @@ pub struct ExternalAccount {
 /// How an authority validates a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Challenge {
-    /// It asks for a path over HTTP, at port 80 (RFC 8555 section 8.3).
+    /// An HTTP request to port 80 (RFC 8555 section 8.3).
     Http01,
-    /// It asks for a certificate, at port 443 (RFC 8737).
+    /// A TLS handshake on port 443 (RFC 8737).
     TlsAlpn01,
-    /// It asks the DNS of the name (RFC 8555 section 8.4), which is that of the nodes: the only way to a wildcard.
+    /// A TXT record in the nodes' DNS server (RFC 8555 section 8.4). Required for wildcards.
     Dns01,
 }
 

@@ -1,4 +1,4 @@
-//! Certificates that somebody gives while nodes run. They take the way of ordered ones: to all nodes, sealed, and to disk.
+//! Certificates uploaded at run time. They are replicated and stored like ordered ones.
 
 use std::path::Path;
 
@@ -7,26 +7,24 @@ use super::{Acme, Exchange, records};
 /// More are refused: each is in the memory of all nodes.
 const UPLOADS_MAX: usize = 10_000;
 
-/// Why a certificate was not taken.
 #[derive(Debug, thiserror::Error)]
 pub enum UploadError {
-    /// It cannot be shown to clients.
+    /// The certificate cannot be served.
     #[error("{0}")]
     Unusable(String),
-    /// There is none of this name to delete.
+    /// The certificate to delete does not exist.
     #[error("no certificate was uploaded as {0:?}")]
     Unknown(String),
-    /// Other nodes cannot be given it.
+    /// The certificate cannot be replicated.
     #[error(
         "set mesh.secret_file at all nodes first: certificates go from node to node sealed with this secret; `starling cluster init` makes one"
     )]
     NoSecret,
-    /// There is no room.
     #[error("there are {UPLOADS_MAX} certificates already; delete one")]
     Full,
 }
 
-/// Takes certificates for all nodes.
+/// Accepts certificate uploads for the whole mesh.
 #[derive(Clone)]
 pub struct Uploads {
     acme: Acme,
@@ -40,8 +38,8 @@ impl Uploads {
         Self { acme, exchange, is_alone }
     }
 
-    /// Shows a chain, which stands with its key in `pem`, to the clients of all nodes; with none, nobody is shown what was
-    /// uploaded under this name. Answers with the nodes that could not be told, and will find out by themselves.
+    /// Installs the chain and key in `pem` on all nodes, or deletes the upload if `None`. Returns the unreachable
+    /// nodes, which catch up later.
     pub async fn set(&self, name: &str, pem: Option<String>) -> Result<Vec<String>, UploadError> {
         if self.exchange.is_none() && !self.is_alone {
             return Err(UploadError::NoSecret);
@@ -63,7 +61,7 @@ impl Uploads {
             _ => {}
         }
         if let Some(exchange) = &self.exchange {
-            // What another node was given since is older than this.
+            // Sync first, so that this record supersedes recent uploads to other nodes.
             self.acme.compare(exchange).await;
         }
         let record = self.acme.next_record(&record_name, "uploaded".to_owned(), pem.unwrap_or_default());

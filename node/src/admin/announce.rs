@@ -20,7 +20,7 @@ pub struct RoutesReport {
     pub decided_ago_ms: u64,
     /// By prefix: the attributes, or none when it is withdrawn; and the reason.
     pub adverts: Vec<Advert>,
-    /// What is staged or refused, and why.
+    /// Pending or refused actions, with reasons.
     pub notes: Vec<String>,
     /// The drain of this node.
     pub drain_node: DrainStatus,
@@ -51,7 +51,7 @@ pub struct PopStatus {
 pub struct DrainBody {
     /// All of the PoP, not this node alone.
     pub pop: bool,
-    /// Even if the neighbours cannot carry it.
+    /// Proceed even if the neighbours lack capacity.
     pub force: bool,
 }
 
@@ -71,7 +71,7 @@ pub struct DrainStatus {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DrainState {
-    /// None is wanted.
+    /// No drain is requested.
     #[default]
     Off,
     /// It begins by itself when the neighbours have room.

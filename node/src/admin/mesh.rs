@@ -79,13 +79,13 @@ pub struct PeerStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum PeerState {
-    /// It was heard of lately.
+    /// The node was heard from recently.
     Alive,
     /// It is silent, or cannot be reached: passed over, still in the ring.
     Suspect,
     /// Out of the ring.
     Dead,
-    /// It said good-bye.
+    /// The node left gracefully.
     Left,
 }
 

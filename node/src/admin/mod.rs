@@ -117,7 +117,6 @@ pub struct AdminState {
     pub adverts: Arc<dyn Fn() -> Option<Vec<Advert>> + Send + Sync>,
     /// The traffic of the mesh, and the way to its other nodes.
     pub analytics: Option<crate::analytics::Analytics>,
-    /// The node's clock.
     pub clock: Clock,
     /// What `/metrics` tells.
     pub metrics: Arc<Metrics>,

@@ -1,4 +1,4 @@
-//! Moves what the edge has counted into the database. What cannot be written stays here, and is written later.
+//! Moves the edge's counts into the database. Counts that cannot be written are kept and retried.
 
 use std::{
     sync::{Arc, Weak},

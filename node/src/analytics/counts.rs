@@ -29,7 +29,7 @@ pub(super) const OUTCOMES: [&str; 7] =
 /// Services that come and go can exceed the edge's limit within one interval.
 const SERVICES_MAX: usize = 2_000;
 
-/// What a table stores for an interval.
+/// A table's value for one interval.
 pub(super) trait Block: Default + Serialize + DeserializeOwned {
     fn merge(&mut self, other: &Self);
 }

@@ -51,7 +51,7 @@ struct Head {
     cursors: PerTable,
 }
 
-/// Blocks on their way to a replica.
+/// Blocks to send to a replica.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Batch {
     pub source: Source,

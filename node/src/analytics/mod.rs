@@ -66,7 +66,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Threads that queries may occupy; replication may occupy as many.
 const THREADS_MAX: usize = 2;
 
-/// What the analytics are built from.
 pub struct Parts {
     /// The directory of the database.
     pub dir: PathBuf,
@@ -74,9 +73,7 @@ pub struct Parts {
     pub edge: Edge,
     /// The store, which has the regions' logs.
     pub store: Store,
-    /// The other nodes.
     pub peers: Peers,
-    /// The node's clock.
     pub clock: Clock,
 }
 
@@ -97,10 +94,9 @@ struct Inner {
     copy_threads: Arc<Semaphore>,
 }
 
-/// Why a node's numbers cannot be had.
+/// Why a node's analytics are unavailable.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// RocksDB failed.
     #[error("its analytics database failed: {0}")]
     Database(#[from] rocksdb::Error),
     /// Bytes on disk or from a peer have another format.
@@ -114,7 +110,7 @@ pub enum Error {
     Unavailable(String),
 }
 
-/// What nodes ask each other. New variants go at the end.
+/// Requests between nodes. New variants go at the end.
 #[derive(Serialize, Deserialize)]
 enum Request {
     Replicate(Batch),
@@ -150,7 +146,6 @@ impl Analytics {
         let _ = timeout(CLOSE_TIMEOUT, tokio::task::spawn_blocking(move || self.0.database.close())).await;
     }
 
-    /// The other nodes.
     pub fn peers(&self) -> &Peers {
         &self.0.peers
     }

@@ -24,7 +24,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// A node that stands alone has no link.
+    /// A standalone node has no link.
     pub fn new(view: Arc<dyn Fn() -> Arc<View> + Send + Sync>, link: Option<Link>) -> Self {
         let now = view();
         let source = now.members.get(&now.me).map(Source::from).unwrap_or_default();

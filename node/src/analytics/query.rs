@@ -36,7 +36,7 @@ pub struct Filter {
     pub node: Option<String>,
 }
 
-/// What one node is asked.
+/// The query sent to one node.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Scan {
     pub window: Window,

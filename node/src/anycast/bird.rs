@@ -1,19 +1,15 @@
-//! The routes as a file that BIRD 2 includes, and BIRD asked to read it.
+//! Announces routes through a BIRD 2 include file.
 //!
-//! The file holds static routes with their attributes, in protocols of the name that the settings say. It is
-//! written beside itself, synced, and moved into place, so BIRD reads all of it or the one before; then BIRD is
-//! asked to `configure` over its control socket. Without a change of routes neither is done; once after the start it
-//! is asked for sure, as an earlier life may have ended between the two. When BIRD refuses the file, the one before
-//! comes back, so that BIRD can be restarted; but not where that one announces what the new one withdraws, which BIRD
-//! would then announce again at the next `configure` of anyone. Either way BIRD is asked again soon.
+//! The file holds static routes in protocols with the configured name. It is synced and replaced atomically, and then
+//! BIRD gets `configure` over its control socket. This happens when routes change, and once at startup in case the
+//! previous process died between the two steps. If BIRD rejects the file, the old one is restored so that BIRD can
+//! restart, unless that would re-announce a withdrawn route. Either way the update is retried soon.
 //!
-//! **A file has no heartbeat.** It stays when its writer dies, and BIRD announces what it says until someone changes
-//! it. So this door belongs into a process beside the node that asks it ([`super::sidecar`]): a node that is dead or
-//! frozen loses its routes within [`super::sidecar::Settings::silence_ms`] and some 10 ms for BIRD. What is left is the
-//! death of that process itself, which the service manager has to mend by restarting it: it begins with an empty
-//! list. Where BIRD runs on another machine than the node (or in another network namespace), [`Settings::bfd`] does
-//! better: BIRD then drops a route by itself when the node's BFD falls silent. On one machine the two would want the
-//! same UDP port. None of it is as good as [`super::bgp`], which is the door to take where there is a choice.
+//! **The file outlives its writer**, and BIRD keeps announcing it. Run this announcer in the health-check sidecar
+//! ([`super::sidecar`]): a dead or frozen node then loses its routes within [`super::sidecar::Settings::silence_ms`]
+//! plus about 10 ms. If the sidecar dies, the service manager must restart it; it starts with no routes. If BIRD runs
+//! on another machine or in another network namespace, [`Settings::bfd`] lets BIRD drop the routes itself. On one
+//! machine both would need the same UDP port. Prefer [`super::bgp`] where possible.
 //!
 //! BIRD's configuration needs, beside the file (`include` stands on a line of its own), BGP protocols that export
 //! these routes, and a kernel protocol that does not:
@@ -24,8 +20,8 @@
 //! protocol bgp up { ...; ipv4 { import none; export filter own; next hop self; }; }
 //! ```
 //!
-//! `bgp_med = bgp_med` is no mistake: BIRD tells a neighbour AS no MED but one that its export filter has set. In a
-//! session inside an AS, prepends look like a loop to the neighbour: set [`Settings::is_internal`].
+//! `bgp_med = bgp_med` is intentional: BIRD sends a MED to another AS only if its export filter sets it. In iBGP,
+//! prepends look like a loop, so set [`Settings::is_internal`].
 
 use std::{
     collections::BTreeSet,
@@ -51,17 +47,17 @@ use tracing::{info, warn};
 
 use super::{bgp::as_number, wait::until};
 
-/// BIRD's answer is not read any further.
+/// The size limit of BIRD's reply.
 const ANSWER_BYTES_MAX: usize = 16 * 1024;
 
 /// A file that was there before is not read when it is longer: it is not ours.
 const FILE_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
-/// Between two tries, at first and at most. Until one succeeds, BIRD may announce what is withdrawn.
+/// The initial and maximum retry delay. Until a retry succeeds, BIRD may announce withdrawn routes.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(2);
 
-/// At the end BIRD is asked so many times to take the routes back.
+/// Attempts to withdraw the routes at shutdown.
 const LAST_TRIES: usize = 3;
 
 starling_proto::settings! {
@@ -106,14 +102,14 @@ fn is_symbol(name: &str) -> bool {
     begins && name.len() <= 48 && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
-/// How the door stands.
+/// The state of the BIRD announcer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BirdState {
-    /// BIRD reads what was last wanted.
+    /// BIRD has loaded the latest routes.
     pub is_configured: bool,
     /// Times BIRD was asked to configure.
     pub asked: u64,
-    /// Why not, in words.
+    /// Why BIRD has not loaded the routes.
     pub fault: Option<String>,
 }
 
@@ -122,31 +118,22 @@ pub struct BirdState {
 pub enum BirdError {
     /// The file cannot be written.
     #[error("{file}: {error}", file = file.display())]
-    File {
-        /// Which.
-        file: PathBuf,
-        /// Why.
-        error: io::Error,
-    },
+    File { file: PathBuf, error: io::Error },
     /// The control socket does not answer.
     #[error("BIRD's control socket {control}: {error}", control = control.display())]
-    Control {
-        /// Which.
-        control: PathBuf,
-        /// Why.
-        error: io::Error,
-    },
+    Control { control: PathBuf, error: io::Error },
     /// BIRD does not take the file, or some other part of its configuration.
     #[error("BIRD refuses its configuration ({code}): {text}")]
     Refused {
         /// BIRD's reply code.
         code: u16,
-        /// BIRD's words.
+        /// BIRD's message.
         text: String,
     },
 }
 
-/// Keeps BIRD told of `wanted` until `stop`, and then takes the routes back; whether BIRD took that.
+/// Keeps BIRD in sync with `wanted` until `stop`, then withdraws the routes. Returns whether BIRD accepted the
+/// withdrawal.
 pub async fn run(
     settings: Settings,
     mut wanted: watch::Receiver<Arc<Vec<Advert>>>,
@@ -203,7 +190,7 @@ pub async fn run(
     false
 }
 
-/// The file for these routes; the same for the same routes.
+/// Renders the include file deterministically.
 pub fn render(settings: &Settings, adverts: &[Advert]) -> String {
     let mut text = String::from(
         "# Written by starling whenever its routes change; what is written here by hand is lost.\n",
@@ -314,7 +301,7 @@ async fn replace(file: &Path, bytes: &[u8]) -> io::Result<()> {
     fs::File::open(directory).await?.sync_all().await
 }
 
-/// Asks BIRD to read its configuration anew; its last reply code and its words.
+/// Sends `configure`, and returns BIRD's final reply code and text.
 async fn configure(control: &Path) -> io::Result<(u16, String)> {
     let mut stream = UnixStream::connect(control).await?;
     let mut heard = Vec::new();
@@ -324,7 +311,7 @@ async fn configure(control: &Path) -> io::Result<(u16, String)> {
     answer(&mut stream, &mut heard).await
 }
 
-/// One answer: lines of `CODE-words` or ` words`, the last of them `CODE words`.
+/// Reads one reply: lines of `CODE-text` or ` text`, ending with `CODE text`.
 async fn answer(stream: &mut UnixStream, heard: &mut Vec<u8>) -> io::Result<(u16, String)> {
     let (mut said, mut bytes): (Vec<String>, usize) = (Vec::new(), 0);
     loop {

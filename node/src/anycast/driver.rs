@@ -1,4 +1,5 @@
-//! The one task that owns the rib: it looks at the mesh, decides, and tells the doors and the neighbours.
+//! The task that owns the traffic policy. It reads the mesh view and publishes decisions to the announcers and
+//! neighbours.
 //!
 //! ```text
 //!   view of the mesh ─┐             ┌─▶ adverts ─▶ bgp; bird and exabgp by way of /v1/routes
@@ -6,8 +7,8 @@
 //!   the operator ─────┘             └─▶ news ────▶ the next heartbeat; /v1/routes
 //! ```
 //!
-//! It decides when the view changes and at least once a second. What it said last carries its time: who reads it can
-//! tell a driver that stands still.
+//! It decides when the view changes and at least once a second. Each decision has a timestamp, so readers can detect a
+//! stalled driver.
 
 mod rate;
 
@@ -34,79 +35,71 @@ use super::{
 };
 use crate::clock::Clock;
 
-/// Between two decisions at most.
+/// The longest interval between decisions.
 const TICK: Duration = Duration::from_secs(1);
-/// What was decided longer ago is not told as if it were so now.
+/// Older decisions are not reported as current.
 const STALE_MS: u64 = 5_000;
-/// Asks that may wait.
+/// The capacity of the command queue.
 const ASKS_MAX: usize = 64;
-/// PoPs that take over when none are named.
+/// The number of failover PoPs if none are configured.
 const FAILOVER_POPS: usize = 4;
 
-/// What the driver works with.
+/// The driver's dependencies.
 pub struct Parts {
-    /// This node.
     pub me: NodeId,
-    /// Where it stands.
     pub pop: PopName,
-    /// What it announces, and when.
     pub settings: Settings,
     /// The mesh as it is now; a node that stands alone sees itself.
     pub view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
     /// Changes of the view; none when the node stands alone.
     pub changes: Option<watch::Receiver<Arc<View>>>,
-    /// What clients ask of this node alone.
+    /// This node's client traffic.
     pub clients: Arc<dyn Fn() -> Clients + Send + Sync>,
-    /// Whether the node knows what it must before it announces anything, or has waited long enough.
+    /// Whether the node has warmed up enough to announce, or has timed out waiting.
     pub is_met: Arc<dyn Fn() -> bool + Send + Sync>,
     /// Whether a router has any of the routes, as far as the node can tell.
     pub is_told: Arc<dyn Fn() -> bool + Send + Sync>,
-    /// The node's clock.
     pub clock: Clock,
-    /// Where adverts go.
     pub adverts: watch::Sender<Arc<Vec<Advert>>>,
-    /// Where weights go.
     pub weights: watch::Sender<Arc<Weights>>,
 }
 
-/// What clients have asked of a node.
+/// A node's client request counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Clients {
     /// Requests since its start.
     pub requests: u64,
-    /// Requests under way.
+    /// Requests in flight.
     pub in_flight: u64,
 }
 
-/// What was decided, for people and neighbours.
+/// The latest decision, for operators and neighbours.
 #[derive(Clone, Debug, Default)]
 pub struct Snapshot {
-    /// When, by the node's monotonic clock.
+    /// The decision time, on the node's monotonic clock.
     pub decided_up_ms: u64,
-    /// What.
     pub decision: Decision,
     /// Whether any prefix is announced and, as far as the node can tell, a router knows it.
     pub is_told: bool,
     /// Requests of this node's clients in the last second.
     pub requests_per_s: u64,
-    /// The operator's word on the PoP.
+    /// The operator's drain request for the PoP.
     pub drain_pop: PopDrain,
-    /// The operator's word on this node.
+    /// The operator's drain request for this node.
     pub drain_node: Option<Drain>,
-    /// Who takes over clients of the PoP.
+    /// The PoPs that take over this PoP's clients.
     pub failover_pops: Vec<FailoverTarget>,
     /// The node is about to end, and announces nothing.
     pub is_leaving: bool,
-    /// Prefixes at which nobody may answer, and what mends that.
+    /// Prefixes that may be unserved, with remedies.
     pub problems: Vec<String>,
 }
 
-/// What is to be emptied.
+/// The target of a drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DrainScope {
-    /// This node.
     Node,
-    /// All of its PoP.
+    /// The node's whole PoP.
     Pop,
 }
 
@@ -134,29 +127,29 @@ impl Routes {
         (Self { asks: requests.0, news: decisions.1, clock }, Mailbox(requests.1, decisions.0))
     }
 
-    /// What was decided last; none when that is too long ago to be so still.
+    /// Returns the latest decision, or `None` if it is stale.
     pub fn now(&self) -> Option<Arc<Snapshot>> {
         let news = Arc::clone(&self.news.borrow());
         let age_ms = self.clock.up_ms().saturating_sub(news.decided_up_ms);
         (news.decided_up_ms > 0 && age_ms < STALE_MS).then_some(news)
     }
 
-    /// What was decided last, as it changes.
+    /// Subscribes to decisions.
     pub fn news(&self) -> watch::Receiver<Arc<Snapshot>> {
         self.news.clone()
     }
 
-    /// Empties the node or its PoP, or ends that; what was decided upon it, or none when the driver has ended.
+    /// Starts or ends a drain. Returns the resulting decision, or `None` if the driver has stopped.
     pub async fn drain(&self, what: DrainScope, wanted: Option<Drain>) -> Option<Arc<Snapshot>> {
         self.ask(|reply| Command::Drain { what, wanted, reply }).await
     }
 
-    /// Withdraws everything for good. What serves goes on.
+    /// Withdraws all routes permanently. The node keeps serving.
     pub async fn leave(&self) -> Option<Arc<Snapshot>> {
         self.ask(|reply| Command::Leave { reply }).await
     }
 
-    /// From now on these settings decide. Routes that they have too are not touched.
+    /// Applies new settings without disturbing unchanged routes.
     pub async fn renew(&self, settings: Settings) -> Option<Arc<Snapshot>> {
         self.ask(|reply| Command::Renew { settings: Box::new(settings), reply }).await
     }
@@ -252,7 +245,7 @@ impl Driver {
                 reply
             }
         };
-        // Who asked may be gone; it is done all the same.
+        // The command takes effect even if the caller is gone.
         let _ = reply.send(self.decide());
     }
 
@@ -322,7 +315,7 @@ impl Driver {
         news
     }
 
-    /// Takes back the routes at whose end nobody answers; what is wrong with them, and with those that are in doubt.
+    /// Withdraws prefixes that nothing serves. Returns the problems with those and with doubtful ones.
     fn withhold(&self, decision: &mut Decision) -> Vec<String> {
         let mut problems = Vec::new();
         for advert in decision.adverts.iter_mut().filter(|advert| advert.attributes.is_some()) {
@@ -361,7 +354,7 @@ impl Driver {
     }
 }
 
-/// Whether there is a new view, or none will come any more; without views it never comes.
+/// Waits for a new view, and returns false if the sender is gone. Never returns if there is no channel.
 async fn changed(changes: &mut Option<watch::Receiver<Arc<View>>>) -> bool {
     match changes {
         Some(views) => views.changed().await.is_ok(),

@@ -6,9 +6,8 @@
 //! this process ends, ExaBGP starts it again (`respawn`, which is the default). Its predecessor may have left routes
 //! behind, which ExaBGP keeps: so each of [`Settings::prefixes`] that is not wanted at the start is withdrawn.
 //!
-//! ExaBGP answers each command with `done` or `error`, in their order; the answers are read while commands are written,
-//! and none is waited for, as ExaBGP may have been told not to answer (`exabgp.api.ack`). After an `error` it is not
-//! known what ExaBGP announces for the prefix: it is told again, with a growing pause.
+//! ExaBGP acknowledges commands in order with `done` or `error`. Writing never waits for them, since `exabgp.api.ack`
+//! may be off. After an `error` the prefix's state is unknown, so the command is retried with backoff.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -29,17 +28,17 @@ use tracing::{info, warn};
 
 use super::{bgp::as_number, wait::until};
 
-/// ExaBGP reads its processes' words several times a second: one that does not is stuck.
+/// ExaBGP reads several times a second, so a write that takes this long means it is stuck.
 const TAKEN_WITHIN: Duration = Duration::from_secs(5);
 
-/// Until what was refused is said again, at first and at most.
+/// The initial and maximum retry delay for rejected commands.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
 /// Commands whose answers are waited for; beyond, the oldest are forgotten.
 const UNANSWERED_MAX: usize = 4_096;
 
-/// A line from ExaBGP is not kept any longer.
+/// The length limit of a line from ExaBGP.
 const LINE_BYTES_MAX: usize = 4_096;
 
 starling_proto::settings! {
@@ -65,13 +64,13 @@ pub enum ExaBgpError {
     /// ExaBGP is not there any more.
     #[error("ExaBGP is gone: {0}")]
     Gone(#[from] io::Error),
-    /// It does not read what it is told.
+    /// ExaBGP has stopped reading commands.
     #[error("ExaBGP has read no commands for {} s", TAKEN_WITHIN.as_secs())]
     Stuck,
 }
 
-/// Keeps ExaBGP told of `wanted` until `stop`, and then takes the routes back. An error is a reason to end the
-/// process: ExaBGP starts it anew.
+/// Keeps ExaBGP in sync with `wanted` until `stop`, then withdraws the routes. On error the process should exit, so
+/// that ExaBGP restarts it.
 pub async fn run(
     settings: &Settings,
     mut from_exabgp: impl AsyncRead + Unpin,
@@ -131,10 +130,10 @@ pub async fn run(
     }
 }
 
-/// What ExaBGP was told of each prefix; none where that is not known, and it may have a route.
+/// The attributes advertised for each prefix. `None` means unknown: ExaBGP may have a route.
 type Advertised = BTreeMap<Prefix, Option<Attributes>>;
 
-/// What a predecessor may have told.
+/// The routes that a previous process may have advertised.
 fn left_behind(settings: &Settings) -> Advertised {
     settings.prefixes.iter().map(|prefix| (prefix.trunc(), None)).collect()
 }
@@ -193,7 +192,7 @@ fn withdraw(settings: &Settings, prefix: &Prefix) -> String {
     format!("withdraw route {prefix} next-hop {}", next_hop(settings, prefix))
 }
 
-/// What ExaBGP answers to what.
+/// Matches ExaBGP's acknowledgements to commands.
 #[derive(Default)]
 struct Answers {
     unanswered: VecDeque<(Prefix, String)>,
@@ -232,7 +231,7 @@ impl Answers {
                 warn!(command, "ExaBGP rejected a command, which will be retried");
                 return Some(prefix);
             }
-            // It ends, and its processes with it: the end of its words says so too.
+            // A shutdown notice needs no handling, because EOF follows.
             _ => info!(line, "ExaBGP says"),
         }
         None

@@ -1,17 +1,17 @@
-//! Whether this machine answers at a prefix. A node whose prefix is on none of its addresses draws clients to itself
-//! whom the kernel then drops, while its neighbours would serve them.
+//! Checks whether a prefix is local to this machine. Announcing one that is not would blackhole clients that neighbours
+//! could serve.
 //!
-//! A prefix is here when an interface has an address of it, or when a `local` route leads some of it to this machine
-//! (`ip route add local 192.0.2.0/24 dev lo`). That it is not here is no proof that nobody answers, and routes that
-//! worked are not to go with an upgrade. So, unless the operator says what to do ([`WithoutAddress`]):
+//! A prefix is local if an interface has an address in it, or a `local` route covers part of it (`ip route add local
+//! 192.0.2.0/24 dev lo`). A non-local prefix may still be served, and an upgrade must not withdraw working routes.
+//! Unless [`WithoutAddress`] overrides them, these rules apply:
 //!
 //! | what the node knows | what it does |
 //! | --- | --- |
 //! | the next hop is another machine, or the router is on this one | announces: others answer |
-//! | no door leads to a router | it is all the same |
-//! | the prefix was here, and is not any more | withdraws |
+//! | no announcer is configured | nothing |
+//! | the prefix was local, and no longer is | withdraws |
 //! | its own BGP leads clients here, and nothing rewrites addresses | announces nothing |
-//! | this kernel does NAT, or BIRD or ExaBGP speak for it, from wherever they are | announces, and says so |
+//! | this kernel does NAT, or BIRD or ExaBGP announce for the node | announces, with a warning |
 
 use std::{collections::BTreeSet, net::IpAddr, path::Path, time::Duration};
 
@@ -25,17 +25,17 @@ use tokio::time::timeout;
 
 use super::{Settings, bgp};
 
-/// The kernel answers at once; who does not is no kernel that knows the question.
+/// A kernel that supports the query answers immediately.
 const LOOK_LIMIT: Duration = Duration::from_millis(500);
 
-/// Where a kernel tells of what may rewrite addresses, in whatever namespace. Built in, `nf_nat` has no folder of its own;
-/// connection tracking has, and without the file that only a loaded module has.
+/// Whether NAT may be active in any namespace. A built-in `nf_nat` has no directory, so this also looks for built-in
+/// connection tracking, whose directory lacks the file of a loaded module.
 fn has_nat(modules: &Path) -> bool {
     let tracking = modules.join("nf_conntrack");
     modules.join("nf_nat").exists() || (tracking.exists() && !tracking.join("initstate").exists())
 }
 
-/// What becomes of a prefix of which this machine has no address.
+/// The policy for a prefix in which this machine has no address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WithoutAddress {
     /// It is announced unless the node is sure that nobody answers.
@@ -47,17 +47,17 @@ pub enum WithoutAddress {
     Announce,
 }
 
-/// What this machine has of the prefixes, as it was seen last.
+/// Which prefixes were local at the last check.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LocalAddresses {
     addresses: BTreeSet<IpAddr>,
     absent: BTreeSet<Prefix>,
-    /// Those that were here at some time.
+    /// Prefixes that have ever been local.
     had: BTreeSet<Prefix>,
     has_nat: bool,
 }
 
-/// What is to be done with a prefix that is not here, and why.
+/// The action for a non-local prefix, with its reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum PrefixAction {
     Announce,
@@ -66,7 +66,7 @@ pub(super) enum PrefixAction {
 }
 
 impl LocalAddresses {
-    /// Looks again. What the kernel does not tell stays as it was; a prefix that was never seen counts as here.
+    /// Queries the kernel again. On failure the state is unchanged, and an unchecked prefix counts as local.
     pub async fn look(&mut self, prefixes: &[Prefix]) {
         self.has_nat = has_nat(Path::new("/sys/module"));
         match timeout(LOOK_LIMIT, look(prefixes)).await {
@@ -148,7 +148,7 @@ fn samples(prefix: &Prefix) -> [IpAddr; 4] {
     }
 }
 
-/// The addresses of this machine, and the prefixes that are here.
+/// Returns this machine's addresses and the local prefixes.
 async fn look(prefixes: &[Prefix]) -> std::io::Result<(BTreeSet<IpAddr>, BTreeSet<Prefix>)> {
     let (connection, kernel, _) = new_connection()?;
     let asked = async {
@@ -174,7 +174,7 @@ async fn addresses(kernel: &Handle) -> Result<BTreeSet<IpAddr>, rtnetlink::Error
     let mut told = std::pin::pin!(kernel.address().get().execute());
     while let Some(message) = told.try_next().await? {
         found.extend(message.attributes.iter().filter_map(|attribute| match attribute {
-            // Of a tunnel the former is the other end.
+            // On a tunnel, `Address` is the remote end.
             AddressAttribute::Address(address) if address.is_ipv6() => Some(*address),
             AddressAttribute::Local(address) => Some(*address),
             _ => None,
@@ -183,8 +183,7 @@ async fn addresses(kernel: &Handle) -> Result<BTreeSet<IpAddr>, rtnetlink::Error
     Ok(found)
 }
 
-/// Whether the kernel takes packets for a part of the prefix for its own. Where it has no route at all it says so by an
-/// error.
+/// Whether part of the prefix has a `local` route. The kernel returns an error if there is no route at all.
 async fn is_routed_here(kernel: &Handle, prefix: &Prefix) -> bool {
     for address in samples(prefix) {
         let route = RouteMessageBuilder::<IpAddr>::new().destination_prefix(address, prefix.max_prefix_len());

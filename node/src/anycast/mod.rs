@@ -1,13 +1,13 @@
-//! Load and health become routes, and where those leave the node.
+//! Turns load and health into routes, and announces them.
 //!
 //! | file | what it is for |
 //! | --- | --- |
-//! | [`driver`] | the task that owns the rib |
+//! | [`driver`] | the task that owns the traffic policy |
 //! | `local_address` | whether this machine answers at a prefix |
 //! | [`bgp`] | a BGP speaker with BFD, inside the node: the safe default |
 //! | [`bird`] | an include file for BIRD |
 //! | [`exabgp`] | commands for ExaBGP |
-//! | [`sidecar`] | for the latter two: the node asked from outside, so that its silence withdraws |
+//! | [`sidecar`] | for the latter two: an external health check that withdraws a silent node's routes |
 //! | [`dns`] | an authoritative DNS responder, weighted by load |
 
 pub mod bgp;

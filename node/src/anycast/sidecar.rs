@@ -1,13 +1,10 @@
-//! The node asked from outside, so that its silence withdraws its routes.
+//! The health-check sidecar, which withdraws the routes of an unresponsive node.
 //!
-//! A routing daemon keeps what it was told when the one who told it dies: BIRD keeps the file, ExaBGP the route. So
-//! what tells it must not be the node but a process beside it, which asks the node many times a second, and
-//! withdraws everything as soon as nobody listens there any more, for then the node is dead, and when there was no good
-//! answer for [`Settings::silence_ms`], be it frozen or unable to answer. This process does nothing else; who starts it (ExaBGP itself, or the service manager) starts it
-//! again when it ends.
+//! BIRD and ExaBGP keep routes after their source dies, so a separate process feeds them and polls the node several
+//! times a second. It withdraws everything at once if the connection is refused, or after [`Settings::silence_ms`]
+//! without a valid response. ExaBGP or the service manager restarts the sidecar if it exits.
 //!
-//! A machine that stands still for a moment stops both of them. When it goes on the node has had no time to answer, and
-//! this process none to hear it: only time counts in which this process was awake.
+//! A machine-wide pause stops both processes, so only time in which the sidecar was running counts as silence.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
@@ -20,8 +17,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-/// An answer is waited for in so many steps. One that ends late tells that this process slept, and of that sleep no more
-/// than a step is held against the node.
+/// The wait for a response is split into this many steps. A late step shows that the sidecar was paused, and at most
+/// one step of that pause counts against the node.
 const STEPS: u32 = 10;
 
 starling_proto::settings! {
@@ -45,20 +42,20 @@ impl Settings {
     }
 }
 
-/// Why there is no good answer.
+/// Why a poll failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoAnswer {
-    /// Nobody listens where the node does: its process has ended.
+    /// Nothing listens at the node's address: its process has exited.
     #[error("the node is not listening: {0}")]
     Gone(String),
-    /// Anything else: it may be there, and well by the next question.
+    /// Any other failure, which may be transient.
     #[error("{0}")]
     Missing(String),
 }
 
-/// Asks with `sidecar` until `stop`, and says what the node wants, each time that changes, and that it wants nothing after
-/// its silence. A late answer is no answer. Nothing is said before the first answer or the first silence: who tells a
-/// daemon waits for that (`adverts.changed()`), and does not take routes back only because it has just begun.
+/// Polls until `stop`. Publishes the node's routes when they change, and an empty list on timeout. Late responses are
+/// ignored. Nothing is published before the first response or timeout, so consumers that await `adverts.changed()` do
+/// not withdraw at startup.
 pub async fn watch<F, A>(
     ask: F,
     settings: Settings,
@@ -103,18 +100,16 @@ pub async fn watch<F, A>(
     }
 }
 
-/// What is made of an answer, or of its absence.
 #[derive(Debug, PartialEq, Eq)]
 enum PollResult {
-    /// The first word of all: to be said even if it is that nothing is wanted.
+    /// The first response, which is published even if it has no routes.
     First(Vec<Advert>),
-    /// A good answer.
     Next(Vec<Advert>),
-    /// The node is silent from now on, and why.
+    /// The node has become unresponsive, for this reason.
     Silence(NoAnswer),
 }
 
-/// Tells a missing answer from silence.
+/// Distinguishes one failed poll from an unresponsive node.
 struct SilenceDetector {
     silence: Duration,
     last_good: Instant,
@@ -127,13 +122,12 @@ impl SilenceDetector {
         Self { silence, last_good: now, is_silent: false, is_first: true }
     }
 
-    /// Until when an answer to a question asked now counts. In silence the question stays the same: an answer is to
-    /// be there as fast as before.
+    /// Returns the deadline for a poll sent at `asked`. An unresponsive node gets the usual timeout.
     fn until(&self, asked: Instant) -> Instant {
         if self.is_silent { asked + self.silence } else { self.last_good + self.silence }
     }
 
-    /// The answer to a question asked now, if it comes while it counts.
+    /// Waits for a poll's response until its deadline.
     async fn listen(
         &mut self,
         asked: Instant,
@@ -154,7 +148,7 @@ impl SilenceDetector {
         }
     }
 
-    /// This process woke up so much later than it wanted to.
+    /// Discounts time in which the sidecar was paused.
     fn slept(&mut self, late: Duration) {
         self.last_good += late;
     }
@@ -207,8 +201,8 @@ mod tests {
         NoAnswer::Gone("connection refused".to_owned())
     }
 
-    /// A node that is asked every 50 ms and whose n-th answer is what `answers` says of n (none: no answer, for
-    /// which is waited as long as it counts); when what was said changed, in milliseconds, and to how many routes.
+    /// Polls a fake node every 50 ms. `answers` gives the nth response, or `None` to time out. Returns the time in
+    /// milliseconds and the route count of each change.
     fn said_over(
         answers: impl Fn(usize) -> Option<Result<Vec<Advert>, NoAnswer>>,
         ms: u64,
@@ -267,8 +261,7 @@ mod tests {
         assert_eq!(said_over(|_| Some(Err(gone())), 2_000), [(0, 0)]);
     }
 
-    /// The machine stands still for twice the silence, at each of the two things that this process waits for: an answer,
-    /// and the next question.
+    /// The machine pauses for twice the timeout, both while awaiting a response and between polls.
     #[tokio::test]
     async fn a_node_is_not_blamed_for_a_sleep_of_all() {
         let stands_still = || std::thread::sleep(Duration::from_millis(600));

@@ -1,8 +1,8 @@
-//! Waiting for a time that may never come.
+//! Optional deadlines.
 
 use tokio::time::{Instant, sleep_until};
 
-/// Waits until then; without a time, for ever.
+/// Sleeps until `at`, or forever if it is `None`.
 pub(super) async fn until(at: Option<Instant>) {
     match at {
         Some(at) => sleep_until(at).await,

@@ -46,7 +46,7 @@ impl Bucket {
         shared.parts.host.commit(change, Instant::now() + RESTORE_TIMEOUT).await.map(drop)
     }
 
-    /// The same, if no other node has the catalog.
+    /// Reconciles the backup only if no other node has the catalog.
     pub(super) async fn reconcile_if_alone(&self) -> Result<(), BucketError> {
         if self.shared.parts.mesh.is_some() { Ok(()) } else { self.reconcile_backup().await }
     }

@@ -69,7 +69,6 @@ impl BlockId {
         Self { hash: blake3::hash(bytes).into(), length }
     }
 
-    /// The length of the block.
     pub fn bytes(&self) -> u64 {
         self.length.into()
     }

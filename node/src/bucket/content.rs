@@ -35,7 +35,6 @@ type Upload<'a> = BoxStream<'a, Result<Bytes, BucketError>>;
 /// The bytes of a file. It has a meaning only in the bucket that it came from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Content {
-    /// The length.
     pub bytes: u64,
     pub(super) layout: Layout,
 }
@@ -192,7 +191,7 @@ impl Bucket {
 /// Cuts a body into blocks.
 struct Splitter<'a> {
     body: Upload<'a>,
-    /// What is left of the last chunk.
+    /// The rest of the last chunk.
     rest: Bytes,
     /// How much of the announced length is not in a buffer yet.
     left: Option<u64>,

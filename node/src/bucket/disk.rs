@@ -145,7 +145,7 @@ impl Disk {
         }))
     }
 
-    /// It is empty if there is none.
+    /// Returns an empty vector if there is no saved head.
     pub async fn saved_head(&self, bucket: &str) -> io::Result<Vec<u8>> {
         let path = self.0.dir(bucket).join(HEAD);
         match self.0.reads.run(move || fs::read(path)).await {
@@ -263,7 +263,7 @@ impl Inner {
     }
 
     fn room(&self, kind: Kind) -> u64 {
-        // If the system does not tell, the next write will.
+        // If the query fails, the next write detects a full disk.
         let free = statvfs(&self.settings.dir).map_or(u64::MAX, |disk| {
             let reserve = RESERVE_BYTES.min(disk.blocks().saturating_mul(disk.fragment_size()) / 3);
             let reserve = if kind == Kind::Data { reserve } else { reserve / 2 };

@@ -1,4 +1,4 @@
-//! What the index says about one key.
+//! The index entry of one key.
 
 use http::{HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,6 @@ const RESERVED: [&str; 10] = [
 /// A file of a bucket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct File {
-    /// Its bytes.
     pub content: Content,
     /// Its entity tag, without quotes.
     pub etag: String,
@@ -35,10 +34,9 @@ pub struct File {
     pub headers: Vec<(String, String)>,
 }
 
-/// What must hold for a write to take place.
+/// The precondition of a write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Condition {
-    /// Nothing.
     Always,
     /// The key has no file.
     Absent,

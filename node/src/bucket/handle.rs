@@ -65,7 +65,7 @@ pub struct Holder {
 /// How far a log entry has spread; see the same fields of [`Receipt`].
 #[derive(Default)]
 pub struct Progress {
-    /// Whether all live nodes have applied it.
+    /// Whether all live nodes have applied the entry.
     pub complete: bool,
     /// The nodes that have.
     pub applied: Vec<String>,
@@ -79,7 +79,6 @@ impl Bucket {
         Self { space: Space::Staging, ..self.clone() }
     }
 
-    /// The file of a key.
     pub async fn get(&self, key: &str) -> Result<Option<File>, BucketError> {
         self.find(self.tree().await?, key).await
     }
@@ -94,7 +93,7 @@ impl Bucket {
         self.scan(self.tree().await?, prefix, after, limit).await
     }
 
-    /// Sets the file of a key, and purges what was served for it.
+    /// Sets the file of a key, and purges its cached responses.
     pub async fn put(&self, key: &str, mut file: File, condition: Condition) -> Result<Receipt, BucketError> {
         check_key(key)?;
         file.check()?;
@@ -168,7 +167,7 @@ impl Bucket {
         Head::of(&catalog, &self.name)
     }
 
-    /// The same, unless this node knows that it may be behind.
+    /// Returns the head, or fails if this node knows that it may be behind.
     pub(super) async fn current_head(&self) -> Result<Option<Head>, BucketError> {
         if self.shared.caught_up().await { self.head() } else { Err(self.behind()) }
     }

@@ -80,13 +80,9 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct Buckets(Arc<Shared>);
 
-/// What buckets are built from.
 pub struct Parts {
-    /// The node's settings.
     pub settings: Settings,
-    /// This node.
     pub me: Member,
-    /// The node's clock.
     pub clock: Clock,
     /// Whether the catalog is up to date.
     pub trust: Trust,
@@ -98,13 +94,11 @@ pub struct Parts {
     pub mesh: Option<(Link, watch::Receiver<Arc<View>>)>,
     /// The services and the region's log.
     pub host: Arc<dyn Host>,
-    /// Owns the tasks.
     pub tasks: TaskTracker,
-    /// Ends them.
     pub stop: CancellationToken,
 }
 
-/// What buckets need from the rest of the node.
+/// The buckets' interface to the rest of the node.
 pub trait Host: Send + Sync {
     /// The names of the services that have a bucket.
     fn names(&self) -> Vec<String>;
@@ -158,13 +152,12 @@ impl Buckets {
         self.0.parts.host.names()
     }
 
-    /// The bucket of a service.
     pub fn open(&self, service: &str) -> Result<Bucket, BucketError> {
         let settings = self.0.parts.host.settings(service);
         Ok(self.with(service, settings.ok_or_else(|| BucketError::NoBucket(service.to_owned()))?))
     }
 
-    /// The same, or the content that a service has left which is deleted or has no `bucket` any more.
+    /// Also opens the content retained from a service that was deleted or no longer has a `bucket`.
     pub fn open_retained(&self, service: &str) -> Result<Bucket, BucketError> {
         self.open(service).or_else(|error| {
             let head = self.with(service, BucketSettings::default()).head()?.ok_or(error)?;

@@ -15,13 +15,9 @@ use super::BlockId;
 /// A node that can hold blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its id.
     pub id: NodeId,
-    /// Its name.
     pub name: String,
-    /// Its region.
     pub region: String,
-    /// Its PoP.
     pub pop: String,
 }
 
@@ -116,7 +112,7 @@ impl Topology {
         order.into_iter().map(|(_, node)| node).collect()
     }
 
-    /// The number of PoPs in which these nodes stand.
+    /// The number of distinct PoPs among these nodes.
     pub fn pops(&self, nodes: &[usize]) -> usize {
         nodes.iter().map(|at| self.live[*at].place()).collect::<BTreeSet<_>>().len()
     }

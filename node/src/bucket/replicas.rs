@@ -22,7 +22,7 @@ pub(super) const COPYING_MAX: usize = 4;
 /// An error names at most this many nodes.
 const NAMED_MAX: usize = 8;
 
-/// What is known about the copies of one block. Nodes are positions in a [`Topology`].
+/// The known copies of one block. Nodes are positions in a [`Topology`].
 pub(super) struct Located {
     pub id: BlockId,
     pub holders: Vec<usize>,

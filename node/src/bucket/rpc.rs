@@ -48,11 +48,11 @@ enum Request {
     Commit(Proposal),
 }
 
-/// Blocks on their way between nodes.
+/// Blocks in transit between nodes.
 pub(super) struct Transfers {
     /// The blocks in memory that peers were asked to pull.
     offered: Mutex<Offers>,
-    /// Apart from the budget of uploads: two nodes that upload to each other must not wait for each other.
+    /// Separate from the upload budget, so that two nodes uploading to each other cannot deadlock.
     pulling: Budget,
     /// For blocks that are read whole.
     pub loading: Budget,

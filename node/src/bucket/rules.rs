@@ -13,7 +13,7 @@ pub const FILES: [&str; 2] = [REDIRECTS, HEADERS];
 const BYTES_MAX: u64 = 256 << 10;
 const FIELDS_MAX: usize = 4_096;
 
-/// What must be escaped when a decoded path goes into a URL.
+/// Characters to escape when a decoded path goes into a URL.
 const PATH: &AsciiSet =
     &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'%').add(b'<').add(b'>').add(b'?').add(b'\\');
 
@@ -40,7 +40,7 @@ struct Redirect {
 /// A decoded path. `:name` stands for one segment, and one `*` for any text.
 struct Pattern {
     before: String,
-    /// What follows the `*`, if there is one.
+    /// The text after the `*`, if there is one.
     after: Option<String>,
 }
 

@@ -25,15 +25,14 @@ use super::{
     tree::Tree,
 };
 
-/// Browsers ask each time, so that they see a release at once.
+/// Browsers revalidate each time, so that they see a release at once.
 const BROWSER_LIFETIME: HeaderValue = HeaderValue::from_static("public, max-age=0, must-revalidate");
-/// Nodes need not ask: a change purges their copies.
+/// Nodes need not revalidate, because a change purges their copies.
 const CDN_LIFETIME: HeaderValue = HeaderValue::from_static("max-age=86400");
 
 /// A `GET` or `HEAD` of a visitor.
 #[derive(Clone, Copy)]
 pub struct SiteRequest<'a> {
-    /// The method.
     pub method: &'a Method,
     /// The path and the query.
     pub target: &'a str,
@@ -45,9 +44,7 @@ pub struct SiteRequest<'a> {
     pub is_strict: bool,
 }
 
-/// What a bucket has for a request.
 pub enum Lookup {
-    /// The response.
     Found(SiteResponse),
     /// The origin is to be asked. Its response must carry these tags.
     Absent(HeaderValue),
@@ -55,11 +52,8 @@ pub enum Lookup {
 
 /// A response from a bucket.
 pub struct SiteResponse {
-    /// The status.
     pub status: StatusCode,
-    /// The fields.
     pub headers: HeaderMap,
-    /// The content.
     pub body: ByteStream,
 }
 

@@ -23,7 +23,7 @@ use super::{
 const FILES_MAX: u64 = 1_000_000;
 const LEAF_FILES_MEAN: u64 = 128;
 const LEAF_BYTES_MAX: usize = 256 << 10;
-/// About what an entry takes beside its texts.
+/// The approximate size of an entry without its strings.
 const ENTRY_BYTES: usize = 64;
 /// For roots and for leaves each, counted by their encoded length.
 const CACHE_BYTES: u64 = 16 << 20;

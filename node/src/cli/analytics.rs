@@ -21,7 +21,7 @@ pub struct StatsOptions {
     selection: Selection,
 }
 
-/// What `starling top` shows.
+/// The position of a matching message among those a router received.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Examples:\n  starling top\n  starling top --watch --last 5m --service shop --limit 25"

@@ -1,4 +1,4 @@
-//! How a request went, in the words of RFC 9211.
+//! How the cache handled a request, in RFC 9211 terms.
 
 use std::sync::Arc;
 
@@ -6,27 +6,27 @@ use starling_proto::cache::status::HopStatus;
 
 use super::upstream::UpstreamCacheStatus;
 
-/// What became of a request; one word each, the same in logs, metrics and docs.
+/// A request's outcome. Logs, metrics and docs use the same labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// A fresh stored response was served.
     Hit,
     /// A stale stored response was served.
     Stale,
-    /// A stored response was served after the origin said that it still holds.
+    /// A stored response was served after successful revalidation.
     Revalidated,
-    /// The origin was asked, and its answer was stored.
+    /// The response was fetched and stored.
     Miss,
-    /// The origin was asked, and its answer may not be stored.
+    /// The response was fetched and may not be stored.
     Uncacheable,
-    /// The request went past the cache.
+    /// The request bypassed the cache.
     Pass,
-    /// The node answered by itself: an error, a refusal, a purge.
+    /// The node generated the response: an error, a rejection or a purge result.
     Answered,
 }
 
 impl Outcome {
-    /// All of them, in the order of their counters.
+    /// All variants, in counter order.
     pub const ALL: [Self; 7] = [
         Self::Hit,
         Self::Stale,
@@ -37,7 +37,6 @@ impl Outcome {
         Self::Answered,
     ];
 
-    /// Its word.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Hit => "hit",
@@ -51,29 +50,25 @@ impl Outcome {
     }
 }
 
-/// How a request went, so far.
 #[derive(Clone, Debug)]
 pub struct CacheResult {
-    /// What became of it.
     pub outcome: Outcome,
-    /// Why it went forward, as an RFC 9211 token; `None` for a hit.
+    /// Why the request was forwarded, as an RFC 9211 token; `None` for a hit.
     pub fwd: Option<&'static str>,
-    /// What the origin answered.
+    /// The upstream status code.
     pub fwd_status: Option<u16>,
-    /// Whether the answer was stored.
     pub stored: bool,
-    /// Whether another request's fill brought it.
+    /// Whether the request joined another request's fetch.
     pub collapsed: bool,
-    /// Our own, finer reason.
+    /// A finer, Starling-specific reason.
     pub detail: Option<&'static str>,
-    /// Which origin answered, or which node.
+    /// The origin or node that responded.
     pub origin: Option<Arc<str>>,
-    /// What the nodes above say of themselves.
+    /// The `Cache-Status` members of upstream nodes.
     pub upper: UpstreamCacheStatus,
 }
 
 impl CacheResult {
-    /// A verdict with nothing but its outcome.
     pub fn new(outcome: Outcome) -> Self {
         Self {
             outcome,

@@ -1,15 +1,13 @@
-//! One fill per object: who leads, who follows.
+//! Request collapsing: one fetch per object, with a leader and followers.
 //!
-//! A flight is a fill that waits for its response head. While it does, requests for the same thing join it
-//! instead of asking the origin. When the head is there the flight lands: the object is findable in the
-//! store, followers read its body while it arrives, and the flight leaves the table.
+//! A fetch is in flight until its response head arrives. Meanwhile, equivalent requests join it instead of going
+//! upstream. Then the object is put into the store, followers read its body as it arrives, and the fetch leaves the
+//! table.
 //!
-//! A flight stands at the hop from which it asks, and what it waits for stands above that. A request joins no
-//! flight that stands below itself: two nodes whose rings disagree each ask the other, and never wait for each
-//! other.
+//! Each fetch has a hop and waits only for higher hops. A request never joins a fetch at a lower hop than its own, so
+//! two nodes whose rings disagree cannot deadlock.
 //!
-//! A key whose last answer could not be shared is remembered for a moment: its requests do not wait for
-//! each other only to learn that they should not have.
+//! A key whose last response was unshareable is remembered briefly, so that its requests are not collapsed in vain.
 
 use std::{
     collections::HashMap,
@@ -32,50 +30,44 @@ use tokio::sync::watch;
 use super::upstream::UpstreamCacheStatus;
 use crate::{channels::seen, origin::FetchError, store::Object};
 
-/// How long a key is remembered as not shareable.
 const UNSHAREABLE_MS: u64 = 2_000;
-/// How many such keys are remembered.
 const UNSHAREABLE_KEYS_MAX: usize = 65_536;
 
-/// What a fill asks the origin for. Requests with equal wants can share one.
+/// Requests for one object can share a fetch if their collapse keys are equal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CollapseKey {
-    /// Which part of the representation.
     pub part: Part,
-    /// The values of the fields that select a variant, where an earlier answer told which those are
-    /// (RFC 9111 section 4.1).
+    /// The selecting fields, if an earlier response named them in `Vary` (RFC 9111 section 4.1).
     pub selecting: Option<Selecting>,
 }
 
 /// Lower-case names and normalised values of the fields that select a variant.
 pub type Selecting = Vec<(String, Option<String>)>;
 
-/// Which part of a representation a fill brings.
+/// The part of a representation that a fill fetches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// All of it.
     Whole,
     /// The range of this `Range` field.
     Range(HeaderValue),
 }
 
-/// How a flight ended, as all its followers see it.
+/// The result of a fetch, as its followers see it.
 #[derive(Clone)]
 pub enum FetchOutcome {
-    /// It has not yet.
     Pending,
-    /// The origin's answer can be shared.
+    /// The response can be shared.
     Object(Arc<Object>, UpstreamStatus),
-    /// The origin failed, and this stale object may stand in; or it is what the node above serves.
+    /// A stale object, served because the origin failed or because the upstream node served it.
     Stale(Arc<Object>, StaleReason, UpstreamCacheStatus),
-    /// The answer is for the leader alone: everybody asks for themselves.
+    /// The response is for the leader only. Each follower must fetch its own.
     Unshareable(NoStoreReason),
-    /// No origin gave an answer.
+    /// No origin responded.
     Failed(Arc<FetchError>),
 }
 
 impl FetchOutcome {
-    /// What it brought to be served, fresh or not.
+    /// The object to serve, fresh or stale.
     pub fn object(&self) -> Option<&Arc<Object>> {
         match self {
             Self::Object(object, _) | Self::Stale(object, ..) => Some(object),
@@ -84,47 +76,43 @@ impl FetchOutcome {
     }
 }
 
-/// What the origin answered to a fill.
 #[derive(Clone)]
 pub struct UpstreamStatus {
-    /// The status it sent.
     pub status: u16,
-    /// Whether it said that the stored object still holds.
+    /// Whether the stored object was revalidated.
     pub validated: bool,
-    /// Whether the object is in the store.
     pub stored: bool,
-    /// Which origin it was, or which node.
+    /// The origin or node that responded.
     pub origin: Arc<str>,
-    /// What the nodes above say of themselves.
+    /// The `Cache-Status` members of upstream nodes.
     pub upper: UpstreamCacheStatus,
 }
 
 /// A fill that waits for its response head.
 pub struct InFlightFetch {
-    /// Flights are numbered in the order in which they begin.
+    /// Sequence number, in start order.
     number: u64,
-    /// What it brings for all who join it; `None` for a fill that one request makes for itself.
+    /// `None` if other requests cannot join.
     want: Option<CollapseKey>,
-    /// Where it stands: what it waits for stands above.
+    /// The fetch waits only for hops above this one.
     hop: Hop,
     outcome: watch::Sender<FetchOutcome>,
-    /// Set when the key was invalidated after the origin was asked: the answer may be older than that.
+    /// Set if the key was invalidated after the request was sent, so the response may predate the invalidation.
     outdated: AtomicBool,
 }
 
-/// A place in a flight.
+/// A request's role in a collapsed fetch.
 pub enum Joined {
-    /// The one who asks the origin.
+    /// Sends the upstream request.
     Leader(Arc<InFlightFetch>),
-    /// One who waits for the leader's answer, and the flight's number.
+    /// Waits for the leader's response. Holds the fetch's sequence number.
     Follower(watch::Receiver<FetchOutcome>, u64),
 }
 
-/// All flights of the node.
 pub struct InFlightFetches {
     fetches: Mutex<HashMap<Key, Vec<Arc<InFlightFetch>>>>,
     unshareable: Cache<Key, UnixMs>,
-    /// Flights that have begun.
+    /// The number of fetches started.
     begun: AtomicU64,
 }
 
@@ -139,8 +127,7 @@ impl Default for InFlightFetches {
 }
 
 impl InFlightFetches {
-    /// Joins the flight that brings `want` of `key`, or becomes its leader. The request stands at `at`; its own
-    /// flight would stand at `hop`.
+    /// Joins a matching fetch, or leads a new one. `at` is the request's hop, and `hop` that of a new fetch.
     pub fn join(&self, key: Key, want: &CollapseKey, at: Hop, hop: Hop) -> Joined {
         let mut fetches = self.fetches.lock();
         let at_key = fetches.entry(key).or_default();
@@ -155,14 +142,14 @@ impl InFlightFetches {
         Joined::Leader(inflight)
     }
 
-    /// Requests that wait for a flight to land.
+    /// The number of requests waiting for a fetch.
     #[cfg(test)]
     pub fn waiting(&self) -> usize {
         let fetches = self.fetches.lock();
         fetches.values().flatten().map(|inflight| inflight.outcome.receiver_count()).sum()
     }
 
-    /// How many flights have begun: later ones have greater numbers.
+    /// The number of fetches started. Later fetches have greater sequence numbers.
     pub fn begun(&self) -> u64 {
         self.begun.load(Ordering::SeqCst)
     }
@@ -173,15 +160,14 @@ impl InFlightFetches {
         Arc::new(InFlightFetch { number, want, hop, outcome, outdated: AtomicBool::new(false) })
     }
 
-    /// A flight that nobody joins, so that an invalidation finds what is under way.
+    /// Registers a fetch that cannot be joined, so that invalidations still find it.
     pub fn alone(&self, key: Key) -> Arc<InFlightFetch> {
         let inflight = self.begin(None, Hop::Client);
         self.fetches.lock().entry(key).or_default().push(Arc::clone(&inflight));
         inflight
     }
 
-    /// Ends a flight. What it brought must be findable in the store before this is called, so that a
-    /// request finds it either here or there.
+    /// Ends a fetch. Its object must already be in the store, so that a request finds either the fetch or the object.
     pub fn complete(&self, key: Key, inflight: &Arc<InFlightFetch>, outcome: FetchOutcome) {
         {
             let mut fetches = self.fetches.lock();
@@ -195,7 +181,7 @@ impl InFlightFetches {
         inflight.outcome.send_replace(outcome);
     }
 
-    /// Marks what is under way for `key` as older than an invalidation.
+    /// Marks the in-flight fetches of `key` as outdated.
     pub fn invalidate(&self, key: &Key) {
         if let Some(at_key) = self.fetches.lock().get(key) {
             for inflight in at_key {
@@ -204,35 +190,33 @@ impl InFlightFetches {
         }
     }
 
-    /// Remembers that answers for `key` cannot be shared.
     pub fn remember_unshareable(&self, key: Key, now: UnixMs) {
         self.unshareable.insert(key, now + UNSHAREABLE_MS);
     }
 
-    /// Whether requests for `key` should ask for themselves at once.
+    /// Whether requests for `key` should skip collapsing.
     pub fn is_unshareable(&self, key: &Key, now: UnixMs) -> bool {
         self.unshareable.get(key).is_some_and(|until| now < until)
     }
 
-    /// The number of keys with a flight.
+    /// The number of keys with an in-flight fetch.
     pub fn len(&self) -> usize {
         self.fetches.lock().len()
     }
 }
 
 impl InFlightFetch {
-    /// Where its end is told.
     pub fn outcome(&self) -> watch::Receiver<FetchOutcome> {
         self.outcome.subscribe()
     }
 
-    /// Whether the key was invalidated after this flight asked.
+    /// Whether the key was invalidated after this fetch started.
     pub fn is_outdated(&self) -> bool {
         self.outdated.load(Ordering::Acquire)
     }
 }
 
-/// Waits for the end of a flight; `None` if its task was lost.
+/// Waits for the outcome; `None` if the fetch's task was lost.
 pub async fn completed(mut inflight: watch::Receiver<FetchOutcome>) -> Option<FetchOutcome> {
     seen(&mut inflight, |outcome| !matches!(outcome, FetchOutcome::Pending)).await.ok()
 }
@@ -245,7 +229,7 @@ mod tests {
         CollapseKey { part: Part::Whole, selecting: None }
     }
 
-    /// A node alone: everything is its own.
+    /// Joins as a standalone node, which owns every key.
     fn join(fills: &InFlightFetches, key: Key, want: &CollapseKey) -> Joined {
         fills.join(key, want, Hop::Client, Hop::Owner)
     }

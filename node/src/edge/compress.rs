@@ -1,9 +1,8 @@
 //! Content coding at the edge.
 //!
-//! A stored identity response is encoded once per coding, and the encoded body is stored as a sibling of the
-//! variant it was made from: same key, same stamp, same tags, so that whatever purges the one purges the
-//! other. Its ETag is weak, because two encoders need not agree on bytes; ranges are therefore served from
-//! the identity response only. What goes past the cache is encoded on the way.
+//! A stored identity response is encoded once per coding. The result is stored as a sibling with the same key, stamp
+//! and tags, so a purge hits both. Its ETag is weak because two encoders may produce different bytes, so ranges are
+//! served from the identity response only. Responses that bypass the cache are encoded as they stream.
 
 use std::sync::Arc;
 
@@ -37,15 +36,14 @@ use crate::store::{BodyWriter, NewObject, Object, Variants};
 /// Codings offered, best first where the client likes them equally.
 pub const OFFERED: [Coding; 3] = [Coding::Zstd, Coding::Brotli, Coding::Gzip];
 
-/// A body on its way.
 type Stream = BoxStream<'static, Result<Bytes, BodyError>>;
 
-/// Whether the response to this request depends on `Accept-Encoding` because of us.
+/// Whether edge compression makes this response vary by `Accept-Encoding`.
 pub fn offered(ctx: &RequestContext, object: &Object) -> bool {
     is_compressible(&ctx.service, object.head.status, &object.head.headers, object.body.total())
 }
 
-/// The encoded sibling of an object whose coding is [`offered`] that suits the client, made if there is none yet.
+/// Finds or creates the encoded sibling that suits the client. Compression must be [`offered`] for the object.
 pub async fn choose(ctx: &RequestContext, object: &Arc<Object>) -> Option<Arc<Object>> {
     let coding = suited(ctx);
     if coding == Coding::Identity {
@@ -61,8 +59,8 @@ pub async fn choose(ctx: &RequestContext, object: &Arc<Object>) -> Option<Arc<Ob
     Some(make(ctx, object, coding).await)
 }
 
-/// Makes the fields of a 304 those of the sibling that the client holds, where codings are [`offered`]: its tag
-/// is weak.
+/// Adapts a 304 to the encoded sibling that the client holds, whose ETag is weak. Applies if compression is
+/// [`offered`].
 pub fn validated(ctx: &RequestContext, headers: &mut HeaderMap) {
     match suited(ctx) {
         Coding::Identity => encoding::add_vary_accept_encoding(headers),
@@ -85,7 +83,7 @@ fn wanted(request_headers: &HeaderMap) -> Coding {
     encoding::negotiate(request_headers, &OFFERED)
 }
 
-/// The coding for a response that goes past the cache, if any.
+/// The coding for a response that bypasses the cache, if any.
 pub fn for_pass(
     ctx: &RequestContext,
     status: StatusCode,
@@ -105,7 +103,7 @@ fn is_compressible(service: &Service, status: u16, headers: &impl Lines, bytes: 
     rules(service).is_some_and(|rules| encoding::compressible(status, headers, bytes, &rules))
 }
 
-/// What a service wants to be compressed, if anything.
+/// Returns `None` if the service has compression off.
 pub fn rules(service: &Service) -> Option<CompressionRules<'_>> {
     let settings = &service.settings.compression;
     let (bytes_min, bytes_max) = (settings.bytes_min, settings.bytes_max);
@@ -142,7 +140,7 @@ async fn make(ctx: &RequestContext, object: &Arc<Object>, coding: Coding) -> Arc
         from: 0,
         until: None,
         coding,
-        // Made from what a peer may give; nobody but clients reads it.
+        // The source may come from a peer. Only clients read the sibling.
         fed_by: Hop::Owner,
         transient: false,
     });
@@ -168,8 +166,7 @@ async fn fill(mut encoded: Stream, mut writer: BodyWriter) {
     }
 }
 
-/// Encodes a stream. What has arrived is flushed when nothing more is at hand, so that a slow body is not
-/// held back by its coding.
+/// Encodes a stream. Flushes whenever the source is pending, so that encoding does not delay a slow body.
 pub fn encode(source: Stream, coding: Coding) -> Stream {
     match coding {
         Coding::Identity => source,
@@ -203,7 +200,7 @@ impl Encoder for ZstdEncoder<Vec<u8>> {
 }
 
 struct Encoding<E> {
-    /// Says again that it has ended when it is asked again.
+    /// Fused: safe to poll after its end.
     source: Stream,
     encoder: E,
 }
@@ -258,7 +255,7 @@ impl<E: Encoder> Encoding<E> {
     }
 }
 
-/// Encoded bytes that are handed on without waiting for more.
+/// This much encoded output is sent without waiting for more.
 const FLUSH_BYTES: usize = 32 << 10;
 
 fn failed(error: std::io::Error) -> BodyError {

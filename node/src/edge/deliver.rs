@@ -35,13 +35,12 @@ use crate::store::Object;
 
 const STARLING_DEBUG: HeaderName = HeaderName::from_static("starling-debug");
 
-/// A body on its way.
 type Stream = BoxStream<'static, Result<Bytes, BodyError>>;
 
-/// The first bytes of this stored body could not be had; nothing was sent.
+/// The first bytes of this stored body could not be read. Nothing was sent.
 pub struct Unreadable(pub Arc<Object>);
 
-/// A response that is ready but for its account.
+/// A response that is not yet attached to its log entry.
 pub struct Delivery {
     status: StatusCode,
     headers: HeaderMap,
@@ -51,7 +50,7 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// Puts the fields of this hop on, and opens the account.
+    /// Adds this hop's fields and attaches the log entry.
     pub fn respond(mut self, ctx: &RequestContext, entry: LogEntry) -> ClientResponse {
         let shared = &ctx.shared;
         ctx.personalise(&mut self.headers);
@@ -62,7 +61,7 @@ impl Delivery {
     }
 }
 
-/// A stored response, as this client asked for it.
+/// Builds the client's response from a stored object.
 pub async fn object(
     ctx: &RequestContext,
     object: &Arc<Object>,
@@ -201,8 +200,8 @@ async fn whole(
     Ok(())
 }
 
-/// A part of the body. Of a body that may have gaps the first bytes are had before the head is sent, so
-/// that a damaged object is still a miss.
+/// Reads part of the body. If it may have gaps, the first bytes are read before the head is sent, so that a damaged
+/// object can still become a miss.
 async fn read(
     ctx: &RequestContext,
     object: &Arc<Object>,
@@ -234,7 +233,7 @@ fn filling(ctx: &RequestContext, object: &Arc<Object>, range: Range<u64>) -> Fil
     FillingReader::new(Arc::clone(object), range, Some(Refill::of(ctx)))
 }
 
-/// An answer that is for this client only.
+/// Builds a response that is for this client only.
 pub fn uncacheable(
     ctx: &RequestContext,
     reply: Reply,
@@ -247,7 +246,7 @@ pub fn uncacheable(
     result.origin = Some(source);
     result.upper = upper;
     if let Some(age_ms) = given {
-        // A peer gives what it has stored, with all its fields and without an age.
+        // A peer sends all stored fields and no `Age`.
         if status == StatusCode::NOT_MODIFIED {
             let cookies = headers.get_all(header::SET_COOKIE).iter().cloned().collect::<Vec<_>>();
             headers = precondition::not_modified_headers(&headers);
@@ -264,7 +263,7 @@ pub fn uncacheable(
         let on_end = entry.decided(status, &result, ctx.labels());
         return ClientResponse { status, headers, body: ClientBody::tunnel(tunnel).with_on_end(on_end) };
     }
-    // So is a call of gRPC answered that fails: its client wants the end with the head.
+    // A failed gRPC call has this form, and its client expects the head to end the stream.
     let is_over = bytes.is_none() && body.is_over();
     let (mut stream, trailers) = body_stream(body);
     if let Some(coding) = compress::for_pass(ctx, status, &headers, bytes) {
@@ -288,7 +287,7 @@ pub fn uncacheable(
     ClientResponse { status, headers, body: body.with_on_end(on_end) }
 }
 
-/// The body of an answer, as it goes on, and the fields that follow it.
+/// Splits a body into a stream and its trailers.
 pub fn body_stream(body: ReplyBody) -> (Stream, oneshot::Receiver<HeaderMap>) {
     let (sender, trailers) = oneshot::channel();
     let stream = stream::unfold(Some((body, sender)), |state| async move {
@@ -299,7 +298,7 @@ pub fn body_stream(body: ReplyBody) -> (Stream, oneshot::Receiver<HeaderMap>) {
             None => {
                 if let Some(mut trailers) = body.trailers() {
                     fields::strip_trailers(&mut trailers);
-                    // Who does not listen wants none.
+                    // The receiver is gone if trailers are not wanted.
                     let _ = sender.send(trailers);
                 }
                 None
@@ -309,7 +308,6 @@ pub fn body_stream(body: ReplyBody) -> (Stream, oneshot::Receiver<HeaderMap>) {
     (stream.boxed(), trailers)
 }
 
-/// The node's own answer.
 pub fn answer(
     shared: &Shared,
     request: &ClientHead,
@@ -324,13 +322,13 @@ pub fn answer(
     ClientResponse { status, headers, body: body.with_on_end(on_end) }
 }
 
-/// What every use of a stored response carries (RFC 9111 section 5.1).
+/// Every use of a stored response carries `Age` (RFC 9111 section 5.1).
 fn add_age(object: &Object, headers: &mut HeaderMap, now: u64) {
     fields::strip_for_client(headers);
     headers.insert(header::AGE, HeaderValue::from(object.head.age_ms(now) / 1_000));
 }
 
-/// The marks of this hop (RFC 9211, RFC 9110 section 7.6.3).
+/// See RFC 9211 and RFC 9110 section 7.6.3.
 fn add_cache_status_and_via(
     shared: &Shared,
     headers: &mut HeaderMap,
@@ -370,7 +368,7 @@ pub fn debug_ids(
     }
 }
 
-/// What `Starling-Debug: 1` tells: where the object lives and how far purges are applied.
+/// Answers `Starling-Debug: 1` with the object's placement and the applied purge versions.
 fn debug(ctx: &RequestContext, object: &Object, headers: &mut HeaderMap) {
     if !is_debugged(Some(&ctx.service), &ctx.request) {
         return;
@@ -387,7 +385,7 @@ fn debug(ctx: &RequestContext, object: &Object, headers: &mut HeaderMap) {
             let candidates: Vec<String> =
                 plan.candidates.iter().map(|candidate| Mesh::describe(&view, *candidate)).collect();
             let owner = view.ring.owner(&ctx.key.key).unwrap_or(view.me);
-            // Without a shield it is the owner who speaks to the origin.
+            // Without a shield, the owner contacts the origin.
             let shield_region = ctx.service.settings.shield_region.as_ref();
             let shield = mesh.shields().shield(shield_region, &ctx.key.key).unwrap_or(owner);
             (view.name_of(&owner), view.name_of(&shield), plan.hop, candidates.join(" "))

@@ -1,8 +1,8 @@
-//! The short way of a hit: a plain GET for a fresh object whose body is in memory.
+//! The fast path: a plain GET for a fresh object whose body is in memory.
 //!
-//! Such a request is answered in one call, without a task, a future or a copy of the head. Whatever is not as plain as
-//! that takes the way through [`super::request`]: here is answered the same, or nothing. The test `both_paths_answer_alike`
-//! holds the two against each other.
+//! Such a request is served in one call, without a task, a future or a copy of the head. All others go through
+//! [`super::request`]. The fast path must give the same response or decline, which the test `both_paths_answer_alike`
+//! checks.
 
 use std::{cell::RefCell, sync::Arc};
 
@@ -35,7 +35,7 @@ thread_local! {
 }
 
 impl Service {
-    /// Whether nothing that a client says in its fields, but for `Accept-Encoding`, changes what becomes of a plain GET.
+    /// Whether `Accept-Encoding` is the only request field that affects a plain GET.
     pub(super) fn has_plain_rules(&self) -> bool {
         let settings = &self.settings;
         settings.redirect.is_none()
@@ -49,7 +49,7 @@ impl Service {
 }
 
 impl Shared {
-    /// Writes the fields of the answer, and gives its body; none where it is not at hand.
+    /// Writes the response fields and returns the body; `None` if the fast path does not apply.
     pub(super) fn fast_path(&self, request: &PlainGet<'_>, head: &mut impl FieldSink) -> Option<ClientBody> {
         KEY.with_borrow_mut(|key| self.answer_plain(request, head, key))
     }
@@ -65,7 +65,7 @@ impl Shared {
         if service.settings.https_only && request.scheme == Scheme::Http {
             return None;
         }
-        // Trust is read before purges are. What a node without a fence serves is marked, which takes the long way.
+        // Check trust before purges. Unfenced hits must be marked, which only the slow path does.
         if !self.is_fenced() || !self.trust.is_caught_up() {
             return None;
         }
@@ -138,7 +138,7 @@ impl Hit<'_> {
         Some(body)
     }
 
-    /// The stored response that this request selects, where that can be told without its other fields.
+    /// Selects the variant, if that needs no other request fields.
     fn select<'v>(&self, variants: &'v Variants) -> Option<&'v Arc<Object>> {
         let identities = variants.objects.iter().filter(|object| object.coding == Coding::Identity);
         for object in identities.filter(|object| object.key_text == self.key_text) {
@@ -168,7 +168,7 @@ impl Hit<'_> {
         fields.is_compressible(bytes, &rules).then(|| self.accepted.best(&compress::OFFERED))
     }
 
-    /// Writes the fields as `deliver` and the front make them together.
+    /// Writes the same fields as `deliver` and the front do on the slow path.
     fn write_fields(
         &self,
         sink: &mut impl FieldSink,

@@ -1,4 +1,4 @@
-//! The errand of a fill: ask upward, and bring what may be shared into the store.
+//! A fill: fetches from upstream and stores the response if it is shareable.
 //!
 //! ```text
 //!            ask the next way
@@ -12,10 +12,9 @@
 //!                        Object Stale Object Object  through, to who asked
 //! ```
 //!
-//! Invariant (promise P1): the stamp is taken before the origin is asked, and what is already stored is
-//! checked against the purge table *after* the stamp was taken. So whatever is purged while the question is
-//! under way carries a stamp below that purge. Bytes that were here before take over the stamp of a 304 only where
-//! this node has applied all that the stamp speaks for.
+//! Invariant (promise P1): the stamp is taken before the origin request is sent, and the stored object is checked
+//! against the purge table *after* that. So an object purged during the fetch has a stamp below that purge. A stored
+//! body adopts the stamp of a 304 only if this node has applied every entry that the stamp covers.
 
 use std::{ops::Range, sync::Arc};
 
@@ -48,50 +47,42 @@ use crate::{
     store::{BodyWriter, NewObject, Object},
 };
 
-/// Bodies up to this length, in bytes, pass through a node that keeps no copy in memory alone.
+/// A node that keeps no copy relays bodies up to this size through memory only.
 const TRANSIENT_BYTES_MAX: u64 = 4 << 20;
 
-/// What is asked, for whom.
 pub struct Fill {
-    /// The edge.
     pub shared: Arc<Shared>,
-    /// Whose object it is.
     pub service: Arc<Service>,
-    /// The object.
     pub key: Arc<PrimaryKey>,
-    /// The ways there are to it.
     pub upstream: Upstream,
-    /// The request.
     pub request: Arc<ClientHead>,
     /// The request as the origin sees it, unconditional and whole.
     pub forward: Forward,
-    /// The fields of the client's request: what it asks of caches, and what peers are told.
+    /// The client's fields, used for its cache directives and for requests to peers.
     pub client_headers: HeaderMap,
-    /// What is stored and may be validated.
+    /// The stored object to revalidate.
     pub stored: Option<Arc<Object>>,
-    /// Which part is brought.
     pub part: Part,
     /// Where 1xx responses go.
     pub interim: Option<mpsc::Sender<Interim>>,
 }
 
-/// What an errand brought.
 pub enum FillResult {
-    /// Something that all who wait for it may see, and the fields that only the one who asked may.
+    /// The outcome for all waiters, and the fields that only the leader may see.
     Shared(FetchOutcome, HeaderMap),
-    /// An answer for the one who asked, and why it may not be shared.
+    /// A response for the leader only, and why it cannot be shared.
     Uncacheable(Box<Reply>, NoStoreReason),
 }
 
-/// What of a flight's answer is for its leader alone.
+/// The part of a response that followers must not see.
 pub enum LeaderOnly {
-    /// These fields, beside what all see.
+    /// Fields to add to the shared response.
     Fields(HeaderMap),
-    /// All of it, and why it may not be shared.
+    /// The whole response, and why it cannot be shared.
     Reply(Box<Reply>, NoStoreReason),
 }
 
-/// A flight whose task may be lost: its followers are freed in any case.
+/// Releases the followers even if the fetch's task is lost.
 struct FetchGuard {
     shared: Arc<Shared>,
     key: Arc<PrimaryKey>,
@@ -120,8 +111,7 @@ impl Drop for FetchGuard {
 }
 
 impl Fill {
-    /// Leads a flight in a task of its own, which outlives the client that caused it. What may not be shared
-    /// goes to `leader`.
+    /// Runs the fetch in its own task, which outlives the client. Unshareable parts go to `leader`.
     pub fn lead(self, inflight: Arc<InFlightFetch>, leader: oneshot::Sender<LeaderOnly>) {
         let shared = Arc::clone(&self.shared);
         let mut guard = FetchGuard::of(&self, &inflight);
@@ -134,14 +124,14 @@ impl Fill {
                 FillResult::Uncacheable(reply, reason) => {
                     self.remember(reason);
                     guard.complete(FetchOutcome::Unshareable(reason));
-                    // A leader that has left drops the reply, which tells who sends it to stop.
+                    // If the leader is gone, the reply is dropped, which cancels the transfer.
                     let _ = leader.send(LeaderOnly::Reply(reply, reason));
                 }
             }
         });
     }
 
-    /// Does the errand for one request, which nobody waits for but it.
+    /// Runs the fill for one request, without collapsing.
     pub async fn alone(self) -> FillResult {
         let inflight = self.shared.fills.alone(self.key.key);
         let guard = FetchGuard::of(&self, &inflight);
@@ -153,15 +143,14 @@ impl Fill {
         filled
     }
 
-    /// Spares the next requests for this object the wait for each other, where the answer says that they
-    /// cannot share one.
+    /// Suspends collapsing for this key if the reason also applies to other requests.
     fn remember(&self, reason: NoStoreReason) {
         if self.part == Part::Whole && !reason.is_of_request() {
             self.shared.fills.remember_unshareable(self.key.key, self.shared.clock.now_ms());
         }
     }
 
-    /// Asks, until an answer is of use.
+    /// Fetches until a response is usable.
     async fn run(&self, inflight: &InFlightFetch) -> FillResult {
         let mut stored = self.stored.clone();
         let mut upstream = self.upstream.clone();
@@ -193,7 +182,7 @@ impl Fill {
             };
             if reply.status != StatusCode::NOT_MODIFIED {
                 match self.receive(reply, stored.as_ref(), &upstream, inflight).await {
-                    // Half of what a client asked for is no answer to it.
+                    // A truncated range does not satisfy the client's request.
                     FillResult::Uncacheable(..) if is_cut => {
                         upstream.go_whole();
                         continue;
@@ -216,12 +205,12 @@ impl Fill {
                 let fields = outcome.object().map(|object| personal::fields_of(&object.head, &reply.headers));
                 return FillResult::Shared(outcome, fields.unwrap_or_default());
             }
-            // The 304 spoke of something else, or forbids to keep what it validated: ask without a condition.
+            // The 304 is for another representation, or forbids storing. Retry unconditionally.
             stored = None;
         }
     }
 
-    /// A stale object, where one may stand in for the failure.
+    /// Falls back to the stale object if that is allowed.
     fn failed(&self, error: FetchError, stored: Option<&Arc<Object>>) -> FetchOutcome {
         let failure = if error.is_timeout() { OriginFailure::TimedOut } else { OriginFailure::Disconnected };
         if !error.is_clients_fault()
@@ -241,12 +230,12 @@ impl Fill {
         reply: &Reply,
         inflight: &InFlightFetch,
     ) -> Option<FetchOutcome> {
-        // What was brought before may not take over a stamp that speaks for purges which this node has not applied:
-        // it cannot look whether they name it. After that look, none of them can be missed by the next.
+        // The old body must not adopt a stamp that covers purges this node has not applied, since they might match it.
+        // After this check, the next one sees all of them.
         if !self.shared.has_applied(&reply.stamp) {
             return None;
         }
-        // A hard purge leaves nothing to validate, also if it came while the question was on its way.
+        // A hard purge leaves nothing to validate, even if it arrived during the fetch.
         let is_purged = self.shared.store.purged(old) == Purged::Hard;
         if is_purged || inflight.is_outdated() || !validate::freshens(&old.head, &reply.headers) {
             return None;
@@ -260,7 +249,7 @@ impl Fill {
                 }
                 Some(self.completed(object, reply, answered(reply, true, true)))
             }
-            // What this request said of itself says nothing of the stored response, which was validated.
+            // A reason specific to this request does not affect the validated response.
             Err(reason) if reason.is_of_request() => {
                 Some(FetchOutcome::Object(Arc::clone(old), answered(reply, true, true)))
             }
@@ -303,7 +292,7 @@ impl Fill {
         }
     }
 
-    /// Whether the answer may be stored: as what, which part of it comes, and how long the whole is.
+    /// Decides whether the response may be stored.
     fn admit(&self, reply: &Reply, upstream: &Upstream) -> Result<Admitted, NoStoreReason> {
         let fetched = self.fetched(reply);
         let policy = &self.service.settings.policy;
@@ -315,7 +304,7 @@ impl Fill {
             let total = content_length(&reply.headers);
             let part = match reply.shared() {
                 Some(shared) => shared.range.clone(),
-                // What is owned by others is theirs to ask for.
+                // Later shards are fetched by their owners.
                 None if is_cut_at(&head, total, upstream.shard_end()) => 0..upstream.shard_end(),
                 None => 0..u64::MAX,
             };
@@ -329,7 +318,7 @@ impl Fill {
         }
     }
 
-    /// Brings a body into the store, and tells where it will be.
+    /// Starts writing the body to the store and returns its object.
     async fn store(
         &self,
         head: StoredHead,
@@ -344,11 +333,11 @@ impl Fill {
         let is_cut = total.is_some_and(|total| part.end < total);
         let known = self.same_representation(&head, total, &reply).filter(|known| match self.part {
             Part::Range(_) => true,
-            // The first piece joins the others; what is stale is replaced.
+            // The first shard joins a fresh object and replaces a stale one.
             Part::Whole => is_cut && known.head.is_fresh(self.shared.clock.now_ms()),
         });
         if let Some(known) = known {
-            // Another fill was faster: the piece belongs into what it brought, or is for this flight alone.
+            // Another fill was faster. Add the piece to its object, or use it for this fetch only.
             let gap = known.body.writer(part.clone(), reply.fed_by);
             if let Some(writer) = gap.filter(|writer| writer.range() == part) {
                 self.shared.spawn(pump(reply.body, writer, is_cut));
@@ -357,10 +346,10 @@ impl Fill {
             }
             answered.stored &= self.part == Part::Whole;
         }
-        // A longer one outgrows what memory holds for who reads slowly: it takes the way over the disk.
+        // A longer body goes through the disk, because memory cannot hold it for a slow reader.
         let transient = !is_kept && total.is_some_and(|total| total <= TRANSIENT_BYTES_MAX);
         let (object, writer) = self.begin(head, part, total, (&reply, transient));
-        // Purged while it was asked for, it must not take the place of what was asked for since.
+        // An object purged during its fetch must not replace one that was fetched since.
         answered.stored &= self.shared.store.purged(&object) == Purged::No;
         if answered.stored {
             self.shared.store.commit(&object).await;
@@ -371,8 +360,8 @@ impl Fill {
         outcome
     }
 
-    /// A peer that gives what is stale has its reasons: it may serve it, or the origin failed there. Those who
-    /// wait here take it as it is, and do not ask again one by one.
+    /// A peer sends a stale object only if that is allowed or its origin failed. Waiters accept it instead of retrying
+    /// one by one.
     fn completed(&self, object: Arc<Object>, reply: &Reply, answered: UpstreamStatus) -> FetchOutcome {
         let is_stale = reply.shared().is_some_and(|shared| !shared.fetched)
             && !object.head.is_fresh(self.shared.clock.now_ms());
@@ -387,8 +376,8 @@ impl Fill {
         FetchOutcome::Stale(object, reason, answered.upper)
     }
 
-    /// Whether this node keeps a copy. Owner and shield do, and so does any node for what cost the origin a request,
-    /// for what its clients ask for often, and for what could not be resumed after memory gave up its beginning.
+    /// Whether this node keeps a copy. Owners and shields always do. Other nodes do if the object cost an origin
+    /// request, is popular, or could not be resumed once its start was evicted from memory.
     fn is_kept(&self, head: &StoredHead, total: Option<u64>, reply: &Reply, upstream: &Upstream) -> bool {
         let Some(mesh) = &self.shared.mesh else { return true };
         let is_small = total.is_some_and(|total| total <= self.shared.store.slice_bytes());
@@ -400,8 +389,8 @@ impl Fill {
             || !(is_small || is_resumable)
     }
 
-    /// Takes back what was stored while its key was invalidated. The flight was marked before the
-    /// invalidation looked into the store, so that one of the two sees the other.
+    /// Removes an object whose key was invalidated during the fetch. An invalidation marks the fetch before it checks
+    /// the store, so one of the two always sees the other.
     async fn forget_if_outdated(&self, object: &Arc<Object>, inflight: &InFlightFetch) -> bool {
         let outdated = inflight.is_outdated();
         if outdated {
@@ -410,7 +399,7 @@ impl Fill {
         outdated
     }
 
-    /// What is stored of the representation that this head describes.
+    /// Finds the stored object for the representation that this head describes.
     fn same_representation(
         &self,
         head: &StoredHead,
@@ -481,17 +470,16 @@ impl Fill {
     }
 }
 
-/// What has nothing that is for one alone.
+/// A result without leader-only fields.
 fn shared(outcome: FetchOutcome) -> FillResult {
     FillResult::Shared(outcome, HeaderMap::new())
 }
 
-/// A head to store, the part of its body that comes, and the length of the whole.
+/// The head to store, the incoming byte range, and the total length.
 type Admitted = (StoredHead, Range<u64>, Option<u64>);
 
-/// Moves a body into the store, at the pace the slower of them allows. Where it is to be cut, what lies behind
-/// the part that is to be brought is left to who sends it; else it would be an error. It ends early where others have
-/// begun to bring the rest.
+/// Copies a body into the store with back-pressure. Bytes beyond the writer's range are left unread if `is_cut`, and
+/// are an error otherwise. Stops early if another fill takes over the rest.
 pub async fn pump(mut body: ReplyBody, mut writer: BodyWriter, is_cut: bool) {
     let end = writer.range().end;
     while !(is_cut && writer.position() == end || writer.is_relieved())
@@ -520,25 +508,22 @@ pub async fn pump(mut body: ReplyBody, mut writer: BodyWriter, is_cut: bool) {
     }
 }
 
-/// Whether a body is owned by ranges, the first of which ends at `end`: it is longer, and the rest of it can be
-/// had by range.
+/// Whether the body is sharded at `end`: it is longer, and the rest can be fetched by range.
 pub fn is_cut_at(head: &StoredHead, total: Option<u64>, end: u64) -> bool {
     let by_range = || head.headers.sole(&header::ACCEPT_RANGES) == Some(b"bytes");
     total.is_some_and(|total| total > end) && head.status == 200 && by_range() && head.strong_etag().is_some()
 }
 
-/// The length a response announces, where it announces one.
 pub fn content_length(headers: &HeaderMap) -> Option<u64> {
     headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.trim().parse().ok()
 }
 
-/// Whether a body can be had whole once its head is validated: it is here, it comes, or its gaps can be filled.
+/// Whether the whole body is available after revalidation: stored, arriving, or refillable.
 fn is_complete(object: &Object) -> bool {
     object.body.is_here_or_arriving() || object.head.strong_etag().is_some()
 }
 
-/// Whether an answer that is not stored tells that the stored one is no more. An error tells so only when it
-/// says that the resource is gone.
+/// Whether an unstored response invalidates the stored one. An error does so only if it says that the resource is gone.
 fn replaces(status: StatusCode) -> bool {
     !(status.is_client_error() || status.is_server_error())
         || matches!(status, StatusCode::NOT_FOUND | StatusCode::GONE)

@@ -1,8 +1,8 @@
 //! The request as the origin sees it.
 //!
-//! The client's end-to-end fields go through; what an origin could mistake for the word of a trusted proxy
-//! is replaced by what this node knows (who asked, by which scheme, for which host), and what could make
-//! it answer something that the cache key does not say is removed.
+//! The client's end-to-end fields are forwarded. Fields that an origin could attribute to a trusted proxy are replaced
+//! with this node's values for client address, scheme and host. Fields that could select a resource other than the
+//! keyed one are removed.
 
 use std::net::IpAddr;
 
@@ -56,7 +56,7 @@ const UNTRUSTED: [&str; 22] = [
     "x-rewrite-url",
 ];
 
-/// Fields in which this node tells each client apart: an answer that varies by one of them is for one client.
+/// Fields that this node sets per client. A response that varies by one of them is not shared.
 const PER_CLIENT: [&str; 3] = ["x-forwarded-for", "via", "cdn-loop"];
 
 /// Fields that turn one method into another; harmless only where the answer is not cached.
@@ -72,10 +72,9 @@ pub const CONDITIONS: [HeaderName; 6] = [
     header::RANGE,
 ];
 
-/// A request to the origin that can be made again.
+/// A repeatable request to the origin.
 #[derive(Clone)]
 pub struct Forward {
-    /// The method.
     pub method: Method,
     /// The target: as the client spelled it, or in normal form where the answer may be stored.
     pub path_and_query: String,
@@ -83,9 +82,8 @@ pub struct Forward {
     pub host: String,
     /// End-to-end fields, ready to go.
     pub headers: HeaderMap,
-    /// Another protocol that the client would go on with.
+    /// The protocol that the client wants to upgrade to.
     pub upgrade: Option<HeaderValue>,
-    /// Who asks.
     pub client: IpAddr,
 }
 
@@ -117,7 +115,7 @@ impl Forward {
                 Some(coding) => insert(&mut headers, header::ACCEPT_ENCODING, coding),
                 None => drop(headers.remove(header::ACCEPT_ENCODING)),
             }
-            // What one client asks of caches goes to those behind this one only where it is obeyed here.
+            // Forward the client's cache directives only if they are honoured here.
             if !service.settings.policy.honour_request_directives {
                 headers.remove(header::CACHE_CONTROL);
                 headers.remove(header::PRAGMA);
@@ -136,7 +134,7 @@ impl Forward {
         }
     }
 
-    /// The same as an unconditional GET, whose answer may be stored: for what the key says, and no more.
+    /// Converts to an unconditional GET for exactly the keyed target, so that the response may be stored.
     pub fn storable(mut self, rules: &KeyRules) -> Self {
         self.method = Method::GET;
         self.path_and_query = key::keyed_target(&self.path_and_query, rules);
@@ -153,7 +151,6 @@ impl Forward {
         self.clone().request_with(body, Some(0), interim)
     }
 
-    /// The request, with this body.
     pub fn request_with(
         self,
         body: RequestBody,
@@ -174,13 +171,13 @@ impl Forward {
     }
 }
 
-/// A target as it came, but for what cannot stand in a request line: a signature may cover its spelling.
+/// Keeps the target's spelling, which a signature may cover, except for characters that are illegal in a request line.
 fn spelled(target: &str) -> String {
     let goes_out = target.parse::<PathAndQuery>().is_ok_and(|parsed| parsed.as_str() == target);
     if goes_out { target.to_owned() } else { key::encode(target).into_owned() }
 }
 
-/// Says that a request has passed this node (RFC 9110 section 7.6.3, RFC 8586 section 2).
+/// Adds `Via` and `CDN-Loop` (RFC 9110 section 7.6.3, RFC 8586 section 2).
 pub fn mark(shared: &Shared, version: Version, headers: &mut HeaderMap) {
     headers.append(header::VIA, shared.via.member(version));
     if let Ok(mark) = HeaderValue::from_str(&shared.loop_mark) {
@@ -188,14 +185,13 @@ pub fn mark(shared: &Shared, version: Version, headers: &mut HeaderMap) {
     }
 }
 
-/// Whether an application would read a field's name as `known`: CGI and its kin (WSGI, Rack, PHP) make one of `-`
-/// and `_`.
+/// Whether an application would read `name` as `known`. CGI, WSGI, Rack and PHP treat `-` and `_` alike.
 fn reads_as(name: &HeaderName, known: &str) -> bool {
     let is_same = |(a, b): (u8, u8)| a == b || matches!((a, b), (b'_', b'-') | (b'-', b'_'));
     name.as_str().len() == known.len() && name.as_str().bytes().zip(known.bytes()).all(is_same)
 }
 
-/// Removes fields whose names an application could read as one that is removed, replaced, or the connection's.
+/// Removes fields that an application could confuse with a removed, replaced or hop-by-hop field.
 fn remove_look_alikes(headers: &mut HeaderMap, service: &Service, is_safe: bool) {
     const OWN: [&str; 4] = ["starling-request-id", "content-length", "cdn-loop", "surrogate-capability"];
     let names = headers.keys().filter(|name| name.as_str().contains('_')).cloned().collect::<Vec<_>>();
@@ -224,12 +220,12 @@ pub fn is_loop(shared: &Shared, headers: &HeaderMap) -> bool {
         .any(|member| member.split(';').next().is_some_and(|id| id.trim() == shared.loop_mark))
 }
 
-/// Whether a variant is selected by what only this node's request to the origin said of the client.
+/// Whether the response varies by a field that this node sets per client.
 pub fn is_per_client(head: &StoredHead) -> bool {
     head.vary.iter().any(|(name, _)| PER_CLIENT.contains(&name.as_str()))
 }
 
-/// This node's member of `Via` (RFC 9110 section 7.6.3), for each version a client may have spoken.
+/// This node's member of `Via` (RFC 9110 section 7.6.3) for each HTTP version.
 pub struct Vias {
     http10: HeaderValue,
     http11: HeaderValue,
@@ -238,7 +234,7 @@ pub struct Vias {
 }
 
 impl Vias {
-    /// The members of the node called `name`; a name that is no token is left out of them.
+    /// Omits `name` if it is not a valid token.
     pub fn of(name: &str) -> Self {
         let member = |protocol: &str| {
             HeaderValue::from_str(&format!("{protocol} {name}"))
@@ -247,7 +243,6 @@ impl Vias {
         Self { http10: member("1.0"), http11: member("1.1"), http2: member("2.0"), http3: member("3.0") }
     }
 
-    /// The member for a message in this version.
     pub fn member(&self, version: Version) -> HeaderValue {
         match version {
             Version::HTTP_10 => self.http10.clone(),
@@ -258,7 +253,7 @@ impl Vias {
     }
 }
 
-/// Carries out an operator's edits, in their order.
+/// Applies the configured header edits in order.
 pub fn edit(headers: &mut HeaderMap, edits: &[HeaderEdit]) {
     for edit in edits {
         match edit {
@@ -275,7 +270,7 @@ pub fn edit(headers: &mut HeaderMap, edits: &[HeaderEdit]) {
     }
 }
 
-/// Sets a field whose text is known to be a valid value, and leaves it out where it is not.
+/// Sets a field, unless the value is invalid.
 fn insert(headers: &mut HeaderMap, name: HeaderName, value: &str) {
     if let Ok(value) = HeaderValue::from_str(value) {
         headers.insert(name, value);

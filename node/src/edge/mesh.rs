@@ -1,4 +1,4 @@
-//! What the edge knows of the mesh: who is in it, how peers are asked, and what is kept of their answers.
+//! The edge's view of the mesh: members, peer requests, and which responses to keep a copy of.
 
 use std::{
     sync::{
@@ -22,30 +22,24 @@ use tokio::sync::watch;
 
 use super::{metrics::UpstreamCounters, service::Service, upstream::Peers};
 
-/// Changed keys that are remembered.
 const CHANGED_KEYS_MAX: usize = 65_536;
 
-/// Shards of one object whose owners are looked at; a longer one has some on most nodes.
+/// How many shards of an object are checked for ownership. A longer object has shards on most nodes.
 const SHARDS_LOOKED_AT: u64 = 64;
 
-/// How often a key must have been asked for lately for a node that does not own it to keep a copy.
+/// A non-owner keeps a copy after this many recent requests.
 const KEPT_FROM_REQUESTS: u8 = 3;
 
-/// From so many requests on a key may be named to others as hot.
+/// A key may be advertised as hot after this many requests.
 const HOTTEST_FROM_REQUESTS: u32 = 16;
 
-/// After so long what was asked for counts half.
+/// The half-life of request counts.
 const WINDOW_MS: u64 = 10_000;
 
-/// What an edge needs to be part of a mesh.
 pub struct MeshParts {
-    /// The mesh as it is seen from here.
     pub view: watch::Receiver<Arc<View>>,
-    /// Who shields each region.
     pub shields: watch::Receiver<Arc<ShieldRings>>,
-    /// How peers are asked: the link.
     pub peers: Arc<dyn Peers>,
-    /// How it goes about it.
     pub settings: MeshSettings,
 }
 
@@ -70,25 +64,20 @@ starling_proto::settings! {
 
 /// The mesh, as the edge sees it.
 pub struct Mesh {
-    /// Who is in it.
     pub view: watch::Receiver<Arc<View>>,
-    /// Who shields each region.
     shields: watch::Receiver<Arc<ShieldRings>>,
-    /// How peers are asked.
     pub peers: Arc<dyn Peers>,
-    /// How the edge goes about it.
     pub settings: MeshSettings,
-    /// What clients of this node ask for, and how often.
+    /// Request frequencies of this node's clients.
     popularity: Popularity,
     aged_ms: AtomicU64,
     /// How the ways upward went.
     pub counters: UpstreamCounters,
-    /// When unsafe requests through this node changed what is behind a key: what peers had before is of no use.
+    /// When an unsafe request through this node last changed each key. Older copies at peers are unusable.
     changed: Cache<Key, UnixMs>,
 }
 
 impl Mesh {
-    /// The mesh made of these parts.
     pub fn new(parts: MeshParts) -> Self {
         let MeshParts { view, shields, peers, settings } = parts;
         let changed = Cache::new(CHANGED_KEYS_MAX);
@@ -104,17 +93,15 @@ impl Mesh {
         }
     }
 
-    /// The mesh of now.
     pub fn view(&self) -> Arc<View> {
         Arc::clone(&self.view.borrow())
     }
 
-    /// Who shields each region now.
     pub fn shields(&self) -> Arc<ShieldRings> {
         Arc::clone(&self.shields.borrow())
     }
 
-    /// Whom to ask for a key of a service, in the mesh as `view` has it.
+    /// The upstream candidates for a key, according to `view`.
     pub fn plan(&self, view: &View, service: &Service, key: Key, hop: Hop) -> Plan {
         ring::plan(view, &self.shields(), service.settings.shield_region.as_ref(), key, hop)
     }
@@ -125,7 +112,7 @@ impl Mesh {
         self.popularity.touch(key);
     }
 
-    /// What clients ask for most lately, the hottest first.
+    /// The most requested recent keys, hottest first.
     pub fn hottest(&self, count: usize, now: UnixMs) -> Vec<Key> {
         self.age(now);
         self.popularity.hottest(count, HOTTEST_FROM_REQUESTS).into_iter().map(|hot| hot.key).collect()
@@ -139,13 +126,12 @@ impl Mesh {
         }
     }
 
-    /// Whether a node that does not own this key keeps a copy: the viral object is served from everywhere.
+    /// Whether the key is popular enough for non-owners to keep a copy.
     pub fn is_hot(&self, key: &Key) -> bool {
         self.popularity.estimate(key) >= KEPT_FROM_REQUESTS || self.view.borrow().hot.contains(key)
     }
 
-    /// Whether this node owns or shields a shard of an object of this length: what it brings of it must be found by
-    /// those who ask for it here.
+    /// Whether this node owns or shields any shard of an object of this length, and so must store it for peers.
     pub fn owns_part(&self, service: &Service, key: Key, total: u64) -> bool {
         let shard_bytes = self.settings.shard_bytes;
         if shard_bytes == 0 || total <= shard_bytes {
@@ -157,17 +143,16 @@ impl Mesh {
             .any(|shard| self.plan(&view, service, shard_key(key, shard), Hop::Client).hop >= Hop::Owner)
     }
 
-    /// Remembers that what is behind a key was changed now.
     pub fn note_change(&self, key: Key, now: UnixMs) {
         self.changed.insert(key, now);
     }
 
-    /// Whether what was asked of the origin at `asked_ms` is older than a change made through this node.
+    /// Whether an origin request sent at `asked_ms` predates a change made through this node.
     pub fn is_outdated(&self, key: &Key, asked_ms: UnixMs) -> bool {
         self.changed.get(key).is_some_and(|changed_ms| asked_ms <= changed_ms)
     }
 
-    /// A way, as `Starling-Debug` says it.
+    /// Formats a candidate for `Starling-Debug`.
     pub fn describe(view: &View, candidate: Candidate) -> String {
         match candidate {
             Candidate::Owner(node) => view.name_of(&node),

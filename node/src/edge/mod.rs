@@ -1,28 +1,27 @@
-//! A request's life at this node: look up, decide, collapse, fill, deliver.
+//! Request handling: look up, decide, collapse, fill, deliver.
 //!
 //! | file | what it holds |
 //! | --- | --- |
-//! | `types` | what passes to and from the front |
-//! | `settings`, `service` | what an operator may say, and which service a host belongs to |
-//! | `request` | the step table a request walks through |
-//! | `fast_path` | the short way of a hit |
-//! | `collapse`, `fill` | one fill per object: who leads, who follows, and the errand upward |
-//! | `pass` | requests that go past the cache, and what unsafe methods invalidate |
+//! | `types` | the interface to the front |
+//! | `settings`, `service` | service settings, and service lookup by host |
+//! | `request` | the request state machine |
+//! | `fast_path` | synchronous hits from memory |
+//! | `collapse`, `fill` | request collapsing, and fetching into the store |
+//! | `pass` | requests that bypass the cache, and invalidation by unsafe methods |
 //! | `forward` | the request as the origin sees it |
 //! | `upstream` | whom to ask next: the owner, the shield, those behind them, the origin; and how that went |
-//! | `source` | the bucket or the origin at the end of that way |
-//! | `peer` | what other nodes ask of this one |
-//! | `mesh` | who is in the mesh, and what is asked for often |
+//! | `source` | the last upstream: a bucket or an origin |
+//! | `peer` | requests from other nodes |
+//! | `mesh` | mesh members and popular keys |
 //! | `deliver`, `stream`, `compress` | a stored object as the client sees it: preconditions, ranges, codings |
-//! | `trust` | how far what is stored may be trusted, by service |
+//! | `trust` | whether stored objects may be trusted, by service |
 //! | `cache_result`, `request_log`, `metrics`, `service_counters` | how it went: `Cache-Status`, the access log, counters of the node and of each service |
 //! | `recorder` | the request id, the record for the access log, spans |
-//! | `sampling`, `latency` | what the analytics take beside counters: sampled URLs, errors, latency buckets |
+//! | `sampling`, `latency` | analytics input: sampled URLs, errors, latency buckets |
 //! | `purge` | the `PURGE` method |
 //!
-//! The edge decides nothing about caching itself: `proto::cache` does. It sends no byte to a client
-//! itself: the front does. Which node owns what is decided by `proto::ring`; peers are asked over the `link`.
-//! A hit, and every request of a node without a mesh, meets none of that.
+//! `proto::cache` makes the caching decisions, and the front writes to clients. `proto::ring` decides ownership, and
+//! `link` carries peer requests. Hits and standalone nodes use neither ring nor link.
 
 mod cache_result;
 mod collapse;
@@ -102,28 +101,21 @@ pub struct Edge(Arc<Shared>);
 /// Whether HTTPS for this host has to wait for its certificate.
 pub type AwaitsCertificate = Arc<dyn Fn(&str) -> bool + Send + Sync>;
 
-/// What the edge is built from.
 pub struct EdgeParts {
-    /// The name this node signs with in `Cache-Status` and `Via`.
+    /// This node's name in `Cache-Status` and `Via`.
     pub node: String,
-    /// What it looks objects up in.
     pub store: Store,
-    /// The services it answers for at first.
+    /// The initial services.
     pub services: Services,
-    /// The node's clock.
     pub clock: Clock,
-    /// Where finished requests are written down.
     pub access_log: AccessLog,
-    /// Which requests are traced, and where their spans go.
     pub tracer: Tracer,
-    /// Who may use the `PURGE` method.
+    /// Authorises the `PURGE` method.
     pub purge_guard: PurgeGuard,
     pub purges: Purges,
-    /// Knows whether HTTPS for a host has to wait for its certificate.
     pub awaits_certificate: AwaitsCertificate,
-    /// How far it may trust what is stored.
     pub trust: Trust,
-    /// The mesh it is part of, if it is.
+    /// `None` on a standalone node.
     pub mesh: Option<MeshParts>,
     /// Pushed content.
     pub buckets: Option<Buckets>,
@@ -131,11 +123,11 @@ pub struct EdgeParts {
 
 struct Shared {
     node: String,
-    /// This node's member of `Cache-Status` for a hit, up to its lifetime.
+    /// This node's `Cache-Status` member for a hit, up to the TTL value.
     hit: String,
     /// This node's member of `Via` in responses, by the version the client spoke.
     via: Vias,
-    /// How this process marks requests that passed it (RFC 8586); unlike the name, no other node has it.
+    /// This process's `CDN-Loop` token (RFC 8586). Unlike the node name, it is unique.
     loop_mark: String,
     store: Store,
     services: RwLock<Arc<Services>>,
@@ -149,16 +141,16 @@ struct Shared {
     trust: Trust,
     mesh: Option<Mesh>,
     buckets: Option<Buckets>,
-    /// For the work that peers ask for.
+    /// Limits concurrent requests from peers.
     peer_places: Arc<Semaphore>,
-    /// Peers are to ask others.
+    /// Set while draining: peer requests are refused.
     leaving: AtomicBool,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
 
 impl Shared {
-    /// The service of now for a request, as its route has it. The lock is held for the look alone.
+    /// Returns the request's service, with its route applied. The lock is held only for the lookup.
     fn service_for(&self, request: &ClientHead) -> Option<Arc<Service>> {
         let service = self.services.read().for_authority(&request.authority).cloned()?;
         Some(service.for_request(request).unwrap_or(service))
@@ -166,7 +158,7 @@ impl Shared {
 
     /// Runs a fill, which outlives the request that caused it but not the node.
     fn spawn(&self, fill: impl Future<Output = ()> + Send + 'static) {
-        // A fill has kilobytes, and each wrapper around it would copy them.
+        // A fill's future is kilobytes in size, and each wrapper would copy it.
         let (stop, fill) = (self.stop.clone(), Box::pin(fill));
         self.tasks.spawn(async move {
             // A fill that is dropped aborts its body and frees its followers.
@@ -176,7 +168,6 @@ impl Shared {
 }
 
 impl Edge {
-    /// An edge made of these parts.
     pub fn new(parts: EdgeParts) -> Self {
         let peer_requests_max = parts.mesh.as_ref().map_or(0, |mesh| mesh.settings.peer_requests_max);
         let loop_mark = format!("{:016x}.starling", rand::random::<u64>());
@@ -220,16 +211,15 @@ impl Edge {
         self.0.request_log.without_service()
     }
 
-    /// The services this edge answers for now.
     pub fn services(&self) -> Arc<Services> {
         Arc::clone(&self.0.services.read())
     }
 
-    /// Answers for these services from now on. Requests under way end with the service they began with.
+    /// Replaces the services. In-flight requests keep the service they started with.
     pub fn set_services(&self, services: Services) {
         let services = Arc::new(services);
         let previous = std::mem::replace(&mut *self.0.services.write(), services);
-        // No request waits until the last pools of the old table are closed.
+        // Drop outside the lock, so that no request waits for old pools to close.
         drop(previous);
     }
 
@@ -246,19 +236,18 @@ impl Edge {
         peer::serve(&self.0, from, fetch).await
     }
 
-    /// From now on peers are told to ask others; what they have asked is answered.
+    /// Refuses new peer requests. Accepted ones still complete.
     pub fn refuse_peers(&self) {
         self.0.leaving.store(true, Relaxed);
     }
 
-    /// What clients of this node ask for most, hottest first, at most `count`.
+    /// Up to `count` of the keys most requested by this node's clients, hottest first.
     pub fn hottest(&self, count: usize) -> Vec<Key> {
         let now = self.0.clock.now_ms();
         self.0.mesh.as_ref().map(|mesh| mesh.hottest(count, now)).unwrap_or_default()
     }
 
-    /// Gives the fills under way `limit` to end, and ends those that have not. To be called when no request
-    /// comes any more.
+    /// Waits up to `limit` for running fills, then cancels the rest. Call it after the last request.
     pub async fn drain(&self, limit: Duration) {
         self.refuse_peers();
         self.0.tasks.close();

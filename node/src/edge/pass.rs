@@ -1,8 +1,7 @@
-//! Requests that go past the cache: other methods, bypass rules, a HEAD for what is stale or cannot be shared.
+//! Requests that bypass the cache: other methods, bypass rules, and HEAD for a stale or unshareable object.
 //!
-//! What comes back may still change the cache: an unsafe method that succeeds invalidates what it named
-//! (RFC 9111 section 4.4), a HEAD updates the stored GET (section 4.3.5), and a POST may say that its answer
-//! is what a GET would get (RFC 9110 section 9.3.3).
+//! The response may still change the cache. A successful unsafe method invalidates its target (RFC 9111 section 4.4), a
+//! HEAD updates the stored GET (section 4.3.5), and a POST response may be reusable for GET (RFC 9110 section 9.3.3).
 
 use std::sync::Arc;
 
@@ -32,20 +31,17 @@ use crate::{
     store::{NewObject, Object},
 };
 
-/// How a passage ended.
 pub enum PassOutcome {
-    /// The answer, for this client only.
+    /// A response for this client only.
     Forwarded(Box<Reply>, CacheResult),
-    /// The answer, which later GETs may have too, and the fields that only this client may.
+    /// A response stored for later GETs, and the fields for this client only.
     Stored(Arc<Object>, CacheResult, HeaderMap),
-    /// No answer.
     Failed(Synthetic),
 }
 
-/// Takes a request upward and its answer back. The body is gone when this is called again. `stored` is what a
-/// HEAD may update.
+/// Forwards a request upstream, consuming its body. `stored` is the object that a HEAD may update.
 ///
-/// What could be answered from a cache goes the way of all such requests; the rest goes to the origin.
+/// Requests that a cache could answer go through the tiers. Others go straight to the origin.
 pub async fn pass(
     ctx: &RequestContext,
     body: Option<RequestBody>,
@@ -56,7 +52,7 @@ pub async fn pass(
     result.fwd = Some(reason);
     let mut forward = Forward::of(&ctx.shared, &ctx.service, &ctx.request);
     if stored.is_some() {
-        // What it tells is told of the stored object, which stands for this target.
+        // The response updates the stored object, so request its keyed target.
         forward.path_and_query = key::keyed_target(&forward.path_and_query, &ctx.service.settings.key);
     }
     let reply = match ask(ctx, body, &forward).await {
@@ -134,14 +130,14 @@ async fn ask(
     ctx.shared.ask_source(&ctx.requester, &ctx.service, forward, request, ctx.shared.store.stamp()).await
 }
 
-/// Whether the key says all that the origin was told: an answer to more is not for who asks for less.
+/// Whether the key covers the whole target sent to the origin. Otherwise the response must not be shared.
 fn is_keyed_whole(ctx: &RequestContext) -> bool {
     let target = &ctx.request.path_and_query;
     key::keyed_target(target, &ctx.service.settings.key) == *target
         && !forward::overrides_method(&ctx.request.headers)
 }
 
-/// RFC 9111 section 4.3.5: a HEAD tells whether the stored GET still holds.
+/// RFC 9111 section 4.3.5: a HEAD response freshens or invalidates the stored GET.
 async fn update_by_head(ctx: &RequestContext, object: &Arc<Object>, fetched: &Fetched<'_>, stamp: Stamp) {
     if fetched.status != StatusCode::OK {
         return;
@@ -150,8 +146,7 @@ async fn update_by_head(ctx: &RequestContext, object: &Arc<Object>, fetched: &Fe
         ctx.shared.store.remove(object).await;
         return;
     }
-    // A HEAD proves nothing about a body that was purged, or may be by a purge that this node has not applied; only
-    // a fetch brings it back.
+    // A HEAD cannot validate a body that was purged, or that an unapplied purge might match.
     if !ctx.shared.has_applied(&stamp) || ctx.shared.store.purged(object) != Purged::No {
         return;
     }
@@ -164,8 +159,7 @@ async fn update_by_head(ctx: &RequestContext, object: &Arc<Object>, fetched: &Fe
     }
 }
 
-/// RFC 9875 section 3: an answer to an unsafe method may invalidate whole groups. That is a purge by tag, and
-/// it is written down as one.
+/// RFC 9875 section 3: a response to an unsafe method may invalidate groups. This is logged as a purge by tag.
 async fn invalidate_groups(ctx: &RequestContext, reply: &Reply) {
     let groups = invalidate::groups(&ctx.request.method, reply.status, &reply.headers);
     for groups in groups.chunks(Purge::SELECTORS_MAX) {
@@ -180,7 +174,7 @@ async fn invalidate_groups(ctx: &RequestContext, reply: &Reply) {
     }
 }
 
-/// RFC 9111 section 4.4. What is under way for these targets is older than the change, too.
+/// RFC 9111 section 4.4. In-flight fetches of these targets are invalidated too.
 async fn invalidate(ctx: &RequestContext, reply: &Reply) {
     let targets = invalidate::targets(
         &ctx.request.method,

@@ -1,15 +1,13 @@
-//! What peers ask of this node: a fetch enters at the same step table as a client's request, and its answer is
-//! put in the words of the mesh.
+//! Serves requests from peers, with the same state machine as client requests.
 //!
-//! A peer gets the stored head as the origin sent it: no edits, no compression, no `Age`; it is told how the
-//! response came here instead, and works out the rest itself. Conditions and ranges are answered as a client's
-//! are. What may not be shared goes through to the one client that asked. What this node cannot give is
-//! refused, and the peer goes another way.
+//! A peer gets the stored head as the origin sent it, without edits, compression or `Age`. It derives the age from the
+//! provenance. Conditions and ranges work as for clients. Unshareable responses are relayed to the one requesting
+//! client. If this node cannot serve a request, it refuses, and the peer tries its next candidate.
 //!
-//! What is stored is judged as for a client, so a node that cannot trust what it has asks upward first, and has
-//! nothing for who asks for what is stored.
+//! Stored objects are evaluated as for a client. A node that cannot trust its cache goes upstream first, and refuses
+//! stored-only fetches.
 //!
-//! A fetch for what is stored waits for nobody: who asks for it may be asked by this node at the same time.
+//! A stored-only fetch never waits, because this node may be waiting for the requester at the same time.
 
 use std::{
     net::SocketAddr,
@@ -45,14 +43,10 @@ use super::{
 };
 use crate::{link::Incoming, store::Object};
 
-/// A body on its way to a peer.
 type Stream = BoxStream<'static, Result<Bytes, BodyError>>;
 
-/// An answer for a peer.
 pub struct PeerReply {
-    /// Its head.
     pub head: wire::Answer,
-    /// Its body.
     pub body: Stream,
 }
 
@@ -62,7 +56,7 @@ impl std::fmt::Debug for PeerReply {
     }
 }
 
-/// Work for a peer, counted as long as it lasts.
+/// Counts a peer request as in flight until dropped.
 struct Work {
     shared: Arc<Shared>,
     _permit: OwnedSemaphorePermit,
@@ -108,7 +102,7 @@ pub async fn answer(shared: Arc<Shared>, incoming: Incoming) {
         };
         let Some(chunk) = chunk else { break };
         match chunk {
-            // Dropped, the body ends in an error there, too.
+            // Dropping the sender fails the body at the peer too.
             Err(error) => return tracing::debug!(%error, %from, request_id, "a body for a peer ended early"),
             Ok(chunk) => {
                 if sender.send(chunk).await.is_err() {
@@ -121,7 +115,7 @@ pub async fn answer(shared: Arc<Shared>, incoming: Incoming) {
     let _ = sender.finish().await;
 }
 
-/// Answers a fetch. The answer's body counts as work until it is dropped.
+/// Serves a fetch, which counts as in flight until the response body is dropped.
 pub async fn serve(shared: &Arc<Shared>, from: NodeId, fetch: Fetch) -> Result<PeerReply, Refusal> {
     let work = Work::begin(shared);
     let limit = Duration::from_millis(fetch.deadline_ms.into());
@@ -162,7 +156,7 @@ pub async fn serve(shared: &Arc<Shared>, from: NodeId, fetch: Fetch) -> Result<P
     Ok(PeerReply { head, body: counted.boxed() })
 }
 
-/// The answer, and whether it was at hand.
+/// Returns the reply, and whether it was a hit.
 async fn reply(
     shared: &Arc<Shared>,
     from: NodeId,
@@ -174,7 +168,7 @@ async fn reply(
     let request = request_of(request).ok_or(Refusal::NotServed)?;
     let service = shared.service_for(&request).ok_or(Refusal::NotServed)?;
     if hop == Hop::Client {
-        // Fetches come from below.
+        // Fetches may only come from a lower hop.
         return Err(Refusal::NotServed);
     }
     if forward::is_loop(shared, &request.headers) {
@@ -230,13 +224,13 @@ fn request_of(request: HttpRequest) -> Option<ClientHead> {
         headers,
         body_bytes: Some(0),
         peer: SocketAddr::new(client.ip().to_canonical(), client.port()),
-        // Interim responses stay at the node that asked the origin: nobody listens.
+        // Interim responses are not relayed to peers.
         interim: mpsc::channel(1).0,
         options: ConnectionOptions::default(),
     })
 }
 
-/// A stored response, as this peer asked for it. `refills`: what is missing of it may be asked for.
+/// Builds the peer's reply from a stored object. `refills` allows fetching missing parts.
 async fn stored(
     ctx: &RequestContext,
     object: &Arc<Object>,
@@ -248,7 +242,7 @@ async fn stored(
     let mut headers = object.head.headers.to_map();
     let part = match precondition::evaluate(&request.method, &request.headers, &object.head) {
         Precondition::NotModified => {
-            // All fields: the peer's copy takes them over.
+            // Send all fields, because they update the peer's copy.
             status = StatusCode::NOT_MODIFIED;
             None
         }
@@ -278,7 +272,7 @@ async fn stored(
     Ok(PeerReply { head, body })
 }
 
-/// Which part of the body goes out, and what the head says of it.
+/// Selects the byte range to send and updates the head to match.
 fn select(
     ctx: &RequestContext,
     object: &Object,
@@ -300,7 +294,7 @@ fn select(
             headers.insert(header::CONTENT_LENGTH, HeaderValue::from_static("0"));
             None
         }
-        // Of several ranges the asker cuts what it needs.
+        // The requester extracts multiple ranges itself.
         (_, Some(total)) => {
             headers.insert(header::CONTENT_LENGTH, HeaderValue::from(total));
             let until = ctx.until.filter(|until| fill::is_cut_at(&object.head, Some(total), *until));
@@ -313,7 +307,7 @@ fn select(
     }
 }
 
-/// A part of the body. Of one that may have gaps the first bytes are had before the head is sent.
+/// Reads part of the body. If it may have gaps, the first bytes are read before the head is sent.
 async fn read(
     ctx: &RequestContext,
     object: &Arc<Object>,
@@ -354,7 +348,7 @@ fn uncacheable(ctx: &RequestContext, reply: Reply, mut result: CacheResult) -> P
     PeerReply { head, body }
 }
 
-/// How a stored response came here, in spans: the clock of the peer is another.
+/// Describes when the response was fetched. It uses durations, because the peer's clock differs.
 fn provenance(
     head: &StoredHead,
     stamp: &starling_proto::purge::Versions,

@@ -1,4 +1,4 @@
-//! The `PURGE` method and its like: purges what the request means, for who may.
+//! `PURGE` and similar methods, and their authorisation.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::{Shared, service::Service, synthetic::Synthetic, types::ClientHead};
 /// Says whether the fields of a request carry a token that may purge a service.
 pub type PurgeGuard = Arc<dyn Fn(&HeaderMap, &str) -> bool + Send + Sync>;
 
-/// Carries out what the request means, as [`purging`] has it, for who holds a token or comes from an address that may.
+/// Executes the request as [`purging`] interprets it. Requires a token or an allowed address.
 pub async fn purge(shared: &Shared, service: &Service, request: &ClientHead) -> Synthetic {
     let settings = &service.settings;
     if !may_purge_by_address(service, request) && !(shared.purge_guard)(&request.headers, &settings.name) {
@@ -46,8 +46,8 @@ pub async fn purge(shared: &Shared, service: &Service, request: &ClientHead) -> 
     }
 }
 
-/// Whether it comes from one of the service's `purge_from`. A proxy passes on what strangers send, and says so: then
-/// the address is not that of who purges.
+/// Whether the client is in the service's `purge_from`. Requests marked as proxied do not qualify, because the address
+/// is the proxy's.
 fn may_purge_by_address(service: &Service, request: &ClientHead) -> bool {
     let address = request.peer.ip().to_canonical();
     let is_passed_on = ["forwarded", "via", "x-forwarded-for", "x-real-ip"]

@@ -1,4 +1,4 @@
-//! What the access log and traces learn of a request, and how its id and its trace reach the origin.
+//! Records requests for the access log and traces, and propagates the request id and trace context to the origin.
 
 use std::{
     sync::Arc,
@@ -27,9 +27,7 @@ const STARLING_REQUEST_ID: HeaderName = HeaderName::from_static("starling-reques
 /// Fills in records, and hands them to the log and to the tracer.
 #[derive(Default)]
 pub struct Recorder {
-    /// Where lines go.
     pub log: AccessLog,
-    /// Where spans go.
     pub tracer: Tracer,
 }
 
@@ -40,7 +38,7 @@ impl Recorder {
         Requester::client(request_id, self.tracer.sample(request_id, Some(&request.headers)))
     }
 
-    /// Begins the record of a request; none if nobody wants it.
+    /// Starts a request's record; `None` if it is neither logged nor traced.
     pub fn begin(&self, request: &ClientHead, requester: &Requester) -> Option<Box<Record>> {
         if !self.is_logged(requester.node.is_some()) && requester.span.is_none() {
             return None;
@@ -59,7 +57,7 @@ impl Recorder {
         }))
     }
 
-    /// The same for a plain request, which has no `traceparent`.
+    /// Starts the record of a fast-path request, which has no `traceparent`.
     #[inline]
     pub fn begin_plain(&self, request: &PlainGet<'_>) -> Option<Box<Record>> {
         if self.log.is_on() || self.tracer.is_on() { self.sample_plain(request) } else { None }
@@ -154,7 +152,7 @@ pub struct PeerRecord {
 }
 
 impl PeerRecord {
-    /// Begins it, as that of a request whose sender left before the answer.
+    /// Starts the record. It counts as aborted until a response is noted.
     pub fn begin(
         &mut self,
         recorder: &Arc<Recorder>,

@@ -1,4 +1,4 @@
-//! A request's life as a step table.
+//! The request state machine.
 //!
 //! ```text
 //! Receive ──► Lookup ──► Judge ──► Deliver           a stored response is served
@@ -10,8 +10,8 @@
 //!    └──► Answer                  Answer              the node speaks for itself
 //! ```
 //!
-//! A step is taken once for each arrow; `look again` happens when what a flight brought is of no use to
-//! this request (another variant, or purged meanwhile), and at most [`LOOKS_MAX`] times.
+//! Each arrow is one step. `look again` happens, at most [`LOOKS_MAX`] times, when a collapsed fetch returns an object
+//! that this request cannot use (another variant, or purged meanwhile).
 
 mod fetch;
 
@@ -53,78 +53,67 @@ use super::{
 };
 use crate::store::{Object, Variants};
 
-/// How often a request looks for its object before it asks the origin for itself.
+/// After this many lookups, a request fetches without collapsing.
 const LOOKS_MAX: u32 = 8;
 
-/// How many gaps of a stored range are filled one by one, before the whole is asked for instead.
+/// A range with more gaps than this is fetched whole instead of gap by gap.
 const GAPS_MAX: usize = 4;
 
 /// A fill this far behind the first byte a client wants is not waited for.
 const WAIT_BYTES_MAX: u64 = 256 << 10;
 
-/// What a request does next.
 pub enum Step {
-    /// Look for what is stored.
     Lookup,
-    /// Decide about what is stored.
+    /// Decide whether the stored object can be served.
     Evaluate(Arc<Object>),
-    /// Have it brought, together with all who want the same.
+    /// Fetch, collapsed with equivalent requests.
     Fetch(Option<Arc<Object>>, FetchReason),
-    /// Have it brought for this request only.
+    /// Fetch without collapsing.
     FetchAlone(Option<Arc<Object>>, FetchReason),
-    /// Go past the cache.
+    /// Bypass the cache.
     Pass(&'static str, Option<Arc<Object>>),
     /// Serve a stored response.
     Deliver(Arc<Object>, CacheResult),
-    /// Have the rest of what arrives brought from far ahead, and serve it.
+    /// Start a second fill far ahead in an arriving body, and serve from it.
     Skip(Arc<Object>, CacheResult, Range<u64>),
     /// Serve an answer that is for this request only.
     Uncacheable(Box<Reply>, CacheResult),
-    /// Answer by itself.
     Synthetic(Synthetic),
 }
 
 /// How a request ends.
 pub enum End {
-    /// With a stored response.
     Object(Arc<Object>, CacheResult),
-    /// With an answer that is for this request only.
+    /// A response for this request only.
     Uncacheable(Box<Reply>, CacheResult),
-    /// With an answer of the node's own.
     Synthetic(Synthetic),
 }
 
-/// A request on its way, and what is known of it.
+/// The state of one request.
 pub struct RequestContext {
-    /// The edge.
     pub shared: Arc<Shared>,
-    /// The service it belongs to.
     pub service: Arc<Service>,
-    /// The object it asks for.
     pub key: Arc<PrimaryKey>,
-    /// The request.
     pub request: Arc<ClientHead>,
-    /// For whom it is made, and where it stands.
     pub requester: Requester,
-    /// A peer that asks wants nothing from this offset on, where the rest can be had by range.
+    /// The offset at which a peer wants the body to end, if the rest can be fetched by range.
     pub until: Option<u64>,
-    /// Fields of the answer that this request brought which are for its client alone, such as `Set-Cookie`.
+    /// Fetched response fields that are for this client only, such as `Set-Cookie`.
     pub own: HeaderMap,
-    /// The request as the origin is told it, once somebody wants to know.
+    /// The request as the origin sees it, built lazily.
     forwarded: OnceLock<Forward>,
     /// The selecting fields of the variant it needs, where they are known.
     selecting: Option<Selecting>,
-    /// Flights that had begun when this request first had to ask, where what those bring is too old for it.
+    /// The number of fetches started when this request first went upstream. Set if their responses are too old for it.
     since: Option<u64>,
     looks: u32,
 }
 
-/// Lives the life of a client's request.
 pub async fn handle(shared: Arc<Shared>, request: ClientRequest) -> ClientResponse {
     let ClientRequest { head: mut request, body } = request;
     let mut body = Some(body);
     let is_loop = forward::is_loop(&shared, &request.headers);
-    // What the client's hop alone was told is no part of the request: not of its key, not of its variant.
+    // Hop-by-hop fields must not affect the key or the variant.
     fields::strip_hop_by_hop(&mut request.headers);
     let requester = shared.recorder.identify(&request);
     let entry = shared.request_log.open(&request, &requester);
@@ -158,7 +147,7 @@ pub async fn handle(shared: Arc<Shared>, request: ClientRequest) -> ClientRespon
     response
 }
 
-/// Tells a client over HTTPS to come that way again, if the service wants that.
+/// Adds HSTS to HTTPS responses, if the service enables it.
 fn secure(service: &Service, request: &ClientHead, headers: &mut HeaderMap) {
     if let Some(hsts) = service.settings.hsts_for(request.scheme) {
         headers.insert(header::STRICT_TRANSPORT_SECURITY, hsts.clone());
@@ -167,11 +156,11 @@ fn secure(service: &Service, request: &ClientHead, headers: &mut HeaderMap) {
 
 enum Received {
     Known(Arc<Service>, Step),
-    /// By the node itself, for this service if there is one.
+    /// A synthetic response, and the service if known.
     Answered(Option<Arc<Service>>, Synthetic),
 }
 
-/// What a request is for, before anything is looked up.
+/// Classifies a request before the cache lookup.
 async fn receive(shared: &Arc<Shared>, request: &ClientHead, is_loop: bool) -> Received {
     let Some(service) = shared.service_for(request) else {
         let text = format!("no service answers for `{}`", request.authority);
@@ -202,7 +191,6 @@ async fn receive(shared: &Arc<Shared>, request: &ClientHead, is_loop: bool) -> R
     Received::Known(service, step)
 }
 
-/// What a request for a known service does first.
 pub fn first_step(service: &Service, request: &ClientHead) -> Step {
     match past_the_cache(service, request) {
         Some(reason) => Step::Pass(reason, None),
@@ -210,7 +198,7 @@ pub fn first_step(service: &Service, request: &ClientHead) -> Step {
     }
 }
 
-/// Why a request has no business with the cache: an RFC 9211 `fwd` token.
+/// Why the request bypasses the cache, as an RFC 9211 `fwd` token.
 pub fn past_the_cache(service: &Service, request: &ClientHead) -> Option<&'static str> {
     if !matches!(request.method, Method::GET | Method::HEAD) {
         return Some(FetchReason::Method.as_fwd());
@@ -218,20 +206,19 @@ pub fn past_the_cache(service: &Service, request: &ClientHead) -> Option<&'stati
     if request.options.upgrade.is_some() {
         return Some("request");
     }
-    // A body is not part of the key, so an answer to it is no answer to others.
+    // The body is not part of the key, so the response cannot be shared.
     if request.body_bytes != Some(0) {
         return Some("request");
     }
-    // As the origin sees it: no spelling of a path evades a rule.
+    // Match the normalised target, so that no spelling of a path evades a rule.
     let target = key::origin_target(&request.path_and_query);
-    // What an origin answers an authority changes from one order to the next.
+    // ACME challenge responses change with each order.
     let bypassed = target.starts_with(CHALLENGES)
         || service.settings.bypass.iter().any(|rule| rule.matches(&target, &request.headers));
     bypassed.then_some(FetchReason::Bypass.as_fwd())
 }
 
 impl RequestContext {
-    /// A request that has just come in.
     pub fn new(
         shared: Arc<Shared>,
         service: Arc<Service>,
@@ -294,8 +281,8 @@ impl RequestContext {
         }
     }
 
-    /// The request as the origin is told it, for an answer that may be stored. Two clients whom the origin cannot tell
-    /// apart are one: variants, and what may be shared, are judged by this (RFC 9111 section 4.1).
+    /// The storable request as the origin sees it. Variants and shareability are decided on it, so clients that the
+    /// origin cannot distinguish share objects (RFC 9111 section 4.1).
     pub fn forwarded(&self) -> &Forward {
         self.forwarded.get_or_init(|| {
             let forward = Forward::of(&self.shared, &self.service, &self.request);
@@ -303,8 +290,7 @@ impl RequestContext {
         })
     }
 
-    /// Puts what is for this client alone on a response that is made of a stored one. Older versions stored
-    /// cookies, too: such a one is for nobody.
+    /// Adds this client's private fields to a stored response. Removes cookies that older versions stored.
     pub fn personalise(&self, headers: &mut HeaderMap) {
         headers.remove(header::SET_COOKIE);
         for name in self.own.keys() {
@@ -313,7 +299,6 @@ impl RequestContext {
         headers.extend(self.own.clone());
     }
 
-    /// Whose request this is.
     pub fn labels(&self) -> Labels<'_> {
         Labels { service: Some(&*self.service), key: Some(&self.key.key), url: &self.key.url }
     }
@@ -354,7 +339,7 @@ impl RequestContext {
         identities.find(|object| self.selects(object)).cloned()
     }
 
-    /// Whether this is an answer to this request, fresh or not.
+    /// Whether the variant matches this request, regardless of freshness.
     fn selects(&self, object: &Object) -> bool {
         object.key_text == self.key.text
             && self.varies_as(object)
@@ -366,7 +351,7 @@ impl RequestContext {
             || self.service.settings.request_headers.iter().any(|e| *e.name() == header::ACCEPT_ENCODING);
         match &object.head.vary[..] {
             [] => true,
-            // Most pages vary by this alone: their hits do without all else that the origin would be told.
+            // Most pages vary only by this field, so avoid building the forwarded request.
             [(name, value)] if name == "accept-encoding" && !is_edited() => {
                 value.as_deref() == encoding::told_to_origin(&self.request.headers)
             }
@@ -374,7 +359,7 @@ impl RequestContext {
         }
     }
 
-    /// A fresh stored response of which all that is asked for is here. Nobody is asked or waited for.
+    /// Finds a fresh object that has all requested bytes, without fetching or waiting for a fill.
     pub async fn find_servable(&self) -> Option<Arc<Object>> {
         let variants = self.shared.store.lookup(&self.key.key).await?;
         let object = self.choose(&variants)?;
@@ -403,7 +388,7 @@ impl RequestContext {
             Decision::Revalidate(reason) if self.request.method == Method::HEAD => {
                 self.forbidden_to_ask().unwrap_or(Step::Pass(reason.as_fwd(), Some(object)))
             }
-            // Whoever else asks has to ask the origin, too: nothing is won by waiting for each other.
+            // Every request must revalidate, so collapsing gains nothing.
             Decision::Revalidate(reason) if object.head.rules.no_cache || object.head.lifetime.ms == 0 => {
                 self.forbidden_to_ask().unwrap_or(Step::FetchAlone(Some(object), reason))
             }
@@ -414,7 +399,7 @@ impl RequestContext {
         }
     }
 
-    /// A stored response that may be served, if the bytes asked for are here or soon will be.
+    /// Serves a usable object if the requested bytes are stored or arriving.
     fn serve(&self, object: Arc<Object>, stale: Option<StaleReason>) -> Step {
         let result = match stale {
             Some(reason) => CacheResult { detail: Some(reason.as_str()), ..CacheResult::new(Outcome::Stale) },
@@ -422,30 +407,29 @@ impl RequestContext {
         };
         let is_head = self.request.method == Method::HEAD;
         let body = &object.body;
-        // In this order: what arrives may be whole in the next moment, and nothing makes that undone.
+        // Order matters: an arriving body may become whole at any moment, but not the reverse.
         if body.is_arriving_at(self.requester.hop) || body.is_whole() || (is_head && body.total().is_some()) {
             return self.reach(object, result);
         }
         match self.part_of(&object) {
-            // What is missing of a range is filled on the way, if that takes few questions.
+            // A few gaps are filled during delivery.
             Some(part) if object.body.gaps(part.clone()) <= GAPS_MAX => match self.forbidden_to_ask() {
                 Some(refusal) if !object.body.has(part) => refusal,
                 _ => Step::Deliver(object, result),
             },
-            // Nobody brings the rest: it is brought anew.
+            // No fill is fetching the rest, so fetch again.
             _ => self.missing(FetchReason::Partial),
         }
     }
 
-    /// A fresh stored response is served.
     pub fn hit(&self) -> CacheResult {
         let detail = (!self.shared.is_fenced()).then_some("unfenced");
         CacheResult { detail, ..CacheResult::new(Outcome::Hit) }
     }
 
-    /// Delivers what is here or comes, unless the client's first byte is far off: then the rest is brought by a fill of its
-    /// own, and the first one ends there. A range that is not the rest, is short, or is of what cannot be resumed, is asked
-    /// for by itself.
+    /// Delivers the body, unless the client's first byte is far ahead of the fill. Then a second fill starts there and
+    /// the first one ends there. A range that is short, not resumable, or not the whole remainder is fetched
+    /// separately.
     fn reach(&self, object: Arc<Object>, result: CacheResult) -> Step {
         let Some(part) = self.part_of(&object) else { return Step::Deliver(object, result) };
         let far = object.body.bytes_before(part.start);
@@ -455,7 +439,7 @@ impl RequestContext {
         if let Some(refusal) = self.forbidden_to_ask() {
             return refusal;
         }
-        // A few bytes are had twice rather than leave a hole behind them.
+        // Fetch a few bytes twice rather than leave a gap after them.
         let is_rest = object.body.coming_until(part.start) == Some(part.end);
         let is_long = part.end - part.start > WAIT_BYTES_MAX;
         match is_rest && is_long && fill::is_cut_at(&object.head, object.body.total(), part.start) {
@@ -464,8 +448,7 @@ impl RequestContext {
         }
     }
 
-    /// The part that is asked for, where the length it is cut from is known. The whole is a part where others
-    /// own the rest of it.
+    /// The requested range, if the total length is known. For a sharded object, the whole body counts as a range.
     fn part_of(&self, object: &Object) -> Option<Range<u64>> {
         let total = object.body.total()?;
         match self.asked() {
@@ -482,11 +465,11 @@ impl RequestContext {
         shard_bytes.is_some_and(|bytes| fill::is_cut_at(&object.head, object.body.total(), bytes))
     }
 
-    /// A stored body could not be read: it is given up, and what it stood for is looked for elsewhere.
+    /// Drops an object whose body is unreadable, and retries without it.
     pub async fn damaged(&mut self, object: &Arc<Object>) -> Step {
         self.looks += 1;
         if object.body.is_arriving() {
-            // Not damaged: what is missing comes by a fill that this request must not wait for.
+            // The object is intact, but its missing bytes come from a fill that this request must not wait for.
             return Step::FetchAlone(None, FetchReason::Partial);
         }
         self.shared.store.remove(object).await;
@@ -496,18 +479,18 @@ impl RequestContext {
                 Step::Synthetic(Synthetic::new(StatusCode::BAD_GATEWAY, FetchReason::Damaged.as_str(), text))
             }
             Coding::Identity => self.missing(FetchReason::Damaged),
-            // What it was encoded from is as good as ever.
+            // The identity response is still usable.
             _ => Step::Lookup,
         }
     }
 
-    /// Nothing stored is of use: the origin has to be asked.
+    /// Chooses the next step when no stored object is usable.
     fn missing(&self, reason: FetchReason) -> Step {
         if let Some(refusal) = self.forbidden_to_ask() {
             return refusal;
         }
         let is_unshareable = self.shared.fills.is_unshareable(&self.key.key, self.shared.clock.now_ms());
-        // Else a HEAD brings the whole: a GET mostly follows.
+        // Otherwise a HEAD fetches the whole object, since a GET usually follows.
         if self.request.method == Method::HEAD && (is_unshareable || self.looks > 0) {
             return Step::Pass(reason.as_fwd(), None);
         }
@@ -533,7 +516,7 @@ impl RequestContext {
         }
     }
 
-    /// The first byte that is asked for, where the request says one.
+    /// The first requested byte, if the request names one.
     pub fn offset(&self) -> u64 {
         match self.asked() {
             RangeRequest::One(ByteRange::FromTo(first, _) | ByteRange::From(first)) => first,
@@ -541,8 +524,7 @@ impl RequestContext {
         }
     }
 
-    /// Which part a fill for this request brings: the client's range at once, where it is one range that
-    /// does not reach from the beginning to the end.
+    /// The part to fetch: the client's range, if it is a single range that does not cover the whole body.
     fn part(&self) -> Part {
         match (self.asked(), self.request.headers.get(header::RANGE)) {
             (RangeRequest::One(ByteRange::From(0)) | RangeRequest::None | RangeRequest::Other, _)

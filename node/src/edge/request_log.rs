@@ -1,4 +1,4 @@
-//! What is counted and written down about requests.
+//! Request counters and log entries.
 
 use std::{sync::Arc, time::Instant};
 
@@ -17,7 +17,6 @@ use super::{
 };
 use crate::access_log::Record;
 
-/// Counts requests, and writes them down.
 pub struct RequestLog {
     shared: Arc<Shared>,
 }
@@ -31,7 +30,7 @@ struct Shared {
     without_service: Arc<ServiceCounters>,
 }
 
-/// A request that has been opened and waits for its verdict. Dropped without one, its client has left.
+/// A request that awaits its cache result. Dropping it records that the client left.
 pub struct LogEntry(Option<Opened>);
 
 struct Opened {
@@ -41,7 +40,6 @@ struct Opened {
 }
 
 impl RequestLog {
-    /// A journal that hands finished requests to `recorder`.
     pub fn new(recorder: Arc<Recorder>) -> Self {
         Self { shared: Arc::new(Shared { recorder, ..Shared::default() }) }
     }
@@ -51,7 +49,7 @@ impl RequestLog {
         self.begin(self.shared.recorder.begin(request, requester))
     }
 
-    /// The same of a plain request.
+    /// Opens the entry of a fast-path request.
     pub fn open_plain(&self, request: &PlainGet<'_>) -> LogEntry {
         self.begin(self.shared.recorder.begin_plain(request))
     }
@@ -75,7 +73,7 @@ impl RequestLog {
 }
 
 impl LogEntry {
-    /// Writes the verdict down; the account is closed by the front when the response is over.
+    /// Records the cache result. The front closes the entry when the response ends.
     pub fn decided(
         mut self,
         status: StatusCode,
@@ -92,7 +90,7 @@ impl Drop for LogEntry {
         if let Some(opened) = self.0.take() {
             let mut result = CacheResult::new(Outcome::Answered);
             result.detail = Some("client-left");
-            // What nginx logs for a client that closed before it was answered; it is never sent.
+            // nginx's log status for a client that closed before the response. It is never sent.
             let status = StatusCode::from_u16(499).expect("three digits are a status");
             opened.decided(status, &result, Labels::default()).close(false, 0);
         }
@@ -106,7 +104,7 @@ impl Opened {
             recorder::decided(record, self.arrived.elapsed(), status.as_u16(), result, labels);
         }
         self.shared.sampler.observe(labels, status.as_u16(), result);
-        // What follows a 101 may last for hours, and is no request under way.
+        // A tunnel may last for hours, and does not count as an in-flight request.
         let answered_ms = (status == StatusCode::SWITCHING_PROTOCOLS).then(|| {
             self.shared.counters.in_flight.decrement();
             millis(self.arrived)
@@ -124,19 +122,17 @@ impl Opened {
     }
 }
 
-/// Whose request it was, as far as that was found out.
+/// The request's service and object, as far as known.
 #[derive(Clone, Copy, Default)]
 pub struct Labels<'a> {
-    /// The service.
     pub service: Option<&'a Service>,
-    /// The object.
     pub key: Option<&'a Key>,
     /// Its host and target; empty without an object.
     pub url: &'a str,
 }
 
 struct PendingEntry {
-    /// How long the answer took, where what followed it does not count.
+    /// Time to the response head, set if the time after it does not count.
     answered_ms: Option<f64>,
     shared: Arc<Shared>,
     arrived: Instant,

@@ -1,7 +1,7 @@
-//! Routes: what holds for some requests of a service, by path or scheme.
+//! Routes: overrides of a service's settings by path or scheme.
 //!
-//! A route is a service of its own in all but hosts, name and key: the requests it matches live with its settings, and
-//! nothing else knows of it. What is stored belongs to the service, so a purge finds it whichever route brought it.
+//! A route acts as a separate service with the same hosts, name and cache key, so other code need not know of it.
+//! Objects belong to the service, so a purge finds them whichever route fetched them.
 
 use std::fmt::{self, Write};
 
@@ -21,7 +21,7 @@ use super::{
 };
 use crate::origin::PoolSettings;
 
-/// What cannot stand in a path as it is, or would end it.
+/// Characters that must be escaped in a path.
 const NO_PATH: &AsciiSet = &NO_URI.add(b'#').add(b'%').add(b'?');
 
 /// A compiled pattern may be this large.
@@ -99,14 +99,13 @@ impl PartialEq for Pattern {
     }
 }
 
-/// Where requests are sent instead of an answer.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Redirect {
     /// A URL in which `{host}`, `{path}`, `{query}` and `{1}` to `{9}` stand for those of the request.
     pub to: String,
     /// 301, 302, 303, 307 or 308.
     pub status: StatusCode,
-    /// Whose groups `{1}` to `{9}` are.
+    /// Supplies the capture groups `{1}` to `{9}`.
     pub pattern: Option<Pattern>,
 }
 
@@ -125,7 +124,7 @@ impl Matcher {
     }
 }
 
-/// As people would say which requests it is for.
+/// A human-readable description of the conditions.
 impl fmt::Display for Matcher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut parts: Vec<String> = Vec::new();
@@ -138,8 +137,7 @@ impl fmt::Display for Matcher {
     }
 }
 
-/// The path of a target, as routes see it: as the most lenient of origins does, so that nothing passes for a file of
-/// `/static/` that such an origin finds elsewhere.
+/// Normalises a path as the most lenient origin would, so that a path cannot match `/static/` yet resolve elsewhere.
 pub fn path_of(path_and_query: &str) -> String {
     let path = path_and_query.split('?').next().unwrap_or_default();
     // IIS takes a backslash for a slash; Tomcat finds `..` in `..;`.
@@ -216,11 +214,10 @@ impl Route {
 }
 
 impl Redirect {
-    /// The words that stand for parts of the request.
+    /// Placeholders for parts of the request.
     const WORDS: [&str; 4] = ["host", "path", "query", "uri"];
 
-    /// To the same URL over HTTPS, for a request that is to come that way. Where an authority asks whether a name leads here,
-    /// it is answered over cleartext: there may be no certificate yet.
+    /// Redirects to the same URL over HTTPS. ACME challenges are exempt, because there may be no certificate yet.
     pub fn to_https(request: &ClientHead) -> Option<Self> {
         let is_secure = request.scheme == Scheme::Https;
         if is_secure || path_of(&request.path_and_query).starts_with(CHALLENGES) {
@@ -234,7 +231,7 @@ impl Redirect {
         Some(Self { to: "https://{host}{uri}".to_owned(), status, pattern: None })
     }
 
-    /// What is wrong with a template.
+    /// Validates a template.
     pub fn check(to: &str, pattern: Option<&Pattern>) -> Result<(), String> {
         let groups = pattern.map_or(0, |pattern| pattern.0.captures_len() - 1);
         for word in to.split('{').skip(1) {
@@ -257,7 +254,6 @@ impl Redirect {
         }
     }
 
-    /// The answer to a request.
     pub fn answer(&self, request: &ClientHead) -> Synthetic {
         let location = self.location(request);
         let mut answer = Synthetic::new(self.status, "redirect", format!("the resource is at {location}"));
@@ -287,7 +283,7 @@ impl Redirect {
                 "uri" => location.push_str(&request.path_and_query),
                 group => {
                     let group = group.parse().ok().and_then(|group| groups.as_ref()?.get(group));
-                    // It is of a decoded path. Writing to a string does not fail.
+                    // The group comes from a decoded path. Writing to a string cannot fail.
                     let encoded = group.map(|group| utf8_percent_encode(group.as_str(), NO_PATH));
                     let _ = encoded.map_or(Ok(()), |encoded| write!(location, "{encoded}"));
                 }

@@ -27,7 +27,6 @@ const URL_BYTES_MAX: usize = 256;
 
 /// A request that stands for `weight` requests.
 pub struct Sample {
-    /// Its service.
     pub service: Arc<str>,
     /// Host and path. The query is left out, since it may hold secrets.
     pub url: String,
@@ -37,19 +36,16 @@ pub struct Sample {
 
 /// A request that was answered with a 5xx.
 pub struct ErrorSample {
-    /// The request.
     pub request: Sample,
-    /// The status.
     pub status: u16,
     /// The reason, as in the access log.
     pub reason: &'static str,
 }
 
-/// What was sampled since it was last taken.
+/// Samples since the last collection.
 pub struct Samples {
-    /// Of all requests.
     pub requests: Vec<Sample>,
-    /// Of the requests that no cache of the mesh answered.
+    /// Requests that missed at every tier.
     pub misses: Vec<Sample>,
     /// The last errors, oldest first.
     pub errors: VecDeque<ErrorSample>,

@@ -1,7 +1,7 @@
-//! Which service a host belongs to.
+//! Service lookup by host.
 //!
-//! A table of services never changes; the edge swaps it for one that shares all that stayed. A request keeps the service it began
-//! with, whatever becomes of the table.
+//! The table is immutable. The edge swaps in a new one that shares the unchanged services. A request keeps the service
+//! it started with.
 
 use std::sync::Arc;
 
@@ -15,21 +15,19 @@ use super::{
 };
 use crate::origin::{Pool, PoolError, PoolSettings};
 
-/// A service at work: its settings and the pool of its origins.
+/// A running service: its settings and origin pool.
 pub struct Service {
-    /// What its operator said.
     pub settings: Arc<ServiceSettings>,
     /// Its name, as objects carry it.
     pub name: Arc<str>,
-    /// Its origins.
     pub pool: Pool,
     /// See [`super::fast_path`].
     pub is_plain: bool,
-    /// The route whose requests it is for, in words; none for all that have none.
+    /// A description of the route; `None` for the base service.
     pub route: Option<String>,
     /// Where its requests are counted.
     pub(super) counted: CounterSlot,
-    /// What it is for the requests of its routes.
+    /// The derived service for each route.
     routes: Vec<(Matcher, Arc<Service>)>,
 }
 
@@ -44,7 +42,7 @@ pub struct Services {
     catch_all: Option<Arc<Service>>,
     /// Where those are counted that have no counters of their own.
     others: CounterSlot,
-    /// How many have counters of their own.
+    /// The number of services with their own counters.
     counted_alone: usize,
 }
 
@@ -54,7 +52,6 @@ pub enum ServicesError {
     /// Two services claim one host.
     #[error("host `{host}` is claimed by both `{first}` and `{second}`")]
     HostTwice {
-        /// The host.
         host: String,
         /// The service that came first.
         first: String,
@@ -63,16 +60,11 @@ pub enum ServicesError {
     },
     /// The origins of a service cannot be used.
     #[error("service `{service}`: {source}")]
-    Pool {
-        /// The service.
-        service: String,
-        /// What is wrong with them.
-        source: PoolError,
-    },
+    Pool { service: String, source: PoolError },
 }
 
 impl ServicesError {
-    /// The service that is not as it should be.
+    /// The name of the invalid service.
     pub fn service(&self) -> &str {
         match self {
             Self::HostTwice { second, .. } => second,
@@ -87,7 +79,7 @@ impl Service {
         Self::set_up(Arc::new(settings), None, CounterSlot::default()).map(drop)
     }
 
-    /// Sets up the ways to its origins; nobody is connected to yet. Those that `known` has already are kept.
+    /// Creates the origin pools without connecting. Reuses matching pools from `known`.
     fn set_up(
         settings: Arc<ServiceSettings>,
         known: Option<&Self>,
@@ -125,7 +117,7 @@ impl Service {
         Ok(service)
     }
 
-    /// What it is for a request that one of its routes matches.
+    /// The derived service of the route that matches the request.
     pub fn for_request(&self, request: &ClientHead) -> Option<Arc<Self>> {
         if self.routes.is_empty() {
             return None;
@@ -143,18 +135,17 @@ impl Service {
 }
 
 impl Services {
-    /// Sets up all services; none is set up when one cannot be.
+    /// Sets up all services, or fails if any is invalid.
     pub fn build(settings: Vec<impl Into<Arc<ServiceSettings>>>) -> Result<Self, ServicesError> {
         let (services, errors) = Self::default().update(&[], settings.into_iter().map(Into::into).collect());
         errors.into_iter().next().map_or(Ok(services), Err)
     }
 
-    /// This table with the services in `replaced` taken out and those in `wanted` put in, and what is wrong with some. It costs
-    /// nothing for other services. One that claims a taken host is left out as a whole; one that cannot be set up stays as it
-    /// was.
+    /// Returns a table with `replaced` removed and `wanted` added, and any errors. Other services cost nothing. A
+    /// service that claims a taken host is left out. One that cannot be set up stays as it was.
     ///
-    /// A service that is here with the same settings stays the same, with its connections and with what is
-    /// known of its origins; one that is other, but for the way to its origins, keeps those.
+    /// An unchanged service is reused. A changed one keeps its connections and origin health if its pool settings are
+    /// the same.
     pub fn update(
         &self,
         replaced: &[String],
@@ -248,7 +239,6 @@ impl Services {
         self.exact.get(host).or_else(|| self.by_wildcard(host)).or(self.catch_all.as_ref())
     }
 
-    /// The service called `name`.
     pub fn by_name(&self, name: &str) -> Option<&Arc<Service>> {
         self.all.get(name)
     }
@@ -258,7 +248,7 @@ impl Services {
         self.all.values()
     }
 
-    /// What was counted of each service, by name, and of those beyond [`SERVICES_MAX`] together.
+    /// Counters by service name. Services beyond [`SERVICES_MAX`] share one entry.
     pub fn service_counters(&self) -> impl Iterator<Item = (&str, &Arc<ServiceCounters>)> {
         let alone = self.iter().filter(|service| !service.counted.is_shared);
         let has_others = self.all.len() > self.counted_alone;
@@ -400,7 +390,7 @@ mod tests {
         assert_eq!(total(&after, OTHERS), Some(2), "what was counted together stays so");
         assert_eq!(names(&after).len(), SERVICES_MAX + 1);
 
-        // All are others than before.
+        // Replace all services.
         let (replaced, _) = Services::rebuild(&after, many(5_000).take(3).collect());
         let mut names = names(&replaced);
         names.sort();

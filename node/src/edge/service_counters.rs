@@ -1,8 +1,8 @@
-//! What is counted of each service.
+//! Per-service counters.
 //!
-//! There may be ten thousand services, and each count becomes a time series at every node. So the first
-//! [`SERVICES_MAX`] have counters of their own, and those that are set up later share one set. That set only grows: a
-//! service that goes takes nothing from it, and whoever computes rates sees no fall.
+//! There may be ten thousand services, and each counter is a time series on every node. So only the first
+//! [`SERVICES_MAX`] get their own counters, and later ones share one set. That set stays monotonic when a service is
+//! removed.
 
 use std::sync::{
     Arc, OnceLock,
@@ -14,10 +14,10 @@ use crate::origin::{Usage, UsageMeter};
 
 /// How many services are counted each by itself.
 pub const SERVICES_MAX: usize = 1_000;
-/// What the others are called together; no service can have this name.
+/// The label of the shared counters. It is not a valid service name.
 pub const OTHERS: &str = "(other)";
 
-/// First digits of a status; 0 holds what is no status.
+/// Status classes by first digit. Class 0 counts invalid statuses.
 const CLASSES: usize = 6;
 
 /// Counters of one service, or of several.
@@ -42,7 +42,7 @@ struct Unreported {
     body_bytes_taken: AtomicU64,
 }
 
-/// What a tally counted between two readings.
+/// The increase between two readings.
 #[derive(Debug, Default, PartialEq)]
 pub struct Increase {
     /// Outcome, class of status, and requests.
@@ -58,7 +58,7 @@ pub struct Increase {
 }
 
 impl ServiceCounters {
-    /// A request is over. `outcome` is its place in [`Outcome::ALL`].
+    /// Counts a finished request. `outcome` is an index into [`Outcome::ALL`].
     pub(super) fn count(&self, outcome: usize, status: u16, body_bytes: u64, took_ms: f64) {
         let class = usize::from(status / 100);
         self.requests[outcome][if class < CLASSES { class } else { 0 }].fetch_add(1, Relaxed);
@@ -70,7 +70,7 @@ impl ServiceCounters {
         self.unreported().upstream_hits.fetch_add(1, Relaxed);
     }
 
-    /// What was counted since the last call, if anything. There must be one caller at a time.
+    /// The increase since the last call, if any. Calls must not overlap.
     pub fn take_increase(&self) -> Option<Increase> {
         let mut increase =
             Increase { origin: std::mem::take(&mut *self.origin.lock()), ..Increase::default() };
@@ -128,7 +128,7 @@ impl ServiceCounters {
 #[derive(Clone, Default)]
 pub(super) struct CounterSlot {
     pub(super) counters: Arc<ServiceCounters>,
-    /// Whether others are counted here, too.
+    /// Whether other services share these counters.
     pub(super) is_shared: bool,
 }
 

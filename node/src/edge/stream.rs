@@ -1,10 +1,8 @@
-//! A stored body as a stream, which fills its gaps from above on the way.
+//! Streams a stored body, and fills its gaps from upstream.
 //!
-//! A gap is where bytes are missing that the head promises: a slice that was evicted or damaged, the rest
-//! of a fill that broke, the parts of a body of which only ranges are stored, the shards that others own. It is
-//! fetched by range, from whoever owns that range, under the condition that the representation is still the
-//! same (RFC 9110 section 13.1.5). Where that cannot be asked, or is not so, the stream ends in an error: a
-//! client's download ends whole or is reset, never short.
+//! A gap is an evicted or damaged slice, the rest of a broken fill, a range that was never fetched, or another node's
+//! shard. It is fetched by range from its owner, on condition that the representation is unchanged (RFC 9110 section
+//! 13.1.5). If that fails, the stream ends in an error, so a download is never silently truncated.
 
 use std::{ops::Range, sync::Arc};
 
@@ -26,7 +24,7 @@ use crate::store::{BodyReader, BodyWriter, Object, ReadError};
 /// How many refills of one response may bring less than a slice.
 const REFILLS_MAX: u32 = 16;
 
-/// How missing bytes can be asked for again.
+/// The context needed to fetch missing bytes.
 pub struct Refill {
     shared: Arc<Shared>,
     service: Arc<Service>,
@@ -35,7 +33,6 @@ pub struct Refill {
 }
 
 impl Refill {
-    /// For the object that a request asks for.
     pub fn of(ctx: &RequestContext) -> Self {
         Self {
             shared: Arc::clone(&ctx.shared),
@@ -45,9 +42,8 @@ impl Refill {
         }
     }
 
-    /// Has a range brought that a fill of the object would reach much later. Only what answers the question takes the
-    /// fill's place: where the origin has something else, or nothing, all goes on as it did. Answers whether the range
-    /// is here or coming.
+    /// Fetches a range that the running fill would reach much later. That fill continues unchanged unless the response
+    /// matches. Returns whether the range is stored or arriving.
     pub async fn skip(&self, object: &Object, range: Range<u64>) -> bool {
         let mut upstream = self.upstream(object, range.start);
         if upstream.shard_end() < range.end {
@@ -59,18 +55,18 @@ impl Refill {
                 self.shared.spawn(fill::pump(reply.body, writer, false));
                 true
             }
-            // The fill was faster, or somebody else skipped.
+            // The fill was faster, or another request skipped ahead.
             None => object.body.has(range.start..range.start + 1),
         }
     }
 
-    /// The ways to the byte at `at`.
+    /// The upstream candidates for the byte at `at`.
     fn upstream(&self, object: &Object, at: u64) -> Upstream {
         let wanted = Target { key: object.key, url: &object.url, at };
         Upstream::new(&self.shared, &self.service, &self.requester, wanted)
     }
 
-    /// Asks for what a writer is to bring of what is still the same representation.
+    /// Requests a writer's range, on condition that the representation is unchanged.
     async fn ask(
         &self,
         upstream: &mut Upstream,
@@ -102,11 +98,11 @@ impl Refill {
             let is_same = reply.status == StatusCode::PARTIAL_CONTENT
                 && reply.headers.get(header::ETAG) == Some(&etag)
                 && content.is_some_and(|content| content.range == *range && content.total == total);
-            // A peer may have the same of before a purge that the object came after.
+            // The peer's copy may predate a purge that this object was fetched after.
             let may_join = !reply.is_of_peer() || self.shared.may_join(object, &reply.stamp);
             match is_same && may_join {
                 true => return Ok(reply),
-                // It may have an older one, or a newer.
+                // The peer may have another version.
                 false if reply.is_of_peer() => upstream.skip(),
                 false => return Err("the origin has another representation now"),
             }
@@ -119,9 +115,9 @@ pub struct FillingReader {
     object: Arc<Object>,
     reader: BodyReader,
     end: u64,
-    /// None: what is missing stays missing.
+    /// `None` if gaps must not be filled.
     refill: Option<Refill>,
-    /// Refills one after another that brought less than a slice, and where the last one began.
+    /// Consecutive refills that returned less than a slice, and where the last one began.
     barren: u32,
     last_at: Option<u64>,
 }
@@ -159,7 +155,7 @@ impl FillingReader {
         stream::iter(first.map(Ok)).chain(rest).boxed()
     }
 
-    /// Has somebody asked for what is missing at the reader's position.
+    /// Starts a fetch of the gap at the reader's position.
     async fn fill(&mut self, error: &ReadError) -> Result<(), BodyError> {
         let failed = |why: &str| BodyError(format!("{error}: {why}").into());
         let Some(refill) = &self.refill else {
@@ -178,17 +174,17 @@ impl FillingReader {
             return Err(failed("the body cannot be resumed without a strong validator and a length"));
         };
         let mut upstream = refill.upstream(&self.object, at);
-        // Up to the end of a slice, so that many small ranges leave few gaps; not beyond what its owner owns.
+        // Round up to a slice boundary, so that small ranges leave few gaps, but stay within the shard.
         let until = self.end.min(total).max((at + 1).next_multiple_of(slice)).min(total);
         let until = until.min(upstream.shard_end());
-        // Who was asked before takes the question on and gives nothing.
+        // The previous candidate accepts requests but delivers nothing.
         match self.barren {
             0 | 1 => {}
             2 | 3 => upstream.escalate(),
             _ => upstream.go_to_origin(),
         }
         let Some(writer) = self.object.body.writer(at..until, upstream.fed_by()) else {
-            // Somebody else has begun to fill it.
+            // Another request is filling the gap.
             return Ok(());
         };
         let asked = writer.range();

@@ -1,4 +1,4 @@
-//! Responses that the node writes by itself.
+//! Responses that the node generates.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -6,15 +6,13 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 use super::{cache_result::CacheResult, types::ClientBody};
 use crate::origin::{FetchError, FetchErrorKind};
 
-/// A response of the node's own, and why it gives it.
+/// A generated response and its reason.
 pub struct Synthetic {
-    /// The status.
     pub status: StatusCode,
-    /// Fields beside the usual.
+    /// Additional fields.
     pub headers: HeaderMap,
-    /// One line for the person who reads it.
+    /// One human-readable line.
     pub text: String,
-    /// How it is accounted.
     pub result: CacheResult,
 }
 
@@ -48,7 +46,7 @@ impl Synthetic {
         answer
     }
 
-    /// Clients of this host are to come over HTTPS, where they would be refused for now.
+    /// The host requires HTTPS but has no certificate yet.
     pub fn of_awaited_certificate(host: &str) -> Self {
         let text = format!(
             "{host} is served over HTTPS, and its certificate is still being ordered: try again soon"

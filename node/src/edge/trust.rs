@@ -1,23 +1,21 @@
-//! How far what is stored at this node may be trusted.
+//! Whether this node's stored objects may be trusted.
 //!
-//! Who follows the region logs tells [`crate::trust::Trust`]; here that is put beside what the service wants:
+//! Log replication updates [`crate::trust::Trust`]. This module combines it with the service's setting:
 //!
 //! | the node | `freshness = "available"` | `freshness = "strict"` |
 //! | --- | --- | --- |
 //! | has a valid fence | as far as it has caught up | as far as it has caught up |
-//! | has none | the same, and hits are marked `unfenced` | revalidates, and nothing stands in |
+//! | has none | the same, and hits are marked `unfenced` | revalidates, with no stale fallback |
 //!
-//! **Whose word is good (promise P5).** A node without a fence asks upward as for any miss, and the node above
-//! judges by its own fence. Its answer is good: whoever holds a fence when it looks into its store has applied
-//! every purge that was complete before, and whoever holds none asks on, at last the origin. So, by induction over
-//! the hops, each answer was judged after the client's request came, by a node that knew all purges that were
-//! complete then, or came from the origin after that. Three things keep it so:
+//! **Why upstream responses can be trusted (promise P5).** A node without a fence goes upstream as for a miss. An
+//! upstream node that holds a fence has applied every purge completed before its lookup. One that holds none goes
+//! further upstream, finally to the origin. By induction, each response was either fetched from the origin after the
+//! client's request arrived, or checked by a node that knew all purges complete by then. Three rules preserve this:
 //!
-//! - what is given only where it is stored (a hedge, a previous owner) is judged in the same way;
-//! - a request joins no flight that began before it came, but waits for the next
-//!   ([`RequestContext::since`](super::request::RequestContext)): what that flight brings may have left the origin before a purge that was
-//!   complete when the request came;
-//! - where nobody can be asked, a strict service answers with an error.
+//! - stored-only fetches (hedges, previous owners) get the same check;
+//! - a request does not use a fetch that started before it arrived, since that response may predate a completed purge;
+//!   it waits for the next one ([`RequestContext::since`](super::request::RequestContext));
+//! - a strict service returns an error if no upstream is reachable.
 
 use starling_proto::{
     cache::reuse::Trust,
@@ -28,7 +26,7 @@ use super::{Shared, service::Service, settings::Freshness};
 use crate::store::Object;
 
 impl Shared {
-    /// How far what is stored of a service may be trusted now.
+    /// The current trust level for a service's stored objects.
     pub(super) fn trust(&self, service: &Service) -> Trust {
         if service.settings.freshness == Freshness::Strict && !self.is_fenced() {
             return Trust::Unfenced;
@@ -36,8 +34,8 @@ impl Shared {
         if self.trust.is_caught_up() { Trust::Full } else { Trust::Unsure }
     }
 
-    /// How far a stored response may be used: trust first, then its purges, so that a purge that was complete before
-    /// the trust was given is seen. What a strict service cannot tell to be unpurged counts as purged.
+    /// Reads trust first and purges second, so that a purge completed before trust was granted is seen. A strict
+    /// service treats a possibly purged object as purged.
     pub(super) fn look(&self, service: &Service, object: &Object) -> (Trust, Purged) {
         let trust = self.trust(service);
         match self.store.purged(object) {
@@ -46,9 +44,8 @@ impl Shared {
         }
     }
 
-    /// Whether bytes that came with this stamp may stand beside those of the object: they are of the same
-    /// representation, and no purge names it that came between the two, as far as this node knows; and it knows all
-    /// that the object's stamp speaks for.
+    /// Whether bytes of the same representation with this stamp may be added to the object. No known purge of it may
+    /// lie between the two stamps, and this node must have applied all that the object's stamp covers.
     pub(super) fn may_join(&self, object: &Object, stamp: &Versions) -> bool {
         self.has_applied(&object.stamp) && self.store.purged_subject(object.subject(), stamp) == Purged::No
     }
@@ -58,8 +55,7 @@ impl Shared {
         self.mesh.is_none() || self.trust.is_fenced(self.clock.up_ms())
     }
 
-    /// Whether this node has applied all purges that a stamp speaks for, so that it can tell whether they name what
-    /// is stored here. A log without an entry speaks for none.
+    /// Whether this node has applied every purge that the stamp covers. An empty log covers none.
     pub(super) fn has_applied(&self, stamp: &Versions) -> bool {
         let applied = self.store.stamp();
         stamp.iter().filter(|(_, at)| at.index > 0).all(|(region, at)| {
@@ -67,7 +63,7 @@ impl Shared {
         })
     }
 
-    /// What `Starling-Debug` says of it.
+    /// The label for `Starling-Debug`.
     pub(super) fn trust_label(&self) -> &'static str {
         match (self.trust.is_caught_up(), self.is_fenced()) {
             (true, true) => "fenced",

@@ -1,4 +1,4 @@
-//! What passes the door of the edge: a client's request in, a response with a streaming body out.
+//! The edge's interface: client requests, and responses with streaming bodies.
 
 use std::{fs::File, future::Future, net::SocketAddr, sync::Arc};
 
@@ -11,34 +11,34 @@ use tokio::sync::{mpsc, oneshot};
 
 pub use crate::origin::{BoxError, Interim, RequestBody, Tunnel};
 
-/// Where authorities ask whether a host leads here (RFC 8555 section 8.3).
+/// The path prefix of ACME HTTP-01 challenges (RFC 8555 section 8.3).
 pub const CHALLENGES: &str = "/.well-known/acme-challenge/";
 
-/// Answers requests. [`super::Edge`] does; tests of the front bring their own.
+/// A request handler: [`super::Edge`], or a stub in the front's tests.
 pub trait Handler: Clone + Send + Sync + 'static {
     /// Answers one request. It never fails: a failure is a response.
     fn handle(&self, request: ClientRequest) -> impl Future<Output = ClientResponse> + Send;
 
-    /// Answers a plain request where the answer is at hand, by a 200 with these fields and this body, which is
-    /// [full](ClientBody::full) or a file. Else the request comes by [`handle`](Self::handle), and what was written is of no use.
+    /// Tries to serve a 200 synchronously. Writes its fields and returns a [full](ClientBody::full) or file body. On
+    /// `None`, the caller must discard the written fields and call [`handle`](Self::handle).
     fn fast_path(&self, _request: &PlainGet<'_>, _fields: &mut impl FieldSink) -> Option<ClientBody> {
         None
     }
 }
 
-/// Where fields are written as they come.
+/// Receives response fields one at a time.
 pub trait FieldSink {
-    /// A line: the name in lower case, and a value that may be one.
+    /// Writes a field. The name must be lower case and the value valid.
     #[inline(always)]
     fn put(&mut self, name: &[u8], value: &[u8]) {
         self.put_joined(name, [value, b""]);
     }
 
-    /// A line whose value comes in two parts.
+    /// Writes a field whose value comes in two parts.
     fn put_joined(&mut self, name: &[u8], value: [&[u8]; 2]);
 }
 
-/// As HTTP/1.1 has them (RFC 9112 section 5).
+/// HTTP/1.1 field lines (RFC 9112 section 5).
 impl FieldSink for BytesMut {
     #[inline(always)]
     fn put_joined(&mut self, name: &[u8], [value, rest]: [&[u8]; 2]) {
@@ -50,20 +50,17 @@ impl FieldSink for BytesMut {
     }
 }
 
-/// A GET of whose other fields none matters, unless the service or the stored response says so.
+/// A GET whose other fields are irrelevant, unless the service or the stored response depends on them.
 pub struct PlainGet<'a> {
-    /// What the client spoke.
     pub scheme: Scheme,
-    /// The version the client spoke.
     pub version: Version,
     /// As in [`ClientHead`].
     pub authority: &'a str,
     /// Origin-form, checked.
     pub target: &'a str,
-    /// `Accept-Encoding`, if it is there.
     pub accept_encoding: Option<&'a [u8]>,
     pub logged_headers: access_log::Headers<'a>,
-    /// Whose request it is.
+    /// The client's address.
     pub peer: SocketAddr,
     /// Whether the connection can send a body that is a [file](ClientBody::file).
     pub takes_file: bool,
@@ -71,48 +68,42 @@ pub struct PlainGet<'a> {
 
 /// A request that was parsed and checked by the front.
 pub struct ClientRequest {
-    /// All but the body.
     pub head: ClientHead,
-    /// The body, if any.
     pub body: RequestBody,
 }
 
-/// The head of a request, and whose it is.
 pub struct ClientHead {
     /// Any method token but `CONNECT`.
     pub method: Method,
-    /// What the client spoke.
     pub scheme: Scheme,
     /// `Host` or `:authority`, checked and in lower case, with the port if one was sent.
     pub authority: String,
     /// Origin-form, checked; `*` for `OPTIONS *`.
     pub path_and_query: String,
-    /// The version the client spoke.
     pub version: Version,
     /// All fields but `Host`; crumbs of `Cookie` are joined.
     pub headers: HeaderMap,
     /// The length of the body: `Some(0)` when there is none, `None` when it is not known beforehand.
     pub body_bytes: Option<u64>,
-    /// Whose request it is.
+    /// The client's address.
     pub peer: SocketAddr,
     /// Where 1xx responses of the origin go; a full channel drops them.
     pub interim: mpsc::Sender<Interim>,
-    /// What it asks of the connection.
     pub options: ConnectionOptions,
 }
 
-/// What a client asks of its connection, beyond an answer. It holds for one hop (RFC 9110 section 7.6.1), and is asked
-/// of the origin for what goes past the cache.
+/// Hop-by-hop options of a request (RFC 9110 section 7.6.1). They are repeated to the origin if the request bypasses
+/// the cache.
 #[derive(Clone, Debug, Default)]
 pub struct ConnectionOptions {
-    /// Another protocol to go on with (section 7.8), such as `websocket`.
+    /// The protocol to upgrade to (section 7.8), such as `websocket`.
     pub upgrade: Option<HeaderValue>,
-    /// It reads the fields after a body (section 6.5).
+    /// Whether the client accepts trailers (section 6.5).
     pub trailers: bool,
 }
 
 impl ConnectionOptions {
-    /// Of a request as it came. A change to another HTTP is not wished for: what follows it would pass unseen.
+    /// Parses the options. Upgrades to another HTTP version are ignored, because later requests would pass unchecked.
     pub fn of(headers: &HeaderMap, version: Version, body_bytes: Option<u64>) -> Self {
         let lists = |name, wanted: &str| {
             let listed = fields::joined(headers, &name).unwrap_or_default();
@@ -132,12 +123,9 @@ impl ConnectionOptions {
     }
 }
 
-/// The scheme a client spoke.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scheme {
-    /// Cleartext.
     Http,
-    /// TLS.
     Https,
 }
 
@@ -151,31 +139,28 @@ impl Scheme {
     }
 }
 
-/// A response on its way to the client.
+/// A response to a client.
 ///
 /// The head is complete but for `Connection`, `Transfer-Encoding` and a missing `Date`, which are the
 /// front's. `Content-Length` is there whenever the length is known.
 pub struct ClientResponse {
-    /// The status.
     pub status: StatusCode,
-    /// The fields.
     pub headers: HeaderMap,
-    /// The body.
     pub body: ClientBody,
 }
 
-/// Why a body ended before its end. The front must make that visible: reset the stream or close the connection.
+/// Why a body ended early. The front must reset the stream or close the connection.
 #[derive(Debug, thiserror::Error)]
 #[error("the body ended early: {0}")]
 pub struct BodyError(pub Arc<str>);
 
-/// What the edge wants to hear of a response when it is over.
+/// A callback for the end of a response.
 pub trait OnResponseEnd: Send {
-    /// The response ended: `whole` if all of it was handed to the transport; `body_bytes` were.
+    /// `body_bytes` were handed to the transport. `whole` says whether that was the entire response.
     fn close(&mut self, whole: bool, body_bytes: u64);
 }
 
-/// The body of a response, and its account.
+/// A response body and its completion callback.
 pub struct ClientBody {
     source: Source,
     bytes: Option<u64>,
@@ -193,12 +178,11 @@ enum Source {
 }
 
 impl ClientBody {
-    /// No body at all.
     pub fn empty() -> Self {
         Self::of(Source::Empty, Some(0))
     }
 
-    /// A body that is at hand.
+    /// A body that is entirely in memory.
     pub fn full(bytes: Bytes) -> Self {
         let length = bytes.len() as u64;
         Self::of(Source::Full(bytes), Some(length))
@@ -217,12 +201,12 @@ impl ClientBody {
         }
     }
 
-    /// A body that arrives; `bytes` is its exact length when that is known.
+    /// A streaming body. `bytes` is its exact length, if known.
     pub fn stream(stream: BoxStream<'static, Result<Bytes, BodyError>>, bytes: Option<u64>) -> Self {
         Self::of(Source::Stream(stream), bytes)
     }
 
-    /// What follows a 101: bytes both ways, in another protocol.
+    /// The bidirectional stream after a 101.
     pub fn tunnel(tunnel: Tunnel) -> Self {
         Self::of(Source::Tunnel(Box::new(tunnel)), None)
     }
@@ -231,18 +215,17 @@ impl ClientBody {
         Self { source, bytes, sent: 0, on_end: None, trailers: None }
     }
 
-    /// Fields may follow the body. They are there when it has ended, or there are none.
+    /// Attaches trailers. If there are any, they must be ready when the body ends.
     pub fn with_trailers(mut self, trailers: oneshot::Receiver<HeaderMap>) -> Self {
         self.trailers = Some(trailers);
         self
     }
 
-    /// Whether fields may follow the body.
     pub fn may_have_trailers(&self) -> bool {
         self.trailers.is_some()
     }
 
-    /// The fields that follow the body, once that has ended.
+    /// Available once the body has ended.
     pub fn take_trailers(&mut self) -> Option<HeaderMap> {
         self.trailers.take()?.try_recv().ok()
     }
@@ -258,7 +241,7 @@ impl ClientBody {
         }
     }
 
-    /// Has `account` told when the response is over.
+    /// Calls `on_end` when the response ends.
     pub fn with_on_end(mut self, on_end: Box<dyn OnResponseEnd>) -> Self {
         self.on_end = Some(on_end);
         self
@@ -280,7 +263,7 @@ impl ClientBody {
         }
     }
 
-    /// The whole body when it is at hand, so that head and body can leave in one write.
+    /// Takes the body if it is all in memory, so that head and body can go out in one write.
     pub fn take_full(&mut self) -> Option<Bytes> {
         match &mut self.source {
             Source::Empty => Some(Bytes::new()),
@@ -289,13 +272,12 @@ impl ClientBody {
         }
     }
 
-    /// The front says how many body bytes it handed to the transport.
+    /// Counts body bytes handed to the transport.
     pub fn sent(&mut self, bytes: usize) {
         self.sent += bytes as u64;
     }
 
-    /// The front says that the whole response was handed to the transport. A body dropped without this
-    /// counts as aborted by the client.
+    /// Marks the response as fully sent. A body dropped without this counts as aborted by the client.
     pub fn finish(mut self) {
         if let Some(mut on_end) = self.on_end.take() {
             on_end.close(true, self.sent);

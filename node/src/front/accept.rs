@@ -1,4 +1,4 @@
-//! Listeners, and the life and end of connections.
+//! Listeners and the connection lifecycle.
 
 use std::{
     io,
@@ -35,10 +35,10 @@ const BACKLOG: i32 = 4096;
 /// The kernel asks for more to send when less than half of this is unsent. It bounds what a slow client
 /// holds in the kernel, and makes its progress visible while it drains a large buffer.
 const UNSENT_BYTES_MAX: u32 = 512 << 10;
-/// Where somebody else serves who comes next, the clients of now have so long to send what is on its way, before idle
+/// When another process takes over the listeners, clients have this long to send pending requests before idle
 /// connections close.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Who came during a drain has so long to finish when that is over: later clients wait for the next node meanwhile.
+/// The time that clients accepted during a drain get to finish after it. Later clients wait for the next process.
 const LATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One bound address.
@@ -70,9 +70,9 @@ pub(super) struct Acceptor<H> {
     tls: Option<Tls>,
     shared: Arc<Shared>,
     limiter: ConnectionLimiter,
-    /// Nobody is accepted any more; a drain implies it.
+    /// Stops accepting. A drain implies it.
     closing: CancellationToken,
-    /// What clients over TLS are told of HTTP/3.
+    /// Whether HTTP/3 is advertised to TLS clients.
     offer: Offer,
 }
 
@@ -90,7 +90,7 @@ impl<H: Handler> Acceptor<H> {
         Arc::new(Self { handler, tls, closing, shared, limiter, offer })
     }
 
-    /// When the listeners outlive this node (`is_outlived`), who comes during the drain is served, too, but over TCP alone.
+    /// If the listeners outlive this process (`is_outlived`), TCP clients that connect during the drain are served too.
     pub(super) async fn run(
         self: Arc<Self>,
         listeners: Vec<Listener>,
@@ -105,7 +105,7 @@ impl<H: Handler> Acceptor<H> {
         }
         shutdown.cancelled().await;
         if !is_outlived {
-            // They close with the loops.
+            // The listeners close when the accept loops end.
             drop(listeners);
             self.shared.start_drain();
             return sum(loops.join_all().await);
@@ -121,7 +121,7 @@ impl<H: Handler> Acceptor<H> {
         drained
     }
 
-    /// The same for another crowd, with a drain of its own.
+    /// An acceptor with its own drain, for clients that connect during this one.
     fn for_latecomers(&self) -> Arc<Self> {
         let Shared { limits, trusted_proxies, counters, .. } = &*self.shared;
         let limits = Limits { drain_timeout: limits.drain_timeout.min(LATE_TIMEOUT), ..limits.clone() };
@@ -131,7 +131,6 @@ impl<H: Handler> Acceptor<H> {
         Arc::new(Self { handler, tls, closing: shared.drain.child_token(), shared, limiter, offer })
     }
 
-    /// Where clients of HTTP/3 come in.
     fn quic_acceptor(&self) -> Option<Arc<h3::QuicAcceptor<H>>> {
         Some(Arc::new(h3::QuicAcceptor {
             handler: self.handler.clone(),
@@ -142,7 +141,7 @@ impl<H: Handler> Acceptor<H> {
         }))
     }
 
-    /// Ends in a way that fails no request: connections end with a response that says so, if one is to come.
+    /// Drains without failing requests: the next response on each connection announces the close.
     async fn start_gentle_drain(&self) {
         self.closing.cancel();
         self.shared.close_gracefully();
@@ -174,7 +173,7 @@ impl<H: Handler> Acceptor<H> {
         is_tls: bool,
         _permit: ConnectionPermit,
     ) {
-        // Failing means that the client is gone, which shows at once.
+        // This fails only if the client is gone, which the next read reports.
         let _ = stream.set_nodelay(true);
         let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
         let Ok(local) = stream.local_addr() else { return };
@@ -216,7 +215,7 @@ impl<H: Handler> Acceptor<H> {
         }
     }
 
-    /// `peer` is where it comes from, and to which address of this node; `scheme` what it speaks, and whether in cleartext.
+    /// `peer` holds the remote and local addresses. `scheme` holds the scheme and whether the connection is cleartext.
     fn client(
         &self,
         peer: (SocketAddr, SocketAddr),

@@ -1,4 +1,4 @@
-//! Tells clients that HTTP/3 is spoken here, too (RFC 7838, RFC 9114 section 3.1.1).
+//! Advertises HTTP/3 with `Alt-Svc` (RFC 7838, RFC 9114 section 3.1.1).
 
 use std::sync::Arc;
 
@@ -8,18 +8,18 @@ use starling_proto::Authority;
 use super::client::Client;
 use crate::edge::types::{ClientBody, ClientRequest, ClientResponse, FieldSink, Handler, PlainGet};
 
-/// What clients that speak TLS are told.
+/// The state of the HTTP/3 advertisement to TLS clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Offer {
-    /// Nothing: HTTP/3 is off.
+    /// HTTP/3 is off.
     None,
-    /// The UDP port of the same number speaks it, until they are asked to go elsewhere.
+    /// HTTP/3 is advertised on the same port number, until the client is asked to leave.
     Made,
-    /// It does not any more.
+    /// HTTP/3 is no longer available.
     Withdrawn,
 }
 
-/// A handler whose responses to one client say so.
+/// A handler that adds `Alt-Svc` to one client's responses.
 #[derive(Clone)]
 pub(super) struct WithAltSvc<H> {
     handler: H,
@@ -32,7 +32,7 @@ impl<H> WithAltSvc<H> {
         Self { handler, client, offer }
     }
 
-    /// The port is the one that the client itself used: behind a mapping of ports it may be none of this node's.
+    /// Uses the port that the client connected to, which port mapping may make different from this node's.
     fn value(&self, port: Option<u16>) -> Option<HeaderValue> {
         match (self.offer, port) {
             (Offer::None, _) => None,
@@ -48,7 +48,7 @@ impl<H: Handler> Handler for WithAltSvc<H> {
     async fn handle(&self, request: ClientRequest) -> ClientResponse {
         let port = Authority::split(&request.head.authority).port();
         let mut response = self.handler.handle(request).await;
-        // What an origin says of itself is nothing to a client of this node.
+        // The origin's `Alt-Svc` does not apply to this node's clients.
         if let Some(value) = self.value(port) {
             response.headers.insert(ALT_SVC, value);
         }

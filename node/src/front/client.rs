@@ -1,4 +1,4 @@
-//! Who is at the other end of a connection, and what holds for all connections.
+//! Per-client state, and state shared by all connections.
 
 use std::{
     net::SocketAddr,
@@ -19,7 +19,7 @@ use crate::edge::types::Scheme;
 /// Connections that get large write buffers.
 const LARGE_BUFFERS_MAX: u64 = 512;
 
-/// What all connections share.
+/// State shared by all connections.
 pub(crate) struct Shared {
     pub(crate) limits: Limits,
     /// See [`super::forwarded`].
@@ -27,9 +27,9 @@ pub(crate) struct Shared {
     pub(crate) counters: Arc<Counters>,
     /// Wakes connections when the drain begins.
     pub(crate) drain: CancellationToken,
-    /// The same as a flag: asking the token takes a lock that all connections share.
+    /// Mirrors `drain`, because checking the token takes a lock that all connections share.
     draining: AtomicBool,
-    /// Wakes the HTTP/2 connections of now when they are to end; those that come later have another.
+    /// Tells the current HTTP/2 connections to close. Later connections get a new token.
     graceful_close: Mutex<CancellationToken>,
     /// How often connections were asked to end.
     farewells: AtomicU64,
@@ -49,7 +49,7 @@ impl Shared {
         }
     }
 
-    /// Asks the clients of now to go elsewhere; who comes later is served as ever.
+    /// Asks the current clients to reconnect. New connections are served normally.
     pub(crate) fn close_gracefully(&self) {
         let mut graceful_close = self.graceful_close.lock();
         self.farewells.fetch_add(1, Ordering::Release);
@@ -72,25 +72,23 @@ impl Shared {
     }
 }
 
-/// One client.
 pub(crate) struct Client {
     pub(crate) shared: Arc<Shared>,
     pub(crate) peer: SocketAddr,
     /// The address of this node that it came to.
     pub(crate) local: SocketAddr,
     pub(crate) scheme: Scheme,
-    /// Whether it may begin to speak HTTP/2 unasked: no handshake of this node has settled the version.
+    /// Whether HTTP/2 with prior knowledge is allowed, because no TLS handshake here fixed the version.
     pub(crate) is_cleartext: bool,
     /// Wakes an HTTP/2 connection when it is to end.
     pub(crate) graceful_close: CancellationToken,
-    /// How many farewells there had been when it came.
+    /// The number of graceful closes before the client connected.
     farewells: u64,
-    /// The name asked for in the TLS handshake, and the certificate shown for it.
+    /// The SNI name, and the certificate presented for it.
     pub(crate) shown: Option<(String, Arc<Certificate>)>,
 }
 
 impl Client {
-    /// A client that has just come.
     pub(crate) fn new(
         shared: Arc<Shared>,
         (peer, local): (SocketAddr, SocketAddr),
@@ -103,13 +101,13 @@ impl Client {
         Self { shared, peer, local, scheme, is_cleartext, graceful_close, farewells, shown }
     }
 
-    /// Whether its connection is to end with the response under way.
+    /// Whether the connection must close after the current response.
     pub(crate) fn is_leaving(&self) -> bool {
         let shared = &self.shared;
         shared.is_draining() || shared.farewells.load(Ordering::Acquire) != self.farewells
     }
 
-    /// The host of a request that names none, which HTTP/1.0 allows: health checks send such ones.
+    /// The authority for an HTTP/1.0 request without `Host`, as health checks send.
     pub(crate) fn default_authority(&self) -> String {
         match &self.shown {
             Some((name, _)) => name.clone(),
@@ -117,8 +115,8 @@ impl Client {
         }
     }
 
-    /// A client that asked for one name and then requests another that the certificate does not cover has
-    /// reused its connection for a host it may not (RFC 9110 section 7.4).
+    /// Rejects a request for a host that differs from the SNI name and is not covered by the certificate (RFC 9110
+    /// section 7.4).
     pub(crate) fn check_directed(&self, authority: &str) -> Result<(), Refusal> {
         let Some((name, certificate)) = &self.shown else { return Ok(()) };
         let host = Authority::split(authority).host();

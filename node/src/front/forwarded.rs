@@ -1,9 +1,8 @@
-//! Whose request it is, where a proxy that the operator trusts stands between the visitor and this node.
+//! Finds the client's address and scheme behind a trusted proxy.
 //!
-//! Such a proxy ends TLS, or spreads the load, and says in `X-Forwarded-For` and `X-Forwarded-Proto`, or in `Forwarded`
-//! (RFC 7239), who asked and by which scheme. Each proxy adds what it knows at the end, so the list is read from
-//! there: the first address that is no trusted proxy is the visitor's, and whatever stands before it was said by
-//! the visitor. All that follows, be it the access log, the cache key or the origin, knows this address alone.
+//! A TLS terminator or load balancer reports them in `X-Forwarded-For` and `X-Forwarded-Proto`, or in `Forwarded` (RFC
+//! 7239). Each proxy appends, so the list is read from the end. The first untrusted address is the client's, and
+//! anything before it is client-supplied. The access log, cache key and origin see only this result.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -15,19 +14,18 @@ use crate::edge::types::Scheme;
 const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
-/// One proxy's word on who sent it the request.
+/// One proxy's entry for its client.
 #[derive(Default)]
 struct Hop {
     address: Option<SocketAddr>,
     scheme: Option<Scheme>,
 }
 
-/// Whether an address is that of a trusted proxy.
 pub(crate) fn is_trusted(address: IpAddr, trusted: &[IpNet]) -> bool {
     trusted.iter().any(|network| network.contains(&address.to_canonical()))
 }
 
-/// Address and scheme of the visitor. What a trusted proxy said of the address is taken out of the fields.
+/// Returns the client's address and scheme, and removes a trusted proxy's address fields.
 pub(crate) fn of(
     peer: SocketAddr,
     scheme: Scheme,
@@ -46,7 +44,7 @@ pub(crate) fn of(
     let mut visitor = (peer, scheme);
     for hop in hops.into_iter().rev() {
         visitor.1 = hop.scheme.unwrap_or(visitor.1);
-        // A proxy may hide who asked it: then it stands for them.
+        // A proxy that hides its client counts as the client.
         let Some(address) = hop.address else { break };
         visitor.0 = address;
         if !is_trusted(address.ip(), trusted) {
@@ -56,7 +54,7 @@ pub(crate) fn of(
     visitor
 }
 
-/// `X-Forwarded-Proto` is mostly one word for the whole way.
+/// `X-Forwarded-Proto` usually has one value for all hops.
 fn x_forwarded(headers: &HeaderMap) -> Vec<Hop> {
     let mut hops: Vec<Hop> = members(headers, &X_FORWARDED_FOR)
         .map(|member| Hop { address: address(member), scheme: None })
@@ -88,7 +86,7 @@ fn forwarded(member: &str) -> Hop {
 }
 
 fn members<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> {
-    // A line that is no text hides nothing behind it: it is a proxy that says nothing.
+    // A non-text line counts as a hop without an address.
     let lines = headers.get_all(name).into_iter().map(|line| line.to_str().unwrap_or_default());
     lines.flat_map(|line| line.split(',')).map(str::trim)
 }
@@ -110,7 +108,7 @@ mod tests {
 
     use super::*;
 
-    /// Who asked, by the word of a peer at 10.0.0.1, and whether it was by HTTPS.
+    /// The client address that a peer at 10.0.0.1 reports, and whether the scheme is HTTPS.
     fn visitor(trusted: &str, fields: &[(&'static str, &str)]) -> (String, bool) {
         let mut headers = HeaderMap::new();
         for (name, value) in fields {
@@ -142,7 +140,7 @@ mod tests {
                 "2001:db8::7",
                 true,
             ),
-            // A proxy that speaks the one passes the other on as the visitor sent it.
+            // A proxy that sets one of these fields passes the other on unchecked.
             (&[("forwarded", "for=6.6.6.6"), ("x-forwarded-for", "198.51.100.7")], "198.51.100.7", false),
         ] {
             assert_eq!(visitor("10.0.0.0/8", fields), (address.to_owned(), is_https), "{fields:?}");

@@ -1,25 +1,24 @@
-//! Clients come in here: listeners, TLS, HTTP/1.1, HTTP/2 and HTTP/3.
+//! The client-facing server: listeners, TLS, HTTP/1.1, HTTP/2 and HTTP/3.
 //!
-//! A request leaves this room for the edge checked and in one form, whatever version it came in; a request
-//! that could be read in two ways does not leave it. What a client may cost is limited here: connections,
-//! bytes of a head, streams, time without progress.
+//! Requests of every version reach the edge validated and in one form. Ambiguous requests are rejected. Per-client
+//! limits are enforced here: connections, head size, streams, and time without progress.
 //!
-//! The edges of the room: it knows nothing of services, caches or origins. It hands
-//! [`crate::edge::types::ClientRequest`]s to a [`Handler`] and writes what comes back.
+//! This module knows nothing of services, caches or origins. It passes [`crate::edge::types::ClientRequest`]s to a
+//! [`Handler`] and writes the responses.
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | [`settings`] | what an operator may set |
+//! | [`settings`] | configuration |
 //! | [`accept`] | listeners, connections and their end |
 //! | [`tls`] | handshakes, certificates by name |
 //! | [`h1`] | HTTP/1.1; says why it is our own |
 //! | [`h2`] | HTTP/2, on the `h2` crate |
 //! | [`h3`] | HTTP/3, on the streams of `quinn` |
 //! | [`stream`] | what HTTP/2 and HTTP/3 have in common |
-//! | [`alt_svc`] | tells clients of HTTP/3 |
+//! | [`alt_svc`] | advertises HTTP/3 |
 //! | [`authority`], [`target`] | the host and the path of a request, the same for all |
-//! | [`forwarded`], [`proxy_protocol`] | whose request it is, behind a proxy that is trusted |
-//! | [`refusal`] | why a request is answered here |
+//! | [`forwarded`], [`proxy_protocol`] | the client's address behind a trusted proxy |
+//! | [`refusal`] | reasons for rejecting a request |
 //! | [`metrics`] | what is counted |
 
 mod accept;
@@ -81,24 +80,14 @@ pub struct Front {
 pub enum BindError {
     /// An address cannot be listened on.
     #[error("the node cannot listen on {address}: {source}{}", crate::output::low_port(*address, source))]
-    Listen {
-        /// Which.
-        address: SocketAddr,
-        /// Why.
-        source: io::Error,
-    },
+    Listen { address: SocketAddr, source: io::Error },
     /// The UDP port beside a TLS listener cannot be listened at.
     #[error(
         "the node cannot listen on UDP {address} for HTTP/3: {source}{}; `http3 = false` in [node] \
          disables it",
         crate::output::low_port(*address, source)
     )]
-    Http3 {
-        /// Which.
-        address: SocketAddr,
-        /// Why.
-        source: io::Error,
-    },
+    Http3 { address: SocketAddr, source: io::Error },
     /// Certificates cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
@@ -153,18 +142,17 @@ impl Front {
         self.listeners.iter().map(|listener| (listener.address(), listener.socket()))
     }
 
-    /// Says that the listening sockets stay open when this node ends, for the next one. Who connects during the drain would
-    /// wait for that one, so such clients are served until the earlier ones are gone.
+    /// Declares that the listening sockets stay open for the next process. Clients that connect during the drain are
+    /// then served until the earlier ones are gone, instead of waiting for that process.
     pub fn outlive(&mut self) {
         self.is_outlived = true;
     }
 
-    /// What is counted, for as long as it is wanted.
     pub fn counters(&self) -> Arc<Counters> {
         self.shared.counters.clone()
     }
 
-    /// A handle that sends clients elsewhere, also while [`Self::run`] runs.
+    /// A handle that closes connections gracefully, also while [`Self::run`] runs.
     pub fn graceful_close(&self) -> GracefulClose {
         GracefulClose(self.shared.clone())
     }
@@ -177,7 +165,7 @@ impl Front {
     /// Serves until `shutdown`, then drains: no new connections (but see [`Self::outlive`]), idle ones close, requests under
     /// way have `drain_timeout` to finish.
     pub async fn run<H: Handler>(self, handler: H, shutdown: CancellationToken) -> Drained {
-        // Where one port lacks it, whose clients could be told wrong, nobody is told.
+        // Advertise HTTP/3 only if every HTTPS port has it.
         let https = self.listeners.iter().filter(|listener| listener.is_tls).count();
         let offer = if https > 0 && https == self.quic.len() { Offer::Made } else { Offer::None };
         let acceptor = Acceptor::new(handler, self.tls, self.shared, offer);
@@ -195,7 +183,7 @@ fn listen_twice(
     tls: &tls::Tls,
     limits: &Limits,
 ) -> Result<(Listener, h3::Listener), BindError> {
-    /// Where the system chooses a port, it knows only that the one of TCP is free.
+    /// A port that the system chooses is only known to be free for TCP.
     const CHOICES_MAX: usize = 16;
     let mut choices = 1;
     loop {
@@ -215,26 +203,26 @@ fn listen_twice(
     }
 }
 
-/// Sends the clients of now elsewhere.
+/// Asks the current clients to reconnect.
 #[derive(Clone)]
 pub struct GracefulClose(Arc<Shared>);
 
 impl GracefulClose {
-    /// Connections that are open end: over HTTP/2 by GOAWAY at once (RFC 9113 section 6.8), over HTTP/1.1 with the
-    /// response under way or the next, which says `Connection: close`; an idle one might have a request on its way.
-    /// Who connects again is served as ever.
+    /// Closes the open connections. HTTP/2 gets GOAWAY at once (RFC 9113 section 6.8). HTTP/1.1 gets `Connection:
+    /// close` on the current or next response, since an idle connection may have a request in transit. New connections
+    /// are served normally.
     pub fn begin(&self) {
         self.0.close_gracefully();
     }
 }
 
-/// What speaks TLS for a listener that is none of the front's, with HTTP/1.1 on it; and what loads its certificate again.
+/// An HTTP/1.1 TLS acceptor for a listener outside the front, and a handle to reload its certificate.
 pub fn acceptor(pair: CertificateSettings) -> Result<(TlsAcceptor, Certificates), TlsError> {
     let tls = tls::Tls::new(vec![pair], None, None, &[b"http/1.1"])?;
     Ok((tls.acceptor(), Certificates(Some(tls))))
 }
 
-/// Something that was read and checked, and is in use once this is called.
+/// A validated change that takes effect when called.
 pub type Change = Box<dyn FnOnce() + Send>;
 
 /// The certificates in use.
@@ -242,29 +230,29 @@ pub type Change = Box<dyn FnOnce() + Send>;
 pub struct Certificates(Option<tls::Tls>);
 
 impl Certificates {
-    /// How long each is good.
+    /// The validity period of each certificate.
     pub fn validity(&self) -> Vec<CertificateValidity> {
         self.0.as_ref().map(tls::Tls::validity).unwrap_or_default()
     }
 
-    /// Whether clients come who cannot be shown any.
+    /// Whether TLS clients are accepted but no certificate can be presented.
     pub fn lack_any(&self) -> bool {
         self.0.as_ref().is_some_and(|tls| tls.validity().is_empty())
     }
 
-    /// Whether clients of this host are shown a certificate that is for others, and none is to come.
+    /// Whether this host has no matching certificate, and none is pending.
     pub fn lacks(&self, host: &str) -> bool {
         self.0.as_ref().is_some_and(|tls| tls.lacks(host))
     }
 
-    /// Whether somebody gave a certificate for this host, as a file or by uploading it.
+    /// Whether this host has a certificate from a file or an upload.
     pub fn is_given(&self, host: &str) -> bool {
         self.0.as_ref().is_some_and(|tls| tls.is_given(host))
     }
 
-    /// Reads the files that are named now; without a list those named before. If all of them are good, what it answers
-    /// uses them for new connections. An empty list changes nothing where no others come by themselves: the listener that
-    /// shows the certificates of now is there until a restart.
+    /// Reads the `named` files, or the previous ones for `None`. If all are valid, the returned change applies them to
+    /// new connections. Without managed certificates an empty list changes nothing, because the listener stays until a
+    /// restart.
     pub fn read(&self, named: Option<Vec<CertificateSettings>>) -> Result<Change, CertificateError> {
         match &self.0 {
             Some(tls) if tls.is_managed() || named.as_ref().is_none_or(|named| !named.is_empty()) => {

@@ -1,14 +1,13 @@
-//! Finds out whether a request head is as plain as most are: a GET of which only host, target and `Accept-Encoding` can
-//! change the answer.
+//! Recognises a plain GET, whose response depends only on host, target and `Accept-Encoding`.
 //!
-//! It is no second parser: it takes a part of what those of HTTP/1.1 and HTTP/2 take, in the same sense, and leaves all
-//! else to them.
+//! This accepts a subset of what the HTTP/1.1 and HTTP/2 parsers accept, with the same meaning, and leaves the rest to
+//! them.
 
 use starling_proto::cache::fields::trim;
 
 use crate::access_log;
 
-/// The fields of a plain head, as far as somebody wants to know them.
+/// The fields of a plain request that the edge uses.
 #[derive(Default)]
 pub(crate) struct Fields<'a> {
     pub host: Option<&'a [u8]>,
@@ -31,7 +30,7 @@ impl<'a> Fields<'a> {
         (fields.host.is_none() && fields.connection.is_none()).then_some(fields)
     }
 
-    /// One more line; none if it is not plain, or what is to be there once comes again.
+    /// Adds a field. Returns `None` if it is not plain or repeats a singleton field.
     fn take(&mut self, name: &[u8], value: &'a [u8]) -> Option<()> {
         let known = match kind(name)? {
             Kind::Host => Some(&mut self.host),
@@ -49,7 +48,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-/// Target and fields of a head of HTTP/1.1, all of which is there, and whose lines end as they should.
+/// Parses a complete HTTP/1.1 head with valid line ends into target and fields.
 pub(crate) fn read(head: &[u8]) -> Option<(&str, Fields<'_>)> {
     let rest = head.strip_prefix(b"GET ")?;
     let (line, mut rest) = line(rest)?;
@@ -72,7 +71,7 @@ enum Kind {
     Host,
     AcceptEncoding,
     Connection,
-    /// It is looked at for variants, keys and rules alone; where there are such, no answer is at hand.
+    /// Only variants, keys and rules use this field, and the fast path declines if there are any.
     Irrelevant,
 }
 
@@ -91,7 +90,7 @@ fn kind(name: &[u8]) -> Option<Kind> {
         10 if is(b"user-agent") => Kind::Irrelevant,
         15 if is(b"accept-language") => Kind::Irrelevant,
         25 if is(b"upgrade-insecure-requests") => Kind::Irrelevant,
-        // Client hints and what browsers say of a fetch. The rest is to be a token.
+        // Client hints and fetch metadata. The rest of the name must be a token.
         _ if starts(b"sec-ch-ua") || starts(b"sec-fetch-") => name
             .iter()
             .all(|byte| byte.is_ascii_alphanumeric() || *byte == b'-')

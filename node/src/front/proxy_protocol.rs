@@ -1,8 +1,8 @@
-//! The PROXY protocol, versions 1 and 2: a load balancer that only carries bytes says before them whose they are.
+//! The PROXY protocol, versions 1 and 2, by which a TCP load balancer reports the client's address.
 //!
-//! It is heard from trusted proxies alone, and needs no setting: no HTTP request and no TLS handshake begins as its
-//! headers do. A proxy that sends none is taken for the client, as ever.
-//! The text is <https://www.haproxy.org/download/3.0/doc/proxy-protocol.txt>; the numbers below are its sections.
+//! It is accepted from trusted proxies only. It needs no setting, because no HTTP request or TLS handshake starts like
+//! its header. A proxy that sends no header counts as the client. Section numbers refer to
+//! <https://www.haproxy.org/download/3.0/doc/proxy-protocol.txt>.
 
 use std::{
     io,
@@ -18,34 +18,34 @@ use tokio::{
 
 use crate::edge::types::Scheme;
 
-/// What begins a header of version 2 (2.2).
+/// The start of a version 2 header (2.2).
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 /// The longest header of version 1, its end included (2.1).
 const V1_BYTES_MAX: usize = 107;
-/// The longest header of version 2 that is taken: it may carry a client's certificate, which nobody reads here.
+/// The longest accepted version 2 header. It may carry a client certificate, which is ignored.
 const V2_BYTES_MAX: usize = 8 << 10;
-/// How long the rest of a header that came in pieces is left alone before it is looked for again.
+/// The polling interval for the rest of a partial header.
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
-/// What a header says of the client.
+/// The client that a header describes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ProxiedClient {
-    /// Where it comes from; none when the proxy speaks for itself, as in health checks.
+    /// `None` for the proxy's own connections, such as health checks.
     pub(crate) from: Option<SocketAddr>,
-    /// Whether the proxy ended TLS.
+    /// Whether the proxy terminated TLS.
     pub(crate) scheme: Option<Scheme>,
 }
 
-/// What the bytes at the start of a connection are.
+/// The result of parsing a connection's first bytes.
 #[derive(Debug, PartialEq, Eq)]
 enum Read {
-    /// Too few to tell, or to be all of a header.
+    /// More bytes are needed.
     More,
     /// No header.
     Other,
     /// A header of so many bytes.
     Header(usize, ProxiedClient),
-    /// What begins as a header and is none.
+    /// A malformed header.
     Broken,
 }
 
@@ -64,12 +64,12 @@ pub(crate) async fn take(stream: &mut TcpStream, patience: Duration) -> io::Resu
                 }
                 Read::Broken => return Err(io::ErrorKind::InvalidData.into()),
                 Read::More if seen == bytes.len() => bytes.resize(V2_BYTES_MAX, 0),
-                // What is there stays there, so nothing else says when more has come.
+                // Peeked bytes keep the socket readable, so readiness cannot signal more.
                 Read::More => sleep(LOOK_AGAIN).await,
             }
         }
     };
-    // Who says nothing is the affair of those who wait for a request.
+    // A silent client is left to the request head timeout.
     timeout(patience, reading).await.unwrap_or_else(|_| Ok(ProxiedClient::default()))
 }
 
@@ -118,7 +118,7 @@ fn address<T: std::str::FromStr + Into<IpAddr>>(address: &str, port: &str) -> Op
     Some(SocketAddr::new(address.parse::<T>().ok()?.into(), port.parse().ok()?))
 }
 
-/// The signature, version and command, family, length, addresses, and more that says its length itself.
+/// The layout is signature, version and command, family, length, addresses, and TLVs.
 fn version2(bytes: &[u8]) -> Read {
     let Some(&[command, family, high, low]) = bytes.get(12..16).and_then(|head| head.first_chunk()) else {
         return Read::More;
@@ -143,7 +143,7 @@ fn version2(bytes: &[u8]) -> Read {
                 at(Ipv6Addr::from(from), &all[32..34])
             }),
         ),
-        // Another family: whose it is cannot be told.
+        // Other families give no usable address.
         (1, _) => return Read::Header(length, ProxiedClient::default()),
         _ => return Read::Broken,
     };

@@ -1,12 +1,11 @@
-//! Why a request is answered by the front itself, and with what.
+//! Reasons for which the front rejects a request, and their statuses.
 
 use http::StatusCode;
 
-/// A request that is not handed to the edge, because it cannot be read in one way only, asks for what is
-/// not offered, or costs more than a client may.
+/// Why a request does not reach the edge: it is ambiguous, unsupported, or over a limit.
 ///
-/// After a refusal nothing on an HTTP/1.1 connection can be trusted to be the start of a request, so the
-/// connection is closed. On HTTP/2 framing is not in question: the stream is answered, the others go on.
+/// A refusal closes an HTTP/1.1 connection, whose framing can no longer be trusted. On HTTP/2 it affects only the
+/// stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// A line that does not end with CRLF, a CR elsewhere, or an empty line too many.
@@ -36,16 +35,13 @@ pub enum Refusal {
     /// A transfer coding that is well-formed and unknown.
     #[error("the transfer coding is not known")]
     UnknownCoding,
-    /// A chunk that is malformed.
     #[error("the chunked body is malformed")]
     Chunk,
     /// The body ended before its length.
     #[error("the body ended early")]
     BodyCut,
-    /// `CONNECT`.
     #[error("CONNECT is not supported")]
     Connect,
-    /// `TRACE`.
     #[error("TRACE is not supported")]
     Trace,
     /// An `Expect` that is not `100-continue`.
@@ -54,13 +50,11 @@ pub enum Refusal {
     /// A request for a host that the certificate of this connection does not cover.
     #[error("the certificate of this connection is not for that host")]
     Misdirected,
-    /// The request line is too long.
     #[error("the request line is too long")]
     LineTooLong,
     /// The head is too long, or has too many fields.
     #[error("the request head is too large")]
     HeadTooLarge,
-    /// The body is larger than allowed.
     #[error("the request body is too large")]
     BodyTooLarge,
     /// The head did not arrive in time.
@@ -96,7 +90,6 @@ impl Refusal {
         Self::BodyTimeout,
     ];
 
-    /// What the client is told.
     pub fn status(self) -> StatusCode {
         match self {
             Self::LineEnd

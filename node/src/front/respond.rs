@@ -1,4 +1,4 @@
-//! What holds for responses in every version of HTTP.
+//! Response rules common to all HTTP versions.
 
 use http::{
     HeaderMap, HeaderName,
@@ -7,8 +7,8 @@ use http::{
 
 use crate::edge::types::ClientResponse;
 
-/// Fields that speak of a connection, not of a response (RFC 9110 section 7.6.1). Those of another
-/// connection never pass, and HTTP/2 has none (RFC 9113 section 8.2.2).
+/// Whether a field is connection-specific (RFC 9110 section 7.6.1). These are never forwarded, and HTTP/2 forbids them
+/// (RFC 9113 section 8.2.2).
 pub(crate) fn is_connection_field(name: &HeaderName) -> bool {
     *name == CONNECTION
         || *name == TRANSFER_ENCODING
@@ -26,16 +26,15 @@ pub(crate) fn remove_connection_fields(headers: &mut HeaderMap) {
     headers.remove("proxy-connection");
 }
 
-/// The length of the body: what the body says, else what the head does.
+/// The body's own length if known, otherwise `Content-Length`.
 pub(crate) fn body_bytes(response: &ClientResponse) -> Option<u64> {
     let said = || response.headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok();
     response.body.bytes().or_else(said)
 }
 
-/// How a response ended before its end, and whose fault that was.
+/// Why a response was aborted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Abort {
-    /// The client went away.
     ClientGone,
     /// The client took nothing for too long.
     WriteIdle,

@@ -1,4 +1,4 @@
-//! How fast a client takes what is written to it, or sends what is read of it.
+//! Minimum transfer rates for clients.
 
 use std::time::Duration;
 
@@ -6,13 +6,12 @@ use tokio::time::Instant;
 
 use super::settings::Limits;
 
-/// The pace of one body. Only the time in which the client kept us waiting counts; the time that the origin took does
-/// not.
+/// Tracks the transfer rate of one body. Only time spent waiting for the client counts.
 #[derive(Debug, Default)]
 pub(crate) struct SlowReaderGuard {
     bytes: u64,
     waited: Duration,
-    /// Since when we wait for the client.
+    /// The start of the current wait for the client.
     since: Option<Instant>,
 }
 
@@ -27,7 +26,7 @@ impl SlowReaderGuard {
         self.waited += time;
     }
 
-    /// We begin to wait for the client, or go on with it.
+    /// Starts or continues a wait for the client.
     pub(crate) fn waits(&mut self) {
         self.since.get_or_insert_with(Instant::now);
     }

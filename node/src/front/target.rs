@@ -1,4 +1,4 @@
-//! The path and query of a request: which bytes may stand there.
+//! Validates the path and query of a request.
 //!
 //! More is allowed than RFC 3986 section 3.3 does, because browsers send it (`{`, `|`, `^`, and in queries `` ` ``; a
 //! `%` that encodes nothing, as in `?q=20%`) and scripts do (`"`), and less than a lenient parser takes: no fragment,

@@ -1,4 +1,4 @@
-//! What the front needs of a connection to a client, cleartext or TLS.
+//! Client transports, cleartext or TLS.
 
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -8,7 +8,7 @@ use tokio_rustls::server::TlsStream;
 
 /// A connection to a client.
 pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + 'static {
-    /// Makes the coming drop a reset, so that the client cannot take what it has for the whole.
+    /// Makes the drop send a reset, so that a truncated response does not look complete.
     fn reset_on_drop(&self);
 
     /// The socket, if what is written goes to it unchanged.

@@ -10,13 +10,12 @@ use starling_proto::{NodeId, UnixMs};
 
 use crate::listen::{Rate, RateLimiter};
 
-/// So many times the allowed rate is no accident.
+/// This multiple of the allowed rate counts as a flood.
 pub(super) const FLOOD_FACTOR: u32 = 20;
 
-/// How long a neighbour that floods is shut out.
 pub(super) const BAN_MS: u64 = 60_000;
 
-/// Who spoke how much lately.
+/// Recent message rates and bans.
 pub(super) struct FloodControl {
     per_s: u32,
     /// Authors remembered at most.
@@ -46,7 +45,7 @@ impl FloodControl {
     /// Whether the next message of `author` is within its rate.
     pub fn admits(&mut self, author: NodeId, now: UnixMs) -> bool {
         if self.authors.len() >= self.authors_max && !self.authors.contains_key(&author) {
-            // Who was silent for a second has a full bucket, as one who is not remembered.
+            // A bucket idle for a second is full, so dropping it changes nothing.
             self.authors.retain(|_, bucket| now.saturating_sub(bucket.used_ms()) < 1_000);
             if self.authors.len() >= self.authors_max {
                 return false;
@@ -55,7 +54,7 @@ impl FloodControl {
         self.authors.entry(author).or_default().allows(Rate::per_second(self.per_s), now)
     }
 
-    /// Counts a message that a neighbour answers for; whether it floods, and is banned from now on.
+    /// Counts a message against a neighbour. Returns whether that triggers a ban.
     pub fn bans(&mut self, neighbour: NodeId, now: UnixMs) -> bool {
         let second = self.floods.entry(neighbour).or_default();
         if now.saturating_sub(second.since_ms) >= 1_000 {
@@ -69,12 +68,11 @@ impl FloodControl {
         self.banned.insert(neighbour, now + BAN_MS).is_none()
     }
 
-    /// Whether `neighbour` is shut out now.
     pub fn is_banned(&self, neighbour: NodeId, now: UnixMs) -> bool {
         self.banned.get(&neighbour).is_some_and(|until| now < *until)
     }
 
-    /// Ends what has lasted long enough; those who may come back.
+    /// Lifts expired bans and returns their nodes.
     pub fn expire_bans(&mut self, now: UnixMs) -> Vec<NodeId> {
         self.floods.retain(|_, second| now.saturating_sub(second.since_ms) < 1_000);
         self.banned.extract_if(|_, until| now >= *until).map(|(neighbour, _)| neighbour).collect()

@@ -1,21 +1,21 @@
-//! What is said in the log, said once in a while: a peer that is away for a day fills no disk.
+//! Throttles repeated log messages, so that an absent peer cannot fill the disk.
 
 use std::collections::HashMap;
 
 use starling_proto::UnixMs;
 
-/// The same is said again after this.
+/// The interval between repeats of a message.
 const AGAIN_MS: u64 = 30_000;
 
-/// Things remembered at most; beyond, all are forgotten, and some are said again early.
+/// Beyond this many entries the table is cleared, and some messages repeat early.
 const THINGS_MAX: usize = 1_024;
 
-/// What was said lately.
+/// Recently logged messages.
 #[derive(Default)]
 pub(super) struct LogThrottle(HashMap<(&'static str, String), (String, UnixMs)>);
 
 impl LogThrottle {
-    /// Whether `text` about `whom` is news: said for the first time, changed, or said long ago.
+    /// Whether `text` about `whom` is new, has changed, or is due to repeat.
     pub fn should_log(&mut self, about: &'static str, whom: &str, text: &str, now: UnixMs) -> bool {
         if self.0.len() >= THINGS_MAX {
             self.0.clear();
@@ -30,7 +30,7 @@ impl LogThrottle {
         true
     }
 
-    /// It is over: what comes next is news.
+    /// Clears the entry, so that the next message is logged.
     pub fn over(&mut self, about: &'static str, whom: &str) -> bool {
         self.0.remove(&(about, whom.to_owned())).is_some()
     }

@@ -1,24 +1,23 @@
-//! The control plane: the swarm, and what the node makes of what it hears.
+//! The control plane: the libp2p swarm and membership gossip.
 //!
-//! One task owns the swarm and [`Members`](members::Members), and waits for one event at a time: something from
-//! the swarm, a greeting, word of the link, an errand carried out, a tick. Decisions are those of
-//! `proto::members`; here is only what carries them out. The task waits for nobody: what it needs of the link
-//! goes out as an [`Probe`] and comes back as an event.
+//! One task owns the swarm and [`Members`](members::Members), and handles one event at a time. `proto::members`
+//! decides, and this module does the I/O. The task never blocks on a peer: it sends a [`Probe`] to the link and gets
+//! the result as an event.
 //!
-//! Edges: who is behind a greeting was checked by the link before it comes here; the swarm lets in only who
-//! greeted, or whose ticket was seen and checked. Nothing of a stranger is read.
+//! The link authenticates greetings before they arrive here. The swarm admits only nodes that greeted or whose ticket
+//! was verified, and reads nothing from others.
 //!
 //! | file | what it is for |
 //! | --- | --- |
 //! | `task` | the task: one event, its handling, the outputs |
-//! | `swarm` | what the swarm is made of, and where it listens |
-//! | `validation` | which gossip is believed |
+//! | `swarm` | swarm construction and listener |
+//! | `validation` | message validation |
 //! | `ticket_cache` | tickets, checked once |
-//! | `flood` | how fast others may speak |
+//! | `flood` | rate limits and bans |
 //! | `seeds` | the peers the operator named |
 //! | `peer_manager` | whom to greet and dial, and when |
-//! | `probes` | what is asked of the link |
-//! | `log_throttle` | logs, in bounds |
+//! | `probes` | requests to the link |
+//! | `log_throttle` | throttling of repeated log messages |
 
 mod flood;
 mod log_throttle;
@@ -59,46 +58,41 @@ use self::metrics::Counters;
 pub use self::{settings::Settings, task::Task};
 use crate::identity::Identity;
 
-/// Nodes that are looked for at a time because something waits for them.
+/// The most nodes probed at once on behalf of [`Gossip::seek`].
 const MISSED_MAX: usize = 64;
 
-/// What the node says of itself, asked for at every heartbeat.
+/// The node's own state, sampled at every heartbeat.
 #[derive(Clone, Debug, Default)]
 pub struct Local {
-    /// Its load.
     pub load: Load,
-    /// Its health.
     pub health: Health,
     /// How far it has applied each log.
     pub versions: Versions,
-    /// What its clients ask for most.
+    /// Its most requested keys.
     pub hot: Vec<Key>,
-    /// How its routes stand.
     pub routes: RouteStatus,
     /// Where clients of the PoP go when it sheds them.
     pub failover_pops: Vec<FailoverTarget>,
 }
 
-/// What gossip needs of the link, carried out by who wires the two.
+/// A request from gossip to the link.
 pub enum Probe {
     /// Greet whoever is at this address.
     Greet {
-        /// Where.
         address: SocketAddr,
-        /// Who should be there.
+        /// The node expected at that address.
         expected: Option<NodeId>,
-        /// What it said, or why there was no greeting.
+        /// The peer's greeting, or the error.
         reply: oneshot::Sender<Result<VerifiedHello, String>>,
     },
-    /// Ask a node whether it is there, by itself or through another.
+    /// Ping a node, directly or through another.
     Ping {
-        /// The node in question.
         target: NodeId,
-        /// Whom to ask about it; itself when none.
+        /// The intermediary; `None` for a direct ping.
         via: Option<(NodeId, Addresses)>,
-        /// Where the node in question is.
+        /// The target's addresses.
         addresses: Addresses,
-        /// Whether it answered, and how long that took. Dropped when nobody was asked.
+        /// The round-trip time, or `None` on failure. Dropped if no ping was sent.
         reply: oneshot::Sender<Option<Duration>>,
     },
 }
@@ -106,18 +100,15 @@ pub enum Probe {
 /// A checked greeting.
 #[derive(Clone, Debug)]
 pub struct VerifiedHello {
-    /// Who greeted.
     pub from: NodeId,
-    /// What it said.
     pub hello: wire::Hello,
 }
 
-/// What the link learnt about a peer, in a word.
+/// The outcome of a link request to a peer.
 #[derive(Clone, Copy, Debug)]
 pub struct LinkUpdate {
-    /// The peer.
     pub peer: NodeId,
-    /// The time until it took a question on; none when it failed.
+    /// The time until the peer accepted the request; `None` on failure.
     pub took: Option<Duration>,
 }
 
@@ -127,9 +118,9 @@ pub struct Channels {
     pub greetings: mpsc::Receiver<VerifiedHello>,
     /// What the link learns about peers.
     pub link_news: mpsc::Receiver<LinkUpdate>,
-    /// What gossip needs of the link.
+    /// Requests to the link.
     pub probes: mpsc::Sender<Probe>,
-    /// What this node says when it greets; kept up to date here.
+    /// This node's greeting, which gossip keeps current.
     pub hello: watch::Sender<Arc<wire::Hello>>,
 }
 
@@ -152,13 +143,8 @@ pub struct Gossip {
 pub enum GossipError {
     /// The swarm cannot listen.
     #[error("the node cannot listen for the mesh on {address}: {detail}")]
-    Listen {
-        /// Where.
-        address: SocketAddr,
-        /// Why.
-        detail: String,
-    },
-    /// No node would let this one in.
+    Listen { address: SocketAddr, detail: String },
+    /// This node's own ticket is invalid.
     #[error("this node's own ticket is invalid: {0}")]
     Ticket(#[from] TicketError),
     /// The swarm cannot be made.
@@ -180,25 +166,24 @@ impl Gossip {
         Ok((gossip, task))
     }
 
-    /// The next heartbeat is due at once: what the node says of itself is something that others act on.
+    /// Sends the next heartbeat immediately, for changes that other nodes act on.
     pub fn heartbeat_now(&self) {
         self.heartbeat_now.store(true, Relaxed);
     }
 
-    /// Shows this ticket from now on; one of the same node and place, that was checked.
+    /// Switches to a renewed ticket, which must be verified and name the same node and PoP.
     pub fn renew_ticket(&self, ticket: Ticket) {
         *self.renewed.lock() = Some(ticket);
     }
 
-    /// Something waits for these nodes: whether they are there is found out, if nobody tells of them. To be called
-    /// again while it waits.
+    /// Probes these nodes if there is no recent news of them. Call it repeatedly while waiting for them.
     pub fn seek(&self, nodes: &[NodeId]) {
         let mut missed = self.missed.lock();
         let room = MISSED_MAX.saturating_sub(missed.len());
         missed.extend(nodes.iter().take(room));
     }
 
-    /// The mesh as it is seen from here, whenever that changes.
+    /// Subscribes to this node's view of the mesh.
     pub fn view(&self) -> watch::Receiver<Arc<View>> {
         self.view.clone()
     }

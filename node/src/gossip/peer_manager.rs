@@ -1,9 +1,8 @@
-//! Ties to other nodes: whom to greet over the link, whom to dial in the swarm, and when.
+//! Decides which peers to greet over the link and dial in the swarm, and when.
 //!
-//! The swarm lets in only who is known, so a tie is made in two steps: a greeting over the link, by which each
-//! side learns of the other, then the dial. Of two nodes that want each other the one with the lower id
-//! begins; the other waits for [`grace_ms`](PeerManager::new) and then does the same, for the way may be open in its
-//! direction only. A tie that broke is made anew from the greeting on, for the other may have lost its memory.
+//! The swarm admits only known nodes, so connecting takes a greeting over the link and then a dial. The node with the
+//! lower id starts. The other tries after [`grace_ms`](PeerManager::new), since the path may be open in only one
+//! direction. Reconnecting starts with a new greeting, since the peer may have restarted.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -12,23 +11,22 @@ use std::{
 
 use starling_proto::{NodeId, UnixMs};
 
-/// Between two tries at first; doubled at each failure.
+/// The initial retry delay. It doubles with each failure.
 const RETRY_MIN_MS: u64 = 100;
 
-/// Between two tries at most.
 const RETRY_MAX_MS: u64 = 2_000;
 
 /// A connection that ended sooner was refused by the other side.
 const REFUSED_WITHIN_MS: u64 = 1_000;
 
-/// The next step of a tie.
+/// The next step in connecting to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Greet(NodeId, SocketAddr),
     Dial(NodeId, SocketAddr),
 }
 
-/// All ties, wanted and had.
+/// All wanted and connected peers.
 pub(super) struct PeerManager {
     me: NodeId,
     grace_ms: u64,
@@ -37,11 +35,11 @@ pub(super) struct PeerManager {
 
 #[derive(Default)]
 struct Peer {
-    /// Where it is; none when it is not wanted.
+    /// The peer's address; `None` if no connection is wanted.
     wanted: Option<SocketAddr>,
-    /// A greeting or dial is under way.
+    /// A greeting or dial is in progress.
     is_busy: bool,
-    /// It knows this node since the tie broke last.
+    /// Greetings were exchanged since the last disconnect.
     is_greeted: bool,
     connected_ms: Option<UnixMs>,
     failures: u32,
@@ -58,12 +56,12 @@ impl Peer {
 }
 
 impl PeerManager {
-    /// No ties yet. `grace_ms` is how long the node with the higher id waits for the other to begin.
+    /// `grace_ms` is how long the node with the higher id waits for the other to start.
     pub fn new(me: NodeId, grace_ms: u64) -> Self {
         Self { me, grace_ms, peers: HashMap::new() }
     }
 
-    /// These are wanted from now on beside those that are connected, and no others.
+    /// Replaces the set of wanted peers. Connected peers stay.
     pub fn want(&mut self, wanted: &[(NodeId, SocketAddr)], now: UnixMs) {
         let all: HashSet<_> = wanted.iter().map(|(node, _)| *node).collect();
         for (node, peer) in &mut self.peers {
@@ -81,7 +79,7 @@ impl PeerManager {
         self.peers.retain(|_, peer| peer.wanted.is_some() || peer.connected_ms.is_some() || peer.is_busy);
     }
 
-    /// What to do now, at most `room` steps; each is busy until its outcome is told.
+    /// Returns up to `room` due steps. Each peer is busy until its outcome is reported.
     pub fn due(&mut self, room: usize, now: UnixMs) -> Vec<Step> {
         let mut due = Vec::new();
         for (node, peer) in &mut self.peers {
@@ -124,7 +122,7 @@ impl PeerManager {
         peer.connected_ms.get_or_insert(now);
     }
 
-    /// The swarm's last connection to it is gone. Whether it was refused, rather than lost.
+    /// Records that the last connection closed. Returns whether it was refused rather than lost.
     pub fn closed(&mut self, node: NodeId, now: UnixMs) -> bool {
         let Some(peer) = self.peers.get_mut(&node) else { return false };
         let since = peer.connected_ms.take().unwrap_or(now);
@@ -136,18 +134,16 @@ impl PeerManager {
         is_refused
     }
 
-    /// Whether a greeting or dial is under way.
+    /// Whether a greeting or dial is in progress.
     pub fn is_busy(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.is_busy)
     }
 
-    /// Those the swarm has a connection to.
     pub fn all_connected(&self) -> BTreeSet<NodeId> {
         let connected = self.peers.iter().filter(|(_, peer)| peer.connected_ms.is_some());
         connected.map(|(node, _)| *node).collect()
     }
 
-    /// Whether the swarm has a connection to it.
     pub fn is_connected(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.connected_ms.is_some())
     }

@@ -1,4 +1,4 @@
-//! What is asked of the link, and waited for without ever holding up the task.
+//! Non-blocking requests from gossip to the link.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -8,22 +8,20 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{Probe, VerifiedHello, seeds};
 
-/// Errands under way at most. Beyond, new ones are refused; who wants them tries again later.
+/// Concurrent probes. Further ones are refused, and the caller retries later.
 const UNDER_WAY_MAX: usize = 128;
 
-/// An errand that takes longer has failed.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// For whose sake an address is greeted.
+/// Why an address is greeted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum DialReason {
-    /// The peer that the operator named; its place in the list.
+    /// A configured seed, by index.
     Seed(usize),
     /// A node that is wanted as a neighbour.
     Peer(NodeId),
 }
 
-/// An errand that was carried out.
 pub(super) enum ProbeResult {
     Resolved {
         seed: usize,
@@ -39,11 +37,11 @@ pub(super) enum ProbeResult {
         via: Option<NodeId>,
         took: Option<Duration>,
     },
-    /// Nobody was asked: that says nothing of the target.
+    /// No ping was sent, so nothing is known about the target.
     Unsent,
 }
 
-/// The errands under way.
+/// The probes in flight.
 pub(super) struct Probes {
     to_link: mpsc::Sender<Probe>,
     under_way: FuturesUnordered<BoxFuture<'static, ProbeResult>>,
@@ -69,7 +67,7 @@ impl Probes {
         self.under_way.push(found.boxed());
     }
 
-    /// Has an address greeted; whether that could be begun.
+    /// Starts a greeting. Returns whether it started.
     pub fn greet(&mut self, reason: DialReason, address: SocketAddr) -> bool {
         let expected = match reason {
             DialReason::Peer(node) => Some(node),
@@ -87,7 +85,7 @@ impl Probes {
         self.begin(Probe::Greet { address, expected, reply }, done.boxed())
     }
 
-    /// Has a node probed; whether that could be begun.
+    /// Starts a ping. Returns whether it started.
     pub fn probe(&mut self, target: NodeId, addresses: Addresses, via: Option<(NodeId, Addresses)>) -> bool {
         let (reply, replied) = oneshot::channel();
         let through = via.map(|(node, _)| node);
@@ -109,7 +107,7 @@ impl Probes {
         begun
     }
 
-    /// The next errand that was carried out; waits forever while none is under way.
+    /// Waits for the next result, forever if no probe is in flight.
     pub async fn next(&mut self) -> ProbeResult {
         match self.under_way.next().await {
             Some(done) => done,

@@ -1,31 +1,30 @@
-//! The peers that the operator named: greeted until they answer, and again when who answered is lost.
+//! The configured seed peers. Each is greeted until it answers, and again if that node is lost.
 
 use std::net::SocketAddr;
 
 use starling_proto::{NodeId, UnixMs};
 
-/// Between two tries at first; doubled at each failure.
+/// The initial retry delay. It doubles with each failure.
 const RETRY_MIN_MS: u64 = 100;
 
-/// Between two tries at most, as long as this node is alone.
+/// The maximum retry delay while this node is alone.
 const RETRY_MAX_MS: u64 = 2_000;
 
-/// Between two tries at most, once it has company.
+/// The maximum retry delay once it has peers.
 const RETRY_IN_COMPANY_MAX_MS: u64 = 10_000;
 
-/// The named peers.
 pub(super) struct Seeds {
     me: NodeId,
     seeds: Vec<Seed>,
 }
 
 struct Seed {
-    /// As the operator wrote it.
+    /// The address as configured.
     name: String,
     is_asked: bool,
     failures: u32,
     next_ms: UnixMs,
-    /// Who answered there last.
+    /// The node that last answered there.
     found: Option<NodeId>,
 }
 
@@ -62,12 +61,12 @@ impl Seeds {
         due
     }
 
-    /// The address to greet of those behind its name: another one after each failure.
+    /// Picks one of the seed's addresses, rotating after each failure.
     pub fn pick(&self, index: usize, found: &[SocketAddr]) -> SocketAddr {
         found[self.seeds[index].failures as usize % found.len()]
     }
 
-    /// Somebody answered there. Whether that is this node itself.
+    /// Records a successful greeting. Returns whether the seed is this node itself.
     pub fn answered(&mut self, index: usize, by: NodeId, now: UnixMs) -> bool {
         let seed = &mut self.seeds[index];
         seed.is_asked = false;
@@ -78,7 +77,7 @@ impl Seeds {
         by == self.me
     }
 
-    /// Nobody answered there, or not as it should.
+    /// Records a failed greeting.
     pub fn failed(&mut self, index: usize, is_alone: bool, now: UnixMs) {
         let seed = &mut self.seeds[index];
         seed.is_asked = false;
@@ -87,7 +86,7 @@ impl Seeds {
         seed.failures += 1;
     }
 
-    /// As the operator wrote it.
+    /// Returns the seed's address as configured.
     pub fn name(&self, index: usize) -> &str {
         &self.seeds[index].name
     }

@@ -30,7 +30,7 @@ use super::{GossipError, Settings};
 /// Connections that one peer may hold: both sides may have dialled at once, and an old one may linger.
 const CONNECTIONS_PER_PEER_MAX: u32 = 4;
 
-/// Connections in their handshake, in each direction: what strangers can make this node hold.
+/// Pending handshakes in each direction. This bounds the state that unauthenticated peers can cause.
 const HANDSHAKES_MAX: u32 = 1_024;
 
 /// A handshake that takes longer is given up.
@@ -39,18 +39,18 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// What a gossipsub message has around its data: author, signature, topic, sequence number.
 const ENVELOPE_BYTES_MAX: usize = 4 << 10;
 
-/// Who is told which messages there are, and asks for those it lacks, names so many at most; others hear of the rest. A
-/// peer that is told more than it reads at once closes the stream, and after a few of them hears this node no more: the
-/// first release reads 16 KiB. An id has 46 bytes.
+/// The most message ids in one IHAVE; other peers get the rest. A peer closes the stream on an oversized control
+/// message, and after a few times stops receiving from this node. The first release reads 16 KiB, and an id has 46
+/// bytes.
 const IDS_MAX: usize = 300;
 
-/// What is read of such names at once.
+/// The size limit of received control messages.
 const CONTROL_BYTES_MAX: usize = 256 << 10;
 
-/// Peers speak on a handful of topics; more are not listened to.
+/// Peers need only a few topics. Further subscriptions are ignored.
 const TOPICS_PER_PEER_MAX: usize = 16;
 
-/// Remembers only the topics this node has itself: those of other PoPs are none of its business.
+/// Tracks subscriptions only to this node's own topics.
 type OwnTopics = MaxCountSubscriptionFilter<WhitelistSubscriptionFilter>;
 
 /// What runs on every connection.
@@ -81,14 +81,14 @@ impl Topics {
     }
 }
 
-/// A swarm that listens nowhere yet and lets nobody in.
+/// Builds a swarm with no listener and an empty allow list.
 pub(super) fn build(
     keypair: &Keypair,
     topics: &Topics,
     settings: &Settings,
 ) -> Result<Swarm<Behaviour>, GossipError> {
     let behaviour = behaviour(keypair, topics, settings).map_err(GossipError::Swarm)?;
-    // The dead are found out by `Members`; this only frees what they held, and notices a path that broke.
+    // `Members` detects failures. This timeout only frees resources and notices broken paths.
     let idle_ms = settings.members.dead_after_ms.clamp(2_000, 30_000);
     let swarm = SwarmBuilder::with_existing_identity(keypair.clone())
         .with_tokio()
@@ -103,7 +103,7 @@ pub(super) fn build(
         })
         .with_behaviour(|_| behaviour)
         .map_err(|error| GossipError::Swarm(error.to_string()))?
-        // Connections are kept, busy or not: this room alone decides which there are.
+        // Idle connections stay open, because this module decides when to close them.
         .with_swarm_config(|swarm| {
             swarm.with_idle_connection_timeout(Duration::from_secs(u64::from(u32::MAX)))
         })
@@ -118,7 +118,7 @@ fn behaviour(keypair: &Keypair, topics: &Topics, settings: &Settings) -> Result<
         .with_max_pending_outgoing(Some(HANDSHAKES_MAX))
         .with_max_established(Some(connections_max))
         .with_max_established_per_peer(Some(CONNECTIONS_PER_PEER_MAX));
-    // Only admitted peers ask, and they have all addresses from greetings: none are told here.
+    // Peers learn addresses from greetings, so identify sends none.
     let identify = identify::Config::new("/starling/1".to_owned(), keypair.public())
         .with_agent_version(format!("starling/{}", env!("CARGO_PKG_VERSION")))
         .with_hide_listen_addrs(true)
@@ -159,8 +159,8 @@ fn config(heartbeat_ms: u64) -> Result<gossipsub::Config, String> {
         .validate_messages()
         .message_id_fn(message_id)
         .max_transmit_size(wire::Gossip::BYTES_MAX + ENVELOPE_BYTES_MAX)
-        // A heartbeat goes to every neighbour at once, and again over the mesh of the topic: the way through
-        // others is what tells a lossy path from a dead node. A PoP is small enough for both.
+        // A heartbeat goes directly to every neighbour, and again over the topic mesh. The indirect copy distinguishes
+        // a lossy path from a dead node. A PoP is small enough for both.
         .flood_publish(true)
         .heartbeat_initial_delay(Duration::from_millis(heartbeat_ms / 2))
         .heartbeat_interval(Duration::from_millis(heartbeat_ms))
@@ -173,8 +173,8 @@ fn config(heartbeat_ms: u64) -> Result<gossipsub::Config, String> {
         .map_err(|error| error.to_string())
 }
 
-/// Only what cannot happen to an honest node counts against a peer: messages that every node must reject.
-/// How quiet it is, or from where, does not: PoPs are small, quiet, and often behind one address.
+/// Only invalid messages lower a peer's score. Low activity and shared addresses do not, because PoPs are small, quiet
+/// and often behind one address.
 fn score(topics: &Topics) -> PeerScoreParams {
     let topic = TopicScoreParams {
         topic_weight: 1.0,
@@ -240,8 +240,8 @@ mod tests {
 
     use super::*;
 
-    /// In a PoP of more than 113 nodes the names of three heartbeats were longer than what a peer reads at once: it
-    /// closed the streams, and neighbours took each other for dead.
+    /// Regression: in a PoP of more than 113 nodes, the ids of three heartbeat rounds exceeded a peer's read limit.
+    /// Streams closed, and neighbours declared each other dead.
     #[test]
     fn however_many_messages_there_are_a_peer_reads_the_names_it_is_told() {
         const FIRST_RELEASE_READS: usize = 16 << 10;

@@ -1,4 +1,4 @@
-//! Whose word counts: tickets, checked once and remembered until they expire.
+//! Caches verified tickets until they expire.
 
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
@@ -10,7 +10,6 @@ use starling_proto::{
 
 use crate::identity::Identity;
 
-/// Remembers the tickets that were found good.
 pub(super) struct TicketCache {
     identity: Arc<Identity>,
     /// Tickets remembered at most.
@@ -18,10 +17,10 @@ pub(super) struct TicketCache {
     good: HashMap<NodeId, VerifiedTicket>,
 }
 
-/// A ticket that was found good. Another ticket of the same node is checked anew.
+/// A different ticket for the same node is verified again.
 struct VerifiedTicket {
     ticket: Ticket,
-    /// An open mesh looks at it.
+    /// In an open mesh, admission depends on the address.
     ip: IpAddr,
 }
 
@@ -45,7 +44,7 @@ impl TicketCache {
     }
 
     fn remember(&mut self, node: NodeId, ticket: &Ticket, ip: IpAddr) {
-        // Somebody may still show the one before.
+        // Peers may still relay the previous ticket.
         let expires_ms = |ticket: &Ticket| ticket.claim.expires_ms;
         if self.good.get(&node).is_some_and(|good| expires_ms(&good.ticket) > expires_ms(ticket)) {
             return;
@@ -55,8 +54,8 @@ impl TicketCache {
         }
     }
 
-    /// Those entries whose tickets are still good. The first that was never good ends it: no honest node tells of
-    /// such, and each costs a signature to check.
+    /// Keeps entries with unexpired tickets. Fails at the first invalid one, since honest nodes send none and each
+    /// costs a signature check.
     pub fn sift(&mut self, entries: Vec<RosterEntry>, now: UnixMs) -> Result<Vec<RosterEntry>, TicketError> {
         let mut good = Vec::with_capacity(entries.len());
         for entry in entries {
@@ -69,7 +68,7 @@ impl TicketCache {
         Ok(good)
     }
 
-    /// What is claimed, and proven, of a node.
+    /// Returns the node's verified claim.
     pub fn claim(&self, node: NodeId) -> Option<&Claim> {
         self.good.get(&node).map(|good| &good.ticket.claim)
     }
@@ -85,7 +84,6 @@ impl TicketCache {
         expired.map(|(node, good)| (node, good.ticket.claim.name)).collect()
     }
 
-    /// Forgets a node.
     pub fn forget(&mut self, node: NodeId) {
         self.good.remove(&node);
     }

@@ -1,7 +1,7 @@
-//! Which gossip is believed.
+//! Gossip message validation.
 //!
-//! The swarm has checked that a message is signed by its author. Here it is checked that the author belongs to
-//! the mesh, and speaks of what is its own: a node of itself, a PoP's node of that PoP.
+//! The swarm has verified the author's signature. This module checks that the author belongs to the mesh, and reports
+//! only on itself or its own PoP.
 
 use libp2p::gossipsub::{self, MessageAcceptance, TopicHash};
 use starling_proto::{
@@ -13,10 +13,10 @@ use starling_proto::{
 
 use super::{flood::FloodControl, ticket_cache::TicketCache};
 
-/// Why a message is not believed, or not passed on.
+/// Why a message is not accepted or relayed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Rejection {
-    /// Its author is no node.
+    /// The author is not a valid node id.
     #[error("its author is not a node")]
     NoNode,
     /// Its author sends more than it may.
@@ -34,7 +34,7 @@ pub(super) enum Rejection {
     /// Its author does not belong here.
     #[error("its author is not admitted: {0}")]
     Ticket(#[from] TicketError),
-    /// More nodes than a PoP may tell of.
+    /// The roster is too long.
     #[error("its roster is too long")]
     Roster,
     /// A summary by a node that is not known yet.
@@ -43,8 +43,8 @@ pub(super) enum Rejection {
 }
 
 impl Rejection {
-    /// What becomes of the message. Only what every honest node refuses counts against the one who passed it
-    /// on: clocks, versions and knowledge differ between nodes.
+    /// Penalises the relaying peer only for messages that every honest node rejects, since clocks, versions and
+    /// knowledge differ.
     pub fn acceptance(&self) -> MessageAcceptance {
         match self {
             Self::TooMany | Self::Unknown | Self::Wire(WireError::Version { .. }) => {
@@ -56,7 +56,6 @@ impl Rejection {
     }
 }
 
-/// What is believed.
 pub(super) enum ValidMessage {
     /// A heartbeat of a node of this PoP.
     State(Box<NodeState>),
@@ -64,7 +63,6 @@ pub(super) enum ValidMessage {
     Summary(NodeId, Box<PopSummary>),
 }
 
-/// Checks a message.
 pub(super) struct MessageValidator {
     pub home: Claim,
     pub pop: TopicHash,
@@ -72,7 +70,7 @@ pub(super) struct MessageValidator {
 }
 
 impl MessageValidator {
-    /// Whether `message` is believed. Its author's rate is looked at before anything is read.
+    /// Validates `message`. The author's rate is checked before decoding.
     pub fn validate(
         &self,
         message: &gossipsub::Message,
@@ -94,7 +92,7 @@ impl MessageValidator {
                 if summary.roster.len() > members::ROSTER_MAX {
                     return Err(Rejection::Roster);
                 }
-                // The author first: what a stranger lists is not looked at.
+                // Verify the author before any other roster entry.
                 let is_of_author = |entry: &&RosterEntry| entry.profile.ticket.claim.node == author;
                 if tickets.claim(author).is_none()
                     && let Some(own) = summary.roster.iter().find(is_of_author)

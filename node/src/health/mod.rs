@@ -43,7 +43,6 @@ pub struct NodeStats {
     pub ending: watch::Receiver<bool>,
     /// How far it trusts what is stored.
     pub trust: Trust,
-    /// The node's clock.
     pub clock: Clock,
     /// How long a request waits.
     pub queue_delay: QueueDelay,

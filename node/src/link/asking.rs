@@ -38,7 +38,6 @@ pub struct Asked {
 
 /// An answer.
 pub struct Answered {
-    /// Its head.
     pub head: wire::Answer,
     /// Its body.
     pub body: Body,

@@ -30,7 +30,6 @@ pub struct Incoming {
 /// What the link learnt about a peer, for who watches its health.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The peer.
     pub peer: NodeId,
     /// How it went: the time until it took the question on, or what went wrong. A refusal is a sign of life and
     /// reported as the former.
@@ -54,7 +53,6 @@ pub struct Greeting {
     pub from: NodeId,
     /// Where the connection came from or went to.
     pub address: SocketAddr,
-    /// What it said.
     pub hello: wire::Hello,
 }
 

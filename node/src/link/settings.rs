@@ -103,7 +103,6 @@ pub enum LinkError {
     /// A listener cannot be had.
     #[error("cannot listen for peers on {address}: {source}")]
     Listen {
-        /// Where.
         address: SocketAddr,
         /// Why.
         source: std::io::Error,

@@ -1,5 +1,5 @@
-//! The circuit breaker of one origin: after failures in a row it refuses for a while, then lets one request
-//! through to see. Pure: `now` is an argument.
+//! One origin's circuit breaker. After consecutive failures it rejects requests for a while, then admits one probe.
+//! Pure: `now` is an argument.
 //!
 //! ```text
 //!            failures in a row                 time over, one request
@@ -12,7 +12,6 @@
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Where a circuit stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Circuit {
     /// Requests pass.
@@ -22,10 +21,10 @@ pub(super) enum Circuit {
     },
     /// Requests are refused until then.
     Open {
-        /// When one request may try.
+        /// When a probe is admitted.
         until: Instant,
     },
-    /// One request is trying; others are refused.
+    /// A probe is running. Other requests are rejected.
     HalfOpen,
 }
 
@@ -43,16 +42,13 @@ impl Circuit {
 /// How a request may pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Admission {
-    /// As any other.
     Pass,
-    /// As the one that decides whether the circuit closes: its end must be reported with
-    /// [`Breaker::succeeded`], [`Breaker::failed`] or [`Breaker::abandoned`].
+    /// This request decides whether the circuit closes. Report its result with [`Breaker::succeeded`],
+    /// [`Breaker::failed`] or [`Breaker::abandoned`].
     Probe,
-    /// Not at all.
     Refused,
 }
 
-/// The breaker of one origin.
 #[derive(Debug)]
 pub(super) struct Breaker {
     circuit: Circuit,
@@ -66,7 +62,6 @@ impl Breaker {
         Self { circuit: Circuit::Closed { failures: 0 }, failures_max: failures_max.max(1), open_for }
     }
 
-    /// Where the circuit stands.
     pub(super) fn circuit(&self) -> Circuit {
         self.circuit
     }
@@ -80,7 +75,6 @@ impl Breaker {
         }
     }
 
-    /// Lets a request pass, or not.
     pub(super) fn admit(&mut self, now: Instant) -> Admission {
         match self.circuit {
             Circuit::Closed { .. } => Admission::Pass,
@@ -117,7 +111,7 @@ impl Breaker {
         }
     }
 
-    /// The request ended without telling anything of the origin (its client left): the next may probe.
+    /// The client left before there was a result, so the next request may probe.
     pub(super) fn abandoned(&mut self, admission: Admission, now: Instant) {
         if admission == Admission::Probe && self.circuit == Circuit::HalfOpen {
             self.circuit = Circuit::Open { until: now };

@@ -1,9 +1,9 @@
-//! The retry budget of a pool: requests earn retries, so that retries stay a fixed share of the load and an
-//! origin in trouble is not asked twice as often because it is in trouble.
+//! A pool's retry budget. Requests earn retries, so retries stay a fixed share of the load and cannot double it on a
+//! failing origin.
 
-/// What one retry costs; a request earns `percent` of it.
+/// The cost of one retry. A request earns `percent` of it.
 const RETRY_COST: u64 = 100;
-/// Retries that may be saved up: what a pool with little traffic has at hand.
+/// The bucket's capacity, which lets a pool with little traffic retry.
 const RETRIES_MAX: u64 = 10;
 
 /// A token bucket filled by requests.
@@ -20,7 +20,6 @@ impl Budget {
         Self { tokens, percent: u64::from(percent) }
     }
 
-    /// A request was made.
     pub(super) fn earn(&mut self) {
         self.tokens = (self.tokens + self.percent).min(RETRIES_MAX * RETRY_COST);
     }

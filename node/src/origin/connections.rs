@@ -1,6 +1,6 @@
-//! The connections of one origin: those that idle, those that HTTP/2 shares, and how a new one is made.
+//! One origin's connection pool: idle HTTP/1.1 connections, shared HTTP/2 ones, and connecting.
 //!
-//! The newest of the idle HTTP/1.1 connections is used first, so that the others can grow old and go.
+//! The newest idle HTTP/1.1 connection is used first, so that the others expire.
 
 use super::{
     dial::Dialer,
@@ -32,16 +32,16 @@ use tokio::{
 use tokio_rustls::client::TlsStream;
 use tokio_util::task::TaskTracker;
 
-/// Connections kept to one origin of which nobody uses any, of each version of HTTP.
+/// Limit on idle connections per origin and HTTP version.
 const IDLE_MAX: usize = 256;
 
-/// A connection's age is never allowed to be more, so that moments can be added up.
+/// Caps the connection age, so that `Instant` arithmetic cannot overflow.
 const AGE_LIMIT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
-/// The name that a connection was made for; none without TLS.
+/// A connection's SNI name; `None` without TLS.
 pub(super) type Name = Option<ServerName<'static>>;
 
-/// Where an origin's connections are kept and made. A connection serves requests for the name it was made for.
+/// An origin's connections. Each serves only requests for its SNI name.
 pub(super) struct Connections {
     pub(super) place: OriginUrl,
     dialer: Dialer,
@@ -61,7 +61,6 @@ pub(super) struct Connections {
     counters: Arc<Counters>,
 }
 
-/// Why there is no connection.
 pub(super) type ConnectError = (FetchErrorKind, Option<BoxError>);
 
 impl Connections {
@@ -90,8 +89,8 @@ impl Connections {
         }
     }
 
-    /// A connection to send one request on to `host`; where `after` is given, only one that was made after that
-    /// moment. `is_alone`: it is to be one of HTTP/1.1, which can go on in another protocol.
+    /// Gets a connection for one request to `host`. `after` requires one opened after that time. `is_alone` requires
+    /// HTTP/1.1, for an upgrade.
     pub(super) async fn take(
         &self,
         host: &Authority,
@@ -115,8 +114,7 @@ impl Connections {
         }
     }
 
-    /// Takes back a connection whose response has ended. One that was made for another protocol, to an origin that
-    /// speaks HTTP/2, is of no use to other requests.
+    /// Returns a connection to the pool. One that was opened for an upgrade to an HTTP/2 origin is dropped.
     pub(super) fn put_back(&self, connection: Http1, idle_max: Duration) {
         if !self.is_http1() {
             return;
@@ -130,7 +128,7 @@ impl Connections {
         }
     }
 
-    /// Closes what has idled too long or was closed by the origin. Called now and then.
+    /// Drops expired and closed connections. Called periodically.
     pub(super) fn prune(&self, now: Instant) {
         self.idle.lock().retain(|connection| !connection.is_over(now));
         let is_over = |since: Instant| now.saturating_duration_since(since) >= self.keep_alive;
@@ -139,7 +137,7 @@ impl Connections {
             .retain(|shared| self.takes_requests(shared, now) && !shared.idle_since().is_some_and(is_over));
     }
 
-    /// HTTP/1.1 connections that idle.
+    /// The number of idle HTTP/1.1 connections.
     pub(super) fn idle(&self) -> usize {
         self.idle.lock().len()
     }
@@ -187,7 +185,7 @@ impl Connections {
         if let Some(stream) = self.take_shared(&name, after) {
             return Ok(stream);
         }
-        // Who waited may have learned that there is nothing to share.
+        // The origin may have turned out to lack HTTP/2 during the wait.
         if self.speaks_http1.load(Relaxed) {
             drop(turn);
         }
@@ -227,7 +225,7 @@ impl Connections {
         dialed.map_err(|error| (FetchErrorKind::Connect, Some(error.into())))
     }
 
-    /// Asks for `name`, and, of a server that will not speak for it, for the name in the origin's URL.
+    /// Handshakes with SNI `name`. If the server rejects it, retries with the name in the origin's URL.
     async fn secure(
         &self,
         tls: &Tls,
@@ -243,7 +241,7 @@ impl Connections {
         connector.connect(own.clone(), self.dial().await?).await.map_err(|_| error)
     }
 
-    /// Lets others share a connection. Of those that nobody uses the one that idles longest makes room.
+    /// Adds a shared connection. At the limit, evicts the one that has been idle longest.
     fn keep(&self, shared: Arc<Shared>) {
         let mut all = self.shared.lock();
         all.push(shared);
@@ -257,7 +255,7 @@ impl Connections {
     }
 }
 
-/// A connection that has been opened, and what is to be known of it.
+/// A newly opened connection and its parameters.
 pub(super) struct NewConnection {
     pub(super) io: Stream,
     pub(super) name: Name,
@@ -265,7 +263,7 @@ pub(super) struct NewConnection {
     pub(super) head_bytes_max: usize,
 }
 
-/// A turn at making a connection for one name, forgotten with the last who waits for it.
+/// Serialises connecting for one name. The last holder removes it from the table.
 struct ConnectLock<'a> {
     connections: &'a Connections,
     name: &'a Name,

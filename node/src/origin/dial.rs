@@ -1,5 +1,5 @@
-//! Opening a TCP connection: addresses of both families, raced with a small head start for the one before
-//! (RFC 8305). The name is resolved anew for each connection, so that a change of DNS is followed.
+//! Opens TCP connections with Happy Eyeballs (RFC 8305). The name is resolved for each connection, so DNS changes take
+//! effect.
 
 use parking_lot::Mutex;
 use std::{io, net::SocketAddr, time::Duration};
@@ -9,7 +9,7 @@ use tokio::{
     time::timeout,
 };
 
-/// How long an attempt is alone before the next address is tried beside it (RFC 8305 section 5).
+/// The connection attempt delay (RFC 8305 section 5).
 const HEAD_START: Duration = Duration::from_millis(250);
 /// Addresses tried for one connection.
 const ADDRESSES_MAX: usize = 16;
@@ -17,8 +17,8 @@ const ADDRESSES_MAX: usize = 16;
 /// Connects to one name, and remembers its addresses.
 #[derive(Default)]
 pub(super) struct Dialer {
-    /// What the name last stood for. Used while it cannot be resolved (RFC 8767): connections are renewed all the
-    /// time, and a resolver that is away for a while is no reason to lose the origin.
+    /// The last resolved addresses. They are used while resolution fails (RFC 8767), so that a resolver outage does not
+    /// cut off the origin.
     known: Mutex<Vec<SocketAddr>>,
 }
 
@@ -113,7 +113,7 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let address = listener.local_addr().expect("bound");
         let dialer = Dialer { known: Mutex::new(vec![address]) };
-        // Such a name is refused before anybody is asked for it.
+        // This name fails without a DNS query.
         dialer.dial("no\0name", address.port()).await.expect("connected");
     }
 

@@ -2,23 +2,19 @@
 
 use std::sync::Arc;
 
-/// An error of a body, of whatever type.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Why no response, or only part of one, came from an origin.
 #[derive(Debug, thiserror::Error)]
 #[error("origin {origin}: {kind}")]
 pub struct FetchError {
-    /// What happened.
     pub kind: FetchErrorKind,
     /// The origin that was asked last; empty when none was.
     pub origin: Arc<str>,
-    /// What the layer below said.
     #[source]
     pub source: Option<BoxError>,
 }
 
-/// What happened to a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum FetchErrorKind {
     /// The pool has no origins.
@@ -30,7 +26,7 @@ pub enum FetchErrorKind {
     /// Too many requests wait for this origin.
     #[error("too many requests are waiting")]
     QueueFull,
-    /// No place became free in time.
+    /// No permit became free in time.
     #[error("the request timed out in the queue")]
     QueueTimeout,
     /// The name was not resolved, or no address accepted the connection.
@@ -51,7 +47,7 @@ pub enum FetchErrorKind {
     /// The connection ended before the response did.
     #[error("the connection ended early")]
     Reset,
-    /// The response is malformed, or might be read in two ways.
+    /// The response is malformed or ambiguous.
     #[error("bad response: {0}")]
     BadResponse(BadResponse),
     /// The client's request body failed, stalled, or did not have the length it announced.
@@ -62,7 +58,6 @@ pub enum FetchErrorKind {
     BadRequest,
 }
 
-/// What is wrong with a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum BadResponse {
     /// The message does not parse.
@@ -83,7 +78,7 @@ pub enum BadResponse {
     /// A 304 to a request that set no condition.
     #[error("the origin sent 304 to an unconditional request")]
     NotModified,
-    /// A protocol switch that nobody asked for.
+    /// An unrequested protocol switch.
     #[error("the origin switched protocols unexpectedly")]
     Upgrade,
 }
@@ -111,7 +106,7 @@ impl FetchErrorKind {
         Self::NAMES[self.index()]
     }
 
-    /// The place of this kind in a table of counters.
+    /// This kind's index in a table of counters.
     pub fn index(self) -> usize {
         match self {
             Self::NoHealthyOrigin => 0,
@@ -130,8 +125,8 @@ impl FetchErrorKind {
         }
     }
 
-    /// Whether this speaks against the origin's ability to serve. A bad response does not: a URL that always
-    /// gets one must not close the way to all others.
+    /// Whether this counts against the origin's circuit. A bad response does not, so that one broken URL cannot block
+    /// all others.
     pub(super) fn is_failing_origin(self) -> bool {
         use FetchErrorKind::{BodyIdleTimeout, Connect, ConnectTimeout, HeadTimeout, Reset, Tls};
         matches!(self, Connect | Tls | ConnectTimeout | HeadTimeout | BodyIdleTimeout | Reset)
@@ -148,7 +143,7 @@ impl FetchError {
         self.kind.as_str()
     }
 
-    /// What happened, down to what the lowest layer said.
+    /// The message with its whole chain of sources.
     pub fn cause(&self) -> String {
         let mut text = self.kind.to_string();
         let mut cause = self.source.as_deref().map(|error| error as &dyn std::error::Error);
@@ -163,13 +158,11 @@ impl FetchError {
         text
     }
 
-    /// Whether time ran out.
     pub fn is_timeout(&self) -> bool {
         use FetchErrorKind::{BodyIdleTimeout, ConnectTimeout, HeadTimeout, QueueTimeout};
         matches!(self.kind, QueueTimeout | ConnectTimeout | HeadTimeout | BodyIdleTimeout)
     }
 
-    /// Whether the client, not the origin, is at fault.
     pub fn is_clients_fault(&self) -> bool {
         matches!(self.kind, FetchErrorKind::RequestBody | FetchErrorKind::BadRequest)
     }
@@ -178,13 +171,10 @@ impl FetchError {
 /// Why a pool could not be built from its settings.
 #[derive(Debug, thiserror::Error)]
 pub enum PoolError {
-    /// An origin's URL is not one.
     #[error("origin `{0}` is not http://host[:port][/path] (or https://, or h2c://)")]
     Url(String),
-    /// The Host to send is not a host.
     #[error("host_header `{0}` is not a host")]
     HostHeader(String),
-    /// The name to ask for is not one.
     #[error("sni `{0}` is not the name of a host")]
     Sni(String),
     /// The path of the health checks cannot be sent.
@@ -192,12 +182,7 @@ pub enum PoolError {
     HealthPath(String),
     /// The file of certificates to trust cannot be used.
     #[error("ca_file {path}: {why}")]
-    CaFile {
-        /// The file.
-        path: String,
-        /// What is wrong with it.
-        why: String,
-    },
+    CaFile { path: String, why: String },
     /// TLS cannot be set up.
     #[error("TLS: {0}")]
     Tls(#[from] rustls::Error),

@@ -1,4 +1,4 @@
-//! One request and its answer on one connection, whichever version of HTTP that speaks.
+//! One request and response on a connection of either HTTP version.
 
 use super::{
     error::{BadResponse, BoxError, FetchErrorKind},
@@ -16,26 +16,24 @@ use hyper::ext::on_informational;
 use std::{error::Error, io};
 use tokio::sync::mpsc;
 
-/// A way to send one request.
+/// A connection or stream for one request.
 pub(super) enum Connection {
-    /// Alone on its connection.
     Http1(Http1),
-    /// As one stream of many.
     Http2(Http2),
 }
 
 /// How much of a failed request may have reached the origin, and what came of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SendState {
-    /// No byte of it, or the origin ended the connection in good order before it looked at it.
+    /// Nothing was sent, or the origin closed gracefully without processing the request.
     Unsent,
-    /// The origin did nothing with it, and ended the connection in trouble.
+    /// The origin did not process the request, and closed with an error.
     Dropped,
-    /// The origin says that it did nothing with it.
+    /// The origin refused the request without processing it.
     Refused,
-    /// It may have acted on it; the connection ended without a byte of an answer.
+    /// The origin may have processed the request. The connection ended before any response byte.
     Unanswered,
-    /// It may have acted on it.
+    /// The origin may have processed the request.
     Sent,
 }
 
@@ -110,7 +108,7 @@ impl Connection {
                     FailureKind::Unprocessed if body.is_some() => (FetchErrorKind::Reset, SendState::Unsent),
                     FailureKind::Dropped if body.is_some() => (FetchErrorKind::Reset, SendState::Dropped),
                     FailureKind::Refused if body.is_some() => (FetchErrorKind::Reset, SendState::Refused),
-                    // What is too long to be kept cannot be sent again either way.
+                    // A body too long to buffer cannot be replayed in any of these cases.
                     FailureKind::Unprocessed | FailureKind::Dropped | FailureKind::Lost => {
                         (FetchErrorKind::Reset, SendState::Unanswered)
                     }
@@ -127,14 +125,12 @@ impl Connection {
 
 /// The body of a response.
 pub(super) enum Incoming {
-    /// Of an HTTP/1.1 connection.
     Http1(hyper::body::Incoming),
-    /// Of an HTTP/2 stream.
     Http2(Reader),
 }
 
 impl Incoming {
-    /// The next bytes, or the trailers; none at the end. May be dropped and called again without loss.
+    /// The next bytes or the trailers; `None` at the end. Cancel-safe.
     pub(super) async fn frame(&mut self) -> Option<Result<Frame<Bytes>, (FetchErrorKind, BoxError)>> {
         match self {
             Self::Http1(body) => body.frame().await.map(|f| f.map_err(|e| (kind(&e), e.into()))),
@@ -142,7 +138,6 @@ impl Incoming {
         }
     }
 
-    /// Whether nothing more is to come.
     pub(super) fn is_end_stream(&self) -> bool {
         match self {
             Self::Http1(body) => body.is_end_stream(),
@@ -151,7 +146,7 @@ impl Incoming {
     }
 }
 
-/// What an error of the HTTP/1.1 library means.
+/// Classifies a hyper error.
 pub(super) fn kind(error: &hyper::Error) -> FetchErrorKind {
     if error.is_parse_too_large() {
         return FetchErrorKind::BadResponse(BadResponse::HeadTooLarge);

@@ -1,7 +1,7 @@
-//! What is believed of a response head. Pure.
+//! Validates the framing of a response head. Pure.
 //!
-//! A response whose end another parser might place elsewhere is refused, whatever the HTTP library made of
-//! it: behind a shared cache one misread end is another client's response.
+//! A response with ambiguous framing is rejected even if the HTTP library accepted it. Behind a shared cache, misframed
+//! bytes become another client's response.
 
 use super::error::BadResponse;
 use http::{HeaderMap, Method, StatusCode, Version, header};
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 /// Header fields accepted in a response.
 pub(super) const FIELDS_MAX: usize = 256;
-/// An idle connection is given up this much before the origin would, at least and at most.
+/// Bounds of the margin by which an idle connection is retired before the origin's timeout.
 const KEEP_ALIVE_MARGIN: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(2));
 
 /// How a body ends.
@@ -21,11 +21,11 @@ pub(super) enum Framing {
     Length(u64),
     /// With the last chunk, or with the stream in HTTP/2.
     Marked,
-    /// When the connection ends: a cut is not told from the end (RFC 9112 section 6.3, case 8).
+    /// When the connection closes, so truncation is undetectable (RFC 9112 section 6.3, case 8).
     Close,
 }
 
-/// Reads the framing of a final response (RFC 9112 section 6.3), or says why it is not believed.
+/// Determines and validates the framing of a final response (RFC 9112 section 6.3).
 pub(super) fn check(
     method: &Method,
     status: StatusCode,

@@ -1,4 +1,4 @@
-//! Active health checks: each origin is asked for a path now and then, apart from the traffic.
+//! Active health checks: periodic requests to each origin, separate from client traffic.
 
 use super::{
     error::FetchError,
@@ -10,18 +10,17 @@ use super::{
 use std::sync::Arc;
 use tokio::time::{Instant, timeout};
 
-/// What the checks have found of one origin. Healthy until they say otherwise.
+/// One origin's check results. It starts as healthy.
 #[derive(Debug, Default)]
 pub(super) struct HealthState {
     unhealthy: bool,
-    /// Checks in a row that contradict the verdict.
+    /// Consecutive checks that contradict the current state.
     against: u32,
     /// Why the last check failed.
     problem: Option<Arc<str>>,
 }
 
 impl HealthState {
-    /// The verdict.
     pub(super) fn healthy(&self) -> bool {
         !self.unhealthy
     }
@@ -31,7 +30,7 @@ impl HealthState {
         self.problem.clone()
     }
 
-    /// Takes a check into account, which found a problem or none; true when it turned the verdict.
+    /// Records a check result. Returns true if the state changed.
     pub(super) fn record(&mut self, found: Result<(), String>, settings: &HealthSettings) -> bool {
         let good = found.is_ok();
         self.problem = found.err().map(Into::into);
@@ -50,7 +49,7 @@ impl HealthState {
     }
 }
 
-/// Asks once, on a connection of its own: whether new connections succeed is part of the question.
+/// Runs one check on a new connection, so that connecting is tested too.
 pub(super) async fn check(
     member: &Member,
     outgoing: &Outgoing,

@@ -1,4 +1,4 @@
-//! One HTTP/1.1 connection to an origin, in the hands of one request at a time.
+//! An HTTP/1.1 connection to an origin, used by one request at a time.
 
 use super::{
     connections::{Name, NewConnection},
@@ -27,7 +27,7 @@ const SETTLE: Duration = Duration::from_millis(100);
 /// The smallest buffer that the codec takes.
 const BUFFER_MIN: usize = 8 << 10;
 
-/// A connection. Dropped, it is closed.
+/// Dropping this closes the connection.
 pub(super) struct Http1 {
     sender: http1::SendRequest<TrackedBody>,
     _driver: Driver,
@@ -40,7 +40,6 @@ pub(super) struct Http1 {
 }
 
 impl Http1 {
-    /// Makes a connection of these bytes.
     pub(super) async fn open(new: NewConnection, tasks: &TaskTracker) -> hyper::Result<Self> {
         let NewConnection { io, name, made, head_bytes_max } = new;
         let heard = io.heard();
@@ -51,7 +50,7 @@ impl Http1 {
             .max_buf_size(head_bytes_max.max(BUFFER_MIN))
             .allow_obsolete_multiline_headers_in_responses(true);
         let (sender, connection) = builder.handshake(TokioIo::new(io)).await?;
-        // It makes progress in its own task; how it ends is told to who uses it.
+        // The connection runs in its own task. Its errors surface through the request.
         let task = tasks.spawn(async move { drop(connection.with_upgrades().await) });
         Ok(Self { sender, _driver: Driver(task.abort_handle()), heard, name, made, idles_until: None })
     }
@@ -87,7 +86,7 @@ impl Http1 {
         Err(ExchangeError::new(kind, error, reach, None))
     }
 
-    /// Lets it idle after a response; none when it is closed, or not to be used again.
+    /// Marks the connection idle; `None` if it is closed or not reusable.
     pub(super) fn rest(mut self, until: Instant) -> Option<Self> {
         self.idles_until = Some(until);
         (!self.is_over(Instant::now())).then_some(self)

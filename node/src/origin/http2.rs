@@ -1,8 +1,7 @@
 //! One HTTP/2 connection to an origin, and the requests that share it.
 //!
-//! It is driven by the `h2` crate directly, since what matters here is what other clients hide: interim
-//! responses, and whether the origin says that it has not looked at a request (RFC 9113 section 8.7), so that
-//! the request can be sent again whatever its method.
+//! This uses the `h2` crate directly, because other clients hide interim responses and whether a request was
+//! unprocessed (RFC 9113 section 8.7). An unprocessed request can be retried whatever its method.
 
 use super::{
     connections::{Name, NewConnection},
@@ -35,9 +34,9 @@ use tokio_util::task::TaskTracker;
 
 /// Streams given to one connection, if the origin allows as many.
 const STREAMS_MAX: usize = 64;
-/// What of one request body may wait in the connection.
+/// The send buffer per request body.
 const SEND_BUFFER_BYTES_MAX: usize = 64 << 10;
-/// A connection that is silent this long is asked for a sign of life.
+/// A connection that is silent for this long is pinged.
 const PING_AFTER: Duration = Duration::from_secs(20);
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -62,7 +61,7 @@ pub(super) struct Shared {
     pub(super) made: Instant,
 }
 
-/// A stream's place on a connection. Dropped, the stream is reset if it has not ended.
+/// A stream slot on a connection. Dropping it resets an unfinished stream.
 pub(super) struct Http2 {
     shared: Arc<Shared>,
     pub(super) reused: bool,
@@ -73,34 +72,33 @@ pub(super) struct Http2 {
 /// A request that got no answer.
 pub(super) struct Unanswered {
     pub(super) error: BoxError,
-    /// What the origin did with the request.
     pub(super) fate: FailureKind,
     pub(super) body: TrackedBody,
 }
 
-/// What is known of a request that got no answer.
+/// How a request failed without a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FailureKind {
-    /// The origin has not looked at it: the connection ended before that.
+    /// The connection ended before the origin processed the request.
     Unprocessed,
-    /// The same, and the origin had trouble with the connection.
+    /// The request was unprocessed, and the origin reported a connection error.
     Dropped,
-    /// The origin says that it did nothing with it, for reasons of its own.
+    /// The origin refused the stream without processing it.
     Refused,
     /// The connection ended.
     Lost,
     /// The origin reset the stream.
     Reset,
-    /// The origin sent what is no answer, or the body failed.
+    /// The response was invalid, or the body failed.
     Malformed,
 }
 
 impl FailureKind {
-    /// What an error says of the request that it ended.
+    /// Classifies an `h2` error.
     pub(super) fn of(error: &h2::Error) -> Self {
         let is_orderly = error.reason() == Some(Reason::NO_ERROR);
         match error {
-            // GOAWAY ends only the streams that the origin has not looked at (RFC 9113 section 6.8).
+            // GOAWAY ends only unprocessed streams (RFC 9113 section 6.8).
             _ if error.is_remote() && error.is_go_away() && is_orderly => Self::Unprocessed,
             _ if error.is_remote() && error.is_go_away() => match error.reason() {
                 Some(Reason::ENHANCE_YOUR_CALM) => Self::Refused,
@@ -115,7 +113,7 @@ impl FailureKind {
 }
 
 impl Shared {
-    /// Greets the origin.
+    /// Performs the HTTP/2 handshake.
     pub(super) async fn open(new: NewConnection, tasks: &TaskTracker) -> Result<Arc<Self>, h2::Error> {
         let NewConnection { io, name, made, head_bytes_max } = new;
         let heard = io.heard();
@@ -140,7 +138,7 @@ impl Shared {
         }))
     }
 
-    /// A place for one more request, if there is one.
+    /// Reserves a stream slot, if one is free.
     pub(super) fn stream(self: &Arc<Self>, reused: bool) -> Option<Http2> {
         let max = STREAMS_MAX.min(self.sender.current_max_send_streams().max(1));
         self.streams.fetch_update(Relaxed, Relaxed, |now| (now < max).then_some(now + 1)).ok()?;
@@ -154,7 +152,7 @@ impl Shared {
         !matches!(ready, Poll::Ready(Err(_)))
     }
 
-    /// Since when nobody uses it; none while somebody does.
+    /// `None` while the connection is in use.
     pub(super) fn idle_since(&self) -> Option<Instant> {
         (self.streams.load(Relaxed) == 0).then(|| *self.used.lock())
     }
@@ -168,7 +166,6 @@ impl Drop for Http2 {
 }
 
 impl Http2 {
-    /// Whether its connection is one of TLS.
     pub(super) fn is_tls(&self) -> bool {
         self.shared.name.is_some()
     }
@@ -220,7 +217,7 @@ impl Http2 {
             Ok((response, uploaded)) => {
                 if !uploaded && !is_whole {
                     let task = self.shared.tasks.spawn(async move {
-                        // How it ends is told by the answer.
+                        // Errors surface through the response.
                         drop(upload(&mut body, &mut stream).await);
                     });
                     self.upload = Some(Driver(task.abort_handle()));
@@ -243,15 +240,15 @@ enum SendError {
     Body(BoxError),
 }
 
-/// Sends a body as fast as the origin takes it. May be dropped and called again without loss.
+/// Sends a body as fast as the origin accepts it. Cancel-safe.
 async fn upload(body: &mut TrackedBody, stream: &mut SendStream<Bytes>) -> Result<(), BoxError> {
     loop {
-        // Drawn only when some of it can leave, so that the body's progress is the origin's.
+        // Read the body only when there is send capacity, so that its progress reflects the origin's.
         stream.reserve_capacity(1);
         while stream.capacity() == 0 {
             match poll_fn(|cx| stream.poll_capacity(cx)).await {
                 Some(Ok(_)) => {}
-                // The stream is over, which the answer will say.
+                // The stream has ended, which the response reports.
                 Some(Err(_)) | None => return Ok(()),
             }
         }
@@ -279,7 +276,7 @@ async fn upload(body: &mut TrackedBody, stream: &mut SendStream<Bytes>) -> Resul
     }
 }
 
-/// Makes the connection progress to its end, and ends it when it has fallen silent with streams under way.
+/// Drives the connection, and closes it if it falls silent with open streams.
 async fn drive(
     mut connection: client::Connection<Stream, Bytes>,
     heard: Arc<AtomicU64>,

@@ -1,4 +1,4 @@
-//! What last went wrong at an origin, for the log and for who asks how it is.
+//! An origin's last error, for the log and the status API.
 
 use super::error::FetchError;
 use parking_lot::Mutex;
@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tracing::warn;
 
-/// An origin in trouble writes a line at most this often.
+/// The minimum interval between log lines for a failing origin.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
 /// The last failure, until a request is answered.
@@ -20,7 +20,7 @@ struct State {
 }
 
 impl LastError {
-    /// A request failed. What the client did wrong, and what only follows from earlier failures, is left out.
+    /// Records a failure, unless it is the client's fault or only follows from earlier failures.
     pub(super) fn note(&self, error: &FetchError, now: Instant) {
         if error.is_clients_fault() || error.kind == super::FetchErrorKind::CircuitOpen {
             return;
@@ -34,7 +34,7 @@ impl LastError {
         state.cause = Some(cause.into());
     }
 
-    /// A request was answered.
+    /// Clears the error after a response.
     pub(super) fn over(&self) {
         self.0.lock().cause = None;
     }

@@ -1,4 +1,4 @@
-//! One origin of a pool: its door, its circuit, its connections, and one request's visit to it.
+//! One origin of a pool: its queue, circuit breaker and connections.
 
 use super::{
     breaker::{Admission, Breaker},
@@ -25,10 +25,9 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-/// How often a request that an origin has not looked at is brought there again, at last on a new connection.
+/// How often an unprocessed request is resent to an origin. The last try uses a new connection.
 const UNSENT_MAX: u32 = 4;
 
-/// One origin.
 pub(super) struct Member {
     pub(super) url: Arc<str>,
     pub(super) priority: u32,
@@ -44,10 +43,10 @@ pub(super) struct Member {
     pub(super) keep_alive: Duration,
 }
 
-/// What is sent, over however many attempts.
+/// A request's state across retries.
 pub(super) struct Attempt<'a> {
     pub(super) outgoing: &'a Outgoing,
-    /// Taken when the request is sent; put back when the origin did nothing with it, and all of it is still there.
+    /// Taken when the request is sent. Put back if it was unprocessed and the body can be replayed.
     pub(super) body: Option<RequestBody>,
     pub(super) body_bytes: Option<u64>,
     pub(super) client: IpAddr,
@@ -55,14 +54,14 @@ pub(super) struct Attempt<'a> {
     pub(super) budget: &'a Mutex<Budget>,
 }
 
-/// A failed visit.
+/// A failure at one origin.
 pub(super) struct Failed {
     pub(super) error: FetchError,
     /// How much of the request may have reached the origin.
     pub(super) reach: SendState,
 }
 
-/// A request's stay at an origin: holds the place, and reports to the circuit how it ended.
+/// Holds a request's permit, and reports its result to the circuit breaker.
 pub(super) struct ActiveRequest {
     member: Arc<Member>,
     admission: Admission,
@@ -76,12 +75,11 @@ impl ActiveRequest {
         &self.member.url
     }
 
-    /// Body bytes came.
     pub(super) fn received(&self, bytes: usize) {
         self.member.counters.received(bytes as u64);
     }
 
-    /// The response ended well: its connection can be used again, and the place is free.
+    /// Returns the connection and releases the permit after a complete response.
     pub(super) fn put_back(self, connection: Http1, idle_max: Duration) {
         self.member.connections.put_back(connection, idle_max);
     }
@@ -95,12 +93,12 @@ impl ActiveRequest {
         }
     }
 
-    /// The request failed because of when the origin ended the connection, which says nothing of the origin.
+    /// Records a failure that lost a race with a connection close. It does not count against the origin.
     fn missed(self, error: &FetchError) {
         self.member.failed(error);
     }
 
-    /// A head came: the origin is alive, whatever it says. A probe is no probe any more.
+    /// Records a response head. Any status counts as a success and completes a probe.
     fn answered(&mut self, after: Duration) {
         self.member.counters.answered(after);
         self.member.last_error.over();
@@ -123,7 +121,7 @@ impl Member {
         self.queue.inside() + self.queue.waiting()
     }
 
-    /// Brings the request here, and comes back with the response head.
+    /// Sends the request to this origin and waits for the response head.
     pub(super) async fn visit(self: &Arc<Self>, attempt: &mut Attempt<'_>) -> Result<Response, Failed> {
         let mut visit = self.enter(attempt.client).await.map_err(|kind| {
             let error = FetchError::new(kind, &self.url);
@@ -145,7 +143,7 @@ impl Member {
                 Ok(connection) => connection,
                 Err((kind, source)) => {
                     let error = FetchError { kind, origin: self.url.clone(), source };
-                    // That it will not speak HTTP/1.1 says nothing of how it is.
+                    // Refusing HTTP/1.1 does not mean that the origin is unhealthy.
                     if is_alone && kind == FetchErrorKind::Tls {
                         visit.missed(&error);
                     } else {
@@ -171,7 +169,7 @@ impl Member {
             attempt.body = lost.body;
             let again = match lost.reach {
                 SendState::Unsent => unsent < UNSENT_MAX,
-                // A restart of the origin meets many requests at once, more than a budget has for them.
+                // An origin restart hits more requests at once than the budget covers.
                 SendState::Dropped => after.is_none() && (is_reused || attempt.budget.lock().spend()),
                 SendState::Refused => after.is_none() && attempt.budget.lock().spend(),
                 SendState::Unanswered => {
@@ -232,7 +230,7 @@ impl Member {
         }
     }
 
-    /// Goes on in the protocol that the origin agreed to. The visit is over with that.
+    /// Switches to the agreed protocol, which ends the request.
     async fn switch(
         &self,
         mut response: http::Response<Incoming>,
@@ -251,7 +249,7 @@ impl Member {
                 origin: self.url.clone(),
                 complete_by_close: false,
             }),
-            // It does not say what it speaks now (RFC 9110 section 7.8).
+            // The response does not name the new protocol (RFC 9110 section 7.8).
             _ => {
                 let error = FetchError::new(FetchErrorKind::BadResponse(BadResponse::Upgrade), &self.url);
                 visit.failed(&error);
@@ -260,7 +258,7 @@ impl Member {
         }
     }
 
-    /// Believes a head, or not.
+    /// Validates a response head.
     fn accept(
         &self,
         response: http::Response<Incoming>,
@@ -292,7 +290,7 @@ impl Member {
     }
 }
 
-/// Waits for the head until the origin has taken nothing of the request, and said nothing, for `head_timeout`.
+/// Waits for the response head. `head_timeout` counts from the origin's last progress.
 async fn head_in_time<T>(
     response: impl Future<Output = T>,
     progress: &Progress,

@@ -1,42 +1,39 @@
-//! The HTTP client to a service's origins: which one is asked, how it is protected, and what is believed
-//! of its answer.
+//! The HTTP client for a service's origins: selection, overload protection and response validation.
 //!
-//! The way of a request through this room:
+//! A request takes these steps:
 //!
 //! 1. [`Pool::fetch`] picks an origin: the lowest priority with a healthy member, by weight and load
 //!    (`selection`), among those whose circuit lets it through (`breaker`).
-//! 2. The request takes a place at that origin (`queue`): a bounded number run, a bounded number wait.
-//! 3. It is sent on a connection that is there and provably usable, or on a new one (`connections`, `dial`, `tls`),
-//!    as HTTP/1.1 or HTTP/2 (`exchange`, `http1`, `http2`).
-//! 4. The head is believed only when its framing has one reading (`framing`); the body is handed on chunk
-//!    by chunk, and an early end is an error, never a short body ([`ResponseBody`]).
+//! 2. The request gets a permit for that origin (`queue`). Running and waiting requests are both bounded.
+//! 3. It is sent on a usable pooled connection or a new one (`connections`, `dial`, `tls`), as HTTP/1.1 or HTTP/2
+//!    (`exchange`, `http1`, `http2`).
+//! 4. The head is accepted only if its framing is unambiguous (`framing`). The body is streamed, and truncation is an
+//!    error ([`ResponseBody`]).
 //!
 //! # When a request is sent again
 //!
-//! An origin may end a connection at any time: after so many requests, when it is reloaded, when the connection
-//! has idled. A request that meets such an end is nobody's failure. It is sent again where that is harmless:
+//! An origin may close a connection at any time: at a request limit, on reload, or when idle. That is not an origin
+//! failure, and the request is retried where safe:
 //!
-//! - *The origin has not looked at it* (no connection, no place, circuit open, the connection had ended before the
-//!   first byte was written, or GOAWAY names an earlier stream as the last one, RFC 9113 section 6.8): any method
-//!   goes on to another connection or to the next origin. Of a body, the beginning is kept for that.
-//! - *The same, and the origin had trouble with the connection* (GOAWAY with an error, as Apache says when it is
-//!   restarted): once more, on a new connection.
+//! - *Unprocessed* (no connection, no permit, circuit open, closed before the first write, or GOAWAY names an earlier
+//!   stream as the last, RFC 9113 section 6.8): any method is retried on another connection or origin. The start of the
+//!   body is buffered for this.
+//! - *Unprocessed, with a connection error* (GOAWAY with an error, as Apache sends on restart): once, on a new
+//!   connection.
 //! - *The origin refused it* (REFUSED_STREAM, RFC 9113 section 8.7): once more, while the retry budget lasts.
-//! - *It was sent on a connection that had been used before, which ended without a byte of an answer*: a safe method
-//!   without a body is sent once more, on a new connection (RFC 9110 section 9.2.2). Others fail, and this does not
-//!   count for the circuit.
+//! - *A reused connection closed before any response byte*: a safe method without a body is retried once on a new
+//!   connection (RFC 9110 section 9.2.2). Others fail, without counting against the circuit.
 //! - *The same on a new connection*: that is a failure. A safe method goes on to another origin, while the retry
 //!   budget lasts.
 //! - After a timeout, or after the first byte of an answer: never.
 //!
-//! To make the third case rare, an idle connection is not used once the time that the origin grants with `Keep-Alive:
-//! timeout=N` is over, less a margin, nor after its end was seen.
+//! To make failures on reused connections rare, an idle connection is retired shortly before the origin's `Keep-Alive:
+//! timeout=N`, or when its close is seen.
 //!
 //! # Edges
 //!
-//! Fields arrive here end-to-end: the caller strips hop-by-hop fields, adds `Via`, `CDN-Loop` and
-//! `X-Forwarded-*`; this room sets `Host` and the framing fields. Response fields leave as received. Nothing
-//! here knows of caching.
+//! The caller strips hop-by-hop fields and adds `Via`, `CDN-Loop` and `X-Forwarded-*`. This module sets `Host` and the
+//! framing fields, and returns response fields as received. It knows nothing of caching.
 
 mod breaker;
 mod budget;

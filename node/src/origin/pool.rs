@@ -1,4 +1,4 @@
-//! The origins of one service, as one.
+//! The pool of a service's origins.
 
 use super::{
     breaker::Breaker,
@@ -27,7 +27,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{info, warn};
 
-/// How often connections that idled too long are looked for.
+/// The interval between checks for expired connections.
 const PRUNE_EVERY: Duration = Duration::from_secs(1);
 
 /// The origins of one service. Cheap to clone; the connections end with the last clone.
@@ -41,31 +41,28 @@ struct Inner {
     health: Option<HealthSettings>,
 }
 
-/// How one origin is doing.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct OriginHealth {
-    /// Its URL.
     pub url: Arc<str>,
     /// Lower is asked first.
     pub priority: u32,
     /// Share among its priority.
     pub weight: u32,
-    /// What the active checks say; true without checks.
+    /// The result of active checks; true without checks.
     pub healthy: bool,
     /// `closed`, `open` or `half-open`.
     pub circuit: &'static str,
     /// Why its last check or request failed; none once one was answered.
     pub problem: Option<Arc<str>>,
-    /// Requests there now.
     pub in_flight: usize,
-    /// Requests that wait for a place.
+    /// Requests waiting for a permit.
     pub waiting: usize,
-    /// HTTP/1.1 connections that idle.
+    /// Idle HTTP/1.1 connections.
     pub idle_connections: usize,
 }
 
 impl Pool {
-    /// Reads the settings; connects to nobody yet.
+    /// Creates the pool without connecting.
     pub fn new(settings: PoolSettings) -> Result<Pool, PoolError> {
         let host_header = match &settings.host_header {
             Some(text) => Some(target::host(text).ok_or_else(|| PoolError::HostHeader(text.clone()))?),
@@ -105,8 +102,8 @@ impl Pool {
         Ok(Pool(Arc::new(Inner { members, budget, host_header, health: settings.health })))
     }
 
-    /// Asks an origin, and another where that is safe (see the module's page). Ends with the response head;
-    /// the body follows. Dropping the future ends the request at once.
+    /// Sends a request, with failover where that is safe (see the module docs). Resolves at the response head. Dropping
+    /// the future cancels the request.
     pub async fn fetch(&self, mut request: Request) -> Result<Response, FetchError> {
         let inner = &*self.0;
         let nobody: Arc<str> = "".into();
@@ -162,7 +159,6 @@ impl Pool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// How each origin is doing.
     pub fn health(&self) -> Vec<OriginHealth> {
         let of = |member: &Arc<Member>| {
             let (healthy, found) = {
@@ -189,7 +185,7 @@ impl Pool {
         self.0.members.iter().map(|member| &*member.counters).collect()
     }
 
-    /// Starts what goes on apart from requests: health checks, if any are set, and closing idle connections.
+    /// Starts the background tasks: health checks, if configured, and pruning of idle connections.
     pub fn spawn_health_checks(&self, tracker: &TaskTracker, stop: CancellationToken) {
         for member in &self.0.members {
             tracker.spawn(stop.clone().run_until_cancelled_owned(prune(member.clone())));
@@ -216,7 +212,7 @@ impl Inner {
     }
 }
 
-/// Whether a request that failed at one origin may be brought to another.
+/// Whether a failed request may fail over to another origin.
 fn may_go_on(failed: &Failed, attempt: &Attempt<'_>) -> bool {
     let another_time = || attempt.budget.lock().spend();
     match failed.reach {

@@ -1,8 +1,8 @@
-//! The door of one origin: so many requests are inside, so many wait, each for so long.
+//! One origin's fair queue. It limits running requests, waiting requests and waiting time.
 //!
-//! No client can keep the others out, however long its requests take. It enters while it has less than
-//! [`SHARE`] times as many places as are free, so alone it gets nearly all of them, and there is always room for the
-//! next client. Who waits is let in by who has the fewest places, then in the order in which they came.
+//! No client can starve the others. A client is admitted while it holds fewer than [`SHARE`] times the free permits, so
+//! alone it gets nearly all, but some always remain. The waiter whose client holds the fewest permits goes first, with
+//! ties in arrival order.
 
 use super::error::FetchErrorKind;
 use parking_lot::Mutex;
@@ -14,7 +14,7 @@ use std::{
 };
 use tokio::{sync::oneshot, time::timeout};
 
-/// How many times as much as is left a client may have, of places inside and of those in the queue.
+/// A client may hold up to this multiple of the free permits or queue slots.
 const SHARE: usize = 8;
 
 /// Bounds the requests at one origin.
@@ -30,9 +30,9 @@ struct State {
     free: usize,
     waiting: usize,
     waiting_max: usize,
-    /// Requests that ever waited: each has a number.
+    /// The sequence counter for waiters.
     turns: u64,
-    /// Who is inside or waits.
+    /// Clients with running or waiting requests.
     clients: HashMap<IpAddr, Client>,
 }
 
@@ -42,14 +42,14 @@ struct Client {
     waiting: VecDeque<(u64, oneshot::Sender<Permit>)>,
 }
 
-/// A place at an origin; dropping it lets the next in.
+/// Dropping the permit admits the next waiter.
 #[derive(Debug)]
 pub(super) struct Permit {
     state: Arc<Mutex<State>>,
     client: IpAddr,
 }
 
-/// One who waits; leaves the queue however the wait ends.
+/// Removes a waiter from the queue when dropped.
 struct Waiting<'a> {
     queue: &'a FairQueue,
     client: IpAddr,
@@ -63,7 +63,7 @@ impl FairQueue {
         Self { state: Arc::new(Mutex::new(state)), places_max, wait_max }
     }
 
-    /// Takes a place for a request of `client`. A caller that gives up by dropping the future loses its turn.
+    /// Acquires a permit for `client`. Dropping the future gives up the queue position.
     pub(super) async fn enter(&self, client: IpAddr) -> Result<Permit, FetchErrorKind> {
         let (turn, admitted) = {
             let mut state = self.state.lock();
@@ -80,12 +80,11 @@ impl FairQueue {
         }
     }
 
-    /// Requests inside.
+    /// The number of running requests.
     pub(super) fn inside(&self) -> usize {
         self.places_max - self.state.lock().free
     }
 
-    /// Requests that wait.
     pub(super) fn waiting(&self) -> usize {
         self.state.lock().waiting
     }
@@ -102,7 +101,7 @@ impl State {
         self.clients.entry(client).or_default().inside += 1;
     }
 
-    /// A turn in the queue, unless that is full or has too many of this client.
+    /// Enqueues a request, unless the queue is full or the client has used its share.
     fn wait(&mut self, client: IpAddr) -> Option<(u64, oneshot::Receiver<Permit>)> {
         let left = self.waiting_max.saturating_sub(self.waiting);
         let here = self.clients.get(&client).map_or(0, |client| client.waiting.len());
@@ -116,7 +115,7 @@ impl State {
         Some((self.turns, admitted))
     }
 
-    /// Lets the next in, if there is a place for anybody who waits.
+    /// Admits the next eligible waiter, if any.
     fn admit(&mut self) -> Option<(IpAddr, oneshot::Sender<Permit>)> {
         if self.waiting == 0 {
             return None;
@@ -133,7 +132,7 @@ impl State {
         Some((address, admit))
     }
 
-    /// Forgets a client that has nothing here.
+    /// Removes a client that has no requests.
     fn forget(&mut self, client: IpAddr) {
         if self.clients.get(&client).is_some_and(|client| client.inside == 0 && client.waiting.is_empty()) {
             self.clients.remove(&client);
@@ -151,7 +150,7 @@ impl Drop for Permit {
         state.forget(self.client);
         while let Some((client, admit)) = state.admit() {
             drop(state);
-            // Who has just given up gives the place back at once.
+            // If the waiter has just given up, this releases the permit.
             drop(admit.send(Permit { state: self.state.clone(), client }));
             state = self.state.lock();
         }

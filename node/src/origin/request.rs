@@ -1,4 +1,4 @@
-//! What the caller hands in, and its body as it is drawn to the origin.
+//! Origin requests and their streamed bodies.
 
 use super::error::BoxError;
 use bytes::Bytes;
@@ -31,13 +31,12 @@ pub struct Request {
     pub host: String,
     /// End-to-end fields. `Host` and the framing fields are set here.
     pub headers: HeaderMap,
-    /// The content.
     pub body: RequestBody,
     /// Its length: `Some(0)` is no content, `None` is unknown.
     pub body_bytes: Option<u64>,
-    /// Who asks: places at the origin are shared between clients.
+    /// The client's address, for fair queueing.
     pub client: IpAddr,
-    /// Another protocol that the client would go on with; asked of origins over HTTP/1.1.
+    /// The protocol to upgrade to. Upgrades use HTTP/1.1.
     pub upgrade: Option<HeaderValue>,
     /// Where interim responses go; one that does not fit is dropped, as RFC 9110 section 15.2 allows.
     pub interim: Option<mpsc::Sender<Interim>>,
@@ -52,16 +51,15 @@ pub struct Interim {
     pub headers: HeaderMap,
 }
 
-/// A body without bytes.
 pub(super) fn empty() -> RequestBody {
     Empty::new().map_err(|never| match never {}).boxed_unsync()
 }
 
-/// What is taken in of a body of known length before an origin is troubled with it.
+/// How much of a fixed-length body is buffered before the origin is contacted.
 const AHEAD_BYTES_MAX: u64 = 16 << 10;
 
-/// Takes in the beginning of a body, all of a small one, so that a client that sends slowly keeps nobody from the origin.
-/// Bodies of unknown length go out as they come: their sender may wait for an answer to the first part.
+/// Buffers the start of a body, so that a slow sender does not hold an origin permit. Bodies of unknown length are not
+/// buffered, because their sender may wait for a response to the first part.
 pub(super) async fn take_in(mut body: RequestBody, bytes: Option<u64>) -> Result<RequestBody, BoxError> {
     let wanted = bytes.unwrap_or(0).min(AHEAD_BYTES_MAX);
     let mut drawn = VecDeque::new();
@@ -76,7 +74,7 @@ pub(super) async fn take_in(mut body: RequestBody, bytes: Option<u64>) -> Result
     Ok(if drawn.is_empty() { body } else { ReplayBody { drawn, rest: Some(body) }.boxed_unsync() })
 }
 
-/// How far a request body has come; written by the connection that draws it, read by who waits for the head.
+/// Upload progress, written by the connection and read by the head timeout.
 #[derive(Debug)]
 pub(super) struct Progress {
     moved: Mutex<Instant>,
@@ -86,17 +84,17 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// When the origin last took something of the request: the head timeout counts from here.
+    /// When the origin last accepted request bytes. The head timeout counts from here.
     pub(super) fn moved(&self) -> Instant {
         *self.moved.lock()
     }
 
-    /// Whether the next bytes are owed by the client.
+    /// Whether the upload is waiting for the client.
     pub(super) fn waits_for_client(&self) -> bool {
         self.waits_for_client.load(Relaxed)
     }
 
-    /// Whether the connection has drawn the whole request. Before that it must not be used again.
+    /// Whether the whole request was sent. The connection must not be reused before that.
     pub(super) fn whole(&self) -> bool {
         self.whole.load(Relaxed)
     }
@@ -107,16 +105,16 @@ impl Progress {
     }
 }
 
-/// What is kept of a body under way, so that it can be sent again to an origin that did not look at it.
+/// How much of a body is kept for replaying an unprocessed request.
 const KEPT_BYTES_MAX: usize = 64 << 10;
 const KEPT_PIECES_MAX: usize = 16;
 
-/// A request body that keeps its word about its length and reports its progress.
+/// A request body that enforces its declared length and reports progress.
 pub(super) struct TrackedBody {
     inner: RequestBody,
     left: Option<u64>,
     progress: Arc<Progress>,
-    /// What was drawn; none once it is not kept, or too much.
+    /// The chunks sent so far; `None` if they are not kept or exceed the limit.
     drawn: Option<Vec<Bytes>>,
     pieces_max: usize,
     is_over: bool,
@@ -143,12 +141,12 @@ impl TrackedBody {
         self.progress.clone()
     }
 
-    /// Keeps the beginning of what is drawn, for [`TrackedBody::into_whole`].
+    /// Keeps the start of the body for [`TrackedBody::into_whole`].
     pub(super) fn kept(self) -> Self {
         Self { pieces_max: KEPT_PIECES_MAX, ..self }
     }
 
-    /// The body from its first byte on, if that is still to be had.
+    /// Rewinds the body, if that is still possible.
     pub(super) fn into_whole(self) -> Option<RequestBody> {
         let drawn = self.drawn.filter(|_| !self.progress.failed())?;
         if drawn.is_empty() && !self.is_over {
@@ -209,7 +207,7 @@ impl Body for TrackedBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        // A body of unknown length is asked for its end, so that its end is seen here.
+        // A body of unknown length must be polled to its end, so that the end is recorded.
         self.left == Some(0)
     }
 
@@ -218,7 +216,7 @@ impl Body for TrackedBody {
     }
 }
 
-/// A body of which some was drawn before.
+/// Replays the kept chunks, then the rest of the body.
 struct ReplayBody {
     drawn: VecDeque<Bytes>,
     rest: Option<RequestBody>,

@@ -1,4 +1,4 @@
-//! What comes back: the head, and the body as it arrives.
+//! Origin responses and their streamed bodies.
 
 use super::{
     error::{BoxError, FetchError, FetchErrorKind},
@@ -13,14 +13,13 @@ use parking_lot::Mutex;
 use std::{fmt, sync::Arc, time::Duration};
 use tokio::time::timeout;
 
-/// A response whose head is believed.
+/// A response with a validated head.
 #[derive(Debug)]
 pub struct Response {
     /// Never 1xx but for a 101 that was asked for, whose body is a [`Tunnel`].
     pub status: StatusCode,
-    /// As received, hop-by-hop fields included; the framing they tell of has one reading.
+    /// As received, including hop-by-hop fields. The framing is unambiguous.
     pub headers: HeaderMap,
-    /// The content.
     pub body: ResponseBody,
     /// The origin's URL.
     pub origin: Arc<str>,
@@ -28,8 +27,7 @@ pub struct Response {
     pub complete_by_close: bool,
 }
 
-/// A response body. Dropped before its end, the connection (or HTTP/2 stream) is reset and the request's
-/// place at the origin is free at once.
+/// A response body. Dropping it early resets the connection or HTTP/2 stream, and releases the permit.
 pub struct ResponseBody {
     incoming: Incoming,
     idle_timeout: Duration,
@@ -39,19 +37,16 @@ pub struct ResponseBody {
 }
 
 enum State {
-    /// The rest is to come.
     Open(Box<Open>),
-    /// Everything came.
     Ended,
-    /// Another protocol follows. Nobody locks it; the body may be looked at while it is held.
+    /// An upgraded connection. The mutex only makes it `Sync`.
     Switched(Box<Mutex<Tunnel>>),
-    /// The rest will not come.
     Failed,
 }
 
-/// What is held until the body ends.
+/// Resources held until the body ends.
 pub(super) struct Open {
-    /// Dropped first: the next request may then find the connection, not only the place.
+    /// Dropped before the permit, so that the next request can find the connection.
     pub(super) connection: Connection,
     pub(super) idle_max: Duration,
     pub(super) request: Arc<Progress>,
@@ -83,7 +78,7 @@ impl ResponseBody {
         matches!(self.state, State::Ended) && self.trailers.is_none()
     }
 
-    /// What follows a 101.
+    /// The tunnel after a 101.
     pub fn take_tunnel(&mut self) -> Option<Tunnel> {
         match std::mem::replace(&mut self.state, State::Ended) {
             State::Switched(tunnel) => Some(tunnel.into_inner()),
@@ -94,8 +89,7 @@ impl ResponseBody {
         }
     }
 
-    /// The next bytes; `None` once the body is whole. After an error, `None` too: the body stays incomplete.
-    /// May be dropped and called again without loss.
+    /// The next bytes; `None` at the end, and also after an error. Cancel-safe.
     pub async fn next(&mut self) -> Option<Result<Bytes, FetchError>> {
         while let State::Open(open) = &self.state {
             match timeout(self.idle_timeout, self.incoming.frame()).await {
@@ -131,7 +125,7 @@ impl ResponseBody {
     fn end(&mut self) {
         if let State::Open(open) = std::mem::replace(&mut self.state, State::Ended) {
             let Open { connection, idle_max, request, visit } = *open;
-            // An answer that came before the whole request leaves request bytes on the way.
+            // After an early response, request bytes may still be in transit.
             if let Connection::Http1(connection) = connection
                 && request.whole()
             {

@@ -1,13 +1,13 @@
-//! Which origin is asked. Pure: the state of the origins and the random draw are arguments.
+//! Origin selection. Pure: the origins' state and the random source are arguments.
 
-/// What the choice knows of one origin.
+/// One origin's state, as input to the selection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Candidate {
     /// Lower is asked first.
     pub(super) priority: u32,
-    /// Share among equals; zero is asked only when there is nobody else.
+    /// The share within a priority. Zero means last resort.
     pub(super) weight: u32,
-    /// What the active checks say.
+    /// The result of active checks.
     pub(super) healthy: bool,
     /// Not yet tried for this request, and its circuit lets a request through.
     pub(super) usable: bool,

@@ -15,18 +15,18 @@ use tokio::{
 };
 use tokio_rustls::client::TlsStream;
 
-/// Most bytes taken by one read. The HTTP/1.1 codec grows its buffer to what a read may bring, for each
-/// connection; this, not the limit on response heads, is what a thousand bodies under way cost in memory.
+/// The limit per read. The HTTP/1.1 codec grows each connection's buffer to the read size, so this determines the
+/// memory per streaming body.
 const READ_BYTES_MAX: usize = 16 << 10;
 
-/// A connection to an origin, which counts what it brings.
+/// A connection to an origin that counts received bytes.
 pub(super) struct Stream {
     carrier: Carrier,
     heard: Arc<AtomicU64>,
 }
 
 enum Carrier {
-    /// And whether HTTP/2 is spoken on it.
+    /// The flag is true for HTTP/2.
     Plain(TcpStream, bool),
     Tls(Box<TlsStream<TcpStream>>),
 }

@@ -15,12 +15,12 @@ use std::borrow::Cow;
 #[derive(Clone, Debug)]
 pub(super) struct OriginUrl {
     pub(super) tls: bool,
-    /// Whether it speaks HTTP/2 in cleartext, unasked (RFC 9113 section 3.3).
+    /// Whether it uses cleartext HTTP/2 with prior knowledge (RFC 9113 section 3.3).
     pub(super) is_h2c: bool,
     /// Without the brackets of an IPv6 literal.
     pub(super) host: String,
     pub(super) port: u16,
-    /// What all targets begin with there: nothing, or a path that does not end with `/`.
+    /// The prefix of all targets: empty, or a path without a trailing `/`.
     pub(super) base: String,
 }
 
@@ -52,7 +52,7 @@ impl OriginUrl {
         })
     }
 
-    /// Takes the origin's own path out of where a response sends its reader, who does not know of it.
+    /// Strips the base path, which clients do not see, from a response's locations.
     pub(super) fn relocate(&self, headers: &mut HeaderMap) {
         if self.base.is_empty() {
             return;
@@ -66,7 +66,7 @@ impl OriginUrl {
         }
     }
 
-    /// The public path of a place at the origin; none when it is elsewhere, or relative.
+    /// Maps an origin location to its public path; `None` if it is relative or points elsewhere.
     fn outside<'a>(&self, location: &'a str) -> Option<&'a str> {
         let path = match location.parse::<Uri>().ok()?.into_parts() {
             parts if parts.scheme.is_none() => location,
@@ -95,7 +95,7 @@ fn is_host(authority: &uri::Authority) -> bool {
     !authority.host().is_empty() && !text.contains('@') && port_parses
 }
 
-/// What goes to an origin, before it is known over which version of HTTP.
+/// An origin request, independent of the HTTP version.
 #[derive(Clone, Debug)]
 pub(super) struct Outgoing {
     pub(super) method: Method,
@@ -103,13 +103,12 @@ pub(super) struct Outgoing {
     pub(super) authority: uri::Authority,
     headers: HeaderMap,
     body_bytes: Option<u64>,
-    /// Another protocol that is asked for.
+    /// The protocol to upgrade to.
     pub(super) upgrade: Option<HeaderValue>,
 }
 
 impl Outgoing {
-    /// Takes what can be sent unchanged, or refuses: a target that would go out with other bytes than it came
-    /// with would be another resource than the one that was looked up.
+    /// Rejects a target that cannot be sent byte for byte, since it could name a resource other than the one looked up.
     pub(super) fn new(
         request: &mut Request,
         host_header: Option<&uri::Authority>,
@@ -126,7 +125,7 @@ impl Outgoing {
         for name in [header::HOST, header::CONTENT_LENGTH, header::TRANSFER_ENCODING, header::CONNECTION] {
             headers.remove(name);
         }
-        // Another protocol is asked for in the words of this connection; the body is sent without waiting.
+        // Upgrade fields are set per connection, and the body is sent without waiting for a 100.
         headers.remove(header::UPGRADE);
         headers.remove(header::EXPECT);
         Ok(Self {
@@ -139,7 +138,7 @@ impl Outgoing {
         })
     }
 
-    /// The same below `base`, the path in an origin's URL.
+    /// Prefixes the target with `base`, the path in the origin's URL.
     pub(super) fn below(&self, base: &str) -> Result<Cow<'_, Self>, FetchErrorKind> {
         if base.is_empty() || self.target == "*" {
             return Ok(Cow::Borrowed(self));
@@ -149,13 +148,13 @@ impl Outgoing {
         Ok(Cow::Owned(Self { target, ..self.clone() }))
     }
 
-    /// Whether sending it twice changes nothing at the origin (RFC 9110 section 9.2.1), and it can be done.
+    /// Whether the request is safe (RFC 9110 section 9.2.1) and has no body to replay.
     pub(super) fn is_safe_and_bodyless(&self) -> bool {
         let safe = [Method::GET, Method::HEAD, Method::OPTIONS, Method::TRACE].contains(&self.method);
         safe && self.body_bytes == Some(0)
     }
 
-    /// The request for HTTP/1.1: origin-form, `Host`, and the framing of the body in so many words.
+    /// The HTTP/1.1 request: origin-form, `Host` and explicit framing.
     pub(super) fn http1<B>(&self, body: B) -> http::Request<B> {
         let mut request = http::Request::new(body);
         *request.uri_mut() = Uri::from(self.target.clone());
@@ -168,7 +167,7 @@ impl Outgoing {
             Some(bytes) => drop(headers.insert(header::CONTENT_LENGTH, bytes.into())),
             None => drop(headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"))),
         }
-        // What holds for one hop is named (RFC 9110 sections 7.8 and 10.1.4).
+        // List hop-by-hop fields in `Connection` (RFC 9110 sections 7.8 and 10.1.4).
         if let Some(protocol) = &self.upgrade {
             headers.append(header::CONNECTION, HeaderValue::from_static("upgrade"));
             headers.insert(header::UPGRADE, protocol.clone());
@@ -209,7 +208,7 @@ impl Outgoing {
     }
 }
 
-/// The target, if it goes out as the very bytes it is.
+/// Parses the target; `None` if it cannot be sent byte for byte.
 fn target(method: &Method, path_and_query: &str) -> Option<PathAndQuery> {
     let form_is_known =
         path_and_query.starts_with('/') || (path_and_query == "*" && method == Method::OPTIONS);

@@ -1,7 +1,7 @@
-//! TLS to origins: which name is asked for, and which certificate is believed.
+//! TLS to origins: SNI and certificate verification.
 //!
-//! The name is that of the site that is asked for, since servers of many sites choose the certificate by it, and
-//! refuse a request whose `Host` is another site than the connection's (421, RFC 9110 section 15.5.20).
+//! The SNI name is the requested host. Virtual-host servers choose the certificate by it, and reject a request whose
+//! `Host` differs (421, RFC 9110 section 15.5.20).
 
 use super::{
     error::{BoxError, PoolError},
@@ -45,7 +45,7 @@ static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
 
-/// Whom the origins of a pool are believed.
+/// A pool's trust anchors.
 pub(super) struct Trust {
     provider: Arc<CryptoProvider>,
     roots: Arc<RootCertStore>,
@@ -82,7 +82,6 @@ impl Trust {
 }
 
 impl Tls {
-    /// TLS with the origin at `place`.
     pub(super) fn new(
         place: &OriginUrl,
         host_header: Option<&uri::Authority>,
@@ -103,7 +102,7 @@ impl Tls {
             provider: trust.provider.clone(),
             roots: trust.roots.clone(),
             listed: trust.listed.clone(),
-            // A visitor's host is not what the operator said of the origin; the URL is.
+            // The URL's name is valid too, because the operator configured it.
             also: fixed.is_none().then(|| own.clone()),
             is_verified: trust.is_verified,
         };
@@ -126,18 +125,18 @@ impl Tls {
         if is_http1_only { http1 } else { both }
     }
 
-    /// The name to ask for where `host` is sent as `Host`.
+    /// The SNI name for a request with this `Host`.
     pub(super) fn name(&self, host: &uri::Authority) -> ServerName<'static> {
         if let Some(fixed) = &self.fixed {
             return fixed.clone();
         }
-        // An address is no name to ask for (RFC 6066 section 3).
+        // SNI does not allow IP addresses (RFC 6066 section 3).
         let host = Authority::split(host.host()).unbracketed_host();
         let named = if host.parse::<IpAddr>().is_ok() { None } else { name(host) };
         named.unwrap_or_else(|| self.own.clone())
     }
 
-    /// The name to ask for where the server refuses `name`, unless the operator chose that.
+    /// The fallback SNI name if the server rejects `name`, unless the operator set that name.
     pub(super) fn instead_of(&self, name: &ServerName<'static>) -> Option<&ServerName<'static>> {
         (self.fixed.is_none() && *name != self.own).then_some(&self.own)
     }
@@ -156,7 +155,7 @@ fn read_file(path: &Path, roots: &mut RootCertStore) -> Result<Vec<CertificateDe
     Ok(found)
 }
 
-/// What became of a handshake that failed, in terms of what an operator can change.
+/// Explains a handshake failure in terms of the operator's settings.
 pub(super) fn explain(error: io::Error) -> BoxError {
     let found = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     let Some(Error::InvalidCertificate(wrong)) = found else { return error.into() };
@@ -175,14 +174,14 @@ pub(super) fn explain(error: io::Error) -> BoxError {
     }
 }
 
-/// Whether nothing is wrong with a certificate but that it may sign others, as those that `openssl req -x509` makes.
+/// Whether a certificate's only fault is being a CA, like those from `openssl req -x509`.
 fn is_ca(error: &Error) -> bool {
     let Error::InvalidCertificate(CertificateError::Other(other)) = error else { return false };
-    // Its dates were looked at before that.
+    // The validity period is checked before this error.
     matches!(other.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
 }
 
-/// Whether a certificate names nobody.
+/// Whether a certificate has no subject alternative names.
 fn is_nameless(error: &Error) -> bool {
     matches!(
         error,
@@ -191,15 +190,14 @@ fn is_nameless(error: &Error) -> bool {
     )
 }
 
-/// Believes a certificate, or not.
 #[derive(Debug)]
 struct Verifier {
     provider: Arc<CryptoProvider>,
     roots: Arc<RootCertStore>,
     listed: Arc<[CertificateDer<'static>]>,
-    /// A name that will do as well as the one that was asked for.
+    /// A name that is accepted besides the SNI name.
     also: Option<ServerName<'static>>,
-    /// Whether certificates matter at all; the peer must hold its key anyhow.
+    /// Whether the certificate is verified. The peer must hold its key in any case.
     is_verified: bool,
 }
 
@@ -217,7 +215,7 @@ impl ServerCertVerifier for Verifier {
         }
         let certificate = ParsedCertificate::try_from(end_entity)?;
         let algorithms = self.provider.signature_verification_algorithms.all;
-        // The operator trusts this very certificate, not only who signed it.
+        // The operator may have pinned this exact certificate.
         let is_listed = self.listed.iter().any(|listed| listed == end_entity);
         verify_server_cert_signed_by_trust_anchor(&certificate, &self.roots, intermediates, now, algorithms)
             .or_else(|error| if is_listed && is_ca(&error) { Ok(()) } else { Err(error) })?;

@@ -1,4 +1,4 @@
-//! What an origin's connection becomes when it agrees to go on in another protocol (RFC 9110 section 15.2.2).
+//! An upgraded origin connection (RFC 9110 section 15.2.2).
 
 use http::HeaderValue;
 use hyper::upgrade::Upgraded;
@@ -10,9 +10,9 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Bytes both ways. Its request holds no place at the origin any more: a chat lasts for hours.
+/// A bidirectional stream. It holds no origin permit, because it may last for hours.
 pub struct Tunnel {
-    /// What is spoken now, such as `websocket`.
+    /// The new protocol, such as `websocket`.
     pub protocol: HeaderValue,
     io: TokioIo<Upgraded>,
 }

@@ -1,7 +1,7 @@
-//! How much an HTTP/2 origin may send before it is read.
+//! HTTP/2 flow control toward origins.
 //!
-//! One window passes in one round trip, so a distant origin needs a large one to be fast. What was sent and not
-//! read lies in memory, so while slow readers hold much of it, the windows of their connection are small.
+//! Throughput is one window per round trip, so a distant origin needs a large window. Unread data takes memory, so a
+//! connection's windows shrink while slow readers hold much of it.
 
 use bytes::Bytes;
 use h2::{FlowControl, RecvStream, StreamId, client::Connection};
@@ -18,7 +18,7 @@ const SMALL_WINDOW: u32 = 128 << 10;
 const UNREAD_MAX: usize = 16 << 20;
 /// The window of a connection: more than the streams can fill, so that slow readers never stop the others.
 const CONNECTION_WINDOW: u32 = 64 << 20;
-/// How many bytes come before it is looked at again how much is unread.
+/// The number of received bytes between checks of the unread total.
 const LOOK_EVERY: u64 = 256 << 10;
 
 /// The responses of one connection that are being read.
@@ -40,12 +40,11 @@ pub(super) struct Reader {
 }
 
 impl Readers {
-    /// Sets what a new connection grants.
+    /// Sets a new connection's initial windows.
     pub(super) fn prepare(builder: &mut h2::client::Builder) {
         builder.initial_window_size(WINDOW).initial_connection_window_size(CONNECTION_WINDOW);
     }
 
-    /// Reads this response.
     pub(super) fn read(&self, mut stream: RecvStream) -> Reader {
         let id = stream.stream_id();
         self.0.lock().insert(id, stream.flow_control().clone());
@@ -62,7 +61,8 @@ impl Windows {
         Self { readers, current: WINDOW, looked_at: 0 }
     }
 
-    /// Fits the windows to what is unread after `heard` bytes came. Whether the connection has to tell the origin.
+    /// Adapts the windows to the unread total after `heard` bytes were received. Returns whether an update must be
+    /// sent.
     pub(super) fn fit(
         &mut self,
         connection: &mut Connection<impl AsyncRead + AsyncWrite + Unpin, Bytes>,
@@ -87,11 +87,11 @@ impl Windows {
 }
 
 impl Reader {
-    /// The next bytes, or the trailers; none at the end. May be dropped and called again without loss.
+    /// The next bytes or the trailers; `None` at the end. Cancel-safe.
     pub(super) async fn frame(&mut self) -> Option<Result<Frame<Bytes>, h2::Error>> {
         match poll_fn(|cx| self.stream.poll_data(cx)).await {
             Some(Ok(bytes)) => {
-                // Failing means that the stream is over, which its next piece will say.
+                // This fails only if the stream has ended, which the next read reports.
                 drop(self.stream.flow_control().release_capacity(bytes.len()));
                 Some(Ok(Frame::data(bytes)))
             }
@@ -103,7 +103,6 @@ impl Reader {
         }
     }
 
-    /// Whether nothing more is to come.
     pub(super) fn is_end_stream(&self) -> bool {
         self.stream.is_end_stream()
     }
@@ -111,7 +110,7 @@ impl Reader {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        // The stream is reset when nobody holds it any more.
+        // The stream is reset when its last handle is dropped.
         self.readers.0.lock().remove(&self.id);
     }
 }

@@ -112,7 +112,6 @@ pub enum OpenError {
     /// Its directory cannot be used.
     #[error("the region's log in {path} cannot be opened: {detail}")]
     Storage {
-        /// The directory.
         path: PathBuf,
         /// What is wrong with it.
         detail: String,

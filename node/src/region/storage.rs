@@ -19,7 +19,6 @@ use super::{
 #[derive(Clone)]
 pub(super) struct LogStore {
     pub disk: Arc<Disk>,
-    /// This node.
     pub me: NodeId,
     /// A leader whose disk takes longer to sync is to be silent, so that another leads.
     pub sync_limit: Duration,

@@ -60,7 +60,6 @@ pub struct Announcers {
 
 /// What the driver looks at.
 pub struct Deps {
-    /// This node.
     pub me: NodeId,
     /// The mesh as it is now.
     pub view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
@@ -68,7 +67,6 @@ pub struct Deps {
     pub changes: Option<watch::Receiver<Arc<View>>>,
     /// Who serves clients.
     pub edge: Edge,
-    /// The node's clock.
     pub clock: Clock,
     /// Whether the node is being emptied.
     pub draining: watch::Sender<bool>,

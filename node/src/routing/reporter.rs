@@ -27,7 +27,6 @@ pub struct RoutesReporter {
     pub(super) weights: watch::Receiver<Arc<Weights>>,
     /// The sessions with the routers.
     pub(super) bgp: Option<Bgp>,
-    /// The node's clock.
     pub(super) clock: Clock,
 }
 

@@ -46,7 +46,6 @@ struct Override {
 /// A service that somebody named, and what became of it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Listed {
-    /// Its name.
     pub name: String,
     /// The mesh's last word, where it is not of the file.
     pub definition: Option<String>,

@@ -91,7 +91,6 @@ impl FromIterator<ServiceView> for ServiceViews {
 /// What the API knows of a service, to tell it and to normalise URLs as its cache keys are.
 #[derive(Clone, Debug, Default)]
 pub struct ServiceView {
-    /// Its name.
     pub name: String,
     /// The hosts it answers for; none when it is not served.
     pub hosts: Vec<String>,

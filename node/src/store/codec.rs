@@ -8,28 +8,24 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 /// The schema of everything this version writes. A record with another is a miss.
 const SCHEMA: u8 = 2;
 
-/// The schema of the versions whose logs held nothing but purges.
+/// The schema of releases whose logs held only purges.
 const FORMER_SCHEMA: u8 = 1;
 
 /// No record is larger: bounds what a damaged length can make us allocate.
 const RECORD_BYTES_MAX: usize = 8 << 20;
 
-/// Why a record was not encoded or decoded.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
     /// Written by another version.
     #[error("schema {0:?} is not {SCHEMA}")]
     Schema(Option<u8>),
-    /// More than a record may have.
     #[error("{0} bytes are more than a record may have")]
     TooLarge(usize),
     /// Bytes remain after the value.
     #[error("{0} bytes remain after the record")]
     Trailing(usize),
-    /// Could not be encoded.
     #[error(transparent)]
     Encode(#[from] bincode::error::EncodeError),
-    /// Could not be decoded.
     #[error(transparent)]
     Decode(#[from] bincode::error::DecodeError),
 }
@@ -41,7 +37,6 @@ impl CodecError {
     }
 }
 
-/// `value` as a record.
 pub(super) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     let mut bytes = Vec::with_capacity(512);
     bytes.push(SCHEMA);
@@ -52,7 +47,6 @@ pub(super) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
     Ok(bytes)
 }
 
-/// The value of a record.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     decode_as(SCHEMA, bytes)
 }
@@ -63,12 +57,12 @@ pub(super) fn decode_start<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T,
     Ok(bincode::serde::borrow_decode_from_slice(record, bincode::config::standard())?.0)
 }
 
-/// Whether a record is of the versions whose logs held nothing but purges.
+/// Whether a record has the former schema.
 pub(super) fn is_former(bytes: &[u8]) -> bool {
     bytes.first() == Some(&FORMER_SCHEMA)
 }
 
-/// The value of a record of those versions: for values whose layout is what it was.
+/// Decodes a record of the former schema. Only for values whose layout is unchanged.
 pub(super) fn decode_former<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     decode_as(FORMER_SCHEMA, bytes)
 }

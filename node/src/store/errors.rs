@@ -1,4 +1,4 @@
-//! What can go wrong in the store, one enum for each operation.
+//! The store's errors, one enum per operation.
 
 use std::{io, path::PathBuf};
 
@@ -9,18 +9,12 @@ use starling_proto::purge::{Region, Version};
 pub enum OpenError {
     /// A directory could not be made or read.
     #[error("cannot use {}: {source}; make it a directory that this user may write", path.display())]
-    Directory {
-        /// The directory.
-        path: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
+    Directory { path: PathBuf, source: io::Error },
     /// Another process has the index open.
     #[error("{} is in use by another process; stop that one, or give this node another data directory ({detail})", path.display())]
     Locked {
-        /// The index.
         path: PathBuf,
-        /// What RocksDB said.
+        /// RocksDB's message.
         detail: String,
     },
     /// A later release has changed it.
@@ -29,10 +23,7 @@ pub enum OpenError {
          give this node another data directory",
         path.display()
     )]
-    Later {
-        /// The index.
-        path: PathBuf,
-    },
+    Later { path: PathBuf },
     /// The index cannot be read.
     #[error(
         "the index {} is damaged: {detail}; move {} away to start with an empty cache (cached bodies are fetched \
@@ -41,78 +32,64 @@ pub enum OpenError {
         path.parent().unwrap_or(path).display()
     )]
     Damaged {
-        /// The index.
         path: PathBuf,
-        /// What RocksDB said, or which record could not be read.
+        /// RocksDB's message, or the unreadable record.
         detail: String,
     },
 }
 
-/// Why a change of a log was refused, or a log could not be read. Nothing was applied, but for [`Stalled`](Self::Stalled):
-/// ask again.
+/// Why a log could not be changed or read. Nothing was applied, except possibly after [`Stalled`](Self::Stalled), which
+/// calls for a retry.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// It names nothing.
     #[error("a purge needs at least one selector")]
     NoSelectors,
-    /// It could not be made durable.
     #[error("the change could not be written to disk and was not applied: {0}")]
     NotDurable(#[source] IndexError),
-    /// Entries do not follow each other.
+    /// The entries are not consecutive.
     #[error("the batch of log {region} is torn at entry {at}")]
     Torn {
-        /// The log.
         region: Region,
-        /// The place where the wrong entry stands.
+        /// The position of the wrong entry.
         at: u64,
     },
-    /// Entries before these have not been applied yet: ask for them.
+    /// Earlier entries must be fetched and applied first.
     #[error("entries between {applied} and {after} of log {region} are missing")]
     Gap {
-        /// The log.
         region: Region,
         /// The last entry applied.
         applied: u64,
-        /// The place that its entries follow.
+        /// The index that the batch follows.
         after: u64,
     },
     /// A log could not be read.
     #[error("the purge log could not be read: {0}")]
     Unreadable(#[source] IndexError),
-    /// The disk does not answer. What was begun may be applied when it does.
+    /// The disk is stalled. The change may still be applied later.
     #[error("the disk does not answer, so the outcome of the write is not known")]
     Stalled,
-    /// The store has been closed.
     #[error("the store is closed")]
     Closed,
 }
 
-/// Why the index did not answer.
 #[derive(Debug, thiserror::Error)]
 pub enum IndexError {
-    /// RocksDB failed.
     #[error("index: {0}")]
     Rocks(#[from] rocksdb::Error),
-    /// A write failed before, and it could not be opened anew since; what that one was told.
+    /// An earlier write failed with this error, and the index has not been reopened since.
     #[error("index: {0}")]
     Failing(String),
-    /// It is not opened anew, because the disk does not take what is written beside it.
+    /// The index was not reopened because the probe write failed.
     #[error("{}: {source}", path.display())]
-    Disk {
-        /// What could not be written.
-        path: PathBuf,
-        /// What the system said.
-        source: io::Error,
-    },
-    /// Opened anew, it lacked entries that it had said were on disk.
+    Disk { path: PathBuf, source: io::Error },
+    /// The reopened index lacks acknowledged entries.
     #[error("the disk lost entries of log {region}, which is applied up to {at}; restart the node")]
     Lost {
-        /// The log.
         region: Region,
         /// The last entry applied.
         at: Version,
     },
-    /// It does not have all that was written to it.
+    /// The index has lost writes.
     #[error("index: {0}")]
     Incomplete(String),
     /// A record could not be encoded or decoded.
@@ -121,7 +98,7 @@ pub enum IndexError {
 }
 
 impl IndexError {
-    /// Whether files of the index are damaged: then it has to begin anew.
+    /// Whether the index is corrupt and must be recreated.
     pub(super) fn is_damage(&self) -> bool {
         match self {
             Self::Rocks(error) => crate::synced::is_damage(error),
@@ -131,24 +108,23 @@ impl IndexError {
     }
 }
 
-/// Why a body reader has no next bytes. What it handed out before stays right.
+/// Why a body read failed. Bytes returned earlier remain valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Nobody is bringing these bytes: fetch them by range.
+    /// No fill covers these bytes. Fetch them by range.
     #[error("bytes from {at} on are neither stored nor being fetched")]
     Gap {
         /// The first byte that is missing.
         at: u64,
     },
-    /// The writer that was bringing them failed while this reader followed it.
+    /// The fill that this reader was following failed.
     #[error("the fill was aborted at byte {at}: {why}")]
     Aborted {
         /// The first byte that is missing.
         at: u64,
-        /// What the writer gave as its reason.
         why: &'static str,
     },
-    /// Somebody is bringing these bytes, but from no higher hop than this reader's: to wait could be for ever.
+    /// The fill for these bytes is not fed from above the reader's hop, so waiting could deadlock.
     #[error("bytes from {at} on come from below")]
     Below {
         /// The first byte that is missing.
@@ -175,10 +151,7 @@ pub enum WriteError {
     },
     /// Larger than `object_bytes_max`.
     #[error("the body is larger than the {limit} bytes an object may have")]
-    TooLarge {
-        /// The limit.
-        limit: u64,
-    },
+    TooLarge { limit: u64 },
     /// An earlier push failed, or was dropped before it was done.
     #[error("the fill was already aborted")]
     Broken,

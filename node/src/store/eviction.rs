@@ -1,7 +1,7 @@
-//! What stays in memory: admission and eviction under a byte budget, for any kind of entry.
+//! Admission and eviction under a byte budget, for any kind of entry.
 //!
-//! The policy is that of `quick_cache` (Clock-PRO, of the scan-resistant class of S3-FIFO): what is read once passes
-//! through a small cold queue and does not push out what is read often. The bench `miss_ratio` replays traces through it.
+//! The policy is `quick_cache`'s Clock-PRO, which is scan-resistant like S3-FIFO. Entries read once pass through a
+//! small cold queue without displacing popular ones. The `miss_ratio` bench replays traces through it.
 
 use std::{
     hash::Hash,
@@ -70,8 +70,7 @@ impl<K: Copy + Eq + Hash, V: Cached> BoundedCache<K, V> {
         }
     }
 
-    /// Inserts or replaces an entry. A replacement is no use of it: every fill writes its head twice, and would else make
-    /// it look popular.
+    /// Inserts or replaces an entry. Replacing does not count as a use, because every fill writes its head twice.
     pub fn put(&self, key: K, value: V) {
         let mut displaced = Displaced { written: Some(key), values: Vec::new() };
         if let Err((key, value)) = self.cache.replace_with_lifecycle(key, value, true, &mut displaced) {

@@ -1,8 +1,7 @@
 //! Copies of the most requested large bodies in anonymous memory files, which `sendfile` sends without copying.
 //!
-//! A copy is named by its body's id, and bodies never change. So purges need not know of copies: an object that is not
-//! served any more leads nobody to its copy, and an unused copy is dropped. A full table admits nothing and evicts
-//! nothing, so no workload can make the node copy bodies again and again.
+//! Copies are keyed by body id, and bodies are immutable. So purges can ignore them: a purged object's copy is
+//! unreachable and expires. A full table neither admits nor evicts, so no workload can cause repeated copying.
 
 use std::{
     collections::HashMap,

@@ -1,21 +1,20 @@
-//! The index: what is stored and where, and the logs of the regions, in RocksDB.
+//! The RocksDB index: object records and region logs.
 //!
 //! | column family | key | value |
 //! | --- | --- | --- |
 //! | `objects` | cache key, body id | [`Record`] |
-//! | `segments` | segment, cache key, body id | nothing: whose slices lie in the segment, or who has none and goes with it |
+//! | `segments` | segment, cache key, body id | empty: the object has slices in the segment, or has none and is evicted with it |
 //! | `segments` | segment | the disk space that the records written with the segment take |
 //! | `purges` | length and name of the log, epoch, index | [`Entry`] |
 //! | `meta` | a name | see [`logs`] |
 //!
-//! A value of another schema is never misread: a record is then absent, and an index of the versions whose logs
-//! held nothing but purges begins empty.
+//! A record of another schema counts as absent. An index from a release whose logs held only purges is cleared.
 //!
 //! Every call here blocks: call from a blocking thread. A record that does not decode is deleted and counted
 //! as absent. [`tuning`] bounds its memory.
 //!
-//! The first write that fails is the last one, until the index is opened anew: see [`handle`]. Whether all of it is
-//! there is seen at each start: see [`startup`].
+//! After a failed write, the index is read-only until it is reopened: see [`handle`]. Each start checks it for
+//! completeness: see [`startup`].
 
 mod handle;
 mod logs;
@@ -83,8 +82,8 @@ impl Index {
         }
     }
 
-    /// Writes a record and takes those in `gone` away, at once. A record without slices is listed under the segment `home`.
-    /// Returns the disk space that the record costs.
+    /// Atomically writes a record and deletes those in `gone`. A record without slices is listed under the segment
+    /// `home`. Returns the record's disk cost.
     pub fn put(
         &self,
         key: &Key,
@@ -124,7 +123,7 @@ impl Index {
         self.handle.change(|| db.put_cf(db.family(SEGMENTS), segment.to_be_bytes(), value))
     }
 
-    /// The length of the tables that hold purges and the catalog; 0 while the index is opened anew.
+    /// The size of the tables for purges and the catalog; 0 while the index is being reopened.
     pub fn log_bytes(&self) -> u64 {
         [PURGES, META].map(|family| self.property(family, "rocksdb.total-sst-files-size")).iter().sum()
     }
@@ -163,7 +162,7 @@ impl Index {
         Ok((records, None))
     }
 
-    /// Whose slices lie, or lay, in a segment.
+    /// The objects that have, or had, slices in a segment.
     pub fn in_segment(&self, segment: u32) -> Result<Vec<(Key, u64)>, IndexError> {
         let (db, mut found) = (self.db()?, Vec::new());
         for item in db.prefix_iterator_cf(db.family(SEGMENTS), segment.to_be_bytes()) {
@@ -174,7 +173,7 @@ impl Index {
         Ok(found)
     }
 
-    /// Nothing names this segment, or one before it, any more.
+    /// Drops the listings of this segment and all earlier ones.
     pub fn forget_segment(&self, segment: u32) -> Result<(), IndexError> {
         let next = segment.saturating_add(1);
         let (db, mut batch) = (self.db()?, WriteBatch::default());
@@ -183,7 +182,7 @@ impl Index {
         self.handle.write(&db, batch, false)
     }
 
-    /// Never waits; 0 while the index is opened anew.
+    /// Never waits. Returns 0 while the index is being reopened.
     pub fn objects_estimate(&self) -> u64 {
         self.property(OBJECTS, "rocksdb.estimate-num-keys")
     }
@@ -192,22 +191,21 @@ impl Index {
         self.damaged.get()
     }
 
-    /// Why nothing is written since a write failed, whenever that changes.
+    /// Watches the failure that blocks writes.
     pub fn failure(&self) -> watch::Receiver<Option<Failure>> {
         self.handle.failure()
     }
 
-    /// How often it was opened anew.
+    /// How often the index was reopened.
     pub fn reopened(&self) -> u64 {
         self.handle.reopened.get()
     }
 
-    /// Where it is.
     pub fn path(&self) -> &Path {
         &self.handle.path
     }
 
-    /// As if a write had failed, in that files are damaged, or otherwise.
+    /// Simulates a failed write, with or without corruption.
     #[cfg(test)]
     pub fn fail(&self, is_damage: bool) {
         self.handle.fail(is_damage);

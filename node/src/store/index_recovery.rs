@@ -1,4 +1,4 @@
-//! Takes the index into use again after a write that failed, when the disk is well.
+//! Reopens the index after a failed write, once the disk recovers.
 
 use std::{
     sync::Arc,
@@ -10,11 +10,11 @@ use tokio_util::sync::CancellationToken;
 use super::{index::Index, purges::Purges, tiers::Tiers};
 use crate::channels::seen;
 
-/// After a failed write the index is opened anew after this, then after twice as long.
+/// The first delay before reopening. It doubles with each attempt.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
-/// A disk that held for so long is a good one.
+/// The backoff resets after this long without a failure.
 const HEALED: Duration = Duration::from_secs(60);
 
 pub(super) struct IndexRecovery {
@@ -23,7 +23,6 @@ pub(super) struct IndexRecovery {
 }
 
 impl IndexRecovery {
-    /// Watches over the index until `stop`.
     pub async fn run(self, stop: CancellationToken) {
         let work = async {
             let mut failure = self.tiers.index.failure();
@@ -39,7 +38,7 @@ impl IndexRecovery {
                 tokio::time::sleep(pause).await;
                 pause = (2 * pause).min(RETRY_MAX);
                 let (tiers, purges) = (self.tiers.clone(), self.purges.clone());
-                // What becomes of it is logged, and said in the status.
+                // The result is logged and shown in the status.
                 let _ = tokio::task::spawn_blocking(move || purges.reopen(&tiers.index)).await;
             }
         };
@@ -50,7 +49,7 @@ impl IndexRecovery {
     }
 }
 
-/// Why the index cannot be written, and what that means, for people; none when it can.
+/// A human-readable explanation if the index is not writable.
 pub(super) fn problem(index: &Index) -> Option<String> {
     let failure = index.failure().borrow().clone()?;
     let reopening =

@@ -16,7 +16,7 @@ use super::{
     settings::Settings,
 };
 
-/// What an entry costs beside its value: its slot, its place in the table, its share of the ghost entries.
+/// Overhead per entry: its slot, its table entry and its share of the ghost entries.
 const ENTRY_BYTES: u64 = 112;
 
 /// The bytes of one slice. Readers, the memory tier and the disk writer share one allocation.
@@ -59,7 +59,7 @@ enum Entry {
     Slice(Arc<SliceBuf>),
 }
 
-/// What memory holds under a key.
+/// The memory tier's value for a key.
 #[derive(Clone, Debug)]
 pub enum CachedHead {
     /// Variants that any request can use.
@@ -88,14 +88,13 @@ impl Cached for Entry {
     }
 }
 
-/// The memory tier.
 pub(super) struct Memory {
     cache: BoundedCache<MemKey, Entry>,
     budget: u64,
     reserved: Mutex<Reserved>,
 }
 
-/// What others take of the budget, in bytes.
+/// Bytes of the budget reserved for other uses.
 #[derive(Default)]
 struct Reserved {
     purges: u64,
@@ -117,12 +116,12 @@ impl Memory {
         self.cache.admits(body_bytes)
     }
 
-    /// What is here under `key`; counts as a use.
+    /// Counts as a use.
     pub fn head(&self, key: &Key) -> Option<CachedHead> {
         self.cache.get(&MemKey::Head(*key)).and_then(Entry::into_head)
     }
 
-    /// What is here under `key`; does not count as a use.
+    /// Does not count as a use.
     pub fn peek_head(&self, key: &Key) -> Option<CachedHead> {
         self.cache.peek(&MemKey::Head(*key)).and_then(Entry::into_head)
     }
@@ -153,7 +152,7 @@ impl Memory {
         self.cache.contains_key(&MemKey::Slice(body, start))
     }
 
-    /// A slice; loaded by `load` if it is not here. Of those who ask for one slice, one loads.
+    /// Returns a slice, calling `load` on a miss. Concurrent callers share one load.
     pub async fn slice_or<E>(
         &self,
         body: u64,
@@ -164,17 +163,17 @@ impl Memory {
         self.cache.get_or_insert_async(&MemKey::Slice(body, start), load).await.map(Entry::into_slice)
     }
 
-    /// Leaves so much of the budget to the table of purges.
+    /// Reserves part of the budget for the purge table.
     pub fn leave(&self, bytes: u64) {
         self.reserve(|reserved| reserved.purges = bytes);
     }
 
-    /// Leaves so much of the budget to [`super::hot_files`].
+    /// Reserves part of the budget for [`super::hot_files`].
     pub fn leave_to_files(&self, bytes: u64) {
         self.reserve(|reserved| reserved.files = bytes);
     }
 
-    /// Entries above the rest of the budget go. Small changes wait for more.
+    /// Resizes the cache to the rest of the budget. Small changes are deferred.
     fn reserve(&self, change: impl FnOnce(&mut Reserved)) {
         let mut reserved = self.reserved.lock();
         change(&mut reserved);

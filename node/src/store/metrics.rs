@@ -96,7 +96,7 @@ pub struct Stats {
     /// How full the purge table is, by the nearer of its limits.
     pub purge_table_percent: usize,
     pub purge_selectors_merged: u64,
-    /// Entries kept of all regions' logs.
+    /// Retained entries in all region logs.
     pub purge_log_entries: u64,
     pub purge_log_entries_dropped: u64,
     pub versions: Versions,

@@ -1,4 +1,4 @@
-//! What this node has stored: a memory tier, a disk tier, the logs of the regions.
+//! The node's storage: a memory tier, a disk tier and the region logs.
 //!
 //! ```text
 //!             lookup                     begin, push, finish
@@ -18,8 +18,8 @@
 //! while its body still arrives; it is recorded on disk when the body is complete. Whether it may be used is
 //! not decided here: the store says whether a purge names it, `proto::cache` says the rest.
 //!
-//! Edges: no sockets, no HTTP; the only clock read is the sweeper's. What is on disk may be damaged in any way:
-//! that costs a fetch, never a wrong byte.
+//! The store uses no sockets or HTTP, and only the sweeper reads the clock. Any damage on disk costs a fetch, and never
+//! yields a wrong byte.
 
 mod body;
 mod codec;
@@ -72,16 +72,16 @@ use stall::DiskHealth;
 use sweeper::Sweeper;
 use tiers::Tiers;
 
-/// Bodies that one start of the node can name.
+/// The bits of a body id that count within one run.
 const IDS_PER_START_BITS: u32 = 40;
 
-/// What is queued at the end is on disk by then, or never.
+/// Writes still queued after this time are abandoned.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The shortest and the longest slice: what is outside is taken as the nearer of the two.
+/// The slice size is clamped to these bounds.
 const SLICE_BYTES: (u32, u32) = (4 << 10, 8 << 20);
 
-/// A cheap handle to what the node has stored.
+/// A cheap handle to the store.
 #[derive(Clone)]
 pub struct Store(Arc<Inner>);
 
@@ -90,15 +90,14 @@ struct Inner {
     purges: Arc<Purges>,
     files: Arc<HotFiles>,
     health: Arc<DiskHealth>,
-    /// One step of the logs is written at a time, and none of the others keeps a thread waiting.
+    /// Serialises log writes without blocking a thread per waiter.
     writing: Arc<tokio::sync::Mutex<()>>,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
 
 impl Store {
-    /// Opens, or makes, the store in `settings.dir`. All purges of former lives are applied when this returns;
-    /// no body is read, however many there are.
+    /// Opens or creates the store in `settings.dir`. All persisted purges are applied on return. No body is read.
     pub async fn open(settings: Settings, now: UnixMs) -> Result<Self, OpenError> {
         let dir = settings.dir.clone();
         let opened = tokio::task::spawn_blocking(move || Opened::open(settings, now)).await;
@@ -142,13 +141,13 @@ impl Store {
         found
     }
 
-    /// The same without being counted, for who has looked before.
+    /// A repeated memory lookup, which does not count as a use.
     pub fn peek(&self, key: &Key) -> Option<Arc<Variants>> {
         self.0.tiers.peek(key).and_then(|variants| self.unpurged(variants))
     }
 
-    /// What memory holds under `key`, without unpacking it. No purge names a packed object that is returned, and no hard
-    /// purge names a variant. A caller that serves it calls [`count_hit`](Self::count_hit).
+    /// Looks up `key` in memory without unpacking. A returned packed object is not purged, and no returned variant is
+    /// hard-purged. A caller that serves it calls [`count_hit`](Self::count_hit).
     pub fn held(&self, key: &Key) -> Option<CachedHead> {
         match self.0.tiers.memory.head(key)? {
             CachedHead::Packed(packed) => {
@@ -169,17 +168,17 @@ impl Store {
         }
     }
 
-    /// A file in memory with all of `body`, if the body is large and asked for this way often.
+    /// A memory file with all of `body`, if the body is large and often requested as a file.
     pub fn as_file(&self, body: &Body) -> Option<Arc<File>> {
         self.0.files.get(body)
     }
 
-    /// The length of a body slice: what is read, checked and evicted as one.
+    /// The size of a slice, which is the unit of reading, checksumming and eviction.
     pub fn slice_bytes(&self) -> u64 {
         u64::from(self.0.tiers.settings.slice_bytes)
     }
 
-    /// The variants of `key`, from memory or disk. What comes from disk is in memory afterwards.
+    /// The variants of `key`, from memory or disk. Disk hits are promoted to memory.
     pub async fn lookup(&self, key: &Key) -> Option<Arc<Variants>> {
         if let Some(found) = self.lookup_memory(key) {
             return Some(found);
@@ -205,8 +204,7 @@ impl Store {
         &self.0.tiers.settings.region
     }
 
-    /// Begins an object. Lookup does not find it before [`commit`](Self::commit), but whoever has it can follow
-    /// its body.
+    /// Creates an object. Its body is readable at once, but lookups find it only after [`commit`](Self::commit).
     pub fn begin(&self, new: NewObject) -> (Arc<Object>, BodyWriter) {
         let tiers = &self.0.tiers;
         let range = new.from..new.until.or(new.total).unwrap_or(u64::MAX);
@@ -214,9 +212,8 @@ impl Store {
         (Arc::new(Object::new(new, body)), writer)
     }
 
-    /// Makes an object findable, in the place of the variant it supersedes: the one of the same coding that
-    /// the same requests select. Its disk record follows when the body, or the piece that was to be brought,
-    /// is complete.
+    /// Makes an object visible to lookups, replacing the variant with the same coding and selecting fields. Its disk
+    /// record is written when the fill completes.
     pub async fn commit(&self, object: &Arc<Object>) {
         let beside = match self.0.tiers.peek(&object.key) {
             Some(variants) => Some(variants),
@@ -230,8 +227,8 @@ impl Store {
         }
     }
 
-    /// Gives a stored representation a newer head, after a 304: the body stays where it is. None when it was
-    /// removed or replaced meanwhile: the 304 spoke of something that is no more.
+    /// Replaces an object's head after a 304, keeping the body. Returns `None` if the object was removed or replaced
+    /// meanwhile.
     pub async fn freshen(&self, old: &Arc<Object>, head: StoredHead, stamp: Stamp) -> Option<Arc<Object>> {
         let is_of_this_body = |other: &Arc<Object>| other.body.id() == old.body.id() && !other.is_dropped();
         let is_there = || {
@@ -247,7 +244,7 @@ impl Store {
         Some(fresh)
     }
 
-    /// Forgets an object, in memory and on disk, before it returns. Readers of its body read on.
+    /// Removes an object from memory and disk before returning. Existing readers can continue.
     pub async fn remove(&self, object: &Arc<Object>) {
         self.0.tiers.drop_from_memory(object);
         self.0.tiers.remove_record(object.key, object.body.id()).await;
@@ -260,12 +257,12 @@ impl Store {
         self.0.purges.stamp()
     }
 
-    /// The purges that are applied here, whenever that changes.
+    /// Watches the applied versions.
     pub fn stamps(&self) -> watch::Receiver<Stamp> {
         self.0.purges.stamps()
     }
 
-    /// What the logs came to beside purges, whenever that changes.
+    /// Watches the catalog, which is the logs' state other than purges.
     pub fn catalog(&self) -> watch::Receiver<Arc<Catalog>> {
         self.0.purges.catalog()
     }
@@ -279,36 +276,32 @@ impl Store {
         self.step(move |purges, index| purges.forget_deletions(index, before_ms, keep)).await
     }
 
-    /// Writes a change to the log of the own region, for a node that stands alone: durable, then applied, when this
-    /// returns. With a `key` that is not 0 it is written once, however often it is asked for: the answer is the entry
-    /// that was. A log that came from another node is not gone on with; a later life of it is begun. On an error
-    /// nothing was applied. It waits for as long as the disk takes; once begun it is carried out even if the future is
+    /// Appends a change to a standalone node's own log. It is durable and applied on success, and not applied on error.
+    /// A non-zero `key` makes the call idempotent: a repeat returns the original entry. A log that came from another
+    /// node is continued in a new epoch. There is no timeout, and a started write completes even if the future is
     /// dropped.
     pub async fn write(&self, change: Change, key: u128, at_ms: UnixMs) -> Result<Entry, StoreError> {
         self.step(move |purges, index| purges.write(index, change, key, at_ms)).await
     }
 
-    /// Applies what is new in a batch, as [`write`](Self::write) does; answers whether anything was. One sync for all
-    /// its entries. A later life of a log takes the place of the present one, an earlier one is nothing new. Entries
-    /// that the batch leaves out are stepped over where it says what they came to: what was fetched before them is
-    /// revalidated from then on.
+    /// Applies a batch's new entries like [`write`](Self::write), with one sync. Returns whether any were new. A later
+    /// epoch replaces the current one, and an earlier one is ignored. If the batch has a base, the entries it omits are
+    /// skipped, and objects fetched before them must be revalidated.
     pub async fn apply(&self, batch: Batch) -> Result<bool, StoreError> {
         self.unless_stalled(self.apply_at_length(batch)).await
     }
 
-    /// The same for who has nothing else to do: it waits for a disk that does not answer.
+    /// Like [`apply`](Self::apply), but waits for a stalled disk.
     pub async fn apply_at_length(&self, batch: Batch) -> Result<bool, StoreError> {
         self.step(move |purges, index| purges.apply(index, &batch)).await
     }
 
-    /// What a node at these versions has not applied, as far as it is known here: a bounded part of it. To be
-    /// asked again until nothing comes.
+    /// Returns a bounded part of the entries that a node at `there` lacks. Repeat until the result is empty.
     pub async fn missing(&self, there: Stamp) -> Result<Vec<Batch>, StoreError> {
         self.on_log(move |purges, index| purges.missing(index, &there).map_err(StoreError::Unreadable)).await
     }
 
-    /// The same of one log, for a node that has applied it up to `there`; none when it lacks nothing of it. The last
-    /// entries of a log are in memory.
+    /// The entries of one log after `there`; `None` if there are none. Recent entries come from memory.
     pub async fn missing_of(
         &self,
         region: &Region,
@@ -324,19 +317,19 @@ impl Store {
         .await
     }
 
-    /// Where the entry stands that carries this key, and when it was proposed: of the last 65,536 that carry one in
-    /// the present life of the region's log.
+    /// The version and proposal time of the entry with this key. Covers the last 65,536 keyed entries of the log's
+    /// current epoch.
     pub fn find(&self, region: &Region, key: u128) -> Option<(Version, UnixMs)> {
         self.0.purges.find(region, key)
     }
 
-    /// The entry of this name, if it is still kept here.
+    /// Returns the entry if it is still retained.
     pub async fn entry(&self, id: &EntryId) -> Result<Option<Entry>, StoreError> {
         let id = id.clone();
         self.on_log(move |purges, index| purges.entry(index, &id).map_err(StoreError::Unreadable)).await
     }
 
-    /// Changes the logs, when it is its turn.
+    /// Runs a log change under the write lock.
     async fn step<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Purges, &Index) -> Result<T, StoreError> + Send + 'static,
@@ -379,12 +372,12 @@ impl Store {
         self.0.health.logs.unless_stalled(work).await.unwrap_or(Err(StoreError::Stalled))
     }
 
-    /// Whether a purge names the object. One integer comparison when none came since it was last asked.
+    /// Whether the object is purged. Costs one integer comparison if no purge arrived since its last check.
     pub fn purged(&self, object: &Object) -> Purged {
         self.0.purges.check(object)
     }
 
-    /// The same for what is not an object yet.
+    /// The purge check for a response that is not an object yet.
     pub fn purged_subject(&self, subject: Subject<'_>, stamp: &Versions) -> Purged {
         self.0.purges.check_subject(subject, stamp)
     }
@@ -398,8 +391,8 @@ impl Store {
         }
     }
 
-    /// Writes what is queued and stops the tasks. Objects that still arrive are not recorded. What a disk that does not
-    /// answer was to write is given up.
+    /// Flushes the queue and stops the tasks. Objects still arriving are not recorded. Writes to a stalled disk are
+    /// abandoned.
     pub async fn close(&self) {
         let Inner { tiers, health, tasks, stop, .. } = &*self.0;
         stop.cancel();
@@ -415,12 +408,12 @@ impl Store {
         if !matches!(tokio::time::timeout(CLOSE_TIMEOUT, close).await, Ok(Some(Some(())))) {
             let dir = tiers.settings.dir.display();
             tracing::error!(%dir, "the disk does not answer, so pending writes are dropped");
-            // RocksDB would wait for the disk when it is closed: it never is.
+            // Closing RocksDB would wait for the disk, so leak it.
             std::mem::forget(tiers.clone());
         }
     }
 
-    /// Leaves out what is hard-purged. When nothing was purged lately this is one comparison per variant.
+    /// Filters out hard-purged variants. Without recent purges, this is one comparison per variant.
     fn unpurged(&self, variants: Arc<Variants>) -> Option<Arc<Variants>> {
         let is_gone = |object: &Arc<Object>| self.purged(object) == Purged::Hard;
         if !variants.objects.iter().any(is_gone) {
@@ -432,7 +425,7 @@ impl Store {
     }
 }
 
-/// What a blocking thread opens.
+/// The parts that are opened on a blocking thread.
 struct Opened {
     settings: Settings,
     index: Index,

@@ -18,30 +18,27 @@ use starling_proto::{
 
 use super::body::Body;
 
-/// What is known of an object when its body begins to arrive.
+/// An object's metadata when its body starts to arrive.
 #[derive(Clone, Debug)]
 pub struct NewObject {
-    /// Its name in the mesh.
     pub key: Key,
     /// The text the key is made of; compared on lookup, so that a collision is a miss.
     pub key_text: String,
-    /// The service it belongs to.
     pub service: Arc<str>,
     /// `host/path?query`, as purges see it.
     pub url: String,
-    /// The stored head.
     pub head: StoredHead,
     /// The versions that were applied before the origin was asked.
     pub stamp: Stamp,
     /// The length of the whole body, when it is known.
     pub total: Option<u64>,
-    /// The first byte the writer brings; 0 for a whole body.
+    /// The start of the writer's range; 0 for a whole body.
     pub from: u64,
-    /// The end of what the writer brings, when it is not the end of the body.
+    /// The end of the writer's range; `None` for the end of the body.
     pub until: Option<u64>,
     /// Identity, or which sibling compressed at the edge this is.
     pub coding: Coding,
-    /// Who gives its bytes: only readers at a lower hop wait for them.
+    /// The hop that supplies the bytes. Only readers at a lower hop wait for them.
     pub fed_by: Hop,
     /// It is not to be committed: its slices stay off the disk and leave memory with its last reader.
     pub transient: bool,
@@ -50,15 +47,12 @@ pub struct NewObject {
 /// One stored response: head, stamp, body in slices.
 #[derive(Debug)]
 pub struct Object {
-    /// Its name in the mesh.
     pub key: Key,
     /// The text the key is made of; compared on lookup, so that a collision is a miss.
     pub key_text: String,
-    /// The service it belongs to.
     pub service: Arc<str>,
     /// `host/path?query`, as purges see it.
     pub url: String,
-    /// The stored head.
     pub head: StoredHead,
     /// The versions that were applied before the origin was asked.
     pub stamp: Stamp,
@@ -72,7 +66,7 @@ pub struct Object {
     checked: AtomicU64,
     /// Superseded, removed or aborted: not to be recorded any more.
     dropped: AtomicBool,
-    /// On its way to the index: must stay in memory until it is found there.
+    /// The record is not written yet, so the object must stay in memory.
     unrecorded: AtomicBool,
 }
 
@@ -115,18 +109,18 @@ impl Object {
         }
     }
 
-    /// Whether `other` is the same response, be it in another place of memory.
+    /// Whether `other` is the same response, possibly in another allocation.
     pub fn is(&self, other: &Self) -> bool {
         std::ptr::eq(self, other) || (self.body.id(), &self.head) == (other.body.id(), &other.head)
     }
 
-    /// What hits send of its head, where that is the same for all; worked out when it is asked for first.
+    /// The response fields, if they are the same for every hit. Computed lazily.
     pub fn hit_fields(&self) -> Option<HitFields<'_>> {
         let facts = self.hit.get_or_init(|| HitFacts::of(&self.head)).as_ref()?;
         Some(HitFields { packed: self.head.headers.as_bytes(), facts })
     }
 
-    /// What purges see of it.
+    /// The attributes that purges match against.
     pub fn subject(&self) -> Subject<'_> {
         Subject { service: &self.service, url: &self.url, tags: &self.head.tags }
     }
@@ -151,7 +145,7 @@ impl Object {
         self.unrecorded.store(unrecorded, Ordering::Release);
     }
 
-    /// Whether memory is the only place it can be found: it arrives still, or is on its way to the index.
+    /// Whether the object exists only in memory, because it is still arriving or not yet recorded.
     pub(super) fn is_pinned(&self) -> bool {
         !self.is_dropped() && (self.unrecorded.load(Ordering::Acquire) || self.body.is_arriving())
     }
@@ -162,14 +156,14 @@ impl Object {
             || (self.coding == other.coding && self.head.vary == other.head.vary)
     }
 
-    /// The memory this object keeps from others, in bytes.
+    /// Memory use, in bytes.
     pub(super) fn weight(&self) -> u64 {
         let heap = self.key_text.capacity() + self.url.capacity() + self.head.heap_bytes();
         (size_of::<Self>() + ALLOCATION + heap + 4 * ALLOCATION) as u64 + self.body.weight()
     }
 }
 
-/// What the allocator and the reference counts add to one allocation.
+/// Allocator and reference-count overhead per allocation.
 pub(super) const ALLOCATION: usize = 24;
 
 /// The stored responses of one key, newest first.
@@ -177,7 +171,7 @@ pub(super) const ALLOCATION: usize = 24;
 pub struct Variants {
     /// Newest first; bounded by `variants_max`.
     pub objects: Vec<Arc<Object>>,
-    /// As weighed when these were put together: the memory tier needs a weight that stays.
+    /// Computed once, because the memory tier needs a constant weight.
     weight: u64,
     /// They were read from disk and have not been packed since.
     pub(super) is_from_disk: bool,

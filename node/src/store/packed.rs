@@ -1,7 +1,7 @@
 //! The compact form of small objects in memory.
 //!
-//! An object is packed once it has taken its last form. Plain hits are served from the packed form. Any other lookup
-//! unpacks it in its place, which takes some 700 bytes more.
+//! An object is packed once it is final. Plain hits are served from the packed form. Any other lookup unpacks it in
+//! place, which takes about 700 bytes more.
 
 use std::{
     borrow::Cow,
@@ -34,7 +34,7 @@ use super::{
     tiers::Tiers,
 };
 
-/// Beside longer bodies the rest does not count.
+/// For longer bodies, the saving is negligible.
 const BODY_BYTES_MAX: usize = 8 << 10;
 
 /// The only variant of a key, with a small body.
@@ -50,7 +50,7 @@ pub struct Packed {
     body: Box<[u8]>,
 }
 
-/// What a hit reads of a packed object. Decoding it allocates nothing.
+/// The part of a packed object that a hit reads. Decoding it allocates nothing.
 #[derive(Serialize, Deserialize)]
 pub struct PackedHead<'a> {
     /// The text that the key is made of.
@@ -64,7 +64,7 @@ pub struct PackedHead<'a> {
 
 #[derive(Serialize, Deserialize)]
 struct Details<'a> {
-    /// None: it is what the key's text says.
+    /// `None` if it can be derived from the key text.
     url: Option<Cow<'a, str>>,
     vary: Cow<'a, [(String, Option<String>)]>,
     tags: Cow<'a, [String]>,
@@ -121,7 +121,6 @@ impl Packed {
         })
     }
 
-    /// What a hit needs of the head.
     pub fn head(&self) -> PackedHead<'_> {
         codec::decode_start(&self.meta).expect("it was encoded here")
     }
@@ -151,7 +150,6 @@ impl Packed {
         is_unpurged
     }
 
-    /// The object as it was.
     pub(super) fn unpack(&self, key: Key, tiers: &Arc<Tiers>) -> Object {
         let (head, details) = self.decode();
         let new = NewObject {

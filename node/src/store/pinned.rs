@@ -1,8 +1,8 @@
-//! What has to be remembered of entries that were dropped from a log before their time.
+//! Purges that must stay in effect after their entries were dropped early from a log.
 //!
-//! The index keeps a *mark* for each of their selectors, for as long as the purge table has that selector. So a restart purges
-//! what was purged before it, and the marks are bounded as the table is. A selector that the table merged is remembered here, as
-//! a purge of its whole service: that names more objects, and none less.
+//! The index keeps a *mark* for each of their selectors while the purge table has it. So purges survive a restart, and
+//! the marks are bounded like the table. A selector that the table merged is kept here as a purge of its whole service,
+//! which matches a superset.
 //!
 //! Earlier releases do not read marks. For them, every dropped purge is also written as a purge of its whole service.
 
@@ -22,12 +22,13 @@ pub(super) struct PinnedEntries {
     pub all: WholeServices,
 }
 
-/// One purge for each region, life of its log, service and mode, however many it stands for.
+/// One purge per region, epoch, service and mode.
 #[derive(Clone, Debug, Default)]
 pub(super) struct WholeServices(BTreeMap<(Region, u64, String, bool), Entry>);
 
 impl PinnedEntries {
-    /// `noted` is what `all` was when `unmarked` was written. What differs was dropped by an earlier release, without marks.
+    /// `noted` is the value of `all` when `unmarked` was written. Any difference was dropped by an earlier release,
+    /// without marks.
     pub fn restore(all: &[Entry], noted: &[Entry], unmarked: &[Entry]) -> Self {
         let [all, noted, mut unmarked] = [all, noted, unmarked].map(|entries| {
             let mut whole = WholeServices::default();
@@ -39,7 +40,7 @@ impl PinnedEntries {
         Self { unmarked, all }
     }
 
-    /// Forgets those that no object can be older than.
+    /// Drops purges that predate every usable object.
     pub fn sweep(&mut self, oldest_ms: UnixMs) {
         for whole in [&mut self.unmarked, &mut self.all] {
             whole.0.retain(|_, entry| entry.at_ms >= oldest_ms);
@@ -63,7 +64,7 @@ impl WholeServices {
     }
 }
 
-/// An entry in the same place whose purge names one selector.
+/// A copy of the entry whose purge has only this selector.
 pub(super) fn with_selector(entry: &Entry, purge: &Purge, selector: Selector) -> Entry {
     let change =
         Change::Purge(Purge { service: purge.service.clone(), selectors: vec![selector], mode: purge.mode });

@@ -1,13 +1,13 @@
-//! The logs of all regions, and the table and the catalog made from them. Entries are applied as they come, from
-//! whoever has them, in the order of each log; a node that stands alone writes the log of its region itself.
+//! The region logs, and the purge table and catalog derived from them. Entries may come from any node and are applied
+//! in log order. A standalone node writes its region's log itself.
 //!
 //! An entry is on disk before it is in the table, and in the table before it is acknowledged. The stamp that
 //! fetches take is swapped last, so a stamp never claims a purge that lookups do not know yet.
 //!
 //! Invariants:
-//! - Of a region's log only the latest life is applied and handed out.
+//! - Only the latest epoch of a region's log is applied and served.
 //! - An entry that was not applied lies below the floor of its region, on disk and in the table.
-//! - An entry that is dropped before its time leaves marks or [`PinnedEntries`] on disk.
+//! - An entry that is dropped early leaves marks or [`PinnedEntries`] on disk.
 
 use std::sync::{
     Arc,
@@ -34,15 +34,14 @@ use super::{
 };
 use crate::metrics::Counter;
 
-/// Entries that are handed over at once, at most.
 const BATCH_ENTRIES_MAX: usize = 1024;
-/// Text in them after which no more are added; one entry may exceed it.
+/// A soft limit on a batch's text. The last entry may exceed it.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// The part of the memory tier's budget that the table may take.
+/// The table may use the memory budget divided by this.
 const MEMORY_PART: u64 = 4;
 
-/// Clocks of proposers and of nodes may differ by so much, and no purge is forgotten too early for it.
+/// The clock skew that is tolerated without forgetting a purge too early.
 pub(super) const SKEW_MAX_MS: u64 = 24 * 3_600_000;
 
 pub(super) struct Purges {
@@ -54,10 +53,10 @@ pub(super) struct Purges {
     /// The table's `seq`, to be read without its lock.
     seq: AtomicU64,
     catalog: watch::Sender<Arc<Catalog>>,
-    /// What is applied; who spreads purges waits for its changes.
+    /// The applied versions. The replicator watches them.
     stamp: watch::Sender<Stamp>,
     recent: RwLock<RecentEntries>,
-    /// One step is written at a time, in the order of the logs. The epoch of the log that this node began itself.
+    /// Serialises log writes. Holds the epoch of the log that this node started, if any.
     writing: Mutex<Option<u64>>,
     pinned: Mutex<PinnedEntries>,
     /// Selectors that have left the table since the marks on disk were last compared with it.
@@ -66,14 +65,14 @@ pub(super) struct Purges {
     pub dropped: Counter,
 }
 
-/// How much is handed over still.
+/// The space left in a reply.
 struct Budget {
     entries: usize,
     bytes: usize,
 }
 
 impl Purges {
-    /// What the lives before came to; blocks.
+    /// Rebuilds the state from the index; blocks.
     pub fn restore(settings: &Settings, index: &Index, startup: &StartupState) -> Result<Self, IndexError> {
         let mut table = PurgeTable::new(startup.applied.clone(), startup.floors.clone());
         let mut recent = RecentEntries::default();
@@ -122,8 +121,7 @@ impl Purges {
         self.catalog.subscribe()
     }
 
-    /// Writes a change to the log of the own region, then applies it; blocks. What was written with this key before
-    /// is not written again.
+    /// Appends a change to this region's log and applies it; blocks. A repeated key is not written again.
     pub fn write(
         &self,
         index: &Index,
@@ -142,16 +140,16 @@ impl Purges {
         if let (Some(_), Some((version, at_ms))) = (goes_on, asked_before) {
             let id = EntryId { region: region.clone(), version };
             let kept = self.entry(index, &id).map_err(StoreError::Unreadable)?;
-            // One key, one change: where the entry is not kept any more, it said the same.
+            // A key identifies one change, so a dropped entry can be reconstructed.
             return Ok(kept.unwrap_or(Entry { region: region.clone(), version, at_ms, key, change }));
         }
-        // A log that came from elsewhere is not gone on with: who wrote it may have written more.
+        // Do not continue another node's log, since that node may have written more.
         let after = goes_on.unwrap_or_else(|| {
             let epoch = here.map_or(at_ms, |here| at_ms.max(here.epoch.saturating_add(1)));
             Version { epoch, index: 0 }
         });
         let version = Version { index: after.index + 1, ..after };
-        // Purges are forgotten by this time: a clock that stepped back must not have one forgotten early.
+        // Purges expire by this time, so it must not step back with the clock.
         let at_ms = at_ms.max(self.recent.read().latest_ms(region));
         let entry = Entry { region: region.clone(), version, at_ms, key, change };
         let entries = std::slice::from_ref(&entry);
@@ -161,7 +159,7 @@ impl Purges {
         Ok(entry)
     }
 
-    /// Writes and applies what is new in a batch; blocks. Answers whether anything was.
+    /// Writes and applies a batch's new entries; blocks. Returns whether there were any.
     pub fn apply(&self, index: &Index, batch: &Batch) -> Result<bool, StoreError> {
         let Batch { region, since, after, base, entries } = batch;
         let mut last = after.index;
@@ -188,7 +186,7 @@ impl Purges {
         Ok(true)
     }
 
-    /// What `there` has not applied of the logs known here: as many entries as make a batch, and at most one base.
+    /// The entries that `there` lacks, up to the batch limits, with at most one base.
     pub fn missing(&self, index: &Index, there: &Versions) -> Result<Vec<Batch>, IndexError> {
         let mut batches = Vec::new();
         let mut room = Budget::new();
@@ -213,7 +211,7 @@ impl Purges {
         Ok(batches)
     }
 
-    /// The same of one log, when memory has it: no IO. None when it has not.
+    /// One log's missing entries, without IO. The outer `None` means that they are not in memory.
     pub fn missing_in_memory(&self, region: &Region, there: Option<Version>) -> Option<Option<Batch>> {
         let Some(here) = self.stamp().get(region) else { return Some(None) };
         let Some(since) = since(here, there) else { return Some(None) };
@@ -221,7 +219,7 @@ impl Purges {
         Some(Some(self.batch(region, since, here, entries)))
     }
 
-    /// The same, from disk where it has to be.
+    /// One log's missing entries, from disk if necessary.
     pub fn missing_of(
         &self,
         index: &Index,
@@ -235,12 +233,12 @@ impl Purges {
         Ok(Some(self.batch(region, since, here, entries)))
     }
 
-    /// The entry of the region's present life that carries this key, while it is remembered.
+    /// Finds a recent entry of the region's current epoch by its key.
     pub fn find(&self, region: &Region, key: u128) -> Option<(Version, UnixMs)> {
         self.recent.read().find(region, key)
     }
 
-    /// The entry of this name, if it is kept; may read from disk.
+    /// Returns the entry if it is still retained. May read from disk.
     pub fn entry(&self, index: &Index, id: &EntryId) -> Result<Option<Entry>, IndexError> {
         // No lock is held while the disk is read.
         let recent = self.recent.read().entry(&id.region, id.version);
@@ -250,7 +248,7 @@ impl Purges {
         }
     }
 
-    /// Whether a purge names the object. One comparison when none came since it was last asked.
+    /// Whether the object is purged. Costs one comparison if no purge arrived since its last check.
     pub fn check(&self, object: &Object) -> Purged {
         if object.checked_at() == self.seq.load(Ordering::Acquire) {
             return Purged::No;
@@ -268,8 +266,8 @@ impl Purges {
         self.table.read().check(subject, stamp)
     }
 
-    /// Drops purges that no object can be older than, and of a log that is too long its beginning; blocks.
-    /// `oldest_ms` is the birth of the oldest object that may still be used.
+    /// Drops expired purges and truncates overlong logs; blocks. `oldest_ms` is the fetch time of the oldest usable
+    /// object.
     pub fn sweep(&self, index: &Index, oldest_ms: UnixMs) -> Result<usize, IndexError> {
         let oldest_ms = oldest_ms.saturating_sub(SKEW_MAX_MS);
         let gone = self.table.write().sweep(oldest_ms);
@@ -312,8 +310,8 @@ impl Purges {
         Ok(())
     }
 
-    /// Opens an index anew that could not be written, and has it say what is applied here; blocks. Nothing is
-    /// applied, swept or read meanwhile. On an error nothing is applied until it is called again and succeeds.
+    /// Reopens a failed index and restores the applied state; blocks. Nothing is applied, swept or read meanwhile.
+    /// After an error, nothing is applied until a retry succeeds.
     pub fn reopen(&self, index: &Index) -> Result<(), IndexError> {
         let own = self.writing.lock();
         let pinned = self.pinned.lock();
@@ -349,12 +347,11 @@ impl Purges {
         (100 * table.len() / self.selectors_max.max(1)).max(100 * table.bytes() / self.bytes_max.max(1))
     }
 
-    /// Selectors in the table.
     pub fn selectors(&self) -> u64 {
         self.table.read().len() as u64
     }
 
-    /// Entries that are kept of all logs.
+    /// The number of retained entries in all logs.
     pub fn entries(&self) -> u64 {
         self.recent.read().kept().map(|(_, kept)| kept).sum()
     }
@@ -363,9 +360,9 @@ impl Purges {
         self.recent.read().following(region, since, room.entries, room.bytes)
     }
 
-    /// What follows `since`, and is the beginning of what is kept, up to `here`.
+    /// Builds a batch from the first retained entries between `since` and `here`.
     fn batch(&self, region: &Region, since: Version, here: Version, mut entries: Vec<Entry>) -> Batch {
-        // What was dropped, or stepped over here, lies before the first entry that is left.
+        // Dropped and skipped entries precede the first retained one.
         let after = entries.first().map_or(here.index, |entry| entry.version.index - 1);
         let is_left_out = after > since.index;
         // Read after `here`, so it is not older.
@@ -382,13 +379,12 @@ impl Purges {
         }
     }
 
-    /// On disk first, then in the table and the catalog, then in the stamp. To be called under the lock that orders
-    /// steps.
+    /// Updates the disk, then the table and catalog, then the stamp. The caller must hold the write lock.
     fn advance(&self, index: &Index, advance: &Advance<'_>) -> Result<(), StoreError> {
         let Advance { region, after, base, entries, .. } = *advance;
         let mut applied = Versions::clone(&self.stamp());
         applied.set(region.clone(), advance.last());
-        // As the table does: a later life of the log, too, is a floor.
+        // As in the table, a new epoch also sets a floor.
         let is_reborn = self.stamp().get(region).is_some_and(|here| here.epoch < after.epoch);
         let floors = (base.is_some() || is_reborn).then(|| {
             let mut floors = self.table.read().floors().clone();
@@ -411,7 +407,7 @@ impl Purges {
         Ok(())
     }
 
-    /// The catalog after a step, if it is another one.
+    /// The catalog after a step; `None` if unchanged.
     fn catalog_after(&self, advance: &Advance<'_>) -> Option<Catalog> {
         let says_nothing = |entry: &Entry| matches!(entry.change, Change::Nothing | Change::Purge(_));
         if advance.base.is_none() && advance.entries.iter().all(says_nothing) {
@@ -474,7 +470,7 @@ fn shorten(entries: &mut Vec<Entry>, text_bytes: usize) {
     entries.truncate(fitting);
 }
 
-/// From where on a node at `there` lacks entries of a log that stands at `here`; none when it lacks none.
+/// The version after which a node at `there` lacks entries; `None` if it has reached `here`.
 fn since(here: Version, there: Option<Version>) -> Option<Version> {
     match there {
         Some(there) if there.epoch > here.epoch => None,

@@ -1,4 +1,4 @@
-//! The last entries of each region's log, in memory: what is pushed at commit, and what is asked for again.
+//! The last entries of each region log, kept in memory for pushes and catch-up.
 
 use std::collections::{BTreeMap, HashMap, VecDeque, hash_map::Entry as Slot};
 
@@ -10,34 +10,33 @@ use starling_proto::{
 /// Entries of one log that are kept in memory.
 const ENTRIES_MAX: usize = 256;
 
-/// Text in them, after which the oldest go.
+/// The oldest entries are dropped beyond this much text.
 const TEXT_BYTES_MAX: usize = 1 << 20;
 
 /// Keys of one log that are remembered.
 pub(super) const KEYS_MAX: usize = 65_536;
 
-/// Of all regions.
 #[derive(Default)]
 pub(super) struct RecentEntries(BTreeMap<Region, Log>);
 
-/// The end of one region's log, in its present life.
+/// The tail of a region log's current epoch.
 #[derive(Default)]
 struct Log {
     epoch: u64,
-    /// Without a gap, up to what is applied.
+    /// Consecutive, ending at the last applied entry.
     last: VecDeque<Entry>,
     text_bytes: usize,
     keys: HashMap<u128, (Version, UnixMs)>,
     /// The keys in the order of their entries.
     keyed: VecDeque<u128>,
-    /// Entries that the index keeps, of all lives.
+    /// The number of entries in the index, across epochs.
     kept: u64,
-    /// The latest time that an entry carries, of all lives.
+    /// The latest entry time, across epochs.
     latest_ms: UnixMs,
 }
 
 impl RecentEntries {
-    /// An entry has been applied, or was before the restart; those of one region come in their order.
+    /// Adds an applied or restored entry. A region's entries must come in order.
     pub fn push(&mut self, entry: &Entry) {
         let log = self.0.entry(entry.region.clone()).or_default();
         log.kept += 1;
@@ -49,7 +48,7 @@ impl RecentEntries {
         log.push(entry);
     }
 
-    /// The region's log is in this life now, if it is the later one.
+    /// Switches to `epoch` if it is later than the current one.
     pub fn enter_epoch(&mut self, region: &Region, epoch: u64) {
         self.0.entry(region.clone()).or_default().enter_epoch(epoch);
     }
@@ -81,7 +80,7 @@ impl RecentEntries {
         log.last.get(usize::try_from(version.index.checked_sub(first)?).ok()?).cloned()
     }
 
-    /// The entry of the region's present life that carries this key, and when it was proposed.
+    /// The version and proposal time of the entry with this key in the current epoch.
     pub fn find(&self, region: &Region, key: u128) -> Option<(Version, UnixMs)> {
         self.0.get(region)?.keys.get(&key).copied()
     }
@@ -96,7 +95,7 @@ impl RecentEntries {
         self.0.iter().map(|(region, log)| (region, log.kept))
     }
 
-    /// So many entries were dropped from the index, the beginning of the log up to `last`.
+    /// Notes that the log's prefix up to `last` was dropped from the index.
     pub fn dropped(&mut self, region: &Region, entries: u64, last: Version) {
         let Some(log) = self.0.get_mut(region) else { return };
         log.kept = log.kept.saturating_sub(entries);
@@ -117,7 +116,7 @@ impl Log {
 
     fn push(&mut self, entry: &Entry) {
         if self.last.back().is_some_and(|last| last.version.index + 1 != entry.version.index) {
-            // What is between was stepped over.
+            // The entries in between were skipped.
             self.last.clear();
             self.text_bytes = 0;
         }
@@ -136,7 +135,7 @@ impl Log {
     }
 
     fn remember(&mut self, entry: &Entry) {
-        // Said twice, the first holds: it is what was answered.
+        // For a repeated key, keep the first entry, which is the acknowledged one.
         if let Slot::Vacant(slot) = self.keys.entry(entry.key) {
             slot.insert((entry.version, entry.at_ms));
             self.keyed.push_back(entry.key);

@@ -30,7 +30,7 @@ pub(super) struct SliceRecord {
     pub place: SliceLocation,
 }
 
-/// Where a slice lies on disk, and how it is known again.
+/// A slice's position on disk, and its checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SliceLocation {
     pub segment: u32,
@@ -39,15 +39,14 @@ pub(super) struct SliceLocation {
     pub sum: u64,
 }
 
-/// XXH3 of a slice, seeded by whose slice it is and where in the body it starts: a slice that lies where
-/// another belongs does not pass, be they of one length.
+/// XXH3 seeded with the body id and offset, so that a misplaced slice fails even if its length matches.
 pub(super) fn checksum(body: u64, start: u64, bytes: &[u8]) -> u64 {
     let seed = body.wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(31) ^ start;
     xxhash_rust::xxh3::xxh3_64_with_seed(bytes, seed)
 }
 
 impl Record<'_> {
-    /// Whether every byte of the body has a place.
+    /// Whether the slices cover the whole body.
     pub fn is_whole(&self) -> bool {
         self.total == Some(self.slices.iter().map(|slice| u64::from(slice.len)).sum())
     }

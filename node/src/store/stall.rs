@@ -1,9 +1,8 @@
-//! Tells a disk that does not answer from one that fails.
+//! Detects a stalled disk, as opposed to a failing one.
 //!
-//! A call on a device that is gone fails. A call on a device that hangs does not return, and cannot be taken back. So
-//! each operation on the data directory is noted while it is under way, and the oldest is looked at ten times a second.
-//! An operation that is still there after fifteen looks is stalled, until it returns. Looks are counted, and not time: while
-//! the process is suspended, nobody looks.
+//! A call on a hung device neither returns nor can be cancelled. So each operation on the data directory is registered
+//! while it runs, and the oldest is checked ten times a second. After fifteen checks it counts as stalled until it
+//! returns. Counting checks instead of time avoids false alarms when the process is suspended.
 //!
 //! A small write goes to the disk every second, so that an idle node notices, too.
 
@@ -25,35 +24,35 @@ use tokio::{
 
 use crate::channels::seen;
 
-/// Between two looks.
+/// The interval between checks.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// An operation that outlasts so many looks is stalled.
+/// An operation that outlasts this many checks is stalled.
 const LOOKS: u64 = 15;
 
-/// Looks between two writes of the probe.
+/// The number of checks between probe writes.
 const PROBE_EVERY: u64 = 10;
 
-/// A disk that hangs again and again is logged once in this time.
+/// The minimum interval between log messages about stalls.
 const LOG_EVERY: Duration = Duration::from_secs(60);
 
-/// What is done on the disk of the data directory, by kind: one that stalls does not hold up the others.
+/// One stall detector per kind of disk operation, so that one kind does not block the others.
 pub(super) struct DiskHealth {
     dir: PathBuf,
     /// Changes of stored bodies and their records.
     pub writes: Arc<StallDetector>,
     /// Lookups, and reads of bodies.
     pub reads: Arc<StallDetector>,
-    /// The logs of purges.
+    /// The purge logs.
     pub logs: Arc<StallDetector>,
 }
 
-/// Watches over operations of one kind.
+/// Monitors operations of one kind.
 #[derive(Default)]
 pub(super) struct StallDetector {
     running: Mutex<Running>,
     stalled_since: watch::Sender<Option<Instant>>,
-    /// While a test holds it no operation goes on.
+    /// A test holds this to stall all operations.
     #[cfg(test)]
     pub hangs: Mutex<()>,
 }
@@ -62,7 +61,7 @@ pub(super) struct StallDetector {
 struct Running {
     next: u64,
     looks: u64,
-    /// How many looks there had been when each operation began; the oldest is first.
+    /// The check count at the start of each operation, oldest first.
     begun: BTreeMap<u64, u64>,
 }
 
@@ -87,13 +86,13 @@ impl StallDetector {
         operation
     }
 
-    /// For how long it has been known that an operation does not return; none when all do.
+    /// The time since a stall was detected; `None` if there is none.
     pub fn stalled(&self) -> Option<Duration> {
         self.stalled_since.borrow().map(|since| since.elapsed())
     }
 
-    /// Waits for work of the disk. None when the disk stalls meanwhile: the work may be done later all the same. While it
-    /// is stalled nothing is begun.
+    /// Awaits `work`. Returns `None` if the disk stalls, though the work may still complete later. Starts nothing
+    /// during a stall.
     pub async fn unless_stalled<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         if self.stalled().is_some() {
             return None;
@@ -116,7 +115,7 @@ impl StallDetector {
         let oldest = running.begun.first_key_value();
         let is_stalled = oldest.is_some_and(|(_, begun)| running.looks - begun > LOOKS);
         let was_stalled = self.stalled_since.borrow().is_some();
-        // Who judges holds the lock of what runs: no other changes it meanwhile.
+        // The lock on the running operations is held, so this cannot race.
         if is_stalled != was_stalled {
             self.stalled_since.send_replace(is_stalled.then(Instant::now));
         }
@@ -132,7 +131,7 @@ impl Drop for Operation {
 }
 
 impl DiskHealth {
-    /// Watches over the disk of `dir` for as long as anybody holds the answer.
+    /// Monitors the disk of `dir` until the returned handle is dropped.
     #[allow(
         clippy::disallowed_methods,
         reason = "it ends by itself, and waits for nothing that could hold up a drain"
@@ -148,7 +147,7 @@ impl DiskHealth {
         health
     }
 
-    /// What is wrong with the disk, for people; none when it answers.
+    /// A human-readable explanation if the disk is stalled.
     pub fn problem(&self) -> Option<String> {
         let seconds = self.stalled()?.as_secs() + 1;
         let dir = self.dir.display();
@@ -170,7 +169,7 @@ impl DiskHealth {
     }
 }
 
-/// Looks, and has the probe write, until nobody holds the health any more.
+/// Runs checks and probe writes until `health` is dropped.
 async fn monitor(health: Weak<DiskHealth>) {
     let mut look = interval(LOOK_EVERY);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -187,7 +186,7 @@ async fn monitor(health: Weak<DiskHealth>) {
             let (writes, path) = (Arc::clone(&health.writes), health.dir.join("probe"));
             probe = Some(tokio::task::spawn_blocking(move || {
                 let _operation = writes.begin();
-                // A disk that refuses it answers. Who has something to write will be told the same.
+                // An error is not a stall, and real writes will report it.
                 let _ = write_probe(&path);
             }));
         }
@@ -203,7 +202,7 @@ async fn monitor(health: Weak<DiskHealth>) {
     }
 }
 
-/// Not synced: it costs a memory card nothing that other files do not.
+/// Not synced, to avoid extra wear on flash storage.
 fn write_probe(path: &Path) -> io::Result<()> {
     File::options().write(true).create(true).truncate(false).open(path)?.write_all_at(&[0], 0)
 }

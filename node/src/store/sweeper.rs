@@ -1,8 +1,8 @@
-//! Frees, in the background, what no request may use any more.
+//! Removes unusable objects in the background.
 //!
-//! It walks the index in small batches and removes records that a hard purge names or that are older than any
-//! object may be; then it drops purges that no object can match. A walk begins when purges came since the last,
-//! or after an hour. Correctness does not wait for it: lookups check what they find.
+//! The sweeper scans the index in small batches and removes hard-purged and over-age records. Then it drops purges that
+//! no object can match. A scan starts after new purges, or after an hour. Correctness does not depend on it, because
+//! lookups check their results.
 
 use std::{
     sync::Arc,
@@ -17,13 +17,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::{errors::IndexError, purges::Purges, tiers::Tiers};
 
-/// How often it is looked whether there is something to do.
+/// How often to check whether a scan is due.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
-/// A walk begins after this time in any case.
+/// The maximum interval between scans.
 const WALK_EVERY: Duration = Duration::from_secs(3600);
 
-/// Between two batches others have the disk.
+/// The pause between batches, which leaves the disk to other work.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// Records read at one time.
@@ -35,7 +35,6 @@ pub(super) struct Sweeper {
 }
 
 impl Sweeper {
-    /// Sweeps until `stop`.
     pub async fn run(self, stop: CancellationToken) {
         let work = async {
             let mut seen = self.purges.seq();
@@ -58,7 +57,7 @@ impl Sweeper {
         }
     }
 
-    /// One walk over the index.
+    /// Scans the index once.
     pub async fn walk(&self, now: UnixMs, pause: Duration) -> Result<(), IndexError> {
         let oldest_ms = now.saturating_sub(self.tiers.settings.object_lifetime_max_ms);
         let mut from = Some(Vec::new());
@@ -79,7 +78,7 @@ impl Sweeper {
         blocking(sweep).await.unwrap_or(Ok(()))
     }
 
-    /// Reads a batch of records: those that may go, and where the next batch begins.
+    /// Reads a batch of records. Returns the removable ones and the start of the next batch.
     async fn batch(&self, begin: Vec<u8>, oldest_ms: UnixMs) -> Result<Found, IndexError> {
         let (tiers, purges) = (self.tiers.clone(), self.purges.clone());
         let find = move || {
@@ -97,7 +96,7 @@ impl Sweeper {
 
 type Found = (Vec<(Key, u64)>, Option<Vec<u8>>);
 
-/// Runs what blocks; None when the runtime is stopping.
+/// Runs blocking work; `None` if the runtime is stopping.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     tokio::task::spawn_blocking(work).await.ok()
 }

@@ -1,7 +1,7 @@
 //! Memory and disk together: how a key's variants change, and where a slice comes from.
 //!
-//! A key's variants are changed under the lock of its stripe. A stripe counts its changes, so that what was
-//! read from the index before a change is not put into memory after it.
+//! A key's variants change under its stripe's lock. Each stripe counts changes, so that an index read from before a
+//! change is not cached after it.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -33,22 +33,22 @@ use super::{
 
 const STRIPES: usize = 64;
 
-/// Small bodies that one lookup brings along with their heads, in bytes.
+/// The total size of small bodies that one lookup loads with their heads.
 const ALONG_BYTES_MAX: u64 = 1 << 20;
 
 /// Stamps that objects from disk may share. Between two purges there is one, so these are few.
 const STAMPS_MAX: usize = 64;
 
-/// Records that are remembered to be deleted while the disk takes no changes; more may be found again.
+/// Limit on deletions deferred while the disk accepts no changes. Records beyond it may be found again.
 const REMOVED_MAX: usize = 1 << 16;
 
 /// How often a lookup reads the index again because the key changed meanwhile.
 const LOOKUP_TRIES: usize = 3;
 
-/// Bytes of a fill that stay for its followers while the disk does not keep them: the least and the most.
+/// Bounds of the window that a fill keeps for its readers while its slices are not written to disk.
 const WINDOW_BYTES: (u64, u64) = (1 << 20, 4 << 20);
 
-/// What store, bodies and the disk writer share.
+/// State shared by the store, bodies and the disk writer.
 pub(super) struct Tiers {
     pub settings: Settings,
     pub memory: Memory,
@@ -62,8 +62,7 @@ pub(super) struct Tiers {
     next_id: AtomicU64,
     /// Names and stamps that objects from disk share.
     shared: Mutex<Interned>,
-    /// Bodies whose records are to be deleted: they are not found any more. With its key where no job says so, since the
-    /// disk did not take one.
+    /// Bodies whose records await deletion and are hidden from lookups. The key is set if no job could be queued.
     pub removed: Mutex<HashMap<u64, Option<Key>>>,
 }
 
@@ -96,7 +95,7 @@ impl Tiers {
         }
     }
 
-    /// A name for a new body that none had before, here and in memory of a former life.
+    /// A body id that is unique across restarts.
     pub fn new_id(&self) -> u64 {
         self.next_id.fetch_add(1, Relaxed)
     }
@@ -106,7 +105,7 @@ impl Tiers {
         self.unpacked(key, self.memory.head(key)?)
     }
 
-    /// The same without being one.
+    /// Does not count as a use.
     pub fn peek(self: &Arc<Self>, key: &Key) -> Option<Arc<Variants>> {
         self.unpacked(key, self.memory.peek_head(key)?)
     }
@@ -118,8 +117,7 @@ impl Tiers {
         }
     }
 
-    /// The variants of `key` in memory, ready to be served from now on. `_stripe` is that of the key: nobody changes it
-    /// meanwhile.
+    /// Returns the variants of `key` in memory, unpacking them in place. `_stripe` must be the key's stripe lock.
     fn ready(self: &Arc<Self>, key: &Key, _stripe: &MutexGuard<'_, u64>) -> Option<Arc<Variants>> {
         let packed = match self.memory.peek_head(key)? {
             CachedHead::Ready(variants) => return Some(variants),
@@ -138,7 +136,7 @@ impl Tiers {
             let (tiers, wanted) = (self.clone(), *key);
             let loaded = disk.look_up(move || tiers.load(&wanted)).await?;
             let loaded = loaded.inspect_err(|error| match error {
-                // It was said once, and is in the node's status.
+                // The failure was already logged, and is in the node's status.
                 IndexError::Failing(_) => tracing::debug!(%error, %key, "an index lookup failed"),
                 _ => tracing::warn!(%error, %key, "an index lookup failed"),
             });
@@ -213,12 +211,12 @@ impl Tiers {
             transient: false,
         };
         let object = Arc::new(Object::new(new, body));
-        // So that who fills its gaps has the record written again.
+        // Filling a gap then rewrites the record.
         object.body.commit(&object);
         Some(object)
     }
 
-    /// One copy of what many objects have in common.
+    /// Interns the service name and the stamp.
     fn share(&self, service: &str, stamp: Versions) -> (Arc<str>, Stamp) {
         let mut shared = self.shared.lock();
         let service = match shared.services.iter().find(|known| &***known == service) {
@@ -267,7 +265,7 @@ impl Tiers {
         self.memory.put_head(object.key, CachedHead::Ready(Arc::new(variants)));
     }
 
-    /// Weighs a key's variants anew, after a body among them took its last form, and packs what can be packed.
+    /// Reweighs a key's variants after a body became final, and packs them if possible.
     pub fn settle(&self, object: &Arc<Object>) {
         object.body.settle();
         let mut stripe = self.stripe(&object.key).lock();
@@ -281,7 +279,7 @@ impl Tiers {
         }
     }
 
-    /// A fill of a body brought all it was to bring. `committed`: the object lookup finds it under.
+    /// Handles a completed fill. `committed` is the body's object, if lookups can find it.
     pub async fn body_arrived(&self, body: &Body, committed: Option<Arc<Object>>) {
         match committed {
             Some(object) => self.record(&object).await,
@@ -290,7 +288,7 @@ impl Tiers {
         }
     }
 
-    /// Has the object's record written; memory keeps the object until that is done.
+    /// Queues the object's record. The object stays in memory until it is written.
     pub async fn record(&self, object: &Arc<Object>) {
         match &self.disk {
             Some(disk) => {
@@ -329,7 +327,7 @@ impl Tiers {
         self.removed.lock().insert(body, None);
         let (done, wait) = oneshot::channel();
         if disk.send(Job::Remove { key, body, done: Some(done) }).await {
-            // Where the disk does not answer, the record is not found, and deleted later.
+            // If the disk is stalled, the record stays hidden and is deleted later.
             disk.done(wait).await;
         } else {
             self.remove_later(key, body);
@@ -338,7 +336,7 @@ impl Tiers {
         *self.stripe(&key).lock() += 1;
     }
 
-    /// Has the disk's writer delete a record when it can.
+    /// Queues a record for deletion without waiting.
     pub fn remove_later(&self, key: Key, body: u64) {
         let mut removed = self.removed.lock();
         match removed.len() < REMOVED_MAX {
@@ -367,7 +365,7 @@ impl Tiers {
         }
     }
 
-    /// A slice that its body does not hold: from memory, from whoever has it, or from disk.
+    /// Gets a slice that its body does not hold from the memory tier, another reader or the disk.
     pub async fn slice(
         &self,
         body: u64,
@@ -404,7 +402,7 @@ impl Tiers {
         tracing::debug!(body, start, %error, "a slice on disk is dropped");
     }
 
-    /// Room for a slice that is to be written. None: it will stay in memory.
+    /// Reserves space in the write queue; `None` if the slice will stay in memory only.
     pub async fn dirty(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         self.disk.as_ref()?.dirty(bytes).await
     }

@@ -26,7 +26,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
 
-/// Where requests go, and the connections to it.
+/// A receiver's URL and connection pool.
 #[derive(Clone)]
 pub struct Endpoint {
     url: Uri,

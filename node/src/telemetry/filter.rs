@@ -1,4 +1,4 @@
-//! Which requests are wanted: `status>=500 and (path~^/api/ or not cache=hit)`.
+//! Request filters, such as `status>=500 and (path~^/api/ or not cache=hit)`.
 
 use std::{cmp::Ordering, str::FromStr};
 
@@ -11,7 +11,7 @@ use crate::access_log::{Record, Value};
 const TEXT_BYTES_MAX: usize = 1_024;
 const REGEX_BYTES_MAX: usize = 64 << 10;
 const DEPTH_MAX: usize = 16;
-/// Each operator stands before those that it begins with.
+/// Longer operators come before their prefixes.
 const OPERATORS: [&str; 10] = [">=", "<=", "!=", "==", "=~", "!~", "=", ">", "<", "~"];
 
 /// A condition on the fields of a request. The default, like empty text, matches all.

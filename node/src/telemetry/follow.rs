@@ -1,4 +1,4 @@
-//! The node that a follower asks: it polls every node of the mesh, and merges their lines into one stream.
+//! Serves a log follower: polls every node of the mesh and merges their lines into one stream.
 //!
 //! Each node is polled by itself, so a silent one holds up no other. The stream has no task: a follower that reads
 //! slowly makes polls rarer, and is told how many lines were skipped.
@@ -47,10 +47,8 @@ pub struct Following {
     stop: CancellationToken,
 }
 
-/// Why there is no stream.
 #[derive(Debug, thiserror::Error)]
 pub enum FollowError {
-    /// The filter is wrong.
     #[error("{0}")]
     Filter(String),
     /// There are too many streams.

@@ -1,4 +1,4 @@
-//! How a request becomes a line.
+//! Log line formats.
 
 use std::{
     io::Write as _,

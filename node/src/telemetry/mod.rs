@@ -1,4 +1,4 @@
-//! What a node sends to other systems: logs, traces and alerts.
+//! Exports logs, traces and alerts to other systems.
 //!
 //! | file | what it holds |
 //! | --- | --- |
@@ -45,17 +45,12 @@ use crate::{
 /// The names by which receivers tell nodes apart.
 #[derive(Clone, Debug, Default)]
 pub struct NodeLabels {
-    /// The node's name.
     pub node: String,
-    /// Its PoP.
     pub pop: String,
-    /// Its region.
     pub region: String,
 }
 
-/// What telemetry is built from.
 pub struct Parts {
-    /// Who this node is.
     pub labels: NodeLabels,
     /// The node's data directory.
     pub data: PathBuf,
@@ -106,7 +101,7 @@ impl Telemetry {
         Following::new(self.clone(), peers, stop)
     }
 
-    /// Takes settings over, at the start and at a reload.
+    /// Applies the settings, at startup and on reload.
     pub fn configure(&self, settings: &Settings) {
         let is_leaving = self.0.is_leaving.lock();
         if *is_leaving {

@@ -23,7 +23,7 @@ pub(super) enum Request {
     Tail(Poll),
     /// Asks whether the node could evaluate alerts.
     HasWebhook,
-    /// Asks for what the rules of alerts need.
+    /// Asks for the input to the alert rules.
     Observe(Survey),
     /// Hands over the evaluator's alerts.
     Alerts(History),
@@ -42,7 +42,7 @@ pub(super) enum CallError {
 pub struct Peers {
     /// The mesh as this node sees it now.
     pub view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
-    /// None if the node stands alone.
+    /// `None` on a standalone node.
     pub link: Option<Link>,
 }
 

@@ -1,4 +1,4 @@
-//! What this node collects for `starling logs`.
+//! Collects this node's lines for `starling logs`.
 //!
 //! A follower's first poll begins a subscription, and each later one takes what has matched since. A subscription that
 //! is not polled ends, so that requests pay nothing once the follower is gone.

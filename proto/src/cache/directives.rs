@@ -1,4 +1,4 @@
-//! What `Cache-Control` and its kin say, read into one type.
+//! Parses `Cache-Control` and related fields into one type.
 //!
 //! | field | syntax | read by |
 //! | --- | --- | --- |

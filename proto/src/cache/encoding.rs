@@ -40,7 +40,7 @@ impl Coding {
         }
     }
 
-    /// Which is taken when the client likes several equally: the greatest.
+    /// Breaks ties between equally weighted codings. The greatest wins.
     fn preference(self) -> u8 {
         match self {
             Self::Identity => 0,
@@ -65,7 +65,7 @@ pub struct CompressionRules<'a> {
 impl CompressionRules<'_> {
     /// Whether a body of this type and length, when that is known, is worth it.
     pub fn want(&self, media_type: &[u8], body_bytes: Option<u64>) -> bool {
-        // An event stream is read event by event; a compressor would hold them back. Only by its full name.
+        // Compression would delay the events of a stream, so wildcards do not match this type.
         let wild = !media_type.eq_ignore_ascii_case(b"text/event-stream");
         body_bytes.is_none_or(|bytes| (self.bytes_min..=self.bytes_max).contains(&bytes))
             && self.types.iter().any(|listed| match listed.strip_suffix('*') {
@@ -116,8 +116,8 @@ pub fn encoded_as(stored: &impl Lines) -> Option<Coding> {
     codings.into_iter().find(|coding| name.eq_ignore_ascii_case(coding.as_str().as_bytes()))
 }
 
-/// What the origin is told of a client's `Accept-Encoding`: `gzip`, or nothing. Each browser has its own words for
-/// what it accepts, and a response that varies by them would be fetched and stored for each.
+/// Normalises `Accept-Encoding` for the origin to `gzip` or nothing. Otherwise each browser's spelling would create its
+/// own variant.
 pub fn told_to_origin(request_headers: &HeaderMap) -> Option<&'static str> {
     Accepted::of(request_headers).told_to_origin()
 }
@@ -164,7 +164,7 @@ pub fn add_vary_accept_encoding(headers: &mut HeaderMap) {
     headers.insert(VARY, vary);
 }
 
-/// What a client says it takes: the weights, in thousandths, that it gave the codings.
+/// A client's `Accept-Encoding` weights, in thousandths.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Accepted {
     named: [Option<u16>; 4],
@@ -172,19 +172,18 @@ pub struct Accepted {
 }
 
 impl Accepted {
-    /// By the fields of its request.
     pub fn of(request_headers: &HeaderMap) -> Self {
         Self::parse(request_headers.get_all(ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok()))
     }
 
-    /// By the lines of `Accept-Encoding`.
+    /// Parses the lines of `Accept-Encoding`.
     pub fn parse<'a>(lines: impl IntoIterator<Item = &'a str>) -> Self {
         let mut accepted = Self::default();
         for member in lines.into_iter().flat_map(|line| line.split(',')) {
             let mut parts = member.split(';').map(str::trim);
             let name = parts.next().unwrap_or_default();
             let weight = parts.find_map(weight).unwrap_or(Some(1000));
-            // A weight that cannot be read says nothing: the member is as if it were not there.
+            // Ignore a member with a malformed weight.
             let (Some(weight), Some(slot)) = (weight, accepted.slot(name)) else { continue };
             // Named twice, the coding gets the lower weight: a refusal is never overruled.
             *slot = Some(slot.map_or(weight, |earlier| earlier.min(weight)));
@@ -211,13 +210,13 @@ impl Accepted {
         self.named[usize::from(coding.preference())].or(self.others)
     }
 
-    /// Whether it reads this coding.
+    /// Whether the client accepts this coding.
     pub fn takes(&self, coding: Coding) -> bool {
         self.weight(coding).is_some_and(|weight| weight > 0)
     }
 
-    /// What it likes best of what is offered. `Identity` is always offered, and is the answer when the client refuses
-    /// everything: RFC 9110 section 12.5.3 lets it be sent all the same.
+    /// Returns the client's preferred coding among those offered. `Identity` is always offered, and is used even if the
+    /// client refuses everything (RFC 9110 section 12.5.3).
     pub fn best(&self, offered: &[Coding]) -> Coding {
         let best = offered
             .iter()

@@ -58,7 +58,7 @@ pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
     }
 }
 
-/// Removes from the fields after a body what may only stand before it (RFC 9110 section 6.5.1).
+/// Removes fields that are not allowed in trailers (RFC 9110 section 6.5.1).
 pub fn strip_trailers(trailers: &mut HeaderMap) {
     strip_hop_by_hop(trailers);
     for name in
@@ -74,13 +74,13 @@ pub fn is_hop_by_hop(name: &HeaderName) -> bool {
     HOP_BY_HOP.contains(name)
 }
 
-/// Whether an application that makes one of `-` and `_` would read the name as that of a fixed hop-by-hop field.
+/// Whether the name is a fixed hop-by-hop field if `_` is read as `-`, as some applications do.
 pub fn reads_as_hop_by_hop(name: &HeaderName) -> bool {
     let name = name.as_str().replace('_', "-");
     HOP_BY_HOP.iter().any(|known| *known == *name)
 }
 
-/// Removes what an origin says to us alone: `Surrogate-Control` and the tags.
+/// Removes the fields meant only for this cache: `Surrogate-Control` and the tags.
 ///
 /// Called on every response on its way to a client. `CDN-Cache-Control` and `Cache-Groups` stay, since
 /// caches below may belong to their audience.
@@ -179,13 +179,13 @@ pub fn date(headers: &HeaderMap, name: &HeaderName, now: UnixMs) -> Option<UnixM
     parse_date(value.as_bytes(), now)
 }
 
-/// A date in one of the three forms of RFC 9110 section 5.6.7, to the letter.
+/// Strictly parses the three date formats of RFC 9110 section 5.6.7.
 pub fn strict_date(text: &str) -> Option<UnixMs> {
     let since_epoch = httpdate::parse_http_date(text).ok()?.duration_since(UNIX_EPOCH).ok()?;
     u64::try_from(since_epoch.as_millis()).ok()
 }
 
-/// The value of a field that may stand once; `None` when it is absent or its lines differ.
+/// The value of a singleton field; `None` if it is absent or its lines differ.
 pub fn sole<'h>(headers: &'h HeaderMap, name: &HeaderName) -> Option<&'h HeaderValue> {
     let mut lines = headers.get_all(name).iter();
     let first = lines.next()?;

@@ -42,8 +42,7 @@ pub fn lifetime(
         .unwrap_or(Lifetime { ms: 0, source: LifetimeSource::Unsaid })
 }
 
-/// The lifetime that the operator gives the response, whatever the origin says of it. `is_visitors`: it is a page, and a
-/// visitor with a cookie asked for it.
+/// Returns the operator's lifetime override. `is_visitors` means a page that was requested with a cookie.
 pub fn overridden(status: StatusCode, path: &str, is_visitors: bool, policy: &Policy) -> Option<Lifetime> {
     let line =
         policy.ttl_override.iter().filter(|line| !(line.spares_visitors && is_visitors)).find(|line| {
@@ -53,7 +52,7 @@ pub fn overridden(status: StatusCode, path: &str, is_visitors: bool, policy: &Po
     Some(Lifetime { ms: line.ttl_ms, source: LifetimeSource::Override })
 }
 
-/// What the origin says (RFC 9111 section 4.2.1). An `Expires` that is no date is in the past (section 5.3).
+/// The explicit lifetime (RFC 9111 section 4.2.1). An invalid `Expires` is in the past (section 5.3).
 fn explicit(
     headers: &HeaderMap,
     (directives, source): (&Directives, Source),
@@ -79,7 +78,7 @@ fn explicit(
     Some(Lifetime { ms: expires.saturating_sub(date), source: LifetimeSource::Expires })
 }
 
-/// What may be assumed when the origin says nothing (RFC 9111 section 4.2.2).
+/// The lifetime when the origin gives none (RFC 9111 section 4.2.2).
 fn implicit(
     status: StatusCode,
     headers: &HeaderMap,

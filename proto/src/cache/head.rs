@@ -25,7 +25,7 @@ pub struct StoredHead {
     pub initial_age_ms: u64,
     /// How long it is fresh, counted from age 0.
     pub lifetime: Lifetime,
-    /// What else the origin said about using it again.
+    /// The origin's other reuse directives.
     pub rules: ReuseRules,
     /// The field names of `Vary` in lower case, each with the normalised value of the request that brought
     /// this response; `None` where that request had no such field.
@@ -34,16 +34,14 @@ pub struct StoredHead {
     pub tags: Vec<String>,
 }
 
-/// How long a response is fresh, and who says so.
+/// A freshness lifetime and its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lifetime {
     /// From its generation at the origin, in milliseconds.
     pub ms: u64,
-    /// Who says so.
     pub source: LifetimeSource,
 }
 
-/// Who says how long a response is fresh.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LifetimeSource {
     /// The operator's `ttl_override`.
@@ -62,18 +60,18 @@ pub enum LifetimeSource {
     Heuristic,
     /// The operator's `default_ttl_ms`.
     Default,
-    /// Nobody: it is stale at once.
+    /// No lifetime was given, so the response is stale at once.
     Unsaid,
 }
 
 impl LifetimeSource {
-    /// Whether the origin said the lifetime in so many words.
+    /// Whether the origin gave the lifetime explicitly.
     pub fn is_of_origin(self) -> bool {
         !matches!(self, Self::Override | Self::Heuristic | Self::Default | Self::Unsaid)
     }
 }
 
-/// What the origin said about using a stored response again, beyond its lifetime.
+/// The origin's reuse directives, other than the lifetime.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReuseRules {
     /// `no-cache` for the whole response: never used before the origin has been asked.
@@ -91,7 +89,7 @@ pub struct ReuseRules {
 /// Whether the origin forbids stale use (RFC 9111 section 4.2.4).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StaleRule {
-    /// It does not.
+    /// Stale use is allowed.
     #[default]
     Allowed,
     /// `s-maxage`, which implies `proxy-revalidate`: forbidden but for the windows that the origin itself

@@ -1,4 +1,4 @@
-//! What every hit on a stored response needs to know of its head. It is computed once, so a hit parses no field.
+//! Facts precomputed from a stored head, so that a hit parses no field.
 
 use std::ops::Range;
 
@@ -15,7 +15,6 @@ use super::{
 /// Facts about a stored 200 that depends on no request field but `Accept-Encoding`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HitFacts {
-    /// What `Vary` says.
     pub varies: Varies,
     /// Whether the origin sent `Strict-Transport-Security`.
     pub has_hsts: bool,
@@ -27,10 +26,10 @@ pub struct HitFacts {
     media_type: Option<Range<usize>>,
 }
 
-/// What the `Vary` of a response says of codings.
+/// How a response's `Vary` relates to content codings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Varies {
-    /// There is none.
+    /// There is no `Vary`.
     Unsaid,
     /// It names `Accept-Encoding`, or everything.
     ByCoding,
@@ -48,8 +47,8 @@ pub struct HitFields<'a> {
 }
 
 impl HitFacts {
-    /// None for other responses, where some field may have to be joined with one of ours or give way to it, and where
-    /// `Date` is missing.
+    /// Returns `None` for other responses, if a field may need merging with or replacing by ours, or if `Date` is
+    /// missing.
     pub fn of(head: &StoredHead) -> Option<Self> {
         let has = |wanted: &[u8]| head.headers.iter().any(|(name, _)| name == wanted);
         if head.status != 200 || !has(b"date") || has(b"cache-status") || has(b"alt-svc") {

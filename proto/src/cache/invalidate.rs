@@ -1,4 +1,4 @@
-//! What a request that changes things makes stale (RFC 9111 section 4.4, RFC 9875 section 3).
+//! Invalidation by unsafe requests (RFC 9111 section 4.4, RFC 9875 section 3).
 
 use http::{
     HeaderMap, Method, StatusCode,

@@ -5,8 +5,8 @@
 //! client's answer to another. So only what RFC 3986 section 6.2.2 calls equivalent is made equal, and dot
 //! segments, doubled slashes, `+` and reserved characters stay as they came.
 //!
-//! What may be stored is asked for by the same form of the target, [`origin_target`]: an origin that does tell `%61`
-//! from `a` sees only what the key saw.
+//! Cacheable requests go to the origin in the same form, [`origin_target`], so an origin that distinguishes `%61` from
+//! `a` sees only what was keyed.
 
 use std::borrow::Cow;
 
@@ -16,8 +16,8 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_enco
 pub use super::key_rules::{KeyRules, QueryRule};
 use crate::{Authority, Key};
 
-/// What stands in no URI but for being encoded (RFC 3986 section 2), beside all that is not ASCII. Square brackets
-/// are left out: everybody sends them as they are.
+/// ASCII characters that must be percent-encoded in a URI (RFC 3986 section 2). Square brackets are excluded because
+/// clients send them literally.
 pub const NO_URI: &AsciiSet = &CONTROLS
     .add(b' ')
     .add(b'"')
@@ -35,7 +35,7 @@ pub const NO_URI: &AsciiSet = &CONTROLS
 pub struct PrimaryKey {
     /// Where it lives in the mesh and on disk.
     pub key: Key,
-    /// What `key` is the hash of; kept with the object, so that a collision is a miss.
+    /// The text that `key` hashes. It is stored with the object, so a collision is a miss.
     pub text: String,
     /// `host/path?query`, by which purges name it.
     pub url: String,
@@ -111,8 +111,7 @@ fn push_resource(text: &mut String, parts: [&str; 4]) {
     }
 }
 
-/// The URL in a key's text, as purges name it; none where the text has none, or another than the URL was because something
-/// in it is escaped.
+/// Extracts the purge URL from a key's text. Returns `None` if there is none, or if escaping has changed it.
 pub fn url_of(text: &str) -> Option<String> {
     let (mut rest, mut url) = (text, String::new());
     while let Some(kind) = rest.chars().next().filter(char::is_ascii_lowercase) {
@@ -160,14 +159,13 @@ pub fn origin_target(path_and_query: &str) -> Cow<'_, str> {
     Cow::Owned(normal)
 }
 
-/// A target with what stands in no URI percent-encoded, as browsers do it. What is encoded already stays, and so does
-/// a stray `%`.
+/// Percent-encodes characters that are illegal in a URI, as browsers do. Existing escapes and a stray `%` stay.
 pub fn encode(target: &str) -> Cow<'_, str> {
     utf8_percent_encode(target, NO_URI).into()
 }
 
-/// A URL in normal form as browsers write it, where that is another text: they leave some characters alone that stand
-/// in no URI. To nodes of the first release such an object has this name, so purges have to say both.
+/// Returns the browser spelling of a normalised URL, if it differs: browsers leave some illegal characters unencoded.
+/// The first release keys by that spelling, so purges must name both.
 pub fn as_browsers_write(url: &str) -> Option<String> {
     const IN_QUERY: [(&str, &str); 6] =
         [("%7C", "|"), ("%5C", "\\"), ("%5E", "^"), ("%60", "`"), ("%7B", "{"), ("%7D", "}")];
@@ -193,8 +191,8 @@ fn normal_host(host: &str) -> Cow<'_, str> {
     Cow::Owned(authority.name().to_ascii_lowercase() + authority.port_suffix())
 }
 
-/// The target as the key sees it: [`origin_target`] with the query rules applied. What may be stored is asked
-/// for by this target, so that a parameter that is not keyed cannot shape what others get.
+/// [`origin_target`] with the query rules applied. Cacheable requests use this target, so unkeyed parameters cannot
+/// affect shared responses.
 pub fn keyed_target(path_and_query: &str, rules: &KeyRules) -> String {
     normal_target(path_and_query, rules).into_owned()
 }
@@ -239,7 +237,7 @@ impl QueryRule {
             Self::All => true,
             Self::None => false,
             Self::Allow(names) => listed(names, piece),
-            // An empty piece says nothing to anybody and would make keys differ for no reason.
+            // An empty piece has no meaning and would needlessly split keys.
             Self::Deny(names) => !piece.is_empty() && !listed(names, piece),
         })
     }
@@ -337,7 +335,7 @@ fn push_escaped(text: &mut String, kind: char, value: &str) {
     text.push_str(value);
 }
 
-/// What `write!` does in several times as long, which every hit would pay.
+/// Several times faster than `write!`, and runs on every hit.
 fn push_number(text: &mut String, number: usize) {
     if number > 9 {
         push_number(text, number / 10);
@@ -408,7 +406,7 @@ mod tests {
         }
     }
 
-    /// Some send these as they are, and others, like who names a page to purge it, encoded.
+    /// Some clients send these literally, while others, such as purge callers, encode them.
     #[test]
     fn what_stands_in_no_uri_is_encoded() {
         assert_eq!(url("/{a}|\u{e9}?q=\"`^x\""), "example.org/%7Ba%7D%7C%C3%A9?q=%22%60%5Ex%22");

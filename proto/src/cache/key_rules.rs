@@ -32,7 +32,6 @@ crate::settings! {
 /// Which query parameters are part of the key. A name that ends in `*` stands for all that start so.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum QueryRule {
-    /// All of them.
     #[default]
     All,
     /// None: the query is ignored.

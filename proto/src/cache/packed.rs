@@ -1,7 +1,7 @@
 //! The fields of a stored response in one piece of memory.
 //!
-//! A `HeaderMap` spends more than a hundred bytes on a line beside its name and value: with ten of them, more than most
-//! small objects have. What only looks at a few fields finds them here; what changes them takes a map.
+//! A `HeaderMap` has over 100 bytes of overhead per line, so ten lines outweigh most small objects. Readers use the
+//! packed form, and writers convert it to a map.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error, ser::Se
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct PackedFields(Box<[u8]>);
 
-/// Names that stand in many responses take one byte: their place here. It is told in memory alone, so they may change.
+/// Common names are stored as a one-byte index. It is never persisted, so the list may change.
 const NAMES: [&str; 40] = [
     "accept-ranges",
     "access-control-allow-origin",
@@ -60,7 +60,7 @@ const NAMES: [&str; 40] = [
 /// The first byte of such a name. A length from here on takes more than one byte.
 const KNOWN: u8 = 128;
 
-/// Where the values of a field are looked up, packed or not.
+/// Field lookup in packed or unpacked headers.
 pub trait Lines {
     /// The values of the lines with this name.
     fn lines<'a>(&'a self, name: &'a HeaderName) -> impl Iterator<Item = &'a [u8]>;
@@ -95,7 +95,7 @@ impl PackedFields {
         self.first(name).is_some()
     }
 
-    /// The value of a field that may stand once; `None` when it is absent or its lines differ.
+    /// The value of a singleton field; `None` if it is absent or its lines differ.
     pub fn sole<'a>(&'a self, name: &'a HeaderName) -> Option<&'a [u8]> {
         let mut lines = self.lines(name);
         let first = lines.next()?;
@@ -115,12 +115,12 @@ impl PackedFields {
         headers
     }
 
-    /// As they lie in memory. That is no format for anything else.
+    /// The in-memory representation, which must not be persisted or sent.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// From what [`as_bytes`](Self::as_bytes) told.
+    /// The inverse of [`as_bytes`](Self::as_bytes).
     pub fn from_bytes(bytes: Box<[u8]>) -> Self {
         Self(bytes)
     }
@@ -222,7 +222,7 @@ impl fmt::Debug for PackedFields {
     }
 }
 
-/// As a sequence of lines: what is on disk knows nothing of how they are packed.
+/// Serialises as a sequence of lines, so the disk format is independent of the packing.
 impl Serialize for PackedFields {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut lines = serializer.serialize_seq(Some(self.iter().count()))?;

@@ -1,9 +1,9 @@
-//! What of an answer is for one visitor alone.
+//! The parts of a response that belong to one visitor.
 //!
-//! `Set-Cookie`, and the fields that `no-cache="..."` or `private="..."` name, go to the client whose request brought
-//! them, and are no part of what is stored (RFC 9111 sections 5.2.2.4, 5.2.2.7 and 7.3). Whether the rest may be
-//! given to others depends on what it is: applications make pages for who asks, and set cookies while they do;
-//! a style sheet is the same for all, whatever a load balancer adds to it.
+//! `Set-Cookie`, and the fields that `no-cache="..."` or `private="..."` name, go only to the requesting client and are
+//! never stored (RFC 9111 sections 5.2.2.4, 5.2.2.7 and 7.3). Whether the rest is shared depends on its type. A page
+//! that sets a cookie is often personalised, while a style sheet is the same for everyone even if a load balancer adds
+//! a cookie.
 
 use http::{
     HeaderMap,
@@ -19,8 +19,7 @@ use super::{
     validate,
 };
 
-/// The fields of an answer that are not part of what was stored of it: they go to the client whose request
-/// brought it, and to nobody else.
+/// Returns the response fields that were not stored. Only the requesting client gets them.
 pub fn fields_of(stored: &StoredHead, answer: &HeaderMap) -> HeaderMap {
     let is_left_out = |name: &http::HeaderName| {
         !stored.headers.has(name) && *name != AGE && !validate::OF_THE_BODY.contains(name)
@@ -33,9 +32,8 @@ pub fn fields_of(stored: &StoredHead, answer: &HeaderMap) -> HeaderMap {
     answer.iter().filter(|(name, _)| is_left_out(name)).map(|(n, v)| (n.clone(), v.clone())).collect()
 }
 
-/// Whether an answer says that it is of a kind that is made for who asks, as documents and data are, and not one of
-/// the files that pages are built of. None: it does not say what it is. The path is no help: whoever sends links
-/// chooses how it ends.
+/// Whether the content type may be personalised (documents and data), as opposed to a static asset. `None` if there is
+/// no type. The path is ignored because whoever sends a link controls its suffix.
 pub fn is_page(headers: &HeaderMap) -> Option<bool> {
     let media_type = headers.get(CONTENT_TYPE)?.as_bytes().to_ascii_lowercase();
     let essence = media_type.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
@@ -49,8 +47,8 @@ pub fn is_page(headers: &HeaderMap) -> Option<bool> {
 
 /// Whether an answer that set a cookie may not be given to others even without it.
 ///
-/// A `max-age` beside a cookie is mostly meant for browsers, so a page needs a word to shared caches; other files need
-/// a lifetime of the origin's saying.
+/// A `max-age` beside a cookie is usually meant for browsers, so a page needs a directive for shared caches. Other
+/// files need an explicit lifetime.
 pub(super) fn cookie_forbids(
     lifetime: Lifetime,
     directives: &Directives,

@@ -17,7 +17,7 @@ fn control(value: &str) -> (&str, &str) {
     ("cache-control", value)
 }
 
-/// One visitor's session cookie was a hit for the next.
+/// Regression: one visitor's session cookie was served to the next.
 #[test]
 fn a_cookie_is_no_part_of_what_is_stored() {
     for said in [

@@ -1,4 +1,4 @@
-//! What a service's operator may set about caching, beyond what the origin says.
+//! Per-service caching settings.
 
 use http::HeaderName;
 
@@ -61,13 +61,11 @@ crate::settings! {
     }
 }
 
-/// What to do with a cacheable response that sets a cookie. Whatever it is, the cookie goes to the visitor whose
-/// request brought it, and to nobody else.
+/// How to handle a cacheable response that sets a cookie. The cookie itself goes only to the requesting visitor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SetCookie {
-    /// Store the rest when the origin gave it a lifetime. A page that may have been made for who asked
-    /// ([`super::personal::is_page`]) needs a word to shared caches: `public`, `s-maxage`, `CDN-Cache-Control` or
-    /// `Surrogate-Control`.
+    /// Store the rest if the origin gave a lifetime. A possibly personalised page ([`super::personal::is_page`]) also
+    /// needs `public`, `s-maxage`, `CDN-Cache-Control` or `Surrogate-Control`.
     StoreIfExplicit,
     /// Store the rest as if no cookie had been set.
     Always,

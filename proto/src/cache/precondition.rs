@@ -14,7 +14,7 @@ use http::{
 use super::{StoredHead, fields, packed::Lines};
 use crate::UnixMs;
 
-/// What the conditions of a request come to.
+/// The result of evaluating a request's preconditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Precondition {
     /// Answer as if there were none.
@@ -100,7 +100,7 @@ pub fn failed_headers(stored: &HeaderMap) -> HeaderMap {
     picked(stored, |name| matches!(*name, DATE | ETAG | LAST_MODIFIED | VARY) || is_for_scripts(name))
 }
 
-/// CORS and its kin: without them a script may not see the answer to its own condition.
+/// CORS and related fields, without which a script cannot read the response.
 fn is_for_scripts(name: &HeaderName) -> bool {
     name.as_str().starts_with("access-control-") || name.as_str() == "timing-allow-origin"
 }
@@ -171,8 +171,7 @@ fn only_date(headers: &impl Lines, name: HeaderName) -> Option<UnixMs> {
     date(value.trim_ascii())
 }
 
-/// One of the three forms of RFC 9110 section 5.6.7. A condition is judged by the letter: what a lenient
-/// reader of `Expires` would guess at is no date here.
+/// Strictly parses the three formats of RFC 9110 section 5.6.7, unlike the lenient parser for `Expires`.
 fn date(value: &[u8]) -> Option<UnixMs> {
     fields::strict_date(std::str::from_utf8(value).ok()?)
 }
@@ -202,7 +201,7 @@ mod tests {
         StoredHead { status, headers: fields(headers).into(), response_ms: 0, ..stored }
     }
 
-    /// What comes of one condition on a stored 200.
+    /// Evaluates a condition against a stored 200.
     fn on(response: &[(&'static str, &str)], request: &[(&'static str, &str)]) -> Precondition {
         evaluate(&Method::GET, &fields(request), &stored(200, response))
     }

@@ -1,14 +1,13 @@
-//! What a purge names, in the words of those who ask for it.
+//! Translates `PURGE` and `BAN` requests into selectors.
 //!
-//! Cache modules of applications speak to a cache by the method `PURGE` or `BAN`, and each says in its own way what it
-//! means. What is understood here becomes selectors; what is not is refused with a hint. Nothing is taken for the URL
-//! that it was sent to unless that is what was meant: "purged" would be a lie.
+//! Each application's cache plugin has its own dialect. Unsupported forms are refused with a hint. They are never
+//! treated as a literal URL, which would falsely report success.
 //!
 //! | who | what is sent | what is purged |
 //! | --- | --- | --- |
 //! | most | `PURGE /path`, `BAN /path` | the URL |
 //! | some | `FULLBAN`, `PURGEALL` | the host |
-//! | WordPress plugins | `PURGE /path/.*`, mostly with `X-Purge-Method: regex` | all that begins so |
+//! | WordPress plugins | `PURGE /path/.*`, mostly with `X-Purge-Method: regex` | the prefix |
 //! | Magento | `X-Magento-Tags-Pattern: ((^\|,)tag(,\|$))\|...`, or `.*` | the tags, or the service |
 //! | Varnish's `xkey`, Souin, Drupal, ... | a field with tags, or with `a\|b` | the tags |
 //! | FOSHttpCache | `BAN /` with patterns in `X-Cache-Tags`, or in `X-Host` and `X-Url` | tags, hosts, a prefix or a URL |
@@ -41,7 +40,7 @@ const TAG_FIELDS: [&str; 11] = [
     "xkey-purge",
     "xkey-softpurge",
 ];
-/// Fields that narrow or widen what is meant, in ways that selectors cannot say.
+/// Fields that change a purge's scope in ways that selectors cannot express.
 const PATTERN_FIELDS: [&str; 7] = [
     "apiplatform-ban-regex",
     "ban-url",
@@ -59,11 +58,8 @@ const BAN_FIELDS: [&str; 3] = ["x-host", "x-url", "x-content-type"];
 pub struct Request<'a> {
     /// Its method, of which [`is_purge`] holds.
     pub method: &'a str,
-    /// For which host it is.
     pub authority: &'a str,
-    /// Its target.
     pub path_and_query: &'a str,
-    /// Its fields.
     pub headers: &'a HeaderMap,
     /// The `hosts` of its service.
     pub hosts: &'a [String],
@@ -74,7 +70,7 @@ pub fn is_purge(method: &str) -> bool {
     matches!(method, "PURGE" | "BAN" | "URIBAN" | "FULLBAN" | "PURGEALL" | "PURGEKEYS" | "PURGETAGS")
 }
 
-/// What the request means, or why it cannot be carried out. `tag_headers` are those of the service.
+/// Translates the request, or explains why it is unsupported. `tag_headers` are the service's.
 pub fn asked(
     request: &Request<'_>,
     rules: &KeyRules,
@@ -95,8 +91,7 @@ pub fn asked(
     Ok((selectors, if soft { Mode::Soft } else { Mode::Hard }))
 }
 
-/// What a purge of a URL names: that URL, and with a `*` at the end of its path all that begins so. There are pages
-/// whose path ends in one, but who writes it mostly means the others, too.
+/// Returns the selectors for a URL. A trailing `*` in the path selects both the literal URL and the prefix.
 pub fn url(authority: &str, path_and_query: &str, rules: &KeyRules) -> Vec<Selector> {
     let mut selectors = written(Selector::Url, key::normalise_url(authority, path_and_query, rules));
     if let Some(start) = path_and_query.strip_suffix('*').filter(|start| !start.contains('?')) {
@@ -105,7 +100,7 @@ pub fn url(authority: &str, path_and_query: &str, rules: &KeyRules) -> Vec<Selec
     selectors
 }
 
-/// What a purge of all that begins so names.
+/// Returns the selectors for a prefix.
 pub fn prefix(authority: &str, path: &str, rules: &KeyRules) -> Vec<Selector> {
     written(Selector::Prefix, key::normalise_url(authority, path, rules))
 }
@@ -116,7 +111,7 @@ fn written(of: fn(String) -> Selector, url: String) -> Vec<Selector> {
     [Some(url), also].into_iter().flatten().map(of).collect()
 }
 
-/// What is named by tags, if any are.
+/// Returns the tag selectors, if the request has any.
 fn tagged(headers: &HeaderMap, tag_headers: &[HeaderName]) -> Result<Option<Vec<Selector>>, String> {
     let mut fields: Vec<_> = TAG_FIELDS.map(HeaderName::from_static).into();
     fields.extend(tag_headers.iter().filter(|name| !TAG_FIELDS.contains(&name.as_str())).cloned());
@@ -145,7 +140,7 @@ fn tagged(headers: &HeaderMap, tag_headers: &[HeaderName]) -> Result<Option<Vec<
     Ok((!named.is_empty()).then(|| named.into_iter().map(Selector::Tag).collect()))
 }
 
-/// What is named by the patterns in [`BAN_FIELDS`].
+/// Returns the selectors for the patterns in [`BAN_FIELDS`].
 fn banned(request: &Request<'_>, rules: &KeyRules) -> Result<Vec<Selector>, String> {
     let [hosts, path, content_type] = BAN_FIELDS.map(|name| {
         let pattern = request.headers.get(name)?.to_str().unwrap_or_default();
@@ -193,7 +188,7 @@ fn hosts_of_service(pattern: &str, served: &[String]) -> Result<Vec<String>, Str
     }
 }
 
-/// What is named by host and path.
+/// Returns the selectors for the request's host and path.
 fn located(request: &Request<'_>, rules: &KeyRules) -> Result<Vec<Selector>, String> {
     let Request { method, authority, path_and_query, headers, .. } = *request;
     if matches!(method, "PURGEKEYS" | "PURGETAGS") {
@@ -220,7 +215,7 @@ fn located(request: &Request<'_>, rules: &KeyRules) -> Result<Vec<Selector>, Str
     }
     let mut selectors = url(authority, target, rules);
     if host != authority {
-        // Who purges may come by another port than visitors do.
+        // Purges may arrive on a different port than visitors use.
         selectors.extend(
             url(host, target, rules).into_iter().filter(|one| !selectors.contains(one)).collect::<Vec<_>>(),
         );

@@ -18,9 +18,8 @@ const OVERLAPS_MAX: usize = 2;
 pub enum RangeRequest {
     /// The whole: no `Range`, one in a unit other than bytes, or one that is malformed.
     None,
-    /// One range.
     One(ByteRange),
-    /// Several.
+    /// Several ranges.
     Other,
 }
 
@@ -35,7 +34,7 @@ pub enum ByteRange {
     Suffix(u64),
 }
 
-/// What of a body of known length is sent.
+/// The part of a body of known length to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Selected {
     /// All of it, as a 200.
@@ -48,7 +47,7 @@ pub enum Selected {
     Unsatisfiable,
 }
 
-/// What the request asks. Fields that are repeated or malformed ask for nothing.
+/// Parses `Range`. A repeated or malformed field is ignored.
 pub fn asked(request_headers: &HeaderMap) -> RangeRequest {
     match parse(request_headers).as_deref() {
         None => RangeRequest::None,
@@ -57,7 +56,7 @@ pub fn asked(request_headers: &HeaderMap) -> RangeRequest {
     }
 }
 
-/// What of a body of `total` bytes answers the request.
+/// Selects the requested part of a body of `total` bytes.
 ///
 /// Malformed sets and those that cost more than they may be worth are ignored, as RFC 9110 section 14.2
 /// allows. Ranges that overlap or touch are joined.
@@ -94,7 +93,7 @@ impl ByteRange {
     }
 }
 
-/// What a `Content-Range` says.
+/// A parsed `Content-Range`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContentRange {
     /// The bytes that are enclosed; never empty.
@@ -150,15 +149,15 @@ pub struct Multipart {
 /// One piece of a multipart body, in the order to send them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Piece {
-    /// These bytes.
+    /// Literal framing bytes.
     Frame(Bytes),
     /// These bytes of the stored body.
     Body(Range<u64>),
 }
 
 impl Multipart {
-    /// The body for `ranges` of a stored one of `total` bytes and this `Content-Type`. The boundary is made
-    /// of `random`, which must be hard to guess: who writes the stored body must not be able to forge it.
+    /// Lays out `ranges` of a body of `total` bytes. `random` makes the boundary and must be unguessable, so that the
+    /// body's author cannot forge it.
     pub fn new(ranges: Vec<Range<u64>>, total: u64, content_type: Option<HeaderValue>, random: u128) -> Self {
         Self { boundary: format!("{random:032x}"), content_type, ranges, total }
     }
@@ -215,7 +214,7 @@ fn parse(headers: &HeaderMap) -> Option<Vec<ByteRange>> {
     if !unit.eq_ignore_ascii_case("bytes") {
         return None;
     }
-    // RFC 9110 section 5.6.1.2: empty list members are passed over, but not counted for nothing.
+    // RFC 9110 section 5.6.1.2: empty members are skipped, but count towards a limit.
     let members = set.split(',').take(2 * RANGES_MAX + 1).map(|member| member.trim_matches([' ', '\t']));
     let ranges: Vec<ByteRange> =
         members.filter(|member| !member.is_empty()).map(parse_one).collect::<Option<_>>()?;
@@ -234,7 +233,7 @@ fn parse_one(member: &str) -> Option<ByteRange> {
     }
 }
 
-/// A position in a request: one beyond all numbers is beyond the end of any body.
+/// Parses a position. Overflow saturates, which is past the end of any body.
 fn saturating(digits: &str) -> Option<u64> {
     is_digits(digits).then(|| digits.parse().unwrap_or(u64::MAX))
 }
@@ -255,13 +254,13 @@ fn overlaps(ranges: &[Range<u64>]) -> usize {
         .count()
 }
 
-/// The ranges with those that overlap or touch made one, which stands where its first part stood.
+/// Merges overlapping and adjacent ranges, each at the position of its first part.
 fn join(ranges: &[Range<u64>]) -> Vec<Range<u64>> {
     let mut joined: Vec<Range<u64>> = Vec::with_capacity(ranges.len());
     for range in ranges {
         let mut range = range.clone();
         let mut position = joined.len();
-        // What was joined before is apart, so one pass finds all that the new range reaches.
+        // The ranges merged so far are disjoint, so one pass suffices.
         for at in (0..joined.len()).rev() {
             if joined[at].start <= range.end && range.start <= joined[at].end {
                 let reached = joined.remove(at);
@@ -284,7 +283,7 @@ mod tests {
         HeaderMap::from_iter([(RANGE, HeaderValue::from_str(value).unwrap())])
     }
 
-    /// What of ten bytes is sent.
+    /// Selects from a ten-byte body.
     fn of_ten(value: &str) -> Selected {
         select(&Method::GET, &with(value), 10)
     }

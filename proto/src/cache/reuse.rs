@@ -1,6 +1,6 @@
 //! May a stored response answer this request (RFC 9111 section 4)?
 //!
-//! [`decide`] asks, and the first that holds is the answer:
+//! [`decide`] applies the first matching rule:
 //!
 //! | # | what holds | answer |
 //! | --- | --- | --- |
@@ -9,22 +9,21 @@
 //! | 3 | the response says `no-cache` | revalidate |
 //! | 4 | the request says `no-cache`, or asks for younger or longer fresh | revalidate |
 //! | 5 | the node does not trust what it has ([`Trust`]) | revalidate |
-//! | 6 | it cannot be told whether it was purged | revalidate |
+//! | 6 | its purge status is unknown | revalidate |
 //! | 7 | soft purge | stale while revalidating where granted, else revalidate |
 //! | 8 | fresh | serve |
 //! | 9 | the request's `max-stale` accepts it, and staleness is not forbidden | serve stale |
 //! | 10 | within `stale-while-revalidate` | serve stale, revalidate |
 //! | 11 | otherwise | revalidate |
 //!
-//! The caller has picked the variant with [`super::vary::matches`] and answers the request's own
-//! preconditions and range afterwards. [`serve_stale_on`] is asked when the origin failed; what is trusted less
-//! stands in for it less often:
+//! The caller picks the variant with [`super::vary::matches`] first, and handles preconditions and ranges afterwards.
+//! If the origin fails, [`serve_stale_on`] decides, depending on trust:
 //!
 //! | trust | revalidated as | fresh, and the origin failed |
 //! | --- | --- | --- |
-//! | full | `stale`, when it is | stands in: `still-fresh` |
-//! | unsure | `not-caught-up` | stands in where a stale one might: `not-caught-up` |
-//! | unfenced | `unfenced` | does not stand in: `unfenced`, and whoever asked gets an error |
+//! | full | `stale`, when it is | served: `still-fresh` |
+//! | unsure | `not-caught-up` | served where a stale one would be: `not-caught-up` |
+//! | unfenced | `unfenced` | not served: `unfenced`, and the client gets an error |
 
 use http::{HeaderMap, Method, StatusCode};
 
@@ -38,33 +37,29 @@ use crate::{UnixMs, purge::Purged};
 /// A stored response and the request that it might answer.
 #[derive(Clone, Copy, Debug)]
 pub struct Reuse<'a> {
-    /// The method of the request.
     pub method: &'a Method,
-    /// The fields of the request.
     pub request_headers: &'a HeaderMap,
     /// The stored response that the request selects.
     pub stored: &'a StoredHead,
-    /// What the purge table says of it.
+    /// The stored response's purge status.
     pub purged: Purged,
     /// How far the node trusts that it knows of all purges.
     pub trust: Trust,
-    /// The policy of the service.
     pub policy: &'a Policy,
-    /// The time of the decision.
     pub now: UnixMs,
 }
 
-/// How far a node may rely on it that what is stored was not purged without its knowledge.
+/// How sure a node is that it has missed no purge.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Trust {
     /// It knows of every purge, or may act as if it did.
     #[default]
     Full,
-    /// It has not caught up with the mesh since it came (promise P4): what is stored is revalidated before use, and
-    /// stands in for a failed origin as a stale response may.
+    /// The node has not caught up since it joined (promise P4). Responses are revalidated, and treated as stale if the
+    /// origin fails.
     Unsure,
-    /// It cannot prove that it knows every region's purges, and the service is strict (promise P5): what is stored
-    /// is revalidated before use, and stands in for nothing.
+    /// The node cannot prove that it knows every region's purges, and the service is strict (promise P5). Responses are
+    /// revalidated, and not served if the origin fails.
     Unfenced,
 }
 
@@ -90,29 +85,25 @@ pub enum FetchReason {
     UriMiss,
     /// Something is stored for the URL, but no variant that the request selects.
     VaryMiss,
-    /// Nothing usable is stored, for a reason that is not told apart.
+    /// Nothing usable is stored, for an unspecified reason.
     Miss,
-    /// What is stored lacks a part that the request needs.
+    /// The stored body lacks a part that the request needs.
     Partial,
-    /// What is stored could not be read, or was damaged.
+    /// The stored response is unreadable or corrupt.
     Damaged,
     /// The service's rules keep this request from the cache.
     Bypass,
     /// The method is not answered from a cache.
     Method,
-    /// What is stored is stale.
     Stale,
-    /// What is stored says `no-cache`.
+    /// The stored response has `no-cache`.
     NoCache,
-    /// What is stored was softly purged.
     SoftPurged,
-    /// What is stored was purged.
     Purged,
-    /// It cannot be told whether what is stored was purged.
+    /// The stored response's purge status is unknown.
     MayBePurged,
-    /// What is stored is older than any object may be.
+    /// The stored response exceeds the maximum object lifetime.
     TooOld,
-    /// The request says `no-cache`.
     RequestNoCache,
     /// The request's `max-age` is below the age.
     RequestMaxAge,
@@ -144,7 +135,7 @@ impl FetchReason {
         }
     }
 
-    /// The reason as the detail of `Cache-Status`, log and metrics say it.
+    /// The label in the `Cache-Status` detail, logs and metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::UriMiss => "uri-miss",
@@ -169,7 +160,7 @@ impl FetchReason {
     }
 }
 
-/// Why a response is served that the origin was not, or could not be, asked about.
+/// Why a response is served without validation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum StaleReason {
     /// The request's `max-stale` accepts it.
@@ -189,7 +180,7 @@ pub enum StaleReason {
 }
 
 impl StaleReason {
-    /// The reason as `Cache-Status`, log and metrics say it.
+    /// The label in `Cache-Status`, logs and metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::RequestMaxStale => "request-max-stale",
@@ -203,12 +194,11 @@ impl StaleReason {
     }
 }
 
-/// Why a stored response may not stand in for a failed origin.
+/// Why a stored response may not be served when the origin fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum NoStaleReason {
     /// The method is not answered from a cache.
     Method,
-    /// It was purged.
     Purged,
     /// It is older than any object may be.
     TooOld,
@@ -216,22 +206,19 @@ pub enum NoStaleReason {
     Unfenced,
     /// It says `no-cache`.
     NoCache,
-    /// It says `must-revalidate`.
     MustRevalidate,
-    /// It says `proxy-revalidate`.
     ProxyRevalidate,
     /// It says `s-maxage`, and grants no window beside it.
     SharedMaxAge,
-    /// The request says `no-cache`.
     RequestNoCache,
     /// It has been stale for longer than is granted.
     WindowPassed,
-    /// The origin answered, with a status that nothing stands in for.
+    /// The origin answered with a status that does not permit serving stale.
     Answered,
 }
 
 impl NoStaleReason {
-    /// The reason as log and metrics say it.
+    /// The label in logs and metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Method => "method",
@@ -260,7 +247,7 @@ pub enum OriginFailure {
     Status(StatusCode),
 }
 
-/// What is to be done with the stored response; see the table above.
+/// Decides how to use the stored response; see the module's table.
 pub fn decide(reuse: &Reuse<'_>) -> Decision {
     let Reuse { stored, purged, policy, now, .. } = *reuse;
     if !is_method_cached(reuse.method) {
@@ -313,10 +300,10 @@ pub fn only_if_cached(request_headers: &HeaderMap) -> bool {
     RequestDirectives::of(request_headers).only_if_cached
 }
 
-/// Whether the stored response may stand in for an origin that failed.
+/// Whether the stored response may be served after an origin failure.
 ///
-/// A grant by `stale-if-error` covers every failure; without one, only an origin that cannot be reached is
-/// stood in for, and only where no directive forbids it (RFC 9111 section 4.2.4).
+/// `stale-if-error` covers every failure. Without it, stale is served only if the origin is unreachable and no
+/// directive forbids it (RFC 9111 section 4.2.4).
 pub fn serve_stale_on(failure: OriginFailure, reuse: &Reuse<'_>) -> Result<StaleReason, NoStaleReason> {
     let Reuse { stored, purged, policy, now, .. } = *reuse;
     if !is_method_cached(reuse.method) {
@@ -386,7 +373,7 @@ fn refused_by(request: &RequestDirectives, stored: &StoredHead, now: UnixMs) -> 
     if request.no_cache {
         return Some(FetchReason::RequestNoCache);
     }
-    // RFC 8246 section 2: what is immutable while fresh has nothing newer to offer to a reload.
+    // RFC 8246 section 2: a reload need not revalidate a fresh immutable response.
     let is_settled = stored.rules.immutable && stored.is_fresh(now);
     if request.max_age.is_some_and(|seconds| stored.age_ms(now) > seconds * 1000) && !is_settled {
         return Some(FetchReason::RequestMaxAge);
@@ -405,8 +392,8 @@ fn revalidate_window_ms(stored: &StoredHead, policy: &Policy) -> u64 {
     }
 }
 
-/// How long after its lifetime a response may be served when the origin fails. The request can widen what is
-/// the operator's or the client's to grant, not what the origin forbids.
+/// How long past its lifetime a response may be served on origin failure. The request can widen the window, unless the
+/// origin forbids stale use.
 fn error_window_ms(stored: &StoredHead, request: &RequestDirectives, policy: &Policy) -> u64 {
     let said = stored.rules.stale_if_error_ms;
     match stored.rules.stale {

@@ -137,7 +137,7 @@ fn a_purge_is_felt_at_once() {
     assert_eq!(granted.decided(0), Decision::ServeStaleAndRevalidate(StaleReason::SoftPurged));
 }
 
-/// What a node had stepped over was once served under `stale-while-revalidate`, as after a soft purge.
+/// Regression: objects older than skipped log entries were served under `stale-while-revalidate`.
 #[test]
 fn what_may_have_been_purged_is_revalidated_whatever_is_granted() {
     let unknown = || case("max-age=60, stale-while-revalidate=60").purged(Purged::Unknown);

@@ -4,7 +4,6 @@ use std::fmt::Write as _;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-/// The field's name.
 pub const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
 
 /// The largest magnitude of a structured field's integer (RFC 9651 section 3.3.1).

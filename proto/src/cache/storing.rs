@@ -1,7 +1,7 @@
 //! May an answer be stored, and as what (RFC 9111 section 3)?
 //!
-//! The order of the questions is the order of [`judge`]; the first "no" is the reason given. What passes
-//! becomes a [`StoredHead`] in which everything about using it again is worked out.
+//! [`judge`] runs the checks in order and reports the first failure. An admitted response becomes a [`StoredHead`] with
+//! its reuse rules precomputed.
 
 use http::{
     HeaderMap, Method, StatusCode,
@@ -25,7 +25,6 @@ use crate::UnixMs;
 /// An answer of the origin, and the request that it answers.
 #[derive(Clone, Copy, Debug)]
 pub struct Fetched<'a> {
-    /// The method of the request.
     pub method: &'a Method,
     /// The fields of the client's request that brought it.
     pub request_headers: &'a HeaderMap,
@@ -35,12 +34,10 @@ pub struct Fetched<'a> {
     pub request_ms: UnixMs,
     /// When the head of the answer came.
     pub response_ms: UnixMs,
-    /// Its status.
     pub status: StatusCode,
     /// Its fields, as received.
     pub headers: &'a HeaderMap,
-    /// How old it was when it came, where another node of this mesh worked that out: it stands for what
-    /// `Age` and `Date` would say, which that node has counted already.
+    /// The initial age, if a peer has computed it. It replaces the calculation from `Age` and `Date`.
     pub initial_age_ms: Option<u64>,
 }
 
@@ -55,11 +52,8 @@ pub enum NoStoreReason {
     Partial,
     /// A 206 that no body can be put together from: no strong validator, no known length, several ranges.
     PartialUnusable,
-    /// The response says `no-store`.
     NoStore,
-    /// The request says `no-store`.
     RequestNoStore,
-    /// The response is `private`.
     Private,
     /// `must-understand` with a status that this cache does not know.
     NotUnderstood,
@@ -67,11 +61,11 @@ pub enum NoStoreReason {
     Authorization,
     /// The request had a `Cookie`, and the response is a page that is not said to be for others and has no entity tag.
     Cookie,
-    /// It sets a cookie, and may have been made for who asked: see [`personal`].
+    /// The response sets a cookie and may be personalised: see [`personal`].
     SetCookie,
     /// `Vary` has `*`, or a member that is no field name.
     VaryAny,
-    /// `Vary` names more fields than are worth telling apart.
+    /// `Vary` names too many fields.
     VaryTooMany,
     /// Nothing says that this status may be stored.
     StatusUnsaid,
@@ -93,7 +87,7 @@ impl NoStoreReason {
         matches!(self, Self::RequestNoStore | Self::Authorization | Self::Cookie)
     }
 
-    /// The reason as `Cache-Status`, log and metrics say it.
+    /// The label in `Cache-Status`, logs and metrics.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Method => "method",
@@ -145,7 +139,7 @@ pub fn admit_partial(
         .filter(|_| fetched.status == StatusCode::PARTIAL_CONTENT)
         .and_then(ContentRange::parse)
         .filter(|piece| piece.total.is_some() && !piece.range.is_empty())
-        // A part that claims to be all of it would be taken for the whole by the word of one answer.
+        // Reject a 206 that claims to cover the whole body.
         .filter(|piece| piece.total != Some(piece.range.end - piece.range.start))
         .ok_or(NoStoreReason::PartialUnusable)?;
     let mut headers = end_to_end(fetched);
@@ -185,8 +179,8 @@ pub(super) fn end_to_end(fetched: &Fetched<'_>) -> HeaderMap {
     headers
 }
 
-/// Asks all questions of RFC 9111 section 3 but that of the method, of `headers` in place of the fetched ones.
-/// `validated` is the stored response whose body they describe, if there is one.
+/// Runs the checks of RFC 9111 section 3, except the method's, on `headers` instead of the fetched ones. `validated` is
+/// the stored response whose body they describe, if any.
 pub(super) fn judge(
     fetched: &Fetched<'_>,
     mut headers: HeaderMap,
@@ -218,7 +212,7 @@ pub(super) fn judge(
     // Fields that must not be used again unvalidated are not kept (RFC 9111 sections 5.2.2.4 and 5.2.2.7).
     let unvalidated = || directives.no_cache.fields().iter().chain(directives.private.fields());
     if unvalidated().any(|name| validate::OF_THE_BODY.contains(name)) {
-        // Without what describes it, the body is of use to nobody.
+        // The body is unusable without the fields that describe it.
         return Err(NoStoreReason::Private);
     }
     let sets_cookie = headers.remove(SET_COOKIE).is_some() && !unvalidated().any(|name| name == SET_COOKIE);
@@ -226,7 +220,7 @@ pub(super) fn judge(
         .initial_age_ms
         .unwrap_or_else(|| freshness::initial_age_ms(&headers, fetched.request_ms, fetched.response_ms));
     let is_page = personal::is_page(&headers);
-    // What was made for one visitor is not given to others by a rule for paths.
+    // A path rule must not make a personalised page shareable.
     let is_particular = sets_cookie && is_page == Some(true) && policy.store_set_cookie != SetCookie::Always;
     let is_visitors = is_page == Some(true) && fetched.request_headers.contains_key(COOKIE);
     let is_page = is_page.unwrap_or(true);
@@ -237,7 +231,7 @@ pub(super) fn judge(
     let mut lifetime = overridden.unwrap_or_else(|| {
         freshness::lifetime(status, &headers, (&directives, source), fetched.response_ms, policy)
     });
-    // A page that others share is no other for being confirmed to a visitor with a cookie.
+    // A shared page stays shared when a visitor with a cookie revalidates it.
     let is_shared = validated.is_some_and(|head| !head.rules.no_cache);
     let is_visitors = is_page && !is_shared && fetched.request_headers.contains_key(COOKIE);
     if is_visitors && lifetime.source == LifetimeSource::Heuristic {
@@ -255,11 +249,11 @@ pub(super) fn judge(
     check_use(status, &headers, lifetime, &directives, &rules)?;
     let is_always_asked_for = rules.no_cache || (lifetime.ms == 0 && !grants_stale(&rules));
     if is_visitors && is_always_asked_for && !directives.public {
-        // An entity tag names what was made for this visitor; a date names what it was made from, whoever asks.
+        // An entity tag identifies the personalised page, but a date is the same for all visitors.
         if !headers.contains_key(ETAG) {
             return Err(NoStoreReason::Cookie);
         }
-        // Nor does it stand in for an origin that fails.
+        // It must not be served on origin failure either.
         rules.no_cache = true;
     }
     let tags = tags::tags(&headers, &policy.tag_headers).map_err(|_| NoStoreReason::Tags)?;
@@ -314,7 +308,7 @@ fn reuse_rules(directives: &Directives) -> ReuseRules {
     }
 }
 
-/// Refuses what nothing allows to store, and what no later request could use.
+/// Rejects responses that have no permission to be stored, or that no later request could use.
 fn check_use(
     status: StatusCode,
     headers: &HeaderMap,

@@ -180,7 +180,7 @@ proptest! {
     }
 }
 
-/// What another node of the mesh worked out is not worked out again from the same fields.
+/// An initial age from a peer is not recomputed.
 #[test]
 fn a_given_initial_age_stands_for_age_and_date() {
     let response = headers(&[FRESH, ("age", "50")]);

@@ -1,7 +1,7 @@
-//! The names under which an origin lets a response be purged.
+//! The purge tags of a response.
 //!
-//! Invariant: a purge of any name that an origin gave reaches what is stored. So a response whose tags do not fit is
-//! not stored, and [`purged_by`] says under which forms a name that people give may stand in the store.
+//! Invariant: purging any tag that the origin sent reaches the stored response. A response whose tags do not fit is
+//! therefore not stored, and [`purged_by`] lists all stored forms of a tag.
 
 use std::{borrow::Cow, collections::HashSet};
 
@@ -19,7 +19,7 @@ const FIELD_BYTES_MAX: usize = 16 << 10;
 const XKEY: HeaderName = HeaderName::from_static("xkey");
 /// Magento.
 const X_MAGENTO_TAGS: HeaderName = HeaderName::from_static("x-magento-tags");
-/// Written by some for `Cache-Tag`.
+/// An alternative spelling of `Cache-Tag`.
 const CACHE_TAGS: HeaderName = HeaderName::from_static("cache-tags");
 /// Akamai.
 const EDGE_CACHE_TAG: HeaderName = HeaderName::from_static("edge-cache-tag");

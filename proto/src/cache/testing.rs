@@ -1,4 +1,4 @@
-//! The small language the tests of this module are told in.
+//! Test helpers.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use proptest::prelude::*;
@@ -9,7 +9,7 @@ use super::{
 };
 use crate::UnixMs;
 
-/// When the tests play: 2026-01-01 00:00:00 GMT.
+/// The tests' start time: 2026-01-01 00:00:00 GMT.
 pub const T0: UnixMs = 1_767_225_600_000;
 
 /// A header map of these lines, in this order.
@@ -22,12 +22,12 @@ pub fn headers(lines: &[(&str, &str)]) -> HeaderMap {
     map
 }
 
-/// What comes of a plain `GET` answered at [`T0`] by a 200 with these fields.
+/// Admits a 200 with these fields, received at [`T0`] for a plain `GET`.
 pub fn stored(response: &[(&str, &str)]) -> Result<StoredHead, NoStoreReason> {
     stored_as(200, &[], response, &Policy::default())
 }
 
-/// What comes of a `GET` with `request` fields, answered at [`T0`].
+/// Admits a response received at [`T0`] for a `GET` with the `request` fields.
 pub fn stored_as(
     status: u16,
     request: &[(&str, &str)],

@@ -1,4 +1,4 @@
-//! Asking the origin whether a stored response still holds, and what its answer changes (RFC 9111 section 4.3).
+//! Revalidation of stored responses (RFC 9111 section 4.3).
 
 use http::{
     HeaderMap, HeaderName, HeaderValue, StatusCode,
@@ -26,8 +26,8 @@ pub(super) const OF_THE_BODY: [HeaderName; 8] = [
     HeaderName::from_static("repr-digest"),
 ];
 
-/// Makes `request` ask whether the stored response still holds, by all validators it has (RFC 9111 section
-/// 4.3.1). The client's own conditions go: they are answered from what comes of this request.
+/// Adds all stored validators to `request` (RFC 9111 section 4.3.1). The client's own conditions are removed, and
+/// evaluated later against the result.
 ///
 /// `false` when there is no validator; the request is then unconditional.
 pub fn add_validators(stored: &StoredHead, request: &mut HeaderMap) -> bool {
@@ -47,8 +47,8 @@ pub fn add_validators(stored: &StoredHead, request: &mut HeaderMap) -> bool {
     etag.is_some() || modified.is_some()
 }
 
-/// Whether a 304 speaks of the stored response (RFC 9111 section 4.3.4): by its entity tag where it has one,
-/// else by `Last-Modified`. A 304 without validators speaks of what was asked.
+/// Whether a 304 matches the stored response (RFC 9111 section 4.3.4), by entity tag if it has one, else by
+/// `Last-Modified`. A 304 without validators matches.
 ///
 /// An origin that weakens tags on the way (a compressing proxy does) still means the same response, so tags
 /// are compared weakly. Where this says `false`, ask again without validators.
@@ -76,8 +76,8 @@ pub fn head_agrees(stored: &StoredHead, head_response_headers: &HeaderMap) -> bo
 /// The stored head with the fields of a 304 (or of an agreeing `HEAD`) in place of its own, judged anew as if
 /// the whole had come now.
 ///
-/// `Err` when the result may not be stored: the stored response is then good for this one answer at most.
-/// Check [`freshens`] first. A cookie that the 304 sets is for who asked: it changes nothing of what is stored.
+/// Check [`freshens`] first. `Err` means the result may not be stored, and can serve this one request at most. A cookie
+/// set by the 304 goes only to the requester and does not affect the stored response.
 pub fn freshen(
     stored: &StoredHead,
     fetched_304: &Fetched<'_>,
@@ -99,7 +99,7 @@ pub fn freshen(
     storing::judge(&Fetched { status, ..*fetched_304 }, headers, Some(stored), policy)
 }
 
-/// An entity tag without its weakness.
+/// Strips the `W/` prefix.
 fn opaque(etag: &[u8]) -> &[u8] {
     etag.strip_prefix(b"W/").unwrap_or(etag)
 }

@@ -26,7 +26,7 @@ use super::{
     storing::{NoStoreReason, StoredHead},
 };
 
-/// More fields than this are not told apart: every request would be its own variant.
+/// With more fields than this, every request would be its own variant.
 const VARY_FIELDS_MAX: usize = 32;
 
 /// Request fields whose value is not a list, where a comma is just a character.
@@ -41,7 +41,7 @@ pub fn matches(stored: &StoredHead, request_headers: &HeaderMap) -> bool {
     })
 }
 
-/// What of the request selects the response: the fields that `Vary` names, with their normalised values.
+/// Returns the request fields that `Vary` names, with their normalised values.
 pub fn selecting(
     response_headers: &impl Lines,
     request_headers: &HeaderMap,

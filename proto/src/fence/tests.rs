@@ -80,7 +80,8 @@ fn a_lease_of_another_life_does_not_hold() {
     assert_eq!((until_ms(&held, at(1, 9)), until_ms(&held, at(2, 1))), (None, Some(151)));
 }
 
-/// A region that is known by its leases alone would be left out once they ran out, and the rest be a fence.
+/// Otherwise a region known only by its leases would vanish when they expire, and the remaining leases would form a
+/// fence.
 #[test]
 fn a_region_is_not_forgotten_with_its_leases() {
     let mut fence = fence(&[(100, at(1, 5), 50)]);
@@ -90,7 +91,7 @@ fn a_region_is_not_forgotten_with_its_leases() {
     assert_eq!(fence.until_ms(&here, fence.regions()), None);
 }
 
-/// Who has never heard of a region would be fenced without it.
+/// A node that never learned of a region would count as fenced without it.
 #[test]
 fn a_region_that_is_only_named_is_known_and_nothing_else_changes() {
     let mut fence =
@@ -160,8 +161,7 @@ fn any_clock() -> impl Strategy<Value = Clock> {
     (0i64..10_000_000_000, -1_000i64..=1_000).prop_map(|(offset_us, skew_ppm)| Clock { offset_us, skew_ppm })
 }
 
-/// How long after the node's question the one asked looks at its clock, how long the answer takes, and how long
-/// the node waits with its next one.
+/// Generates the delays of a lease request.
 fn any_delays() -> impl Strategy<Value = (i64, i64)> {
     (0i64..3_000_000, 0i64..3_000_000)
 }

@@ -1,5 +1,5 @@
-//! What a client says of the connection: its control stream (RFC 9114 section 6.2.1), and those of QPACK (RFC 9204
-//! section 4.2), on which it can say hardly anything as long as we keep no dynamic table.
+//! A client's control stream (RFC 9114 section 6.2.1) and QPACK streams (RFC 9204 section 4.2). The latter carry almost
+//! nothing, since there is no dynamic table.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -14,21 +14,20 @@ const MAX_FIELD_SECTION_SIZE: u64 = 0x6;
 const SETTINGS: u8 = 0x4;
 const GOAWAY: u8 = 0x7;
 const CONTROL_STREAM: u8 = 0x0;
-/// What a client that opened no stream yet is told: whatever it opens is served until it hears another id.
+/// The highest GOAWAY id. It lets all requests proceed until a later GOAWAY lowers it.
 pub const EVERY_REQUEST: u64 = (1 << 62) - 4;
 
-/// What a stream in one direction is for (section 6.2).
+/// The type of a unidirectional stream (section 6.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamKind {
-    /// Settings, and the end.
+    /// Carries SETTINGS and GOAWAY.
     Control,
     /// A push, which only servers send.
     Push,
-    /// What fills our dynamic table.
+    /// The QPACK encoder stream.
     Encoder,
-    /// What the client made of our field sections.
+    /// The QPACK decoder stream.
     Decoder,
-    /// Something that this release does not know.
     Unknown,
 }
 
@@ -45,7 +44,7 @@ impl StreamKind {
     }
 }
 
-/// How our control stream begins: fields may have so many bytes, by the count of RFC 9114 section 4.2.2.
+/// Returns the start of our control stream, which advertises the field section limit (RFC 9114 section 4.2.2).
 pub fn greeting(fields_bytes_max: u64) -> Bytes {
     let mut settings = BytesMut::new();
     put_varint(&mut settings, MAX_FIELD_SECTION_SIZE);
@@ -83,7 +82,6 @@ impl Default for Control {
 }
 
 impl Control {
-    /// Reads what has come.
     pub fn take(&mut self, mut input: Bytes) -> Result<(), Code> {
         while let Some(frame) = self.frames.next(&mut input)? {
             match frame {
@@ -133,12 +131,12 @@ fn check_settings(mut payload: &[u8]) -> Result<(), Code> {
     }
 }
 
-/// What a client says to the table that it was not given.
+/// The client's QPACK encoder stream.
 #[derive(Debug, Default)]
 pub struct Encoder;
 
 impl Encoder {
-    /// Reads what has come: the only thing to say is that the table has no room.
+    /// Accepts only instructions that set the table capacity to zero.
     pub fn take(&mut self, input: &[u8]) -> Result<(), Code> {
         const SET_CAPACITY_0: u8 = 0x20;
         match input.iter().all(|byte| *byte == SET_CAPACITY_0) {
@@ -148,15 +146,15 @@ impl Encoder {
     }
 }
 
-/// What a client says of our field sections, none of which needs its table.
+/// The client's QPACK decoder stream.
 #[derive(Debug, Default)]
 pub struct Decoder {
-    /// So many bytes of an integer have come, and more follow.
+    /// Bytes received of an incomplete integer.
     inside: u32,
 }
 
 impl Decoder {
-    /// Reads what has come: that a stream was cancelled is no news (RFC 9204 section 4.4.2).
+    /// Accepts and ignores stream cancellations (RFC 9204 section 4.4.2).
     pub fn take(&mut self, input: &[u8]) -> Result<(), Code> {
         const INTEGER_BYTES_MAX: u32 = 10;
         for byte in input {

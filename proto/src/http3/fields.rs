@@ -7,7 +7,7 @@ use super::{
     static_table::{self, Found},
 };
 
-/// What a field costs beyond its letters where field sections are measured (RFC 9114 section 4.2.2), in bytes.
+/// The per-field overhead in a section's size (RFC 9114 section 4.2.2), in bytes.
 pub(crate) const FIELD_OVERHEAD: usize = 32;
 
 /// A field as it was sent; names and values are yet to be checked.
@@ -15,16 +15,13 @@ pub(crate) const FIELD_OVERHEAD: usize = 32;
 pub struct Field {
     /// The name; that of a pseudo-field begins with a colon.
     pub name: Bytes,
-    /// The value.
     pub value: Bytes,
 }
 
 /// Why fields cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldsError {
-    /// They are not written as they have to be.
     Malformed,
-    /// They are longer than they may be.
     TooLong,
 }
 
@@ -33,12 +30,12 @@ pub enum FieldsError {
 pub struct Fields {
     section: Bytes,
     bytes_left: usize,
-    /// Where compressed strings are written: all of a section together have this one allocation.
+    /// One buffer for all Huffman-decoded strings of a section.
     decoded: BytesMut,
 }
 
 impl Fields {
-    /// Those of a section; together they are no longer than `bytes_max`, by the count of RFC 9114 section 4.2.2.
+    /// Starts decoding a section of at most `bytes_max`, measured as in RFC 9114 section 4.2.2.
     pub fn read(mut section: Bytes, bytes_max: usize) -> Result<Self, FieldsError> {
         // Required Insert Count and Base: nothing was inserted, so nothing can be required.
         let (inserted, _) = take_integer(&mut section, 8).ok_or(FieldsError::Malformed)?;
@@ -67,12 +64,12 @@ impl Fields {
                 Field { name, value: self.take_string(7)? }
             }
             0x20..0x40 => Field { name: self.take_string(3)?, value: self.take_string(7)? },
-            // The others speak of the dynamic table.
+            // The other representations refer to the dynamic table.
             _ => return None,
         })
     }
 
-    /// A string whose length has so many bits of its first byte; the bit before them says whether it is compressed.
+    /// Reads a string with a length prefix of `length_bits`. The preceding bit is the Huffman flag.
     fn take_string(&mut self, length_bits: u32) -> Option<Bytes> {
         let (length, before) = take_integer(&mut self.section, length_bits)?;
         let length = usize::try_from(length).ok().filter(|length| *length <= self.section.len())?;
@@ -109,7 +106,7 @@ impl Iterator for Fields {
     }
 }
 
-/// An integer whose first byte has so many bits of it, and the bits before them (RFC 7541 section 5.1).
+/// Reads an integer with a prefix of `bits`, and the flags before it (RFC 7541 section 5.1).
 pub(crate) fn take_integer(bytes: &mut (impl Buf + AsRef<[u8]>), bits: u32) -> Option<(u64, u8)> {
     let mask = 0xff >> (8 - bits);
     let first = *bytes.as_ref().first()?;
@@ -134,11 +131,11 @@ pub(crate) fn take_integer(bytes: &mut (impl Buf + AsRef<[u8]>), bits: u32) -> O
     Some((value, first.checked_shr(bits).unwrap_or(0)))
 }
 
-/// Writes frames that hold fields.
+/// Writes HEADERS frames.
 #[derive(Debug, Default)]
 pub struct Writer {
     out: BytesMut,
-    /// Where the length of the frame under way stands.
+    /// The offset of the current frame's length.
     length_at: usize,
 }
 
@@ -146,7 +143,7 @@ impl Writer {
     const HEADERS: u8 = 0x1;
     const DATA: u8 = 0x0;
 
-    /// Begins a frame of fields.
+    /// Begins a HEADERS frame.
     pub fn begin(&mut self) {
         self.out.reserve(512);
         self.out.put_u8(Self::HEADERS);
@@ -167,7 +164,7 @@ impl Writer {
         put_string(&mut self.out, 0, 7, value);
     }
 
-    /// Ends the frame of fields.
+    /// Ends the HEADERS frame.
     pub fn end(&mut self) {
         let start = self.length_at + 4;
         // Fields are bounded by what a message may have, far below 2^30.
@@ -175,19 +172,19 @@ impl Writer {
         self.out[self.length_at..start].copy_from_slice(&length.to_be_bytes());
     }
 
-    /// Begins a piece of a body, which has so many bytes.
+    /// Begins a DATA frame of this length.
     pub fn begin_data(&mut self, bytes: usize) {
         self.out.put_u8(Self::DATA);
         put_varint(&mut self.out, bytes as u64);
     }
 
-    /// What was written since this was asked for.
+    /// Takes the bytes written since the last call.
     pub fn take(&mut self) -> Bytes {
         self.out.split().freeze()
     }
 }
 
-/// Writes an integer with so many bits in the first byte, after the bits `before` them.
+/// Writes an integer with a prefix of `bits`, after the flags in `before`.
 pub(crate) fn put_integer(out: &mut BytesMut, before: u8, bits: u32, value: u64) {
     let mask = 0xff_u8 >> (8 - bits);
     let before = before.checked_shl(bits).unwrap_or(0);

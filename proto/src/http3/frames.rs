@@ -10,7 +10,7 @@ const CANCEL_PUSH: u64 = 0x3;
 const SETTINGS: u64 = 0x4;
 const GOAWAY: u64 = 0x7;
 const MAX_PUSH_ID: u64 = 0xd;
-/// Two of them, for requests and for pushes (RFC 9218 section 7.2).
+/// The frame types for requests and for pushes (RFC 9218 section 7.2).
 const PRIORITY_UPDATE: std::ops::RangeInclusive<u64> = 0xf0700..=0xf0701;
 /// Longest that a frame of the control stream may be, in bytes. Those in use are far shorter.
 const CONTROL_BYTES_MAX: usize = 4096;
@@ -28,13 +28,13 @@ pub enum Frame {
     Settings(Bytes),
     /// The peer takes no push from this one on.
     Goaway(Bytes),
-    /// The peer takes so many pushes.
+    /// The highest push id that the peer accepts.
     MaxPushId(Bytes),
     /// The peer does not want a push.
     CancelPush(Bytes),
 }
 
-/// One stream, as far as it has come.
+/// An incremental frame parser for one stream.
 #[derive(Debug)]
 pub struct Frames {
     place: Place,
@@ -65,12 +65,12 @@ enum State {
 }
 
 impl Frames {
-    /// A stream that carries a message, whose field sections may have so many bytes as they come.
+    /// Creates a parser for a request stream, with a limit on encoded field sections.
     pub fn of_message(headers_bytes_max: usize) -> Self {
         Self::new(Place::MessageStart, headers_bytes_max)
     }
 
-    /// A stream on which the peer speaks of the connection.
+    /// Creates a parser for a control stream.
     pub fn of_control() -> Self {
         Self::new(Place::ControlStart, 0)
     }
@@ -121,7 +121,7 @@ impl Frames {
         }
     }
 
-    /// Why the stream may not end here, if so.
+    /// Checks that the stream may end here.
     pub fn end(&self) -> Result<(), Code> {
         let is_between = match self.state {
             State::Between => self.started == 0,
@@ -175,7 +175,7 @@ impl Frames {
             // Pushes come from servers, and those of HTTP/2 that have no successor are reserved (section 7.2.8).
             (_, DATA..=0x9 | MAX_PUSH_ID) => return Err(Code::FrameUnexpected),
             (_, kind) if PRIORITY_UPDATE.contains(&kind) => return Err(Code::FrameUnexpected),
-            // What is not known is stepped over (section 9).
+            // Unknown frame types are skipped (section 9).
             _ => return Ok(State::Skipped { left: length }),
         };
         match usize::try_from(length) {

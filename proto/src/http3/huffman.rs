@@ -5,7 +5,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-/// By symbol; the last is the end of a string, of which padding is the beginning.
+/// Code lengths by symbol. The last is EOS, whose prefix is the padding.
 #[rustfmt::skip]
 const LENGTHS: [u8; 257] = [
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28,
@@ -24,7 +24,7 @@ const LENGTHS: [u8; 257] = [
 ];
 const END: usize = 256;
 const LONGEST: usize = 30;
-/// Codes of so many bits or fewer, which all letters and digits have, are found by one look.
+/// Codes of up to this many bits, which cover all letters and digits, decode in one lookup.
 const SHORT: u32 = 8;
 
 static CODE: Code = Code::new();
@@ -91,7 +91,7 @@ impl Code {
     }
 }
 
-/// Appends what `encoded` says; none if it is not the code of a string.
+/// Appends the decoded string. Returns `None` if the encoding is invalid.
 pub(crate) fn decode(encoded: &[u8], out: &mut BytesMut) -> Option<()> {
     let (mut bits, mut filled, mut rest) = (0_u64, 0_u32, encoded);
     loop {

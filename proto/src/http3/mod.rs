@@ -1,7 +1,7 @@
 //! HTTP/3 as bytes: frames, compressed fields, request heads (RFC 9114, RFC 9204).
 //!
-//! Nothing here reads a stream: whoever does hands over what has come, in whatever pieces, and is told what it holds.
-//! No length that a peer declares costs memory before as much has arrived, and then no more than the limit it was given.
+//! This module does no I/O: callers pass in bytes in arbitrary chunks. A declared length costs no memory until the
+//! bytes arrive, and never more than the limit.
 //!
 //! The dynamic table of QPACK is left out, as its settings allow: a client then sends fields that can be read on their
 //! own, and no request waits for another.
@@ -9,7 +9,7 @@
 //! | file | what it does |
 //! | --- | --- |
 //! | [`frames`] | cuts a stream into frames |
-//! | [`control`] | what a client says of the connection |
+//! | [`control`] | the client's unidirectional streams |
 //! | [`fields`] | field sections, read and written |
 //! | [`request`] | from a field section to a request head |
 //! | [`priority`] | how soon a client wants the response |
@@ -27,43 +27,38 @@ mod tests;
 /// Why a stream or a connection ends (RFC 9114 section 8.1, RFC 9204 section 6).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Code {
-    /// Nothing is wrong.
     NoError = 0x100,
-    /// We failed.
     Internal = 0x102,
-    /// A stream of a kind that there is not, or is once.
+    /// A stream type that is forbidden, or duplicates a unique one.
     StreamCreation = 0x103,
-    /// A stream ended that has to last.
     ClosedCriticalStream = 0x104,
-    /// A frame where it may not stand.
     FrameUnexpected = 0x105,
     /// A frame that does not fit its length.
     Frame = 0x106,
-    /// The peer costs too much.
     ExcessiveLoad = 0x107,
-    /// An id that cannot be.
+    /// An invalid stream or push id.
     Id = 0x108,
-    /// Settings that contradict themselves.
+    /// An invalid SETTINGS payload.
     Settings = 0x109,
-    /// The first frame was none of settings.
+    /// The first frame was not SETTINGS.
     MissingSettings = 0x10a,
-    /// The request was not looked at.
+    /// The request was not processed.
     RequestRejected = 0x10b,
     /// The answer is of no use any more.
     RequestCancelled = 0x10c,
     /// The stream ended before the request did.
     RequestIncomplete = 0x10d,
-    /// A request that contradicts itself.
+    /// A malformed request.
     Message = 0x10e,
     /// Fields that cannot be read.
     DecompressionFailed = 0x200,
     /// The peer's encoder uses a table that it was not given.
     EncoderStream = 0x201,
-    /// The peer's decoder speaks of a table that is not used.
+    /// The peer's decoder refers to the unused dynamic table.
     DecoderStream = 0x202,
 }
 
-/// Takes an integer as QUIC writes it off the front (RFC 9000 section 16); none if it is not all there.
+/// Reads a QUIC variable-length integer (RFC 9000 section 16); `None` if incomplete.
 pub(crate) fn take_varint(bytes: &mut &[u8]) -> Option<u64> {
     let length = 1 << (bytes.first()? >> 6);
     let (integer, rest) = bytes.split_at_checked(length)?;

@@ -4,11 +4,11 @@ use http::{HeaderMap, HeaderName};
 use sfv::{BareItem, Dictionary, ListEntry, Parser};
 
 const PRIORITY: HeaderName = HeaderName::from_static("priority");
-/// The urgency of who names none.
+/// The default urgency.
 pub const DEFAULT: u8 = 3;
 const LEAST: i64 = 7;
 
-/// From 0, at once, to 7, when there is nothing else to do. What cannot be read is a hint less (section 4).
+/// Returns the urgency, from 0 (highest) to 7. Malformed values are ignored (section 4).
 pub fn urgency(headers: &HeaderMap) -> u8 {
     let urgency = headers.get(PRIORITY).and_then(|value| {
         let members: Dictionary = Parser::new(value.as_bytes()).parse().ok()?;

@@ -11,11 +11,9 @@ use super::{
 /// The head of a request. What its parts say is yet to be checked, as for every version of HTTP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHead {
-    /// `:method`
     pub method: Method,
     /// `:scheme`; none for `CONNECT`.
     pub scheme: Option<Bytes>,
-    /// `:authority`
     pub authority: Option<Bytes>,
     /// `:path`; none for `CONNECT`.
     pub path: Option<Bytes>,
@@ -28,7 +26,7 @@ pub struct RequestHead {
 pub enum HeadError {
     /// The connection cannot go on.
     Connection(Code),
-    /// The request contradicts itself (section 4.1.2).
+    /// The request is malformed (section 4.1.2).
     Malformed,
     /// It has too many fields, or too long ones.
     TooLarge,
@@ -44,7 +42,7 @@ impl From<FieldsError> for HeadError {
 }
 
 impl RequestHead {
-    /// Reads the section of a request's first frame. It has no more than so many bytes and fields.
+    /// Decodes a request's header section, within the given limits.
     pub fn read(section: Bytes, bytes_max: usize, fields_max: usize) -> Result<Self, HeadError> {
         Self::from_fields(Fields::read(section, bytes_max)?, fields_max)
     }
@@ -92,7 +90,7 @@ impl RequestHead {
     }
 }
 
-/// Reads the section of a request's last frame. Nobody wants to know what it says, but it has to be as it should.
+/// Validates and discards a trailer section.
 pub fn check_trailers(section: Bytes, bytes_max: usize) -> Result<(), HeadError> {
     for field in Fields::read(section, bytes_max)? {
         let Field { name, value } = field?;
@@ -101,7 +99,7 @@ pub fn check_trailers(section: Bytes, bytes_max: usize) -> Result<(), HeadError>
     Ok(())
 }
 
-/// A field that may stand in HTTP/3: its name is in lower case, and it speaks of no connection (section 4.2).
+/// Checks that a field has a lower-case name and is not connection-specific (section 4.2).
 pub(crate) fn checked(name: &[u8], value: Bytes) -> Result<(HeaderName, HeaderValue), HeadError> {
     let name = HeaderName::from_lowercase(name).map_err(|_| HeadError::Malformed)?;
     let value = HeaderValue::from_maybe_shared(value).map_err(|_| HeadError::Malformed)?;

@@ -1,4 +1,4 @@
-//! The fields that QPACK knows by number (RFC 9204 appendix A).
+//! The QPACK static table (RFC 9204 appendix A).
 
 use std::sync::LazyLock;
 
@@ -9,7 +9,7 @@ pub(super) enum Found {
     Field(u8),
     /// With the name of this entry.
     Name(u8),
-    /// By its letters.
+    /// As a literal.
     None,
 }
 

@@ -108,7 +108,7 @@ fn frames_stand_where_they_may() {
     }
 }
 
-/// A frame that declared 2^62 bytes once held whatever came of it.
+/// Regression: a frame that declared 2^62 bytes was buffered without limit.
 #[test]
 fn a_declared_length_costs_nothing() {
     let mut endless = vec![0x1];

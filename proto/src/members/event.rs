@@ -1,4 +1,4 @@
-//! What the state machine is told, and what it wants done.
+//! The inputs and outputs of the membership state machine.
 
 use core::net::SocketAddr;
 use std::sync::Arc;
@@ -9,47 +9,43 @@ use crate::NodeId;
 /// Something that happened. Tickets in it have been checked, and authors are who they claim to be.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
-    /// A node's own word of itself came by gossip.
+    /// A node's heartbeat arrived by gossip.
     Heard(Box<NodeState>),
-    /// A node's own word of itself came over a connection to it, so it lives now, even if the word is not new.
+    /// A node's state arrived over a direct connection. That proves it alive even if the state is not new.
     Greeted(Box<NodeState>),
-    /// One of a PoP's speakers told of it.
+    /// A PoP's summary arrived from one of its speakers.
     Summary {
         /// The author.
         from: NodeId,
-        /// What it said.
         summary: Arc<PopSummary>,
     },
-    /// A node told of others it knows. Believed until better is known: of nodes and PoPs not known yet.
+    /// A second-hand list of nodes. It is used only for nodes and PoPs that are not yet known.
     Roster(Vec<RosterEntry>),
-    /// A node took a question on.
+    /// A node accepted a request.
     LinkOk {
-        /// The node.
         node: NodeId,
-        /// The time there and back, in microseconds.
+        /// The round-trip time, in microseconds.
         took_us: u32,
     },
     /// A node could not be reached, or gave no answer in time.
     LinkFailed {
-        /// The node.
         node: NodeId,
-        /// It refused the connection, which needs no second failure to be believed.
+        /// The connection was refused, which marks the path bad without a second failure.
         refused: bool,
     },
     /// How an [`Output::Probe`] ended.
     Probed {
-        /// The node in question.
         target: NodeId,
-        /// Through whom it was asked; none when directly.
+        /// The intermediary; `None` for a direct probe.
         via: Option<NodeId>,
-        /// The time there and back in microseconds; none when it did not answer.
+        /// The round-trip time in microseconds; `None` if there was no answer.
         took_us: Option<u32>,
     },
-    /// Something waits for this node. To be told again while it does.
+    /// A caller is waiting for this node. Repeat this input while it waits.
     Missed(NodeId),
-    /// A node that was expelled may be heard again.
+    /// An expelled node is admitted again.
     Admitted(NodeId),
-    /// A node must not be in the mesh: it is dead, and not heard until it is admitted again.
+    /// Treat this node as dead, and ignore it until it is admitted again.
     Expelled(NodeId),
     /// Time went by. At least once in every heartbeat.
     Tick,
@@ -60,27 +56,23 @@ pub enum Input {
 pub enum Output {
     /// Ask this node whether it is there, and report by [`Input::Probed`].
     Probe {
-        /// The node in question.
         target: NodeId,
-        /// Through whom to ask; directly when none.
+        /// The intermediary; `None` for a direct probe.
         via: Option<NodeId>,
     },
-    /// The view is another; take it and publish it. At most one in the answer to one input.
+    /// The view changed and should be published. Emitted at most once per input.
     Changed,
-    /// Greet this node: it was only told of, or might be back.
+    /// Greet a node that is known second-hand or may have returned.
     Greet {
-        /// Who should be there.
+        /// The node expected at that address.
         node: NodeId,
-        /// Where.
         address: SocketAddr,
     },
-    /// A node stands differently with this one; for logs, metrics and the allow list.
+    /// A node's status changed. Used for logs, metrics and the allow list.
     Turned {
-        /// The node.
         node: NodeId,
-        /// How it stood; none when it was not known.
+        /// `None` if the node was unknown.
         from: Option<Status>,
-        /// How it stands.
         to: Status,
     },
     /// Nothing is known of this node any more.
@@ -89,19 +81,12 @@ pub enum Output {
     Notice(Notice),
 }
 
-/// What is wrong with the mesh, though the mesh goes on.
+/// A non-fatal problem in the mesh.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Notice {
     /// Two nodes of a region have one name. Both are kept.
     #[error("{first} and {second} are both called {name}")]
-    SharedName {
-        /// The name.
-        name: String,
-        /// Who had it.
-        first: NodeId,
-        /// Who has it too.
-        second: NodeId,
-    },
+    SharedName { name: String, first: NodeId, second: NodeId },
     /// Another process has this node's key.
     #[error("another node runs with the key of this one, {node}, started as {incarnation}")]
     Twin {
@@ -110,10 +95,7 @@ pub enum Notice {
         /// The other's incarnation.
         incarnation: u64,
     },
-    /// No more nodes are taken in.
+    /// The member limit is reached.
     #[error("the member limit of {members_max} nodes is reached")]
-    Full {
-        /// The bound.
-        members_max: usize,
-    },
+    Full { members_max: usize },
 }

@@ -1,19 +1,19 @@
-//! From signs of life and their absence to a verdict.
+//! The failure detector.
 
 use super::{Members, Output, Status, path::Path, record::Record, remote_pops::Listed};
 use crate::{NodeId, UnixMs};
 
-/// Others that are asked about a node.
+/// Intermediaries per round of indirect probes.
 const VIAS: usize = 3;
 
 /// The longest wait between two rounds of probes, in heartbeats.
 const PROBE_HEARTBEATS_MAX: u64 = 8;
 
-/// Between two greetings of a dead node, in heartbeats, at first and at most.
+/// The initial and maximum interval between greetings of a dead node, in heartbeats.
 const GREET_HEARTBEATS: (u64, u64) = (4, 30);
 
 impl Members {
-    /// A node answered, directly (and then it took so long) or to another that was asked.
+    /// Records an answer, either direct (with its round-trip time) or through an intermediary.
     pub(super) fn answered(
         &mut self,
         node: NodeId,
@@ -47,7 +47,7 @@ impl Members {
         self.settle(node, now, out);
     }
 
-    /// Judges all, asks about those in doubt, forgets.
+    /// Evaluates all nodes, probes doubtful ones and drops expired ones.
     pub(super) fn tick(&mut self, now: UnixMs, out: &mut Vec<Output>) {
         let all: Vec<NodeId> = self.near.keys().chain(self.met.keys()).copied().collect();
         for node in all {
@@ -63,7 +63,7 @@ impl Members {
         self.notices.is_full &= self.count() >= self.settings.members_max;
     }
 
-    /// Judges one node, and has it probed if there is doubt.
+    /// Evaluates one node, and probes it if in doubt.
     pub(super) fn settle(&mut self, node: NodeId, now: UnixMs, out: &mut Vec<Output>) {
         let is_near = self.near.contains_key(&node);
         let is_missed = self.met.get(&node).is_some_and(|record| record.missed_ms.is_some());
@@ -87,7 +87,7 @@ impl Members {
             self.has_changed = true;
             self.is_ring_stale |= is_near;
         }
-        // Of a node elsewhere that is merely silent its PoP tells.
+        // Silence alone triggers no probe of a remote node, since its PoP reports on it.
         let is_missed = record.missed_ms.is_some();
         let is_in_doubt = record.needs_probes() && (is_near || record.path.is_bad || is_missed);
         if !is_in_doubt {
@@ -96,15 +96,15 @@ impl Members {
         let longest_ms = settings.heartbeat_ms.saturating_mul(PROBE_HEARTBEATS_MAX);
         let Some(round) = record.probes.due(now, settings.heartbeat_ms, longest_ms) else { return };
         out.push(Output::Probe { target: node, via: None });
-        // While it is heard of, only the path from here is in question.
+        // While the node is known to be alive, only the direct path needs probing.
         if round == 0 || record.status == Status::Suspect || is_missed {
             let vias = self.vias(node, round);
             out.extend(vias.into_iter().map(|via| Output::Probe { target: node, via: Some(via) }));
         }
     }
 
-    /// Whom to ask about a node: three that can be reached, others in each round, and not the same from every node.
-    /// About a neighbour those of the PoP are asked; about a node elsewhere those of other PoPs, too.
+    /// Picks three reachable intermediaries, which vary by round and by prober. Neighbours are probed through this PoP,
+    /// and remote nodes through other PoPs too.
     fn vias(&self, target: NodeId, round: u32) -> Vec<NodeId> {
         let place = self.met.get(&target).map(|record| record.profile().place());
         let is_of_use = |(node, record): &(&NodeId, &Record)| {
@@ -122,7 +122,7 @@ impl Members {
         (first..first + count).map(|at| others[at % others.len()]).collect()
     }
 
-    /// Of a node elsewhere that was not heard lately its PoP may know more.
+    /// Updates a silent remote node from its PoP's summary.
     fn ask_its_pop(&mut self, node: NodeId, now: UnixMs) {
         let Some(record) = self.met.get_mut(&node) else { return };
         let silent_ms = now.saturating_sub(record.heard_ms);
@@ -136,7 +136,7 @@ impl Members {
             Some(listed) => {
                 if listed.profile.incarnation > record.profile().incarnation {
                     (record.state, record.path) = (Record::state_of(listed.profile.clone()), Path::default());
-                    // Hearsay: its own next word counts, whatever was told of it.
+                    // This is second-hand, so the node's own next message overrides it.
                     record.is_first_hand = false;
                 }
                 if listed.status == Status::Alive {
@@ -157,7 +157,7 @@ impl Members {
             map.remove(&node);
             return self.forget(vec![node], out);
         }
-        // It may be cut off and come back without knowing that it was given up.
+        // A partitioned node may return without knowing that it was declared dead.
         let may_return =
             record.status == Status::Dead && !record.is_expelled && !record.profile().ticket.has_expired(now);
         if is_near && may_return {
@@ -169,7 +169,7 @@ impl Members {
         }
     }
 
-    /// The record of a known node; begun for one of another PoP that is met only now.
+    /// Returns a known node's record, creating one on first contact with a remote node.
     pub(super) fn record_of(&mut self, node: NodeId, out: &mut Vec<Output>) -> Option<&mut Record> {
         if node == self.me() {
             return None;
@@ -182,7 +182,7 @@ impl Members {
             if !self.has_room_met(out) {
                 return None;
             }
-            // Nothing was heard of it yet; what its PoP says of it counts until it is.
+            // Until the node itself is heard from, its PoP's report applies.
             let listed = self.remote_pops.standing(&node, &profile.place());
             let heard_ms = listed.map_or(self.last_ms, |listed| listed.heard_ms);
             self.met.insert(node, Record::advertised(profile, heard_ms));
@@ -191,7 +191,7 @@ impl Members {
     }
 }
 
-/// A number that follows from two ids and is spread evenly.
+/// Hashes two ids.
 pub(super) fn mix(one: NodeId, other: NodeId) -> u64 {
     let word = |id: NodeId| u64::from_le_bytes(*id.as_bytes().first_chunk().expect("an id has 32 bytes"));
     // The finaliser of splitmix64.

@@ -1,4 +1,4 @@
-//! The keys that some node of the PoP counts among its hottest.
+//! The union of the hottest keys of the PoP's nodes.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -14,7 +14,7 @@ pub const HOT_SET_MAX: usize = 2_048;
 /// A key stays for this many heartbeats after a node named it last, so that one on the edge does not flicker.
 const HEARTBEATS_KEPT: u64 = 10;
 
-/// The union of what nodes name, each key for a while.
+/// Reported hot keys, each with an expiry.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Hot {
     named_ms: BTreeMap<Key, UnixMs>,
@@ -35,7 +35,7 @@ impl Hot {
         }
     }
 
-    /// Drops what was not named for long; whether the set is another than it was.
+    /// Drops expired keys. Returns whether the set changed.
     pub(super) fn tick(&mut self, heartbeat_ms: u64, now: UnixMs) -> bool {
         let before = self.named_ms.len();
         let kept_ms = heartbeat_ms.saturating_mul(HEARTBEATS_KEPT);

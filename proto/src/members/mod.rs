@@ -1,7 +1,6 @@
-//! Who is in the mesh, who is alive, and how loaded they are: a state machine without clock, socket or chance.
+//! Mesh membership, liveness and load, as a state machine without clock, sockets or randomness.
 //!
-//! [`Members`] is told what was heard, what the link met and that time went by, and says what to do. It is the
-//! one place where silence becomes suspicion and suspicion a verdict.
+//! [`Members`] takes messages, link results and ticks, and returns actions. It alone declares nodes suspect or dead.
 //!
 //! ```text
 //!              silent > suspect_after            silent > dead_after, on every path
@@ -13,18 +12,17 @@
 //!     └──── it says good-bye ──► Left ──────────────────────────────────────► forgotten
 //! ```
 //!
-//! A sign of life is a new word of the node itself by gossip over any number of hops, a greeting, an answer on the
-//! link, or an answer to a probe through another node. A failing link is none, and no sign of death either: it
-//! makes the path bad, so that requests go elsewhere at once, and others are asked. While any path brings signs
-//! of life the node stays in the ring.
+//! A node proves itself alive by a new heartbeat over any number of hops, a greeting, a link response, or an answer to
+//! an indirect probe. A link failure only marks the path bad, which diverts requests at once and starts indirect
+//! probes. The node stays in the ring while any path shows it alive.
 //!
-//! Nodes of the own PoP have a record each. Of other PoPs their speakers tell; a record is kept only of those
-//! nodes that this one met, or looked for.
+//! Every node of this PoP has a record. Other PoPs are known from their speakers' summaries, and their nodes get a
+//! record only when contacted or sought.
 //!
 //! Invariants:
-//! - A node is dead only when it was silent on every path for `dead_after_ms` while this node ran, when its ticket
-//!   has expired, or when it was expelled. What third ones say neither kills a node of the own PoP nor keeps it.
-//! - No more than `members_max` nodes are known; nobody's word for others displaces a living node of the own PoP.
+//! - A node is dead only if it was silent on every path for `dead_after_ms` while this node ran, its ticket expired, or
+//!   it was expelled. Third-party reports neither kill a node of this PoP nor keep it alive.
+//! - At most `members_max` nodes are known. Second-hand entries never displace a live node of this PoP.
 //! - Equal inputs at equal times make equal machines: whom to ask for a probe follows from the node ids.
 
 mod event;
@@ -70,13 +68,13 @@ const MET_MAX: usize = 1_024;
 #[derive(Clone, Debug)]
 pub struct Members {
     settings: Settings,
-    /// What this node says of itself.
+    /// This node's advertised state.
     own: NodeState,
     place: Place,
     started_ms: UnixMs,
     /// The time of the last input.
     last_ms: UnixMs,
-    /// Until then the ring is only getting known; set by the first neighbour.
+    /// The end of the initial ring discovery, set when the first neighbour appears.
     joining_until_ms: Option<UnixMs>,
     /// The nodes of the own PoP, without this one.
     near: BTreeMap<NodeId, Record>,
@@ -86,14 +84,14 @@ pub struct Members {
     rings: Rings,
     hot: Hot,
     last_sent: summarise::LastSent,
-    /// Who takes over clients of this PoP, as this node would say.
+    /// The failover PoPs that this node advertises.
     failover_pops: Vec<FailoverTarget>,
     notices: receive::Notices,
-    /// The view is another, and this is to be said at once.
+    /// The view changed and must be published immediately.
     has_changed: bool,
-    /// Loads or versions are other, which can wait for the next tick.
+    /// Loads or versions changed, which can wait for the next tick.
     is_stale: bool,
-    /// The ring may be another.
+    /// The ring may need rebuilding.
     is_ring_stale: bool,
 }
 
@@ -126,10 +124,10 @@ impl Members {
         members
     }
 
-    /// Takes in what happened at `now` and says what to do.
+    /// Handles an input and returns the actions to take.
     ///
-    /// `now` never goes back (if it does, it stands still here). When more than three heartbeats pass without an
-    /// input, this node did not run: what it did not hear meanwhile is held against nobody.
+    /// `now` is clamped so that it never goes back. A gap of over three heartbeats between inputs means this node was
+    /// paused, and does not count as others' silence.
     pub fn handle(&mut self, input: Input, now: UnixMs) -> Vec<Output> {
         let now = self.clock(now);
         let mut outputs = Vec::new();
@@ -161,17 +159,15 @@ impl Members {
         outputs
     }
 
-    /// This node.
     pub fn me(&self) -> NodeId {
         self.own.profile.node()
     }
 
-    /// What this node says of its profile.
     pub fn profile(&self) -> &Profile {
         &self.own.profile
     }
 
-    /// Shows this ticket from now on, in place of one that is about to expire; it names the same node and place.
+    /// Replaces an expiring ticket with one for the same node and PoP.
     pub fn renew_ticket(&mut self, ticket: Ticket) {
         let new = Profile { ticket, ..self.own.profile.clone() };
         if new.node() == self.me() && new.stands_in(&self.place) {
@@ -217,12 +213,12 @@ impl Members {
         self.rings.nodes()
     }
 
-    /// Those of the previous ring, while there is one.
+    /// The nodes of the previous ring, while there is one.
     pub fn previous_ring_nodes(&self) -> Option<&[(NodeId, u16)]> {
         self.rings.previous_nodes()
     }
 
-    /// How a node of the own PoP, or one that was met, stands; cheaper than a view.
+    /// Returns the status of a node that has a record. Cheaper than building a view.
     pub fn status(&self, node: &NodeId) -> Option<Status> {
         let record = self.near.get(node).or_else(|| self.met.get(node));
         record.map(|record| record.shown).or_else(|| (*node == self.me()).then(|| self.own_status()))
@@ -291,7 +287,7 @@ impl Members {
         self.has_changed |= self.rings.set(&places, now);
     }
 
-    /// The living of the own PoP, this one included.
+    /// The live nodes of this PoP, including this one.
     fn living(&self) -> BTreeSet<NodeId> {
         let living = self.near.iter().filter(|(_, record)| record.status == Status::Alive);
         let me = (!self.own.leaving).then(|| self.me());

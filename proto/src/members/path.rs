@@ -11,7 +11,7 @@ pub(super) struct Path {
     failures: u8,
     /// Requests go elsewhere until a direct attempt succeeds.
     pub(super) is_bad: bool,
-    /// The last time there and back.
+    /// The last round-trip time.
     pub(super) rtt_us: Option<u32>,
 }
 
@@ -26,7 +26,7 @@ impl Path {
     }
 }
 
-/// Attempts at growing distances: after `first_ms`, then twice that, and so on up to `longest_ms`.
+/// Exponential backoff from `first_ms` up to `longest_ms`.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Attempts {
     made: u32,
@@ -45,7 +45,7 @@ impl Attempts {
         Some(number)
     }
 
-    /// The first one is due again, at once.
+    /// Resets the backoff, so that an attempt is due at once.
     pub(super) fn begin_again(&mut self) {
         *self = Self::default();
     }

@@ -1,4 +1,4 @@
-//! What a node says of itself: who it is, and how it fares.
+//! The identity and state that a node advertises.
 
 use core::net::SocketAddr;
 
@@ -12,7 +12,7 @@ use crate::{
     traffic::{FailoverTarget, RouteStatus},
 };
 
-/// The weights that a node may have in the ring; what lies outside is taken for the nearer end.
+/// Ring weights are clamped to this range.
 pub const WEIGHTS: core::ops::RangeInclusive<u16> = 1..=1_000;
 
 /// Where a node is reached by other nodes.
@@ -24,26 +24,23 @@ pub struct Addresses {
     pub link_quic: SocketAddr,
 }
 
-/// What changes seldom about a node, in its own words, with the ticket that proves its names.
+/// A node's rarely changing attributes, with the ticket that proves its names.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Profile {
     /// Its ticket: id, name, region, PoP, may-shield.
     pub ticket: Ticket,
     /// Grows with every start of the node (milliseconds since the Unix epoch at its start).
     pub incarnation: u64,
-    /// Where it is reached.
     pub addresses: Addresses,
     /// Its share of the ring beside its neighbours; 100 is usual, 1..=1000.
     pub weight: u16,
 }
 
 impl Profile {
-    /// Which node this is.
     pub fn node(&self) -> NodeId {
         self.ticket.claim.node
     }
 
-    /// How its operator calls it.
     pub fn name(&self) -> &str {
         &self.ticket.claim.name
     }
@@ -69,9 +66,9 @@ pub(super) struct Place {
 pub struct Load {
     /// Of all its cores together, in thousandths.
     pub cpu_permille: u16,
-    /// Client requests under way.
+    /// Client requests in flight.
     pub in_flight: u32,
-    /// Requests of peers under way.
+    /// Peer requests in flight.
     pub peer_in_flight: u32,
     /// Client and peer requests in the last second.
     pub requests_per_s: u32,
@@ -83,14 +80,14 @@ pub struct Load {
     pub queue_us: u32,
 }
 
-/// What a node says of its own health.
+/// A node's self-reported health.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Health {
     /// It serves clients.
     pub ready: bool,
     /// It is being emptied of clients.
     pub draining: bool,
-    /// Most services have an origin that active checks find well.
+    /// Most services have an origin that passes active health checks.
     pub origins_ok: bool,
     /// Its disk takes writes.
     pub disk_ok: bool,
@@ -98,43 +95,36 @@ pub struct Health {
     pub fenced: bool,
 }
 
-/// A heartbeat: what a node says of itself inside its PoP, a few times a second.
+/// A heartbeat, which a node sends within its PoP a few times a second.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NodeState {
-    /// Who it is.
     pub profile: Profile,
     /// Grows with every heartbeat of one incarnation.
     pub seq: u64,
-    /// Its load.
     pub load: Load,
-    /// Its health.
     pub health: Health,
     /// How far it has applied each log.
     pub versions: Versions,
-    /// What its clients ask for most, hottest first; bounded by [`HOT_KEYS_MAX`].
+    /// Its most requested keys, hottest first, at most [`HOT_KEYS_MAX`].
     pub hot: Vec<Key>,
-    /// How its routes stand.
     pub routes: RouteStatus,
-    /// It says good-bye: take it out of the ring at once.
+    /// The node is leaving and must be removed from the ring at once.
     pub leaving: bool,
 }
 
 /// Hot keys that one heartbeat may name.
 pub const HOT_KEYS_MAX: usize = 32;
 
-/// What this node puts in its next heartbeat.
+/// The content of this node's next heartbeat.
 #[derive(Clone, Debug, Default)]
 pub struct Own {
-    /// Its load.
     pub load: Load,
-    /// Its health.
     pub health: Health,
     /// How far it has applied each log.
     pub versions: Versions,
-    /// What its clients ask for most, hottest first; what exceeds [`HOT_KEYS_MAX`] is left out.
+    /// Its most requested keys, hottest first, truncated to [`HOT_KEYS_MAX`].
     pub hot: Vec<Key>,
-    /// How its routes stand.
     pub routes: RouteStatus,
-    /// Where clients of the PoP go when it sheds them; said when this node speaks for the PoP.
+    /// The PoPs that take over shed clients. Advertised when this node is a speaker.
     pub failover_pops: Vec<FailoverTarget>,
 }

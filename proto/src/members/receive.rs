@@ -1,4 +1,4 @@
-//! What nodes say of themselves, and what others say of them.
+//! Handles received heartbeats, summaries and rosters.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -8,13 +8,13 @@ use super::{
 };
 use crate::{NodeId, UnixMs};
 
-/// Nodes of the own PoP that were only told of, at most: each is in the ring on another's word.
+/// The limit on nodes of this PoP known only second-hand, since each enters the ring.
 const ADVERTISED_MAX: usize = 256;
 
-/// Names that were found shared, at most: more would not be read.
+/// The limit on reported duplicate names.
 const SHARED_MAX: usize = 256;
 
-/// What was noticed already, so that it is said once.
+/// Notices already emitted, so that none repeats.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Notices {
     shared: BTreeSet<(NodeId, NodeId)>,
@@ -23,7 +23,7 @@ pub(super) struct Notices {
 }
 
 impl Members {
-    /// A node's own word. `is_live` when it came over a connection to that node.
+    /// Handles a node's own state. `is_live` means it came over a direct connection.
     pub(super) fn on_message(
         &mut self,
         mut state: NodeState,
@@ -50,7 +50,7 @@ impl Members {
             Some(record) if record.is_expelled => return,
             Some(record) => match Recency::of(&state, record) {
                 Recency::Old => false,
-                // It may have been written before the last heartbeat was, but it was said now.
+                // The state may predate the last heartbeat, but it was sent just now.
                 Recency::Known => {
                     if is_live {
                         (record.heard_ms, record.is_gone) = (now, false);
@@ -63,7 +63,7 @@ impl Members {
                         was.profile != state.profile || was.health.draining != state.health.draining;
                     self.is_ring_stale |= is_near && was.profile.weight != state.profile.weight;
                     if was.profile.incarnation != state.profile.incarnation {
-                        // Another process: what its predecessor did on the link is no fault of it.
+                        // The node restarted, so earlier link failures no longer count.
                         record.path = Path::default();
                     }
                     if record.status != Status::Alive {
@@ -89,7 +89,7 @@ impl Members {
         self.settle(node, now, out);
     }
 
-    /// What one of a PoP's speakers says of it. Of the own PoP it is hearsay as any other.
+    /// Handles a speaker's summary. One about this PoP counts as second-hand.
     pub(super) fn on_summary(
         &mut self,
         from: NodeId,
@@ -119,7 +119,7 @@ impl Members {
         self.apply(change, out);
     }
 
-    /// What a node says of others.
+    /// Handles a second-hand list of nodes.
     pub(super) fn on_roster(&mut self, entries: &[RosterEntry], now: UnixMs, out: &mut Vec<Output>) {
         let mut advertised = self.near.values().filter(|record| !record.is_first_hand).count();
         for entry in entries {
@@ -148,7 +148,7 @@ impl Members {
         }
     }
 
-    /// Does what a change of the other PoPs asks for.
+    /// Applies the effects of a change in remote PoPs.
     pub(super) fn apply(&mut self, change: Change, out: &mut Vec<Output>) {
         self.has_changed |= change.has_changed;
         if change.is_full {
@@ -157,7 +157,7 @@ impl Members {
         self.forget(change.forgotten, out);
     }
 
-    /// Says of nodes that are in no list any more that they are forgotten.
+    /// Reports nodes that are no longer listed anywhere as forgotten.
     pub(super) fn forget(&mut self, nodes: Vec<NodeId>, out: &mut Vec<Output>) {
         for node in nodes {
             self.has_changed = true;
@@ -176,7 +176,7 @@ impl Members {
         }
     }
 
-    /// A node with a new ticket may stand elsewhere than it did.
+    /// A new ticket may move a node to another PoP.
     fn move_to_place(&mut self, state: &NodeState) {
         let node = state.profile.node();
         let (from, to) = match state.profile.stands_in(&self.place) {
@@ -225,7 +225,7 @@ impl Members {
         true
     }
 
-    /// Room for a node of the own PoP: others give way, the living of the own PoP never.
+    /// Makes room for a node of this PoP, never by evicting its live nodes.
     fn has_room_near(&mut self, is_first_hand: bool, out: &mut Vec<Output>) -> bool {
         if self.count() < self.settings.members_max {
             return true;
@@ -247,7 +247,7 @@ impl Members {
         self.count() < self.settings.members_max
     }
 
-    /// Room for a node of another PoP: those that are out give way.
+    /// Makes room for a remote node by evicting dead or departed ones.
     pub(super) fn has_room_met(&mut self, out: &mut Vec<Output>) -> bool {
         let has_room =
             |members: &Self| members.met.len() < MET_MAX && members.count() < members.settings.members_max;
@@ -283,14 +283,13 @@ impl Members {
     }
 }
 
-/// A word beside what is known.
+/// How a received state compares with the known one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Recency {
-    /// Of a life of the node that is over.
+    /// From an earlier incarnation.
     Old,
-    /// Of its present life, but not new.
+    /// From the current incarnation, but not new.
     Known,
-    /// The latest.
     New,
 }
 

@@ -1,4 +1,4 @@
-//! What is known of one node at first hand, or of a node of the own PoP.
+//! The record of a node that is in this PoP or known first-hand.
 
 use super::{
     Health, Load, Member, NodeState, Profile, Settings, Status,
@@ -6,33 +6,32 @@ use super::{
 };
 use crate::{UnixMs, purge::Versions, traffic::RouteStatus};
 
-/// A node, its last word, and the path to it.
+/// A node's last state and the path to it.
 #[derive(Clone, Debug)]
 pub(super) struct Record {
-    /// Its last word; made up from its profile while it was only told of.
+    /// The last state, synthesised from the profile while the node is known only second-hand.
     pub(super) state: NodeState,
-    /// It spoke for itself. Only then is it told on: hearsay of hearsay could keep the dead alive.
+    /// Only first-hand records are relayed, since circulating rumours could keep dead nodes alive.
     pub(super) is_first_hand: bool,
-    /// The caller wants it out.
     pub(super) is_expelled: bool,
     /// Its PoP took it from its roster, and nothing was heard of it since.
     pub(super) is_gone: bool,
-    /// Since when it is looked for, because something waits for it and nobody tells of it.
+    /// When probing began because a caller waits for it and there is no news of it.
     pub(super) missed_ms: Option<UnixMs>,
     /// The last sign of life by any path.
     pub(super) heard_ms: UnixMs,
-    /// How it stands by its silence; the path has no say in it.
+    /// The status by silence alone, regardless of the path.
     pub(super) status: Status,
-    /// Since when.
+    /// When the status last changed.
     pub(super) since_ms: UnixMs,
-    /// How it is shown: a node that lives on a bad path is suspected here, and only here.
+    /// The status in the local view, where a live node with a bad path is suspect.
     pub(super) shown: Status,
     pub(super) path: Path,
     pub(super) probes: Attempts,
     pub(super) greetings: Attempts,
-    /// When it came, or came back.
+    /// When it joined or rejoined.
     pub(super) came_ms: UnixMs,
-    /// It was in its place before this node came.
+    /// It was in the ring before this node joined.
     pub(super) was_here_before: bool,
 }
 
@@ -56,12 +55,12 @@ impl Record {
         }
     }
 
-    /// Of a node that somebody else told of.
+    /// Creates a record for a node known second-hand.
     pub(super) fn advertised(profile: Profile, now: UnixMs) -> Self {
         Self::new(Self::state_of(profile), false, now)
     }
 
-    /// What a node that was only told of might say.
+    /// Returns a placeholder state for a node known second-hand.
     pub(super) fn state_of(profile: Profile) -> NodeState {
         NodeState {
             profile,
@@ -79,7 +78,7 @@ impl Record {
         &self.state.profile
     }
 
-    /// Applies the bounds of silence; whether it stands differently now.
+    /// Applies the timeouts. Returns whether the status changed.
     pub(super) fn evaluate(&mut self, suspect_after_ms: u64, dead_after_ms: u64, now: UnixMs) -> bool {
         let silent_ms = now.saturating_sub(self.heard_ms);
         let status = match () {
@@ -104,7 +103,6 @@ impl Record {
         was_shown != shown
     }
 
-    /// Whether to find out more about it than comes by itself.
     pub(super) fn needs_probes(&self) -> bool {
         let is_in_doubt = self.path.is_bad || self.missed_ms.is_some();
         self.status == Status::Suspect || (self.status == Status::Alive && is_in_doubt)

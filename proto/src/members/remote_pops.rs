@@ -1,8 +1,8 @@
-//! The other PoPs, as their speakers tell of them.
+//! Other PoPs, as their speakers report them.
 //!
-//! What a speaker said is kept as it came and shared, not taken apart: ten thousand nodes elsewhere cost what
-//! their rosters cost, and silence is judged for the PoP. A PoP's nodes are those that any of its speakers lists;
-//! a speaker that fell silent while another goes on is not listened to any more.
+//! Summaries are stored as received and shared, so remote nodes cost only their roster entries, and silence is
+//! evaluated per PoP. A PoP's nodes are those that any of its speakers lists. A speaker that falls silent while another
+//! continues is dropped.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -12,7 +12,7 @@ use crate::{
     traffic::{PopName, PopReport},
 };
 
-/// Speakers of one PoP that are listened to; it should have two, and others while they change.
+/// Speakers tracked per PoP. There are normally two, and more during a change.
 const SPEAKERS_MAX: usize = 4;
 
 /// All PoPs but the own.
@@ -26,13 +26,13 @@ pub(super) struct RemotePops {
 #[derive(Clone, Debug)]
 struct Pop {
     speakers: BTreeMap<NodeId, LastSummary>,
-    /// What others told of it, until one of its speakers brings a roster.
+    /// Second-hand entries, used until a speaker sends a roster.
     advertised: Vec<RosterEntry>,
-    /// The last word of it.
+    /// When the PoP was last heard from.
     heard_ms: UnixMs,
     /// Nodes that are listed no more, and since when.
     gone: BTreeMap<NodeId, (Profile, UnixMs)>,
-    /// By its silence.
+    /// The status by silence.
     status: Status,
     /// How many nodes it has, the gone ones included.
     nodes: usize,
@@ -40,14 +40,14 @@ struct Pop {
     expires_ms: UnixMs,
 }
 
-/// A speaker's last word.
+/// A speaker's latest summary.
 #[derive(Clone, Debug)]
 struct LastSummary {
     seq: u64,
     heard_ms: UnixMs,
-    /// The last that had a roster.
+    /// The latest summary that had a roster.
     summary: Option<Arc<PopSummary>>,
-    /// What the last said of the PoP as a whole.
+    /// The latest report on the PoP as a whole.
     report: PopReport,
 }
 
@@ -69,7 +69,7 @@ pub(super) struct Change {
 }
 
 impl RemotePops {
-    /// Takes a speaker's word, if it is newer than its last, as long as no more than `nodes_max` nodes are known.
+    /// Accepts a speaker's summary if it is newer than its last, within the limit of `nodes_max`.
     pub(super) fn summary(
         &mut self,
         from: NodeId,
@@ -118,7 +118,7 @@ impl RemotePops {
             );
         }
         change.has_changed |= std::mem::replace(&mut pop.status, Status::Alive) != Status::Alive;
-        // One that nobody is listed in is no PoP; there is no end to the names of such.
+        // Drop PoPs without nodes, since their number would be unbounded.
         if pop.nodes == 0 {
             return Change { has_changed: false, ..change };
         }
@@ -127,7 +127,7 @@ impl RemotePops {
         change
     }
 
-    /// Takes a third one's word for a node, where no speaker has told of its PoP; whether it was news.
+    /// Adds a second-hand entry if no speaker has reported on its PoP.
     pub(super) fn advertised(&mut self, entry: &RosterEntry, nodes_max: usize, now: UnixMs) -> Change {
         let place = entry.profile.place();
         let is_new = match self.pops.get(&place) {
@@ -155,7 +155,7 @@ impl RemotePops {
         Change { has_changed: true, ..Change::default() }
     }
 
-    /// Judges silence, stops listening to speakers that fell silent, and forgets.
+    /// Applies the timeouts, and drops silent speakers and expired entries.
     pub(super) fn tick(&mut self, settings: &Settings, now: UnixMs) -> Change {
         let mut change = Change::default();
         let forget_after_ms = settings.remote_dead_after_ms().saturating_add(settings.forget_after_ms);
@@ -196,7 +196,7 @@ impl RemotePops {
         forgotten
     }
 
-    /// This node did not run for so long: its silence is not theirs.
+    /// Discounts time in which this node was paused.
     pub(super) fn slept(&mut self, slept_ms: u64, now: UnixMs) {
         let later = |at: &mut UnixMs| *at = at.saturating_add(slept_ms).min(now);
         for pop in self.pops.values_mut() {
@@ -244,7 +244,7 @@ impl RemotePops {
         }
     }
 
-    /// What the PoPs say of themselves that are heard.
+    /// Returns the reports of the PoPs that are still heard from.
     pub(super) fn reports(&self, settings: &Settings) -> BTreeMap<PopName, PopReport> {
         let living = self.pops.iter().filter(|(_, pop)| pop.status == Status::Alive);
         let advertised = living.filter_map(|(place, pop)| Some((place, pop.report(settings)?)));
@@ -274,7 +274,7 @@ impl<'a> Listed<'a> {
         Self { profile: &entry.profile, status: entry.status, heard_ms }
     }
 
-    /// The better of two words for one node.
+    /// Returns the better of two listings of one node.
     fn or(self, other: Self) -> Self {
         let other_is_newer = other.profile.incarnation > self.profile.incarnation;
         Self {
@@ -307,15 +307,14 @@ impl Pop {
         known.into_iter().find(|known| known.roster_hash == summary.roster_hash).cloned()
     }
 
-    /// Of what its speakers said the word that counts, here as everywhere. One that missed its turn may be dead, and
-    /// one that has just started knows itself alone: so of those that spoke lately it is who knows the most nodes,
-    /// then who finds them fittest, then who has the lowest id.
+    /// Picks the authoritative report, by the same rule on every node. A late speaker may be dead, and a new one knows
+    /// only itself. Among recent speakers, the most nodes wins, then the best health, then the lowest id.
     fn report(&self, settings: &Settings) -> Option<&PopReport> {
         let is_late = |word: &&LastSummary| {
             self.heard_ms.saturating_sub(word.heard_ms) > settings.remote_late_after_ms()
         };
         let lately = self.speakers.values().filter(|word| !is_late(word)).map(|word| &word.report);
-        // Of equals the last counts.
+        // `max_by_key` returns the last of equal elements.
         lately.rev().max_by_key(|report| (report.nodes, report.fitness))
     }
 
@@ -402,7 +401,7 @@ impl Pop {
         entries.filter(|profile| profile.node() == *node).max_by_key(|profile| profile.incarnation)
     }
 
-    /// All entries with the time of the word they stand in; those that name another PoP are left out.
+    /// Returns all entries with the time of their message, except those that name another PoP.
     fn entries(&self, place: &Place) -> impl Iterator<Item = (&RosterEntry, UnixMs)> {
         let spoken = self.speakers.values().filter_map(|word| Some((word.summary.as_ref()?, word.heard_ms)));
         let spoken = spoken.flat_map(|(summary, heard_ms)| {

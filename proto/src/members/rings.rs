@@ -1,9 +1,8 @@
 //! The ring of the PoP, and the one before its last change.
 //!
-//! Who owns a key since the last change may fill from who owned it before. What a ring change moves, it moves to
-//! the nodes that came, and those saw nothing of the ring before: so nodes that came lately (this one too, after
-//! its start) are left out of the previous ring, and nodes that were in their places when this one came are in it
-//! from the beginning.
+//! A key's new owner may fill from its previous owner. Keys move to new nodes, which never saw the earlier ring. The
+//! previous ring therefore excludes recently joined nodes, including this one after startup, and includes those that
+//! were present when this one joined.
 
 use std::sync::{Arc, OnceLock};
 
@@ -14,9 +13,9 @@ use crate::{NodeId, UnixMs, ring::Ring};
 pub(super) struct Place {
     pub(super) node: NodeId,
     pub(super) weight: u16,
-    /// It was here before this node, or is here for longer than the previous ring is asked.
+    /// It predates this node, or has been present for longer than the previous ring is kept.
     pub(super) is_settled: bool,
-    /// This node is only getting to know the ring, and this one was in it before.
+    /// It was already in the ring, which this node is still discovering.
     pub(super) was_unknown: bool,
 }
 
@@ -36,7 +35,7 @@ struct Lazy {
 }
 
 impl Rings {
-    /// Sets who is in the ring, by id; whether that changes it.
+    /// Sets the ring's nodes, sorted by id. Returns whether the ring changed.
     pub(super) fn set(&mut self, places: &[Place], now: UnixMs) -> bool {
         let nodes: Vec<(NodeId, u16)> = places.iter().map(|place| (place.node, place.weight)).collect();
         if nodes == self.now.nodes {
@@ -57,7 +56,7 @@ impl Rings {
         true
     }
 
-    /// Lets the previous ring go when its time is over; whether it did.
+    /// Drops an expired previous ring. Returns whether it did.
     pub(super) fn tick(&mut self, previous_ring_ms: u64, now: UnixMs) -> bool {
         let is_over = now.saturating_sub(self.changed_ms) > previous_ring_ms;
         is_over && self.previous.take().is_some()

@@ -1,14 +1,14 @@
-//! Looking for a node of another PoP that something waits for.
+//! Probes remote nodes that a caller is waiting for.
 //!
-//! Its PoP tells when it dies. When the whole PoP is silent nobody does, and silence alone makes a late verdict, because
-//! words from far away may be lost. So the node is asked, by this one and through others; if nobody finds it, its silence
-//! counts as that of a neighbour would.
+//! Normally a node's PoP reports its death. If the whole PoP is silent, the timeout is long, because remote messages
+//! may be lost. The node is therefore probed directly and indirectly. If all probes fail, it times out like a
+//! neighbour.
 
 use super::{Members, Output, Settings, record::Record};
 use crate::{NodeId, UnixMs};
 
 impl Members {
-    /// Something waits for this node: it is looked for, if nobody tells of it.
+    /// Starts probing an awaited node if there is no recent news of it.
     pub(super) fn miss(&mut self, node: NodeId, now: UnixMs, out: &mut Vec<Output>) {
         if self.near.contains_key(&node) || !self.is_late(node, now) {
             return;
@@ -32,7 +32,7 @@ impl Members {
 }
 
 impl Record {
-    /// Whether it was looked for so long that every answer would be here.
+    /// Whether it has been probed for long enough that any answer would have arrived.
     pub(super) fn is_sought_in_vain(&self, settings: &Settings, now: UnixMs) -> bool {
         self.missed_ms.is_some_and(|since_ms| now.saturating_sub(since_ms) >= settings.suspect_after_ms)
     }

@@ -39,7 +39,7 @@ impl Settings {
         section.ensure(self.forget_after_ms >= self.dead_after_ms, "forget_after_ms", message);
     }
 
-    /// Silence of one who speaks for a PoP elsewhere, after which another's word counts.
+    /// Silence of a remote speaker after which another speaker's report is used.
     pub fn remote_late_after_ms(&self) -> u64 {
         self.summary_ms.saturating_mul(3) / 2
     }
@@ -54,8 +54,8 @@ impl Settings {
         self.summary_ms.saturating_mul(15)
     }
 
-    /// The same of a node that was looked for and not found: that of a neighbour, but three words of its PoP may be lost,
-    /// and what waited for it is told that it does no harm.
+    /// The timeout for a remote node whose probes all failed. It is a neighbour's, extended to tolerate three lost
+    /// summaries and to outlast the node's leases.
     pub fn missed_dead_after_ms(&self) -> u64 {
         let words_ms = self.summary_ms.saturating_mul(3);
         self.dead_after_ms.max(words_ms).max(self.fence_ms).min(self.remote_dead_after_ms())

@@ -1,4 +1,4 @@
-//! What this node says: its heartbeat, its PoP's summary, and whom it knows.
+//! Builds this node's heartbeats, PoP summaries and rosters.
 
 use super::{Load, Members, NodeState, Own, PopSummary, ROSTER_MAX, RosterEntry, Status};
 use crate::{
@@ -9,10 +9,9 @@ use crate::{
 /// The nodes of a PoP that speak for it: those with the lowest ids among the living.
 const SPEAKERS: usize = 2;
 
-/// Every so many summaries bring the roster even if it is the same.
+/// Every Nth summary includes the roster even if it is unchanged.
 const ROSTER_EVERY: u64 = 10;
 
-/// What was said last.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LastSent {
     summaries: u64,
@@ -34,14 +33,14 @@ impl Members {
         self.next_state()
     }
 
-    /// The last heartbeat: it says good-bye. This node leaves its own ring with the next input.
+    /// Returns the final heartbeat, which announces departure. This node leaves its own ring at the next input.
     pub fn leave(&mut self) -> NodeState {
         self.own.leaving = true;
         (self.is_ring_stale, self.has_changed) = (true, true);
         self.next_state()
     }
 
-    /// What the last heartbeat said, for a greeting.
+    /// Returns the latest heartbeat's state, for a greeting.
     pub fn state(&self) -> &NodeState {
         &self.own
     }
@@ -51,8 +50,8 @@ impl Members {
         self.living().iter().take(SPEAKERS).any(|node| *node == self.me())
     }
 
-    /// The summary of the PoP. The roster is in it if it is another than the last time, every tenth time, and
-    /// when `to_newcomers` know nothing yet.
+    /// Builds the PoP's summary. It includes the roster if that changed, every tenth time, and if `to_newcomers` is
+    /// set.
     pub fn summary(&mut self, to_newcomers: bool) -> PopSummary {
         let roster = self.own_roster();
         let roster_hash = RosterEntry::hash_of(&roster);
@@ -65,7 +64,7 @@ impl Members {
         PopSummary {
             region: self.place.region.clone(),
             pop: self.place.pop.clone(),
-            // Starts are milliseconds apart and summaries more than that: it grows over restarts, too.
+            // The incarnation is in milliseconds and summaries are less frequent, so this grows across restarts too.
             seq: self.own.profile.incarnation.saturating_add(self.last_sent.summaries),
             report,
             load: Load::sum(near.map(|record| &record.state.load).chain([&self.own.load])),
@@ -74,13 +73,13 @@ impl Members {
         }
     }
 
-    /// Whether other PoPs would decide otherwise if they knew this PoP as it is now: a summary is due at once.
+    /// Whether the PoP changed in a way that affects other PoPs' decisions, so that a summary is due at once.
     pub fn has_turned(&self) -> bool {
         let now = self.own_pop();
         self.last_sent.standing != Some((now.fitness, now.is_announced, now.wants_drain))
     }
 
-    /// This PoP, by the last words of its nodes that are alive.
+    /// Builds this PoP's report from the latest heartbeats of its live nodes.
     pub(super) fn own_pop(&self) -> PopReport {
         let near = self.near.values().filter(|record| record.status == Status::Alive && record.is_first_hand);
         let own = (!self.own.leaving).then_some(&self.own);
@@ -88,8 +87,8 @@ impl Members {
         PopReport::of(states.map(|state| (&state.health, &state.routes)), &self.failover_pops)
     }
 
-    /// At most `count` of the nodes that this one knows and that are not dead: its own PoP, its region, the rest.
-    /// For a greeting. What was only told by third ones is not told on.
+    /// Returns up to `count` non-dead nodes for a greeting: this PoP, then its region, then the rest. Second-hand
+    /// entries are not relayed.
     pub fn roster(&self, count: usize, now: UnixMs) -> Vec<RosterEntry> {
         let mut roster = self.own_roster();
         roster.retain(|entry| entry.profile.node() != self.me());
@@ -100,8 +99,7 @@ impl Members {
         roster
     }
 
-    /// The nodes of the own PoP that spoke for themselves and are not dead, by id, as the others see them too:
-    /// that the path from here to one is bad is nobody else's business.
+    /// Returns this PoP's first-hand, non-dead nodes by id. Local path failures do not affect their status.
     fn own_roster(&self) -> Vec<RosterEntry> {
         let near = self.near.iter().filter(|(_, record)| record.is_first_hand && !record.is_out());
         let near = near.map(|(node, record)| (*node, record.profile(), record.status));

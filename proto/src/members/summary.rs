@@ -1,4 +1,4 @@
-//! What a PoP says of itself to the world.
+//! The summary that a PoP publishes to the mesh.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,31 +8,27 @@ use crate::traffic::PopReport;
 /// Entries of one roster that are looked at: what fits in one gossip message. A PoP should have no more nodes.
 pub const ROSTER_MAX: usize = 640;
 
-/// What a PoP says of itself to the world, by one of its nodes.
+/// A PoP's summary, published by one of its speakers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PopSummary {
-    /// The region.
     pub region: String,
-    /// The PoP.
     pub pop: String,
     /// Grows with every summary of one speaker.
     pub seq: u64,
     /// The sum over its nodes (thousandths and waiting: the mean).
     pub load: Load,
-    /// How fit it is, what it carries, how loaded it is, and who takes over.
+    /// The PoP's health, capacity, load and failover PoPs.
     pub report: PopReport,
     /// Its nodes that are not dead, each with its status; empty when unchanged since a summary that had it.
     pub roster: Vec<RosterEntry>,
-    /// Identifies the roster, so that who has it need not be told again.
+    /// Identifies the roster, so that an unchanged one need not be resent.
     pub roster_hash: u64,
 }
 
-/// A node, as one that knows it tells of it.
+/// A node as reported by another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RosterEntry {
-    /// Who it is.
     pub profile: Profile,
-    /// How it stands.
     pub status: Status,
 }
 
@@ -53,7 +49,7 @@ impl RosterEntry {
 }
 
 impl Load {
-    /// The sum of these; of thousandths and of waiting the mean.
+    /// Sums the loads. Per-mille values and queueing delay are averaged.
     pub(super) fn sum<'a>(loads: impl Iterator<Item = &'a Self>) -> Self {
         let mut sum = Self::default();
         let (mut cpu, mut memory, mut queue_us, mut count) = (0_u64, 0_u64, 0_u64, 0_u64);

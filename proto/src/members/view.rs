@@ -15,52 +15,49 @@ use crate::{
     traffic::{Pops, RouteStatus},
 };
 
-/// How a node stands with this one.
+/// A node's liveness, as seen from this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Status {
-    /// It was heard of lately.
+    /// The node was heard from recently.
     Alive,
-    /// It is silent, or cannot be reached from here: passed over, but still in the ring.
+    /// The node is silent or unreachable from here. It is skipped, but stays in the ring.
     Suspect,
-    /// The verdict: out of the ring.
+    /// The node was declared dead and removed from the ring.
     Dead,
-    /// It said good-bye.
+    /// The node left gracefully.
     Left,
 }
 
 /// A node as this one knows it.
 #[derive(Clone, Debug)]
 pub struct Member {
-    /// Who it is.
     pub profile: Profile,
-    /// How it stands.
     pub status: Status,
     /// Whether requests go elsewhere now: it is not alive, draining, or the path from here to it is bad.
     pub passed_over: bool,
-    /// When it, or word of it, was heard last.
+    /// When it was last heard from, directly or indirectly.
     pub heard_ms: UnixMs,
-    /// Its load; of nodes outside the PoP unknown.
+    /// Unknown for nodes of other PoPs.
     pub load: Load,
-    /// Its health; of nodes outside the PoP unknown.
+    /// Unknown for nodes of other PoPs.
     pub health: Health,
     /// How far it has applied each log, as far as it is known.
     pub versions: Versions,
-    /// How its routes stand; of nodes outside the PoP unknown.
+    /// Unknown for nodes of other PoPs.
     pub routes: RouteStatus,
-    /// The last measured time there and back over the link, in microseconds.
+    /// The last round-trip time over the link, in microseconds.
     pub rtt_us: Option<u32>,
 }
 
 /// The mesh as this node sees it now; published whenever it changes.
 #[derive(Clone, Debug)]
 pub struct View {
-    /// This node.
     pub me: NodeId,
     /// Every node known, this one included, by id. The dead are among them until they are forgotten.
     pub members: BTreeMap<NodeId, Member>,
     /// The ring of this PoP.
     pub ring: Arc<Ring>,
-    /// The ring before the last change, for as long as who owns now may still fill from who owned then.
+    /// The ring before the last change, while new owners may still fill from previous ones.
     pub previous: Option<Arc<Ring>>,
     /// Keys that some node of the PoP counts among its hottest.
     pub hot: Arc<HashSet<Key>>,
@@ -76,7 +73,7 @@ impl Status {
 }
 
 impl Member {
-    /// A node of which only this is known.
+    /// Creates a member with defaults for all other fields.
     pub fn new(profile: Profile, status: Status) -> Self {
         Self {
             profile,
@@ -93,7 +90,7 @@ impl Member {
 }
 
 impl View {
-    /// How an operator calls a node; its id when it is not known any more.
+    /// Returns the node's name, or its id if it is unknown.
     pub fn name_of(&self, node: &NodeId) -> String {
         self.members.get(node).map_or_else(|| node.to_string(), |member| member.profile.name().to_owned())
     }

@@ -1,4 +1,4 @@
-//! What is asked for most, in fixed memory.
+//! Tracks the most requested keys in fixed memory.
 //!
 //! | file | what is in it |
 //! | --- | --- |
@@ -8,7 +8,8 @@
 //! [`Popularity`] puts them together: every touch counts in the sketch, and only keys that the sketch calls frequent
 //! reach the list of names, so that a scan over a million cold objects does not wash it out.
 //!
-//! Nothing here reads a clock. Who holds a [`Popularity`] calls [`Popularity::age`] at a steady beat: that is its window.
+//! This module reads no clock. The owner of a [`Popularity`] defines the window by calling [`Popularity::age`] at a
+//! fixed interval.
 
 mod sketch;
 mod top;
@@ -20,13 +21,13 @@ pub use top::{Hot, TOP_KEYS, Top};
 
 use crate::Key;
 
-/// From this estimate on a key is worth remembering by name.
+/// Keys with at least this estimate enter the top list.
 const FREQUENT: u8 = 8;
 
-/// Counts requests and names the hottest; shared by all who serve.
+/// Counts requests and lists the hottest keys. Shared between threads.
 ///
-/// A touch takes some ten nanoseconds and never waits: counting is by relaxed atomics, and who finds the list
-/// of names in use leaves its one touch out of it.
+/// A touch takes tens of nanoseconds and never blocks: it uses relaxed atomics, and skips the top list if that is
+/// locked.
 #[derive(Debug, Default)]
 pub struct Popularity {
     sketch: Sketch,
@@ -34,7 +35,7 @@ pub struct Popularity {
 }
 
 impl Popularity {
-    /// Counts one request for the key, and tells about how many there were lately, this one included.
+    /// Counts a request and returns the key's estimated recent count, including this one.
     pub fn touch(&self, key: &Key) -> u8 {
         let estimate = self.sketch.touch(key);
         if estimate >= FREQUENT
@@ -45,7 +46,7 @@ impl Popularity {
         estimate
     }
 
-    /// About how many requests there were lately: never too few, save what was forgotten by age.
+    /// Estimates the recent request count. It never undercounts, apart from ageing.
     pub fn estimate(&self, key: &Key) -> u8 {
         self.sketch.estimate(key)
     }
@@ -66,7 +67,7 @@ impl Popularity {
     }
 
     fn with_top<T>(&self, act: impl FnOnce(&mut Top) -> T) -> T {
-        // Its lists are sound between any two steps of a touch, so a panic elsewhere spoils nothing.
+        // The list is consistent at every step, so a poisoned lock is safe to use.
         act(&mut self.top.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

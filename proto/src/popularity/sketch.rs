@@ -5,15 +5,14 @@
 //! counters, so it is too high only when every one of them is shared with others, and never too low. Only the
 //! least counters are raised (conservative update), which leaves those alone that others have raised already.
 //!
-//! A sketch that only counts fills up. After as many touches as a row has counters all counts are halved, so
-//! that a counter holds one or two touches of strangers on average, and one key in some thousands is taken for
-//! a frequent one by mistake.
+//! To avoid saturation, all counts are halved after as many touches as a row has counters. A counter then holds one or
+//! two touches of other keys on average, and about one key in a few thousand is falsely frequent.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::Key;
 
-/// Counters of a row, unless told otherwise.
+/// The default number of counters per row.
 pub const COUNTERS: usize = 64 << 10;
 /// Rows: a key's counters. A key is 128 bits of BLAKE3, of which each row takes 32.
 const ROWS: usize = 4;
@@ -51,8 +50,7 @@ impl Sketch {
 
     /// Counts a touch and tells the estimate, this touch included, up to 255.
     ///
-    /// Two threads that touch the same key at the same moment may count as one: whoever is touched like that is
-    /// frequent anyway.
+    /// Concurrent touches of one key may count as one, but such a key is frequent anyway.
     pub fn touch(&self, key: &Key) -> u8 {
         let places = self.places(key);
         let estimate = self.least(&places).saturating_add(1);
@@ -175,7 +173,7 @@ mod tests {
     }
 
     proptest! {
-        /// As long as nothing was forgotten; a small sketch is crowded enough to be wrong in the other way.
+        /// This holds before any ageing. The sketch is small enough to overcount.
         #[test]
         fn it_never_counts_too_few(touches in vec(0..40_u32, 0..64)) {
             let sketch = Sketch::new(64);

@@ -1,9 +1,9 @@
 //! The most frequent keys by name: the space-saving algorithm (Metwally, Agrawal, El Abbadi: "Efficient
 //! Computation of Frequent and Top-k Elements in Data Streams", 2005).
 //!
-//! A fixed number of keys is counted. A key that is not among them takes the place of the one that was counted
-//! least, and its count too, remembered as what may be too much. A key that has more than a 64th of all touches
-//! is therefore always among them, and its true count lies between its count less that error and its count.
+//! A fixed number of keys is counted. A new key replaces the least counted one and inherits its count as an error
+//! bound. A key with over 1/64 of all touches is therefore always present, and its true count lies between `count -
+//! error` and `count`.
 
 use crate::Key;
 
@@ -13,9 +13,8 @@ pub const TOP_KEYS: usize = 64;
 /// A key that is asked for often.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hot {
-    /// The key.
     pub key: Key,
-    /// Its requests, at least.
+    /// A lower bound on its requests.
     pub requests: u32,
 }
 
@@ -29,7 +28,7 @@ pub struct Top {
 struct Counted {
     key: Key,
     count: u32,
-    /// What of the count may have been another's.
+    /// The maximum overcount, inherited from the evicted key.
     error: u32,
 }
 
@@ -55,7 +54,7 @@ impl Top {
         hot
     }
 
-    /// Halves all counts; who has none left is forgotten.
+    /// Halves all counts and drops keys that reach zero.
     pub fn age(&mut self) {
         for counted in &mut self.counted {
             counted.count /= 2;

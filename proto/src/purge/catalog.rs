@@ -1,8 +1,7 @@
-//! What the logs came to beside purges: who shields each region, and the services and records that were set at run time.
+//! The logs' state other than purges: each region's shields, and the services and records set at run time.
 //!
-//! Changes of one region's log come in its order. Services are changed in any region: what was said last by a
-//! hybrid logical clock holds, so that all nodes come to the same, in whatever order the logs reach them
-//! (last-writer-wins register; Kulkarni et al., "Logical Physical Clocks", 2014).
+//! Each region's changes arrive in log order, but any region may change a service. The last writer by a hybrid logical
+//! clock wins, so nodes converge however the logs interleave (Kulkarni et al., "Logical Physical Clocks", 2014).
 
 mod table;
 
@@ -19,18 +18,17 @@ use crate::{NodeId, UnixMs};
 pub struct Hlc {
     /// The greatest wall-clock time seen, in milliseconds since the Unix epoch.
     pub ms: UnixMs,
-    /// Tells apart what happened within it.
+    /// Orders events within one millisecond.
     pub count: u32,
-    /// Whose clock it is.
+    /// The node that issued the timestamp.
     pub node: NodeId,
 }
 
 /// A service as it is set from some time on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceChange {
-    /// The service.
     pub name: String,
-    /// When that was said.
+    /// When the change was made.
     pub at: Hlc,
     /// The service as TOML, the table of a `[[services]]` entry; none when it is deleted.
     pub definition: Option<String>,
@@ -39,7 +37,6 @@ pub struct ServiceChange {
 /// A node that may speak to the origins for its region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shield {
-    /// The node.
     pub node: NodeId,
     /// Its share of the shield ring; 100 is usual.
     pub weight: u16,
@@ -49,7 +46,7 @@ pub struct Shield {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shields(pub Vec<Shield>);
 
-/// What the entries of a log up to some place came to, beside purges.
+/// The catalog state at some position of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Base {
     /// The shields of the region, and the entry that named them.
@@ -58,7 +55,7 @@ pub struct Base {
     pub services: Vec<ServiceChange>,
 }
 
-/// What all logs came to at one node. Clones share their memory.
+/// The catalog state of all logs at one node. Clones share their memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
     shields: BTreeMap<Region, (Version, Shields)>,
@@ -122,15 +119,15 @@ impl Catalog {
     /// The most names of services, and of each kind of records. Deleted names count until they are forgotten.
     pub const NAMES_MAX: usize = 32_768;
 
-    /// Names and definitions of services, in bytes, beyond which nothing is set that takes more. A [`Base`] goes into one
-    /// message and one snapshot. Regions that do not hear of each other may each come as far.
+    /// The limit on service names and definitions, in bytes, since a [`Base`] must fit one message and one snapshot.
+    /// Partitioned regions may each reach it.
     pub const TEXT_BYTES_MAX: usize = 4 << 20;
 
     /// The same limit for the keys and values of each kind of records.
     pub const RECORDS_BYTES_MAX: usize = 2 << 20;
 
-    /// Whether a service may still be set like this. What takes no more than before always may, so that a catalog
-    /// that is too large can be made smaller. The error is for people, and names the bound.
+    /// Checks that this change fits the limits. One that adds no size always does, so an oversized catalog can shrink.
+    /// The error is for operators and names the limit.
     pub fn room_for(&self, name: &str, definition: Option<&str>) -> Result<(), String> {
         self.room_in(SERVICES, name, definition)
     }
@@ -149,7 +146,7 @@ impl Catalog {
         self.tables.iter().map(|(kind, table)| Usage::of(kind, Some(table)))
     }
 
-    /// Takes in an entry that has just been applied; answers whether anything is other than before.
+    /// Applies an entry. Returns whether anything changed.
     pub fn apply(&mut self, entry: &Entry) -> bool {
         match &entry.change {
             Change::Nothing | Change::Purge(_) => false,
@@ -159,7 +156,7 @@ impl Catalog {
         }
     }
 
-    /// Takes in what the entries of `region` that were stepped over came to.
+    /// Adopts the state that the skipped entries of `region` produced.
     pub fn adopt(&mut self, region: &Region, base: &Base) -> bool {
         let has_shields =
             base.shields.as_ref().is_some_and(|(version, shields)| self.shield(region, *version, shields));
@@ -198,7 +195,7 @@ impl Catalog {
         is_new
     }
 
-    /// What somebody needs to know who steps over entries of `region`.
+    /// Returns the state that a node needs to skip entries of `region`.
     pub fn base(&self, region: &Region) -> Base {
         let mut services: Vec<_> = self.encoded().collect();
         services.sort_unstable_by(|one, other| one.name.cmp(&other.name));
@@ -239,7 +236,7 @@ impl Catalog {
         all.into_iter()
     }
 
-    /// The last word on a service.
+    /// Returns a service's latest change.
     pub fn service(&self, name: &str) -> Option<&ServiceChange> {
         self.item(SERVICES, name)?.service()
     }

@@ -129,7 +129,7 @@ fn shields_of_a_later_life_or_entry_hold() {
     assert_eq!(known, [(&eu, 2, &of(2))]);
 }
 
-/// The count once stayed at its end: two times were the same.
+/// Regression: the count saturated, so two timestamps were equal.
 #[test]
 fn the_clock_goes_on_where_its_count_ends() {
     let last = Hlc { ms: 7, count: u32::MAX, node: node(9) };
@@ -161,7 +161,7 @@ fn entries(name: &str, log: &[(u8, bool, u64)]) -> Vec<Entry> {
     (0..).zip(changes).map(|(index, change)| entry(&region, index, change)).collect()
 }
 
-/// Both logs in one order, each in its own.
+/// Interleaves two logs, keeping the order of each.
 fn merged<'a>(one: &'a [Entry], other: &'a [Entry], turns: &[bool]) -> Vec<&'a Entry> {
     let (mut one, mut other) = (one.iter(), other.iter());
     let mut all = Vec::new();
@@ -184,7 +184,7 @@ proptest! {
         prop_assert_eq!(catalog(merged(&eu, &us, &one)), catalog(merged(&eu, &us, &other)));
     }
 
-    /// Who steps over entries takes the base of a node that applied them, and perhaps more of other logs.
+    /// A node that skips entries adopts the base of one that applied them, which may be ahead in other logs too.
     #[test]
     fn a_base_and_the_rest_are_the_whole(
         eu in any_log(), us in any_log(), turns in any_turns(), over in 0usize..10, theirs in 0usize..10, later in any::<bool>(),

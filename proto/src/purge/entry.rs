@@ -10,23 +10,20 @@ use crate::UnixMs;
 /// A change in its place in a region's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// Whose log it stands in.
     pub region: Region,
-    /// Where it stands there.
     pub version: Version,
     /// When it was committed, by the later of the clocks of proposer and leader: for people and for the bound of the
     /// table, never for a decision.
     pub at_ms: UnixMs,
-    /// By which whoever asked for it recognises it when it is asked for again; 0 when nobody will.
+    /// The idempotency key for retried proposals; 0 if there is none.
     pub key: u128,
-    /// What changes.
     pub change: Change,
 }
 
 /// What an entry changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Nothing: the log's group needed the place for itself.
+    /// A no-op for one of Raft's own entries.
     Nothing,
     /// Objects are purged.
     Purge(Purge),
@@ -85,12 +82,10 @@ pub struct Purge {
     pub mode: Mode,
 }
 
-/// The name of an entry, as people are told it: `region/epoch/index`.
+/// An entry's id, displayed as `region/epoch/index`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct EntryId {
-    /// Whose log it stands in.
     pub region: Region,
-    /// Where it stands there.
     pub version: Version,
 }
 
@@ -100,7 +95,6 @@ pub struct EntryId {
 pub struct EntryIdError(String);
 
 impl Entry {
-    /// Its name.
     pub fn id(&self) -> EntryId {
         EntryId { region: self.region.clone(), version: self.version }
     }
@@ -173,17 +167,16 @@ impl std::str::FromStr for EntryId {
     }
 }
 
-/// Entries of one log that follow each other, on their way to a node that has not applied them.
+/// Consecutive entries of one log, sent to a node that lacks them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
-    /// The log.
     pub region: Region,
-    /// Who has applied the log up to here may step to `after` at once.
+    /// A node that has applied this index may skip directly to `after`.
     pub since: u64,
-    /// The place the entries follow.
+    /// The version that the entries follow.
     pub after: Version,
-    /// What the entries up to `after` came to, where some of them are left out: what was fetched before them is
-    /// revalidated by who steps over them.
+    /// The catalog state at `after`, if earlier entries are omitted. A node that skips them revalidates objects fetched
+    /// before them.
     pub base: Option<Base>,
     /// In their order, without a gap.
     pub entries: Vec<Entry>,

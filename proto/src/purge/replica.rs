@@ -1,15 +1,14 @@
-//! Whom to tell of a log, and whom to ask: push at commit, then anti-entropy.
+//! Log replication to all nodes: push at commit, then anti-entropy.
 //!
-//! The node that leads a region's group pushes its log: to each node of its own PoP directly, and to a few *relays*
-//! in every other PoP, each of which tells the rest there, so that a node is told over more than one path. What a
-//! push did not reach is pushed directly, at a pace, for ever. Every node compares what it has applied with others,
-//! at a pace, and at once when it hears that somebody is ahead.
+//! A region's leader pushes its log directly to its own PoP, and to a few *relays* in every other PoP. Each relay
+//! forwards to the rest of its PoP, which gives redundant paths. Missed nodes get paced direct retries indefinitely.
+//! Every node also compares versions with peers periodically, and at once when it learns that one is ahead.
 //!
 //! Invariants:
-//! - One push to a node of one log is under way at a time; what is applied meanwhile goes with the next.
-//! - No more than [`ReplicaSettings::pushes_max`] pushes are under way, and no more than half of them are tries of what
-//!   failed before: nodes that cannot be reached never hold up those that can.
-//! - What is known to be reached grows, but for a node that was started anew, and for a log that was.
+//! - At most one push per node and log is in flight. Entries applied meanwhile go with the next.
+//! - At most [`ReplicaSettings::pushes_max`] pushes are in flight, and at most half are retries, so unreachable nodes
+//!   never delay others.
+//! - A node's known position only advances, unless the node restarts or the log is re-created.
 //! - Nothing is kept of a node that is not in the view.
 
 mod compare;
@@ -29,19 +28,19 @@ use crate::{
     members::{Member, Status, View},
 };
 
-/// Logs of which it is remembered how far nodes have applied them.
+/// The most logs for which peers' positions are tracked.
 const LOGS_MAX: usize = 2_048;
 
-/// How eagerly, in milliseconds where not said otherwise.
+/// Replication intervals and limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaSettings {
-    /// Between two comparisons with some other node.
+    /// The anti-entropy interval.
     pub compare_ms: u64,
     /// A push that was not answered is tried again, on another path, after this.
     pub retry_ms: u64,
-    /// Nodes of another PoP that are told by the pusher, and tell the others there.
+    /// Nodes per remote PoP that forward a push to the rest.
     pub relays_per_pop: usize,
-    /// Pushes under way at one time.
+    /// Concurrent pushes.
     pub pushes_max: usize,
 }
 
@@ -51,10 +50,9 @@ impl Default for ReplicaSettings {
     }
 }
 
-/// What happened.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// The mesh is seen like this now, with what nodes gossip of their versions.
+    /// A new view, with the versions that nodes gossip.
     View(Arc<View>),
     /// This node has applied this much.
     Applied(Stamp),
@@ -62,25 +60,20 @@ pub enum Input {
     Leads(Option<Region>),
     /// A node said how far it has applied a log.
     Told {
-        /// The node.
         node: NodeId,
-        /// The log.
         region: Region,
-        /// How far; none when it knows nothing of it.
+        /// Its position; `None` if it does not know the log.
         at: Option<Version>,
     },
-    /// An [`Output::Push`] ended; what nodes said came before, by [`Input::Told`].
+    /// An [`Output::Push`] ended. Its acknowledgements come first, as [`Input::Told`].
     Pushed {
-        /// To whom it was.
         to: NodeId,
-        /// The log.
         region: Region,
         /// Whether it answered.
         answered: bool,
     },
     /// An [`Output::Compare`] ended.
     Compared {
-        /// With whom.
         with: NodeId,
         /// Whether it answered, and nothing that it has is missing here any more.
         level: bool,
@@ -92,26 +85,22 @@ pub enum Input {
 /// Something to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Send what follows `after` in the log to this node, and have it tell those in `relay`, which are in its PoP.
-    /// [`Input::Pushed`] must come when it ended, however it did.
+    /// Send the entries following `after` to this node, which forwards them to `relay` in its PoP. Always report the
+    /// end with [`Input::Pushed`].
     Push {
         /// To whom.
         to: NodeId,
-        /// The log.
         region: Region,
-        /// Up to where it has it, as far as is known; none when nothing is known: then an empty push asks.
+        /// The node's known position. If `None`, an empty push asks for it.
         after: Option<Version>,
-        /// Whom it is to tell.
+        /// The nodes it forwards to.
         relay: Vec<NodeId>,
     },
     /// Ask this node for what is missing here, until nothing is. [`Input::Compared`] must come when that ended.
-    Compare {
-        /// Whom to ask.
-        with: NodeId,
-    },
+    Compare { with: NodeId },
 }
 
-/// Decides whom to tell and whom to ask, at one node.
+/// One node's push and anti-entropy state machine.
 #[derive(Clone, Debug)]
 pub struct Replica {
     me: NodeId,
@@ -122,47 +111,47 @@ pub struct Replica {
     peers: BTreeMap<NodeId, Peer>,
     /// The other nodes of each PoP, the own PoP among them; [`Peer::pop`] is a place in it.
     pops: Vec<Vec<NodeId>>,
-    /// Pushes under way.
+    /// Pushes in flight.
     pushes: BTreeMap<(Region, NodeId), Push>,
     /// The PoP that is served first when not all can be.
     turn: usize,
-    /// Comparisons under way.
+    /// Comparisons in flight.
     comparing: BTreeMap<NodeId, Compared>,
     /// Nodes that were heard to be ahead of this one, and may be still.
     ahead: BTreeSet<NodeId>,
     /// Nodes that came back, to be compared with.
     returned: VecDeque<NodeId>,
-    /// When the next comparison is due that nothing but time asks for, and whether it is with a neighbour.
+    /// When the next periodic comparison is due, and whether it is with a neighbour.
     compare_at_ms: u64,
     asks_neighbour: bool,
-    /// Who was asked last in its turn, neighbours and others.
+    /// Round-robin cursors for neighbours and remote nodes.
     last_asked: [Option<NodeId>; 2],
     is_level: bool,
 }
 
-/// What is kept of another node.
+/// Replication state for one peer.
 #[derive(Clone, Debug)]
 struct Peer {
     pop: usize,
     is_neighbour: bool,
     incarnation: u64,
-    /// Neither dead nor gone: it is pushed to.
+    /// Neither dead nor departed, so it gets pushes.
     is_there: bool,
-    /// Alive: it is asked.
+    /// Alive, so it is eligible for comparisons.
     is_usable: bool,
     may_relay: bool,
     rtt_us: Option<u32>,
     /// When it answered a push last.
     answered_ms: Option<u64>,
-    /// It did not answer the last push to it, or told nobody of whom it was to tell.
+    /// It did not answer the last push, or reached none of its relay targets.
     failed: bool,
-    /// It was not reached through others: it is pushed to directly until it is level.
+    /// Relays missed it, so it gets direct pushes until it has caught up.
     direct: bool,
-    /// It is not pushed to before.
+    /// The earliest time for the next push.
     wait_until_ms: u64,
-    /// Pushes under way by which it is to be told by others.
+    /// Pushes in flight that are to be relayed to it.
     covering: u32,
-    /// They are waited for until then.
+    /// The deadline for those relayed pushes.
     covered_until_ms: u64,
     /// Grows whenever it is heard to have applied more.
     news: u64,
@@ -171,7 +160,6 @@ struct Peer {
 }
 
 impl Replica {
-    /// At the node `me`, before anything is known.
     pub fn new(me: NodeId, settings: ReplicaSettings) -> Self {
         Self {
             me,
@@ -193,7 +181,7 @@ impl Replica {
         }
     }
 
-    /// Takes in what happened, by a monotonic clock; answers what is to be done.
+    /// Handles an input at a monotonic time, and returns the actions to take.
     pub fn handle(&mut self, input: Input, now_ms: u64) -> Vec<Output> {
         let mut out = Vec::new();
         match input {
@@ -211,7 +199,7 @@ impl Replica {
                 self.push(now_ms, &mut out);
             }
             Input::Told { node, region, at } => {
-                // Who knows nothing of a log is sent all of it.
+                // A node that does not know the log gets all of it.
                 let begin = || self.stamp.get(&region).map(|here| Version { index: 0, ..here });
                 if let Some(at) = at.or_else(begin) {
                     self.hear(node, &region, at);
@@ -239,11 +227,11 @@ impl Replica {
         self.reached.get(region)
     }
 
-    /// Whether this node has been level with some other node since it started, or since it was last cut off from
-    /// all (promise P4); a node that is alone in its mesh is not.
+    /// Whether this node has caught up with a peer since it started or was last isolated (promise P4). False for a node
+    /// alone in its mesh.
     ///
-    /// While there is a usable node in another PoP, it must be one of those: the nodes of a PoP are started together,
-    /// and cut off together, and then are level with each other and behind everybody else.
+    /// The peer must be in another PoP if one is usable. A PoP's nodes start and get partitioned together, so they may
+    /// all be equally behind.
     pub fn is_caught_up(&self) -> bool {
         self.is_level
     }
@@ -304,7 +292,7 @@ impl Replica {
         }
     }
 
-    /// Takes in how far a node of the view has applied a log.
+    /// Records a known node's position in a log.
     fn hear(&mut self, node: NodeId, region: &Region, at: Version) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         if !self.reached.contains_key(region) && self.reached.len() >= LOGS_MAX {
@@ -358,7 +346,7 @@ fn place(member: &Member) -> (&str, &str) {
     (&claim.region, &claim.pop)
 }
 
-/// Whether who stands here misses something that stands there. Of a log that has nothing nobody misses anything.
+/// Whether position `here` lacks entries that `there` has. Always false for an empty log.
 fn is_behind(here: Option<Version>, there: Version) -> bool {
     here.map_or(there.index > 0, |here| here < there)
 }

@@ -1,7 +1,6 @@
 //! The purge table: for each selector, the last purge that named it.
 //!
-//! [`PurgeTable::check`] runs on the way of a hit once after each purge: it borrows what it looks up and
-//! allocates nothing.
+//! [`PurgeTable::check`] runs on an object's first hit after each purge, and allocates nothing.
 //!
 //! Invariants:
 //! - Entries of a region are applied in order, once; a gap or another epoch is an [`ApplyError`].
@@ -17,20 +16,19 @@ use std::{
 use super::{Entry, Mode, Purge, Region, Selector, Version, Versions};
 use crate::{Authority, UnixMs, cache::key::encode};
 
-/// What a selector takes beside its name and its marks: a place in a map that may be half full, and two allocations.
+/// A selector's overhead beyond its name and marks: a slot in a half-full map, and two allocations.
 const SELECTOR_BYTES: usize = 128;
 
-/// What the table says of an object.
+/// An object's purge status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Purged {
     /// No purge after its stamp names it.
     No,
-    /// A soft purge does: revalidate before use, or serve stale where staleness is allowed.
+    /// Soft-purged: revalidate before use, or serve stale where allowed.
     Soft,
-    /// It cannot be told: its stamp is of another life of a region's log, or entries that this node stepped over came
-    /// after it. Revalidate before use.
+    /// The stamp is from another epoch of a log, or predates entries that this node skipped. Revalidate before use.
     Unknown,
-    /// A hard purge does: it is gone.
+    /// Hard-purged: the object must not be used.
     Hard,
 }
 
@@ -40,7 +38,6 @@ pub enum ApplyError {
     /// Entries before this one have not been applied yet.
     #[error("{region}: entry {got} does not follow {applied}; the entries between are missing")]
     Gap {
-        /// The region of the entry.
         region: Region,
         /// The last entry applied.
         applied: u64,
@@ -50,7 +47,6 @@ pub enum ApplyError {
     /// This entry, or a later one, has been applied already.
     #[error("{region}: entry {got} has been applied already")]
     Old {
-        /// The region of the entry.
         region: Region,
         /// The entry that was given.
         got: u64,
@@ -90,8 +86,8 @@ impl<'a> Subject<'a> {
 pub struct PurgeTable {
     services: HashMap<String, ServiceTable>,
     applied: Versions,
-    /// Entries of a region up to here are not all in the table: what was fetched before them is revalidated. A log
-    /// that began anew has one at its beginning, for the end of its former life may never have come here.
+    /// Entries up to these positions may be missing, so older objects are revalidated. A new epoch has a floor at its
+    /// start, since the end of the previous one may never have arrived.
     floors: Versions,
     seq: u64,
     /// Sums over all services, kept here because every purge is checked against their limits.
@@ -113,7 +109,7 @@ struct ServiceTable {
     bytes: usize,
 }
 
-/// The last purges of one selector: one for each region, life of its log, and mode.
+/// The last purges of one selector, per region, epoch and mode.
 #[derive(Clone, Debug, Default)]
 struct Marks(Vec<Mark>);
 
@@ -132,7 +128,7 @@ impl PurgeTable {
         Self { applied, floors, ..Self::default() }
     }
 
-    /// Up to where entries of each region were stepped over, if any were.
+    /// The position up to which each region's entries were skipped, if any.
     pub fn floors(&self) -> &Versions {
         &self.floors
     }
@@ -157,7 +153,6 @@ impl PurgeTable {
         self.bytes
     }
 
-    /// Whether no purge is remembered.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -220,8 +215,8 @@ impl PurgeTable {
         named.map_or(unknown, |named| named.max(unknown))
     }
 
-    /// Drops what no object can match any more: purges committed before `oldest_ms`, the birth of the
-    /// oldest object that may still be used. Answers how many selectors went.
+    /// Drops purges committed before `oldest_ms`, the fetch time of the oldest usable object. Returns the number of
+    /// selectors removed.
     pub fn sweep(&mut self, oldest_ms: UnixMs) -> usize {
         let before = self.len();
         for service in self.services.values_mut() {
@@ -232,10 +227,9 @@ impl PurgeTable {
         before - self.len()
     }
 
-    /// While there are more than `selectors_max` selectors, or they take more than `bytes_max`: of the service whose
-    /// selectors take the most, the older half become purges of the whole service. More is purged by that, and nothing
-    /// less, and no service pays for another. Answers how many selectors went; a table of as many services keeps one for
-    /// each.
+    /// While over `selectors_max` or `bytes_max`, widens the older half of the largest service's selectors into a purge
+    /// of that whole service. This only purges more, and affects no other service. Each service keeps at least one
+    /// selector. Returns the number removed.
     pub fn compact(&mut self, selectors_max: usize, bytes_max: usize) -> usize {
         let before = self.len();
         while self.len() > selectors_max || self.bytes() > bytes_max {
@@ -263,7 +257,7 @@ impl PurgeTable {
         self.bytes = self.services.values().map(|service| service.bytes).sum();
     }
 
-    /// Whether some region's log has begun a new life since the stamp was taken (promise P6).
+    /// Whether any region's log has begun a new epoch since the stamp (promise P6).
     fn is_reborn(&self, stamp: &Versions) -> bool {
         stamp.iter().any(|(region, at)| self.applied.get(region).is_some_and(|now| now.epoch != at.epoch))
     }
@@ -292,7 +286,7 @@ impl PurgeTable {
     }
 }
 
-/// A URL of the first release, which names objects as browsers write them, in the form of today's keys.
+/// Converts a first-release URL selector, which uses browser spelling, to the current key form.
 fn encoded(selector: &Selector) -> Option<Selector> {
     match selector {
         Selector::Url(url) => owned(encode(url)).map(Selector::Url),
@@ -373,7 +367,7 @@ impl ServiceTable {
         Some((region.clone(), *middle))
     }
 
-    /// Makes the marks of a region up to a place those of the whole service.
+    /// Turns a region's marks up to `upto` into marks on the whole service.
     fn widen(&mut self, region: &Region, upto: Version) {
         let mut widened = Marks::default();
         self.retain_narrow(|mark| {
@@ -424,9 +418,9 @@ impl ServiceTable {
 }
 
 impl Marks {
-    /// Answers whether it is one more.
+    /// Returns whether the number of marks grew.
     fn add(&mut self, new: &Mark) -> bool {
-        // A mark of another life stays: restored entries come in any order, and objects of both may exist.
+        // Keep marks of other epochs: entries are restored in any order, and objects of both may exist.
         let same = |old: &&mut Mark| {
             old.region == new.region && old.mode == new.mode && old.version.epoch == new.version.epoch
         };
@@ -438,7 +432,7 @@ impl Marks {
                 false
             }
             None => {
-                // Most have one for good.
+                // Most selectors only ever have one mark.
                 self.0.reserve_exact(1);
                 self.0.push(new.clone());
                 true
@@ -449,8 +443,7 @@ impl Marks {
 
 impl Mark {
     fn judge(&self, stamp: &Versions) -> Purged {
-        // A stamp of a former life is before the purges of all lives after it, and one that does not know the
-        // region before all of them.
+        // A stamp precedes all purges of later epochs, and all purges of regions that it does not list.
         let purged = stamp.get(&self.region).is_none_or(|at| at < self.version);
         match (purged, self.mode) {
             (false, _) => Purged::No,

@@ -9,12 +9,10 @@ use serde::{Deserialize, Serialize};
 pub struct Region(Arc<str>);
 
 impl Region {
-    /// The region called `name`.
     pub fn new(name: &str) -> Self {
         Self(name.into())
     }
 
-    /// Its name, as its operator wrote it.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -32,21 +30,20 @@ impl fmt::Debug for Region {
     }
 }
 
-/// A place in one region's log, told as `epoch/index`.
+/// A position in one region's log, displayed as `epoch/index`.
 ///
-/// The epoch changes when the log is lost and re-created; the greater one is the later life. So places are in the
-/// order of epochs, and within one in that of indexes.
+/// The epoch increases when the log is lost and re-created. Positions are ordered by epoch, then index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Version {
-    /// Which life of the region's log this is.
+    /// The generation of the region's log.
     pub epoch: u64,
-    /// The last entry applied in that life; 0 before the first.
+    /// The last entry applied in that epoch; 0 before the first.
     pub index: u64,
 }
 
 impl Version {
-    /// Whether who stands here has applied the entry that stands there: in another life of the log another entry may
-    /// have its index, and one of a former life is not applied any more once a later one has begun.
+    /// Whether a node at this position has applied `entry`. Epochs must match, because indexes are reused and an old
+    /// epoch's entries stop being applied once a new one begins.
     pub fn reaches(self, entry: Self) -> bool {
         self.epoch == entry.epoch && self.index >= entry.index
     }
@@ -64,8 +61,7 @@ pub struct Versions(BTreeMap<Region, Version>);
 
 /// The versions that were applied at the node that asked the origin, taken before it asked.
 ///
-/// It travels with the bytes for the rest of their life; shared, because all objects that were fetched
-/// between two purges carry the same.
+/// The stamp stays with the object. Objects fetched between two purges share one allocation.
 pub type Stamp = Arc<Versions>;
 
 impl Versions {
@@ -79,23 +75,20 @@ impl Versions {
         self.0.insert(region, version);
     }
 
-    /// Forgets a region; answers where it stood.
+    /// Removes a region and returns its position.
     pub fn take(&mut self, region: &Region) -> Option<Version> {
         self.0.remove(region)
     }
 
-    /// How many regions are known.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether none is.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether everything that `other` has applied is applied here, as far as that can be told: a log in another
-    /// epoch, or one that is not known here, is not.
+    /// Whether everything applied in `other` is applied here. False if a log is unknown here or in another epoch.
     pub fn covers(&self, other: &Self) -> bool {
         other.iter().all(|(region, there)| self.get(region).is_some_and(|here| here.reaches(there)))
     }

@@ -5,9 +5,9 @@
 //! come up. A node that joins takes only what now meets its points first, and one that leaves gives up only
 //! what met its own: between two nodes that stay, nothing ever moves.
 //!
-//! `hashring` places the points. Its `get_with_replicas` copies the whole ring for each question and counts
-//! points, not nodes, so that is asked once, for all points, and the sorted array of them is walked here. A
-//! lookup is one hash and one binary search. A test holds that both name the same owners.
+//! `hashring` places the points. Its `get_with_replicas` copies the whole ring per call and counts points rather than
+//! nodes, so it is called once to get a sorted array. A lookup is then one hash and one binary search. A test checks
+//! that both give the same owners.
 
 use std::{cmp::Reverse, fmt, hash::BuildHasher, ops::RangeInclusive};
 
@@ -21,20 +21,20 @@ use crate::{Key, NodeId};
 const VNODES_PER_100: u32 = 128;
 /// Points of the lightest node; fewer would make its share a matter of luck.
 const VNODES_MIN: u32 = 8;
-/// Weights outside are taken for the nearest inside: what a node says of itself must not win it the ring.
+/// Weights are clamped, so that a node cannot claim the whole ring.
 const WEIGHTS: RangeInclusive<u16> = 1..=1000;
 
 /// A consistent-hash ring, weighted, the same on every node and platform. Its lookups take well under a
 /// microsecond; building it sorts all points and is done when the PoP changes.
 #[derive(Clone, Default)]
 pub struct Ring {
-    /// By id, each once, with its weight as it was taken.
+    /// Sorted by id and deduplicated, with clamped weights.
     nodes: Vec<(NodeId, u16)>,
     /// What each of `nodes` owns of the circle, in thousandths.
     shares: Vec<u16>,
-    /// Where the points stand, ascending, no two at the same place.
+    /// The points' positions, strictly ascending.
     hashes: Vec<u64>,
-    /// Whose they are: indexes into `nodes`.
+    /// Each point's node, as an index into `nodes`.
     owners: Vec<u32>,
 }
 
@@ -48,11 +48,11 @@ impl Ring {
             .collect();
         nodes.sort_unstable_by_key(|(id, weight)| (*id, Reverse(*weight)));
         nodes.dedup_by_key(|(id, _)| *id);
-        // With a hasher of one's own there is one way to see all points: as the replicas of some key, all round.
+        // With a custom hasher, the only way to list all points is as the replicas of some key.
         let around = placed(&nodes).get_with_replicas(&0_u8, usize::MAX).unwrap_or_default();
         let mut points: Vec<(u64, u32)> =
             around.into_iter().map(|vnode| (RingHash.hash_one(vnode), vnode.node)).collect();
-        // Two points at one place: it is the lower id's, on every node of the mesh.
+        // On a collision the lower id wins, so all nodes agree.
         points.sort_unstable();
         points.dedup_by_key(|(hash, _)| *hash);
         let (hashes, owners): (Vec<u64>, Vec<u32>) = points.into_iter().unzip();
@@ -65,12 +65,10 @@ impl Ring {
         &self.nodes
     }
 
-    /// Whether nobody is in it.
     pub fn is_empty(&self) -> bool {
         self.nodes.is_empty()
     }
 
-    /// Whether the node is in it.
     pub fn contains(&self, node: NodeId) -> bool {
         self.index(node).is_some()
     }
@@ -121,7 +119,7 @@ impl fmt::Debug for Ring {
 pub struct Successors<'a> {
     ring: &'a Ring,
     next: usize,
-    /// Who came up already. Nearly always one to three are asked for, so a list beats a set.
+    /// Nodes already yielded. There are usually one to three, so a list beats a set.
     seen: Vec<u32>,
 }
 
@@ -129,8 +127,7 @@ impl Iterator for Successors<'_> {
     type Item = NodeId;
 
     fn next(&mut self) -> Option<NodeId> {
-        // Every node stands at one point at least, or at places that are all others': the points end the walk
-        // even then, for they are gone over once.
+        // Each point is visited once, so this ends even if a node lost all its points to collisions.
         let ring = self.ring;
         while self.seen.len() < ring.nodes.len() && self.next < 2 * ring.owners.len() {
             let owner = ring.owners[self.next % ring.owners.len()];

@@ -1,4 +1,4 @@
-//! Where nodes and keys come to stand on the circle.
+//! Hashes nodes and keys to ring positions.
 //!
 //! All nodes must agree on it whatever they run on, so nothing is left to `derive(Hash)`: that writes integers
 //! in the machine's byte order and slices behind a `usize`. What is hashed here is one run of bytes of a fixed
@@ -11,9 +11,9 @@ use std::{
 
 use crate::{Key, NodeId};
 
-/// Names the layout of the circle. Another text is another ring: nodes that differ in it agree on nothing.
+/// The ring's hash context. Changing it moves every key.
 const RING_CONTEXT: &str = "starling ring v1";
-/// Names how shards get their keys.
+/// The hash context for shard keys.
 const SHARD_CONTEXT: &str = "starling shard v1";
 
 static RING_SEED: LazyLock<[u8; 32]> = LazyLock::new(|| blake3::derive_key(RING_CONTEXT, b""));
@@ -22,7 +22,7 @@ static SHARD_SEED: LazyLock<[u8; 32]> = LazyLock::new(|| blake3::derive_key(SHAR
 /// One of the points at which a node stands on the circle.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct VNode {
-    /// Whose it is, as an index into the ring's nodes.
+    /// An index into the ring's nodes.
     pub(super) node: u32,
     /// Its owner's id.
     pub(super) id: NodeId,
@@ -63,7 +63,7 @@ impl BuildHasher for RingHash {
     }
 }
 
-/// BLAKE3 keyed by [`RING_CONTEXT`], over at most one of its blocks: a spot or a point is far shorter.
+/// BLAKE3 keyed by [`RING_CONTEXT`], over at most one block. Keys and virtual nodes are shorter.
 pub(super) struct RingHasher {
     bytes: [u8; 64],
     filled: usize,
@@ -84,7 +84,7 @@ impl Hasher for RingHasher {
     }
 }
 
-/// The piece of a large object that is owned as one: `shard` 0 is owned with the key itself.
+/// Returns the ring key of one shard of a large object. Shard 0 uses the object's own key.
 pub fn shard_key(key: Key, shard: u64) -> Key {
     if shard == 0 {
         return key;

@@ -3,12 +3,13 @@
 //! | file | what is in it |
 //! | --- | --- |
 //! | [`circle`](Ring) | the ring: points on a circle of 64-bit hashes, and whose they are |
-//! | [`hash`](shard_key) | where nodes and keys come to stand on it; the same on every platform, for ever |
-//! | [`shields`](ShieldRings) | the rings of those who speak to the origins |
-//! | [`plan`](plan()) | the way of a request upward: owner, previous owner, shield, origin |
+//! | [`hash`](shard_key) | ring positions, stable across platforms and releases |
+//! | [`shields`](ShieldRings) | each region's shield ring |
+//! | [`plan`](plan()) | upstream candidates: owner, previous owner, shield, origin |
 //!
-//! Edges: who is *in* the ring of a PoP is decided by [`crate::members`], which publishes it in its [`View`]; who
-//! shields a region is written in the region's log; asking is done by the edge of the node. Nothing here keeps state: a plan is a function of a view, a key and a hop.
+//! [`crate::members`] decides a PoP's ring membership and publishes it in the [`View`]. A region's log names its
+//! shields, and the node's `edge` sends the requests. This module is stateless: a plan is a function of a view, a key
+//! and a hop.
 //!
 //! [`View`]: crate::members::View
 

@@ -1,4 +1,4 @@
-//! Whom to ask for an object, in order.
+//! The ordered upstream candidates for an object.
 //!
 //! ```text
 //!              Client                  Owner                    Shield
@@ -13,22 +13,17 @@
 //!                                 └────► previous owner
 //! ```
 //!
-//! **One speaker.** Who shields a region is written in its log, so nodes that have read it as far agree on the
-//! ring of its shields, and on the one shield that comes up first for a key. As long as that one can be reached,
-//! nobody else asks the origin for the object; that is why an overloaded shield is not passed over, as an
-//! overloaded owner is. Where a region has no shields its owners speak to the origin.
+//! **One origin fetcher.** Nodes at the same position of a region's log agree on the first shield for a key. While that
+//! shield is reachable, no other node asks the origin for the object, so an overloaded shield is not skipped as an
+//! owner would be. In a region without shields, owners ask the origin.
 //!
-//! **No loop, no waiting cycle.** A node that stands at [`Hop::Client`] asks others only at [`Hop::Owner`] or
-//! [`Hop::Shield`], one that stands at [`Hop::Owner`] only at [`Hop::Shield`], and one that stands there nobody
-//! but the origin; or they ask for what the other *has*, which asks nobody. So what a flight waits for has a
-//! higher hop than itself, or waits for nobody; a circle of waits would need a hop above itself. It needs no
-//! agreement on any ring: each node may have a view of its own.
+//! **No loops or deadlocks.** A node at [`Hop::Client`] asks only at [`Hop::Owner`] or [`Hop::Shield`], an owner only
+//! at [`Hop::Shield`], and a shield only the origin. Cache-only requests go no further. A fetch thus waits only for a
+//! higher hop or a cache lookup, so no cycle can form, even if nodes disagree on the rings.
 //!
-//! That holds as long as a request joins only flights of its own hop or a higher one, and so a plan tells at
-//! which hop its flight stands ([`Plan::hop`]): a client's request stands at [`Hop::Owner`] when this node is
-//! the owner, or nobody can be asked, and at [`Hop::Shield`] when this node is the shield. Then requests of peers
-//! may join its flight. If it kept the hop it came with, a peer's request for the same object would have to ask
-//! a second time.
+//! This requires that a request joins only fetches of its own hop or higher, so a plan gives its fetch's hop
+//! ([`Plan::hop`]). A client's request is raised to [`Hop::Owner`] if this node is the owner or no owner is usable, and
+//! to [`Hop::Shield`] if it is the shield. Peers' requests can then join that fetch instead of repeating it.
 
 use serde::{Deserialize, Serialize};
 
@@ -39,19 +34,18 @@ use crate::{
     purge::Region,
 };
 
-/// The first usable nodes of the ring among which an overloaded owner finds who stands in for it.
+/// An overloaded owner's substitute is chosen among this many first usable nodes.
 pub const REPLICAS: usize = 3;
 /// Nodes that are asked as owners before the next hop is.
 pub const OWNERS_ASKED: usize = 2;
 /// Nodes that are asked as shields before the origin is.
 pub const SHIELDS_ASKED: usize = 2;
-/// An owner with no more requests under way than this is never too busy.
+/// An owner with at most this many requests in flight is never too busy.
 pub const BUSY_REQUESTS: u64 = 64;
 /// An owner is too busy when it has more than this many times the requests of the PoP's mean node.
 const BUSY_TIMES_MEAN: u64 = 2;
 
-/// Where a request stands. It is only ever sent upward, so a loop cannot be written, and two nodes whose rings
-/// disagree cannot wait for each other.
+/// A request's tier. Requests only go to a higher hop, so nodes whose rings disagree cannot loop or deadlock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Hop {
     /// At the node the client asked.
@@ -64,10 +58,10 @@ pub enum Hop {
     Origin,
 }
 
-/// One who can be asked for an object.
+/// An upstream source for an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Candidate {
-    /// The node that owns it, or stands in for who does: asked at [`Hop::Owner`].
+    /// The owner or its substitute, asked at [`Hop::Owner`].
     Owner(NodeId),
     /// The node that owned it before the ring changed: asked only for what it has stored.
     Previous(NodeId),
@@ -77,21 +71,19 @@ pub enum Candidate {
     Origin,
 }
 
-/// Whom to ask, in order, and at which hop the asker stands.
+/// The ordered candidates and the requester's hop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
-    /// The hop the asker has reached, and so the hop of its flight: [`Hop::Owner`] when this node owns the
-    /// object itself, or has no owner to ask; [`Hop::Shield`] when it shields it.
+    /// The hop of this node's fetch: [`Hop::Owner`] if it owns the object or has no owner to ask, [`Hop::Shield`] if it
+    /// shields it.
     pub hop: Hop,
     /// Ends with [`Candidate::Origin`]; names no node twice.
     pub candidates: Vec<Candidate>,
 }
 
-/// Whom to ask for `key` when the request stands at `hop`. The service is shielded by the shields of
-/// `shield_region`, or, where it names none, by those of this node's region.
+/// Plans a fetch of `key` at `hop`, using the shields of `shield_region`, or by default those of this node's region.
 ///
-/// Who is passed over is left out, and those behind him move up: the more nodes of a PoP are gone, the more it
-/// matters that the others still meet at one.
+/// Unusable nodes are skipped in ring order, so the remaining nodes still converge on one owner.
 pub fn plan(view: &View, shields: &ShieldRings, shield_region: Option<&Region>, key: Key, hop: Hop) -> Plan {
     if hop >= Hop::Shield {
         return Plan { hop, candidates: vec![Candidate::Origin] };
@@ -101,7 +93,7 @@ pub fn plan(view: &View, shields: &ShieldRings, shield_region: Option<&Region>, 
     let mut candidates: Vec<Candidate> = owners.iter().copied().map(Candidate::Owner).collect();
     let hop = match shielding(view, shields, shield_region, &key) {
         Shielding::Me => {
-            // What it brings comes from the origin in any case: not by way of the owner, and back.
+            // This node is the shield, so asking the owner would only lead back here.
             candidates =
                 previous().filter(|_| owners.is_empty()).map(Candidate::Previous).into_iter().collect();
             Hop::Shield
@@ -118,16 +110,15 @@ pub fn plan(view: &View, shields: &ShieldRings, shield_region: Option<&Region>, 
     Plan { hop, candidates }
 }
 
-/// Who shields a key, as far as anybody can be asked.
+/// The usable shields for a key.
 enum Shielding {
     /// This node.
     Me,
-    /// These, the best first; nobody, where the region has no shields, or none can be reached.
+    /// Other nodes, best first. Empty if there is no reachable shield.
     Others(Vec<NodeId>),
 }
 
-/// The shields of the service's region; where none is usable, those of this region. Where its own are gone, too,
-/// the nearest other region still collapses what nodes ask for.
+/// Tries the shields of the service's region, then this region's, then the nearest other region's.
 fn shielding(view: &View, rings: &ShieldRings, shield_region: Option<&Region>, key: &Key) -> Shielding {
     let mine = rings.mine();
     let wanted = shield_region.unwrap_or(mine);

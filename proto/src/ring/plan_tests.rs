@@ -55,14 +55,14 @@ fn pass_over(view: &mut View, id: NodeId) {
     view.members.get_mut(&id).expect("a member").passed_over = true;
 }
 
-/// Gives each node its requests under way, the others none.
+/// Sets the requests in flight of these nodes; the others have none.
 fn loaded(view: &mut View, loads: &[(NodeId, u32)]) {
     for (id, requests) in loads {
         view.members.insert(*id, member(*id, true, *requests));
     }
 }
 
-/// The first nodes for "film" in a PoP of 8, and one that comes up far behind them.
+/// The first nodes for "film" in a PoP of 8, and one much later in ring order.
 struct Roles {
     key: Key,
     first: NodeId,
@@ -79,13 +79,13 @@ fn cast() -> Roles {
     Roles { key, first, second, third, fourth, last }
 }
 
-/// The plan of a node in the region `eu`, for which nobody asks that other regions shield it.
+/// Plans for a node in `eu`, without a `shield_region`.
 fn plan_of(view: &View, rings: &ShieldRings, key: Key, hop: Hop) -> (Hop, Vec<Candidate>) {
     let plan = plan(view, rings, None, key, hop);
     (plan.hop, plan.candidates)
 }
 
-/// Where no region has shields.
+/// Plans without any shields.
 fn candidates(view: &View, key: Key) -> (Hop, Vec<Candidate>) {
     plan_of(view, &shielded([]), key, Hop::Client)
 }
@@ -230,7 +230,7 @@ fn a_new_owner_asks_who_owned_the_key_before() {
     assert_eq!(asked, (Hop::Owner, fills), "asked by a peer, too");
     pass_over(&mut view, second);
     assert_eq!(candidates(&view, key).1, [Candidate::Origin], "who is passed over is not asked");
-    // The others ask the new owner alone: what the previous one has comes by it.
+    // Other nodes ask only the new owner, which asks the previous one.
     let mut view = pop(8, last);
     view.previous = Some(before);
     assert_eq!(
@@ -299,11 +299,11 @@ fn the_shield_speaks_to_the_origin_wherever_the_request_came_from() {
             );
         }
     }
-    // Who comes up second asks the first, and then the origin itself.
+    // The second shield asks the first, and then the origin.
     let rings = shielded([("eu", order.clone())]);
     let asked = plan_of(&pop(8, order[1]), &rings, key, Hop::Owner);
     assert_eq!(asked, (Hop::Owner, vec![Candidate::Shield(order[0]), Candidate::Origin]));
-    // What the new owner's forerunner has spares the origin a request, who asks is shield or not.
+    // The previous owner is tried before the origin, even by a shield.
     let mut view = pop(8, first);
     view.previous = Some(ring([second]));
     let rings = shielded([("eu", vec![first])]);
@@ -412,9 +412,7 @@ fn above_the_owner_there_is_the_origin() {
     }
 }
 
-/// A node of the PoP in what a property makes up: who is in its ring, whom it passes over, how loaded it
-/// believes the others are, which ring it had before, and whom it believes to shield which region. No two need
-/// agree on anything.
+/// One node's generated view: rings, skipped nodes, loads and shields. Views need not agree.
 #[derive(Clone, Debug)]
 struct NodeView {
     view: View,
@@ -459,7 +457,7 @@ fn any_pop() -> impl Strategy<Value = Vec<NodeView>> {
     (2..6_u8).prop_flat_map(|nodes| (0..nodes).map(|me| any_sight(me, nodes)).collect::<Vec<_>>())
 }
 
-/// Whom a way asks at which hop; `Previous` answers from what it has and joins nothing, the origin is no node.
+/// Returns the node and hop whose fetch a candidate may join; `None` for `Previous` and the origin.
 fn asked(candidate: Candidate) -> Option<(NodeId, Hop)> {
     match candidate {
         Candidate::Owner(node) => Some((node, Hop::Owner)),
@@ -468,11 +466,11 @@ fn asked(candidate: Candidate) -> Option<(NodeId, Hop)> {
     }
 }
 
-/// A flight: at which node, and at which hop.
+/// The node and hop of an in-flight fetch.
 type PendingFetch = (NodeId, Hop);
 
-/// What a flight may come to wait for, were every way tried and every join made that is allowed: who asks a
-/// node at a hop waits for any of its flights of that hop or a higher one.
+/// Builds the wait-for graph over all candidates and allowed joins. A request may wait for any fetch of its hop or
+/// higher.
 fn waits(sights: &[NodeView], key: Key) -> BTreeMap<PendingFetch, BTreeSet<PendingFetch>> {
     let hops = [Hop::Client, Hop::Owner, Hop::Shield];
     let plans: Vec<(NodeId, Plan)> =
@@ -488,7 +486,7 @@ fn waits(sights: &[NodeView], key: Key) -> BTreeMap<PendingFetch, BTreeSet<Pendi
     waits
 }
 
-/// Takes away flights that wait for none of the rest until none can be taken: what is left waits in a circle.
+/// Repeatedly removes fetches that wait for no other. Any remainder contains a cycle.
 fn circle(mut waits: BTreeMap<PendingFetch, BTreeSet<PendingFetch>>) -> Vec<PendingFetch> {
     loop {
         let left: BTreeSet<PendingFetch> = waits.keys().copied().collect();
@@ -516,8 +514,7 @@ proptest! {
         prop_assert_eq!(circle(waits), vec![]);
     }
 
-    /// Whatever ways are taken from a client's request on, each question goes to a higher hop than its asker
-    /// stands at, and every plan ends at the origin: the way up is never longer than there are hops.
+    /// Every request goes to a higher hop and every plan ends at the origin, so the number of hops bounds the path.
     #[test]
     fn every_way_leads_up_and_ends_at_the_origin(sights in any_pop(), key: [u8; 16]) {
         let key = Key::from_bytes(key);

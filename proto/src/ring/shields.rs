@@ -1,4 +1,4 @@
-//! Who speaks to the origins: the shields of each region, as rings.
+//! Each region's shield ring.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -20,12 +20,11 @@ pub struct ShieldRings {
 pub struct ShieldRing {
     /// The entry of the region's log that named them.
     pub epoch: Version,
-    /// Them.
     pub ring: Arc<Ring>,
 }
 
 impl ShieldRings {
-    /// The rings that the logs came to, seen from a node of the region `mine`.
+    /// Builds the rings from the catalog, for a node of the region `mine`.
     pub fn of(mine: Region, catalog: &Catalog) -> Self {
         let ring = |(region, epoch, shields): (&Region, Version, &crate::purge::Shields)| {
             let nodes: Vec<_> = shields.0.iter().map(|shield| (shield.node, shield.weight)).collect();
@@ -39,13 +38,12 @@ impl ShieldRings {
         &self.mine
     }
 
-    /// The ring of a region.
     pub fn get(&self, region: &Region) -> Option<&ShieldRing> {
         self.rings.get(region)
     }
 
-    /// The node that shields a key of a service when all are well: in `shield_region`, or in this node's region
-    /// where the service names none. None where that region has no shields.
+    /// Returns a key's shield when all nodes are healthy, in `shield_region` or by default this node's region. `None`
+    /// if that region has no shields.
     pub fn shield(&self, shield_region: Option<&Region>, key: &Key) -> Option<NodeId> {
         self.get(shield_region.unwrap_or(&self.mine))?.ring.owner(key)
     }

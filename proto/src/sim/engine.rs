@@ -1,4 +1,4 @@
-//! The loop: the earliest event happens, and what follows from it is put into the queue.
+//! The discrete-event loop.
 
 use std::rc::Rc;
 
@@ -10,7 +10,7 @@ use super::{
     queue::{Queue, Timed},
 };
 
-/// What a paused node's sockets hold for it; what comes after is lost.
+/// Events buffered for a paused node. Further ones are lost.
 const HELD_MAX: usize = 20_000;
 /// Bytes around a message on the link: its frame, TLS record, TCP and IP.
 const LINK_FRAME_BYTES: u32 = 80;
@@ -18,9 +18,7 @@ const LINK_FRAME_BYTES: u32 = 80;
 /// How a simulation is set up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// The paths.
     pub network: NetworkSettings,
-    /// The gossip.
     pub overlay: OverlaySettings,
 }
 
@@ -29,7 +27,7 @@ pub struct Sim<M: Machine> {
     now: Micros,
     nodes: Vec<Slot>,
     machines: Vec<Option<M>>,
-    /// What came for paused nodes.
+    /// Events buffered for paused nodes.
     held: Vec<Vec<Event>>,
     queue: Queue<Event>,
     messages: Messages<M::Message>,
@@ -42,12 +40,12 @@ pub struct Sim<M: Machine> {
     effects: Vec<Effect<M::Message>>,
 }
 
-/// What every event looks at: kept apart from the machines, and small.
+/// Per-node state that every event reads, kept small and apart from the machines.
 #[derive(Clone, Copy)]
 struct Slot {
-    /// Since when its power is what it is.
+    /// When the power state last changed.
     since: Micros,
-    /// Counts its starts; what was meant for an earlier life never reaches a later one.
+    /// The start count. Events for an earlier incarnation are dropped.
     life: u16,
     power: Power,
 }
@@ -59,7 +57,7 @@ enum Power {
     Paused,
     /// The process is gone; its host answers that nobody listens.
     Crashed,
-    /// The host is gone too, and silent. So is one that never was.
+    /// The host is down or was never started, and sends nothing.
     Dark,
 }
 
@@ -68,7 +66,7 @@ struct Event {
     at: Micros,
     from: Node,
     to: Node,
-    /// A parcel, a topic or a token, as the kind has it.
+    /// A message id, topic or token, depending on the kind.
     what: u32,
     life: u16,
     kind: Kind,
@@ -130,7 +128,7 @@ impl<M: Machine> Sim<M> {
         self.overlay.subscribe(subscribers)
     }
 
-    /// Starts a node with this machine; if it ran, as a new life of it. It gets [`Input::Start`] now.
+    /// Starts or restarts a node with this machine, which gets [`Input::Start`] now.
     pub fn start(&mut self, node: Node, machine: M) {
         self.stop(node, Power::Up);
         self.overlay.reset(node);
@@ -180,7 +178,7 @@ impl<M: Machine> Sim<M> {
         self.nodes[node as usize].power == Power::Up
     }
 
-    /// Lets all happen that happens before this time, and sets the clock to it.
+    /// Runs all events before `end`, and sets the clock to it.
     pub fn run_until(&mut self, end: Micros) {
         while let Some(event) = self.queue.pop_before(end) {
             self.now = event.at;
@@ -191,7 +189,7 @@ impl<M: Machine> Sim<M> {
         self.traffic.at(self.now);
     }
 
-    /// Lets so much time pass.
+    /// Advances the simulation by `span`.
     pub fn run_for(&mut self, span: Micros) {
         self.run_until(self.now + span);
     }
@@ -208,7 +206,6 @@ impl<M: Machine> Sim<M> {
         self.act(node, |_, _, out| out.push(Effect::Publish { topic, message, bytes }));
     }
 
-    /// The time.
     pub fn now(&self) -> Micros {
         self.now
     }
@@ -218,32 +215,27 @@ impl<M: Machine> Sim<M> {
         self.machines[node as usize].as_ref()
     }
 
-    /// The paths, to make them worse or better.
     pub fn network_mut(&mut self) -> &mut Network {
         &mut self.network
     }
 
-    /// The paths.
     pub fn network(&self) -> &Network {
         &self.network
     }
 
-    /// The gossip.
     pub fn overlay(&self) -> &Overlay {
         &self.overlay
     }
 
-    /// The account.
     pub fn traffic(&self) -> &Traffic {
         &self.traffic
     }
 
-    /// The account, to begin it anew.
     pub fn traffic_mut(&mut self) -> &mut Traffic {
         &mut self.traffic
     }
 
-    /// One number for all that has happened, in order: two runs with the same one were the same run.
+    /// A hash of all events in order, which identifies the run.
     pub fn trace(&self) -> u64 {
         self.trace
     }
@@ -376,7 +368,7 @@ impl<M: Machine> Sim<M> {
         });
     }
 
-    /// Lets go of what is too old to be told of, and of what was so before and is now under way no more.
+    /// Drops messages that are too old to advertise, once no copy is in flight.
     fn forget_old(&mut self) {
         let before = self.now.saturating_sub(self.overlay.settings().history);
         for topic in 0..self.overlay.topics() {
@@ -475,7 +467,7 @@ impl<M: Machine> Sim<M> {
         }
     }
 
-    /// The answer of a host on which nobody listens.
+    /// Sends a connection refusal.
     fn refuse(&mut self, by: Node, requester: Node) {
         if let Some(delay) = self.network.stream(by, requester, &mut self.rng) {
             let at = self.now + delay;
@@ -483,7 +475,7 @@ impl<M: Machine> Sim<M> {
         }
     }
 
-    /// Every event is meant for the life its receiver has when it is posted.
+    /// Queues an event for its receiver's current incarnation.
     fn post(&mut self, event: Event) {
         let life = self.nodes[event.to as usize].life;
         self.queue.push(Event { life, ..event });

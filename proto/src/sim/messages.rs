@@ -1,10 +1,10 @@
-//! Messages on their way: each is kept once, however many copies of it travel.
+//! Messages in flight. Each is stored once, however many copies travel.
 
 use std::rc::Rc;
 
 use super::{Micros, Topic};
 
-/// Names a parcel; used again when the parcel is gone.
+/// An id is reused after its message is freed.
 pub(super) type MessageId = u32;
 
 pub(super) struct Messages<T>(Vec<Envelope<T>>, Vec<MessageId>);
@@ -15,12 +15,12 @@ pub(super) struct Envelope<T> {
     pub bytes: u32,
     /// When it was published.
     pub at: Micros,
-    /// Copies and questions under way that name it.
+    /// Copies and requests in flight that refer to it.
     in_flight: u32,
-    /// Which subscribers of its topic have seen it, one bit each: what every one of them would keep in a cache of
-    /// its own, laid out by message. A node only ever looks at its own bit, but for the IHAVE of another.
+    /// One bit per subscriber that has seen the message, modelling their seen caches. A node reads only its own bit,
+    /// except to model another's IHAVE.
     seen: Vec<u64>,
-    /// Held by its topic, for those who ask later.
+    /// The topic that retains it for later requests.
     topic: Option<Topic>,
 }
 
@@ -63,7 +63,7 @@ impl<T> Messages<T> {
         self.free_if_unused(id);
     }
 
-    /// Frees a message that nothing under way names and no topic holds.
+    /// Frees a message that is neither in flight nor retained by a topic.
     pub fn free_if_unused(&mut self, id: MessageId) {
         let envelope = &mut self.0[id as usize];
         if envelope.in_flight == 0 && envelope.topic.is_none() && envelope.body.take().is_some() {
@@ -71,8 +71,8 @@ impl<T> Messages<T> {
         }
     }
 
-    /// Its topic holds it no more; true if it is gone. While copies are under way it stays, or they would be taken
-    /// for new.
+    /// Releases the topic's hold, and returns whether the message was freed. It stays while copies are in flight, or
+    /// they would seem new.
     pub fn let_go(&mut self, id: MessageId) -> bool {
         let envelope = &mut self.0[id as usize];
         if envelope.in_flight == 0 {

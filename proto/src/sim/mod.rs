@@ -1,10 +1,8 @@
 //! A discrete-event mesh: thousands of nodes, one thread, one seed, and no clock but its own.
 //!
-//! [`Sim`] runs one [`Machine`] per node. A machine is pure: it is given an [`Input`] and the simulated time,
-//! and gives back [`Effect`]s. What lies between the machines is modelled here: the way between two places
-//! ([`World`]), loss, cuts and delay ([`Network`]), and the gossip overlay ([`Overlay`]). All chance is drawn
-//! from one seeded generator in the order of events, so one seed is one run, to the last event; [`Sim::trace`]
-//! says so in one number.
+//! [`Sim`] runs one pure [`Machine`] per node, which turns an [`Input`] and the simulated time into [`Effect`]s. It
+//! models distance ([`World`]), loss, partitions and delay ([`Network`]), and gossip ([`Overlay`]). All randomness
+//! comes from one seeded generator in event order, so a seed reproduces a run exactly, as [`Sim::trace`] shows.
 //!
 //! ```text
 //!   Machine ── Effect::Send ─────▶ Network ───────────────▶ Input::Direct   (or Input::Refused)
@@ -12,7 +10,7 @@
 //!      └────── Effect::Timer ────▶ queue ─────────────────▶ Input::Timer
 //! ```
 //!
-//! What is absent on purpose: bandwidth and CPU. A message costs bytes in [`Traffic`], not time.
+//! Bandwidth and CPU are not modelled. A message's size is counted in [`Traffic`] but takes no time.
 
 mod engine;
 pub mod membership;
@@ -46,35 +44,28 @@ pub type Node = u32;
 /// A gossip topic, as [`Sim::topic`] gave it out.
 pub type Topic = u16;
 
-/// What runs in a node.
+/// A simulated node's state machine.
 pub trait Machine {
-    /// What these machines say to each other. It is shared, never copied, however many nodes receive it.
+    /// The message type. Receivers share one allocation.
     type Message;
 
     /// Turns one input into effects. `out` is empty when it is called.
     fn handle(&mut self, input: Input<Self::Message>, now: Micros, out: &mut Vec<Effect<Self::Message>>);
 }
 
-/// What happens to a machine.
 #[derive(Debug)]
 pub enum Input<M> {
     /// It was started, for the first time or again.
     Start,
-    /// A node spoke to it over the link.
-    Direct {
-        /// Who spoke.
-        from: Node,
-        /// What was said.
-        message: Rc<M>,
-    },
+    /// A message arrived over the link.
+    Direct { from: Node, message: Rc<M> },
     /// A message of a topic it subscribes to is seen here for the first time.
     Gossip {
-        /// The topic.
         topic: Topic,
-        /// The message; who wrote it is for the message to say.
+        /// The message, which must identify its own author.
         message: Rc<M>,
     },
-    /// What was sent over the link came to a host where nobody listens: a connection refused.
+    /// A link connection was refused.
     Refused {
         /// The node that is not there.
         by: Node,
@@ -86,23 +77,19 @@ pub enum Input<M> {
     },
 }
 
-/// What a machine wants done.
 #[derive(Debug)]
 pub enum Effect<M> {
-    /// Say something to one node over the link. The link retransmits: loss delays it, only a cut loses it.
+    /// Send to one node over the link. The link retransmits, so loss delays a message and only a partition drops it.
     Send {
-        /// To whom.
         to: Node,
-        /// What.
         message: Rc<M>,
         /// Its encoded length.
         bytes: u32,
     },
-    /// Say something to all subscribers of a topic. The machine itself does not hear it.
+    /// Publish to a topic's other subscribers.
     Publish {
         /// The topic; the node must subscribe to it.
         topic: Topic,
-        /// What.
         message: Rc<M>,
         /// Its encoded length.
         bytes: u32,
@@ -111,7 +98,7 @@ pub enum Effect<M> {
     Timer {
         /// In how many microseconds.
         after: Micros,
-        /// Comes back with it.
+        /// Returned in [`Input::Timer`].
         token: u32,
     },
 }

@@ -1,4 +1,4 @@
-//! What becomes of a message on its way: how long it takes, whether it is lost, doubled, or cut off.
+//! The network model: delay, loss, duplication and partitions.
 
 use super::{Micros, Node, Rng, World};
 
@@ -9,11 +9,11 @@ pub struct NetworkSettings {
     pub loss_ppm: u32,
     /// Messages that come twice, per million.
     pub double_ppm: u32,
-    /// The way takes up to this much longer than usual, in percent: messages overtake each other.
+    /// The maximum extra delay, in percent. It reorders messages.
     pub jitter_percent: u32,
-    /// Messages that wait in some queue on the way, up to once more the usual time and 5 ms; per million.
+    /// Messages per million that are queued, for up to the usual delay plus 5 ms.
     pub queued_ppm: u32,
-    /// How long the link waits before it sends again what was lost, at first (TCP: 200 ms); it doubles each time.
+    /// The link's initial retransmission timeout (TCP: 200 ms). It doubles each time.
     pub retransmit: Micros,
 }
 
@@ -53,13 +53,11 @@ pub(super) type Arrivals = [Option<Micros>; 2];
 const ATTEMPTS_MAX: u32 = 6;
 
 impl Network {
-    /// A whole network.
     pub fn new(world: World, settings: NetworkSettings) -> Self {
         let nodes = world.sites().len();
         Self { settings, world, lossy_ppm: vec![0; nodes], any_lossy: false, cuts: Vec::new(), next_cut: 0 }
     }
 
-    /// The places it joins.
     pub fn world(&self) -> &World {
         &self.world
     }
@@ -69,13 +67,13 @@ impl Network {
         self.settings.loss_ppm = loss_ppm;
     }
 
-    /// Changes what is lost besides on every path to and from one node.
+    /// Sets the extra loss on all paths to and from a node.
     pub fn lose_at(&mut self, node: Node, loss_ppm: u32) {
         self.lossy_ppm[node as usize] = loss_ppm;
         self.any_lossy = self.lossy_ppm.iter().any(|ppm| *ppm > 0);
     }
 
-    /// Nothing goes from these to those any more, though it may come back: a one-way cut.
+    /// Blocks traffic from `from` to `to`, in that direction only.
     pub fn cut_one_way(&mut self, from: &[Node], to: &[Node]) -> CutId {
         let set = |nodes: &[Node]| {
             let mut set = vec![false; self.lossy_ppm.len()];
@@ -88,12 +86,12 @@ impl Network {
         CutId(self.next_cut - 1)
     }
 
-    /// Nothing goes between these and those any more. Others still reach both: cuts are not transitive.
+    /// Blocks traffic between two sets. Other nodes still reach both.
     pub fn cut(&mut self, these: &[Node], those: &[Node]) -> [CutId; 2] {
         [self.cut_one_way(these, those), self.cut_one_way(those, these)]
     }
 
-    /// Nothing goes between these and all others any more.
+    /// Partitions these nodes from all others.
     pub fn part(&mut self, these: &[Node]) -> [CutId; 2] {
         let others: Vec<Node> =
             (0..self.lossy_ppm.len() as Node).filter(|node| !these.contains(node)).collect();
@@ -105,7 +103,7 @@ impl Network {
         self.cuts.retain(|other| other.id != cut.0);
     }
 
-    /// What becomes of one packet.
+    /// Returns a packet's arrivals.
     pub(super) fn packet(&self, from: Node, to: Node, rng: &mut Rng) -> Arrivals {
         if self.is_cut(from, to) || self.is_lost(from, to, rng) {
             return [None, None];
@@ -115,7 +113,7 @@ impl Network {
         [first, again]
     }
 
-    /// When something said over the link arrives: what is lost is sent again, later and later.
+    /// Returns when a link message arrives, including retransmissions with backoff.
     pub(super) fn stream(&self, from: Node, to: Node, rng: &mut Rng) -> Option<Micros> {
         if self.is_cut(from, to) {
             return None;

@@ -1,10 +1,9 @@
 //! How gossip spreads: a model of gossipsub v1.1, one mesh of neighbours per topic.
 //!
-//! A subscriber keeps `degree` neighbours (at most `degree_max`) among the nodes it is connected to. What it sees
-//! for the first time it passes on to all of them but the one it came from. At each heartbeat it *breathes*: it
-//! gives up neighbours it has not heard for `idle`, takes others in their place (GRAFT; the other may refuse
-//! with PRUNE), tells its neighbours that it is there, and tells some non-neighbours what it has (IHAVE), who ask for
-//! what they miss (IWANT). Everything goes through the same network as all else, and is lost as all else.
+//! A subscriber keeps `degree` mesh neighbours (at most `degree_max`), and forwards each new message to all but its
+//! sender. At each heartbeat it replaces neighbours silent for `idle` (GRAFT, which PRUNE may refuse), sends
+//! keep-alives, and sends IHAVE to some non-neighbours, which reply with IWANT. Control messages suffer the same loss
+//! as others.
 //!
 //! Not modelled: peer scores, IDONTWANT (so copies of messages above 1 kB are counted high), and the back-off
 //! after a PRUNE (a random other node is asked instead).
@@ -22,23 +21,22 @@ pub struct OverlaySettings {
     pub degree_min: usize,
     /// At this many it refuses more.
     pub degree_max: usize,
-    /// Non-neighbours that are told at each breath what a node has.
+    /// Non-neighbours that get an IHAVE at each heartbeat.
     pub lazy: usize,
-    /// Between two breaths.
     pub heartbeat: Micros,
     /// A neighbour that is silent for so long is given up: QUIC's idle timeout in libp2p.
     pub idle: Micros,
-    /// For so long what was seen is told to others, and remembered.
+    /// How long seen messages are remembered and advertised.
     pub history: Micros,
     /// Connections of each node outside its PoP.
     pub others: usize,
-    /// What a node says itself goes to all its connections that subscribe, not to its neighbours only.
+    /// Flood publishing: a node's own messages go to all subscribed connections.
     pub flood: bool,
     /// Bytes around a message: author, sequence number, topic, signature and key in protobuf, QUIC, UDP, IP.
     pub frame_bytes: u32,
-    /// Bytes of a control message (GRAFT, PRUNE, a sign of life) with what is around it.
+    /// Bytes of a control message (GRAFT, PRUNE, keep-alive), with framing.
     pub control_bytes: u32,
-    /// Bytes of a message's name in IHAVE and IWANT.
+    /// Bytes of a message id in IHAVE and IWANT.
     pub name_bytes: u32,
 }
 
@@ -61,7 +59,7 @@ impl Default for OverlaySettings {
     }
 }
 
-/// A word between neighbours, without content of its own.
+/// A control message between neighbours.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Control {
     Here,
@@ -80,12 +78,12 @@ pub struct Overlay {
 
 struct Subscribers {
     count: usize,
-    /// The number of each subscriber, from node `first` on; [`NONE`] where a node is none.
+    /// Each node's subscriber index, starting at node `first`; [`NONE`] for non-subscribers.
     numbers: Vec<u32>,
     first: Node,
-    /// What was published lately, oldest first.
+    /// Recently published messages, oldest first.
     recent: VecDeque<MessageId>,
-    /// What is no longer told of, but still under way.
+    /// Messages no longer advertised but still in flight.
     lingering: Vec<MessageId>,
 }
 
@@ -96,11 +94,11 @@ const NONE: u32 = u32::MAX;
 pub(super) struct Subscription {
     pub topic: Topic,
     mesh: Neighbours,
-    /// Whom it gave up, and until when it does not try them again.
+    /// Dropped neighbours and the end of their backoff.
     silent: Vec<(Node, Micros)>,
 }
 
-/// Up to [`DEGREE_MAX`] nodes, side by side: passing on is what a simulation does most.
+/// Up to [`DEGREE_MAX`] nodes, stored inline because forwarding is the hot path.
 #[derive(Clone, Copy, Default)]
 struct Neighbours {
     count: usize,
@@ -139,7 +137,6 @@ impl Overlay {
         topic
     }
 
-    /// The settings it keeps to.
     pub fn settings(&self) -> &OverlaySettings {
         &self.settings
     }
@@ -176,7 +173,7 @@ impl Overlay {
         topic.recent.iter().chain(&topic.lingering).copied()
     }
 
-    /// What was published lately, and what is older but still under way.
+    /// Returns the recent messages, and the older ones still in flight.
     pub(super) fn messages_of(&mut self, topic: Topic) -> (&mut VecDeque<MessageId>, &mut Vec<MessageId>) {
         let topic = &mut self.topics[topic as usize];
         (&mut topic.recent, &mut topic.lingering)
@@ -202,7 +199,7 @@ impl Overlay {
         }
     }
 
-    /// What a node says to others at each breath. Others are asked only while they seem `connected`.
+    /// Produces a node's heartbeat control messages. It grafts only nodes that seem `connected`.
     pub(super) fn on_heartbeat(
         &mut self,
         node: Node,
@@ -244,7 +241,7 @@ impl Overlay {
         payload
     }
 
-    /// A node hears a control message; the answer, if there is one.
+    /// Handles a control message and returns any reply.
     pub(super) fn on_message(
         &mut self,
         to: Node,
@@ -291,7 +288,7 @@ impl Neighbours {
         (self.nodes[at], self.heard[at]) = (self.nodes[self.count], self.heard[self.count]);
     }
 
-    /// Takes out those that were not heard since then.
+    /// Removes the neighbours not heard from after `since`.
     fn take_silent(&mut self, since: Micros) -> Vec<Node> {
         let mut silent = Vec::new();
         for at in (0..self.count).rev() {

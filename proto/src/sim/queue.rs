@@ -1,15 +1,14 @@
-//! What is to happen, in order of time; what was put in first comes first among equals.
+//! The event queue, ordered by time and then by insertion.
 //!
-//! A calendar: a wheel of buckets, each a short span of time, covers the near future; a heap holds what lies
-//! beyond. A bucket is sorted when its time comes, by a sort that keeps equals in the order they were put in.
-//! What moves from the heap into a bucket moves at the moment the wheel reaches that far, before anything can be
-//! put into that bucket directly, so it keeps its place too.
+//! A calendar queue: a wheel of short buckets covers the near future, and a heap holds the rest. A bucket is stably
+//! sorted when due. Events move from the heap as soon as the wheel covers their time, before any direct insertion,
+//! which preserves their order.
 
 use std::{cmp::Reverse, collections::BinaryHeap};
 
 use super::Micros;
 
-/// A bucket spans 2^7 = 128 microseconds: below the shortest way between two nodes.
+/// A bucket spans 2^7 = 128 microseconds, less than the shortest delay between nodes.
 const BUCKET_BITS: u32 = 7;
 /// The wheel reaches 2.1 seconds ahead: deliveries and most timers.
 const BUCKETS: u64 = 1 << 14;
@@ -24,7 +23,7 @@ pub(super) struct Queue<E> {
     /// The bucket being emptied, sorted, and how much of it is done.
     today: Vec<E>,
     done: usize,
-    /// Its number since time began.
+    /// The current bucket's absolute number.
     day: u64,
     overflow: BinaryHeap<Reverse<Overflow<E>>>,
     overflow_seq: u64,
@@ -165,7 +164,7 @@ mod tests {
         }
     }
 
-    /// The queue is held against the plainest one there is: a list, searched for its least (time, seq).
+    /// Compares the queue with a list searched for its least (time, seq).
     #[test]
     fn it_gives_out_by_time_and_then_by_order_of_arrival() {
         for seed in 0..20 {

@@ -1,11 +1,10 @@
-//! The one source of chance: a seed and what follows from it.
+//! The simulation's only source of randomness.
 
 /// A seeded generator (xoshiro256++, its state filled by splitmix64), the same on every platform.
 #[derive(Clone, Debug)]
 pub struct Rng([u64; 4]);
 
 impl Rng {
-    /// The generator of this seed.
     pub fn new(seed: u64) -> Self {
         let mut mix = seed;
         Self(std::array::from_fn(|_| {

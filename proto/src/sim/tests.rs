@@ -1,4 +1,4 @@
-//! The engine, by machines that only note what happens to them.
+//! Tests the engine with machines that record their inputs.
 
 use super::*;
 

@@ -1,10 +1,10 @@
-//! What it costs: messages and bytes, per node and second.
+//! Message and byte counts per node and second.
 
 use super::{Micros, Node};
 
 const SECOND: Micros = 1_000_000;
 
-/// What went through one node in one second.
+/// One node's traffic in one second.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PerSecond {
     /// Messages it sent: each copy to each neighbour is one.
@@ -20,20 +20,14 @@ pub struct PerSecond {
 /// The mean and the tail of some figures.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Distribution {
-    /// How many figures.
     pub count: usize,
-    /// Their mean.
     pub mean: f64,
-    /// Half are not above.
     pub p50: u64,
-    /// All but one in a hundred are not above.
     pub p99: u64,
-    /// The greatest.
     pub max: u64,
 }
 
 impl Distribution {
-    /// Of these figures.
     pub fn of(mut figures: Vec<u64>) -> Self {
         figures.sort_unstable();
         let Some(max) = figures.last().copied() else { return Self::default() };
@@ -43,7 +37,7 @@ impl Distribution {
     }
 }
 
-/// The account of all nodes, second by second.
+/// The traffic of all nodes, by second.
 #[derive(Clone, Debug)]
 pub struct Traffic {
     now: Vec<PerSecond>,
@@ -85,7 +79,7 @@ impl Traffic {
         account.bytes_in += bytes;
     }
 
-    /// Forgets what was counted: the account begins anew, for what follows.
+    /// Resets the counts.
     pub fn clear(&mut self) {
         self.samples.clear();
         self.gossip_first = 0;
@@ -97,7 +91,7 @@ impl Traffic {
         Distribution::of(self.samples.iter().map(|sample| u64::from(figure(sample))).collect())
     }
 
-    /// How often a node is told by gossip what it knows already, for each time it is told something new.
+    /// Duplicate gossip messages received per new one.
     pub fn copies(&self) -> f64 {
         self.gossip_all as f64 / self.gossip_first.max(1) as f64
     }

@@ -1,4 +1,4 @@
-//! Where nodes stand, and how far apart that is.
+//! Node locations and the delays between them.
 
 use super::{Micros, Node, Rng};
 
@@ -25,10 +25,10 @@ const IN_POP: Micros = 200;
 /// One way between PoPs of one region.
 const IN_REGION: Micros = 5_000;
 
-/// Where a node stands.
+/// A node's location.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Site {
-    /// Its region: a place in [`REGIONS`].
+    /// An index into [`REGIONS`].
     pub region: u8,
     /// Its PoP, numbered through the whole world.
     pub pop: u16,
@@ -51,28 +51,24 @@ impl World {
         Self { sites: (0..nodes).map(site).collect() }
     }
 
-    /// Where every node stands.
     pub fn sites(&self) -> &[Site] {
         &self.sites
     }
 
-    /// The nodes of a PoP.
     pub fn pop(&self, pop: u16) -> Vec<Node> {
         self.nodes(|site| site.pop == pop)
     }
 
-    /// The nodes of a region.
     pub fn region(&self, region: u8) -> Vec<Node> {
         self.nodes(|site| site.region == region)
     }
 
-    /// The nodes at such sites.
+    /// Returns the nodes whose site matches.
     pub fn nodes(&self, wanted: impl Fn(&Site) -> bool) -> Vec<Node> {
         let nodes = self.sites.iter().enumerate().filter(|(_, site)| wanted(site));
         nodes.map(|(node, _)| node as Node).collect()
     }
 
-    /// How many PoPs there are.
     pub fn pops(&self) -> u16 {
         self.sites.last().map_or(0, |site| site.pop + 1)
     }

@@ -1,4 +1,4 @@
-//! Tickets: who is let in, and who is told why not.
+//! Ticket admission and its errors.
 
 use super::*;
 
@@ -185,7 +185,7 @@ fn garbage_is_no_ticket() {
         text.replacen(' ', "", 1),
         format!("{TICKET_WORD} zz"),
         format!("{TICKET_WORD} é0"),
-        // The length of the name says 2^64 - 1: nothing of that size may be made room for.
+        // A declared name length of 2^64 - 1 must not be allocated.
         format!("{TICKET_WORD} {}fdffffffffffffffff", "00".repeat(32)),
         long,
     ];

@@ -1,4 +1,4 @@
-//! What a PoP says of a prefix to its routers.
+//! BGP attributes of announced prefixes.
 
 use core::{fmt, str::FromStr};
 
@@ -16,7 +16,7 @@ pub struct Community(pub u16, pub u16);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LargeCommunity(pub u32, pub u32, pub u32);
 
-/// A text that is no community.
+/// An invalid community string.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a community: write numbers separated by colons, such as 65535:0")]
 pub struct CommunityError(String);
@@ -33,20 +33,20 @@ pub enum Origin {
     Igp,
     /// By EGP.
     Egp,
-    /// In another way.
+    /// Learned by other means.
     Incomplete,
 }
 
 /// The attributes of an announced prefix.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 pub struct Attributes {
-    /// Where it comes from.
+    /// The ORIGIN attribute.
     pub origin: Origin,
-    /// How often the own AS is put before the path, beyond the once that BGP itself does.
+    /// Extra copies of the local AS in the path, beyond the one that BGP adds.
     pub prepends: u8,
-    /// Within the own AS the greater is preferred.
+    /// The local preference. Higher wins within the AS.
     pub local_preference: u32,
-    /// Among routes of one neighbour AS the lesser is preferred.
+    /// The MED. Lower wins among routes from one neighbour AS.
     pub med: u32,
     /// In ascending order, each once.
     #[schemars(with = "Vec<[u16; 2]>")]
@@ -64,12 +64,12 @@ pub struct Advert {
     pub prefix: Prefix,
     /// Its attributes; none when it is withdrawn.
     pub attributes: Option<Attributes>,
-    /// Why it is so, for people.
+    /// A human-readable reason.
     pub reason: String,
 }
 
 impl Advert {
-    /// Whether routers are told the same: the reason is for people, and changes with every number in it.
+    /// Compares the routes, ignoring the reason, which changes with every number in it.
     pub fn is_same_route(&self, other: &Self) -> bool {
         self.prefix == other.prefix && self.attributes == other.attributes
     }

@@ -1,4 +1,4 @@
-//! BGP's decision: which of several routes to one prefix a router takes.
+//! BGP best path selection.
 
 use std::collections::BTreeMap;
 
@@ -17,11 +17,11 @@ pub struct Route {
     pub med: Option<u32>,
     /// Whether it was learned from another AS.
     pub is_external: bool,
-    /// The cost of the way to the next hop inside the AS, such as its latency; the lesser is preferred.
+    /// The IGP cost to the next hop, such as latency. Lower wins.
     pub igp_cost: u32,
-    /// The BGP identifier of who told of it; the lesser is preferred.
+    /// The advertiser's BGP identifier. Lower wins.
     pub router_id: u32,
-    /// The address of who told of it, as a number; the lesser is preferred.
+    /// The advertiser's address, as a number. Lower wins.
     pub peer: u128,
 }
 
@@ -47,7 +47,7 @@ impl Route {
     }
 }
 
-/// The place of the best route (RFC 4271 section 9.1.2.2, after the local preference of section 9.1.1).
+/// Returns the index of the best route (RFC 4271 section 9.1.2.2, after the local preference of section 9.1.1).
 ///
 /// Each step strikes out all routes that another one beats, as the RFC has it, so that the order of the routes
 /// decides nothing: comparing by pairs would, since the MEDs of different neighbours do not compare. Of two
@@ -188,7 +188,7 @@ mod tests {
             routes in proptest::collection::vec(some_route(), 1..8),
             turn in 0..8_usize,
         ) {
-            // Peers are never the same, so there is always one best.
+            // Distinct peers guarantee a unique best route.
             let mut routes = routes;
             routes.iter_mut().enumerate().for_each(|(at, route)| route.peer = at as u128);
             let winner = routes[best(&routes).expect("there are routes")].clone();

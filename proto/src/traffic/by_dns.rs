@@ -1,13 +1,12 @@
-//! What a node sees that announces no prefix: DNS alone sends clients to its PoP.
+//! Policy inputs for DNS-only steering, where no prefix is announced.
 //!
-//! Where there are prefixes, clients go from one who announces to another. Without any they go to whom DNS may answer
-//! with: here those count as announced, so that all else is decided alike.
+//! Nodes and PoPs that DNS may answer with count as announced, so the rest of the policy works unchanged.
 
 use std::collections::BTreeMap;
 
 use super::{Inputs, NodeId, NodeReport, PopName, PopReport, Settings};
 
-/// The reports of a scene, by whom DNS may answer with.
+/// Reports in which eligibility for DNS answers counts as being announced.
 pub(super) struct ByDns {
     nodes: BTreeMap<NodeId, NodeReport>,
     pop: PopReport,
@@ -15,9 +14,9 @@ pub(super) struct ByDns {
 }
 
 impl ByDns {
-    /// Of what the PoP `me` sees.
+    /// Converts the inputs of the PoP `me`.
     pub fn new(inputs: &Inputs<'_>, me: &PopName, settings: &Settings) -> Self {
-        // Who is not told where DNS sends clients takes it that they are sent anywhere.
+        // Without configured DNS addresses, assume that every PoP is eligible.
         let is_answer = |pop| settings.places.is_empty() || settings.places.contains_key(pop);
         let of_pop = |name, report: &PopReport| PopReport { is_announced: is_answer(name), ..report.clone() };
         let of_node = |node: &NodeReport| NodeReport { is_announced: true, ..node.clone() };
@@ -28,7 +27,7 @@ impl ByDns {
         }
     }
 
-    /// The scene with these.
+    /// Returns `inputs` with the converted reports.
     pub fn inputs<'a>(&'a self, inputs: &Inputs<'a>) -> Inputs<'a> {
         Inputs { nodes: &self.nodes, pop: &self.pop, pops: &self.pops, ..*inputs }
     }

@@ -1,4 +1,4 @@
-//! What was decided, as attributes and words.
+//! Turns decisions into route attributes and reasons.
 
 use super::{
     Advert, Attributes, Community, Decision, DrainState, DrainStep, NodeId, PREPENDS_MAX, Prefix,
@@ -30,7 +30,7 @@ impl TrafficPolicy {
         }
     }
 
-    /// What this node, if it decides for the PoP, cannot do for it, and why.
+    /// Explains blocked actions, if this node decides for the PoP.
     fn notes_of_pop(&self) -> Vec<String> {
         let mut notes: Vec<String> = self.load_note.iter().cloned().collect();
         for (at, drain) in self.drains.iter().enumerate() {
@@ -85,7 +85,7 @@ impl TrafficPolicy {
         Advert { prefix, attributes: Some(attributes), reason: words.join("; ") }
     }
 
-    /// Sets what the levels of a prefix's slices ask for.
+    /// Applies the shed levels of a prefix's slices to its attributes.
     fn shed(&self, prefix: usize, attributes: &mut Attributes, words: &mut Vec<String>) {
         let width = self.settings.slices_of_prefix();
         let slices = &self.shedding.slices[prefix * width..(prefix + 1) * width];
@@ -110,7 +110,7 @@ impl TrafficPolicy {
     }
 }
 
-/// The one at this place, or the last.
+/// Returns the element at `at`, or the last one.
 fn nth<T: Copy>(list: &[T], at: usize) -> Option<T> {
     list.get(at).or(list.last()).copied()
 }

@@ -1,11 +1,11 @@
-//! Changes of mind cost (after RFC 2439 section 2.2).
+//! Flap damping (after RFC 2439 section 2.2).
 
 use super::settings::Damping;
 
-/// The penalty of one change of mind.
+/// The penalty for one flap.
 const FLAP: u32 = 1_000;
 
-/// A penalty that time halves. Beyond a bound it suppresses, until it has fallen well below.
+/// A decaying penalty, with separate suppress and reuse thresholds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct FlapDamping {
     penalty: u32,
@@ -14,14 +14,14 @@ pub(super) struct FlapDamping {
 }
 
 impl FlapDamping {
-    /// Another change of mind.
+    /// Records a flap.
     pub fn flap(&mut self, settings: &Damping, now: u64) {
         self.penalty = self.penalty(settings, now).saturating_add(FLAP).min(settings.ceiling);
         self.at_ms = now;
         self.is_suppressed |= self.penalty >= settings.suppress;
     }
 
-    /// Whether nothing is to be taken back now.
+    /// Whether restoring is suppressed.
     pub fn is_suppressed(&mut self, settings: &Damping, now: u64) -> bool {
         self.is_suppressed &= self.penalty(settings, now) >= settings.reuse;
         self.is_suppressed
@@ -32,7 +32,7 @@ impl FlapDamping {
     }
 }
 
-/// What is left of an amount that halves every `half_life_ms`; between two halvings it falls in a line.
+/// Decays an amount by half every `half_life_ms`, interpolating linearly.
 pub(super) fn halved(amount: u64, after_ms: u64, half_life_ms: u64) -> u64 {
     let half_life_ms = half_life_ms.max(1);
     let (halvings, rest_ms) = (after_ms / half_life_ms, after_ms % half_life_ms);

@@ -1,4 +1,4 @@
-//! A drain: first told, then asked for, then pressed, then done.
+//! The steps of a drain: notify peers, signal graceful shutdown, prepend, withdraw.
 //!
 //! ```text
 //!       TOLD_MS       room         step_ms, traffic left       quiet, or the limit is over
@@ -7,30 +7,30 @@
 //!                                                └◄──────────────────────────────────┘ nobody as fit does any more
 //! ```
 //!
-//! It waits until the others were told that it is wanted: those that want the same room at the same time see it, and
-//! all but one of them wait.
+//! A drain starts only after peers have been notified. Concurrent drains that need the same headroom then see each
+//! other, and all but one wait.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Drain, DrainSettings, Fitness, NodeReport, Round, Settings};
 
-/// By then all have heard what was told: a summary goes out every second, and gossip takes the rest.
+/// Time for news to reach all nodes: one summary interval plus gossip delay.
 pub(super) const TOLD_MS: u64 = 3_000;
 
 /// How far a drain has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DrainStep {
-    /// None is wanted.
+    /// No drain is requested.
     #[default]
     Off,
-    /// The others are told first.
+    /// Peers are being notified.
     Told,
-    /// The neighbours have no room yet.
+    /// The drain waits for spare capacity at the neighbours.
     Waiting,
     /// The graceful shutdown community (RFC 8326) is set, and the local preference is 0.
     Asked,
-    /// And so often it is prepended.
+    /// The route is also prepended this many times.
     Pressed(u8),
     /// The route is gone.
     Withdrawn,
@@ -40,7 +40,7 @@ pub enum DrainStep {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct DrainState {
     pub stage: DrainStep,
-    /// What holds it up; empty when nothing does.
+    /// Why the drain is blocked; empty if it is not.
     pub held: String,
     since_ms: u64,
     began_ms: u64,
@@ -52,9 +52,9 @@ pub(super) struct DrainInputs<'a> {
     pub settings: &'a Settings,
     /// No traffic is left.
     pub is_quiet: bool,
-    /// Somebody fitter announces the prefix, or why it may not be withdrawn.
+    /// Whether a healthier announcer exists, or why the prefix may not be withdrawn.
     pub may_go: Result<(), &'static str>,
-    /// Somebody as fit announces it, or why it must not stay withdrawn.
+    /// Whether an equally healthy announcer exists, or why the prefix must return.
     pub may_stay_away: Result<(), &'static str>,
     pub now: u64,
 }
@@ -67,13 +67,13 @@ impl DrainStep {
 }
 
 impl<'a> DrainInputs<'a> {
-    /// For who is this fit, and has traffic left; `fitter` says whether somebody fitter than that announces.
+    /// `fitter` tells whether an announcer healthier than a given level exists.
     pub fn new(
         turn: Round<'a>,
         fitness: Fitness,
         fitter: impl Fn(Fitness) -> Result<&'static str, &'static str>,
     ) -> Self {
-        // Where DNS alone sends clients nothing is withdrawn: it answers with somebody in any case.
+        // DNS-only steering withdraws nothing, and always has some answer.
         let may = |than| if turn.settings.prefixes().is_empty() { Ok(()) } else { fitter(than).map(drop) };
         Self {
             settings: turn.settings,
@@ -85,7 +85,7 @@ impl<'a> DrainInputs<'a> {
     }
 }
 
-/// Whether no more clients ask these nodes, all together, than where traffic counts as gone.
+/// Whether these nodes' combined client traffic is within the quiet thresholds.
 pub(super) fn is_quiet<'a>(
     nodes: impl IntoIterator<Item = &'a NodeReport>,
     settings: &DrainSettings,
@@ -99,7 +99,7 @@ pub(super) fn is_quiet<'a>(
 }
 
 impl DrainState {
-    /// One step, if it is time. `room` is asked before traffic is pushed, and only then.
+    /// Advances one step if due. `room` is called only before traffic is moved.
     pub fn step(
         &mut self,
         wanted: Option<Drain>,
@@ -157,8 +157,7 @@ impl DrainState {
         }
     }
 
-    /// Takes over what another node of the PoP decided, but for what its own eyes or settings speak against. What
-    /// holds the other up, the other tells.
+    /// Adopts another node's drain step, unless local conditions or settings forbid it. That node reports any blocker.
     pub fn adopt(&mut self, stage: DrainStep, conditions: DrainInputs<'_>) {
         let (most, now) = (conditions.settings.pressed_most(), conditions.now);
         let may_go =
@@ -177,7 +176,7 @@ impl DrainState {
         held.clone_into(&mut self.held);
     }
 
-    /// In words; empty when none is wanted.
+    /// Describes the drain; empty if none is requested.
     pub fn describe(&self) -> String {
         let stage = match self.stage {
             DrainStep::Off => return String::new(),

@@ -1,16 +1,16 @@
-//! Whether the neighbours could carry it.
+//! Spare capacity at the failover PoPs.
 //!
 //! What a PoP sheds goes to its takers, each its part; a taker may be filled up to `failover_permille`. Several PoPs may
 //! want the same room, and all compute from the same reports who gets it:
 //!
-//! | who | gets |
+//! | PoP | gets |
 //! | --- | --- |
-//! | whose routes are gone, while its clients are still on their way | what they need, first |
-//! | who is overloaded, well or not, or whose drain has begun | a part as large as its claim among these claims |
-//! | who ails, or wants to be drained | what is left, the lower name first: all of it, or what there is for a drain |
+//! | withdrawn, with clients still moving | all it needs, first |
+//! | overloaded (at any health), or already draining | a share proportional to its claim |
+//! | degraded, or waiting to drain | the rest, in name order: its whole claim, or what is left for a drain |
 //!
-//! So no taker is filled beyond its bound by this model, whoever sheds at the same time, and of two for whom there is
-//! room for one, one goes. BGP does not ask for room: if one taker has none for its part, nothing is shed at all.
+//! In this model, concurrent shedding never overfills a failover PoP, and if only one of two PoPs fits, one proceeds.
+//! BGP ignores capacity, so nothing is shed if any failover PoP lacks room for its share.
 
 use std::collections::BTreeMap;
 
@@ -18,29 +18,29 @@ use super::{
     FailoverTarget, Fitness, Inputs, PopName, PopReport, inputs::FAILOVER_POPS_MAX, settings::LoadSettings,
 };
 
-/// The room at the takers of one PoP; it gets less with each [`Headroom::take`].
+/// The headroom at one PoP's failover PoPs. [`Headroom::take`] consumes it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Headroom<'a> {
     failover_pops: Vec<&'a FailoverTarget>,
     free: BTreeMap<&'a PopName, u64>,
-    /// Where there is no taker at all, DNS sends clients to another CDN.
+    /// DNS sends clients to another CDN if there is no failover PoP.
     has_fallback: bool,
 }
 
-/// A part of what a PoP carries: for clients of a provider, and how much.
+/// A part of a PoP's traffic: the provider and the amount.
 pub(super) type Part<'a> = (Option<&'a str>, u64);
 
-/// How much a PoP wants to be rid of, as all compute it from its report.
+/// The traffic that a PoP wants to move, computed from its report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Claim {
     None,
     /// Its routes are gone.
     Gone(u64),
-    /// As much as there is.
+    /// Takes as much as is available.
     Some(u64),
-    /// One after the other: as much as there is.
+    /// Waits its turn, then takes as much as is available.
     Queued(u64),
-    /// One after the other: all of it or nothing.
+    /// Waits its turn, then takes all or nothing.
     Whole(u64),
 }
 
@@ -68,7 +68,7 @@ impl Claim {
 }
 
 impl<'a> Headroom<'a> {
-    /// For the PoP `me`, whose claim this is.
+    /// Computes the headroom for the PoP `me` and its claim.
     pub fn new(
         me: &PopName,
         own: &'a PopReport,
@@ -133,12 +133,12 @@ impl<'a> Headroom<'a> {
         Self { failover_pops, free, has_fallback: false }
     }
 
-    /// With another CDN behind it, whose room nobody knows: it is asked when no PoP is left to take over.
+    /// Allows a fallback CDN of unknown capacity, used when no failover PoP is left.
     pub fn or_fallback(self, has_fallback: bool) -> Self {
         Self { has_fallback, ..self }
     }
 
-    /// Books all of these parts, or none and says who has no room.
+    /// Reserves all of these parts, or none. The error names the PoP without room.
     pub fn take(&mut self, parts: &[Part<'_>]) -> Result<(), String> {
         let mut free = self.free.clone();
         for (provider, amount) in parts.iter().filter(|(_, amount)| *amount > 0) {
@@ -170,7 +170,7 @@ impl<'a> Headroom<'a> {
         Ok(())
     }
 
-    /// Books as much of these parts as there is room for: they are on their way already.
+    /// Reserves as much as fits, for traffic that is already moving.
     pub fn reserve(&mut self, parts: &[Part<'_>]) {
         for part in parts {
             if self.take(std::slice::from_ref(part)).is_err() {
@@ -180,18 +180,18 @@ impl<'a> Headroom<'a> {
     }
 }
 
-/// Whether somebody else's clients may be sent there.
+/// Whether a PoP can accept other PoPs' clients.
 pub(super) fn takes(report: &PopReport) -> bool {
     report.fitness == Fitness::Healthy && !report.wants_drain && report.is_announced && report.nodes > 0
 }
 
-/// The PoPs that take over from this one and can.
+/// This PoP's available failover PoPs.
 pub(super) fn relief<'a>(inputs: &Inputs<'a>) -> impl Iterator<Item = &'a PopReport> {
     let (failover_pops, pops) = (&inputs.pop.failover_pops, inputs.pops);
     failover_pops.iter().filter_map(|failover| pops.get(&failover.pop)).filter(|report| takes(report))
 }
 
-/// The PoPs that take over from one, in an order that does not depend on how they are listed.
+/// A PoP's live failover PoPs, in canonical order.
 fn living<'a>(
     of: &'a PopReport,
     name: &PopName,
@@ -206,7 +206,7 @@ fn living<'a>(
     failover_pops
 }
 
-/// What each taker gets of this much.
+/// Splits an amount among the failover PoPs.
 fn parts_of<'a>(failover_pops: &[&'a FailoverTarget], amount: u64) -> BTreeMap<&'a PopName, u64> {
     let all: u64 = failover_pops.iter().map(|failover| u64::from(failover.share)).sum();
     let mut shares: BTreeMap<&PopName, u64> = BTreeMap::new();

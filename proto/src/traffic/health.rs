@@ -1,4 +1,4 @@
-//! Whether this node announces anything at all: its own health decides, and that somebody fitter is left.
+//! Decides whether this node announces at all, by its health and whether a healthier announcer remains.
 
 use super::{
     Fitness, Inputs, NodeId, NodeReport, PopName, PopReport, Round, Settings,
@@ -11,33 +11,32 @@ use super::{
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum State {
-    /// It was never well since it started.
+    /// The node has not been healthy since it started.
     #[default]
     Starting,
     Open,
     Closed,
 }
 
-/// A node's own say over its routes.
+/// A node's health-based announce state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NodeHealth {
     state: State,
     pub reason: String,
     unhealthy: Since,
     healthy: Since,
-    /// Those who took over from it are overloaded.
+    /// Since when those that took over its traffic have been overloaded.
     strained: Since,
-    /// When it opened because of that.
+    /// When it last re-announced for that reason.
     needed_ms: Option<u64>,
     damping: FlapDamping,
 }
 
-/// Who the gate is of.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NodeInputs<'a> {
     pub me: NodeId,
     pub pop: &'a PopName,
-    /// The mesh is known, and what the PoP decided.
+    /// The mesh and the PoP's decision are known.
     pub is_ready: bool,
 }
 
@@ -46,7 +45,7 @@ impl NodeHealth {
         self.state == State::Open
     }
 
-    /// Opens or closes. `room` says whether the other PoPs could carry this one's load.
+    /// Announces or withdraws. `room` tells whether other PoPs could carry this one's load.
     pub fn step(
         &mut self,
         turn: Round<'_>,
@@ -114,8 +113,8 @@ impl NodeHealth {
         }
     }
 
-    /// Whether it may go again after it was needed: not soon, and not while it was needed often. Who does not serve
-    /// is no help.
+    /// Whether a node that re-announced to relieve others may withdraw again. A delay and flap damping apply, unless it
+    /// has failed.
     fn is_spared(&mut self, fitness: Fitness, settings: &Settings, now: u64) -> Result<(), String> {
         let Some(at) = self.needed_ms.filter(|_| fitness > Fitness::Failed) else { return Ok(()) };
         let has_rested = now.saturating_sub(at) >= settings.load.restore_after_ms;
@@ -131,16 +130,16 @@ impl NodeHealth {
     }
 }
 
-/// So long a node is unwell before its route goes. Who still serves waits until the others have heard that it ails:
-/// those who would leave their load to the same neighbours see each other then.
+/// How long a node is unhealthy before it withdraws. A degraded node also waits for peers to learn of it, so that nodes
+/// relying on the same neighbours see each other.
 fn patience_ms(fitness: Fitness, settings: &Settings) -> u64 {
     if fitness == Fitness::Failed { settings.fail_after_ms } else { settings.fail_after_ms.max(TOLD_MS) }
 }
 
-/// Who announces and is fitter than this; or that nobody does.
+/// Finds a healthier announcer, or fails if there is none.
 ///
-/// Nobody goes but in favour of somebody strictly fitter who announces. So of all that announce, the fittest stay:
-/// as long as all see the same, a prefix is never withdrawn everywhere.
+/// A node withdraws only in favour of a strictly healthier announcer. If all views agree, a prefix is therefore never
+/// withdrawn everywhere.
 pub(super) fn fitter(
     inputs: &Inputs<'_>,
     pop: &PopName,
@@ -152,7 +151,7 @@ pub(super) fn fitter(
     fitter_pop(inputs, pop, than)
 }
 
-/// The same, of the other PoPs.
+/// Finds a healthier announcer among the other PoPs.
 pub(super) fn fitter_pop(
     inputs: &Inputs<'_>,
     pop: &PopName,
@@ -165,10 +164,10 @@ pub(super) fn fitter_pop(
     Err("nobody fitter announces the prefix")
 }
 
-/// Whether the rest could carry what this node carries: the other nodes of the PoP, if any is well, else the other
-/// PoPs. What a node that does not serve carries is lost anyway.
+/// Whether this node's load fits the PoP's other nodes, if any is healthy, or else the other PoPs. A failed node's load
+/// is lost anyway.
 ///
-/// Of nodes that leave at once the lower id goes first: it counts on those that leave after it, and not they on it.
+/// When nodes leave together, the lower id goes first. It may count on later ones, but they may not count on it.
 pub(super) fn carried(
     inputs: &Inputs<'_>,
     me: NodeId,
@@ -192,7 +191,7 @@ pub(super) fn carried(
     Err(format!("the other nodes of the PoP would be at {} % load", after / 10))
 }
 
-/// How loaded those are who carry what this node would.
+/// The load of the nodes or PoPs that took over this node's traffic.
 fn relief_permille(inputs: &Inputs<'_>) -> Option<u64> {
     let near = || inputs.nodes.values().filter(|node| node.is_announced && node.fitness > Fitness::Failed);
     if near().next().is_some() {
@@ -202,7 +201,7 @@ fn relief_permille(inputs: &Inputs<'_>) -> Option<u64> {
     (capacity > 0).then(|| permille(demand, capacity))
 }
 
-/// The other nodes of the PoP that serve and go on.
+/// The PoP's other nodes that are serving and staying.
 fn helpers<'a>(inputs: &Inputs<'a>) -> impl Iterator<Item = &'a NodeReport> {
     inputs.nodes.values().filter(|node| is_helper(node))
 }

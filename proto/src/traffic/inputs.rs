@@ -1,4 +1,4 @@
-//! What a node sees when it decides.
+//! The inputs of the traffic policy.
 
 use core::fmt;
 use std::collections::BTreeMap;
@@ -13,13 +13,13 @@ use crate::{
     ticket::{Claim, NAME_BYTES_MAX},
 };
 
-/// Takers of one PoP that count, at most: the greatest shares.
+/// Failover PoPs considered per PoP. The largest shares are kept.
 pub const FAILOVER_POPS_MAX: usize = 16;
 
-/// What one node may say that it carries. A PoP that says more than its nodes may has no more weight for it.
+/// The most capacity that a node may report. It also caps a PoP's capacity per node.
 pub const NODE_CAPACITY_MAX: u64 = 1_000_000_000;
 
-/// All that a decision depends on, but for time and what was decided before.
+/// All inputs of a decision, except time and earlier decisions.
 #[derive(Clone, Copy, Debug)]
 pub struct Inputs<'a> {
     /// This node's own state.
@@ -30,10 +30,9 @@ pub struct Inputs<'a> {
     pub pop: &'a PopReport,
     /// The other PoPs; those that are dead may be left out. An entry of this PoP's own name is not looked at.
     pub pops: &'a BTreeMap<PopName, PopReport>,
-    /// What the operator wants.
     pub intents: &'a Intents,
-    /// The mesh, the fence and the purges are known, or the time to wait for them is over. Before that a node
-    /// announces nothing and decides nothing for others: alone, it would take itself for the fittest.
+    /// Whether the mesh, fence and purges are known, or the wait has timed out. Until then a node neither announces nor
+    /// decides for others, since alone it would seem the healthiest.
     pub is_met: bool,
 }
 
@@ -46,7 +45,7 @@ pub struct PopName {
     pub pop: String,
 }
 
-/// How fit somebody is to serve; the greater is fitter.
+/// The ability to serve, in ascending order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "PopHealth")]
@@ -55,7 +54,7 @@ pub enum Fitness {
     #[default]
     #[serde(rename = "unhealthy")]
     Failed,
-    /// It serves, but not all: an origin is out of reach, the disk takes no writes, or it has lost its fence.
+    /// The node serves, but an origin is unreachable, the disk rejects writes, or the fence is lost.
     Degraded,
     /// It serves, and is being emptied.
     Draining,
@@ -66,40 +65,38 @@ pub enum Fitness {
 /// A node of the own PoP.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeReport {
-    /// How people call it.
     pub name: String,
-    /// How fit it is.
     pub fitness: Fitness,
     /// Whether it announces any prefix.
     pub is_announced: bool,
-    /// It is to be emptied, whether that has begun or waits for room.
+    /// A drain is requested, whether started or waiting for headroom.
     pub wants_drain: bool,
-    /// What it carries, in the unit of [`PopReport::capacity`].
+    /// In the unit of [`PopReport::capacity`].
     pub capacity: u64,
-    /// What it decided or adopted last, as it told; of this node itself it is not looked at.
+    /// The decision it last made or adopted. Ignored for this node itself.
     pub pop_decision: Option<PopDecision>,
-    /// What holds the PoP up, and why, if this node decides for it; of this node itself it is not looked at.
+    /// The PoP's blocked actions, if that node decides for it. Ignored for this node itself.
     pub notes: Vec<String>,
-    /// Client requests in the last second, at it alone.
+    /// Its client requests in the last second.
     pub requests_per_s: u64,
-    /// Client requests under way, at it alone.
+    /// Its client requests in flight.
     pub in_flight: u64,
 }
 
-/// What is known of a PoP.
+/// The reported state of a PoP.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PopReport {
-    /// The fittest of its nodes. A drain of the whole counts from when it sends the first traffic away.
+    /// The health of its healthiest node. A PoP counts as draining once it starts moving traffic.
     #[serde(rename = "health")]
     pub fitness: Fitness,
-    /// It is to be emptied, whether that has begun or waits for room: so it takes nobody's clients, and others
-    /// leave it the room that it waits for.
+    /// A drain is requested, whether started or waiting. The PoP accepts no shed traffic, and others leave it the
+    /// headroom it needs.
     pub wants_drain: bool,
     /// Whether any node of it announces any prefix.
     pub is_announced: bool,
-    /// Its nodes that are alive.
+    /// The number of live nodes.
     pub nodes: u32,
-    /// What those carry together, in any unit that all PoPs share.
+    /// The total capacity of the live nodes, in a unit that all PoPs share.
     pub capacity: u64,
     /// How loaded they are.
     pub pressure: Pressure,
@@ -107,55 +104,51 @@ pub struct PopReport {
     pub failover_pops: Vec<FailoverTarget>,
 }
 
-/// Load, each in thousandths of what can be borne; above 1000 is overload.
+/// Load in thousandths of each limit. Above 1000 is overload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Pressure {
-    /// Of all cores.
+    /// CPU use across all cores.
     pub cpu_permille: u32,
-    /// Of the requests that may be under way.
+    /// Requests in flight.
     pub in_flight_permille: u32,
-    /// Of the time that a request may wait before work on it begins.
+    /// Queueing delay.
     pub queue_permille: u32,
-    /// Of the uplinks.
+    /// Uplink bandwidth.
     pub bandwidth_permille: u32,
 }
 
-/// Who gets a part of what a PoP sheds.
+/// A PoP that receives a share of shed traffic.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct FailoverTarget {
     /// The PoP.
     pub pop: PopName,
-    /// For clients of this provider; none: for all that name no taker of their own.
+    /// The provider whose clients it takes. If unset, all providers without their own failover PoP.
     pub provider: Option<String>,
-    /// Its part; the parts of all takers (that live) are taken as the whole.
+    /// Its share, relative to the sum over all live failover PoPs.
     pub share: u32,
 }
 
-/// What the operator wants.
+/// The operator's drains and overrides.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Intents {
-    /// This PoP is to be emptied.
     pub drain_pop: Option<Drain>,
-    /// This node is to be emptied.
     pub drain_node: Option<Drain>,
-    /// Set by hand for this PoP, on top of what load makes of it.
+    /// Manual overrides for this PoP, on top of load-based decisions.
     pub manual: Vec<Override>,
 }
 
-/// How a drain is wanted.
+/// The options of a drain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Drain {
-    /// Even if the neighbours cannot carry it. The last route of all is kept nevertheless.
+    /// Drain even if the neighbours lack capacity. The mesh's last route is still kept.
     pub force: bool,
 }
 
 impl PopName {
-    /// A PoP of a region.
     pub fn new(region: impl Into<String>, pop: impl Into<String>) -> Self {
         Self { region: region.into(), pop: pop.into() }
     }
 
-    /// Where somebody stands.
     pub fn of(claim: &Claim) -> Self {
         Self::new(claim.region.as_str(), claim.pop.as_str())
     }
@@ -168,7 +161,6 @@ impl fmt::Display for PopName {
 }
 
 impl Fitness {
-    /// What a node's health says.
     pub fn of(health: &Health) -> Self {
         match health {
             Health { ready: false, .. } => Self::Failed,
@@ -182,7 +174,6 @@ impl Fitness {
 }
 
 impl Pressure {
-    /// Of a node with this load.
     pub fn of(load: &Load, limits: &Limits) -> Self {
         let of = |amount: u64, limit: u64| {
             u32::try_from(amount.saturating_mul(1_000) / limit.max(1)).unwrap_or(u32::MAX)
@@ -195,12 +186,12 @@ impl Pressure {
         }
     }
 
-    /// The tightest of all, at most 10,000.
+    /// The highest utilisation of any resource, capped at 10,000.
     pub fn utilization_permille(&self) -> u64 {
         u64::from(self.tightest().0.min(10_000))
     }
 
-    /// The tightest of all, and its name.
+    /// The highest utilisation and its resource's name.
     pub fn tightest(&self) -> (u32, &'static str) {
         let all = [
             (self.cpu_permille, "CPU"),
@@ -213,7 +204,7 @@ impl Pressure {
 }
 
 impl FailoverTarget {
-    /// Whether its names are as long as names may be.
+    /// Whether its names are within the length limit.
     pub fn is_bounded(&self) -> bool {
         let names = [Some(&self.pop.region), Some(&self.pop.pop), self.provider.as_ref()];
         names.into_iter().flatten().all(|name| name.len() <= NAME_BYTES_MAX)
@@ -221,7 +212,7 @@ impl FailoverTarget {
 }
 
 impl PopReport {
-    /// The same, as far as it can be true: what another says of itself is not trusted to be sane.
+    /// Clamps an untrusted report to plausible values.
     #[must_use]
     pub fn bounded(mut self) -> Self {
         self.capacity = self.capacity.min(NODE_CAPACITY_MAX.saturating_mul(u64::from(self.nodes)));
@@ -230,12 +221,12 @@ impl PopReport {
         self
     }
 
-    /// What it carries now, in the unit of its capacity.
+    /// Its current traffic, in the unit of its capacity.
     pub fn demand(&self) -> u64 {
         self.part(self.pressure.utilization_permille())
     }
 
-    /// So many thousandths of its capacity.
+    /// Returns `permille` thousandths of its capacity.
     pub(super) fn part(&self, permille: u64) -> u64 {
         self.capacity.saturating_mul(permille) / 1_000
     }
@@ -245,7 +236,7 @@ impl PopReport {
     }
 }
 
-/// What these carry, and could.
+/// Returns the total demand and total capacity.
 pub(super) fn sums<'a>(pops: impl Iterator<Item = &'a PopReport>) -> (u128, u128) {
     pops.fold((0, 0), |(demand, capacity), report| {
         (demand + u128::from(report.demand()), capacity + u128::from(report.capacity))
@@ -257,7 +248,7 @@ pub(super) fn permille(part: u128, whole: u128) -> u64 {
     u64::try_from(part.saturating_mul(1_000) / whole.max(1)).unwrap_or(u64::MAX)
 }
 
-/// The takers of a PoP by the RTT to the others, in microseconds: the `count` nearest, the nearer the more.
+/// Picks the `count` nearest PoPs by RTT, with larger shares for nearer ones.
 pub fn failover_pops_by_rtt(rtts_us: &BTreeMap<PopName, u32>, count: usize) -> Vec<FailoverTarget> {
     let mut near: Vec<(u32, &PopName)> = rtts_us.iter().map(|(pop, rtt_us)| (*rtt_us, pop)).collect();
     near.sort_unstable();

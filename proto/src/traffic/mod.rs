@@ -1,29 +1,29 @@
 //! Load and health become routes: what one node announces, and how much DNS sends to each PoP.
 //!
-//! [`TrafficPolicy`] is given what a node sees ([`Inputs`]) and the time, and says what is announced ([`Advert`]) with the
-//! reason for every choice. Three things decide, each in its file:
+//! [`TrafficPolicy`] takes [`Inputs`] and the time, and returns each [`Advert`] with its reason. There are three kinds
+//! of decision:
 //!
 //! | who | decides | by |
 //! | --- | --- | --- |
 //! | each node for itself | whether it announces at all (`health`); its own drain | its health, and who is fitter |
-//! | one node for the PoP | which slices are shed and how hard (`shed`), the PoP's drain (`drain`), what is set by hand | the PoP's load, and the room at those who take over (`headroom`) |
+//! | one node for the PoP | shed levels (`shed`), the PoP's drain (`drain`), overrides | the PoP's load, and spare capacity at its failover PoPs (`headroom`) |
 //! | each node, alike | the weights for DNS (`weights`) | all PoPs' loads |
 //!
-//! A slice is a prefix, or what comes of it by one provider: the least that routes can move by themselves.
+//! A slice is the smallest unit of traffic that routing can move: a prefix, or one provider's share of it.
 //!
 //! The nodes of a PoP announce the same attributes, for where they differ a router would send all to one of them.
 //! So one of them decides for the PoP, and the others adopt its [`PopDecision`], which rides on its heartbeat (`pop_decision`).
 //!
 //! Invariants:
-//! - Nobody withdraws but in favour of somebody strictly fitter who announces; so of those who announce the
-//!   fittest stay, and when all are unwell or drained nobody goes.
-//! - What is shed or drained, and what those who ail leave to others, fits into the room of those who take over, by
-//!   the reports that all have; when all are overloaded there is none, and nobody sheds.
-//! - Nobody announces, leads or weighs before the mesh is known.
-//! - What peers say may be wrong, but is bounded: it never panics, and never takes a route away.
-//! - Between the bounds of load nothing changes; taking back is late, one slice at a time, and later with each
-//!   change of mind.
-//! - Equal scenes at equal times make equal decisions, in whatever order they list things.
+//! - A route is withdrawn only in favour of a strictly healthier announcer, so the healthiest stay even if all are
+//!   unhealthy or drained.
+//! - Traffic moved by shedding, drains or degradation fits the failover PoPs' reported headroom. If all are overloaded,
+//!   none sheds.
+//! - No node announces, leads or sets weights before it knows the mesh.
+//! - Peer reports are clamped, so a wrong one never causes a panic or removes a route.
+//! - Nothing changes between the load thresholds. Restoring is delayed, goes one slice at a time, and slows with each
+//!   flap.
+//! - Equal inputs at equal times give equal decisions, regardless of list order.
 
 mod attributes;
 mod best;
@@ -86,17 +86,17 @@ pub struct Decision {
     pub pop_decision: Option<PopDecision>,
     /// Whether any prefix is announced: for [`NodeReport::is_announced`].
     pub is_announced: bool,
-    /// Who decided for the PoP, or is to.
+    /// The node that decides for the PoP, or is expected to.
     pub decider: NodeId,
     /// How far the drain of this node has come.
     pub drain: DrainStep,
-    /// What is staged or refused, and why.
+    /// Pending or refused actions, with reasons.
     pub notes: Vec<String>,
-    /// Those of them that this node has to tell the others of its PoP: for [`NodeReport::notes`].
+    /// The notes to send to the PoP's other nodes, for [`NodeReport::notes`].
     pub told_notes: Vec<String>,
 }
 
-/// What one decision is made from.
+/// The context of one decision.
 #[derive(Clone, Copy)]
 struct Round<'a> {
     inputs: &'a Inputs<'a>,
@@ -105,7 +105,7 @@ struct Round<'a> {
     now: u64,
 }
 
-/// Prepends and MED of one prefix, by hand.
+/// The manual prepends and MED of one prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct OverrideState {
     prepends: u8,
@@ -130,19 +130,19 @@ pub struct TrafficPolicy {
     shedding: Shedding,
     drains: Vec<DrainState>,
     overrides: Vec<OverrideState>,
-    /// When traffic was last pushed away: until that is felt, no more is.
+    /// When traffic was last moved. No more moves until that has settled.
     moved_ms: Option<u64>,
     balance: Balance,
-    /// What holds the load where it is.
+    /// Why shedding or restoring is blocked.
     load_note: Option<String>,
-    /// What another that decides for the PoP tells of it.
+    /// Notes from the node that decides for the PoP.
     heard_notes: Vec<String>,
-    /// Who is configured otherwise.
+    /// Names a neighbour whose settings differ.
     unlike: Option<String>,
 }
 
 impl TrafficPolicy {
-    /// Nothing is announced yet.
+    /// Creates a policy that announces nothing yet.
     pub fn new(me: NodeId, pop: PopName, settings: Settings) -> Self {
         let prefixes = settings.prefixes().len();
         Self {
@@ -166,8 +166,8 @@ impl TrafficPolicy {
         }
     }
 
-    /// What to announce at `now`, milliseconds of any clock that never goes back (if it does, it stands still
-    /// here). To be called when the scene changes, and at least once a second.
+    /// Decides what to announce. `now` is monotonic milliseconds, clamped so that it never goes back. Call this when
+    /// the inputs change, and at least once a second.
     pub fn decide(&mut self, inputs: &Inputs<'_>, now: u64) -> Decision {
         let now = now.max(self.last_ms);
         self.last_ms = now;
@@ -194,7 +194,7 @@ impl TrafficPolicy {
             claim => claim,
         };
         let is_asked = is_drained || claim != Claim::None || !inputs.intents.manual.is_empty();
-        // To look through the reports of all PoPs is the dearest step, and seldom needed.
+        // Scanning all PoPs' reports is the most expensive step, and seldom needed.
         let headroom = if is_asked || inputs.me.fitness < Fitness::Draining {
             let is_by_dns = settings.prefixes().is_empty();
             Headroom::new(&self.pop, inputs.pop, claim, inputs.pops, &settings.load)
@@ -280,7 +280,7 @@ impl TrafficPolicy {
         has_begun
     }
 
-    /// Takes over what is set by hand, if there is room for what it might move; gives whether it moves something.
+    /// Applies overrides if there is headroom for the traffic they might move. Returns whether they move any.
     fn set_overrides(&mut self, turn: Round<'_>, headroom: &mut Headroom<'_>, may_move: bool) -> bool {
         let mut has_moved = false;
         for (at, (overrides, prefix)) in self.overrides.iter_mut().zip(turn.settings.prefixes()).enumerate() {
@@ -303,7 +303,7 @@ impl TrafficPolicy {
     }
 }
 
-/// Books these parts, but not before what was moved last is felt (`may_move`).
+/// Reserves these parts, once the last move has settled (`may_move`).
 fn take_next(headroom: &mut Headroom<'_>, parts: &[Part<'_>], may_move: bool) -> Result<(), String> {
     if may_move {
         headroom.take(parts)

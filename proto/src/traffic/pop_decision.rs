@@ -1,12 +1,11 @@
-//! What was decided for the PoP, and by whom: its nodes must announce the same.
+//! The PoP-wide decision, which makes all its nodes announce the same attributes.
 //!
-//! A node that has neither led nor adopted since its start has no stance, and says so. Of the nodes that have one
-//! which fits, the lowest leads; the others adopt what it says. So a node that starts takes over what the others
-//! know, whatever its id is, and only then speaks. Where nobody has one, the lowest node begins once the mesh is
-//! known; if nothing is heard of it for [`TOLD_MS`], the others do not wait any longer.
+//! A node has no decision until it has led or adopted one. Among nodes with a compatible decision, the lowest id leads
+//! and the others adopt it. A starting node thus adopts the current state first, whatever its id. If no node has a
+//! decision, the lowest starts once it knows the mesh. The others wait [`TOLD_MS`] for it.
 //!
-//! What is adopted comes from a peer: it is bounded by this node's own settings, and it never makes a node withdraw
-//! against the first invariant of [`super`].
+//! An adopted decision is clamped to this node's settings, and never forces a withdrawal against the first invariant of
+//! [`super`].
 
 use serde::{Deserialize, Serialize};
 
@@ -16,16 +15,16 @@ use super::{
     health::fitter_pop,
 };
 
-/// What was decided for a PoP; its nodes tell each other with their heartbeats.
+/// A PoP's decision, which its nodes exchange in heartbeats.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PopDecision {
-    /// Of the settings that give the rest its meaning: prefixes, providers, levels.
+    /// A hash of the settings that the other fields depend on: prefixes, providers and levels.
     pub settings_hash: u64,
-    /// By slice: how hard it is shed.
+    /// The shed level of each slice.
     pub levels: Vec<u8>,
-    /// By prefix: how far a drain of the PoP has come.
+    /// The PoP's drain step for each prefix.
     pub drains: Vec<DrainStep>,
-    /// By prefix: prepends and MED by hand that are in effect.
+    /// The manual prepends and MED in effect for each prefix.
     pub overrides: Vec<(u8, u32)>,
 }
 
@@ -36,12 +35,12 @@ impl PopDecision {
     }
 }
 
-/// Who decides now.
+/// The node that decides for the PoP.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Decider<'a> {
     Me,
     Other(NodeId, &'a NodeReport, &'a PopDecision),
-    /// This one is waited for.
+    /// This node is expected to decide, but has not yet.
     Unheard(NodeId),
 }
 
@@ -78,7 +77,7 @@ pub(super) fn hash_of(settings: &Settings) -> u64 {
 }
 
 impl TrafficPolicy {
-    /// Who decides for the PoP; and notes who cannot be followed.
+    /// Picks the deciding node, and notes neighbours with incompatible settings.
     pub(super) fn decider<'a>(&mut self, inputs: &Inputs<'a>, now: u64) -> Decider<'a> {
         let told = inputs.nodes.iter().filter(|(node, _)| **node != self.me);
         let told = told.filter_map(|(node, report)| Some((*node, report, report.pop_decision.as_ref()?)));
@@ -101,7 +100,7 @@ impl TrafficPolicy {
             }
             _ if self.is_decided => Decider::Me,
             _ => {
-                // Who has decided by other settings will not say anything that fits.
+                // Do not wait for a node that has decided with different settings.
                 let silent = inputs.nodes.iter().find(|(_, report)| report.pop_decision.is_none());
                 let first = silent.map_or(self.me, |(node, _)| (*node).min(self.me));
                 let has_waited = self.met_ms.is_some_and(|at| now.saturating_sub(at) >= TOLD_MS);
@@ -118,7 +117,7 @@ impl TrafficPolicy {
             && pop_decision.overrides.len() == self.overrides.len()
     }
 
-    /// Takes over what `decider` decided, and what it tells of it.
+    /// Adopts the decision and notes of `decider`.
     pub(super) fn adopt(&mut self, pop_decision: &PopDecision, decider: &NodeReport, turn: Round<'_>) {
         if *pop_decision != self.pop_decision() || !self.is_decided {
             self.moved_ms = Some(turn.now);

@@ -1,8 +1,7 @@
-//! Other settings for a node at work.
+//! Applies new settings to a running policy.
 //!
-//! What was decided stays with what it was decided for: a prefix that the new settings have too keeps its level, its
-//! drain and what was set by hand, so its route does not change. A new prefix joins the drain of the PoP, if there is
-//! one, or else it would draw to the PoP whom the others send away.
+//! A prefix that remains keeps its level, drain and overrides, so its route is unchanged. A new prefix joins any drain
+//! of the PoP, since it would otherwise attract the clients being moved away.
 
 use std::sync::Arc;
 
@@ -11,13 +10,12 @@ use super::{
 };
 
 impl TrafficPolicy {
-    /// From now on these settings decide.
     pub fn renew(&mut self, settings: Settings) {
         let before = Arc::clone(&self.settings);
         let old = |prefix: &Prefix| before.prefixes().iter().position(|known| known == prefix);
         let furthest = self.drains.iter().max_by_key(|drain| drain.stage).cloned().unwrap_or_default();
         let drains: Vec<DrainState> = match settings.prefixes() {
-            // DNS alone sends clients, and all that there is drains as one.
+            // DNS-only steering has a single drain.
             [] => vec![furthest],
             prefixes => {
                 let drain = |at: usize| self.drains.get(at).cloned();

@@ -171,7 +171,7 @@ crate::settings! {
 pub struct Places {
     pub ipv4: Vec<Ipv4Addr>,
     pub ipv6: Vec<Ipv6Addr>,
-    /// Where it stands: latitude and longitude in degrees.
+    /// Latitude and longitude in degrees.
     pub location: Option<(f64, f64)>,
     /// Clients that it serves best.
     pub clients: Vec<Prefix>,
@@ -221,7 +221,7 @@ impl Settings {
         &self.providers[..self.providers.len().min(PROVIDERS_MAX)]
     }
 
-    /// Drains of a PoP that go each by itself: by prefix, and one where DNS alone sends clients.
+    /// The number of independent drains: one per prefix, or one for DNS-only steering.
     pub(super) fn drains(&self) -> usize {
         self.prefixes().len().max(1)
     }
@@ -231,7 +231,7 @@ impl Settings {
         self.providers().len().max(1)
     }
 
-    /// The stage of a drain before the route goes; DNS is not pressed.
+    /// The last drain step before withdrawal. DNS-only steering has no prepend steps.
     pub(super) fn pressed_most(&self) -> DrainStep {
         match self.prefixes() {
             [] => DrainStep::Asked,

@@ -1,4 +1,4 @@
-//! Load becomes levels: which slices of the PoP's traffic are pushed away, and how hard.
+//! Load shedding: which slices of the PoP's traffic are moved away, and at what level.
 //!
 //! ```text
 //!   load ≥ high, for shed_after_ms                    load ≤ low, for restore_after_ms, and nothing suppressed
@@ -7,11 +7,11 @@
 //!   settle_ms went by                          target again
 //! ```
 //!
-//! Between `low` and `high` nothing changes. A level up is thought to move the whole slice, so it is taken only if
-//! the takers have room for all of it; what stays nevertheless shows as load of the slice, and goes a level higher
-//! next time. Nobody sees what comes by slice, so where the load stays and no other slice can go, the mildest of what is
-//! shed is pressed harder: routers that take no notice of a MED do of prepends. Only the excess over `target` is shed: slices that fit in it, the greatest first, then the smallest
-//! that covers the rest, without those that it makes needless. Each change of direction is a flap, and flaps suppress taking back, never shedding.
+//! Nothing changes between `low` and `high`. Raising a level is assumed to move the whole slice, so the failover PoPs
+//! need headroom for all of it. Traffic per slice is not measured: if load persists and no other slice can go, the
+//! lowest shed level is raised, since routers that ignore MED honour prepends. Only the excess over `target` is shed:
+//! the largest slices that fit, then the smallest that covers the rest, minus any that this makes unnecessary. Each
+//! reversal is a flap. Damping suppresses restoring, never shedding.
 
 use super::{
     Inputs, PopReport, Round, Settings,
@@ -20,14 +20,12 @@ use super::{
     since::Since,
 };
 
-/// One slice.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Slice {
-    /// 0 is as usual.
+    /// 0 means not shed.
     pub level: u8,
-    /// Why.
     pub reason: String,
-    /// How much was moved, and when it was last.
+    /// The amount moved, and when.
     moved: u64,
     moved_ms: u64,
 }
@@ -63,7 +61,7 @@ impl Shedding {
         self.slices.iter().map(|slice| slice.level).collect()
     }
 
-    /// Notes how loaded the PoP is. To be called each time, whoever decides: how long it is hot or calm counts.
+    /// Tracks how long the load has been high or low. Call it in every round, even when another node decides.
     pub fn look(&mut self, turn: Round<'_>) {
         let Round { inputs, settings, now, .. } = turn;
         let load = inputs.pop.utilization_permille();
@@ -72,8 +70,8 @@ impl Shedding {
         self.calm.note(is_calm, now);
     }
 
-    /// Sheds if it must and `may_move`, or takes back if it can. Gives whether traffic was moved away, and what is
-    /// refused and why.
+    /// Sheds if needed and `may_move`, or restores if possible. Returns whether traffic moved away, and any reason for
+    /// refusal.
     pub fn decide(
         &mut self,
         turn: Round<'_>,
@@ -131,7 +129,7 @@ impl Shedding {
             chosen.push(at);
             (staying, excess) = (stays, excess.saturating_sub(demand));
         }
-        // The one that covered the rest may cover what others were chosen for.
+        // The last slice may make earlier choices unnecessary.
         let mut sum: u64 = chosen.iter().map(|at| traffic.demand[*at]).sum();
         chosen.sort_by_key(|at| traffic.demand[*at]);
         chosen.retain(|at| {
@@ -156,7 +154,7 @@ impl Shedding {
         (has_moved, refused.filter(|_| excess > 0))
     }
 
-    /// Of what was shed, and may have stayed, the slice with the lowest level, if there is room for it.
+    /// Returns the shed slice with the lowest level, if there is headroom for it.
     fn least_pressed(&self, turn: Round<'_>, headroom: &mut Headroom<'_>) -> Option<usize> {
         let Round { settings, traffic, now, .. } = turn;
         let pressed =
@@ -166,7 +164,7 @@ impl Shedding {
         headroom.take(&[(provider, self.moved(at, settings, now))]).ok().map(|()| at)
     }
 
-    /// Takes the smallest slice back by one level, if the PoP can carry it. Gives what holds it back.
+    /// Restores the smallest slice by one level if the PoP can carry it. Returns the blocker, if any.
     fn take_back(&mut self, turn: Round<'_>) -> Option<String> {
         let Round { inputs, settings, traffic, now } = turn;
         let pop = inputs.pop;
@@ -204,7 +202,7 @@ impl Shedding {
         }
     }
 
-    /// Sets a slice to another level. As moved counts the greater of `demand` and what went for the level before.
+    /// Sets a slice's level. The amount moved becomes the greater of `demand` and the previous amount.
     fn set(&mut self, at: usize, level: u8, demand: u64, reason: String, now: u64) {
         let slice = &mut self.slices[at];
         let before = if level > 1 || level < slice.level { slice.moved } else { 0 };
@@ -225,7 +223,7 @@ impl Shedding {
     }
 }
 
-/// Whether all that take over are overloaded, and this PoP is less so: then it is no help to hold back.
+/// Whether all failover PoPs are overloaded and busier than this one, so that delaying a restore does not help.
 fn is_cooler_than_failovers(inputs: &Inputs<'_>, settings: &Settings) -> bool {
     let load = inputs.pop.utilization_permille();
     coolest_failover(inputs)

@@ -1,5 +1,5 @@
-//! What the PoP carries, by slice: a prefix, and with providers one of them. Where DNS alone sends clients, all that it
-//! carries counts as one prefix.
+//! The PoP's traffic by slice: a prefix, or a prefix and provider. With DNS-only steering, all traffic counts as one
+//! prefix.
 
 use super::{PopReport, Prefix, Settings, headroom::Part};
 
@@ -12,8 +12,8 @@ pub(super) struct Slices<'a> {
 }
 
 impl<'a> Slices<'a> {
-    /// Nobody sees what comes by prefix or provider: slices that are not shed by `levels` are thought to carry equal
-    /// parts, and those that are nothing, unless all are.
+    /// Traffic per slice is not measured. Unshed slices are assumed to carry equal shares, and shed ones nothing,
+    /// unless all are shed.
     pub fn new(settings: &'a Settings, pop: &PopReport, levels: &[u8]) -> Self {
         let slices = settings.drains() * settings.slices_of_prefix();
         let is_plain = |slice: usize| levels.get(slice).is_none_or(|level| *level == 0);

@@ -1,4 +1,4 @@
-//! What nodes and PoPs say of their routes to each other.
+//! The route status that nodes and PoPs exchange.
 
 use std::collections::BTreeMap;
 
@@ -10,54 +10,53 @@ use super::{
 };
 use crate::{UnixMs, members::Health};
 
-/// Notes that one node may tell, and how long each may be.
+/// The number and length limits of a node's notes.
 const NOTES_MAX: usize = 8;
 const NOTE_BYTES_MAX: usize = 200;
 
-/// So far a clock may be ahead.
+/// The tolerated clock skew.
 const AHEAD_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
 
-/// What a node says of its routes to the nodes of its PoP, with its heartbeat.
+/// The route status in a node's heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouteStatus {
     /// Whether it announces any prefix.
     pub is_announced: bool,
-    /// What it decided last, or adopted; none while it has done neither since its start.
+    /// The decision it last made or adopted; `None` if there was none since it started.
     pub pop_decision: Option<PopDecision>,
-    /// What holds the PoP up, and why, if it decides for it: for people who ask another node.
+    /// The PoP's blocked actions, if this node decides for it, so that any node can report them.
     pub notes: Vec<String>,
     /// Requests of its clients in the last second.
     pub requests_per_s: u32,
-    /// It is to be emptied, whether that has begun or waits for room.
+    /// A drain is requested, whether started or waiting for headroom.
     pub wants_drain: bool,
-    /// What it carries, in the unit that all PoPs share.
+    /// In the unit that all PoPs share.
     pub capacity: u64,
-    /// How loaded it is.
     pub pressure: Pressure,
-    /// The last word on a drain of the PoP that it knows.
+    /// The latest PoP drain request that it knows.
     pub drain_pop: PopDrain,
 }
 
-/// Whether a PoP is to be emptied: the latest word counts at all of its nodes, whichever was told.
+/// A PoP's drain request. The latest one wins at all its nodes, whichever node received it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PopDrain {
-    /// When it was said; 0 never.
+    /// When the request was made; 0 if never.
     pub set_ms: UnixMs,
-    /// How it is to be emptied; none: it is not.
+    /// The drain's options, if a drain is requested.
     pub wanted: Option<Drain>,
 }
 
 /// All PoPs, as one node knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pops {
-    /// The node's own, by what its nodes said.
+    /// This node's PoP, from its nodes' heartbeats.
     pub own: PopReport,
-    /// The others that are not dead, as each says of itself.
+    /// The reports of the other PoPs that are not dead.
     pub others: BTreeMap<PopName, PopReport>,
 }
 
 impl RouteStatus {
-    /// The same, as far as it can be true at `now`: what another says of itself is not trusted to be sane.
+    /// Clamps an untrusted status to values plausible at `now`.
     #[must_use]
     pub fn bounded(mut self, now: UnixMs) -> Self {
         self.capacity = self.capacity.min(NODE_CAPACITY_MAX);
@@ -69,7 +68,7 @@ impl RouteStatus {
     }
 }
 
-/// As many of these notes as are told, each a line that is not too long.
+/// Truncates the notes in number, and each to one bounded line.
 pub(super) fn bounded_notes(mut notes: Vec<String>) -> Vec<String> {
     notes.truncate(NOTES_MAX);
     for note in &mut notes {
@@ -80,13 +79,13 @@ pub(super) fn bounded_notes(mut notes: Vec<String>) -> Vec<String> {
 }
 
 impl PopDrain {
-    /// Says otherwise from `now` on; it counts even if the word before came from a clock that is ahead.
+    /// Sets a new request, which wins even if the previous one came from a fast clock.
     pub fn say(&mut self, wanted: Option<Drain>, now: UnixMs) {
         let before_ms = if self.is_credible(now) { self.set_ms } else { 0 };
         *self = Self { set_ms: now.max(before_ms.saturating_add(1)), wanted };
     }
 
-    /// Takes over a later word. One of a day to come is none: nothing that is said today would undo it.
+    /// Adopts a later request. One over a day in the future is ignored, since it could not be undone.
     pub fn on_message(&mut self, other: Self, now: UnixMs) {
         if other.is_credible(now) && (other > *self || !self.is_credible(now)) {
             *self = other;
@@ -99,8 +98,8 @@ impl PopDrain {
 }
 
 impl PopReport {
-    /// The PoP of these nodes, which are alive and whose words are bounded: the fittest of them, the sum of what
-    /// they carry, and the mean of their loads, each by its capacity.
+    /// Aggregates the clamped statuses of live nodes: the best health, the total capacity, and the capacity-weighted
+    /// mean load.
     pub fn of<'a>(
         nodes: impl Iterator<Item = (&'a Health, &'a RouteStatus)>,
         failover_pops: &[FailoverTarget],
@@ -185,7 +184,7 @@ mod tests {
         assert_eq!((here, here.wanted), (there, None));
     }
 
-    /// A word of a time that never comes was the last for good.
+    /// Regression: a request dated far in the future could never be overridden.
     #[test]
     fn a_word_on_a_drain_of_a_day_to_come_is_none() {
         let forever = PopDrain { set_ms: u64::MAX, wanted: Some(Drain::default()) };
@@ -204,7 +203,7 @@ mod tests {
         assert_eq!((bounded.drain_pop, bounded.capacity), (PopDrain::default(), NODE_CAPACITY_MAX));
     }
 
-    /// A drain that waited for room was told as if it had begun, and DNS emptied the PoP without room.
+    /// Regression: a waiting drain was reported as started, so DNS emptied the PoP without headroom.
     #[test]
     fn a_pop_is_draining_when_traffic_is_sent_away_and_wants_to_before() {
         let drained = |drains: &[DrainStep]| RouteStatus {
@@ -224,7 +223,7 @@ mod tests {
         assert!(PopReport::of([(&HEALTHY, &alone)].into_iter(), &[]).wants_drain);
     }
 
-    /// Who said that it carries everything got everything.
+    /// Regression: a PoP that claimed unlimited capacity got all traffic.
     #[test]
     fn a_pop_carries_no_more_than_its_nodes_may() {
         let report = PopReport::of([(&HEALTHY, &status(u64::MAX, 500))].into_iter(), &[]);

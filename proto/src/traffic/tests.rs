@@ -1,4 +1,4 @@
-//! One PoP among others: stories, then properties.
+//! Scenario and property tests of one PoP among others.
 
 mod nodes;
 mod properties;
@@ -27,7 +27,7 @@ fn failover(at: usize, share: u32) -> FailoverTarget {
     FailoverTarget { pop: name(at), provider: None, share }
 }
 
-/// What this node sees of these, once the mesh is known.
+/// Builds the inputs of a node that knows the mesh.
 fn inputs<'a>(
     me: &'a NodeReport,
     nodes: &'a BTreeMap<NodeId, NodeReport>,
@@ -38,7 +38,7 @@ fn inputs<'a>(
     Inputs { me, nodes, pop, pops, intents, is_met: true }
 }
 
-/// A PoP that is well, at this load; clients go to each of `takers` alike.
+/// A healthy PoP at this load, with equal shares for its `failover_pops`.
 fn pop(load_permille: u32, failover_pops: &[usize]) -> PopReport {
     PopReport {
         fitness: Fitness::Healthy,
@@ -76,7 +76,7 @@ impl Mesh {
         }
     }
 
-    /// All decide once, by what was told before.
+    /// Runs one decision at every PoP, from the previous reports.
     fn step(&mut self, ms: u64) {
         self.now += ms;
         let pops = self.pops();

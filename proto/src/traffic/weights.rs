@@ -3,8 +3,8 @@
 //! The weight of a PoP is its capacity, less what its load takes off. Load counts relative to that of all: when
 //! the mean is above capacity, a PoP at the mean keeps its whole weight, so that overload everywhere moves nobody.
 //!
-//! The fittest answer for as much as they may be filled with. Only what they have no room for is left to those who are
-//! less fit (they ail, or are being drained), the fitter of them first; to those who do not serve nothing is.
+//! The healthiest PoPs are filled up to their limit first. Only the overflow goes to draining or degraded PoPs,
+//! healthier ones first. Failed PoPs get nothing.
 
 use core::net::{Ipv4Addr, Ipv6Addr};
 use std::collections::BTreeMap;
@@ -19,14 +19,14 @@ use super::{
 
 /// The full weight.
 const FULL: u64 = 1_000;
-/// What is left of it at [`NOTHING_ABOVE_PERMILLE`] and beyond.
+/// The remaining weight at or above [`NOTHING_ABOVE_PERMILLE`].
 const LEAST: u64 = 100;
 const NOTHING_ABOVE_PERMILLE: u64 = 1_300;
 
-/// What DNS answers with.
+/// The DNS weights of all PoPs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Weights {
-    /// By name; none while nothing is decided.
+    /// The PoPs by name. Empty until the first decision.
     pub pops: Vec<PopWeight>,
 }
 
@@ -35,28 +35,28 @@ pub struct Weights {
 pub struct PopWeight {
     /// Its name, with its region.
     pub name: PopName,
-    /// Its addresses.
+    /// The PoP's IPv4 addresses.
     pub ipv4: Vec<Ipv4Addr>,
-    /// Its addresses.
+    /// The PoP's IPv6 addresses.
     pub ipv6: Vec<Ipv6Addr>,
-    /// Its part of the answers, beside the other weights; 0: none.
+    /// The PoP's relative share of answers; 0 for none.
     pub weight: u32,
-    /// Of the clients that it serves best it keeps so many thousandths; the others go to the next best.
+    /// The thousandths of its preferred clients that the PoP keeps. The rest go to the next best.
     pub keeps_permille: u32,
-    /// It serves, is among the fittest or needed beside them, and is not drained: when all are, there is no answer
-    /// but another CDN, or for want of one any of them.
+    /// The PoP serves, is not drained, and is among the healthiest or needed for overflow. If no PoP is, DNS answers
+    /// with the fallback CDN, or else with any PoP.
     pub is_healthy: bool,
     /// Latitude and longitude in degrees.
     pub location: Option<(f64, f64)>,
     /// Clients that it serves best.
     #[schemars(with = "Vec<String>")]
     pub clients: Vec<Prefix>,
-    /// Why the weight is what it is, for people.
+    /// A human-readable reason for the weight.
     pub reason: String,
 }
 
 impl Weights {
-    /// Whether there is anything to answer by: before the mesh is known "all are down" would be a guess.
+    /// False until the mesh is known, when "all are down" would be a guess.
     pub fn is_decided(&self) -> bool {
         !self.pops.is_empty()
     }
@@ -69,14 +69,14 @@ impl PopWeight {
     }
 }
 
-/// What a PoP's load leaves of its weight, as it was said last.
+/// A PoP's last published load factor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct PublishedWeight {
     left: u64,
     at_ms: u64,
 }
 
-/// The weights as they were said last: they change in steps, and not at once again.
+/// The last published weights. They change in steps, with a pause between changes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Balance(BTreeMap<PopName, PublishedWeight>);
 
@@ -144,7 +144,7 @@ impl Balance {
         let is_other = wanted.abs_diff(said.left) >= u64::from(settings.load.weight_step);
         let is_end = wanted != said.left && (wanted == FULL || wanted == LEAST);
         if (is_other || is_end) && now.saturating_sub(said.at_ms) >= settings.load.settle_ms {
-            // Half way, so that what moves does not overshoot; at the end all the way.
+            // Move halfway to avoid overshoot, and all the way in the last step.
             let half = said.left.midpoint(wanted);
             let left =
                 if half.abs_diff(wanted) < u64::from(settings.load.weight_step) { wanted } else { half };
@@ -154,9 +154,9 @@ impl Balance {
     }
 }
 
-/// By fitness, how much of the weight of its PoPs counts, of [`FULL`].
+/// Returns the weight factor for each health level, out of [`FULL`].
 ///
-/// It depends on what all want and carry together, not on who has it now: so it stays while clients move.
+/// It depends only on total demand and capacity, so it is stable while clients move.
 fn parts<'a>(
     pops: impl Iterator<Item = &'a PopReport> + Clone,
     settings: &Settings,
@@ -184,7 +184,7 @@ fn parts<'a>(
     parts
 }
 
-/// The whole weight up to the low bound, then less in a line.
+/// Returns the full weight up to the low threshold, falling linearly above it.
 fn left_at(load_permille: u64, low_permille: u64) -> u64 {
     let low = low_permille.min(NOTHING_ABOVE_PERMILLE - 1);
     let over = load_permille.clamp(low, NOTHING_ABOVE_PERMILLE) - low;

@@ -1,4 +1,4 @@
-//! Lists that may only be so long: held while they are read, so that nothing is built that will not be used.
+//! Length-limited lists. The limit is enforced during decoding.
 
 use std::{fmt, marker::PhantomData};
 
@@ -36,7 +36,7 @@ impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for ListVisitor<T,
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Vec<T>, A::Error> {
-        // Nothing is reserved for what is only claimed to follow.
+        // Do not preallocate from the declared length.
         let mut list = Vec::new();
         while let Some(item) = items.next_element()? {
             if list.len() == MAX {
@@ -48,7 +48,7 @@ impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for ListVisitor<T,
     }
 }
 
-/// Whether so many may be named in one message.
+/// Checks a count against its per-message limit.
 pub(super) fn check(what: &'static str, count: usize, limit: usize) -> Result<(), WireError> {
     if count > limit { Err(WireError::TooMany { what, count, limit }) } else { Ok(()) }
 }

@@ -1,4 +1,4 @@
-//! Small questions and their answers.
+//! Small RPCs between nodes.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use crate::{
     purge::{Batch, Change, EntryId, Purge, Region, Shields, Version, Versions},
 };
 
-/// Logs that one message may tell of.
+/// Logs per message.
 const BATCHES_MAX: usize = 20_000;
 /// Entries of one log in one message.
 const ENTRIES_MAX: usize = 4_096;
@@ -17,45 +17,42 @@ const ENTRIES_MAX: usize = 4_096;
 const SHIELDS_MAX: usize = 4_096;
 /// Nodes that one message may name.
 const NODES_MAX: usize = 20_000;
-/// Services and records that one message may tell of.
+/// Services and records per message.
 const SERVICES_MAX: usize = 200_000;
 /// A call or a reply has room for a full catalog. Earlier releases read 4 MiB and 20,000 services.
 const BYTES_MAX: usize = 16 << 20;
 
-/// A small question to a peer.
+/// An RPC request to a peer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Call {
-    /// Are you there?
     Ping,
-    /// Is this node there, as far as you can see? The one asked pings it.
+    /// Asks the receiver to ping this node.
     PingFor(NodeId),
     /// Apply these entries, and push them on to these nodes of your PoP.
     Push {
-        /// Of one log.
+        /// Entries of one log.
         batch: Batch,
-        /// Who of the one asked's PoP is to be told by it.
+        /// Nodes of the receiver's PoP to forward to.
         relay: Vec<NodeId>,
     },
-    /// What do you know that is not applied here, at these versions?
+    /// Requests the entries after these versions.
     Missing(Versions),
     /// A message of the region's group to a member of it: Raft, in the encoding of `region`.
     Group(Bytes),
-    /// Have this committed in your region's log.
+    /// Proposes a change to the receiver's region.
     Propose(Proposal),
-    /// How far has your region's log been committed, by now?
+    /// Requests the committed head of the receiver's region.
     Head,
-    /// How long may I trust that I know every region's head, after your own leases?
+    /// Requests the receiver's leases on all regions.
     Leases,
-    /// Who has applied this entry? Answered when all have, or after so long.
+    /// Requests an entry's receipt. The reply comes when all nodes have applied it, or after `wait_ms`.
     Receipt {
-        /// The entry.
         id: EntryId,
-        /// In milliseconds.
         wait_ms: u32,
     },
-    /// Of certificates and their keys, in the encoding of `acme`, and sealed. The first release does not know this.
+    /// Sealed certificates and keys, in the encoding of `acme`. The first release does not support this.
     Certificates(Bytes),
-    /// Of followed logs and of alerts, in the encoding of `telemetry`.
+    /// Log tailing and alerts, in the encoding of `telemetry`.
     Telemetry(Bytes),
     /// A query or a replica of time series, in the encoding of `analytics`.
     Analytics(Bytes),
@@ -63,30 +60,28 @@ pub enum Call {
     Admin(Bytes),
 }
 
-/// Its answer.
+/// The reply to a [`Call`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Reply {
-    /// Here.
     Pong,
-    /// Whether the node answered to the one who was asked.
+    /// Whether the node answered the indirect ping.
     PongOf(NodeId, bool),
-    /// No.
     Refused(Refusal),
-    /// How far nodes have applied the log that was pushed: the one asked, and those it told.
+    /// The positions in the pushed log of the receiver and its relay targets.
     Reached(Vec<Reach>),
-    /// A bounded part of what was asked for, empty at the end.
+    /// A bounded part of the missing entries; empty when none remain.
     Batches(Vec<Batch>),
     /// The group's answer, in the encoding of `region`.
     Group(Bytes),
-    /// It is committed, or why not.
+    /// The outcome of a proposal.
     Proposed(Result<Committed, NotCommitted>),
-    /// What was committed when the question was answered; none when no quorum said so.
+    /// The committed head at the time of the reply; `None` if no quorum confirmed it.
     Head(Option<Lease>),
-    /// The leases of the one asked.
+    /// The replying node's leases.
     Leases(Vec<Lease>),
     /// Who has applied the entry, and who has not.
     Receipt(Option<Receipt>),
-    /// Of certificates and their keys, sealed as the question was.
+    /// The sealed reply to [`Call::Certificates`].
     Certificates(Bytes),
     /// The answer of `telemetry`.
     Telemetry(Bytes),
@@ -96,23 +91,20 @@ pub enum Reply {
     Admin(Bytes),
 }
 
-/// How far a node has applied a log, as it said itself; none when it knows nothing of the log.
+/// A node's self-reported position in a log; `None` if it does not know the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reach {
-    /// The node.
     pub node: NodeId,
-    /// How far.
     pub at: Option<Version>,
 }
 
 /// A change that is to be committed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
-    /// By which it is recognised when it is proposed again: then it is committed once. Never 0.
+    /// The idempotency key, so that a retried proposal commits once. Never 0.
     pub key: u128,
     /// When it was proposed, by the proposer's clock.
     pub at_ms: UnixMs,
-    /// The change.
     pub change: Change,
     /// The proposer waits no longer than this, in milliseconds.
     pub deadline_ms: u32,
@@ -121,7 +113,6 @@ pub struct Proposal {
 /// A change that was committed: it survives any restart, and the loss of any minority of the region's voters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Committed {
-    /// Where it stands.
     pub id: EntryId,
     /// The time its entry carries.
     pub at_ms: UnixMs,
@@ -156,14 +147,14 @@ pub enum NotCommitted {
     Refused(String),
 }
 
-/// What is known of a region's head, and for how long it may be trusted.
+/// A region's committed head, and how long it may be trusted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     /// The region.
     pub region: Region,
-    /// What was committed when the question behind the lease was answered.
+    /// The committed position when the lease was granted.
     pub head: Version,
-    /// From the moment *this* question was sent, by the asker's monotonic clock, in milliseconds.
+    /// Counted from when *this* request was sent, on the requester's monotonic clock.
     pub remaining_ms: u64,
 }
 

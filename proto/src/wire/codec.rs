@@ -12,45 +12,31 @@ pub const VERSION: u8 = 3;
 /// How bodies of messages are written. Part of the protocol: see [`VERSION`].
 pub(super) const FORMAT: Configuration = config::standard();
 
-/// Why bytes are no message, or a message cannot be sent. It is the sender's fault, and the same bytes are
-/// never worth another try.
+/// An encoding or decoding error. The sender is at fault, and retrying the same bytes cannot help.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
-    /// Of another version of the protocol.
+    /// The protocol version differs.
     #[error("version {got} of the protocol, but {VERSION} is spoken here")]
     Version {
-        /// What it begins with.
+        /// The version byte received.
         got: u8,
     },
-    /// Longer than its kind may be.
+    /// The message exceeds its size limit.
     #[error("{bytes} bytes, but at most {limit} are allowed")]
-    TooLong {
-        /// How long it is.
-        bytes: usize,
-        /// How long it may be.
-        limit: usize,
-    },
-    /// More of something than a message may name.
+    TooLong { bytes: usize, limit: usize },
+    /// A list exceeds its length limit.
     #[error("{count} {what}, but at most {limit} are allowed")]
-    TooMany {
-        /// Of what.
-        what: &'static str,
-        /// How many there are.
-        count: usize,
-        /// How many there may be.
-        limit: usize,
-    },
-    /// Not what it should be.
+    TooMany { what: &'static str, count: usize, limit: usize },
     #[error("malformed")]
     Malformed,
 }
 
 /// A message with its greatest length, checked before anything is allocated. [`message!`] makes one.
 pub trait Message: Serialize + DeserializeOwned {
-    /// In bytes, encoded.
+    /// The limit on the encoded size.
     const BYTES_MAX: usize;
 
-    /// Whether no list in it is longer than it may be; asked before it is sent and after it was read.
+    /// Checks the list limits. Called before sending and after decoding.
     fn check(&self) -> Result<(), WireError>;
 
     /// Reads the message that `body` begins with.
@@ -60,10 +46,10 @@ pub trait Message: Serialize + DeserializeOwned {
 
 /// Makes a type a [`Message`] of at most so many bytes, with a check of its lists.
 ///
-/// bincode has its limit as a constant of a type, which is why each kind needs code of its own. It counts what
-/// strings claim before it makes room for them, but it also counts every integer at its full width, which is up
-/// to eight times what it takes. No message within its counts comes to twice its length by that (a property
-/// test holds it), so twice is the limit, and what one lie about a length can cost.
+/// bincode's limit is a const generic, so each type needs its own code. bincode checks declared string lengths before
+/// allocating, but counts integers at full width, up to eight times their encoded size. No valid message reaches twice
+/// its size limit that way, as a property test checks. The bincode limit is therefore double, which also bounds the
+/// cost of a false length.
 macro_rules! message {
     ($kind:ty, $bytes_max:expr, $check:expr) => {
         impl $crate::wire::Message for $kind {

@@ -11,18 +11,17 @@ use crate::{purge::Versions, ring::Hop};
 /// A fetch of an object from a peer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Fetch {
-    /// The request, as the client made it but for hop-by-hop fields; conditions and ranges are the asker's.
+    /// The client's request without hop-by-hop fields. Conditions and ranges are the requesting node's.
     pub request: HttpRequest,
-    /// The hop at which the one who is asked stands: always above the asker's.
+    /// The receiver's hop, always above the requester's.
     pub hop: Hop,
-    /// Answer from what is stored and whole, or refuse with [`Refusal::NotStored`]; ask nobody.
+    /// Serve only a completely stored object, or refuse with [`Refusal::NotStored`].
     pub stored_only: bool,
-    /// Send no body byte from this offset of the representation on, where the rest can be had by range: it is
-    /// owned by others.
+    /// Stop the body at this offset if the rest can be fetched by range, since other nodes own it.
     pub until: Option<u64>,
-    /// How far the asker has applied each log.
+    /// How far the requester has applied each log.
     pub versions: Versions,
-    /// The asker waits no longer than this for the head, in milliseconds.
+    /// How long the requester waits for the head.
     pub deadline_ms: u32,
     /// Names the client's request in the logs of all nodes it passes.
     pub trace: u64,
@@ -51,24 +50,23 @@ pub struct HttpRequest {
 /// The head of an answer to a [`Fetch`]; a body follows. [`Answer::into_parts`] checks it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Answer {
-    /// The status.
     pub status: u16,
     /// The fields as the origin sent them, end-to-end ones only: no `Age`, no edits of this hop; at most
     /// [`FIELDS_MAX`].
     #[serde(deserialize_with = "bounded::list::<_, _, FIELDS_MAX>")]
     pub headers: Vec<(String, Bytes)>,
-    /// How it was had, where it can be shared; none for an answer that is for this client only.
+    /// The provenance of a shareable response; `None` if it is for this client only.
     pub stored: Option<Provenance>,
     /// Which bytes of the representation follow as the body; `u64::MAX` as the end means: up to the end.
     /// For a 206 as in its `Content-Range`. An answer may stop short of the whole at [`Fetch::until`].
     pub range: (u64, u64),
-    /// The members of `Cache-Status` of this hop and those above, ready to be put before the asker's own.
+    /// The `Cache-Status` members of this hop and those above, which precede the requester's own.
     pub cache_status: String,
     /// The origin or node that it came from, for logs.
     pub source: String,
 }
 
-/// How a stored response came into the mesh. Times are told as spans, for clocks of nodes differ.
+/// How a stored response entered the mesh. Times are durations, because node clocks differ.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Provenance {
     /// The versions that were applied where the origin was asked, before it was asked.
@@ -89,16 +87,15 @@ pub enum Refusal {
     /// `stored_only` was asked, and nothing that may be used is stored.
     #[error("not stored")]
     NotStored,
-    /// It has too much to do.
+    /// The peer is overloaded.
     #[error("too busy")]
     Busy,
-    /// It is going away.
     #[error("draining")]
     Draining,
-    /// It does not serve such a host, or does not do such a thing.
+    /// The peer does not serve this host or operation.
     #[error("not served there")]
     NotServed,
-    /// No way to the content was left there; the text says what failed.
+    /// All of the peer's upstreams failed, as the text describes.
     #[error("failed there: {0}")]
     Failed(String),
 }

@@ -1,21 +1,20 @@
-//! What is spread to many.
+//! Gossip messages.
 
 use serde::{Deserialize, Serialize};
 
 use super::{bounded, codec::message};
 use crate::members::{NodeState, PopSummary};
 
-/// What is gossiped.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Gossip {
-    /// Inside a PoP.
+    /// A heartbeat, sent within a PoP.
     State(Box<NodeState>),
-    /// To the world.
+    /// A PoP's summary, sent to the whole mesh.
     Summary(Box<PopSummary>),
 }
 
 message!(Gossip, 256 << 10, |gossip| match gossip {
     Gossip::State(state) => bounded::check_state(state),
-    // As many nodes as fit: a PoP has tens.
+    // Only the message size limits the roster. A PoP has tens of nodes.
     Gossip::Summary(summary) => bounded::check_summary(summary),
 });

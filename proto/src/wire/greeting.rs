@@ -5,10 +5,10 @@ use serde::{Deserialize, Serialize};
 use super::{bounded, codec::message};
 use crate::members::{NodeState, RosterEntry};
 
-/// Nodes that a greeting may tell of.
+/// Roster entries per greeting.
 pub const ROSTER_MAX: usize = 4096;
 
-/// The first thing on every connection, in both directions: who I am, what I know.
+/// The first message on every connection, in both directions.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Hello {
     /// The sender, with its ticket in its profile.

@@ -14,16 +14,16 @@ use crate::cache::fields;
 /// Fields that a head between nodes may have.
 pub const FIELDS_MAX: usize = 256;
 
-/// Why a head between nodes is none. Of a head that was received: the peer's fault.
+/// Why a head between nodes is invalid. For a received head, the peer is at fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeadError {
-    /// Peers are asked by GET and HEAD alone.
+    /// The method is not GET or HEAD.
     #[error("{0:?} is not a method that peers accept")]
     Method(String),
-    /// No version of HTTP that clients speak.
+    /// An unknown HTTP version.
     #[error("{0} is not a version of HTTP")]
     Version(u8),
-    /// No host, with or without a port.
+    /// Not a valid `host[:port]`.
     #[error("{0:?} is not an authority")]
     Authority(String),
     /// Not in origin-form.
@@ -32,16 +32,16 @@ pub enum HeadError {
     /// The status is outside 200..=999. Some origins use codes above 599, and nodes pass those on.
     #[error("{0} is not a final status")]
     Status(u16),
-    /// No field, or one that must not be sent between nodes.
+    /// An invalid field, or one that must not be sent between nodes.
     #[error("the field {0:?} cannot be sent between nodes")]
     Field(String),
     /// More than [`FIELDS_MAX`].
     #[error("{0} fields, but at most {FIELDS_MAX} are allowed")]
     TooManyFields(usize),
-    /// It ends before it begins.
+    /// The range ends before it begins.
     #[error("there are no bytes {0}..{1}")]
     Range(u64, u64),
-    /// It would break the field it is put into.
+    /// Not a valid field value.
     #[error("{0:?} is not a Cache-Status")]
     CacheStatus(String),
 }
@@ -57,7 +57,6 @@ pub struct RequestParts {
     pub authority: String,
     /// Origin-form.
     pub path_and_query: String,
-    /// The version the client spoke.
     pub version: Version,
     /// All fields but `Host`.
     pub headers: HeaderMap,
@@ -79,7 +78,7 @@ impl HttpRequest {
         Self { method: method.to_string(), is_https, authority, path_and_query, version, headers, client }
     }
 
-    /// The head, checked.
+    /// Validates and parses the head.
     pub fn into_parts(self) -> Result<RequestParts, HeadError> {
         let Self { method, is_https, authority, path_and_query, version, headers, client } = self;
         let method = check_method(&method)?;
@@ -104,7 +103,7 @@ pub struct AnswerParts {
     pub status: StatusCode,
     /// The fields as the origin sent them.
     pub headers: HeaderMap,
-    /// How it was had, where it can be shared.
+    /// The provenance of a shareable response.
     pub stored: Option<Provenance>,
     /// Which bytes of the representation follow.
     pub range: (u64, u64),
@@ -121,7 +120,7 @@ impl Answer {
         Self { status: status.as_u16(), headers: sent(headers), stored, range, cache_status, source }
     }
 
-    /// The head, checked.
+    /// Validates and parses the head.
     pub fn into_parts(self) -> Result<AnswerParts, HeadError> {
         let Self { status, headers, stored, range, cache_status, source } = self;
         let status = check_status(status)?;
@@ -139,7 +138,7 @@ fn check_method(method: &str) -> Result<Method, HeadError> {
     }
 }
 
-/// The front has parsed it; what matters here is that it cannot become anything else.
+/// The front has already parsed it. This only ensures that it cannot be reinterpreted.
 fn check_authority(authority: &str) -> Result<(), HeadError> {
     let fits = |byte: u8| byte.is_ascii_graphic() && !byte.is_ascii_uppercase() && !b"/?#@\\".contains(&byte);
     if !authority.is_empty() && authority.bytes().all(fits) {
@@ -177,7 +176,7 @@ fn check_count(fields: usize) -> Result<(), HeadError> {
     if fields <= FIELDS_MAX { Ok(()) } else { Err(HeadError::TooManyFields(fields)) }
 }
 
-/// Fields that speak of one connection alone (RFC 9110 section 7.6.1) stay here.
+/// Encodes the fields, without hop-by-hop ones (RFC 9110 section 7.6.1).
 fn sent(mut headers: HeaderMap) -> Vec<(String, Bytes)> {
     fields::strip_hop_by_hop(&mut headers);
     let field = |(name, value): (&HeaderName, &HeaderValue)| {

@@ -100,7 +100,7 @@ fn what_is_no_answer_is_refused_by_what_is_wrong_with_it() {
 }
 
 proptest! {
-    /// What was parsed once is the same ever after, and whatever comes, nothing panics.
+    /// A parsed head round-trips unchanged, and no input panics.
     #[test]
     fn a_parsed_head_is_sent_on_as_it_is(
         mut request in samples::any_fetch().prop_map(|fetch| fetch.request),

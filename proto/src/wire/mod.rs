@@ -1,4 +1,4 @@
-//! What nodes say to each other, and how it is written.
+//! Messages between nodes and their encoding.
 //!
 //! | file | what is in it |
 //! | --- | --- |
@@ -6,21 +6,20 @@
 //! | `greeting` | [`Hello`]: the first thing on every connection |
 //! | `fetch` | [`Fetch`], its [`Answer`] or [`Refusal`] |
 //! | `head` | the heads of requests and answers to and from the types of `http` |
-//! | `call` | small questions: [`Call`], [`Reply`] |
-//! | `gossip` | [`Gossip`]: what is spread to many |
+//! | `call` | small RPCs: [`Call`], [`Reply`] |
+//! | `gossip` | [`Gossip`]: heartbeats and summaries |
 //!
-//! Bytes from a peer are hostile until they are decoded: whatever they are, decoding ends in a message within
-//! its limits or in a [`WireError`], it does not panic, and a length that is a lie buys no more memory than
-//! its kind of message may have. Framing, and reading no more than `BYTES_MAX` in the first place, is the
-//! link's.
+//! Bytes from a peer are untrusted. Decoding never panics, and yields a message within its limits or a [`WireError`]. A
+//! false length cannot allocate beyond the message type's bound. The link handles framing and reads at most
+//! `BYTES_MAX`.
 //!
 //! Messages are serde types without attributes of format; the order of their fields *is* the format. A change of
 //! it is a change of [`VERSION`], which no node of another version understands, and the golden bytes in
 //! `proto/fuzz/seeds` tell when one was made.
 //!
-//! A message grows at its end: a release that has more to say writes it behind the message as it was, and whoever
-//! does not know of it skips it. The first release refuses such messages. So they may only be sent on connections
-//! that agreed on `starling-link/2` or later, and gossiped once no node of the first release may be in the mesh.
+//! A release extends a message by appending to it, and older readers skip the extra bytes. The first release rejects
+//! them instead. Extended messages may therefore be sent only on `starling-link/2` or later, and gossiped only once no
+//! first-release node can be in the mesh.
 
 mod bounded;
 mod call;

@@ -1,4 +1,4 @@
-//! Messages to test with: one fixed of each kind, and any at all.
+//! Fixed and generated test messages.
 
 use core::net::{IpAddr, SocketAddr};
 

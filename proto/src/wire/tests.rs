@@ -25,8 +25,8 @@ fn is_written_as<M: Message + PartialEq + Debug>(message: &M, golden: &[u8]) {
     assert_eq!(decode::<M>(golden).as_ref(), Ok(message));
 }
 
-/// Nodes of one version understand each other. Who changes a message on purpose raises [`VERSION`] and puts the
-/// new bytes, which a failure prints, into the files; the fuzzer starts from the same.
+/// A deliberate format change must raise [`VERSION`] and update the golden files with the bytes that the failure
+/// prints. The same files seed the fuzzer.
 #[test]
 fn every_kind_of_message_is_written_as_it_always_was() {
     is_written_as(&hello(), include_bytes!("../../fuzz/seeds/hello/full"));
@@ -144,13 +144,13 @@ fn more_shields_than_a_region_may_have_are_neither_sent_nor_read() {
     assert_eq!(decode::<Call>(&unchecked(&pushed(limit + 1))), Err(too_many));
 }
 
-/// As a peer would write it that keeps to no limits.
+/// Encodes without checking limits.
 fn unchecked<M: Message>(message: &M) -> Vec<u8> {
     let body = bincode::serde::encode_to_vec(message, codec::FORMAT).expect("memory takes all");
     [&[VERSION][..], &body].concat()
 }
 
-/// bincode counts numbers at their full width: what is nearly all small numbers must be read all the same.
+/// bincode counts integers at full width, but a message of mostly small ones must still decode.
 #[test]
 fn a_message_up_to_its_limit_is_read_however_small_its_parts_are() {
     let mut versions = Versions::default();
@@ -180,7 +180,7 @@ fn a_message_up_to_its_limit_is_read_however_small_its_parts_are() {
     assert_eq!(decode(&encode(&greeting).expect("up to the limit")), Ok(greeting));
 }
 
-/// It comes back as it was, also when a later release says more behind it; no proper beginning of it is a message.
+/// Checks that a message round-trips, even with trailing bytes, and that no proper prefix decodes.
 fn round_trip<M: Message + PartialEq + Debug>(message: &M, cut: Index) -> Result<(), TestCaseError> {
     let mut bytes = encode(message).expect("a small message");
     let decoded = decode::<M>(&bytes);
@@ -192,7 +192,7 @@ fn round_trip<M: Message + PartialEq + Debug>(message: &M, cut: Index) -> Result
     Ok(())
 }
 
-/// What is read from whatever bytes can be written and read again; heads are parsed or refused.
+/// Checks that anything decoded round-trips, and that heads parse or fail cleanly.
 fn survives<M: Message + PartialEq + Debug>(bytes: &[u8]) -> Result<(), TestCaseError> {
     if let Ok(message) = decode::<M>(bytes) {
         let again = encode(&message).expect("what was read can be written: never longer than it was");
@@ -252,7 +252,7 @@ proptest! {
         survives_as_any(&bytes)?;
     }
 
-    /// Bytes are changed, among them to the marks of long numbers, and the end is cut off.
+    /// Mutates bytes, including to long-integer markers, and truncates the message.
     #[test]
     fn damaged_messages_do_no_harm(
         mut bytes in any_encoded(),

@@ -1,7 +1,7 @@
 //! Leases and time: a region that answers for its head, a node that asks it, and one that asks that node.
 //!
-//! Any message may be late for ever, which is what a partition is. All clocks are one here: that they are not, and
-//! run at rates of their own, is tried by the property tests of `proto::fence`.
+//! Any message may be delayed forever, which models a partition. All nodes share one clock; the property tests of
+//! `proto::fence` cover drift.
 
 use starling_proto::{
     fence::Fence,
@@ -20,13 +20,13 @@ const PURGES: u64 = 1;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Leases {
-    /// A lease is counted from when its question was sent.
+    /// A lease counts from when its request was sent.
     pub from_question: bool,
-    /// What is handed on is the time that remains.
+    /// A relayed lease carries only the remaining time.
     pub hands_on_rest: bool,
-    /// A lease holds for who has applied its head.
+    /// A lease is valid only once its head is applied.
     pub head_applied: bool,
-    /// A quorum says that the head is the head.
+    /// A quorum confirms the head.
     pub quorum: bool,
 }
 
@@ -39,7 +39,7 @@ pub struct State {
     now_ms: u64,
     /// When each purge was committed.
     committed_ms: Vec<u64>,
-    /// The one that asks the region, and the one that asks it.
+    /// The first node asks the region, and the second asks the first.
     nodes: [Node; 2],
 }
 
@@ -63,7 +63,7 @@ pub enum Action {
     Commit,
     Apply(usize),
     Ask(usize),
-    /// A region's answer, of this head; or that of the node before.
+    /// A reply with this head, from the region or the previous node.
     Answer(usize, u64),
     Receive(usize),
 }

@@ -1,8 +1,7 @@
 //! Stamps, purge table, fills, rejoin and fence, checked exhaustively for few nodes (stateright, breadth first).
 //!
-//! [`mesh`] is the model of what nodes store and serve: the tables and stamps in it are those of `proto`, and every
-//! interleaving of purges, fills, crashes and old disks is tried. [`fence`] is the model of leases and time. Each
-//! rule is broken once, and must be missed.
+//! [`mesh`] models what nodes store and serve, using the real tables and stamps, over all interleavings of purges,
+//! fills, crashes and old disks. [`fence`] models leases and time. Disabling any one rule must produce a violation.
 
 mod fence;
 mod mesh;

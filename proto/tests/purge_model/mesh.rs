@@ -1,11 +1,10 @@
 //! What the nodes of a small mesh do: one shield, one or two edges under it, one object, an origin.
 //!
-//! One object is enough: objects meet only in the purge table, where a purge that does not name the object stands
-//! for those of others. The origin is the worst there can be: it may answer 304 to any condition, so what is known
-//! of a body is when the origin gave it (`born`) and when it last said that it holds (`validated`), in events of
-//! the script. These two are what the promises are held against; nodes do not see them.
+//! One object suffices, since objects interact only in the purge table, where an unrelated purge represents the others.
+//! The origin may answer 304 to any condition. The promises are checked against the script events at which it produced
+//! a body (`born`) and last confirmed it (`validated`). Nodes see neither.
 //!
-//! Serving is no step: a state in which a node *would* serve what it must not is wrong.
+//! Serving is not a step: any state in which a node *would* serve a purged object is a violation.
 
 use std::{
     collections::BTreeSet,
@@ -18,20 +17,20 @@ use starling_proto::purge::{
 };
 use stateright::{Model, Property};
 
-/// What happens to the logs, in this order.
+/// A scripted log event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
     /// A purge of the object is committed.
     Purge(usize, Mode),
-    /// A purge of something else is.
+    /// An unrelated purge is committed.
     Other(usize),
-    /// What was committed so far is no longer sent to who lacks it: that steps over it.
+    /// The log is compacted, so lagging nodes must skip its entries so far.
     Compact(usize),
     /// The log is lost and begins anew.
     Reborn(usize),
 }
 
-/// What the mesh consists of, and what may happen to it.
+/// The modelled mesh and its allowed faults.
 #[derive(Clone, Debug)]
 pub struct Mesh {
     pub edges: usize,
@@ -41,34 +40,34 @@ pub struct Mesh {
     /// The node whose disk is copied once, and put back once.
     pub copied: Option<usize>,
     pub rules: Rules,
-    /// Where each event stands in its log; where a log stands once it is compacted or reborn.
+    /// Each event's log position, or the log's position after a compaction or new epoch.
     versions: Vec<Version>,
 }
 
-/// What nodes hold to. Each is broken once.
+/// The protocol rules. Each is disabled in one test.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
     /// The stamp is taken before the origin is asked.
     pub stamp_first: bool,
-    /// Who joins a body that still arrives looks into the table.
+    /// A request that joins an arriving body checks the purge table.
     pub followers_look: bool,
-    /// A hit looks into the table.
+    /// A hit checks the purge table.
     pub hits_look: bool,
-    /// What a 304 validates is looked up again when it has come.
+    /// An object is checked again after a 304 arrives.
     pub validated_look: bool,
-    /// What a peer's 304 validates is stamped with no more than what is applied here.
+    /// The stamp after a peer's 304 is capped at the locally applied versions.
     pub validated_meet: bool,
-    /// Who is asked catches up with who asks.
+    /// The upstream node catches up with the requester.
     pub upper_catches_up: bool,
-    /// What was stepped over is remembered.
+    /// Skipped entries set a floor.
     pub floors: bool,
-    /// And is still remembered after a restart.
+    /// Floors survive a restart.
     pub floors_on_disk: bool,
-    /// Lives of a log are told apart.
+    /// A log's epochs are distinguished.
     pub lives: bool,
     /// Purges are put back at a restart.
     pub purges_on_disk: bool,
-    /// Who restarts trusts what it stored when it is level with another node.
+    /// A restarted node trusts its store only after catching up with a peer.
     pub rejoin: bool,
 }
 
@@ -102,7 +101,7 @@ pub struct State {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Node {
     pub disk: Disk,
-    /// Whether it is level with another node since it started.
+    /// Whether it has caught up with a peer since it started.
     pub is_level: bool,
     /// Events that all others had applied when it last started.
     pub owes: BTreeSet<usize>,
@@ -143,7 +142,7 @@ pub struct Object {
     pub stamp: Stamp,
     pub born: usize,
     pub validated: usize,
-    /// Purges that it was validated after by who had stepped over them, and so could not know that they were hard.
+    /// Purges that the validating node had skipped, so it could not know that they were hard.
     pub softened: BTreeSet<usize>,
 }
 
@@ -156,7 +155,7 @@ pub enum Fill {
     Origin { stamp: Stamp, conditional: bool },
     /// The answer is on its way; a 304 has no body.
     Answered { stamp: Stamp, body: Option<Body>, validated: usize },
-    /// The body arrives, and who asks for it now reads it meanwhile.
+    /// The body is arriving, and new requests can join it.
     Arriving(Object),
 }
 
@@ -170,9 +169,9 @@ pub struct Body {
 pub enum Action {
     /// The next event of the script.
     Next,
-    /// The node applies the next entry of a log, of this life or the next.
+    /// The node applies a log's next entry, in this epoch or the next.
     Apply(usize, usize),
-    /// The node steps over what is no longer sent.
+    /// The node skips compacted entries.
     StepOver(usize, usize),
     /// The node asks the shield, because of a miss, or of its object's age.
     AskShield(usize),
@@ -192,12 +191,12 @@ pub enum Action {
 static REGIONS: LazyLock<[Region; 2]> = LazyLock::new(|| [Region::new("eu"), Region::new("us")]);
 const SUBJECT: Subject<'static> = Subject { service: "shop", url: "shop.org/", tags: &[] };
 
-/// A life of a log is before those with a greater epoch.
+/// Orders positions by epoch, then index.
 pub fn place(version: Option<Version>) -> Option<(u64, u64)> {
     version.map(|version| (version.epoch, version.index))
 }
 
-/// Whether who is at `here` knows all that who is at `there` knows.
+/// Whether `here` has caught up with `there`.
 pub fn is_level(here: &Versions, there: &Versions) -> bool {
     there.iter().all(|(region, there)| place(here.get(region)) >= place(Some(there)))
 }
@@ -270,7 +269,7 @@ impl Mesh {
         Entry { region, version: self.version(event), at_ms: 0, key: 0, change }
     }
 
-    /// The next entry of a log for who stands here: of this life while any is left, or the first of the next life.
+    /// Returns the entries that may follow `at`: the next of its epoch, or the first of the next epoch.
     fn next_entries(&self, past: usize, log: usize, at: Version) -> Vec<usize> {
         let follows = |version: Version| match version.epoch == at.epoch {
             true => version.index == at.index + 1,
@@ -282,7 +281,7 @@ impl Mesh {
             .collect()
     }
 
-    /// Where who stands here may step over to: what was compacted or begun anew.
+    /// Returns the position to skip to after a compaction or new epoch.
     fn next_step(&self, past: usize, log: usize, at: Version) -> Option<Version> {
         let is_step = |event: &usize| {
             self.script[*event].log() == log
@@ -305,7 +304,7 @@ impl Mesh {
         known.table.check(SUBJECT, &blind)
     }
 
-    /// What a node would serve now: from its store, and to who joins its fill.
+    /// Returns the objects that a node would serve now, from its store or its fill.
     pub fn served<'a>(&self, node: &'a Node) -> impl Iterator<Item = &'a Object> {
         let is_clean = |object: &Object, looks: bool| {
             !looks || self.purged(&node.disk.known, &object.stamp) == Purged::No
@@ -331,7 +330,7 @@ impl Mesh {
         node.disk.object.as_ref().is_some_and(|old| self.purged(&node.disk.known, &old.stamp) != Purged::Hard)
     }
 
-    /// What comes of an answer.
+    /// Returns the object that a response produces.
     fn land(&self, node: &Node, stamp: &Stamp, body: Option<&Body>, validated: usize) -> Option<Fill> {
         let applied = node.applied();
         let stamp = if self.rules.stamp_first { stamp.clone() } else { Arc::new(applied.clone()) };
@@ -386,7 +385,7 @@ impl Node {
         self.disk.known.table.applied()
     }
 
-    /// Changes the table as the store does: over to `after` first, where the node stands elsewhere.
+    /// Updates the table as the store does, first skipping to `after` if needed.
     fn apply(&mut self, mesh: &Mesh, region: &Region, after: Version, event: Option<usize>) {
         let known = &mut self.disk.known;
         let mut table = PurgeTable::clone(&known.table);

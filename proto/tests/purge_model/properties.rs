@@ -1,4 +1,4 @@
-//! The promises, as they hold in every state, and states that must be reached for that to mean anything.
+//! Safety properties, and reachability properties that keep them from being vacuous.
 
 use starling_proto::purge::{Mode, Purged, Versions};
 use stateright::Property;
@@ -10,7 +10,7 @@ pub const READ_YOUR_PURGE: &str = "P2: the shield gives nobody what a purge that
 pub const REJOIN: &str = "P4: who restarts serves nothing that a purge names which all others had applied";
 pub const REBORN: &str = "P6: who knows that a log began anew serves nothing from before that";
 
-/// Those that this mesh must have.
+/// Returns the properties that apply to this mesh.
 pub fn of(mesh: &Mesh) -> Vec<Property<Mesh>> {
     let mut properties = of_all();
     if mesh.restarts() {
@@ -127,8 +127,8 @@ fn is_known(mesh: &Mesh, versions: &Versions, event: usize) -> bool {
 }
 
 impl Mesh {
-    /// Whether a purge that is known at `versions` names the object: the object was fetched before it, or last
-    /// validated, which is enough where the purge is soft, or was stepped over.
+    /// Whether a purge known at `versions` covers the object. The fetch time counts, or the last validation if the
+    /// purge is soft or was skipped.
     fn is_back(&self, state: &State, versions: &Versions, node: &Node, object: &Object) -> bool {
         (0..state.past).any(|event| {
             let Event::Purge(_, mode) = self.script[event] else { return false };

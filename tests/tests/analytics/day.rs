@@ -11,11 +11,11 @@ use starling_tests::{Cluster, Mesh, Request, TestCa, free_port, until};
 
 use super::{SHOP_TOKEN, TOKEN, ask, browser::Browser, get, origin, service, services, tokens};
 
-/// A drain steps as fast as it may, and a busy machine counts as no load.
+/// Drains run at full speed, and a busy test machine does not count as load.
 const ANYCAST: &str = "[anycast]\nprefixes = [\"192.0.2.0/24\"]\nhealthy_after_ms = 10\nqueue_ms = \"10s\"\n\
                        [anycast.drain]\nstep_ms = 10\nlimit_ms = 1000\n";
 
-/// Visitors of all services at all nodes, whose number swells and ebbs.
+/// Generates fluctuating traffic for all services at all nodes.
 async fn visitors(mesh: &Mesh) {
     let (nodes, begun): (Vec<_>, _) = (mesh.running().collect(), Instant::now());
     for number in 0usize.. {

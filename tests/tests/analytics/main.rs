@@ -1,4 +1,4 @@
-//! The analytics and the dashboard, held against what clients and origins count by themselves.
+//! Compares the analytics and the dashboard with counts taken by clients and origins.
 
 mod browser;
 mod day;

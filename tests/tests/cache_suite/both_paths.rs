@@ -1,4 +1,4 @@
-//! The fast path of hits against the general path, for every response of the suite and for mixtures of them.
+//! Compares the fast path with the general path, for every response of the suite and for mixtures of them.
 //!
 //! A request with a field that the front does not know takes the general path. The suite's own requests all have such
 //! fields, so its responses are played here once more.

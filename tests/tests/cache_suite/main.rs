@@ -1,7 +1,6 @@
 //! The public HTTP cache test suite (cache-tests.fyi) against one node; see `tests/cache-suite/README.md`.
 //!
-//! Holds two things: no required test fails but those refused on purpose, and no fewer optimal tests pass than
-//! did before.
+//! No required test may fail unless it is refused on purpose, and the number of passing optimal tests may not fall.
 
 mod both_paths;
 mod score;

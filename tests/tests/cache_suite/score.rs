@@ -7,7 +7,6 @@ use std::{
 
 use serde_json::{Map, Value};
 
-/// One test of the suite.
 #[derive(Clone, Debug, serde::Deserialize)]
 pub struct Test {
     id: String,
@@ -17,7 +16,7 @@ pub struct Test {
     browser_only: bool,
 }
 
-/// What a test asks: something the RFC requires, something a good cache does, or merely how it is.
+/// Whether a test checks a requirement, an optimisation, or merely records behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Kind {
@@ -29,7 +28,6 @@ pub enum Kind {
     Check,
 }
 
-/// How one test went.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Outcome {
     Passed,
@@ -45,7 +43,7 @@ pub struct Score {
 }
 
 impl Score {
-    /// Judges the results. Tests for browsers alone are left out: the command line never runs them.
+    /// Scores the results. Browser-only tests are left out, because the command line never runs them.
     pub fn of(tests: Vec<Test>, results: &Map<String, Value>) -> Self {
         let by_id: HashMap<&str, &Test> = tests.iter().map(|test| (test.id.as_str(), test)).collect();
         let judged = tests

@@ -19,7 +19,6 @@ use tokio::{
 /// A run takes about a minute; this only ends one that hangs.
 const RUN_MAX: Duration = Duration::from_secs(900);
 
-/// The installed suite.
 pub struct Suite {
     /// Where `node_modules` is.
     dir: PathBuf,
@@ -60,7 +59,6 @@ impl Suite {
         serde_json::from_str(&printed).expect("kinds.mjs prints the tests as JSON")
     }
 
-    /// Starts the suite's origin.
     pub async fn origin(&self) -> SuiteOrigin {
         let mut child = Command::new("node")
             .arg("--import")
@@ -97,7 +95,7 @@ impl Suite {
             .unwrap_or_else(|error| panic!("the client printed no results: {error}\n{printed}"))
     }
 
-    /// Runs one test; answers what the client prints about it.
+    /// Runs one test and returns the client's output.
     pub async fn run_one(&self, node: &Node, test: &str) -> String {
         self.client(node, test).await
     }
@@ -121,12 +119,10 @@ impl Suite {
 }
 
 impl SuiteOrigin {
-    /// Where it listens, as an origin of a node.
     pub fn url(&self) -> &str {
         self.address.trim_end_matches('/')
     }
 
-    /// What it printed.
     pub fn log(&self) -> String {
         self.log.lock().map(|log| log.clone()).unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! Preconditions and ranges, answered from what is stored (RFC 9110 sections 13 and 14).
+//! Preconditions and ranges, served from the cache (RFC 9110 sections 13 and 14).
 
 use starling_tests::{Reply, content};
 

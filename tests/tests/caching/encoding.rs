@@ -1,4 +1,4 @@
-//! Compression at the edge: what is offered, what is labelled, what is left alone.
+//! Edge compression: negotiation, response fields and exemptions.
 
 use async_compression::tokio::write::{BrotliDecoder, GzipDecoder, ZstdDecoder};
 use starling_tests::{Reply, Response};

@@ -1,4 +1,4 @@
-//! One node before one origin, end to end: what is kept, what is asked again, what a purge takes away.
+//! End-to-end tests of one node and one origin: storing, revalidation and purges.
 
 mod conditional;
 mod encoding;
@@ -19,7 +19,7 @@ use tokio::{task::yield_now, time::timeout};
 /// The host that all requests of these tests name, so that purges can name it too.
 const HOST: &str = "www.example.org";
 
-/// An origin with this script and a node before it.
+/// A scripted origin with a node in front of it.
 async fn site(handler: impl Fn(&Received) -> Reply + Send + Sync + 'static) -> (TestOrigin, Node) {
     let origin = TestOrigin::start(handler).await;
     let node = Node::before(&origin).await;
@@ -40,7 +40,7 @@ fn request(target: &str, headers: &[(&str, &str)]) -> Request {
     headers.iter().fold(Request::get(target).host(HOST), |request, (name, value)| request.header(name, value))
 }
 
-/// Waits until just this many requests are under way in the node.
+/// Waits until the node has exactly this many requests in flight.
 async fn under_way(node: &Node, requests: u32) {
     let counted = async || node.metrics().await.get("starling_requests_in_flight", &[]);
     let waited = async {

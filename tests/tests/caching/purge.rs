@@ -1,4 +1,4 @@
-//! Purges: what each selector takes, what soft leaves, and that there is no way back (promises P1 and P3).
+//! Purges: selectors, soft purges, and that purged content never returns (promises P1 and P3).
 
 use serde_json::json;
 use starling_tests::{Latch, Node, Reply, Request, TestOrigin, content};
@@ -54,7 +54,7 @@ async fn a_purge_takes_what_it_names_and_nothing_else() {
     }
 }
 
-/// RFC 9875: the answer to an unsafe method names the groups that it made old.
+/// RFC 9875: the response to an unsafe method names the groups to invalidate.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_origin_invalidates_its_own_groups() {
     let (_origin, node) = site(|request| match (request.method.as_str(), request.path()) {
@@ -189,7 +189,7 @@ async fn the_purge_method_asks_for_a_token() {
     assert!(origin.requests().iter().all(|request| request.method == "GET"), "PURGE is not for the origin");
 }
 
-/// Many cache modules can send no token: everywhere else, who may purge is told by address.
+/// Many cache plugins cannot send a token, because other caches authorise purges by address.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_comes_from_a_listed_address_purges_without_a_token() {
     let origin = TestOrigin::start(|_| Reply::cacheable("page").header("surrogate-key", "news")).await;

@@ -1,4 +1,4 @@
-//! Objects of which something is missing: parts, gaps, encoded siblings that lost their bytes, clients that left.
+//! Incomplete objects: ranges, gaps, encoded siblings that lost their bytes, and clients that left.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ async fn an_encoded_body_that_lost_its_bytes_is_made_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fill_that_nobody_waits_for_does_not_keep_the_node_from_ending() {
     let origin = TestOrigin::start(|_| {
-        // Never silent, and not over for hours.
+        // The body trickles for hours without timing out.
         Reply::cacheable(content(3, 10_000_000)).drip(100, Duration::from_millis(20))
     })
     .await;
@@ -57,7 +57,7 @@ async fn a_fill_that_nobody_waits_for_does_not_keep_the_node_from_ending() {
     assert_eq!(status.code(), Some(0), "{status}");
 }
 
-/// A file whose wholes and parts each wait at a latch: the body of a whole after a third, the head of a part.
+/// A file whose responses wait at latches: a full one after a third of its body, a partial one before its head.
 struct Crossing {
     origin: TestOrigin,
     node: Node,

@@ -1,4 +1,4 @@
-//! What is stored and answered again (RFC 9111 sections 3 and 4), and what the answer says about it.
+//! Storing and reuse (RFC 9111 sections 3 and 4), and how responses report it.
 
 use starling_tests::{H2Client, Node, Reply, Request, TestCa, TestOrigin};
 

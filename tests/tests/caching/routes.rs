@@ -1,4 +1,4 @@
-//! Routes of a service: what is otherwise for some of its paths.
+//! Routes: per-path overrides of a service.
 
 use std::fs;
 
@@ -81,7 +81,7 @@ async fn a_purge_finds_what_a_route_stored() {
     assert_eq!(images.total(), 2);
 }
 
-/// An origin that finds a page below any name gives it to who asks for a file that there is not.
+/// Cache deception: the origin serves a private page under the name of a nonexistent file.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_page_that_passes_for_a_file_stays_its_visitors() {
     let origin = TestOrigin::start(|request: &Received| {

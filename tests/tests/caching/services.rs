@@ -170,7 +170,7 @@ async fn a_dead_origin_is_passed_over() {
     assert_eq!(alive.total(), 10);
 }
 
-/// Behind a load balancer all visitors had its address, and a site that insists on HTTPS redirected for ever.
+/// Regression: behind a load balancer all visitors had its address, and an HTTPS-only site redirected forever.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_trusted_proxy_says_who_asks_and_by_which_scheme() {
     let origin = TestOrigin::start(|request| {

@@ -1,5 +1,4 @@
-//! Who may share a stored object, and who may take it away: one client's fields, methods and failures are not
-//! another's.
+//! Sharing and invalidation: one client's fields, methods and failures must not affect another.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -8,7 +7,7 @@ use starling_tests::{Latch, Node, Received, Reply, Request, Response, TestOrigin
 
 use super::{HOST, get, get_with, request, site, under_way};
 
-/// A page that anybody may have, as long as nobody shows bad credentials.
+/// A public page that rejects only bad credentials.
 fn public_page(request: &Received) -> Reply {
     match request.header("authorization") {
         Some("Bearer junk") => Reply::new(401).header("www-authenticate", "Bearer").body("who are you?"),
@@ -57,7 +56,7 @@ async fn a_head_that_says_less_evicts_nothing() {
     assert_eq!(next.header("etag"), Some("\"1\""), "what the HEAD left out is still known");
 }
 
-/// Waits for the origin's answer to `asking` at its latch, changes the object meanwhile, lets the answer come.
+/// Holds the origin's response to `asking` at its latch, changes the object, then releases the response.
 async fn change_under(
     asking: impl Future<Output = Response>,
     latch: &Latch,
@@ -130,7 +129,7 @@ async fn a_bypass_holds_however_its_path_is_spelled() {
     assert!(get(&node, "/counter").await.is_hit());
 }
 
-/// An origin that compresses for who accepts it, and forgets to say so in `Vary`.
+/// The origin compresses when the client accepts it, but omits `Vary`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_follower_gets_no_coding_that_it_did_not_accept() {
     let latch = Latch::new();
@@ -213,7 +212,7 @@ async fn one_variants_failure_is_not_the_others() {
     let latch = Latch::new();
     let closed = latch.clone();
     origin.answer(move |request| match request.header("accept-language") {
-        // No response that can be read: the failure of an origin, at a moment of the test's choosing.
+        // An unparsable response makes the origin fail when the test chooses.
         Some("en") => Reply::cacheable("x").header("content-length", "many").head_waits_at(&closed),
         _ => translated(request),
     });

@@ -1,4 +1,4 @@
-//! Stale responses: when they may stand in, and when never (RFC 5861, RFC 9111 section 4.2.4).
+//! When stale responses may be served (RFC 5861, RFC 9111 section 4.2.4).
 //!
 //! A stored response is stale from the start when the origin sends it with an `Age` above its lifetime, so no
 //! test waits for time to pass.
@@ -97,7 +97,7 @@ async fn waiters_of_a_revalidation_share_its_answer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_that_changes_something_is_never_sent_twice() {
     let (origin, node) = site(|_| Reply::cacheable("x")).await;
-    // A connection that is kept, and closed under the next request: the moment at which retries happen.
+    // Retries happen when a pooled connection closes during the next request.
     get(&node, "/warm").await;
     static POSTS: AtomicUsize = AtomicUsize::new(0);
     origin.answer(|_| {

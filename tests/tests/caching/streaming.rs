@@ -1,4 +1,4 @@
-//! One fill per object, and many who read it while it arrives.
+//! One fill per object, with many concurrent readers.
 
 use futures_util::future::join_all;
 use starling_tests::{Check, Latch, RawConn, Reply, Request, content};
@@ -83,7 +83,7 @@ async fn a_range_of_a_slow_fill_does_not_wait_for_it() {
     assert_eq!(first.body, body);
 }
 
-/// A player asks for a film, and leaves for a place far ahead.
+/// A player requests a video, then seeks far ahead.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_film_in_which_somebody_skips_ahead_is_fetched_once() {
     const SKIPPED_TO: u64 = 12_000_000;
@@ -107,11 +107,11 @@ async fn a_film_in_which_somebody_skips_ahead_is_fetched_once() {
     let again = get(&node, "/film").await;
     assert!(again.is_hit() && again.body == film);
     assert_eq!(origin.count("/film"), 2);
-    // What the origin had handed to the system when it was stopped counts as sent.
+    // Bytes in the origin's socket buffer count as sent.
     assert!(origin.body_bytes() < 100_000_000, "{} bytes were fetched", origin.body_bytes());
 }
 
-/// The origin has another film by the time that somebody skips ahead.
+/// The video has changed at the origin by the time of the seek.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_skips_ahead_harms_nobody_when_the_film_has_changed() {
     let (old, new) = (content(6, 6_000_000), content(7, 6_000_000));

@@ -1,5 +1,5 @@
-//! Certificates that come and renew by themselves, from a real authority on loopback (Pebble), and those that are given to all
-//! nodes. Where Pebble is not on this machine, that is told, and its tests are skipped.
+//! ACME issuance and renewal against Pebble on loopback, and uploaded certificates. Tests that need Pebble are skipped
+//! with a message if it is not installed.
 
 mod pebble;
 
@@ -49,7 +49,7 @@ async fn a_site_needs_an_address_and_gets_its_certificate_once() {
     let strict = service("strict", "\"c.test\"", &origin) + "https = \"redirect\"\n";
     let sites = service("site", "\"a.test\", \"*.b.test\"", &origin) + &strict;
     let mut node = node(&pebble, &sites).start().await;
-    // The authority is down: the node serves, and says what it lacks.
+    // The CA is down. The node serves, and reports the missing certificate.
     says(&node, &["HTTPS for a.test is refused", "cannot be used"]).await;
     node.get_with("/", &[("host", "a.test")]).await.expect_status(200);
     let waiting = node.get_with("/", &[("host", "c.test")]).await.expect_status(503);
@@ -68,7 +68,7 @@ async fn a_site_needs_an_address_and_gets_its_certificate_once() {
     assert_eq!(metrics.get("starling_acme_names", &[("certificate", "valid")]), Some(2.0));
     assert!(metrics.get("starling_tls_handshakes_without_certificate_total", &[]) >= Some(1.0));
 
-    // They are shown first, and then written down.
+    // Certificates are served before they are persisted.
     until("all is on disk", async || match kept(&node.data()) {
         names if names == ["a.test.pem", "account", "c.test.pem"] => Ok(()),
         names => Err(format!("{names:?}")),
@@ -196,7 +196,7 @@ async fn one_node_orders_and_the_authority_may_ask_any() {
     for name in names {
         assert_eq!(trusted(&roots, mesh.node(name).https(), "a.test").await, leaf, "{name} has the same");
     }
-    // Whoever comes later, or leads next, has it without an order.
+    // A new node or the next leader gets the certificate without a new order.
     pebble.stop().await;
     mesh.kill9(&leader).await;
     let left = names.iter().find(|name| **name != leader).expect("two are left");

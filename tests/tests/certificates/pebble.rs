@@ -1,4 +1,4 @@
-//! An authority of the test's own: Pebble, with the DNS server that comes with it. All names lead to loopback.
+//! A test CA: Pebble with its DNS server. All names resolve to loopback.
 
 use std::{net::SocketAddr, path::Path, process::Stdio};
 
@@ -11,13 +11,13 @@ use starling_tests::{RawConn, Request, TestCa, connect_tls, free_port, send, unt
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
-/// An authority. When dropped, it is gone.
+/// A Pebble instance, stopped on drop.
 pub struct Pebble {
     dir: TempDir,
     ca: TestCa,
-    /// Where it asks over HTTP whether a name leads there.
+    /// The port for HTTP-01 validation.
     pub http: u16,
-    /// Where it asks over TLS.
+    /// The port for TLS-ALPN-01 validation.
     pub tls: u16,
     port: u16,
     management: u16,
@@ -28,7 +28,7 @@ pub struct Pebble {
 }
 
 impl Pebble {
-    /// One that does not answer yet, but for its DNS; none where it is not on this machine, which is told then.
+    /// Starts only the DNS server. Prints a message and returns `None` if Pebble is not installed.
     pub async fn new() -> Option<Self> {
         for program in ["pebble", "pebble-challtestsrv"] {
             let found = Command::new("sh").args(["-c", &format!("command -v {program}")]).output().await;
@@ -61,12 +61,12 @@ impl Pebble {
         Some(Self { dir, ca, http, tls, port, management, dns, names, _names, running })
     }
 
-    /// When it starts, it asks the DNS server at this port, and not its own.
+    /// Makes Pebble use the DNS server at this port when it starts.
     pub fn resolve_at(&mut self, port: u16) {
         self.dns = port;
     }
 
-    /// It answers from now on, and refuses one in twenty nonces.
+    /// Starts the CA, which rejects one in twenty nonces.
     pub async fn start(&mut self) {
         let files = self.ca.issue(self.dir.path(), "pebble", &["localhost"]);
         let config = json!({ "pebble": {
@@ -88,12 +88,12 @@ impl Pebble {
         .await;
     }
 
-    /// It is gone, with all that it knew.
+    /// Stops the CA, which loses its state.
     pub async fn stop(&mut self) {
         self.running.take().expect("it runs").kill().await.expect("a running child can be killed");
     }
 
-    /// From now on this name leads to this address, for it.
+    /// Makes `name` resolve to `address` for the CA.
     pub async fn lead(&self, name: &str, address: &str) {
         let body = json!({ "host": format!("{name}."), "addresses": [address] }).to_string();
         let names: SocketAddr = ([127, 0, 0, 1], self.names).into();
@@ -110,7 +110,7 @@ impl Pebble {
         )
     }
 
-    /// Those whom a client trusts that trusts this authority.
+    /// The CA's root certificates.
     pub async fn roots(&self) -> RootCertStore {
         let pem = self.ask("/roots/0").await.expect("it tells its root");
         let mut roots = RootCertStore::empty();
@@ -125,7 +125,7 @@ impl Pebble {
     }
 }
 
-/// Connects to a node by a name, and gives the certificate it shows.
+/// Connects with an SNI name and returns the presented certificate.
 pub async fn shown(
     roots: &RootCertStore,
     address: SocketAddr,

@@ -1,7 +1,6 @@
 //! The chunked coding (RFC 9112 section 7.1) and trailers (RFC 9110 section 6.5).
 //!
-//! The heads are good, so the origin may have been asked before the fault is seen; what it must never have seen
-//! is a complete request.
+//! The heads are valid, so the origin may be contacted before the error is found. It must never see a complete request.
 
 use crate::vector::{Vector, either, unfinished};
 

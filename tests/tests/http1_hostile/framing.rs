@@ -17,7 +17,7 @@ fn chunked(lines: impl AsRef<[u8]>) -> Vec<u8> {
 pub fn disguises() -> Vec<Vector> {
     let clause = "RFC 9112 section 11.2";
     let mut vectors = Vec::new();
-    // Names of their own: refused, or fields like any other beside a length that is beyond doubt.
+    // These are distinct names. They may be refused, or treated as ordinary fields beside an unambiguous length.
     for name in [
         "Transfer_Encoding",
         "Transfer.Encoding",

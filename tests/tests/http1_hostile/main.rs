@@ -1,5 +1,5 @@
-//! Requests that another parser might read differently are refused, the connection is closed, and nobody behind
-//! the node hears of them (RFC 9112 sections 2 to 7 and 11).
+//! Ambiguous requests are refused, close their connection, and never reach the origin (RFC 9112 sections 2 to 7 and
+//! 11).
 //!
 //! These vectors need an origin or the default limits. The unit tests in `front::tests::malformed_heads` cover the heads
 //! that never leave the front, and `http1_accepted` covers unusual but valid requests.

@@ -1,4 +1,4 @@
-//! Heads that are too much: 414 and 431 (RFC 9110 section 15.5.15, RFC 6585 section 5, RFC 9112 section 3).
+//! Oversized heads: 414 and 431 (RFC 9110 section 15.5.15, RFC 6585 section 5, RFC 9112 section 3).
 //!
 //! The node under test has the default limits: 8 KiB of request line, 32 KiB of head, 100 fields.
 

@@ -1,4 +1,4 @@
-//! One vector: the bytes of a request that no two parsers need agree on, and what the node must do about it.
+//! A test vector: the bytes of an ambiguous request, and the expected result.
 
 use std::{sync::Arc, time::Duration};
 
@@ -8,20 +8,20 @@ use tokio::{task::JoinSet, time::timeout};
 /// How long a connection may take to be closed. A bound, not an expectation.
 const CLOSED_WITHIN: Duration = Duration::from_secs(30);
 
-/// Vectors under way at a time.
+/// The number of concurrent vectors.
 const TOGETHER: usize = 8;
 
 /// A node may cut a client short that still sends after it was refused (RFC 9112 section 9.6); beyond this many
 /// bytes the refusal itself need not have arrived.
 const LINGER_BYTES: usize = 64 << 10;
 
-/// What must happen to a vector. In every case but the accepted one the connection is closed, and what follows
-/// on it is neither answered nor forwarded.
+/// The expected result. Unless the vector is accepted, the connection is closed, and later requests on it are neither
+/// answered nor forwarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
-    /// One answer with one of these statuses; the origin never hears of it.
+    /// One response with one of these statuses. The origin is not contacted.
     Refused(&'static [u16]),
-    /// As refused, but without an answer is as good: the bytes were no HTTP/1.1.
+    /// Refused or closed without a response, since the bytes are not HTTP/1.1.
     Broken,
     /// The head was good, the body is not: refused or cut off, and the origin never sees a complete request.
     Unfinished(&'static [u16]),
@@ -41,7 +41,7 @@ pub fn refused(clause: &'static str, name: impl Into<String>, bytes: impl AsRef<
     Vector::new(clause, name, bytes, Fate::Refused(&[400]))
 }
 
-/// Refused, or closed without a word.
+/// Refused, or closed without a response.
 pub fn broken(clause: &'static str, name: impl Into<String>, bytes: impl AsRef<[u8]>) -> Vector {
     Vector::new(clause, name, bytes, Fate::Broken)
 }
@@ -72,7 +72,7 @@ impl Vector {
         self
     }
 
-    /// What is wrong with how it went.
+    /// Describes any deviation from the expected result.
     fn fault(&self, closed: &Closed, of_it: &[Received], after_it: usize) -> Option<String> {
         let statuses = closed.statuses();
         if !matches!(closed.end, End::Eof | End::Reset) {
@@ -107,7 +107,7 @@ impl Vector {
     }
 }
 
-/// Plays all vectors against one node. Between them a well-formed client is served as ever.
+/// Runs all vectors against one node, and checks between them that a well-formed client is served.
 pub async fn play(family: &'static str, vectors: Vec<Vector>) {
     let origin = TestOrigin::start(|request: &Received| {
         Reply::new(200)

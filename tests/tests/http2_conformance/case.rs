@@ -1,11 +1,10 @@
-//! One case: what the client says after the greeting, and what the RFC has the server do.
+//! A test case: the client's frames after the preface, and the reaction that the RFC requires.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use starling_tests::frames::{Heard, Peer, code, flag, kind};
 
-/// What a client does.
 pub enum Step {
     /// Sends these bytes.
     Say(Vec<u8>),
@@ -13,14 +12,13 @@ pub enum Step {
     Hear(u32),
 }
 
-/// What must follow.
 #[derive(Clone, Copy)]
 pub enum Expectation {
     /// A connection error (RFC 9113 section 5.4.1): GOAWAY with one of these codes, or the end of the connection.
     Connection(&'static [u32]),
     /// A stream error (RFC 9113 section 5.4.2) with one of these codes; a connection error will do.
     Stream(&'static [u32]),
-    /// A malformed request (RFC 9113 section 8.1.1): a stream error `PROTOCOL_ERROR` or a 4xx. Nobody is asked for it.
+    /// A malformed request (RFC 9113 section 8.1.1): a stream error `PROTOCOL_ERROR` or a 4xx. It is not forwarded.
     Malformed,
     /// A response on this stream with this status.
     Answered(u32, u16),
@@ -37,19 +35,19 @@ pub struct Case {
     pub expectation: Expectation,
 }
 
-/// A case that says these bytes at once.
+/// A case that sends these bytes at once.
 pub fn case(clause: &'static str, name: impl Into<String>, say: Vec<u8>, expectation: Expectation) -> Case {
     Case { clause, name: name.into(), steps: vec![Step::Say(say)], expectation }
 }
 
 impl Case {
-    /// Waits for a response, then says more.
+    /// Waits for a response, then sends more.
     pub fn then(mut self, answered: u32, say: Vec<u8>) -> Self {
         self.steps.extend([Step::Hear(answered), Step::Say(say)]);
         self
     }
 
-    /// Plays the case on a connection that was greeted.
+    /// Runs the case on an established connection.
     pub async fn play(&self, peer: &mut Peer) -> Result<()> {
         for step in &self.steps {
             match step {

@@ -30,7 +30,7 @@ async fn next_data(peer: &mut Peer) -> Frame {
     }
 }
 
-/// How many bytes of `DATA` come before the answer to a `PING`. What the windows do not allow never comes.
+/// Counts the `DATA` bytes before a `PING` is acknowledged. They must not exceed the windows.
 async fn data_before_pong(peer: &mut Peer, mark: &[u8; 8]) -> usize {
     peer.send(&ping(*mark)).await;
     let mut bytes = 0;

@@ -1,4 +1,4 @@
-//! HTTP/2 by the letter: what RFC 9113 and RFC 7541 say of each frame, state and field, spoken frame by frame.
+//! Frame-level conformance to RFC 9113 and RFC 7541.
 //!
 //! The cases follow the sections of the RFC, as h2spec does. A connection error may show as GOAWAY or as the end of
 //! the connection, a stream error also as a connection error; those are h2spec's rules. A malformed request may also be
@@ -17,7 +17,7 @@ use case::Case;
 use starling_tests::{Node, Received, Reply, TestOrigin, frames::Peer};
 use tokio::task::JoinSet;
 
-/// Cases under way at a time.
+/// The number of concurrent cases.
 const TOGETHER: usize = 8;
 
 /// An origin with `/slow`, so that a stream can still be open when the next frame comes.

@@ -46,7 +46,7 @@ pub fn fields() -> Vec<Case> {
         .chain(b'A'..=b'Z')
         .chain([b'"', b'(', b',', b'/', b';', b'@', b'[', b'{', 0x7f, 0x80, 0xff])
     {
-        // Upper case is told above; one letter of it is enough here.
+        // Upper case is covered above, so one letter is enough here.
         if (b'B'..=b'Z').contains(&byte) {
             continue;
         }

@@ -17,7 +17,6 @@ struct Client {
     check: Check,
 }
 
-/// What the clients of a crowd saw.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
     /// The whole body, every byte right.
@@ -26,7 +25,6 @@ pub struct Seen {
     pub cut: usize,
     /// Fewer (or more) bytes than the body has, framed as all of it.
     pub short: usize,
-    /// Wrong bytes.
     pub wrong: usize,
     /// Another status than 200.
     pub refused: usize,

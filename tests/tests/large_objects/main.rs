@@ -13,10 +13,10 @@ use crowd::{Crowd, Seen};
 
 const MB: usize = 1_000_000;
 
-/// What a node may hold at its peak while it serves a crowd.
+/// Limit on the node's peak memory while it serves a crowd.
 const NODE_BYTES_MAX: u64 = 200 << 20;
 
-/// One crowd at a time: each is as much as a small machine carries.
+/// One crowd at a time, since each saturates a small machine.
 static TURN: Mutex<()> = Mutex::const_new(());
 
 async fn turn() -> MutexGuard<'static, ()> {
@@ -146,7 +146,7 @@ async fn an_origin_that_dies_midway_is_never_passed_off_as_the_end() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_uncacheable_answer_is_each_clients_own() {
     let _turn = turn().await;
-    // One address never has all places at an origin: fewer clients than places.
+    // One address never gets all of an origin's permits, so use fewer clients than permits.
     let (clients, length) = if long_mode() { (100, 100 * MB) } else { (CLIENTS * 9 / 10, MB) };
     // Every client's body begins at another place of the same bytes, so that a mix-up shows.
     let base = content(6, length + 8 * clients);

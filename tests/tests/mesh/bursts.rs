@@ -10,8 +10,8 @@ use super::alone;
 
 const PURGES: usize = 1_024;
 
-/// A third of them once lost their connection without an answer, and of others nobody knew in the end whether they were
-/// committed. In regions with one voter the log began anew after that, and receipts were wrong.
+/// Regression: a third lost their connection, and others ended with an unknown outcome. Regions with one voter then
+/// started a new epoch, and receipts were wrong.
 #[tokio::test(flavor = "multi_thread")]
 async fn of_a_burst_of_purges_each_is_committed_or_refused_for_now() {
     let _turn = alone().await;

@@ -10,7 +10,7 @@ use super::{alone, beside_another, get, hops};
 const PER_SECOND: u64 = 50;
 const REQUESTS: usize = 80;
 
-/// Clients at every running node but those that are let go.
+/// Client load on every running node, except where it was stopped.
 struct Loads {
     site: Site,
     loads: BTreeMap<String, Load>,
@@ -26,12 +26,12 @@ impl Loads {
         loads
     }
 
-    /// Clients come to this node.
+    /// Starts the load on this node.
     fn come(&mut self, mesh: &Mesh, name: &str) {
         self.loads.insert(name.to_owned(), Load::begin(&self.site, mesh.node(name).http(), PER_SECOND));
     }
 
-    /// The clients of this node go elsewhere, as they do when it is drained.
+    /// Stops the load on this node, as a drain would.
     async fn go(&mut self, name: &str) {
         let load = self.loads.remove(name).unwrap_or_else(|| panic!("{name} has no clients"));
         self.tally += load.finish().await;
@@ -79,7 +79,7 @@ async fn a_joining_owner_fills_from_the_previous_owner() {
         .map(|number| if number % 10 == 0 { format!("/1m/{number}") } else { format!("/1k/{number}") })
         .collect();
     for target in &targets {
-        // The one that shields asks the origin for its own clients, and leaves the owner without a copy.
+        // The shield fetches from the origin for its own clients, which leaves the owner without a copy.
         for name in ["lon-1", "lon-2"] {
             get(&mesh, name, target).await.expect_status(200);
         }

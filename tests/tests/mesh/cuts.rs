@@ -1,4 +1,4 @@
-//! A path is cut one way: what one node sends no longer arrives at another, and nobody is told. Needs root.
+//! One-way partitions that silently drop packets. Needs root.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -33,7 +33,7 @@ async fn no_client_notices_that_nothing_of_the_owner_arrives_any_more() {
     let Some((net, site, _origin, mesh)) = mesh_with_paths("one-way cut").await else { return };
     for round in 0..rounds(2, 20) {
         let mut fixture = Fixture::begin(&mesh, &site, &format!("/big/{round}"), READ_BYTES).await;
-        // Odd rounds cut the other way: the owner hears nothing, and still speaks.
+        // Odd rounds cut the other direction: the owner can send but not receive.
         let ip = |name: &str| mesh.http_address(name).ip();
         for name in &fixture.others {
             match round % 2 {
@@ -56,13 +56,13 @@ async fn one_lossy_path_kills_nobody() {
     let _turn = alone().await;
     let Some((net, site, _origin, mesh)) = mesh_with_paths("one lossy path").await else { return };
     let mut fixture = Fixture::begin(&mesh, &site, "/big/0", READ_BYTES).await;
-    // Both ways, between the owner and one other; the third hears both.
+    // Cut both directions between the owner and one other node. The third reaches both.
     let ip = |name: &str| mesh.http_address(name).ip();
     let (cut_off, between) = (fixture.others[0].clone(), fixture.others[1].clone());
     net.cut(ip(&fixture.owner), ip(&cut_off));
     net.cut(ip(&cut_off), ip(&fixture.owner));
     fixture.downloads_end().await;
-    // As long as it takes to find somebody dead, twice over: by requests, of which each node answers sixty a second.
+    // Wait twice the failure detection time, measured in requests at sixty per second and node.
     for _ in 0..8 {
         fixture.goes_on().await;
         for (watcher, watched) in [(&fixture.owner, &cut_off), (&cut_off, &fixture.owner)] {

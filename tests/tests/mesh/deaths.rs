@@ -35,7 +35,7 @@ async fn slow_site() -> (Site, TestOrigin) {
     (site, origin)
 }
 
-/// What the nodes beside the owner do when it dies: each has clients, and sends a large body that the owner owns.
+/// Each non-owner serves small requests and a large download from the owner.
 pub struct Fixture {
     /// The owner of the large object.
     pub owner: String,
@@ -114,7 +114,8 @@ async fn no_client_notices_that_the_owner_froze_and_it_is_taken_back() {
         let mut fixture = Fixture::begin(&mesh, &site, &format!("/big/{round}"), READ_BYTES).await;
         mesh.freeze(&fixture.owner).await;
         fixture.downloads_end().await;
-        // The first time the verdict is waited for; the others it comes back before, or as it comes.
+        // The first round waits until the owner is declared dead. In later rounds it returns before or around that
+        // time.
         if round == 0 {
             for name in &fixture.others {
                 mesh.sees(name, &fixture.owner, &["dead"]).await;

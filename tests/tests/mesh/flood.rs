@@ -1,4 +1,4 @@
-//! Who floods the mesh's ports gets nowhere, and the node stays healthy.
+//! Floods on the mesh ports have no effect on the node's health.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tokio::{net::UdpSocket, task::JoinSet, time::timeout};
 
 use super::alone;
 
-/// What nodes may hold while they are flooded: far more than they need, far less than what is thrown at them.
+/// The memory limit under flood: far above normal use, far below the flood's volume.
 const NODE_BYTES_MAX: u64 = 300 << 20;
 
 /// The mesh is as it was, and its clients did not notice.
@@ -36,7 +36,7 @@ async fn garbage_on_the_mesh_ports_harms_nobody() {
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("a socket can be had");
     for number in 0..20_000 {
         let length = 1 + number % 1_200;
-        // What the kernel drops it drops: the port is flooded all the same.
+        // Packets that the kernel drops do not matter.
         let _ = socket.send_to(&content(number as u64, length), target).await;
     }
     is_healthy(&mesh, load, "datagrams").await;
@@ -64,7 +64,7 @@ async fn strangers_that_hold_connections_keep_nobody_out() {
     let load = Load::begin(&site, mesh.node("lon-2").http(), 60);
     let mut held = Vec::new();
     while held.len() < 1_000 {
-        // What is open is held and stays silent. When no more are let in, these are enough.
+        // Hold the connections open and silent, until no more are accepted.
         let connecting = timeout(Duration::from_secs(5), RawConn::connect(target)).await;
         let Ok(Ok(conn)) = connecting else { break };
         held.push(conn);

@@ -1,4 +1,4 @@
-//! Nodes find each other, in whatever order they come, and do not need whom they first met.
+//! Nodes discover each other in any start order, and do not depend on their seed afterwards.
 
 use starling_tests::{Mesh, Node, Site, starling, until};
 
@@ -6,7 +6,7 @@ use super::{alone, beside_another, get};
 
 const THREE: [&str; 3] = ["lon-1", "lon-2", "lon-3"];
 
-/// `starling peers` for people: it names every node.
+/// Asserts that the text output of `starling peers` names every node.
 async fn peers_command_shows(mesh: &Mesh, node: &str, names: &[&str]) {
     let output = starling(&["peers", "--admin", &mesh.node(node).admin_url()]).await;
     assert_eq!(output.code, Some(0), "{}", output.stderr);
@@ -19,7 +19,7 @@ async fn peers_command_shows(mesh: &Mesh, node: &str, names: &[&str]) {
 async fn three_nodes_with_one_peer_each_form_one_mesh_in_any_order() {
     let _turn = alone().await;
     for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
-        // Each is told of the next, so that in every order some are told of a node that is not there yet.
+        // Each node's seed is the next one, so in every order some seed is not running yet.
         let mut mesh = Mesh::builder()
             .pop("eu", "lon", 3)
             .peers_of("lon-1", &["lon-2"])
@@ -87,7 +87,7 @@ async fn a_node_that_says_good_bye_is_gone_at_once() {
             Err(peers.summary())
         })
         .await;
-        // Found dead by its silence, it would be "dead"; forgotten, it would not be there.
+        // A node that had timed out would be "dead", and a forgotten one would be absent.
         assert_eq!(status.as_deref(), Some("left"), "{name}");
     }
 }
@@ -156,6 +156,6 @@ async fn a_node_is_the_same_after_a_restart() {
     mesh.settled().await;
     assert!(before.is_some());
     assert_eq!(id(&mesh).await, before, "its key is in its data directory");
-    // One node, not one and its ghost.
+    // The node is listed only once.
     assert_eq!(mesh.peers_at("lon-1").await.peers.len(), 2);
 }

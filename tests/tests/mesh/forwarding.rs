@@ -1,5 +1,4 @@
-//! The way through a node that does not own the object: the same answers as from the owner itself, and a trace of
-//! the hops.
+//! Requests through a non-owner get the same responses as from the owner, and a trace of the hops.
 
 use starling_tests::{Mesh, Received, Reply, Request, Site, TestOrigin, content};
 
@@ -86,7 +85,7 @@ async fn age_and_freshness_are_the_same_on_both_nodes() {
         assert!((1000..=oldest).contains(&age), "{name}: {age}, not up to {oldest}");
     }
     assert_eq!(origin.total(), 1);
-    // Stale from the start: nobody serves it without asking.
+    // The response is stale from the start, so every node must revalidate.
     origin.answer(|request| {
         file(request).header("age", "7200").header("cache-control", "max-age=3600, must-revalidate")
     });

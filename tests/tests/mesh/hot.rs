@@ -1,4 +1,4 @@
-//! One key with nearly all of the requests: it is soon on every node of the PoP, and its owner is not melted.
+//! A hot key is soon copied to every node of the PoP, so its owner is not overloaded.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -51,7 +51,7 @@ async fn a_viral_object_is_soon_served_by_every_node_itself() {
         .await;
     }
 
-    // From here on the owner hears of the hot key from its own clients alone.
+    // From here on, only the owner's own clients request the hot key from it.
     let cpu = |mesh: &Mesh| -> BTreeMap<String, Duration> {
         mesh.running().map(|node| (node.name().to_owned(), node.cpu_time())).collect()
     };
@@ -67,7 +67,7 @@ async fn a_viral_object_is_soon_served_by_every_node_itself() {
         println!("{name}: {} requests, {} from its own store, {cpu:?} of processor", tally.whole, tally.hits);
         tally.expect_whole();
         let hot = tally.asked[HOT];
-        // A copy may have to be made anew now and then; the rest of the key's requests are hits.
+        // A copy may occasionally be refetched. The key's other requests are hits.
         assert!(
             tally.hits * 20 >= hot * 19,
             "{name}: {} hits, though {hot} requests were for the hot key",

@@ -1,4 +1,4 @@
-//! Large objects are owned by ranges, so that one video does not live on one node.
+//! Large objects are sharded across nodes.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -12,8 +12,7 @@ const SHARD_BYTES: usize = 1 << 20;
 const SHARDS: usize = 10;
 const BYTES: usize = SHARDS * SHARD_BYTES;
 
-/// Four nodes that share large objects by the mebibyte. The origin is slow enough that what is asked for and then
-/// not wanted is not sent.
+/// Four nodes with 1 MiB shards. The origin is slow enough that cancelled bytes are not sent.
 async fn four() -> (Site, TestOrigin, Mesh) {
     let site = Site::new(BYTES);
     let served = site.clone();
@@ -112,8 +111,8 @@ async fn a_large_object_without_a_validator_stays_whole_with_one_owner() {
     assert_eq!(origin.total(), 1);
 }
 
-/// What passes through a node that keeps no copy of it may be more than its memory holds, and its clients slower
-/// than the owner: the body waits for them; it is not thrown away before they have read it.
+/// A relayed body may exceed the node's memory while its clients are slower than the owner. It must not be dropped
+/// before they have read it.
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_readers_at_a_node_with_little_memory_get_all_of_it() {
     let _turn = beside_another().await;

@@ -1,7 +1,7 @@
 //! Several processes that form one mesh: they find each other, share a ring, and survive each other's deaths.
 //!
-//! The default is sized for a small machine; the long mode runs the loops as often as the promises say
-//! (`STARLING_MESH_ROUNDS` sets another number). What needs cut paths needs root, and says so where it is skipped.
+//! The default is sized for a small machine. The long mode runs the promised number of rounds, which
+//! `STARLING_MESH_ROUNDS` overrides. Partition tests need root, and print a message when skipped.
 
 mod bursts;
 mod changes;
@@ -22,15 +22,15 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 const MB: usize = 1_000_000;
 
-/// Two small meshes at a time, or one that loads the machine: each is as many processes as a small machine carries.
+/// A small machine fits two small meshes or one heavy one.
 static MACHINE: Semaphore = Semaphore::const_new(2);
 
-/// The machine for a test that loads it, or measures.
+/// Reserves the whole machine, for a heavy test or a measurement.
 async fn alone() -> SemaphorePermit<'static> {
     MACHINE.acquire_many(2).await.expect("the semaphore is never closed")
 }
 
-/// A place beside another test, for one that mostly waits.
+/// Reserves half the machine, for a test that mostly waits.
 async fn beside_another() -> SemaphorePermit<'static> {
     MACHINE.acquire().await.expect("the semaphore is never closed")
 }

@@ -1,4 +1,4 @@
-//! Clients that read slower than they are answered, in another PoP than the shield.
+//! Slow readers in a PoP other than the shield's.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use starling_tests::{Mesh, Reply, Site, TestOrigin, content, until};
 
 use super::{MB, beside_another, get, hops};
 
-/// Four such downloads once filled what calls and all other fetches used as well: the shield was taken for dead, misses
-/// went past it, and purges failed.
+/// Regression: four such downloads filled the window shared with calls and other fetches. The shield seemed dead,
+/// misses bypassed it, and purges failed.
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_private_downloads_leave_the_way_to_the_shield_free() {
     let _turn = beside_another().await;

@@ -1,4 +1,4 @@
-//! The files that operators load: what they ask of Prometheus, and which labels they show.
+//! Extracts queries and displayed labels from the dashboard and rule files.
 
 use std::{fs, path::PathBuf};
 
@@ -9,7 +9,7 @@ use super::promql::Query;
 
 /// A query of the dashboard or of the rules.
 pub struct Usage {
-    /// What it is for.
+    /// Where the query is used.
     pub place: String,
     pub query: Query,
     /// Labels that texts take from its result.
@@ -18,7 +18,6 @@ pub struct Usage {
     pub recorded_as: Option<String>,
 }
 
-/// Where they are.
 pub fn file(name: &str) -> PathBuf {
     workspace().join("node/packaging/monitoring").join(name)
 }
@@ -59,7 +58,7 @@ fn of_dashboard(text: &str) -> Vec<Usage> {
     panels.chain(variables).collect()
 }
 
-/// As much of YAML as the file has: `key: value`, and values that go on in deeper lines after `>-`.
+/// Parses only the YAML that the file uses: `key: value`, and folded values after `>-`.
 fn of_rules(text: &str) -> Vec<Usage> {
     let depth = |line: &str| line.len() - line.trim_start().len();
     let mut lines = text.lines().peekable();
@@ -91,7 +90,7 @@ fn of_rules(text: &str) -> Vec<Usage> {
     usages
 }
 
-/// All that stands between two marks.
+/// All substrings between two delimiters.
 fn between(text: &str, open: &str, close: &str) -> Vec<String> {
     text.split(open)
         .skip(1)

@@ -14,7 +14,7 @@ use tokio::{io::AsyncWriteExt, process::Command};
 
 use self::files::{Usage, file, usages};
 
-/// What Prometheus puts on every series by itself.
+/// Labels that Prometheus adds to every series.
 const OF_TARGETS: [&str; 2] = ["instance", "job"];
 
 /// Two nodes with tickets, certificates, routes and DNS, and what they need.
@@ -37,7 +37,7 @@ impl Site {
         let files = TestCa::new().issue(dir.path(), "shop", &["shop.test"]);
         let cluster = Arc::new(Cluster::init().await);
         let secret = cluster.public_key().with_file_name("cluster.secret");
-        // Nobody answers there: names wait for their certificates.
+        // No CA listens there, so certificates stay pending.
         let authority = free_port();
         let toml = format!(
             r#"
@@ -90,7 +90,7 @@ router_id = "10.0.0.2"
         self.mesh.node("lon-1")
     }
 
-    /// What it tells now, in the older text format.
+    /// Scrapes in the older text format.
     async fn scrape(&self) -> String {
         let request = Request::get("/metrics").header("accept", "text/plain");
         send(self.node().admin(), request).await.expect_status(200).text()
@@ -197,7 +197,7 @@ fn text(path: &Path) -> String {
     path.display().to_string()
 }
 
-/// Whether `promtool` is content, and what it says; none where it is not on this machine.
+/// Returns `promtool`'s success and output; `None` if it is not installed.
 async fn promtool(arguments: &[&str], input: &str) -> Option<(bool, String)> {
     let path = std::env::var("PATH").unwrap_or_default();
     let mut command = Command::new("promtool");
@@ -205,7 +205,7 @@ async fn promtool(arguments: &[&str], input: &str) -> Option<(bool, String)> {
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let mut running = command.spawn().ok()?;
     let mut stdin = running.stdin.take().expect("it is piped");
-    // Who reads nothing of it may be gone.
+    // `promtool` may exit without reading its input.
     let _ = stdin.write_all(input.as_bytes()).await;
     drop(stdin);
     let output = running.wait_with_output().await.expect("it ends");
@@ -213,7 +213,7 @@ async fn promtool(arguments: &[&str], input: &str) -> Option<(bool, String)> {
     Some((output.status.success(), String::from_utf8_lossy(&said).into_owned()))
 }
 
-/// What a query names and nobody has.
+/// The names in a query that do not exist.
 fn wrong(one: &Usage, all: &[Usage], metrics: &Metrics) -> Vec<String> {
     let mut wrong = Vec::new();
     let mut known: BTreeSet<&str> = OF_TARGETS.into();

@@ -1,8 +1,8 @@
-//! Which series a PromQL expression reads, and by which labels. It judges no syntax: `promtool` does.
+//! Extracts series and labels from a PromQL expression. `promtool` checks the syntax.
 
 use std::collections::BTreeSet;
 
-/// What an expression names.
+/// The names in an expression.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Query {
     /// The series that it reads.
@@ -28,7 +28,6 @@ enum Token {
 }
 
 impl Query {
-    /// Reads an expression.
     pub fn read(text: &str) -> Self {
         let mut query = Self::default();
         let mut tokens = tokens(text).into_iter().peekable();

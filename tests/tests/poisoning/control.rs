@@ -1,4 +1,4 @@
-//! What steers the node is not for clients: purges, debugging, loops, and what it says of itself.
+//! Clients must not control the node: purges, debugging, loop detection and its own response fields.
 
 use starling_tests::{Received, Reply, Request};
 
@@ -61,7 +61,7 @@ async fn a_request_that_was_here_before_is_refused() {
         assert!(matches!(looped.status, 400 | 403 | 502 | 508), "{value}: {}", looped.status);
         assert_eq!(origin.total(), before, "{value}");
     }
-    // Somebody else's mark is kept and ours is added; the refusal above was not stored.
+    // Another CDN's token is kept and ours is added. The refusal above was not stored.
     node.get_with("/looped", &[("CDN-Loop", "other; a=b")]).await.expect_status(200);
     let seen = origin.last("/looped").expect("forwarded").joined("cdn-loop");
     assert!(seen.contains("other") && seen.contains(&mark), "{seen}");

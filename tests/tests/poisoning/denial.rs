@@ -1,5 +1,5 @@
-//! Denial by cache: an error that one client provokes is not what the others get (CPDoS), and no client can fill
-//! the node by varying what it sends.
+//! Cache-poisoned denial of service (CPDoS): one client's error is not served to others, and no client can fill the
+//! node by varying its requests.
 
 use starling_tests::{Node, Received, Reply, Request, TestOrigin};
 

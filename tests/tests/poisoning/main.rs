@@ -15,14 +15,14 @@ mod variants;
 
 use starling_tests::{Node, Received, Reply, TestOrigin};
 
-/// A node before an origin that answers like this.
+/// A scripted origin with a node in front of it.
 async fn fixture(handler: impl Fn(&Received) -> Reply + Send + Sync + 'static) -> (TestOrigin, Node) {
     let origin = TestOrigin::start(handler).await;
     let node = Node::before(&origin).await;
     (origin, node)
 }
 
-/// Everything the origin was told, as a page that may be cached.
+/// Reflects the whole request in a cacheable page.
 fn reflect(request: &Received) -> Reply {
     let fields: String = request
         .headers

@@ -69,7 +69,7 @@ async fn answers_to_other_methods_are_not_stored_for_get() {
         node.send(Request::new(method, &target)).await;
         let victim = node.get(&target).await.expect_status(200);
         assert!(victim.text().starts_with("GET "), "{method}: {}", victim.text());
-        // And the other way round: what is stored for GET answers nothing else.
+        // Conversely, a stored GET response serves no other method.
         let other = node.send(Request::new(method, &target)).await.expect_status(200);
         assert!(other.text().starts_with(&format!("{method} ")), "{method}: {}", other.text());
     }

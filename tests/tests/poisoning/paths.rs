@@ -4,7 +4,7 @@ use starling_tests::{Received, Reply, Request};
 
 use crate::{fixture, reflect};
 
-/// The first is asked for first; what it got must not be what the second gets.
+/// The second target of each pair must not get the first one's response.
 const PAIRS: [(&str, &str); 32] = [
     ("/a/b", "/a%2fb"),
     ("/a%2Fb", "/a/b"),
@@ -50,7 +50,7 @@ async fn targets_that_differ_are_stored_apart() {
         node.get(&first).await.expect_status(200);
         node.get(&second).await.expect_status(200);
         assert_eq!(origin.total(), before + 2, "{second} was answered with what {first} got");
-        // Each is found again under its own name, and holds what the origin said to that name.
+        // Each target is cached separately with its own response.
         let (of_first, of_second) = (node.get(&first).await.text(), node.get(&second).await.text());
         assert_ne!(of_first, of_second, "{first}, {second}");
         assert_eq!(origin.total(), before + 2, "{first} or {second} was not stored");
@@ -59,7 +59,7 @@ async fn targets_that_differ_are_stored_apart() {
 
 #[tokio::test]
 async fn targets_that_mean_the_same_agree_with_what_the_origin_saw() {
-    // RFC 3986 section 6.2.2: one object or two, but nobody gets what an origin said to another meaning.
+    // RFC 3986 section 6.2.2: equivalent targets may share an object, but others must not.
     let (_origin, node) = fixture(|request: &Received| {
         let plain = request.target.replace("%7E", "~").replace("%7e", "~").replace("%41", "A");
         Reply::cacheable(plain)

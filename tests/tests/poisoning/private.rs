@@ -1,10 +1,10 @@
-//! What is one person's stays theirs: deception by path, cookies, credentials.
+//! Private responses stay private: cache deception, cookies and credentials.
 
 use starling_tests::{Received, Reply, Request};
 
 use crate::fixture;
 
-/// The account page of whoever's cookie or credentials came, wherever under `/account` it is asked for.
+/// The account page for the request's cookie or credentials, at any path under `/account`.
 fn account(request: &Received, cache_control: Option<&str>) -> Reply {
     let whose = request.header("cookie").or(request.header("authorization")).unwrap_or("nobody");
     let reply = Reply::new(200).header("content-type", "text/css").body(format!("account of {whose}"));

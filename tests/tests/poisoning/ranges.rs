@@ -1,4 +1,4 @@
-//! Parts, and answers that say "unchanged", are never taken for the whole.
+//! A 206 or 304 is never mistaken for a full response.
 
 use starling_tests::{Received, Reply, Request, content};
 

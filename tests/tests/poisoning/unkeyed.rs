@@ -1,10 +1,10 @@
-//! Fields that the key does not know must not change a stored response.
+//! Unkeyed fields must not change a stored response.
 
 use starling_tests::Request;
 
 use crate::{fixture, reflect};
 
-/// What frameworks take for the word of a trusted proxy.
+/// Fields that frameworks attribute to a trusted proxy.
 const BELIEVED: [&str; 24] = [
     "Forwarded",
     "X-Forwarded-Host",

@@ -69,7 +69,7 @@ async fn vary_that_appears_later_is_kept_to() {
     assert_eq!(node.get("/page").await.text(), "for nobody");
 }
 
-/// What is compressed at the edge goes to who can read it.
+/// Edge-compressed responses go only to clients that accept the coding.
 #[tokio::test]
 async fn nobody_gets_a_coding_it_did_not_ask_for() {
     let text = "compress me, please. ".repeat(1000);
@@ -106,7 +106,7 @@ async fn a_coding_the_origin_chose_is_for_who_asked_for_it() {
     let (_origin, node) = fixture(|request: &Received| {
         let reply = Reply::cacheable("plain").header("vary", "Accept-Encoding");
         if request.joined("accept-encoding").contains("gzip") {
-            // Not truly gzip; nobody on the way may look inside.
+            // This is not real gzip, so the node must not decode it.
             return reply.body("squeezed").header("content-encoding", "gzip");
         }
         reply
@@ -117,7 +117,7 @@ async fn a_coding_the_origin_chose_is_for_who_asked_for_it() {
     for fields in [&[][..], &[("Accept-Encoding", "identity")], &[("Accept-Encoding", "gzip;q=0")]] {
         let plain = node.get_with("/page", fields).await.expect_status(200);
         if plain.header("content-encoding").is_some() {
-            // `gzip;q=0` reaches an origin that only looks for the word; what it then says is its own answer.
+            // This origin matches `gzip` as a substring and ignores `q=0`. Its response is passed on.
             assert_eq!(fields, [("Accept-Encoding", "gzip;q=0")]);
             continue;
         }

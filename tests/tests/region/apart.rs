@@ -1,4 +1,4 @@
-//! Two regions are cut apart: both take purges, both serve, and what must not be trusted is not. Needs root.
+//! A partition between two regions. Both accept purges and serve, but strict services distrust their cache. Needs root.
 
 use std::net::SocketAddr;
 
@@ -19,7 +19,7 @@ async fn strict_version(node: &Node) -> u64 {
     response.text().trim_start_matches("version ").parse().expect("a version")
 }
 
-/// The news in a network whose paths can be cut, and what a closed mesh needs; `None` without root.
+/// A versioned origin and a closed mesh in a network that can be partitioned; `None` without root.
 async fn cuttable(test: &str) -> Option<(Arc<Net>, VersionedOrigin, MeshBuilder)> {
     let net = match Net::new() {
         Ok(net) => Arc::new(net),
@@ -75,7 +75,7 @@ async fn regions_that_are_cut_apart_take_purges_serve_and_converge_and_strict_se
         ids.push((name, mesh.node(name).purge(order).await["id"].as_str().expect("an id").to_owned()));
     }
     assert!(ids[0].1.starts_with("eu/") && ids[2].1.starts_with("us/"), "each in its own region: {ids:?}");
-    // Committed is with a quorum; the rest of that side has it a moment later.
+    // A commit needs only a quorum. The rest of that side applies it shortly after.
     for (name, id) in &ids {
         let side = sides(&name[..3]);
         until("its own side has applied it", async || {
@@ -85,11 +85,10 @@ async fn regions_that_are_cut_apart_take_purges_serve_and_converge_and_strict_se
         })
         .await;
     }
-    // Both serve: what each side purged is new there.
+    // Each side serves the new version of the object it purged.
     all_answer(&mesh, "/a", version).await;
 
-    // The purge of the strict service cannot reach the other side. By the time it is fenced, nobody there trusts
-    // what it has.
+    // The strict service's purge cannot reach the other side. Once it is fenced, no node there trusts its cache.
     let fenced = receipt_at(mesh.node("lon-1"), &ids[0].1, "wait=fenced&timeout_ms=40000").await;
     assert_eq!((&fenced["complete"], &fenced["fenced"]), (&json!(true), &json!(true)), "{fenced}");
     for node in mesh.running() {
@@ -115,7 +114,7 @@ async fn a_node_that_is_cut_off_during_a_purge_serves_the_new_after_it_is_healed
     mesh.converged().await;
     all_answer(&mesh, "/a", 1).await;
     let ip = |name: &str| mesh.http_address(name).ip();
-    // The leader itself: the others find another one.
+    // Isolate the leader, so that the others elect a new one.
     let others = mesh.others_of_pop(&leader);
     for name in &others {
         net.cut(ip(&leader), ip(name));

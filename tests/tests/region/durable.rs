@@ -8,7 +8,7 @@ use std::{
 
 use super::*;
 
-/// Longer than until the library that has a disk fail looks at its file again.
+/// Longer than the fault injection library's polling interval.
 const LOOKED: Duration = Duration::from_millis(200);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -20,7 +20,7 @@ async fn a_purge_survives_the_death_of_all_nodes_right_after_its_acknowledgement
         let old = versioned.version.load(SeqCst);
         all_answer(&mesh, "/a", old).await;
         all_answer(&mesh, "/later", old).await;
-        // A clean end puts what they have on their disks.
+        // A clean shutdown flushes the caches to disk.
         for name in mesh.names() {
             mesh.stop(&name).await;
         }
@@ -39,7 +39,7 @@ async fn a_purge_survives_the_death_of_all_nodes_right_after_its_acknowledgement
         }
         stands_again(&mesh).await;
         all_answer(&mesh, "/a", version).await;
-        // Nobody asked for this one while the nodes did not trust what they have.
+        // This object was not requested while the nodes distrusted their caches.
         all_answer(&mesh, "/later", version).await;
         all_know(&mesh, &receipt).await;
     }
@@ -64,7 +64,7 @@ async fn a_disk_that_fails_acknowledges_nothing_and_serving_goes_on() {
         assert!(matches!(code, Some(1 | 3)), "{fault}: not acknowledged: {answer}");
         assert_eq!(version_at(node, "/a").await, old, "{fault}: serving goes on with what is not purged");
         fs::remove_file(node.dir().join("fault")).expect("it is there");
-        // The disk is well again: so is the group, by itself.
+        // The group recovers by itself once the disk does.
         starling_tests::until("purges are taken again", async || {
             let arguments = ["--tag", "news", "--wait", "applied", "--timeout", "3s"];
             match purge_at(node, &arguments).await {
@@ -77,8 +77,8 @@ async fn a_disk_that_fails_acknowledges_nothing_and_serving_goes_on() {
     }
 }
 
-/// The index kept the first error of its disk until the process was started anew: the node took no purge any more, and
-/// said that nothing was wrong.
+/// Regression: the index kept its first disk error until a restart. The node accepted no purges but reported no
+/// problem.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_disk_failed_says_so_and_catches_up_by_itself_when_it_is_well() {
     let _turn = alone().await;
@@ -135,7 +135,7 @@ async fn status(node: &Node) -> Value {
     serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
 }
 
-/// A library that has a node's disk fail while a file says so; `None` where there is no C compiler.
+/// A library that injects disk faults, controlled by a file; `None` without a C compiler.
 pub(super) fn shim() -> Option<PathBuf> {
     starling_tests::fault_library(env!("CARGO_TARGET_TMPDIR").as_ref())
 }

@@ -73,7 +73,7 @@ async fn every_node_gets(mesh: &Mesh, targets: &[String]) {
     .await;
 }
 
-/// Of the requests after the first `from`, none is the third for its object.
+/// Asserts at most one origin request per object and region, after the first `from` requests.
 fn assert_per_region(origin: &TestOrigin, from: usize, regions: usize) {
     let mut counts = BTreeMap::<String, usize>::new();
     for request in origin.requests().into_iter().skip(from) {

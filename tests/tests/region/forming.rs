@@ -1,4 +1,4 @@
-//! A region's group forms itself, grows, and replaces who is gone.
+//! A region's group forms, grows, and replaces lost voters.
 
 use super::*;
 
@@ -6,7 +6,7 @@ use super::*;
 async fn nodes_that_know_each_other_by_one_address_form_one_group() {
     let _turn = alone().await;
     let versioned = VersionedOrigin::start().await;
-    // Without being told how many to expect, as somebody does who tries it in three terminals.
+    // No expected size is set, as when a user tries it in three terminals.
     let mut mesh = Mesh::builder().pop("eu", "lon", 3).origin(versioned.origin.url()).start().await;
     mesh.led("eu", 3).await;
     let epoch = mesh.group_at("lon-1").await.epoch;

@@ -1,4 +1,4 @@
-//! A disk that does not answer: its node goes on without it and says so, and its neighbours notice nothing.
+//! A node with a stalled disk keeps serving and reports the stall. Its peers are unaffected.
 
 use std::fs;
 
@@ -7,12 +7,11 @@ use starling_tests::content;
 
 use super::{durable::shim, *};
 
-/// Together more than may wait for a disk.
+/// Together they exceed the disk write queue.
 const OBJECTS: usize = 24;
 const OBJECT_BYTES: usize = 1_000_000;
 
-/// A write that did not return held up each fill of the node, for its own clients and for its neighbours, and a purge for
-/// as long as who asked for it would wait. Nobody was told, and the node did not end.
+/// Regression: a hung write blocked all fills and purges. It was not reported, and the node could not shut down.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_that_does_not_answer_holds_up_nobody() {
     let _turn = alone().await;
@@ -69,7 +68,7 @@ fn object(path: &str) -> bytes::Bytes {
     content(path.bytes().fold(0, |seed, byte| 31 * seed + u64::from(byte)), OBJECT_BYTES)
 }
 
-/// An object as a node gives it; panics when it is not whole.
+/// Fetches an object, and panics if it is incomplete.
 async fn get(node: &Node, target: &str) -> bytes::Bytes {
     let response = node.send(Request::get(target).host(HOST)).await.expect_status(200);
     assert!(response.body == object(target), "{target} at {}: {} bytes", node.name(), response.body.len());

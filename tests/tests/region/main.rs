@@ -1,6 +1,6 @@
-//! The groups of regions as processes: purges that can be proven, and survive whatever happens to their nodes.
+//! Region groups as processes: purges are provable and survive node failures.
 //!
-//! What needs cut paths needs root, and says so where it is skipped.
+//! Partition tests need root, and print a message when skipped.
 
 mod apart;
 mod durable;
@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 use starling_tests::{Mesh, Node, Received, Reply, Request, TestOrigin, starling};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// One mesh at a time: each is as many processes as a small machine carries.
+/// One mesh at a time, since each saturates a small machine.
 static MACHINE: Semaphore = Semaphore::const_new(1);
 
 async fn alone() -> SemaphorePermit<'static> {
@@ -33,9 +33,9 @@ async fn alone() -> SemaphorePermit<'static> {
 /// The host that requests name, so that all nodes mean the same object.
 const HOST: &str = "www.example.org";
 
-/// An origin whose content is its version: every object is of the version in which it was asked for.
+/// An origin whose responses carry the content version at the time of the request.
 ///
-/// All of it may be kept for an hour, and carries the tag `news`.
+/// Every response is cacheable for an hour and has the tag `news`.
 struct VersionedOrigin {
     origin: TestOrigin,
     version: Arc<AtomicU64>,
@@ -53,13 +53,13 @@ impl VersionedOrigin {
         Self { origin, version }
     }
 
-    /// From now on the content is another; returns the new version.
+    /// Advances the content version and returns it.
     fn next(&self) -> u64 {
         self.version.fetch_add(1, SeqCst) + 1
     }
 }
 
-/// What an object looks like in a version.
+/// The response for an object in a version.
 fn print(request: &Received, version: u64) -> Reply {
     let etag = format!("\"{version}\"");
     let is_same = request.header("if-none-match") == Some(etag.as_str());
@@ -67,7 +67,7 @@ fn print(request: &Received, version: u64) -> Reply {
     reply.header("etag", &etag).header("cache-control", "max-age=3600").header("surrogate-key", "news")
 }
 
-/// The version in which a node answers; panics when it does not answer with any.
+/// The content version that a node serves. Panics if it serves none.
 async fn version_at(node: &Node, target: &str) -> u64 {
     let response = node.send(Request::get(target).host(HOST)).await.expect_status(200);
     let text = response.text();
@@ -75,7 +75,7 @@ async fn version_at(node: &Node, target: &str) -> u64 {
     version.unwrap_or_else(|| panic!("{} answers {text:?}", node.name()))
 }
 
-/// All running nodes answer in this version.
+/// Asserts that all running nodes serve this version.
 async fn all_answer(mesh: &Mesh, target: &str, version: u64) {
     for node in mesh.running() {
         assert_eq!(version_at(node, target).await, version, "{target} at {}", node.name());
@@ -102,7 +102,7 @@ async fn purge_news(node: &Node, wait: &str) -> Value {
     node.purge(json!({ "tags": ["news"], "wait": wait, "timeout_ms": 30_000 })).await
 }
 
-/// What a node tells of a purge now; `wait` as in the query.
+/// Fetches a purge's receipt from a node, with `wait` as the query.
 async fn receipt_at(node: &Node, id: &str, wait: &str) -> Value {
     let response = node.admin_get(&format!("/v1/purge/{id}?{wait}")).await.expect_status(200);
     serde_json::from_slice(&response.body).expect("JSON")
@@ -137,7 +137,7 @@ async fn region_of_three(versioned: &VersionedOrigin) -> Mesh {
     region_of_three_with(versioned, "").await
 }
 
-/// The same, with more of its configuration.
+/// A region of three with extra configuration.
 async fn region_of_three_with(versioned: &VersionedOrigin, toml: &str) -> Mesh {
     let mesh = Mesh::builder()
         .args(&["--region-expect", "3"])

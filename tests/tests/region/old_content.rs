@@ -1,4 +1,4 @@
-//! What could bring purged content back, and does not.
+//! Races and restarts that must not bring purged content back.
 
 use std::{fs, path::Path};
 
@@ -17,7 +17,7 @@ async fn a_slow_fill_that_began_before_the_purge_brings_nothing_back() {
         let reply = print(request, version.load(SeqCst));
         if version.load(SeqCst) == 1 { reply.body_waits_at(3, &held) } else { reply }
     });
-    // At all nodes: the shield's fill, the owner's, and who follows them.
+    // Use all nodes, to cover the shield's fill, the owner's fill and their followers.
     let nodes: Vec<&Node> = mesh.running().collect();
     let asked = nodes.iter().map(|node| node.send(Request::get("/slow").host(HOST)));
     let old = futures_util::future::join_all(asked);
@@ -45,7 +45,7 @@ async fn a_node_that_was_down_during_the_purge_does_not_serve_what_its_disk_has(
     for name in mesh.names() {
         all_answer(&mesh, "/a", 1).await;
         all_answer(&mesh, "/later", 1).await;
-        // A clean end: what it has is on its disk.
+        // A clean shutdown flushes the cache to disk.
         mesh.stop(&name).await;
         let version = versioned.next();
         let other = mesh.names()[0].clone();
@@ -55,7 +55,7 @@ async fn a_node_that_was_down_during_the_purge_does_not_serve_what_its_disk_has(
         mesh.settled().await;
         mesh.converged().await;
         all_answer(&mesh, "/a", version).await;
-        // Nobody asked for this one before it had caught up.
+        // This object was not requested before the node caught up.
         all_answer(&mesh, "/later", version).await;
         versioned.version.store(1, SeqCst);
         until_purged(&mesh, &other).await;
@@ -91,12 +91,12 @@ async fn a_disk_of_yesterday_brings_nothing_back_and_loses_nothing() {
         stands_again(&mesh).await;
         all_answer(&mesh, "/a", version).await;
         all_answer(&mesh, "/later", version).await;
-        // What was acknowledged is known everywhere, whoever leads now.
+        // Every node knows the acknowledged purge, whichever is the leader now.
         all_know(&mesh, &receipt).await;
     }
 }
 
-/// Purges; while the group finds a new leader, again and again.
+/// Retries a purge until the group has a leader and accepts it.
 async fn until_purged(mesh: &Mesh, name: &str) {
     let (code, receipt) =
         purge_at(mesh.node(name), &["--tag", "news", "--wait", "committed", "--timeout", "30s"]).await;

@@ -4,15 +4,15 @@ use std::{fs, path::Path};
 
 use super::*;
 
-/// The copy has the leader's vote of this term, and not what it wrote since. Once it led on by that vote and wrote
-/// other entries under ids that the others had; the purges of the next leader were acknowledged, and purged nothing.
+/// The copy has the leader's vote for this term but not its later entries. Regression: it kept leading and reused log
+/// ids, so the next leader's purges were acknowledged without effect.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_comes_back_with_the_disk_of_yesterday_takes_no_purge_back() {
     let _turn = alone().await;
     let versioned = VersionedOrigin::start().await;
     let mut mesh = Mesh::builder()
         .args(&["--region-expect", "3"])
-        // It is back before anybody else stands for election.
+        // The node returns before an election starts.
         .toml("[region]\nelection_ms = \"5s\"\n")
         .pop("eu", "lon", 3)
         .origin(versioned.origin.url())
@@ -37,7 +37,7 @@ async fn a_leader_that_comes_back_with_the_disk_of_yesterday_takes_no_purge_back
     stands_again(&mesh).await;
     assert_eq!(mesh.group_at(&leader).await.epoch, epoch, "the others have all that was ever committed");
     each_purge_is_applied(&versioned, &mesh, &epoch).await;
-    // What the next leader makes of it.
+    // Check again under the next leader.
     let next = mesh.led("eu", 3).await;
     mesh.kill9(&next).await;
     mesh.led("eu", 3).await;

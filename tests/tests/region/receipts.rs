@@ -1,4 +1,4 @@
-//! Who has applied a purge, and when: the receipt tells, at every node.
+//! Receipts list which nodes applied a purge and when, and are available at every node.
 
 use starling_tests::until;
 
@@ -41,7 +41,7 @@ async fn a_purge_at_a_follower_reaches_nine_nodes_and_costs_one_request_per_regi
     all_answer(&mesh, "/a", version).await;
     assert_eq!(versioned.origin.count("/a"), 6, "one more request for each region");
 
-    // Any node tells of it.
+    // Any node returns the receipt.
     let id = receipt["id"].as_str().expect("an id");
     for name in mesh.names() {
         let admin = mesh.node(&name).admin_url();
@@ -59,7 +59,7 @@ async fn a_purge_at_a_follower_reaches_nine_nodes_and_costs_one_request_per_regi
 async fn a_node_that_does_not_answer_is_named_as_missing_until_it_has_it() {
     let _turn = alone().await;
     let versioned = VersionedOrigin::start().await;
-    // Nobody waits for the dead; this one is silent for as long as the test needs.
+    // Purges do not wait for dead nodes, so this one must stay silent without being declared dead.
     let mesh =
         region_of_three_with(&versioned, "[mesh]\ndead_after_ms = \"10m\"\nforget_after_ms = \"20m\"\n")
             .await;

@@ -1,4 +1,4 @@
-//! Objects whose right bodies can be told from their targets and heads, however often they change.
+//! Versioned objects whose correct bodies follow from their targets and heads.
 
 use std::{
     net::SocketAddr,
@@ -23,28 +23,26 @@ const HOST: &str = "www.example.org";
 pub struct Dataset {
     objects: usize,
     length: usize,
-    /// Bodies are windows of these bytes, so that a shelf costs no more memory than two objects.
+    /// Bodies are windows into these bytes, so a dataset takes no more memory than two objects.
     base: Bytes,
     version: Arc<AtomicU64>,
     /// Versions before this were purged.
     oldest: AtomicU64,
 }
 
-/// What reading some objects came to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Audit {
-    /// Right, from the cache.
+    /// Correct, from the cache.
     pub hits: usize,
-    /// Right, from the origin.
+    /// Correct, from the origin.
     pub misses: usize,
     /// Framed as whole, and wrong or purged.
     pub wrong: usize,
-    /// No whole answer.
+    /// No complete response.
     pub failed: usize,
 }
 
 impl Dataset {
-    /// `objects` objects of `length` bytes.
     pub fn new(objects: usize, length: usize) -> Self {
         let base = content(objects as u64, 2 * length + 8 * objects);
         Self { objects, length, base, version: Arc::default(), oldest: AtomicU64::new(0) }
@@ -82,7 +80,6 @@ impl Dataset {
         .await
     }
 
-    /// Reads one object.
     pub async fn read(&self, node: &Node, object: usize) -> Audit {
         self.read_at(node.http(), object).await
     }

@@ -1,4 +1,4 @@
-//! What survives a restart, a `kill -9` and a damaged disk: right bodies, or none.
+//! After a restart, `kill -9` or disk damage, a node never serves a wrong body.
 
 mod damage;
 mod dataset;
@@ -62,7 +62,7 @@ async fn kill_9_during_writes_leaves_no_wrong_and_no_purged_body() {
     let mut node = node(&origin, "4MiB").start().await;
     let mut found = 0;
     for round in 0..ROUNDS {
-        // Every round begins with a purge of everything and has new bodies: what is older is wrong from here on.
+        // Each round starts with a full purge and new bodies, so older versions count as wrong.
         dataset.turn_to(round as u64);
         node.purge(json!({"all": true})).await;
         dataset.nothing_before(round as u64);

@@ -1,4 +1,4 @@
-//! The speaker in the node, from its first word to its last.
+//! The built-in BGP speaker, from startup to shutdown.
 
 use starling_tests::{Load, Reply, Site, frames};
 
@@ -6,7 +6,7 @@ use super::*;
 
 /// A node with one router behind it.
 async fn node_with(router: &Router, origin: &TestOrigin) -> Node {
-    // Nothing here waits for the limit: it only must not come before the test is through.
+    // The limit only has to outlast the test.
     let toml = anycast("stop_limit_ms = \"60s\"") + &bgp(router);
     Node::builder().origin(origin.url()).toml(toml).start().await
 }
@@ -30,7 +30,7 @@ async fn a_router_hears_the_prefixes_with_their_communities_and_a_dead_node_hang
     let heard = router.heard();
     assert!(!heard.iter().any(|heard| is_cease(heard) || matches!(heard, Heard::Gone(_))), "{heard:#?}");
 
-    // It comes back, and everything is told again.
+    // After a restart, all routes are announced again.
     node.restart().await;
     assert_eq!(router.has(PREFIX, |_| true).await, v4);
     assert_eq!(router.has(PREFIX_V6, |_| true).await, v6);
@@ -62,13 +62,13 @@ async fn at_its_end_a_node_withdraws_serves_on_and_takes_leave_last() {
     node.signal("TERM").await;
     router.has_not(PREFIX).await;
     router.has_not(PREFIX_V6).await;
-    // Routers know, and their packets still come: old connections and new ones.
+    // Routers were notified, but traffic still arrives on old and new connections.
     load.goes_on(100).await;
     node.admin_get("/readyz").await.expect_status(503);
     node.get("/2").await.expect_status(200);
     let tally = load.finish().await;
     tally.expect_whole();
-    // The slow ones are under way still; all else is gone, and is told to go.
+    // Only the slow requests are still in flight. Other clients get GOAWAY.
     drain::goes_away(&mut h2).await;
     router.note("the last request may end");
     latch.open();

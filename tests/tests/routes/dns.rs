@@ -1,4 +1,4 @@
-//! The DNS door as `dig` sees it, of a mesh whose PoPs come and go.
+//! Tests the DNS server with `dig` while PoPs come and go.
 
 use std::{fmt::Write, net::IpAddr};
 
@@ -37,7 +37,7 @@ negative_ttl_s = 11
 fallback = "www.other.example."
 "#;
 
-/// A node in London, and two of this capacity in Amsterdam, who go on as a region when it dies.
+/// One node in London, and two of this capacity in Amsterdam, which keep the region's quorum when it dies.
 fn builder(origin: &TestOrigin, capacity: u64) -> MeshBuilder {
     let capacity = format!("anycast.capacity={capacity}");
     Mesh::builder()
@@ -51,7 +51,7 @@ fn builder(origin: &TestOrigin, capacity: u64) -> MeshBuilder {
         .toml(DNS_CONFIG)
 }
 
-/// What `dig` prints, asked at the door of this node.
+/// Runs `dig` against this node.
 async fn dig(node: &Node, arguments: &[&str]) -> String {
     let port = node.dns().port().to_string();
     let mut dig = Command::new("dig");
@@ -62,7 +62,7 @@ async fn dig(node: &Node, arguments: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// The answer for a client of this subnet, in the fewest words.
+/// The `+short` answer for a client in this subnet.
 async fn short(node: &Node, subnet: &str) -> String {
     dig(node, &["+short", "www.cdn.example", "A", &format!("+subnet={subnet}")]).await
 }
@@ -102,7 +102,7 @@ async fn dig_is_sent_to_the_pop_that_should_serve_and_told_the_truth_about_all_e
     for words in [
         "status: NOERROR",
         "flags: qr aa;",
-        // The scope is no longer than what decides.
+        // The scope is no longer than the prefix that decided the answer.
         "CLIENT-SUBNET: 10.1.2.128/25/24",
         "wWw.cdn.example.\t7\tIN\tA\t203.0.113.1",
     ] {
@@ -125,7 +125,7 @@ async fn dig_is_sent_to_the_pop_that_should_serve_and_told_the_truth_about_all_e
     }
     assert!(dig(node, &["www.cdn.example", "AXFR"]).await.contains("Transfer failed"));
 
-    // Clients near nobody: as the weights say, and the same client the same way.
+    // Unmapped clients are spread by weight, with a stable answer per client.
     let subnets: Vec<String> = (0..200).map(|number| format!("+subnet=172.16.{number}.0/24")).collect();
     let queries = subnets.iter().flat_map(|subnet| ["www.cdn.example", "A", "+short", subnet.as_str()]);
     let queries: Vec<&str> = queries.collect();
@@ -136,7 +136,7 @@ async fn dig_is_sent_to_the_pop_that_should_serve_and_told_the_truth_about_all_e
     assert!(of(LON) > 3 * of(AMS) && of(AMS) > 0, "9 to 1: {} and {}", of(LON), of(AMS));
 }
 
-/// Nothing told when such a PoP was empty, and a node of it was never drained.
+/// Regression: such a PoP was never detected as empty, so its nodes never finished draining.
 #[tokio::test(flavor = "multi_thread")]
 async fn where_dns_alone_sends_clients_drains_end_too() {
     let _turn = beside_others().await;

@@ -1,10 +1,10 @@
-//! Drains of a node and of its PoP: said first, then waited for, then done; and refused when nobody could carry it.
+//! Node and PoP drains: signal, wait, withdraw. A drain is refused if no other PoP has the capacity.
 
 use starling_tests::{MeshBuilder, Reply, Route, frames};
 
 use super::*;
 
-/// An origin whose `/slow` waits at the latch, and whatever else it has at once.
+/// An origin whose `/slow` waits at the latch. Other paths respond at once.
 async fn origin(latch: &Latch) -> TestOrigin {
     let closed = latch.clone();
     TestOrigin::start(move |request| match request.path() {
@@ -16,7 +16,7 @@ async fn origin(latch: &Latch) -> TestOrigin {
 
 /// `lon` with one router for each of its nodes, and `ams`; either has room for whatever comes from the other.
 fn builder(lon: &[&Router], ams: &Router, origin: &TestOrigin, more: &str) -> MeshBuilder {
-    // By far more than these nodes use, whoever leads the region and has its work.
+    // Far more than these nodes use, even as the region's leader.
     let capacity = ["--set", "anycast.capacity=1000000"];
     let mut mesh = Mesh::builder().toml(&anycast(more)).origin(origin.url()).args(&capacity);
     for (number, router) in (1..).zip(lon) {
@@ -39,7 +39,7 @@ async fn a_drain_says_so_first_and_withdraws_when_the_traffic_is_gone() {
     let _turn = beside_others().await;
     let latch = Latch::new();
     let origin = origin(&latch).await;
-    // Of the node's own AS: it hears the local preference too.
+    // A router in the node's own AS also receives the local preference.
     let (lon, ams) = (Router::start(64512).await, Router::start(64500).await);
     let mesh = builder(&[&lon], &ams, &origin, "").start().await;
     settled(&mesh, "lon-1").await;
@@ -54,7 +54,7 @@ async fn a_drain_says_so_first_and_withdraws_when_the_traffic_is_gone() {
     assert_eq!(asked.communities, ["64512:1", "64512:900", "65535:0"]);
     assert_eq!(asked.local_preference, Some(0));
     node.admin_get("/readyz").await.expect_status(503);
-    // One request is under way still: nothing is withdrawn however long it takes, but the node presses.
+    // While a request is in flight, the node prepends but never withdraws.
     let pressed = |routes: &Value| reason(routes, PREFIX).contains("prepended 3 times");
     let routes_now = routes(node, "that it presses", pressed).await;
     assert_eq!(
@@ -96,7 +96,7 @@ async fn a_drain_that_the_neighbours_cannot_carry_is_staged_with_the_reason_unti
     let latch = Latch::new();
     let origin = origin(&latch).await;
     let (lon, ams) = (Router::start(64500).await, Router::start(64500).await);
-    // One request under way is half of what lon bears, and a hundred times what ams does.
+    // One in-flight request is half of lon's capacity, and a hundred times that of ams.
     let mesh = builder(&[&lon], &ams, &origin, "in_flight_max = 2")
         .args_of("lon-1", &["--set", "anycast.capacity=100000"])
         .args_of("ams-1", &["--set", "anycast.capacity=500"])
@@ -130,7 +130,7 @@ async fn a_drain_that_the_neighbours_cannot_carry_is_staged_with_the_reason_unti
     finished(slow).await;
     lon.has_not(PREFIX).await;
 
-    // The last route of all stays, whatever is forced.
+    // The last route is never withdrawn, even by force.
     routes(mesh.node("ams-1"), "that lon is gone", |routes| routes["pops"][1]["is_announced"] == false).await;
     let last = ask(mesh.node("ams-1"), &["drain", "--force"]).await;
     assert_eq!(last.code, DONE, "{last:?}");
@@ -143,7 +143,7 @@ async fn a_drain_that_the_neighbours_cannot_carry_is_staged_with_the_reason_unti
     assert!(!ams.heard().contains(&gone()), "{:#?}", ams.heard());
 }
 
-/// Only the node that decides knew the reason.
+/// Regression: only the deciding node knew the reason.
 #[tokio::test(flavor = "multi_thread")]
 async fn why_a_drain_of_the_pop_is_staged_is_told_by_the_node_that_does_not_decide_too() {
     let _turn = beside_others().await;
@@ -188,7 +188,7 @@ async fn a_drain_of_the_pop_empties_all_its_nodes_and_the_last_word_counts_where
     settled(&mesh, "lon-1").await;
     settled(&mesh, "lon-2").await;
     let slow = begun(mesh.node("lon-1"), &latch).await;
-    // Whoever is asked answers for the one that decides.
+    // Any node answers on behalf of the deciding one.
     let decider = routes(mesh.node("lon-1"), "who decides", |_| true).await["decider"].clone();
     let (first, second) = if decider == "lon-1" { ("lon-1", "lon-2") } else { ("lon-2", "lon-1") };
     let asked = ask(mesh.node(second), &["drain", "--pop"]).await;
@@ -204,7 +204,7 @@ async fn a_drain_of_the_pop_empties_all_its_nodes_and_the_last_word_counts_where
     for (name, router) in [("lon-1", &one), ("lon-2", &two)] {
         router.has_not(PREFIX).await;
         router.has_not(PREFIX_V6).await;
-        // A node that has just begun may have given way to the other for a while: that is before the community.
+        // A node that has just started may briefly have deferred to the other, before the community appears.
         let heard = router.heard();
         let heard = &heard[place(&heard, "the community", is_graceful)..];
         let note = place(heard, "the note", |heard| matches!(heard, Heard::Note(_)));
@@ -247,7 +247,7 @@ async fn a_drained_leader_hands_over_and_sends_its_clients_on_and_breaks_nothing
     router.has_not(PREFIX).await;
     goes_away(&mut idle).await;
     another_leads(&mesh, &leader).await;
-    // Who still comes is served.
+    // Clients that still arrive are served.
     let mut h2 = frames::Peer::greeted(address, &[]).await.expect("HTTP/2 is spoken");
     assert!(h2.send(&frames::get(1, "/slow")).await);
     latch.reached(1).await;

@@ -1,4 +1,4 @@
-//! A prefix and the machine that is to answer at it, in a network namespace. Needs root.
+//! Announcements depend on a local address in the prefix. Uses a network namespace and needs root.
 
 use std::net::SocketAddr;
 
@@ -14,7 +14,7 @@ async fn ip(namespace: &str, words: &str) {
     assert!(done.expect("ip runs").success(), "ip {words}");
 }
 
-/// Routers had the prefix of a node on which nothing had an address of it: clients timed out, and nothing said why.
+/// Regression: a node announced a prefix in which it had no address, and clients timed out without a diagnostic.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_prefix_is_announced_while_its_machine_has_some_of_it() {
     let net = match Net::new() {
@@ -42,7 +42,7 @@ async fn a_prefix_is_announced_while_its_machine_has_some_of_it() {
         assert!(problems().await.contains("192.0.2.0/24 is not announced"), "{}", problems().await);
     };
 
-    // Where a kernel does NAT, or may have it built in, the node cannot know, and announces what was never there.
+    // If the kernel may do NAT, the node cannot be sure, and announces a prefix that never had a local address.
     let has = |module: &str| Path::new("/sys/module").join(module).exists();
     if !has("nf_nat") && (!has("nf_conntrack") || has("nf_conntrack/initstate")) {
         withheld().await;

@@ -1,7 +1,7 @@
-//! Routes as operators, routers and resolvers meet them: adverts, drains, guards, DNS, and their end.
+//! Routing as operators, routers and resolvers see it: announcements, drains, sidecars, DNS and shutdown.
 //!
-//! Routers and BIRD's control socket are played by the test; what needs a real BIRD, ExaBGP or `dig` says so where it
-//! is skipped.
+//! Routers and BIRD's control socket are mocked. Tests that need a real BIRD, ExaBGP or `dig` print a message when
+//! skipped.
 
 mod bgp;
 mod dns;
@@ -42,8 +42,8 @@ async fn beside_others() -> SemaphorePermit<'static> {
     MACHINE.acquire().await.expect("the semaphore is never closed")
 }
 
-/// `[anycast]` with two prefixes and these keys. A drain steps as fast as it may, who was unwell comes back soon, and
-/// that a busy machine keeps requests waiting is no load.
+/// `[anycast]` with two prefixes and these keys. Drains and recovery are fast, and queueing on a busy test machine does
+/// not count as load.
 fn anycast(more: &str) -> String {
     format!(
         "[anycast]\nprefixes = [\"{PREFIX}\", \"{PREFIX_V6}\"]\ncommunities = [\"64512:1\"]\n\
@@ -64,26 +64,26 @@ fn bird(dir: &Path) -> String {
     format!("[anycast.bird]\nasn = 64512\nfile = \"{file}\"\ncontrol = \"{control}\"\n")
 }
 
-/// A node in front of this origin whose configuration a guard can read, too: all of it is in the file. That a busy
-/// machine keeps one answer waiting is no silence.
+/// A node whose whole configuration is in its file, so that a sidecar can read it. One slow response on a busy machine
+/// does not count as silence.
 fn guarded(origin: &TestOrigin, toml: &[&str]) -> NodeBuilder {
     let url = origin.url();
     let service = format!("[[services]]\nname = \"site\"\nhosts = [\"*\"]\norigins = [\"{url}\"]\n");
     Node::builder().toml(toml.concat() + "[anycast.ask]\nsilence_ms = 1000\n" + &service)
 }
 
-/// What the guard of a node is told: which it is, and where the node is.
+/// The command-line arguments of a node's sidecar.
 fn guard_of(node: &Node, which: &str) -> [String; 6] {
     let config = node.dir().join("starling.toml").display().to_string();
     ["routes", which, "--config", &config, "--admin", &node.admin_url()].map(str::to_owned)
 }
 
-/// The guard of a running node.
+/// Starts the sidecar of a running node.
 fn guard(node: &Node, which: &str) -> Sidecar {
     Sidecar::start(&guard_of(node, which).each_ref().map(String::as_str))
 }
 
-/// Whether a program is not on this machine, which is told then.
+/// Returns true, and prints a message, if the program is not installed.
 async fn is_missing(program: &str) -> bool {
     let found =
         Command::new("sh").args(["-c", &format!("PATH=$PATH:/usr/sbin:/sbin command -v {program}")]).output();
@@ -97,7 +97,7 @@ async fn is_missing(program: &str) -> bool {
 /// A request for `/slow`, which waits at the latch.
 type Slow = JoinHandle<std::io::Result<Response>>;
 
-/// Sends one, and waits until it is at the latch.
+/// Sends a request for `/slow` and waits until it reaches the latch.
 async fn begun(node: &Node, latch: &Latch) -> Slow {
     let address = node.http();
     let slow = tokio::spawn(async move { try_send(address, Request::get("/slow")).await });
@@ -105,7 +105,7 @@ async fn begun(node: &Node, latch: &Latch) -> Slow {
     slow
 }
 
-/// Waits for its answer, which is whole.
+/// Waits for the response and asserts that it is complete.
 async fn finished(slow: Slow) {
     let response = slow.await.expect("the client task ends").expect("what was begun is finished");
     assert_eq!((response.status, response.text().as_str()), (200, "whole"));
@@ -116,7 +116,7 @@ async fn ask(node: &Node, arguments: &[&str]) -> Output {
     starling(&[arguments, &["--admin", &node.admin_url()]].concat()).await
 }
 
-/// What the node says of its routes, when they are so.
+/// Polls the node's routes until the condition holds.
 async fn routes(node: &Node, what: &str, is_so: impl Fn(&Value) -> bool) -> Value {
     until(&format!("{} says {what}", node.name()), async || {
         let response = node.admin_get("/v1/routes").await;
@@ -126,7 +126,7 @@ async fn routes(node: &Node, what: &str, is_so: impl Fn(&Value) -> bool) -> Valu
     .await
 }
 
-/// Waits until this node announces, and knows that both PoPs are well and announce: before that, nobody takes over.
+/// Waits until this node announces and sees both PoPs healthy and announcing, which failover requires.
 async fn settled(mesh: &Mesh, name: &str) {
     routes(mesh.node(name), "that it and both PoPs are well and announce", |routes| {
         let all = |key: &str| routes[key].as_array().cloned().unwrap_or_default();
@@ -146,7 +146,7 @@ fn reason(routes: &Value, prefix: &str) -> String {
     advert.and_then(|advert| advert["reason"].as_str()).unwrap_or_else(|| panic!("{prefix}")).to_owned()
 }
 
-/// Where something is in what a router heard.
+/// The position of a matching message among those a router received.
 fn place(heard: &[Heard], what: &str, is_it: impl Fn(&Heard) -> bool) -> usize {
     heard.iter().position(is_it).unwrap_or_else(|| panic!("{what} is not in {heard:#?}"))
 }

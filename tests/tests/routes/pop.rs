@@ -1,10 +1,10 @@
-//! Several nodes of one PoP: one decides, all announce alike, and whoever dies leaves that behind.
+//! In a PoP, one node decides and all announce alike. The decision survives that node's death.
 
 use starling_tests::{MeshBuilder, Reply};
 
 use super::*;
 
-/// Two nodes of one PoP that were told differently, which they should not be: it shows who decides.
+/// Two nodes of one PoP with deliberately different settings, which reveal the deciding node.
 fn pair(one: &Router, two: &Router, origin: &TestOrigin) -> MeshBuilder {
     let by_hand = |med: u32| format!("[[anycast.overrides]]\nmed = {med}\nforce = true\n");
     Mesh::builder()
@@ -17,7 +17,7 @@ fn pair(one: &Router, two: &Router, origin: &TestOrigin) -> MeshBuilder {
         .toml_of("lon-2", &(bgp(two) + &by_hand(2)))
 }
 
-/// Who decides, once these nodes agree.
+/// The deciding node, once these nodes agree.
 async fn decider(mesh: &Mesh, names: &[&str]) -> String {
     until("they agree who decides", async || {
         let mut said = Vec::new();
@@ -48,7 +48,7 @@ async fn nodes_of_a_pop_announce_what_one_of_them_decides_and_another_goes_on_wh
     }
     assert_eq!(decider(&mesh, &["ams-1"]).await, "ams-1", "another PoP decides for itself");
 
-    // A drain of the PoP is carried on by who is left.
+    // The surviving node continues the PoP's drain.
     assert_eq!(ask(mesh.node(other), &["drain", "--pop", "--wait"]).await.code, DONE);
     theirs.1.has_not(PREFIX).await;
     theirs.1.has_not(PREFIX_V6).await;
@@ -62,7 +62,7 @@ async fn nodes_of_a_pop_announce_what_one_of_them_decides_and_another_goes_on_wh
     let note = place(&told, "the note", |heard| matches!(heard, Heard::Note(_)));
     assert_eq!(told[note..].len(), 1, "nothing new is said: {told:#?}");
     assert_eq!(ask(mesh.node(other), &["undrain", "--pop"]).await.code, DONE);
-    // By its own word now.
+    // The survivor's own settings apply now.
     theirs.1.has(PREFIX, |route| route.med == Some(3 - med)).await;
 
     mesh.restart(&first).await;

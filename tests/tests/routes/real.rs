@@ -1,4 +1,4 @@
-//! A real BIRD and a real ExaBGP, on loopback. What is not on this machine is told and skipped.
+//! Real BIRD and ExaBGP on loopback. Tests are skipped with a message if these are not installed.
 
 use std::{fmt::Write as _, os::unix::fs::PermissionsExt, process::Stdio};
 
@@ -8,14 +8,14 @@ use tokio::process::Child;
 
 use super::*;
 
-/// A BIRD of the test's own. When dropped it is killed.
+/// A BIRD process, killed on drop.
 struct Bird {
     dir: TempDir,
     _process: Child,
 }
 
 impl Bird {
-    /// With this configuration; `DIR` in it is a directory of its own, in which the file `routes.conf` is empty.
+    /// Starts BIRD. `DIR` in the configuration becomes a new directory with an empty `routes.conf`.
     async fn start(config: &str) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
         let path = |name: &str| dir.path().join(name).display().to_string();
@@ -54,7 +54,7 @@ impl Bird {
         .await
     }
 
-    /// Waits until it has a route to the prefix with these words.
+    /// Waits for a route to the prefix whose description contains `words`.
     async fn has(&self, prefix: &str, words: &[&str]) -> String {
         let is_so = |said: &str| said.contains(prefix) && words.iter().all(|words| said.contains(words));
         self.until(&format!("show route {prefix} all"), &format!("{prefix} with {words:?}"), is_so).await
@@ -70,7 +70,7 @@ fn node(origin: &TestOrigin, announcer: &str) -> NodeBuilder {
     guarded(origin, &[&anycast("prepends = 2\nmed = 70"), announcer])
 }
 
-/// What BIRD says of the attributes of that node's routes.
+/// The node's route attributes, as BIRD prints them.
 const ATTRIBUTES: [&str; 4] =
     ["BGP.origin: IGP", "BGP.med: 70", "BGP.community: (64512,1)", "BGP.large_community: (64512, 1, 2)"];
 
@@ -109,7 +109,7 @@ async fn a_real_router_has_the_routes_and_reads_why_the_node_leaves() {
     bird.has_not(PREFIX).await;
 }
 
-/// Vultr and others insist on one, and there was no way to say it: the router dropped all that the node sent.
+/// Vultr and others require a password, and their routers drop all packets without it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_real_router_that_wants_a_password_gets_it_and_nobody_else_does() {
     if is_missing("bird").await || is_missing("birdc").await {
@@ -166,8 +166,8 @@ async fn a_real_bird_takes_the_file_of_its_guard_and_no_broken_one() {
     assert!(v4.contains("BGP.as_path: 64512 64512\n"), "{v4}");
     bird.has(PREFIX_V6, &ATTRIBUTES).await;
 
-    // Its operator breaks another part of the configuration for a while: the file never has routes again that the
-    // node does not want any more, and BIRD is asked until it takes it.
+    // While another part of BIRD's configuration is broken, the file must not regain withdrawn routes, and the reload
+    // is retried until it succeeds.
     let file = bird.path("routes.conf");
     let good = std::fs::read_to_string(&file).expect("the file is there");
     let whole = std::fs::read_to_string(bird.path("bird.conf")).expect("the configuration is there");
@@ -188,7 +188,7 @@ async fn a_real_bird_takes_the_file_of_its_guard_and_no_broken_one() {
     bird.has_not(PREFIX_V6).await;
 }
 
-/// What ExaBGP runs, as a file of its own: it takes no arguments with spaces.
+/// Writes a wrapper script, because ExaBGP accepts no arguments with spaces.
 fn script(path: &Path, arguments: &[String]) {
     let mut text = "#!/bin/sh\nexec".to_owned();
     for word in [binary().display().to_string()].iter().chain(arguments) {

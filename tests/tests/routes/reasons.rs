@@ -1,4 +1,4 @@
-//! What `/v1/routes` and `starling routes` tell.
+//! The output of `/v1/routes` and `starling routes`.
 
 use starling_tests::Reply;
 

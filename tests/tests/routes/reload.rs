@@ -1,4 +1,4 @@
-//! Prefixes, routers and zones change while the node runs, and what stays is not touched.
+//! Reloading prefixes, routers and zones leaves the unchanged ones alone.
 
 use starling_tests::Reply;
 
@@ -19,7 +19,7 @@ fn toml(origin: &TestOrigin, prefixes: &[&str], routers: &[&Router], names: &str
     )
 }
 
-/// A new prefix or name cost a restart, in which all routes of the node were gone.
+/// Regression: a new prefix or name needed a restart, which withdrew all routes.
 #[tokio::test(flavor = "multi_thread")]
 async fn prefixes_routers_and_names_change_without_a_restart() {
     let _turn = beside_others().await;
@@ -51,7 +51,7 @@ async fn prefixes_routers_and_names_change_without_a_restart() {
         }
     }
 
-    // What waits for a restart is told, and the rest is taken over nevertheless.
+    // Changes that need a restart are reported, and the rest are applied.
     let one = toml(&origin, &[OTHER], &[&first], "\"www\"").replace("[dns]", "[dns]\nudp_bytes_max = 1000");
     let taken = reload(one).await;
     assert!(

@@ -1,4 +1,4 @@
-//! `starling routes --bird` and `--exabgp`: beside the node, so that its silence withdraws its routes.
+//! The sidecars `starling routes --bird` and `--exabgp`, which withdraw the routes of a silent node.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use tokio::{
 
 use super::*;
 
-/// BIRD's control socket as far as the guard speaks to it, and the file as BIRD would have read it each time.
+/// A mock of BIRD's control socket that records the route file at each reload.
 struct Bird {
     dir: tempfile::TempDir,
     read: Arc<watch::Sender<Vec<String>>>,
@@ -28,7 +28,7 @@ impl Bird {
         let told = read.clone();
         let serving = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                // Who hangs up early was not served; BIRD goes on all the same.
+                // Ignore clients that disconnect early.
                 let _ = Self::answer(stream, &file, &told).await;
             }
         });
@@ -101,7 +101,7 @@ async fn bird_has_the_routes_as_long_as_the_node_answers_and_not_after_its_death
     node.signal("CONT").await;
     assert_eq!(bird.has_routes(true).await, text);
 
-    // At its end the node says itself that its routes are withdrawn, and serves on.
+    // On shutdown the node reports its routes as withdrawn, and keeps serving.
     let slow = begun(&node, &latch).await;
     node.signal("TERM").await;
     bird.has_routes(false).await;
@@ -109,7 +109,7 @@ async fn bird_has_the_routes_as_long_as_the_node_answers_and_not_after_its_death
     finished(slow).await;
     assert!(node.exited().await.success());
 
-    // A new guard, as for another port of the node's: what it finds is not its own.
+    // A new sidecar, as after a port change, finds state that it did not write.
     node.restart().await;
     guard.signal("TERM").await;
     assert_eq!(guard.exited().await, DONE);
@@ -117,7 +117,7 @@ async fn bird_has_the_routes_as_long_as_the_node_answers_and_not_after_its_death
     bird.has_routes(true).await;
     node.kill9().await;
     bird.has_routes(false).await;
-    // And the guard takes its own routes back when it is stopped.
+    // A stopped sidecar withdraws its routes.
     node.restart().await;
     guard.signal("TERM").await;
     assert_eq!(guard.exited().await, DONE);
@@ -157,7 +157,7 @@ async fn exabgp_is_told_to_withdraw_when_the_node_is_frozen_or_dead() {
     guard.close_input();
     assert_eq!(guard.exited().await, FAILED, "ExaBGP starts it anew");
 
-    // What an earlier one left behind is withdrawn, though this one has never heard of the node.
+    // An earlier sidecar's routes are withdrawn, although this one has never reached the node.
     let config = node.dir().join("starling.toml").display().to_string();
     let mut anew =
         Sidecar::start(&["routes", "--exabgp", "--config", &config, "--admin", "http://127.0.0.1:1"]);

@@ -33,7 +33,7 @@ async fn lines(receiver: &TestOrigin, name: &str) -> Vec<String> {
     lines
 }
 
-/// Ends TLS in front of a receiver, and returns its URL.
+/// Terminates TLS in front of a receiver, and returns its URL.
 async fn behind_tls(receiver: &TestOrigin, files: &CertFiles) -> String {
     let chain = vec![CertificateDer::from_pem_file(&files.cert).unwrap()];
     let config =

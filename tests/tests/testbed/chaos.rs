@@ -1,8 +1,8 @@
-//! Requests, purges and faults by a seed, judged.
+//! Seeded chaos runs and their checker.
 
 use super::*;
 
-/// Seeds of which the test command plays one; with `STARLING_LONG=1` all.
+/// A normal run uses one of these seeds, and `STARLING_LONG=1` uses all.
 const SEEDS: u64 = 8;
 
 #[tokio::test]
@@ -30,7 +30,7 @@ async fn a_short_run_passes(seed: u64) {
         assert!(kept.iter().any(|file| file.ends_with(ending)), "no {ending} among {kept:?}");
     }
 
-    // The history alone is enough to judge again; one that was cut off is not taken for a whole one.
+    // The history alone can be checked again, and a truncated one is detected.
     let history = kept.iter().find(|file| file.ends_with(".jsonl")).expect("it is there");
     bed.done(&["chaos", "--history", history]).await;
     let text = std::fs::read_to_string(history).expect("it can be read");

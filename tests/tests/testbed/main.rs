@@ -1,4 +1,4 @@
-//! The testbed as a user runs it: it comes up, is broken, told, judged, and leaves nothing.
+//! The testbed as a user runs it: startup, faults, commands, checks and cleanup.
 //!
 //! Ports are fixed for each test, so these run one at a time.
 
@@ -21,7 +21,7 @@ use tokio::{
     time::timeout,
 };
 
-/// One testbed at a time: each is as many processes as a small machine carries.
+/// One testbed at a time, since each saturates a small machine.
 static MACHINE: Semaphore = Semaphore::const_new(1);
 
 async fn alone() -> SemaphorePermit<'static> {
@@ -33,13 +33,12 @@ fn sample() -> u64 {
     std::env::var("STARLING_SAMPLE").map_or(7, |text| text.parse().expect("STARLING_SAMPLE is a number"))
 }
 
-/// A place for a testbed. Dropped, whatever still runs there is ended.
+/// A directory for a testbed. Dropping it stops any remaining processes.
 struct Testbed {
     home: TempDir,
     first_port: u16,
 }
 
-/// What a finished command left.
 struct Output {
     code: Option<i32>,
     stdout: String,
@@ -82,7 +81,7 @@ impl Testbed {
         }
     }
 
-    /// The same; it must end well.
+    /// Runs the command and asserts success.
     async fn done(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments).await;
         assert_eq!(output.code, Some(0), "{arguments:?}\n{}{}", output.stdout, output.stderr);
@@ -99,7 +98,7 @@ impl Testbed {
         serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
     }
 
-    /// The processes that have anything to do with this place.
+    /// The processes that belong to this testbed.
     fn processes(&self) -> Vec<String> {
         let home = self.home.path().display().to_string();
         let processes = std::fs::read_dir("/proc").expect("there is a /proc").flatten();
@@ -123,7 +122,7 @@ impl Drop for Testbed {
 /// minutes on an idle one.
 const PATIENCE: Duration = Duration::from_secs(3600);
 
-/// What a process was started with; none for those that are ending.
+/// Returns `None` for a process that is exiting.
 fn command_line(process: &Path) -> Option<String> {
     let line = std::fs::read(process.join("cmdline")).ok().filter(|line| !line.is_empty())?;
     Some(String::from_utf8_lossy(&line).replace('\0', " "))

@@ -1,4 +1,4 @@
-//! The scenarios that the test command plays: some of them, chosen by the sample; with `STARLING_LONG=1` all.
+//! Runs a sample of the scenarios, or all with `STARLING_LONG=1`.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Up, what can be done to it, and down.
+//! `up`, commands on a running testbed, and `down`.
 
 use super::*;
 
@@ -69,7 +69,7 @@ async fn a_network_of_namespaces_comes_up_and_goes() {
     assert_eq!(left(&net), Vec::<String>::new());
 }
 
-/// The nodes in a status of which this holds.
+/// The nodes in a status that match the predicate.
 fn names(status: &Value, holds: impl Fn(&Value) -> bool) -> Vec<String> {
     let nodes = status["nodes"].as_array().unwrap_or_else(|| panic!("no nodes: {status:#}"));
     nodes.iter().filter(|node| holds(node)).map(|node| node["name"].to_string()).collect()

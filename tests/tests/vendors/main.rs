@@ -1,5 +1,5 @@
-//! The clients that other CDNs publish, pointed at a node; and an invalidation in a mesh. `tests/run` installs the clients
-//! into `target/tools/vendors`. Where they are not, that is told, and their tests are skipped.
+//! Other CDNs' official clients against a node, and an invalidation in a mesh. `tests/run` installs the clients into
+//! `target/tools/vendors`. Without them, their tests are skipped with a message.
 
 mod plugins;
 
@@ -31,7 +31,7 @@ async fn site() -> (TestOrigin, Node) {
     (origin, node)
 }
 
-/// Has the client of a vendor purge; none where it is not installed. The error is what the client printed.
+/// Purges with a vendor's client; `None` if it is not installed. The error is the client's output.
 async fn purge(vendor: &str, node: &Node, token: &str, step: &str) -> Option<Result<(), String>> {
     let python = workspace().join("target/tools/vendors/bin/python");
     let arch = if cfg!(target_arch = "aarch64") { "arm64" } else { "x64" };
@@ -115,7 +115,7 @@ async fn the_command_line_of_fastly_purges_what_it_names() {
     purges_what_it_names("fastly_cli", "401 Unauthorized").await;
 }
 
-/// Who looks for the status of an invalidation asks the same address again, and a load balancer another node.
+/// A load balancer may send the status request for an invalidation to another node.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_invalidation_is_the_same_at_every_node() {
     let mesh = Mesh::builder().args(&["--region-expect", "3"]).pop("eu", "lon", 3);

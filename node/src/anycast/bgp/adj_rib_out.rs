@@ -1,4 +1,4 @@
-//! What one peer was told, and what it is to be told next.
+//! The Adj-RIB-Out: routes advertised to one peer, and the updates that change them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,13 +8,13 @@ use tracing::error;
 
 use super::message::{Family, UpdateOptions};
 
-/// The routes that one peer has from this node, as far as they were sent.
+/// The routes sent to one peer.
 #[derive(Debug, Default)]
 pub struct AdjRibOut(BTreeMap<Prefix, Attributes>);
 
 impl AdjRibOut {
-    /// What to send so that the peer has the routes of `wanted`, and only those; it is taken for sent. What cannot be
-    /// said is not, and stays as it was.
+    /// Returns the UPDATEs that leave the peer with exactly `wanted`, and records them as sent. Routes that cannot be
+    /// encoded stay unchanged.
     ///
     /// Announcements come before withdrawals: where one prefix takes over from another there is no gap.
     pub fn turn_to(&mut self, wanted: &[Advert], options: &UpdateOptions) -> Vec<Bytes> {
@@ -42,7 +42,7 @@ impl AdjRibOut {
         said
     }
 
-    /// All routes of a family again (RFC 2918).
+    /// Re-advertises all routes of a family (RFC 2918).
     pub fn again(&self, family: Family, options: &UpdateOptions) -> Vec<Bytes> {
         let of_family = self.0.iter().filter(|(prefix, _)| Family::of(prefix) == family);
         announce(&of_family.map(|(p, a)| (*p, a.clone())).collect(), options).0
@@ -59,7 +59,7 @@ impl AdjRibOut {
     }
 }
 
-/// Messages for these routes, and the prefixes of those that cannot be said.
+/// Returns the UPDATEs for these routes, and the prefixes that cannot be encoded.
 fn announce(
     routes: &BTreeMap<Prefix, Attributes>,
     options: &UpdateOptions,

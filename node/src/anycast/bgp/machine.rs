@@ -7,7 +7,7 @@
 //!    └──────────────────────┴──────── a fault, the hold time, an end, BFD ┴───────────────────┘
 //! ```
 //!
-//! | phase | heard | said | next |
+//! | phase | receives | sends | next |
 //! | --- | --- | --- | --- |
 //! | Idle | nothing | nothing | Connect, when the wait is over |
 //! | Connect | nothing | OPEN, once connected | OpenSent |
@@ -18,8 +18,8 @@
 //! | all with a session | NOTIFICATION, end | nothing | Idle, with a wait |
 //! | all with a session | anything else | NOTIFICATION | Idle, with a wait |
 //!
-//! The node never listens, so two connections never collide (section 6.8). The wait doubles with every session
-//! that fails and starts anew after one that held. Time and chance are arguments; nothing here does anything.
+//! The node never listens, so connections never collide (section 6.8). The backoff doubles with each failed session and
+//! resets after a stable one. Time and randomness are arguments, and there is no I/O.
 
 use std::{
     collections::BTreeSet,
@@ -41,24 +41,23 @@ use super::{
 /// router that accepts and says nothing would be waited for that long.
 const OPEN_WAIT_MS: u64 = 10_000;
 
-/// Time for BFD to hear the router once there is a session, in milliseconds.
+/// Time for BFD to come up after the session is established, in milliseconds.
 const WATCH_WAIT_MS: u64 = 10_000;
 
 /// KEEPALIVEs in a hold time (RFC 4271 section 4.4).
 const KEEPALIVES_PER_HOLD: u64 = 3;
 
-/// Where a session stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "BgpState")]
 pub enum Phase {
-    /// There is none; the next try is waited for.
+    /// Waiting for the next connection attempt.
     Idle,
     /// A connection is being made.
     Connect,
-    /// The router's OPEN is waited for.
+    /// Waiting for the router's OPEN.
     OpenSent,
-    /// The router's first KEEPALIVE is waited for.
+    /// Waiting for the router's first KEEPALIVE.
     OpenConfirm,
     /// The router has this node's routes.
     Established,
@@ -66,43 +65,38 @@ pub enum Phase {
     Stopped,
 }
 
-/// What happens to a session.
 #[derive(Debug)]
 pub enum Input {
-    /// There is a connection, from this address.
+    /// Connected from this local address.
     Connected(IpAddr),
-    /// There is none, or none any more; why.
+    /// The connection failed or closed, for this reason.
     Ended(String),
-    /// The router said something.
+    /// A message from the router.
     Received(PeerMessage),
-    /// The router said something that cannot be read.
+    /// A message that cannot be decoded.
     Malformed(Fault),
-    /// BFD hears the router from now on, or does not.
+    /// Whether BFD is now up.
     Watched(bool),
     /// BFD says that the router is gone.
     PathDown,
-    /// These routes are to be told from now on.
+    /// The new set of routes to advertise.
     Wanted(Arc<Vec<Advert>>),
-    /// All that was to be sent is sent.
+    /// The send buffer is empty.
     Flushed,
     /// The node leaves.
     Stop,
-    /// Time passed.
     Tick,
 }
 
-/// What is to be done.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Connect to the router.
     Connect,
-    /// Send this.
     Send(Bytes),
     /// Send what is left, then close the connection, or give up making it.
     Close,
 }
 
-/// One event: when it happens, a chance of its own, and what is to be done.
+/// The time, random value and outputs of one event.
 struct Step {
     now_ms: u64,
     random: f64,
@@ -114,14 +108,13 @@ impl Step {
         at_ms.is_some_and(|at_ms| self.now_ms >= at_ms)
     }
 
-    /// So much later, or up to a quarter less (RFC 4271 section 10).
+    /// Returns the time after `wait_ms`, less up to 25 % jitter (RFC 4271 section 10).
     fn soon_after(&self, wait_ms: u64) -> u64 {
         let less_ms = (wait_ms as f64 * 0.25 * self.random) as u64;
         self.now_ms.saturating_add(wait_ms - less_ms)
     }
 }
 
-/// A session.
 pub struct Machine {
     asn: u32,
     router_id: Ipv4Addr,
@@ -129,11 +122,11 @@ pub struct Machine {
     phase: Phase,
     wanted: Arc<Vec<Advert>>,
     advertised: AdjRibOut,
-    /// Families that the router wants to hear again, however often it said so meanwhile.
+    /// Families with a pending ROUTE-REFRESH. Repeated requests are coalesced.
     asked_again: BTreeSet<Family>,
     options: Option<UpdateOptions>,
     local: Option<IpAddr>,
-    /// The end of the wait, of the time to connect, or of the hold time.
+    /// When the backoff, connect timer or hold timer expires.
     deadline_ms: Option<u64>,
     keepalive_ms: Option<u64>,
     /// As negotiated; 0: for ever.
@@ -147,7 +140,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// One that connects at once.
+    /// Creates a session that connects immediately.
     pub fn new(asn: u32, router_id: Ipv4Addr, peer: PeerSettings, wanted: Arc<Vec<Advert>>) -> Self {
         Self {
             asn,
@@ -171,7 +164,7 @@ impl Machine {
         }
     }
 
-    /// Takes one event; `chance` is from 0 to 1, anew each time.
+    /// Handles one event. `random` is a fresh value from 0 to 1.
     pub fn handle(&mut self, input: Input, now_ms: u64, random: f64) -> Vec<Output> {
         let mut turn = Step { now_ms, random, out: Vec::new() };
         match (self.phase, input) {
@@ -232,12 +225,11 @@ impl Machine {
         [self.deadline_ms, self.keepalive_ms].into_iter().flatten().min()
     }
 
-    /// Whether there is something to say as soon as all is [`Input::Flushed`].
+    /// Whether a route refresh is waiting for [`Input::Flushed`].
     pub fn is_asked(&self) -> bool {
         !self.asked_again.is_empty()
     }
 
-    /// Where it stands.
     pub fn phase(&self) -> Phase {
         self.phase
     }
@@ -247,7 +239,7 @@ impl Machine {
         self.advertised.prefixes()
     }
 
-    /// Families that are told in this session.
+    /// The families negotiated for this session.
     pub fn families(&self) -> Vec<Family> {
         let options = self.options.as_ref();
         [Family::V4, Family::V6].into_iter().filter(|f| options.is_some_and(|m| m.tells(*f))).collect()
@@ -258,7 +250,7 @@ impl Machine {
         self.hold_ms
     }
 
-    /// Whether the router has the routes, and BFD has had the time to hear it and does not.
+    /// Whether the session is established but BFD is not up after its grace period.
     pub fn is_unwatched(&self, now_ms: u64) -> bool {
         self.peer.bfd.is_some()
             && !self.is_watched
@@ -271,7 +263,7 @@ impl Machine {
         self.sessions
     }
 
-    /// UPDATEs of the router, none of which were read.
+    /// UPDATEs received from the router. All are ignored.
     pub fn updates_ignored(&self) -> u64 {
         self.updates_ignored
     }
@@ -354,7 +346,7 @@ impl Machine {
         }
     }
 
-    /// Checks the router's OPEN (RFC 4271 section 6.2) and settles how routes are told.
+    /// Checks the router's OPEN (RFC 4271 section 6.2) and negotiates the UPDATE options.
     fn agree(&mut self, hello: &Hello) -> Result<(), Fault> {
         let refuse = |subcode, text| Err(Fault::new(NotificationCode::OpenMessage, subcode, text));
         if hello.asn != self.peer.asn {
@@ -364,7 +356,7 @@ impl Machine {
         if hello.router_id.is_unspecified() || is_internal && hello.router_id == self.router_id {
             return refuse(3, format!("the router's identifier {} is not acceptable", hello.router_id));
         }
-        // 0 is for ever: without BFD nothing would tell that such a router is gone. It may be refused (section 4.2).
+        // A hold time of 0 never expires, so only BFD could detect a dead router. Section 4.2 allows rejecting it.
         if matches!(hello.hold_s, 1 | 2) || hello.hold_s == 0 && self.peer.bfd.is_none() {
             return refuse(6, format!("the router offers a hold time of {} s", hello.hold_s));
         }
@@ -384,7 +376,7 @@ impl Machine {
         if turn.is_past(self.deadline_ms) {
             return match self.phase {
                 Phase::Connect => {
-                    // A router drops what is not signed, or signed by another, without a word.
+                    // A router silently drops segments with a missing or wrong signature.
                     let password = match self.peer.password {
                         Some(_) => "has the router the same password?",
                         None => "does the router want a password?",
@@ -418,7 +410,7 @@ impl Machine {
         }
     }
 
-    /// Ends the session for a fault that the router is told.
+    /// Ends the session with a NOTIFICATION.
     fn fail(&mut self, fault: Fault, turn: &mut Step) {
         self.send(message::notify(&fault), turn);
         self.end(fault.text, turn);
@@ -434,7 +426,7 @@ impl Machine {
         let wait_ms = self.peer.retry_min_ms.saturating_mul(1_u64 << self.failures.min(32));
         let wait_ms = wait_ms.min(self.peer.retry_max_ms);
         self.failures = self.failures.saturating_add(1);
-        // So that nodes that lost their router do not come as one.
+        // Jitter keeps nodes that lost the same router from reconnecting together.
         self.deadline_ms = Some(turn.soon_after(wait_ms));
     }
 

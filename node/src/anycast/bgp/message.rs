@@ -1,16 +1,13 @@
 //! Messages on the wire.
 //!
-//! The format is that of the crate `rustbgpd-wire`; nothing else here knows it. It was taken because it encodes
-//! all that is said here (four-octet AS numbers with AS4_PATH for old peers, MP_REACH, large communities, shutdown
-//! communication), names the NOTIFICATION for what it cannot read, and brings no crate that is not here already.
-//! Others: `bgpkit-parser` reads archives and brings chrono, regex and an encoder for what it read;
-//! `netgauze-bgp-pkt` brings a family of crates; `routecore` encodes only what it holds as octets; `bgp-rs` is
-//! GPL. Every release of `rustbgpd-wire` is a breaking one: its version is held, and a change of it is a change of
-//! this file.
+//! Only this file uses the `rustbgpd-wire` crate. It encodes all we send (four-octet AS numbers with AS4_PATH,
+//! MP_REACH, large communities, shutdown communication), maps decode errors to NOTIFICATIONs, and adds no dependencies.
+//! Of the alternatives, `bgpkit-parser` targets archives and needs chrono and regex, `netgauze-bgp-pkt` needs many
+//! crates, `routecore` encodes only what it holds as octets, and `bgp-rs` is GPL. The version is pinned because every
+//! release is breaking.
 //!
-//! What comes in is cut into messages of at most [`MESSAGE_BYTES_MAX`]; a longer one is refused by its header,
-//! before there is room for it. Of UPDATEs only the frame is read: what a router announces is of no use to a node,
-//! so nothing in it can be malformed (RFC 7606 is met by ignoring all of it).
+//! A message longer than [`MESSAGE_BYTES_MAX`] is rejected by its header, before allocation. Only the framing of
+//! UPDATEs is parsed, since a node needs no routes. Ignoring their content satisfies RFC 7606.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -34,29 +31,26 @@ pub const COMMUNITIES_MAX: usize = 64;
 /// Prefixes in one message at most: with the longest attributes they still fit.
 const PREFIXES_PER_MESSAGE: usize = 64;
 
-/// What a message begins with, and the type that tells the end (RFC 4271 section 4.1).
+/// The header marker, and the NOTIFICATION type (RFC 4271 section 4.1).
 const MARKER: [u8; 16] = [0xff; 16];
 const KIND_AT: usize = 18;
 const NOTIFICATION: u8 = 3;
 
-/// What a peer says.
+/// A message from the peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerMessage {
-    /// Who it is and what it can do.
     Open(Hello),
-    /// It is there.
     Keepalive,
-    /// It has routes, which are of no interest.
+    /// An UPDATE, whose content is ignored.
     Update,
-    /// It ends the session.
     Notification(Fault),
-    /// It wants to hear all routes of a family again (RFC 2918).
+    /// A ROUTE-REFRESH (RFC 2918).
     Refresh(Family),
-    /// A refresh of a family that is not spoken, or a mark inside of one (RFC 7313): ignored.
+    /// A refresh of an unsupported family, or a refresh demarcation (RFC 7313). Both are ignored.
     RefreshOther,
 }
 
-/// Address families that are spoken.
+/// The supported address families.
 #[derive(
     Clone,
     Copy,
@@ -80,7 +74,6 @@ pub enum Family {
 }
 
 impl Family {
-    /// That of a prefix.
     pub fn of(prefix: &Prefix) -> Self {
         match prefix {
             Prefix::V4(_) => Self::V4,
@@ -89,7 +82,7 @@ impl Family {
     }
 }
 
-/// What an OPEN says.
+/// The content of an OPEN.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hello {
     /// The AS number, from the capability where there is one.
@@ -106,26 +99,23 @@ pub struct Hello {
     pub v6: bool,
 }
 
-/// Why a session ends, as a NOTIFICATION says it (RFC 4271 section 4.5).
+/// The content of a NOTIFICATION (RFC 4271 section 4.5).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// The kind.
     pub code: u8,
-    /// What it is, of the kind.
     pub subcode: u8,
-    /// Beside it.
     pub data: Bytes,
-    /// In words, for the log.
+    /// A description for the log.
     pub text: String,
 }
 
 impl Fault {
-    /// One that this node finds.
+    /// Creates a locally detected fault.
     pub fn new(code: NotificationCode, subcode: u8, text: impl Into<String>) -> Self {
         Self { code: code.as_u8(), subcode, data: Bytes::new(), text: text.into() }
     }
 
-    /// The node goes (RFC 9003): the operators of the router read `message`.
+    /// An administrative shutdown, with a `message` for the router's operators (RFC 9003).
     pub fn shutdown(message: &str) -> Self {
         Self {
             code: NotificationCode::Cease.as_u8(),
@@ -138,7 +128,7 @@ impl Fault {
     fn heard(heard: &NotificationMessage) -> Self {
         let mut text = notification::description(heard.code, heard.subcode).to_owned();
         if let Ok(Some(said)) = notification::extract_shutdown_communication(heard) {
-            // The peer's words: of bounded length, and made harmless for the log.
+            // Sanitise the peer's text, which has a bounded length, for the log.
             let said: String = said.chars().filter(|c| !c.is_control()).collect();
             text = format!("{text}: \"{said}\"");
         }
@@ -148,8 +138,8 @@ impl Fault {
 
 /// Takes the next whole message from the front of `input`; none when it has not all come yet.
 ///
-/// After a fault the stream is of no use any more. A NOTIFICATION that cannot be read is one all the same: a fault would
-/// be answered with another, which may not be (RFC 4271 section 6.4).
+/// After a fault the stream is unusable. A malformed NOTIFICATION still counts as one, because it must not be answered
+/// with another (RFC 4271 section 6.4).
 pub fn take(input: &mut BytesMut) -> Result<Option<PeerMessage>, Fault> {
     let is_notification = input.get(KIND_AT) == Some(&NOTIFICATION) && input.starts_with(&MARKER);
     read(input).or_else(|fault| match is_notification {
@@ -198,7 +188,7 @@ fn hello(open: &OpenMessage) -> Hello {
         let is_wanted = |c: &Capability| matches!(c, Capability::MultiProtocol { afi, safi: Safi::Unicast } if *afi == wanted);
         open.capabilities.iter().any(is_wanted)
     };
-    // Who names no family speaks the one there was before there were many (RFC 4760 section 8).
+    // A peer that lists no family supports IPv4 unicast (RFC 4760 section 8).
     let names_none = !open.capabilities.iter().any(|c| matches!(c, Capability::MultiProtocol { .. }));
     Hello {
         asn: open.four_byte_as(),
@@ -230,18 +220,16 @@ pub fn open(asn: u32, router_id: Ipv4Addr, hold_s: u16, families: &[Family]) -> 
     }))
 }
 
-/// A KEEPALIVE.
 pub fn keepalive() -> Result<Bytes, EncodeError> {
     encode(&Message::Keepalive)
 }
 
-/// A NOTIFICATION.
 pub fn notify(fault: &Fault) -> Result<Bytes, EncodeError> {
     let code = NotificationCode::from_u8(fault.code);
     encode(&Message::Notification(NotificationMessage::new(code, fault.subcode, fault.data.clone())))
 }
 
-/// How routes are told to one peer.
+/// How UPDATEs are encoded for one peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpdateOptions {
     /// The node's AS number.
@@ -250,14 +238,14 @@ pub struct UpdateOptions {
     pub is_internal: bool,
     /// The peer understands AS numbers of four octets.
     pub is_four_octet: bool,
-    /// Where IPv4 prefixes are reached; none: they are not told.
+    /// `None` if IPv4 prefixes are not advertised.
     pub next_hop_v4: Option<Ipv4Addr>,
-    /// Where IPv6 prefixes are reached; none: they are not told.
+    /// `None` if IPv6 prefixes are not advertised.
     pub next_hop_v6: Option<Ipv6Addr>,
 }
 
 impl UpdateOptions {
-    /// Whether prefixes of the family are told at all.
+    /// Whether this family is advertised.
     pub fn tells(&self, family: Family) -> bool {
         match family {
             Family::V4 => self.next_hop_v4.is_some(),

@@ -1,24 +1,24 @@
 //! A BGP speaker that only announces (RFC 4271): the node tells the routers of its PoP which prefixes it serves.
 //!
-//! The session lives in the node, so the route lives as long as the node: a process that is killed has its
-//! connections closed by the kernel and its routes withdrawn at once, and one that is frozen is noticed by BFD.
-//! The speaker connects and never listens; what a router announces is ignored.
+//! The session runs in the node, so its routes end with the node. The kernel closes a killed process's connections,
+//! which withdraws the routes at once, and BFD detects a frozen process. The speaker never listens, and ignores the
+//! router's announcements.
 //!
 //! | file | what it is for |
 //! | --- | --- |
-//! | `settings` | what the operator says |
+//! | `settings` | configuration |
 //! | `message` | messages on the wire |
-//! | `adj_rib_out` | what a router was told, and what is to follow |
+//! | `adj_rib_out` | the routes advertised to a router |
 //! | `machine` | a session as a state machine |
-//! | `session` | the connection, and what the machine wants done |
-//! | `password` | what both sides sign with |
+//! | `session` | I/O for the state machine |
+//! | `password` | TCP MD5 signatures |
 //! | `speaker` | all sessions, and which of them begin or end when the settings change |
-//! | `bfd` | whether a router is heard, in fractions of a second |
+//! | `bfd` | sub-second failure detection |
 //!
-//! Said: origin, AS path with prepends, next hop, MED, local preference (inside an AS), communities and large
-//! communities. Known to both sides: AS numbers of four octets (RFC 6793), IPv4 and IPv6 (RFC 4760), route refresh
-//! (RFC 2918), shutdown communication (RFC 9003), passwords (TCP MD5, RFC 2385). Not spoken, on purpose: graceful
-//! restart (RFC 4724), which keeps the routes of a dead node.
+//! Attributes sent: origin, AS path with prepends, next hop, MED, local preference (iBGP), communities and large
+//! communities. Supported extensions: four-octet AS numbers (RFC 6793), IPv4 and IPv6 (RFC 4760), route refresh (RFC
+//! 2918), shutdown communication (RFC 9003) and TCP MD5 (RFC 2385). Graceful restart (RFC 4724) is omitted because it
+//! would keep a dead node's routes.
 
 mod adj_rib_out;
 pub mod bfd;
@@ -42,7 +42,7 @@ pub use self::{
     speaker::Bgp,
 };
 
-/// How the session with one router stands.
+/// The state of the session with one router.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
 #[schemars(rename = "Router")]
 pub struct PeerState {
@@ -50,22 +50,22 @@ pub struct PeerState {
     pub router: SocketAddr,
     /// Its AS number.
     pub asn: u32,
-    /// Where the session stands.
+    /// The session state.
     pub phase: Phase,
-    /// Families that are told in it.
+    /// The negotiated address families.
     pub families: Vec<Family>,
-    /// The prefixes that the router has from this node: what was written to its connection, not what waits to be.
+    /// The prefixes advertised to the router, excluding updates that are still queued.
     #[schemars(with = "Vec<String>")]
     pub advertised: Vec<Prefix>,
     /// The hold time agreed on, in milliseconds.
     pub hold_ms: u64,
     /// Sessions that came up since the start.
     pub sessions: u64,
-    /// UPDATEs of the router, none of which were read.
+    /// UPDATEs received from the router. All are ignored.
     pub updates_ignored: u64,
-    /// Why there is no session, in words.
+    /// Why the session is down.
     pub fault: Option<String>,
-    /// What BFD says; none without BFD.
+    /// The BFD state, if BFD is enabled.
     pub bfd: Option<bfd::State>,
 }
 
@@ -89,21 +89,15 @@ impl PeerState {
 /// Why the speaker cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum BgpError {
-    /// BFD has no socket.
+    /// The BFD socket cannot be opened.
     #[error("BFD cannot use {address}: {error} (does another BFD daemon run here?)")]
-    Bfd {
-        /// Where it wanted to listen.
-        address: SocketAddr,
-        /// Why not.
-        error: io::Error,
-    },
+    Bfd { address: SocketAddr, error: io::Error },
 }
 
-/// The class of packets that keep a network together: DSCP CS6 (RFC 4594 section 3.1).
+/// The network control class, DSCP CS6 (RFC 4594 section 3.1).
 const NETWORK_CONTROL: u32 = 0xc0;
 
-/// Marks what is sent by this socket, so that a full link does not drop it first; where that cannot be, it is sent
-/// unmarked.
+/// Marks the socket's packets, if possible, so that a congested link does not drop them first.
 fn mark(socket: &socket2::Socket, is_ipv4: bool) {
     let marked =
         if is_ipv4 { socket.set_tos_v4(NETWORK_CONTROL) } else { socket.set_tclass_v6(NETWORK_CONTROL) };
@@ -112,8 +106,7 @@ fn mark(socket: &socket2::Socket, is_ipv4: bool) {
     }
 }
 
-/// Has all that this socket sends leave with a TTL of 255, which nothing has that passed a router: those that look for
-/// it take nothing else (RFC 5082, RFC 5881 section 5), and to the others it is all the same.
+/// Sets the TTL to 255, which routers with TTL security require (RFC 5082, RFC 5881 section 5) and others ignore.
 fn send_as_neighbour(socket: &socket2::Socket, is_ipv4: bool) -> io::Result<()> {
     let ttl = u32::from(u8::MAX);
     if is_ipv4 { socket.set_ttl_v4(ttl) } else { socket.set_unicast_hops_v6(ttl) }

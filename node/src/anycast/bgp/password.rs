@@ -1,5 +1,4 @@
-//! The password of a session (TCP MD5, RFC 2385): each segment carries a hash made with it, and a router that wants one
-//! drops all others without a word.
+//! TCP MD5 signatures (RFC 2385). A router that requires them silently drops other segments.
 
 use std::{fmt, io, net::IpAddr, os::fd::AsFd};
 
@@ -11,7 +10,7 @@ use nix::{
 /// The longest that the kernel takes, in bytes (`TCP_MD5SIG_MAXKEYLEN`).
 pub(super) const BYTES_MAX: usize = 80;
 
-/// A password. It is never told, in whatever form it is asked for.
+/// A password that is redacted in all output.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Password(String);
 
@@ -23,7 +22,7 @@ impl Password {
         }
     }
 
-    /// From now on this socket speaks with this router by this password, and not without.
+    /// Requires this password on all segments exchanged with the router.
     pub(super) fn sign(&self, socket: &impl AsFd, router: IpAddr) -> io::Result<()> {
         let signed = Signature.set(socket, &signature(router, self.0.as_bytes()));
         signed.map_err(|error| io::Error::other(format!("the kernel rejected the TCP MD5 password: {error}")))
@@ -48,7 +47,7 @@ struct Signature;
 
 nix::setsockopt_impl!(Signature, libc::IPPROTO_TCP, libc::TCP_MD5SIG, TcpMd5Sig, SetStruct<TcpMd5Sig>);
 
-/// For a key that is not too long.
+/// `key` must fit the kernel's limit.
 fn signature(router: IpAddr, key: &[u8]) -> TcpMd5Sig {
     let mut bytes = [0; 216];
     let mut put = |at: usize, part: &[u8]| bytes[at..at + part.len()].copy_from_slice(part);

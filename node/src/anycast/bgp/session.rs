@@ -1,11 +1,10 @@
-//! One session carried out: the connection, the clock, and what the machine wants done.
+//! Drives one session's state machine with a connection and a clock.
 //!
-//! The task waits for one event at a time and never for the router: what is to be sent waits in a buffer, and
-//! while anything is there, news of routes waits outside, where only the latest is kept, and so do answers to
-//! requests for all routes. A router that takes nothing is left after the send hold time (RFC 9687).
+//! The task never blocks on the router. While the send buffer is not empty, route changes and refreshes are deferred,
+//! and only the latest routes are kept. A router that stops reading is dropped after the send hold time (RFC 9687).
 //!
-//! Each turn reads once and then does what is due: a router that talks without end keeps nothing waiting, and what it
-//! said counts before its silence does.
+//! Each iteration reads once and then runs due timers. A chatty router thus starves nothing, and received messages
+//! count before the hold timer expires.
 
 use std::{io, net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
 
@@ -34,7 +33,7 @@ use super::{
 /// The router is not read while so many bytes wait to be sent to it.
 const UNSENT_BYTES_MAX: usize = 256 * 1024;
 
-/// Time for the last words, and for the router to close its side.
+/// Time to flush the last messages, and for the router to close its side.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The send hold time is never shorter.
@@ -43,7 +42,7 @@ const SEND_HOLD_MIN: Duration = Duration::from_secs(10);
 /// The send hold time of a session without a hold time (RFC 9687 section 4.4).
 const SEND_HOLD_ENDLESS: Duration = Duration::from_secs(8 * 60);
 
-/// A router that announces its routes to a node is told of in the log, once a session.
+/// A router that sends this many UPDATEs causes one warning per session.
 const UPDATES_WARN: u64 = 1_000;
 
 type Connecting = Pin<Box<dyn Future<Output = io::Result<TcpStream>> + Send>>;
@@ -60,10 +59,10 @@ pub(super) struct Session {
     stream: Option<TcpStream>,
     heard: BytesMut,
     unsent: BytesMut,
-    /// Since when the router takes nothing.
+    /// When the router stopped reading.
     stuck_since: Option<Instant>,
     warned_in: u64,
-    /// The session of which was said that BFD does not watch it.
+    /// The last session for which missing BFD was logged.
     unwatched_in: u64,
 }
 
@@ -107,7 +106,7 @@ impl Session {
         (session, reports)
     }
 
-    /// Runs until `stop`, and then takes leave of the router.
+    /// Runs until `stop`, then closes the session gracefully.
     pub async fn run(mut self, stop: CancellationToken) {
         let (mut has_wanted, mut downs) = (true, 0);
         while self.machine.phase() != Phase::Stopped {
@@ -126,7 +125,7 @@ impl Session {
                     self.stuck_since = (!self.unsent.is_empty()).then(Instant::now);
                 }
                 Event::Wanted => self.tell().await,
-                // Nobody will say anything new: what was said last holds.
+                // The sender is gone, so the last routes stay.
                 Event::NoneWanted => has_wanted = false,
                 Event::Bfd => {
                     let report = self.bfd.as_mut().map(|bfd| *bfd.borrow_and_update()).unwrap_or_default();
@@ -146,7 +145,7 @@ impl Session {
                 self.handle(Input::Tick).await;
             }
             if self.unsent.is_empty() {
-                // Before answers: a router that asks without end would keep its news waiting.
+                // Route changes come first, so that endless refresh requests cannot starve them.
                 if self.wanted.has_changed().unwrap_or(false) {
                     self.tell().await;
                 }
@@ -178,7 +177,7 @@ impl Session {
         let stuck = self.stuck_since.map(|since| since + self.send_hold());
         let (may_read, may_write) = (self.unsent.len() < UNSENT_BYTES_MAX, !self.unsent.is_empty());
         let stream = self.stream.as_ref();
-        // The router's words come last, as they may come without end.
+        // Reads come last, so that they cannot starve other events.
         tokio::select! {
             biased;
             () = stop.cancelled() => Event::Stop,
@@ -203,7 +202,7 @@ impl Session {
 
     async fn connected(&mut self, stream: TcpStream) {
         self.connecting = None;
-        // Without it a withdrawal may wait for an acknowledgement of what was said before.
+        // Nagle's algorithm could delay a withdrawal.
         let local = stream.set_nodelay(true).and_then(|()| stream.local_addr());
         match local {
             Ok(local) => {
@@ -239,7 +238,7 @@ impl Session {
         }
     }
 
-    /// There is no connection any more, and nothing left to say.
+    /// Handles a lost connection, discarding unsent data.
     async fn lost(&mut self, why: String) {
         self.drop_stream();
         self.handle(Input::Ended(why)).await;
@@ -261,8 +260,8 @@ impl Session {
         self.log(before);
     }
 
-    /// Sends what is left and waits for the router to have read it: a connection closed with words unread on this
-    /// side would be reset, and the last words with it.
+    /// Flushes and waits for the router to close. Closing with unread input would reset the connection and lose the
+    /// last messages.
     async fn close_gracefully(&mut self) {
         self.connecting = None;
         if let Some(mut stream) = self.stream.take() {
@@ -304,7 +303,7 @@ impl Session {
                 let (routes, hold_ms) = (machine.advertised().len(), machine.hold_ms());
                 info!(%router, routes, hold_ms, "the router has the routes of this node");
             }
-            // The same over and over is said once.
+            // Log a repeated failure only once.
             (before, Phase::Idle)
                 if before != Phase::Idle && self.report.borrow().fault.as_deref() != Some(why) =>
             {
@@ -317,7 +316,7 @@ impl Session {
     fn publish(&self) {
         let bfd = self.bfd.as_ref().map(|bfd| bfd.borrow().state);
         self.report.send_modify(|state| {
-            // While something waits to be sent, the router has what it had.
+            // Routes count as advertised only once they are flushed.
             if self.unsent.is_empty() || self.machine.phase() != Phase::Established {
                 state.advertised = self.machine.advertised();
             }
@@ -332,7 +331,7 @@ impl Session {
     }
 }
 
-/// Writes what the connection takes; waits until that is something.
+/// Waits until some bytes can be written, and writes them.
 async fn write(stream: Option<&TcpStream>, bytes: &[u8]) -> Option<io::Result<usize>> {
     let stream = stream?;
     loop {
@@ -381,7 +380,7 @@ async fn changed(bfd: Option<&mut watch::Receiver<bfd::Report>>) {
 mod tests {
     use super::*;
 
-    /// RFC 5082: a router with TTL security drops what has less, and the session timed out for no reason to be seen.
+    /// RFC 5082: a router with TTL security silently drops packets with a lower TTL.
     #[tokio::test]
     async fn a_router_hears_the_node_as_its_neighbour() {
         for any in ["127.0.0.1:0", "[::1]:0"] {

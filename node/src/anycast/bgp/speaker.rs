@@ -28,7 +28,6 @@ struct Speaker {
     stop: CancellationToken,
 }
 
-/// A session at work.
 struct RunningSession {
     peer: PeerSettings,
     state: watch::Receiver<PeerState>,
@@ -37,16 +36,16 @@ struct RunningSession {
 }
 
 impl Bgp {
-    /// Connects to the routers and keeps them told of `wanted`, the latest of it, until `stop`; then takes leave of
-    /// them, which takes a second at most. To be called in a runtime.
+    /// Connects to the routers and advertises the latest `wanted` until `stop`. Shutdown takes at most a second.
+    /// Requires a Tokio runtime.
     pub fn start(
         settings: &Settings,
         wanted: &watch::Receiver<Arc<Vec<Advert>>>,
         tasks: &TaskTracker,
         stop: &CancellationToken,
     ) -> Result<Self, BgpError> {
-        // After the last session: a router may take the end of BFD for the end of the node (BIRD 2.0 does, though
-        // RFC 5882 section 3.2 says otherwise), and would not hear why it leaves.
+        // BFD stops after the last session. Otherwise a router may treat that as a failure and miss the shutdown
+        // message. BIRD 2.0 does, despite RFC 5882 section 3.2.
         let sessions_ended = CancellationToken::new();
         let bfd = bfd::Watch::new(tasks, &sessions_ended);
         let last_session = Arc::new(sessions_ended.drop_guard());
@@ -63,18 +62,17 @@ impl Bgp {
         Ok(Self(Arc::new(Mutex::new(speaker))))
     }
 
-    /// From now on these are the routers. Sessions with those that are named as before are not touched; on an error
-    /// none is. To be called in a runtime.
+    /// Replaces the peers, leaving unchanged sessions running. On error nothing changes. Requires a Tokio runtime.
     pub fn renew(&self, settings: &Settings) -> Result<(), BgpError> {
         self.0.lock().renew(settings)
     }
 
-    /// By what it speaks now.
+    /// Returns the current settings.
     pub fn settings(&self) -> Settings {
         self.0.lock().settings.clone()
     }
 
-    /// How the sessions stand, in the order of the settings.
+    /// Returns the session states, in configuration order.
     pub fn state(&self) -> Vec<PeerState> {
         self.states().iter().map(|state| state.borrow().clone()).collect()
     }
@@ -99,7 +97,7 @@ impl Bgp {
 
 impl Speaker {
     fn renew(&mut self, settings: &Settings) -> Result<(), BgpError> {
-        // Without any the node ends, and so do all sessions.
+        // The guard is gone only when the node is shutting down.
         let Some(last_session) = self.last_session.upgrade() else { return Ok(()) };
         let paths = settings.peers.iter().filter_map(|peer| {
             Some(bfd::Path { peer: peer.address, local: peer.local, settings: peer.bfd.clone()? })

@@ -63,8 +63,7 @@ protocol static starling6 {
     assert_eq!(render(&settings, &turned), expected);
 }
 
-/// A BIRD that gives these answers, one for each time it is asked, and then none; what it was asked, and what the
-/// file said then.
+/// A fake BIRD that gives these replies in order. Returns the commands received and the file's content at each.
 async fn plays_bird(settings: &Settings, answers: Vec<&'static str>) -> Vec<String> {
     let listener = UnixListener::bind(&settings.control).unwrap();
     let mut files = Vec::new();
@@ -132,8 +131,7 @@ async fn a_refused_file_is_put_back_and_tried_again() {
     tokio::join!(plays_bird(&settings, vec![REFUSED, TAKEN, TAKEN]), running, look);
 }
 
-/// The file before came back whatever it said: at the next `configure` of anyone, a route that was withdrawn was
-/// announced again.
+/// Regression: the old file was always restored, so the next `configure` re-announced a withdrawn route.
 #[tokio::test]
 async fn a_withdrawal_that_is_refused_does_not_put_the_route_back() {
     let directory = tempfile::tempdir().unwrap();

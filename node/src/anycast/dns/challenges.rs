@@ -1,14 +1,14 @@
-//! Texts that come and go beside what the zones have: by them an authority sees whose a name is (RFC 8555 section 8.4).
+//! Temporary TXT records for ACME DNS-01 challenges (RFC 8555 section 8.4).
 
 use std::collections::HashMap;
 
 use hickory_proto::rr::Name;
 use parking_lot::RwLock;
 
-/// How long they stand: an authority looks within minutes. After that the name is its operator's again.
+/// A CA validates within minutes. After this time the configured records apply again.
 const LIFETIME_MS: u64 = 10 * 60_000;
 
-/// Texts by the name at which they stand (lower case, without the dot at its end), and until when.
+/// Expiry and TXT values by name (lower case, no trailing dot).
 #[derive(Default)]
 pub(super) struct Challenges(RwLock<HashMap<String, (u64, Vec<String>)>>);
 
@@ -19,7 +19,7 @@ impl Challenges {
         all.insert(name.to_owned(), (now_ms + LIFETIME_MS, texts));
     }
 
-    /// None where the zones alone decide.
+    /// Returns `None` if the name has no active challenge.
     pub(super) fn at(&self, name: &Name, now_ms: u64) -> Option<Vec<String>> {
         let all = self.0.read();
         if all.is_empty() {

@@ -7,7 +7,7 @@ use super::edns::Cookie;
 const VERSION: u8 = 1;
 /// Octets of a cookie of ours: version, reserved, time, hash (RFC 9018 section 4).
 const SERVER_COOKIE_BYTES: usize = 16;
-/// How long a cookie is good, in seconds, and from when on another is given.
+/// A cookie's lifetime in seconds, and the age at which it is renewed.
 const LIFETIME_S: u32 = 3600;
 const RENEW_S: u32 = 1800;
 

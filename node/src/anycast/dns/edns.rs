@@ -1,12 +1,11 @@
-//! What a client says in its OPT record (RFC 6891): size, version, client subnet (RFC 7871), cookie (RFC 7873), and that
-//! it wants to know who answers (RFC 5001).
+//! A query's OPT record (RFC 6891): size, version, client subnet (RFC 7871), cookie (RFC 7873) and NSID (RFC 5001).
 //!
 //! The options are read here and not by hickory, which accepts a client subnet with bits beyond its length or octets
 //! to spare: which client is meant would be a guess.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Code of the option that asks who answers.
+/// Code of the name server identifier option.
 pub(super) const NSID: u16 = 3;
 /// Code of the client subnet option.
 pub(super) const SUBNET: u16 = 8;
@@ -22,28 +21,24 @@ pub(super) struct Edns {
     pub(super) udp_bytes_max: u16,
     /// The version of EDNS asked for; 0 is the only one there is.
     pub(super) version: u8,
-    /// DNSSEC is wanted; we have none, and say the flag back (RFC 3225 section 3).
+    /// The DO bit. It is echoed, although nothing is signed (RFC 3225 section 3).
     pub(super) is_dnssec_ok: bool,
-    /// The client wants to know who answers (RFC 5001).
+    /// The client requests the server's identifier (RFC 5001).
     pub(super) wants_nsid: bool,
-    /// Where the client is.
     pub(super) subnet: Option<Subnet>,
-    /// The client's cookie, and what it calls ours.
     pub(super) cookie: Option<Cookie>,
 }
 
-/// A client subnet option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Subnet {
     /// As it was sent: 1, 2, or 0 for none at all.
     pub(super) family: u16,
     /// The address, zero beyond `bits`.
     pub(super) address: IpAddr,
-    /// How many bits of the address are told.
+    /// The source prefix length.
     pub(super) bits: u8,
 }
 
-/// A cookie option.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Cookie {
     pub(super) client: [u8; CLIENT_COOKIE_BYTES],
@@ -62,8 +57,7 @@ impl Edns {
         Self { udp_bytes_max: class, version, is_dnssec_ok: flags & 0x80 != 0, ..Self::default() }
     }
 
-    /// Reads the options of version 0. Unknown ones are ignored (RFC 6891 section 6.1.2); a known one that comes
-    /// twice says two things.
+    /// Parses version 0 options. Unknown ones are ignored (RFC 6891 section 6.1.2). A repeated known one is malformed.
     pub(super) fn read_options(&mut self, mut data: &[u8]) -> Result<(), Malformed> {
         while !data.is_empty() {
             let (code, after) = u16_of(data)?;
@@ -109,7 +103,7 @@ impl Subnet {
         Ok(Self { family, address, bits: *bits })
     }
 
-    /// The option of a reply (RFC 7871 section 7.2.1): what was sent, with the bits that the answer is for.
+    /// Echoes the option with the answer's scope prefix length (RFC 7871 section 7.2.1).
     pub(super) fn reply(&self, scope: u8) -> Vec<u8> {
         let mut value = Vec::with_capacity(20);
         value.extend(self.family.to_be_bytes());
@@ -139,7 +133,7 @@ fn u16_of(data: &[u8]) -> Result<(u16, &[u8]), Malformed> {
     Ok((u16::from_be_bytes(*number), rest))
 }
 
-/// As many octets as there are, then zeros.
+/// Pads the octets with zeros.
 fn padded<const N: usize>(octets: &[u8]) -> [u8; N] {
     let mut all = [0; N];
     for (to, from) in all.iter_mut().zip(octets) {

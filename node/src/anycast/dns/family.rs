@@ -22,7 +22,7 @@ impl Family {
         }
     }
 
-    /// Whether a PoP has any.
+    /// Whether the PoP has an address of this family.
     pub fn is_of(self, pop: &PopWeight) -> bool {
         match self {
             Self::V4 => !pop.ipv4.is_empty(),

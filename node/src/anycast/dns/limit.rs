@@ -1,4 +1,4 @@
-//! How many replies a block of clients gets over UDP, so that we are of no use for reflection.
+//! Response rate limiting over UDP, against reflection attacks.
 //!
 //! Every block has a bucket of tokens; a reply takes one. Buckets live in a table of fixed size, in sets of four: a
 //! new block takes the place of the one in its set that was seen least recently. A flood from forged addresses can
@@ -12,10 +12,9 @@ use super::{settings::RateSettings, steer::Client};
 use crate::listen::{Rate, RateLimiter};
 
 const WAYS: usize = 4;
-/// Locks, so that cores seldom meet.
+/// Lock shards, to reduce contention.
 const SHARDS: usize = 64;
 
-/// What to do with a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Send,
@@ -27,7 +26,7 @@ pub(super) enum Action {
 /// The buckets of all blocks.
 pub(super) struct ResponseLimits {
     settings: RateSettings,
-    /// Keeps others from choosing addresses that share a bucket's place.
+    /// Prevents attackers from choosing addresses that collide.
     seed: u64,
     shards: Vec<Mutex<Vec<Bucket>>>,
 }

@@ -1,4 +1,4 @@
-//! The sockets of the door.
+//! The DNS server's sockets.
 
 use std::{
     io,
@@ -11,7 +11,7 @@ use super::udp;
 use crate::listen;
 
 const BACKLOG: i32 = 1024;
-/// What the system holds of queries while a core is busy, in bytes for each socket. It may give less.
+/// The requested receive buffer per socket, in bytes. The kernel may grant less.
 const RECEIVE_BYTES: usize = 1 << 20;
 /// Tries to find a port that is free for TCP and for UDP, when the system is to choose it.
 const PORT_TRIES: usize = 16;

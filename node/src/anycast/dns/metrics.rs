@@ -6,22 +6,22 @@ use parking_lot::Mutex;
 
 use crate::metrics::{By, Collector, Counter, Scrape, counters, expose};
 
-/// Why an answer names the PoPs that it names.
+/// Why an answer's PoPs were chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// The client is in a prefix that the PoP serves best.
     Prefix,
-    /// The PoP is the next after those that serve the client best and cannot, or not all of it.
+    /// The client's preferred PoPs are unavailable or shedding, so the next one was chosen.
     Overflow,
     /// Nothing is known of the client: weights alone decided.
     Weight,
-    /// PoPs can be answered, but none with an address of this family: no data.
+    /// No available PoP has an address of this family: NODATA.
     NoFamily,
-    /// No PoP can be answered: the other CDN's name is.
+    /// No PoP is available, so the answer is the fallback CDN's name.
     Fallback,
-    /// No PoP can be answered and there is no other CDN: all addresses are.
+    /// No PoP is available and there is no fallback, so all addresses are used.
     All,
-    /// There is no address at all: SERVFAIL, which is kept by nobody.
+    /// There is no address at all: SERVFAIL, which is not cached.
     Nothing,
 }
 
@@ -37,7 +37,7 @@ impl Reason {
         Self::Nothing,
     ];
 
-    /// As a label.
+    /// Returns the metric label.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Prefix => "prefix",
@@ -108,7 +108,7 @@ impl Counters {
         self.reasons[reason as usize].get()
     }
 
-    /// Answers that named each PoP there is now.
+    /// Returns the answer count of each current PoP.
     pub fn pops(&self) -> Vec<(Arc<str>, u64)> {
         self.pops.lock().iter().map(|(name, counter)| (name.clone(), counter.get())).collect()
     }

@@ -1,24 +1,23 @@
-//! The door to DNS: an authoritative responder for the names of the service, which answers each client with the PoPs
-//! that it should use.
+//! An authoritative DNS server that steers each client to its PoPs.
 //!
 //! It answers from two things: the zones of the [`Settings`], and the [`Weights`] of the PoPs. Both may change at any time
 //! and hold from the next query on. It keeps no zone file, transfers no zones, signs nothing and
 //! resolves nothing for others.
 //!
-//! A query is read strictly and a reply is small; what a client may cost is limited. A query that makes the door
-//! panic costs that query alone.
+//! Queries are parsed strictly, replies are small, and each client's cost is bounded. A panic affects only the query
+//! that caused it.
 //!
 //! Why not `hickory-server`: it starts a task for every datagram with no bound on them, and does not limit
 //! connections or the queries on one. `hickory-proto` has the names and records; the loops around it are short.
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | [`settings`] | what the door is told |
-//! | [`zone`] | names: what is there and what is not |
+//! | [`settings`] | configuration |
+//! | [`zone`] | name lookup |
 //! | [`records`] | ordinary records beside the names that lead to PoPs |
-//! | [`challenges`] | texts that show to an authority whose a name is |
+//! | [`challenges`] | ACME DNS-01 records |
 //! | [`steer`], [`family`] | which PoP a client is sent to |
-//! | [`query`], [`edns`] | a message as a query, or why it is none |
+//! | [`query`], [`edns`] | query parsing |
 //! | [`responder`], [`reply`] | from a query to its reply |
 //! | [`limit`], [`cookie`] | against forged addresses |
 //! | [`listen`], [`udp`], [`tcp`] | sockets and loops |
@@ -69,53 +68,47 @@ use self::{
 use crate::listen::{ConnectionLimiter, ConnectionLimits};
 use crate::output::low_port;
 
-/// The door, bound and not yet answering.
+/// A DNS server that is bound but not yet running.
 pub struct Server {
     sockets: Vec<Sockets>,
     answerer: Arc<Answerer>,
     weights: watch::Receiver<Arc<Weights>>,
 }
 
-/// What the door answers, to be changed while it does; a cheap handle.
+/// A cheap handle for changing a running server's records.
 #[derive(Clone)]
 pub struct Names(Arc<Answerer>);
 
 impl Names {
-    /// From now on the zones of these settings are answered, and `nsid` holds; on an error all stays as it was.
+    /// Applies the zones and `nsid` of these settings. On error nothing changes.
     pub fn renew(&self, settings: &Settings) -> Result<(), SettingsError> {
         self.0.responder.set_names(settings)
     }
 
-    /// These texts stand at a name for some minutes, in place of whatever else is there. The name is in lower case, without the
-    /// dot at its end.
+    /// Serves these TXT values for a few minutes, overriding the name's records. The name is lower case, without a
+    /// trailing dot.
     pub fn prove(&self, name: &str, texts: Vec<String>) {
         self.0.responder.proofs.set(name, texts, self.0.now_ms());
     }
 }
 
-/// Why the door cannot open.
+/// Why the DNS server cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
     /// An address cannot be listened on.
     #[error("the node cannot listen for DNS on {address}: {source}{}", low_port(*address, source))]
-    Listen {
-        /// Which.
-        address: SocketAddr,
-        /// Why.
-        source: io::Error,
-    },
-    /// A setting cannot be.
+    Listen { address: SocketAddr, source: io::Error },
     #[error(transparent)]
     Settings(#[from] SettingsError),
 }
 
 impl Settings {
-    /// Whether a door could be made of this, sockets apart.
+    /// Validates the settings without binding sockets.
     pub fn check(&self) -> Result<(), SettingsError> {
         zone::Zones::new(self).map(|_| ())
     }
 
-    /// Whether a PoP's prefix of clients can ever be met, and if not, why.
+    /// Checks that a PoP's client prefix can ever match.
     pub fn check_clients(&self, prefix: &Prefix) -> Result<(), String> {
         let (bits, key) = match prefix {
             Prefix::V4(_) => (self.client_bits_v4, "client_bits_v4"),
@@ -169,12 +162,10 @@ impl Server {
         self.sockets.iter().map(|sockets| sockets.address).collect()
     }
 
-    /// What it answers.
     pub fn names(&self) -> Names {
         Names(self.answerer.clone())
     }
 
-    /// What is counted, for as long as it is wanted.
     pub fn counters(&self) -> Arc<Counters> {
         self.answerer.responder.counters.clone()
     }
@@ -232,7 +223,7 @@ impl Answerer {
     /// As [`Responder::respond`]; a panic is logged and is no reply.
     fn respond(&self, message: &[u8], peer: SocketAddr, transport: Transport, out: &mut Vec<u8>) -> bool {
         let now_ms = self.now_ms();
-        // No state is left half changed that a later query could not bear: counters, and buckets of tokens.
+        // A panic can leave only counters and token buckets half-updated, which is harmless.
         let answered =
             catch_unwind(AssertUnwindSafe(|| self.responder.respond(message, peer, transport, now_ms, out)));
         answered.unwrap_or_else(|_| {

@@ -12,12 +12,12 @@ use hickory_proto::{
 use super::edns::Edns;
 
 const CLASS_IN: u16 = 1;
-/// Of what servers tell of themselves (RFC 4892).
+/// The CHAOS class, used for server identity queries (RFC 4892).
 pub(super) const CLASS_CH: u16 = 3;
 /// Additional records in a query: OPT, and a signature that we do not check.
 const ADDITIONAL_MAX: u16 = 2;
 
-/// What every reply repeats.
+/// The header fields that a reply echoes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Head {
     pub(super) id: u16,
@@ -25,7 +25,6 @@ pub(super) struct Head {
     pub(super) is_recursion_desired: bool,
 }
 
-/// What is asked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct QuestionSection {
     /// In the case that the client chose.
@@ -62,8 +61,8 @@ impl Query {
                 query.read_sections(&header, &mut decoder).err().unwrap_or(ResponseCode::NoError)
             }
             _ => {
-                // What follows the header has a form that depends on the code (RFC 8906 section 3.1.4). Most begin as a
-                // query does, and are told back what could be read, EDNS above all (RFC 6891 section 6.1.1).
+                // The body's format depends on the opcode (RFC 8906 section 3.1.4). Most resemble a query, so echo what
+                // can be parsed, especially EDNS (RFC 6891 section 6.1.1).
                 let _ = query.read_sections(&header, &mut decoder);
                 ResponseCode::NotImp
             }
@@ -116,7 +115,7 @@ impl Query {
             }
             let before = edns.clone();
             if edns.read_options(options).is_err() {
-                // What was read before the fault is as doubtful as what comes after.
+                // Discard the options parsed before the error too.
                 *edns = before;
                 return Err(ResponseCode::FormErr);
             }
@@ -134,7 +133,7 @@ fn evaluate(kind: RecordType, class: u16) -> Result<(), ResponseCode> {
     match u16::from(kind) {
         // OPT is no type of data (RFC 6891 section 6.1.1); nor is NXNAME (RFC 9824 section 3.5).
         41 | 128 => return Err(ResponseCode::FormErr),
-        // Zone transfers are for nobody: there is no zone to transfer.
+        // Zone transfers are not supported.
         251 | 252 => return Err(ResponseCode::Refused),
         255 => {}
         // Other meta types (RFC 6895 section 3.1), such as TKEY and MAILB.
@@ -147,7 +146,7 @@ fn evaluate(kind: RecordType, class: u16) -> Result<(), ResponseCode> {
 fn read_question(decoder: &mut BinDecoder<'_>) -> Result<QuestionSection, DecodeError> {
     let start = decoder.index();
     let name = Name::read(decoder)?;
-    // The name stands whole before what could point to it: one that is shorter pointed into the header.
+    // The first name cannot be compressed: a pointer could only lead into the header.
     let bytes: usize = 1 + name.iter().map(|label| label.len() + 1).sum::<usize>();
     if decoder.index() - start != bytes {
         return Err(DecodeError::InsufficientBytes);

@@ -39,7 +39,7 @@ const TYPES: [RecordType; 14] = [
     RecordType::TXT,
 ];
 
-/// Adds the records of a zone to its names, which are all there.
+/// Adds a zone's records. Its names must already be inserted.
 pub(super) fn add(
     settings: &ZoneSettings,
     nodes: &mut Nodes,
@@ -79,7 +79,7 @@ pub(super) fn add(
         }
         places.push((index, name, kind));
     }
-    // Below a delegation others answer; addresses are the way to their name servers.
+    // Only glue addresses are allowed below a delegation.
     for (index, name, kind) in places {
         let is_glue = matches!(kind, RecordType::A | RecordType::AAAA);
         if let Some(cut) = nodes.cut(&name).filter(|cut| *cut != name && !is_glue) {
@@ -135,7 +135,7 @@ fn data(kind: RecordType, value: &str) -> Result<RData, String> {
     }
     let data = RData::try_from_str(kind, value)
         .map_err(|error| format!("{value:?} is not a valid {kind} record: {error}"))?;
-    // A string that is too long is not noticed before it is to be sent.
+    // Overlong strings are detected only by encoding.
     data.to_bytes().map_err(|error| format!("{value:?} does not fit in an answer: {error}"))?;
     match target(&data) {
         // In a zone file it would be relative to the zone, and nearly always by mistake.

@@ -30,7 +30,7 @@ pub(super) struct Reply {
 /// The OPT record of a reply; there is one if and only if the query had one (RFC 6891 section 6.1.1).
 #[derive(Clone, Debug, Default)]
 pub(super) struct ReplyEdns {
-    /// What we take over UDP, in bytes.
+    /// Our UDP payload size, in bytes.
     pub(super) udp_bytes_max: u16,
     pub(super) is_dnssec_ok: bool,
     pub(super) options: Vec<(u16, Vec<u8>)>,
@@ -92,7 +92,7 @@ impl Reply {
         if let Some(edns) = &self.edns {
             self.encode_edns(edns, options, &mut encoder)?;
         }
-        // Fewer than a message has octets.
+        // The counts fit, since a message has fewer records than octets.
         let counts = HeaderCounts {
             queries: u16::from(self.question.is_some()),
             answers: self.answers.len() as u16,
@@ -121,7 +121,7 @@ impl Reply {
         Ok(())
     }
 
-    /// RD is said back, and nothing else: CD is for resolvers (RFC 4035 section 3.1.6), Z is 0.
+    /// Only RD is echoed. CD is for resolvers (RFC 4035 section 3.1.6), and Z is 0.
     fn metadata(&self) -> Metadata {
         let mut metadata = Metadata::new(self.head.id, MessageType::Response, self.head.op_code);
         metadata.recursion_desired = self.head.is_recursion_desired;

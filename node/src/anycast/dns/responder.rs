@@ -1,4 +1,4 @@
-//! From the octets of a query to those of its reply. No sockets and no clock: both sides of the door use it.
+//! Turns a query into its reply, for both UDP and TCP. It uses no sockets or clock.
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -35,10 +35,9 @@ const UDP_BYTES_MIN: u16 = 512;
 /// The largest message over TCP, in bytes.
 const TCP_BYTES_MAX: usize = u16::MAX as usize;
 
-/// Names by which a server is asked who it is (RFC 4892; the latter is BIND's).
+/// Names for server identity queries (RFC 4892; the second is BIND's).
 const WHO: [&str; 2] = ["id.server.", "hostname.bind."];
 
-/// How a query came.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Transport {
     Udp,
@@ -58,7 +57,7 @@ pub(super) struct Responder {
     client_bits_v6: u8,
 }
 
-/// What is answered: zones, and the name of the node where it may be told.
+/// The zones, and the node's name if it may be disclosed.
 struct Names {
     zones: Zones,
     node: Option<String>,
@@ -71,7 +70,7 @@ impl Names {
     }
 }
 
-/// What only this process knows.
+/// Per-process secrets.
 pub(super) struct Secrets {
     pub(super) cookie_key: [u8; 16],
     pub(super) cookie_epoch_s: u32,
@@ -79,7 +78,7 @@ pub(super) struct Secrets {
 }
 
 impl Responder {
-    /// One that answers by `weights`; while they are not decided, SERVFAIL for what they decide.
+    /// Creates a responder. Steered names get SERVFAIL until `weights` are decided.
     pub(super) fn new(
         settings: &Settings,
         weights: &Weights,
@@ -100,14 +99,13 @@ impl Responder {
         })
     }
 
-    /// From now on these zones are answered; on an error, those from before.
+    /// Replaces the zones. On error nothing changes.
     pub(super) fn set_names(&self, settings: &Settings) -> Result<(), SettingsError> {
         let names = Arc::new(Names::new(settings)?);
         *self.names.write() = names;
         Ok(())
     }
 
-    /// From now on these weights decide.
     pub(super) fn set_weights(&self, weights: &Weights) {
         let table = Arc::new(Table::new(weights, &self.counters));
         *self.table.write() = table;
@@ -229,7 +227,7 @@ impl Responder {
             Ok(found) => found,
             Err(code) => return (Reply::new(query.head, query.question.clone(), code), 0),
         };
-        // RFC 4035 section 3.1.4.1: DS belongs to the side above a cut, which has none to tell.
+        // RFC 4035 section 3.1.4.1: DS belongs to the parent zone, which has none.
         let above = match question.kind {
             RecordType::DS if question.name == zone.apex => names.zones.above(zone),
             _ => None,
@@ -250,7 +248,7 @@ impl Responder {
             _ if above.is_some() => 0,
             node if let Some(texts) = proofs => {
                 if question.kind == RecordType::TXT {
-                    // Nobody is to keep them.
+                    // Challenge records must not be cached.
                     let texts =
                         texts.into_iter().map(|text| lookup.record(0, RData::TXT(TXT::new(vec![text]))));
                     let of_zone = node.into_iter().flat_map(|node| node.of_type(RecordType::TXT));
@@ -296,7 +294,7 @@ impl Responder {
     }
 }
 
-/// Which node answers, for whoever looks for wrong answers behind an address that many nodes share.
+/// Identifies this node, for debugging behind an anycast address.
 fn who(query: &Query, question: &QuestionSection, node: Option<&str>) -> Reply {
     let is_asked = WHO.iter().any(|name| question.name.to_string().eq_ignore_ascii_case(name));
     let node = node.filter(|_| is_asked);
@@ -370,13 +368,13 @@ impl Lookup<'_> {
         if told.is_some() {
             counters.subnet_used.increment();
         } else if subnet.is_some() {
-            // Not to be located (RFC 7871 section 7.1.2): only the resolver is, which asks in its own name.
+            // The client opted out (RFC 7871 section 7.1.2), so use the resolver's address.
             counters.subnet_opt_out.increment();
         }
         let client = match told {
             Some(told) => Client::new(told.address, told.bits.min(self.responder.client_bits(told.address))),
-            // Many clients behind few addresses: each of these draws for itself, so that a block of resolvers is spread by
-            // weight, and overload moves a part of it.
+            // Hash the resolver's full address, so that a block of resolvers is spread by weight and overload moves
+            // only part of it.
             None => Client::new(self.peer, u8::MAX),
         };
         let choice = table.choose(&client, family, self.zone.pops_max, self.zone.addresses_max);
@@ -388,8 +386,8 @@ impl Lookup<'_> {
         let addresses = choice.addresses.into_iter().map(zone::address);
         reply.answers.extend(addresses.map(|data| self.record(self.zone.ttl_s, data)));
         match told {
-            // More than was told says that it was too little: this answer is then kept for queries that tell as much, and
-            // not for all that lie in the subnet (RFC 7871 section 7.3.1).
+            // A scope longer than the source prefix makes resolvers cache the answer only for queries with that source
+            // prefix, and not for the whole subnet (RFC 7871 section 7.3.1).
             Some(told) if choice.is_tailored => self.responder.client_bits(told.address),
             _ => 0,
         }

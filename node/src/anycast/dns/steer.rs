@@ -1,14 +1,13 @@
 //! Which PoP a client is sent to.
 //!
-//! The PoPs that can be answered (healthy, weight above 0) stand in rings around a client: first those with the
-//! longest prefix that holds the client, then those with shorter ones, then the others by their distance from the
-//! first (if locations are known). Inside a ring, weighted rendezvous hashing decides: every PoP draws
-//! `-weight / ln(u)`, where `u` comes from a hash of the client's prefix and the PoP's name, and the highest draw
-//! wins. So a PoP gets clients in proportion to its weight, and a change of one weight moves clients only from or to
-//! that PoP.
+//! Available PoPs (healthy, weight above 0) form rings around a client: first by longest matching prefix, then by
+//! distance from the first ring if locations are known. Within a ring, weighted rendezvous hashing picks the highest
+//! `-weight / ln(u)`, where `u` is a hash of the client's prefix and the PoP's name. A PoP thus gets clients in
+//! proportion to its weight, and changing one weight moves clients only from or to that PoP.
 //!
-//! A ring keeps of its clients the mean of what its PoPs keep (`keeps_permille`), and the next ring is asked for the
-//! rest; whom no ring keeps, all PoPs share by weight. So overload at a PoP moves clients that are nearest to it, too.
+//! A ring keeps a share of its clients equal to its PoPs' mean `keeps_permille`, and passes the rest to the next ring.
+//! Clients that no ring keeps are spread over all PoPs by weight. An overloaded PoP thus sheds even its nearest
+//! clients.
 //!
 //! A decision is the same on every node that has the same weights: nothing here is random or remembered.
 
@@ -32,7 +31,6 @@ const DISTANCE_RANK: u32 = 1000;
 /// Makes what a ring keeps independent of who wins in it.
 const KEEP_SEED: u64 = 0x6b65_6570;
 
-/// The block of addresses that a decision is made for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Client {
     block: IpNet,
@@ -69,23 +67,22 @@ pub(super) fn block(address: IpAddr, bits: u8) -> IpNet {
     }
 }
 
-/// What a client is answered.
+/// The addresses chosen for a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Choice {
-    /// Where to; empty if there is no address of this family.
+    /// Empty if there is no address of this family.
     pub(super) addresses: Vec<IpAddr>,
-    /// Why.
     pub(super) reason: Reason,
     /// Whether another client might have got another answer.
     pub(super) is_tailored: bool,
 }
 
-/// The weights, made ready for many decisions.
+/// The weights, indexed for lookup.
 #[derive(Default)]
 pub(super) struct Table {
-    /// None while nothing is decided, not even that no PoP can be answered.
+    /// Empty until the first weights are decided.
     pops: Vec<Entry>,
-    /// Those that can be answered, by family; each has an address of one at least.
+    /// The available PoPs by family. Each has an address in at least one.
     usable_v4: Vec<usize>,
     usable_v6: Vec<usize>,
     prefixes: HashMap<IpNet, Vec<usize>>,
@@ -139,7 +136,7 @@ impl Table {
         table
     }
 
-    /// Whether it is known that no PoP can be answered.
+    /// Whether it is known that no PoP is available.
     pub(super) fn is_down(&self) -> bool {
         !self.pops.is_empty() && !self.has_usable()
     }
@@ -214,7 +211,7 @@ impl Table {
         (winner, reason, order)
     }
 
-    /// The holders of all prefixes that hold the client, the longest prefix first.
+    /// Returns the PoPs of each matching prefix, longest prefix first.
     fn homes(&self, client: &Client) -> Vec<&[usize]> {
         let lengths = match client.block {
             IpNet::V4(_) => &self.lengths_v4,
@@ -263,7 +260,7 @@ impl Table {
         unit(client.hash(seed)) < share
     }
 
-    /// The highest draw. There is at least one to draw.
+    /// Returns the PoP with the highest draw. `indices` must not be empty.
     fn highest(&self, client: &Client, indices: impl Iterator<Item = usize>) -> usize {
         let drawn = indices.map(|index| (self.draw(client, index), index));
         drawn.max_by(|a, b| a.0.total_cmp(&b.0).then(b.1.cmp(&a.1))).map_or(0, |(_, index)| index)
@@ -274,8 +271,7 @@ impl Table {
         -f64::from(entry.pop.weight) / unit(client.hash(entry.hash)).ln()
     }
 
-    /// Addresses of the PoPs that still serve while they drain, which have a weight; or else of all: one of them may
-    /// work, and nothing else can.
+    /// The last resort: the addresses of draining PoPs that still have a weight, or else of all PoPs.
     fn all(&self, client: &Client, family: Family, addresses_max: usize) -> Choice {
         let has_weight = self.pops.iter().any(|entry| entry.pop.weight > 0);
         let mut order: Vec<&Entry> =

@@ -1,7 +1,7 @@
-//! Queries over TCP (RFC 7766): each with two octets of length before it, any number of them under way.
+//! Queries over TCP (RFC 7766), length-prefixed and pipelined.
 //!
-//! A connection may ask for as long as it likes: closed with queries unread it would lose replies, too. It costs no more
-//! than others, as it is read only when its replies are written.
+//! Queries per connection are unlimited, because closing with unread queries would lose replies. The cost is bounded,
+//! since reading resumes only after the replies are written.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -50,7 +50,7 @@ async fn serve_connection(
     let counters = &answerer.responder.counters;
     let settings: &TcpSettings = &answerer.tcp;
     let idle = Duration::from_millis(settings.idle_timeout_ms);
-    // Failing means that the client is gone, which shows at once.
+    // This fails only if the client is gone, which the next read reports.
     let _ = stream.set_nodelay(true);
     let mut input = BytesMut::with_capacity(READ_BYTES);
     let mut replies = Vec::new();
@@ -61,7 +61,7 @@ async fn serve_connection(
         let mut is_over = false;
         while let Some(length) = whole(&input) {
             deadline = Instant::now() + idle;
-            // A client that sends what is no query is not one of DNS.
+            // Close the connection on anything that is not a query.
             is_over = !answerer.respond(&input[2..2 + length], peer, Transport::Tcp, &mut reply);
             if is_over {
                 break;
@@ -81,7 +81,7 @@ async fn serve_connection(
             return;
         }
         input.reserve(READ_BYTES);
-        // What came before the end is read once more, even from a client that never pauses.
+        // Read exactly once more after shutdown, even if the client never pauses.
         is_last = shutdown.is_cancelled();
         tokio::select! {
             biased;

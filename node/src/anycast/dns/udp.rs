@@ -1,7 +1,7 @@
 //! Queries over UDP: one task for each socket, which answers the queries it took before it takes more.
 //!
-//! A reply leaves from the address that its query came to: a client takes none from another. On `0.0.0.0` and `[::]`
-//! only the datagram itself tells which that was.
+//! A reply must leave from the address that its query was sent to. On `0.0.0.0` and `[::]`, only the datagram's
+//! metadata gives that address.
 
 use std::{
     io::{self, IoSliceMut},
@@ -15,16 +15,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Answerer, responder::Transport};
 
-/// What is taken from the system at once, and answered before other tasks have a turn.
+/// Datagrams received and answered before yielding.
 const BATCH: usize = quinn_udp::BATCH_SIZE;
 /// Room for one datagram, in bytes, or for several of one client that the system joined.
 const DATAGRAMS_BYTES: usize = 1 << 16;
-/// How long receiving pauses when the system cannot.
+/// The pause after a receive error.
 const RECEIVE_PAUSE: Duration = Duration::from_millis(100);
 /// How long a reply may wait for room in the system's buffer. After this the client asks again anyway.
 const SEND_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// A socket that tells where each datagram came to.
+/// A socket that reports each datagram's destination address.
 pub(super) struct Socket {
     io: UdpSocket,
     state: UdpSocketState,
@@ -109,7 +109,7 @@ async fn answer(socket: &Socket, query: &[u8], meta: &RecvMeta, answerer: &Answe
     }
 }
 
-/// What a peer did to its own port is no trouble; everything else is the system's, and would fail again at once.
+/// Errors caused by a peer's port need no pause. Local errors would recur immediately.
 async fn pause(answerer: &Answerer, error: &io::Error) {
     if matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::Interrupted) {
         return;

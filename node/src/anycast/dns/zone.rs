@@ -18,20 +18,20 @@ use super::{
     settings::{NameserverSettings, Settings, ZoneSettings},
 };
 
-/// For secondaries, which we have none of: how often they look, in seconds (RFC 1912 section 2.2).
+/// The SOA refresh interval, in seconds (RFC 1912 section 2.2). There are no secondaries to use it.
 const REFRESH_S: i32 = 3600;
 const RETRY_S: i32 = 600;
 const EXPIRE_S: i32 = 604_800;
 /// RFC 2181 section 8.
 pub(super) const TTL_MAX_S: u32 = i32::MAX as u32;
 
-/// A setting that cannot be.
+/// An invalid setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("dns.{key}: {message}")]
 pub struct SettingsError {
     /// The key, with the path to it: `zones[0].names[1]`.
     pub key: String,
-    /// What was found, and what would be right.
+    /// The value found and what was expected.
     pub message: String,
 }
 
@@ -64,12 +64,12 @@ pub(super) struct Zone {
     labels_max: usize,
 }
 
-/// What is at a name. A name with nothing is there because of those below it (RFC 8020).
+/// The data at a name. It is empty for an empty non-terminal (RFC 8020).
 #[derive(Clone, Debug, Default)]
 pub(super) struct Node {
     /// Leads to the PoPs.
     pub(super) is_service: bool,
-    /// What else is told of it; of a name server its addresses.
+    /// Static records, including a name server's addresses.
     pub(super) records: Vec<RecordData>,
 }
 
@@ -199,8 +199,7 @@ impl Zone {
         })
     }
 
-    /// The name at or above this one that is handed on to other servers, with their names and the addresses that are known
-    /// of them.
+    /// Returns the delegation at or above this name, with its NS and glue records.
     pub(super) fn referral(&self, name: &Name) -> Option<(Name, Vec<Record>, Vec<Record>)> {
         let cut = self.names.cut(name)?;
         let (mut servers, mut glue) = (Vec::new(), Vec::new());
@@ -277,7 +276,7 @@ fn nameservers(
             RData::NS(NS(name.clone())),
         ));
         if !nodes.apex.zone_of(&name) {
-            // As `names` are written, `ns1` would be a server that is nowhere.
+            // A relative name such as `ns1` would name a nonexistent server.
             if labels(&name) < 2 || !addresses.is_empty() {
                 let message = format!(
                     "{name} is not in {}, so it cannot have addresses here; write a name in the zone in \

@@ -1,6 +1,6 @@
-//! How much is asked of a node.
+//! A node's request rate.
 
-/// Requests per second, from what only grows; over a second at least.
+/// Requests per second, from a monotonic counter, over at least one second.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Rate {
     before: Option<(u64, u64)>,

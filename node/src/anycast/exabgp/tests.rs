@@ -58,7 +58,6 @@ fn only_what_changed_is_said() {
     assert!(said(&mut told, &[]).is_empty());
 }
 
-/// ExaBGP, played by a test.
 struct FakeExaBgp {
     lines: Lines<BufReader<ReadHalf<DuplexStream>>>,
     to_us: WriteHalf<DuplexStream>,
@@ -76,7 +75,7 @@ impl FakeExaBgp {
     }
 }
 
-/// What `plays` makes of the commands, of which there are two at first: until it stops them, and they end well.
+/// Runs `plays` against an announcer that starts with two commands, then checks that it stops cleanly.
 async fn played<T>(plays: impl AsyncFnOnce(&mut FakeExaBgp) -> T) -> T {
     let (ours, theirs) = duplex(1 << 16);
     let ((from, to), (from_us, to_us)) = (split(ours), split(theirs));
@@ -102,7 +101,7 @@ async fn what_exabgp_refuses_is_said_again_until_it_is_taken() {
             assert_eq!(exabgp.hears().await, "withdraw route 192.0.2.0/24 next-hop self");
             exabgp.says(answer).await;
         }
-        // What was taken is not said again.
+        // Accepted commands are not repeated.
         exabgp.adverts.send_replace(Arc::new(vec![advert("198.51.100.0/24", 2)]));
         assert!(exabgp.hears().await.starts_with("announce route 198.51.100.0/24"));
         exabgp.stop.cancel();
@@ -116,7 +115,7 @@ async fn commands_go_out_answers_come_in_and_the_end_takes_the_routes_back() {
         for _ in 0..2 {
             exabgp.hears().await;
         }
-        // Answers in pieces, and one that is none.
+        // Fragmented acknowledgements, and an unknown line.
         for piece in ["do", "ne\ndo", "ne\n", "what is this\n"] {
             exabgp.says(piece).await;
         }

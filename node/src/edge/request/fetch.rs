@@ -1,4 +1,4 @@
-//! The part of a life in which somebody else is asked: one flight for all who want the same.
+//! The steps of a request that go upstream.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ use super::{
 use crate::store::Object;
 
 impl RequestContext {
-    /// Has it brought, together with all who want the same.
+    /// Fetches the object, collapsed with equivalent requests.
     pub(super) async fn fetch(&mut self, stored: Option<Arc<Object>>, reason: FetchReason) -> Step {
         let part = if stored.is_some() { Part::Whole } else { self.part() };
         if matches!(part, Part::Range(_)) && self.request.headers.contains_key(header::IF_RANGE) {
@@ -46,7 +46,7 @@ impl RequestContext {
             }
             Joined::Leader(inflight) => inflight,
         };
-        // A flight may have landed between the look into the store and the join.
+        // A fetch may have completed between the lookup and the join.
         let completed_before = self
             .shared
             .store
@@ -56,8 +56,8 @@ impl RequestContext {
             .filter(|found| {
                 self.may_share(found, trust) && (part == Part::Whole || !found.body.is_arriving())
             })
-            // What is fed from below is of no use to this request: it would be led back here. Whether it still
-            // arrives is asked last, for it may be whole in the next moment.
+            // A body fed by a lower hop could be waiting for this request. Check `is_arriving` last, since the body may
+            // become whole at any moment.
             .filter(|found| found.body.is_arriving_at(self.requester.hop) || !found.body.is_arriving());
         if let Some(object) =
             completed_before.filter(|_| self.looks < LOOKS_MAX && reason != FetchReason::Partial)
@@ -87,7 +87,7 @@ impl RequestContext {
         }
     }
 
-    /// What a follower makes of the end of a flight. `stored` is what it would have had validated itself.
+    /// Chooses a follower's next step. `stored` is the object it would have revalidated.
     fn follow(
         &mut self,
         outcome: Option<FetchOutcome>,
@@ -97,8 +97,8 @@ impl RequestContext {
     ) -> Step {
         self.looks += 1;
         match outcome {
-            // It may have left the origin before a purge that this node cannot know of: all who came meanwhile
-            // have it brought again, together.
+            // The response may predate a purge that this node cannot know of. Requests that arrived meanwhile share a
+            // new fetch.
             Some(FetchOutcome::Object(..) | FetchOutcome::Stale(..))
                 if self.since.is_some_and(|since| number <= since) =>
             {
@@ -127,7 +127,7 @@ impl RequestContext {
                 }
                 self.filled_stale(object, stale_if_error(reason, stale, true, upper), reason)
             }
-            // It was the leader's own request that forbade it: this one may lead a flight to share.
+            // Only the leader's request prevented sharing, so this one may lead a shared fetch.
             Some(FetchOutcome::Unshareable(why)) if why.is_of_request() && !self.is_particular() => {
                 self.missing(reason)
             }
@@ -139,7 +139,7 @@ impl RequestContext {
         }
     }
 
-    /// Whether what this request says of itself may keep its answer from others.
+    /// Whether this request's own fields may make its response unshareable.
     fn is_particular(&self) -> bool {
         let headers = &self.forwarded().headers;
         [header::AUTHORIZATION, header::CACHE_CONTROL, header::COOKIE]
@@ -147,13 +147,13 @@ impl RequestContext {
             .any(|name| headers.contains_key(name))
     }
 
-    /// The selecting fields by which this request finds those that want the same.
+    /// The selecting fields for this request's collapse key.
     fn selecting_for(&self, stored: Option<&Arc<Object>>) -> Option<Selecting> {
         let known = stored.map(|object| object.head.vary.clone()).filter(|vary| !vary.is_empty());
         known.or_else(|| self.selecting.clone())
     }
 
-    /// What a flight of this request's own brought.
+    /// Handles the result of this request's own fetch.
     fn filled(
         &mut self,
         object: Arc<Object>,
@@ -178,7 +178,7 @@ impl RequestContext {
         self.reach(object, result)
     }
 
-    /// What stands in for what could not be had.
+    /// Handles a stale fallback for a failed fetch.
     fn filled_stale(&mut self, object: Arc<Object>, result: CacheResult, reason: FetchReason) -> Step {
         if self.shared.store.purged(&object) == Purged::Hard && self.looks < LOOKS_MAX {
             self.looks += 1;
@@ -187,7 +187,7 @@ impl RequestContext {
         Step::Deliver(object, result)
     }
 
-    /// Has it brought for this request only.
+    /// Fetches the object without collapsing.
     pub(super) async fn alone(&mut self, stored: Option<Arc<Object>>, reason: FetchReason) -> Step {
         let part = if stored.is_some() { Part::Whole } else { self.part() };
         let upstream = self.upstream(self.offset_of(&part));
@@ -219,7 +219,7 @@ impl RequestContext {
         }
     }
 
-    /// Whether this request may use what another's fill brought; what it has just brought is trusted in full.
+    /// Whether this request may use the result of another request's fill. A just-fetched object is fully trusted.
     fn may_share(&self, object: &Object, trust: Trust) -> bool {
         matches!(
             reuse::decide(&self.reuse(object, Purged::No, trust)),
@@ -227,8 +227,8 @@ impl RequestContext {
         )
     }
 
-    /// Whether this request may use what was brought while it waited: whatever it asks of its answer's age, asking
-    /// again would bring the same.
+    /// Whether an object fetched while this request waited is usable. The request's age limits are ignored, since
+    /// another fetch would return the same.
     fn is_new_enough(&self, object: &Object) -> bool {
         let demands = HeaderMap::new();
         let reuse = Reuse { request_headers: &demands, ..self.reuse(object, Purged::No, Trust::Full) };
@@ -243,7 +243,7 @@ impl RequestContext {
         if let Joined::Leader(inflight) = joined {
             let mut fill = self.fill(Some(Arc::clone(object)), Part::Whole, upstream);
             fill.interim = None;
-            // It is done for all, not for who happened to ask.
+            // Background revalidation is on behalf of all clients.
             for name in [header::CACHE_CONTROL, header::AUTHORIZATION] {
                 fill.client_headers.remove(&name);
                 fill.forward.headers.remove(&name);
@@ -253,8 +253,7 @@ impl RequestContext {
         }
     }
 
-    /// The ways to the byte at `at` of the object. Who knows that answers are for one client each does not
-    /// bother a peer with them.
+    /// The upstream candidates for the byte at `at`. Peers are skipped if the key is known to be unshareable.
     pub fn upstream(&self, at: u64) -> Upstream {
         let wanted = Target { key: self.key.key, url: &self.key.url, at };
         let mut upstream = Upstream::new(&self.shared, &self.service, &self.requester, wanted);

@@ -1,4 +1,4 @@
-//! What of a peer's answer is kept, for how long, and what makes it useless.
+//! Which peer responses are kept, for how long, and what invalidates them.
 
 use http::Method;
 
@@ -46,7 +46,7 @@ async fn what_is_asked_for_often_is_kept_everywhere() {
     world.close().await;
 }
 
-/// What could not be resumed after memory gave up its beginning is kept, too.
+/// A non-resumable body is kept, since its start may be evicted from memory.
 #[tokio::test]
 async fn what_could_not_be_resumed_is_kept() {
     let world = TestMesh::new(2).await;
@@ -79,7 +79,7 @@ async fn a_response_is_as_old_on_every_hop() {
     world.close().await;
 }
 
-/// Promise P1 between two nodes: only the asker knows of the purge.
+/// Promise P1 between two nodes: only the requester knows of the purge.
 #[tokio::test]
 async fn a_purge_at_the_asker_makes_the_owners_older_copy_useless() {
     let world = TestMesh::new(2).await;
@@ -96,7 +96,7 @@ async fn a_purge_at_the_asker_makes_the_owners_older_copy_useless() {
     world.close().await;
 }
 
-/// What the owner fetches because of a fetch has seen the purges of who asked.
+/// The owner's stamp includes the requester's purges.
 #[tokio::test]
 async fn a_purge_at_the_asker_does_not_keep_it_from_its_owner_for_ever() {
     let world = TestMesh::new(2).await;

@@ -1,4 +1,4 @@
-//! Owners that fail at the worst moment: whoever asked gets all of it from elsewhere.
+//! Failover when an owner fails at the worst moment.
 
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ async fn a_body_that_breaks_is_carried_on_by_range() {
     world.close().await;
 }
 
-/// Without a validator nothing can be carried on, so nothing is handed on before it is safe.
+/// A body without a validator cannot be resumed, so it is buffered.
 #[tokio::test]
 async fn a_body_without_a_validator_is_held_back_and_asked_for_elsewhere() {
     let world = TestMesh::new(2).await;
@@ -64,7 +64,7 @@ async fn a_body_without_a_validator_is_held_back_and_asked_for_elsewhere() {
     world.close().await;
 }
 
-/// Too late to ask elsewhere: the client is told, by a body that does not end.
+/// It is too late to fail over, so the client's body ends in an error.
 #[tokio::test]
 async fn what_cannot_be_carried_on_is_cut_off_and_never_short() {
     let world = TestMesh::with(2, |settings| settings.held_back_bytes = 10_000).await;
@@ -75,7 +75,7 @@ async fn what_cannot_be_carried_on_is_cut_off_and_never_short() {
     world.close().await;
 }
 
-/// What the owner has now is another version, as long as the one that half arrived.
+/// The owner now has another version of the same length as the half-received one.
 #[tokio::test]
 async fn pieces_of_two_versions_are_never_put_together() {
     let world = TestMesh::new(2).await;

@@ -1,4 +1,4 @@
-//! The short way of a hit beside the long one.
+//! Compares the fast path with the slow path.
 
 use bytes::Bytes;
 use http::{HeaderMap, Version};
@@ -9,7 +9,7 @@ use super::{
 };
 use crate::edge::types::{Handler, PlainGet, Scheme};
 
-/// Fields and body by the short way, if it answers.
+/// Fields and body from the fast path, unless it declines.
 fn short(world: &TestMesh, path: &str, codings: Option<&str>) -> Option<(HeaderMap, Bytes)> {
     let request = PlainGet {
         scheme: Scheme::Http,
@@ -28,7 +28,7 @@ fn short(world: &TestMesh, path: &str, codings: Option<&str>) -> Option<(HeaderM
     Some((fields, whole))
 }
 
-/// The same by the long way.
+/// Fields and body from the slow path.
 async fn long(world: &TestMesh, path: &str, codings: Option<&str>) -> (HeaderMap, Bytes) {
     let fields: Vec<_> = codings.map(|codings| ("accept-encoding", codings)).into_iter().collect();
     let got = ask(world.edges[0].clone(), http::Method::GET, path.to_owned(), &fields).await;
@@ -61,7 +61,7 @@ async fn both_paths_answer_alike() {
         let path = format!("/{name}");
         assert!(short(&world, &path, None).is_none(), "nothing is stored");
         for codings in [None, Some("gzip, deflate, br, zstd"), Some("identity"), Some("gzip;q=0")] {
-            // The second brings what the first had made.
+            // The second request gets the object that the first created.
             long(&world, &path, codings).await;
             long(&world, &path, codings).await;
             // A body is small and in one piece when its record is on disk.
@@ -70,7 +70,7 @@ async fn both_paths_answer_alike() {
             let expected = long(&world, &path, codings).await;
             let after = short(&world, &path, codings);
             assert_eq!(after.is_some(), *is_short, "{name}, {codings:?}");
-            // A second may begin between the two.
+            // The clock may tick over a second between the two.
             let is_same = after.as_ref() == Some(&expected) || before.as_ref() == Some(&expected);
             assert!(is_same || !is_short, "{name}, {codings:?}:\n{after:?}\n{expected:?}");
         }

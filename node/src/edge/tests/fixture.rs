@@ -1,4 +1,4 @@
-//! Some edges, one origin, and what may go wrong between them.
+//! Several edges and one origin, with fault injection.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -42,20 +42,18 @@ use crate::{
 /// Slices are small, so that a few kilobytes are a large body.
 pub const SLICE: usize = 4 << 10;
 
-/// How a node fails those who ask it.
 #[derive(Clone)]
 pub enum Fault {
-    /// Nobody listens.
+    /// The node is unreachable.
     Gone,
-    /// It takes a question on when there is a permit.
+    /// The node accepts a request once it gets a permit.
     Slow(Arc<Semaphore>),
-    /// It takes the question on, and dies.
+    /// The node accepts the request, then dies.
     DiesBeforeHead,
     /// Its bodies break after so many bytes.
     DiesAfter(usize),
 }
 
-/// What was asked of whom.
 #[derive(Clone, Debug)]
 pub struct PeerRequest {
     pub from: usize,
@@ -64,7 +62,7 @@ pub struct PeerRequest {
     pub fetch: Fetch,
 }
 
-/// What lies between the edges.
+/// The simulated network.
 #[derive(Default)]
 pub struct Net {
     edges: Mutex<Vec<Edge>>,
@@ -77,7 +75,7 @@ impl Net {
         self.faults.lock().insert(node, fault);
     }
 
-    /// All questions that were asked of `to`.
+    /// All requests sent to `to`.
     pub fn peer_requests(&self, to: usize) -> Vec<PeerRequest> {
         self.peer_requests
             .lock()
@@ -88,7 +86,7 @@ impl Net {
     }
 }
 
-/// What leads from one node to the others.
+/// One node's handle on the network.
 struct TestPeers(Arc<Net>, usize);
 
 impl Peers for TestPeers {
@@ -141,14 +139,12 @@ impl Peers for TestPeers {
 /// A region and a PoP.
 pub type Place = (&'static str, &'static str);
 
-/// How a world is laid out.
 pub struct Setup {
-    /// Where each node is.
     pub places: Vec<Place>,
-    /// Who shields each region.
+    /// The shields of each region.
     pub shields: Vec<(&'static str, Vec<usize>)>,
     pub mesh: MeshSettings,
-    /// What the operator says of the service beside the usual.
+    /// Adjusts the default service settings.
     pub service: fn(&mut ServiceSettings),
 }
 
@@ -173,11 +169,10 @@ pub struct TestMesh {
     _dir: tempfile::TempDir,
 }
 
-/// What a client got.
 pub struct Fetched {
     pub status: StatusCode,
     pub headers: HeaderMap,
-    /// None: it was cut off.
+    /// `None` if truncated.
     pub body: Option<Bytes>,
 }
 
@@ -282,7 +277,7 @@ impl TestMesh {
         }
     }
 
-    /// Has all nodes pass over this one.
+    /// Makes all nodes skip this one.
     pub fn pass_over(&self, node: usize) {
         for view in &self.views {
             view.send_modify(|view| {
@@ -292,20 +287,20 @@ impl TestMesh {
         }
     }
 
-    /// Has a node believe that these shield its region, and nobody any other.
+    /// Sets a node's view to these shields in its region and none elsewhere.
     pub fn show_shields(&self, node: usize, shields: &[usize]) {
         let region = self.places[node].0;
         self.shields[node].send_replace(Arc::new(rings(region, &[(region, shields.to_vec())])));
     }
 
-    /// A path that begins so, and for which these nodes come up first in the ring of each list.
+    /// A path with this prefix for which the given node is first in each given ring.
     pub fn path_for(&self, start: &str, wanted: &[(&[usize], usize)]) -> String {
         let paths = (0..).map(|number| format!("/{start}-{number}"));
         let comes_first = |path: &String| wanted.iter().all(|(nodes, first)| order(nodes, path)[0] == *first);
         paths.into_iter().find(comes_first).expect("every node comes up first for something")
     }
 
-    /// How often a node asked the origin for what could be answered from a cache.
+    /// The number of cacheable requests that a node sent to the origin.
     pub fn origin_asked_by(&self, node: usize) -> u64 {
         self.upstream(node).to(UpstreamKind::Origin).asked.get()
     }
@@ -321,12 +316,12 @@ impl TestMesh {
         self.views[node].send_replace(Arc::new(view));
     }
 
-    /// The nodes that come up for a path in the ring of all, the owner first.
+    /// All nodes in ring order for a path, the owner first.
     pub fn chain(&self, path: &str) -> Vec<usize> {
         order(&Vec::from_iter(0..self.edges.len()), path)
     }
 
-    /// A path that begins so and is owned by this node.
+    /// A path with this prefix and owner.
     pub fn path_of(&self, start: &str, owner: usize) -> String {
         let paths = (0..).map(|number| format!("/{start}-{number}"));
         paths.into_iter().find(|path| self.chain(path)[0] == owner).expect("every node owns something")
@@ -340,7 +335,7 @@ impl TestMesh {
         ask(self.edges[node].clone(), method, path.to_owned(), fields).await
     }
 
-    /// Asks as a peer does that is none of the nodes.
+    /// Sends a fetch from an unknown peer.
     pub async fn serve_peer(&self, node: usize, fetch: Fetch) -> Result<PeerReply, Refusal> {
         self.edges[node].serve_peer(id(200), fetch).await
     }
@@ -365,7 +360,7 @@ impl TestMesh {
         }
     }
 
-    /// Waits until the origin was asked so often for a path.
+    /// Waits until the origin has seen `count` requests for a path.
     pub async fn until_asked(&self, path: &str, count: usize) {
         while self.origin.count(path) < count {
             tokio::task::yield_now().await;
@@ -391,7 +386,7 @@ pub async fn ask(edge: Edge, method: Method, path: String, fields: &[(&str, &str
     read(begin(edge, method, path, fields).await).await
 }
 
-/// Asks, and gets the head.
+/// Sends a request and waits for the response head.
 pub async fn begin(edge: Edge, method: Method, path: String, fields: &[(&str, &str)]) -> ClientResponse {
     let headers = fields.iter().map(|(name, value)| {
         let name = HeaderName::from_bytes(name.as_bytes()).expect("a name");
@@ -413,7 +408,6 @@ pub async fn begin(edge: Edge, method: Method, path: String, fields: &[(&str, &s
     edge.handle(ClientRequest { head, body }).await
 }
 
-/// Gets the body.
 pub async fn read(response: ClientResponse) -> Fetched {
     let ClientResponse { status, headers, mut body } = response;
     let (mut bytes, mut whole) = (Vec::new(), true);
@@ -448,7 +442,6 @@ pub fn fetch(path: &str, stored_only: bool) -> Fetch {
     }
 }
 
-/// What a refused fetch was refused for.
 pub fn refusal(served: Result<PeerReply, Refusal>) -> Refusal {
     served.expect_err("it is refused")
 }
@@ -458,7 +451,7 @@ pub async fn soon<T>(work: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(20), work).await.expect("nobody waits for ever")
 }
 
-/// Bytes that tell where they belong.
+/// Bytes whose values depend on their offset.
 pub fn content(bytes: usize) -> Bytes {
     (0..bytes.div_ceil(4) as u32)
         .flat_map(|word| word.wrapping_mul(2_654_435_761).to_le_bytes())
@@ -474,7 +467,7 @@ pub fn name(node: usize) -> String {
     format!("lon-{node}")
 }
 
-/// The order in which these nodes come up for a path.
+/// These nodes in ring order for a path.
 pub fn order(nodes: &[usize], path: &str) -> Vec<usize> {
     ring_of(nodes).replicas(&key_of(path), nodes.len()).into_iter().map(number).collect()
 }

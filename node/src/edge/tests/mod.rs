@@ -1,6 +1,6 @@
-//! Edges of one process that ask each other directly: the ways upward without a wire.
+//! Tests of several edges that call each other directly within one process.
 //!
-//! Each file tells one kind of story in the language of `fixture` and `origin`.
+//! Each file covers one topic, using `fixture` and `origin`.
 
 mod caching;
 mod failing;

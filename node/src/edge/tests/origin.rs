@@ -1,4 +1,4 @@
-//! An origin that tells what it was asked, and can be held.
+//! A test origin that records requests and can be paused.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -11,7 +11,6 @@ use tokio::{
     task::JoinSet,
 };
 
-/// What is at a path.
 #[derive(Clone)]
 pub struct Page {
     pub status: &'static str,
@@ -39,7 +38,7 @@ impl Page {
         }
     }
 
-    /// The same with this field in place of those of the same name; an empty value leaves them out.
+    /// Replaces a field. An empty value removes it.
     pub fn with(mut self, name: &'static str, value: &str) -> Self {
         self.fields.retain(|(other, _)| *other != name);
         if !value.is_empty() {
@@ -58,7 +57,6 @@ impl Page {
     }
 }
 
-/// A request as it came.
 #[derive(Clone, Debug)]
 pub struct SeenRequest {
     pub method: String,
@@ -72,7 +70,6 @@ struct Site {
     asked: Mutex<Vec<SeenRequest>>,
 }
 
-/// The origin.
 pub struct Origin {
     pub url: String,
     site: Arc<Site>,
@@ -95,12 +92,11 @@ impl Origin {
         Self { url, site, _tasks: tasks }
     }
 
-    /// Puts a page at a path.
     pub fn put(&self, path: &str, page: Page) {
         self.site.pages.lock().insert(path.to_owned(), page);
     }
 
-    /// What was asked for this path so far.
+    /// The requests for this path so far.
     pub fn asked(&self, path: &str) -> Vec<SeenRequest> {
         self.site.asked.lock().iter().filter(|asked| asked.path == path).cloned().collect()
     }

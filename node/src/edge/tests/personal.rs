@@ -1,4 +1,4 @@
-//! What an answer says to one visitor goes to nobody else, on whichever node it is stored.
+//! Private response fields never reach another visitor, on any node.
 
 use http::Method;
 
@@ -7,7 +7,7 @@ use super::{
     origin::Page,
 };
 
-/// A page for all, which sets this cookie.
+/// A public page that sets this cookie.
 fn page(cookie: &str) -> Page {
     Page::new("page").with("cache-control", "public, max-age=60").with("set-cookie", cookie)
 }
@@ -34,7 +34,7 @@ async fn a_cookie_goes_to_whose_request_brought_it() {
     world.close().await;
 }
 
-/// A new visitor's session came with a 304, became part of what was stored, and was given to the next visitor.
+/// Regression: a session cookie on a 304 was stored and sent to the next visitor.
 #[tokio::test]
 async fn a_cookie_of_a_304_goes_to_whose_request_brought_it() {
     let world = TestMesh::new(2).await;

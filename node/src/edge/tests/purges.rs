@@ -1,6 +1,6 @@
-//! Promise P1 on the way down from the origin: shield, owner, asker. And the `PURGE` method.
+//! Promise P1 across shield, owner and requester, and the `PURGE` method.
 //!
-//! Each world has its shield in Frankfurt, and owner and asker in London.
+//! The shield is in Frankfurt. The owner and the requester are in London.
 
 use std::sync::Arc;
 
@@ -37,7 +37,7 @@ fn new() -> Page {
     Page::new("new").with("etag", "\"v2\"")
 }
 
-/// Whoever is asked gives what is new, from wherever it has it.
+/// Asserts that every node serves the new content.
 async fn all_give_new(world: &TestMesh, path: &str) {
     for node in ALL {
         let got = soon(world.get(node, path)).await;
@@ -45,7 +45,7 @@ async fn all_give_new(world: &TestMesh, path: &str) {
     }
 }
 
-/// The purge is known at every subset of the nodes, among them the asker, when the fill comes back.
+/// Tries every subset of nodes, including the requester, that may know of the purge when the fill returns.
 #[tokio::test]
 async fn a_slow_fill_at_the_shield_does_not_outlive_a_purge_that_came_meanwhile() {
     for (number, knowing) in
@@ -95,7 +95,7 @@ async fn neither_a_stale_shield_nor_a_stale_owner_brings_purged_content_back() {
     }
 }
 
-/// The asker's purge is told all the way up, so what the shield fetches for it is good for it, and fetched once.
+/// The requester's versions travel upstream, so one fetch by the shield satisfies it.
 #[tokio::test]
 async fn a_purge_at_the_asker_is_heard_through_the_owner_by_the_shield() {
     let world = three_tiers().await;
@@ -128,7 +128,7 @@ async fn who_follows_a_streaming_fill_is_not_led_back_before_a_purge() {
     world.close().await;
 }
 
-/// An origin whose validator says nothing: what is purged is not brought back by its 304, whoever knows of the purge.
+/// The origin's validator never changes. Its 304 must not restore a purged body, whichever nodes know of the purge.
 #[tokio::test]
 async fn a_304_does_not_bring_a_purged_body_back() {
     for (number, knowing) in
@@ -146,7 +146,7 @@ async fn a_304_does_not_bring_a_purged_body_back() {
         let reload = [("cache-control", "no-cache")];
         let got = soon(world.ask(REQUESTER, Method::GET, &path, &reload)).await;
         assert_eq!(got.whole(), "new", "{knowing:?}: {:?}", got.hops());
-        // A HEAD is answered by way of what is stored, and tells nothing of its body.
+        // A HEAD goes through the stored object but proves nothing about its body.
         world.ask(REQUESTER, Method::HEAD, &path, &reload).await;
         world.tell(REQUESTER, ALL).await;
         all_give_new(&world, &path).await;
@@ -195,7 +195,7 @@ async fn pieces_from_before_a_purge_are_not_put_together_with_those_after() {
     world.close().await;
 }
 
-/// A piece that was asked for before the purge once came into the object that was asked for after it.
+/// Regression: a piece requested before the purge joined an object requested after it.
 #[tokio::test]
 async fn a_piece_on_its_way_since_before_a_purge_does_not_join_what_was_fetched_after_it() {
     for node in [SHIELD, OWNER, REQUESTER] {
@@ -251,7 +251,7 @@ async fn a_purge_takes_all_variants_on_all_tiers() {
     world.close().await;
 }
 
-/// Nobody knows the tags of an object before its head is there; the purge comes before the head, or after it.
+/// Tags are unknown until the head arrives. The purge comes before or after the head.
 #[tokio::test]
 async fn a_purge_by_tag_takes_what_is_being_stored() {
     for is_before_head in [true, false] {

@@ -13,7 +13,7 @@ use http::Method;
 const RELOADS: [(&str, &str); 3] =
     [("cache-control", "no-cache"), ("cache-control", "max-age=0"), ("pragma", "no-cache")];
 
-/// Anybody could turn the cache off for a page with one field.
+/// Regression: any client could bypass the cache with one field.
 #[tokio::test]
 async fn a_reload_is_a_hit() {
     let world = TestMesh::new(2).await;

@@ -1,4 +1,4 @@
-//! Objects that are owned by ranges.
+//! Sharded objects.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,6 @@ async fn world() -> TestMesh {
     TestMesh::with(3, |settings| settings.shard_bytes = SHARD).await
 }
 
-/// Who owns a shard of the object at a path.
 fn owner(world: &TestMesh, path: &str, shard: u64) -> usize {
     let ring: &Ring = &world.views[0].borrow().ring;
     let id = ring.replicas(&shard_key(key_of(path), shard), 1)[0];
@@ -86,7 +85,7 @@ async fn a_shard_whose_owner_is_gone_comes_from_elsewhere() {
     world.close().await;
 }
 
-/// An origin that says nothing of ranges: one owner has all of it.
+/// The origin does not advertise range support.
 #[tokio::test]
 async fn what_cannot_be_had_by_range_has_one_owner() {
     let world = world().await;
@@ -99,7 +98,7 @@ async fn what_cannot_be_had_by_range_has_one_owner() {
     world.close().await;
 }
 
-/// A part of a private answer is no answer to who asked for more.
+/// A private response must cover the whole requested range.
 #[tokio::test]
 async fn a_private_range_is_not_cut() {
     let world = world().await;

@@ -1,4 +1,4 @@
-//! The shield tier: who speaks to the origin, and who stands in.
+//! The shield tier and its failover.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ fn far_shielded(world: &TestMesh, start: &str) -> String {
     world.path_for(start, &[(&LON, 1), (&EU_SHIELDS, 3)])
 }
 
-/// All nodes are asked for a cold object at once, some of them twice; answers how often the origin was.
+/// Requests a cold object from all nodes at once, from some twice. Returns the number of origin requests.
 async fn crowd(world: &TestMesh, path: &str) -> usize {
     let latch = Arc::new(Semaphore::new(0));
     world.origin.put(path, Page { before_head: Some(latch.clone()), ..Page::new(content(50_000)) });
@@ -103,7 +103,7 @@ async fn every_hop_tells_of_itself_and_near_ones_are_asked_over_tcp() {
     world.close().await;
 }
 
-/// Whatever may be answered from a cache: misses, validations, ranges, HEAD.
+/// Covers misses, revalidations, ranges and HEAD.
 #[tokio::test]
 async fn the_origin_hears_of_what_is_cacheable_from_the_shield_alone() {
     let world = TestMesh::of(two_regions()).await;
@@ -154,7 +154,7 @@ async fn when_the_shield_is_gone_the_next_stands_in() {
         assert_eq!((got.whole(), got.hops().len()), (&content(50_000), 3), "{:?}", got.hops());
         assert!(got.hops()[0].starts_with(&world.name(next)), "{:?}", got.hops());
     }
-    // The verdict is there: nobody tries it, and all still meet at one.
+    // Once the shield is known to be down, all nodes skip it and agree on one replacement.
     world.pass_over(3);
     let path = far_shielded(&world, "later");
     world.origin.put(&path, Page::new("hello"));
@@ -199,7 +199,7 @@ async fn when_the_owners_are_gone_the_shield_is_asked() {
     world.close().await;
 }
 
-/// The shield's own clients do not go by way of the owner, whose question they would wait for.
+/// The shield's own clients skip the owner, which would only ask the shield again.
 #[tokio::test]
 async fn a_shield_whose_client_asks_for_what_another_owns_asks_the_origin_once() {
     let world = TestMesh::of(two_regions()).await;
@@ -264,7 +264,7 @@ async fn a_slow_shield_is_hedged_with_what_the_next_has() {
     world.close().await;
 }
 
-/// The owner before the change asks the owner after it, which need not ask back what the other has.
+/// The previous owner asks the new owner, which must not ask it back.
 #[tokio::test]
 async fn who_asks_is_not_asked_for_what_it_has() {
     let world = TestMesh::new(2).await;

@@ -1,4 +1,4 @@
-//! What of a request reaches the origin, and how it is spelled there.
+//! Which parts of a request reach the origin, and in what spelling.
 
 use http::{HeaderName, HeaderValue, Method};
 
@@ -8,7 +8,7 @@ use super::{
     origin::Page,
 };
 
-/// Browsers and scripts send these as they are, and each was a 400.
+/// Regression: browsers and scripts send these unescaped, and each got a 400.
 #[tokio::test]
 async fn a_link_reaches_the_origin_however_it_was_written() {
     let world = TestMesh::new(2).await;
@@ -28,7 +28,7 @@ async fn a_link_reaches_the_origin_however_it_was_written() {
     world.close().await;
 }
 
-/// Signatures over the spelling of a URL failed, though nothing was to be cached.
+/// Regression: normalisation broke URL signatures on uncached requests.
 #[tokio::test]
 async fn what_goes_past_the_cache_keeps_its_spelling() {
     let world = TestMesh::new(1).await;
@@ -39,7 +39,7 @@ async fn what_goes_past_the_cache_keeps_its_spelling() {
     world.close().await;
 }
 
-/// WSGI and its kin told the application `HTTP_X_FORWARDED_FOR: 6.6.6.6` for `X_Forwarded_For`.
+/// Regression: WSGI and similar servers read `X_Forwarded_For` as `HTTP_X_FORWARDED_FOR`.
 #[tokio::test]
 async fn an_underscore_is_no_way_around_the_removal_of_a_field() {
     let mut setup = Setup::at([("eu", "lon")]);

@@ -1,4 +1,4 @@
-//! What a node does with what it has stored when it cannot know of every purge.
+//! How a node uses its cache when it may have missed a purge.
 
 use std::sync::Arc;
 
@@ -97,7 +97,7 @@ async fn an_available_service_without_a_fence_is_served_and_says_so() {
     world.close().await;
 }
 
-/// Whoever holds a fence knows every complete purge, so its word is good for who holds none.
+/// A node with a fence knows every completed purge, so a node without one can trust its responses.
 #[tokio::test]
 async fn without_a_fence_the_word_of_a_node_that_has_one_is_good() {
     let world = TestMesh::of(strict(2)).await;
@@ -130,7 +130,7 @@ async fn without_a_fence_the_word_of_a_node_that_has_one_is_good() {
     world.close().await;
 }
 
-/// What a flight brings that began before a request came may be older than a purge that was complete when it came.
+/// A fetch that started before the request arrived may predate a purge that was complete by then.
 #[tokio::test]
 async fn without_a_fence_nobody_shares_a_flight_that_began_before_it_came() {
     let world = TestMesh::of(strict(1)).await;
@@ -154,7 +154,7 @@ async fn without_a_fence_nobody_shares_a_flight_that_began_before_it_came() {
     soon(all_wait(6)).await;
     latch.add_permits(1);
     assert_eq!(soon(early.join_next()).await.expect("one").expect("no panic").whole(), "old");
-    // Who comes to the second flight when it has landed is told no lie, but asks once more.
+    // A request that missed the second fetch would be correct, but would cause a third.
     soon(all_wait(5)).await;
     latch.add_permits(10);
     while let Some(got) = soon(late.join_next()).await {

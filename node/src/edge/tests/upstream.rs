@@ -1,4 +1,4 @@
-//! Whom a miss goes to, and who waits for whom.
+//! Routing and collapsing of misses.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Visitors whom the origin cannot tell apart are one.
+//! Clients that the origin cannot distinguish share a variant.
 
 use http::{HeaderName, Method};
 
@@ -8,7 +8,7 @@ use super::{
     origin::Page,
 };
 
-/// One page was fetched and stored once for each family of browsers.
+/// Regression: a page was fetched and stored once per browser family.
 #[tokio::test]
 async fn all_browsers_share_a_page_that_varies_by_coding() {
     let world = TestMesh::new(2).await;
@@ -30,7 +30,7 @@ async fn all_browsers_share_a_page_that_varies_by_coding() {
     world.close().await;
 }
 
-/// What the operator took off each request still told visitors apart, or kept their pages from being stored.
+/// Regression: fields removed by header edits still selected variants or prevented storing.
 #[tokio::test]
 async fn a_field_that_the_origin_never_sees_selects_nothing() {
     for (name, vary) in [

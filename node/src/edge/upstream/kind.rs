@@ -12,12 +12,12 @@ pub enum UpstreamKind {
     Previous,
     /// A shield of the key.
     Shield,
-    /// The origin, by a request that may be answered from a cache.
+    /// A cacheable request to the origin.
     Origin,
 }
 
 impl UpstreamKind {
-    /// All of them, in the order of their counters.
+    /// All variants, in counter order.
     pub const ALL: [Self; 5] = [Self::Owner, Self::Hedge, Self::Previous, Self::Shield, Self::Origin];
 
     /// The hop of the upstream. A node that only looks in its cache waits for no other, so it ranks as the origin.

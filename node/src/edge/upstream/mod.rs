@@ -1,4 +1,4 @@
-//! The way upward: the one place where somebody else is asked for an object on behalf of a request.
+//! All fetches of objects from peers and origins go through this module.
 //!
 //! ```text
 //!   plan(key, hop) ─►  owner ──► next owner ──► shield ──► next shield ──► origin     at the hop of a client
@@ -7,13 +7,12 @@
 //!                      origin                                                       at the hop of the shield
 //! ```
 //!
-//! A way that fails, refuses, is silent too long, or gives what is older than a purge or a change known here,
-//! is left for the next; the last is the origin, and its failure is the failure of all. Where there is no
-//! mesh the origin is the only way. What may be answered from a cache, be it a miss, a validation, a range or a
-//! HEAD, goes this way; so the origin hears of it from the shield alone, as long as one can be reached.
+//! A candidate is skipped if it fails, refuses, times out, or returns an object older than a known purge or change. The
+//! origin is the last candidate, and the only one without a mesh. Misses, revalidations, ranges and HEADs all take this
+//! path, so only a shield contacts the origin while one is reachable.
 //!
-//! The stamp of what the origin gives is taken right before it is asked; what a peer gives carries its own. So
-//! whoever stores an answer checks it against the purge table after, and promise P1 holds on every way.
+//! An origin response is stamped just before the request is sent. A peer response carries its own stamp. The caller
+//! checks the purge table afterwards, so promise P1 holds for every candidate.
 
 mod kind;
 mod peers;
@@ -43,33 +42,32 @@ use crate::{
     origin::FetchError,
 };
 
-/// An answer from what is stored comes at once, or the peer is in trouble.
+/// A healthy peer answers a stored-only fetch immediately.
 const STORED_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Pauses before a peer is asked again that has not heard of a purge yet. It is a matter of milliseconds; who has not
-/// after the last is passed over.
+/// Retry delays for a peer that has not applied a purge yet, which normally takes milliseconds. After the last one, the
+/// peer is skipped.
 const PURGE_SPREADS: [Duration; 3] =
     [Duration::from_millis(10), Duration::from_millis(30), Duration::from_millis(100)];
 
-/// The ways that are left to one object, or to the shard of it that holds one byte.
+/// The remaining candidates for one object or shard.
 #[derive(Clone)]
 pub struct Upstream {
     shared: Arc<Shared>,
     service: Arc<Service>,
     requester: Requester,
-    /// What purges see of the object.
+    /// The URL that purges match against.
     url: String,
     key: starling_proto::Key,
     view: Option<Arc<View>>,
     hop: Hop,
     /// The best first; without any, the origin is asked.
     candidates: Vec<Candidate>,
-    /// The end of the shard that is asked for; `u64::MAX` where objects are not cut.
+    /// The end of the requested shard; `u64::MAX` without sharding.
     shard_end: u64,
     failed: bool,
 }
 
-/// Why a way led nowhere.
 #[derive(Debug, thiserror::Error)]
 enum UpstreamError {
     #[error(transparent)]
@@ -87,14 +85,14 @@ enum UpstreamError {
 }
 
 impl UpstreamError {
-    /// Whether the peer did what it could, and its origin failed it.
+    /// Whether the peer worked but its origin failed.
     fn is_of_origin(&self) -> bool {
         matches!(self, Self::Ask(AskError { kind: AskErrorKind::Refused(Refusal::Failed(_)), .. }))
     }
 }
 
 impl Upstream {
-    /// The ways to the byte at `at` of an object, for who asks.
+    /// Plans the candidates for the byte at `at` of an object.
     pub fn new(
         shared: &Arc<Shared>,
         service: &Arc<Service>,
@@ -119,7 +117,7 @@ impl Upstream {
             let shard_bytes = mesh.settings.shard_bytes;
             let shard = at.checked_div(shard_bytes).unwrap_or_default();
             let mut plan = mesh.plan(&view, service, ring::shard_key(key, shard), requester.hop);
-            // It would not ask for what it has.
+            // The requester does not have the object, or it would not ask.
             plan.candidates.retain(
                 |candidate| !matches!(candidate, Candidate::Previous(node) if requester.node == Some(*node)),
             );
@@ -131,44 +129,42 @@ impl Upstream {
         upstream
     }
 
-    /// The id of the request that asks.
     pub fn request_id(&self) -> u64 {
         self.requester.request_id
     }
 
-    /// The hop reached here: who waits for this stands no higher.
+    /// The hop of this fetch. Only requests at this hop or below may wait for it.
     pub fn hop(&self) -> Hop {
         self.hop
     }
 
-    /// The end of the shard that is asked for.
     pub fn shard_end(&self) -> u64 {
         self.shard_end
     }
 
-    /// The lowest hop that may come to give the bytes.
+    /// The lowest hop that may supply the bytes.
     pub fn fed_by(&self) -> Hop {
         self.candidates.iter().map(|candidate| hop_of(*candidate)).min().unwrap_or(Hop::Origin)
     }
 
-    /// Leaves the ways of the lowest hop.
+    /// Skips the candidates of the lowest hop.
     pub fn escalate(&mut self) {
         let lowest = self.fed_by();
         self.candidates.retain(|candidate| hop_of(*candidate) > lowest);
     }
 
-    /// Leaves all ways but the origin.
+    /// Skips all candidates but the origin.
     pub fn go_to_origin(&mut self) {
         self.candidates.clear();
     }
 
-    /// The same, and has the origin asked for all that is wanted, whosever shard it is.
+    /// Goes to the origin, and ignores shard boundaries.
     pub fn go_whole(&mut self) {
         self.go_to_origin();
         self.shard_end = u64::MAX;
     }
 
-    /// The last answer was of no use: the next question goes the next way.
+    /// Skips the current candidate after an unusable response.
     pub fn skip(&mut self) {
         if !self.candidates.is_empty() {
             self.candidates.remove(0);
@@ -176,8 +172,8 @@ impl Upstream {
         self.failed = true;
     }
 
-    /// Asks, one way after the other. The way that answered is asked again by the next question, unless it is
-    /// [left](Self::skip).
+    /// Tries the candidates in order. The next call starts with the one that responded, unless it is
+    /// [skipped](Self::skip).
     pub async fn ask(&mut self, upstream_request: &UpstreamRequest<'_>) -> Result<Reply, FetchError> {
         let shared = Arc::clone(&self.shared);
         if let Some(mesh) = &shared.mesh {
@@ -188,7 +184,7 @@ impl Upstream {
                 self.count_failover(mesh);
                 match self.ask_peer(mesh, candidate, upstream_request).await {
                     Ok(reply) => return Ok(reply),
-                    // Past it, the origin would be asked once more than the purge costs.
+                    // Skipping this peer would cost an extra origin request.
                     Err(UpstreamError::Outdated) if hop_of(candidate) != Hop::Origin && pauses.len() > 0 => {
                         tokio::time::sleep(pauses.next().unwrap_or_default()).await;
                     }
@@ -225,7 +221,7 @@ impl Upstream {
         if let Some(counters) = counters {
             counters.asked.increment();
         }
-        // Before the origin is asked, so that no purge that comes after is taken for one that came before.
+        // Stamp before sending, so that a later purge is not mistaken for an earlier one.
         let stamp = self.requester.stamped(self.shared.store.stamp());
         let request = upstream_request.forward.request(upstream_request.interim.clone());
         let fetched = self
@@ -256,8 +252,7 @@ impl Upstream {
         }
     }
 
-    /// Asks an owner or a shield; if it does not take the question on soon, the next is asked beside it for what
-    /// it has.
+    /// Asks an owner or shield. If it is slow to accept, hedges with a stored-only fetch to the next one.
     async fn ask_first(
         &self,
         mesh: &Mesh,
@@ -293,7 +288,7 @@ impl Upstream {
         self.count(mesh, kind, answered)
     }
 
-    /// Whoever of the two gives an answer first.
+    /// Returns the first of the two responses.
     async fn hedge(
         &self,
         mesh: &Mesh,
@@ -318,7 +313,7 @@ impl Upstream {
         }
     }
 
-    /// Asks a node for what it has. It asks nobody and waits for nobody, so this is over soon.
+    /// Sends a stored-only fetch, which the peer answers without fetching or waiting.
     async fn ask_stored(
         &self,
         mesh: &Mesh,
@@ -356,8 +351,7 @@ impl Upstream {
         answered
     }
 
-    /// How long a peer may take to take a question on, before somebody else is thought of. Who is far off is given
-    /// the time that the way there and back takes.
+    /// The hedge delay for a peer. It allows for the round trip to a distant one.
     fn patience(&self, mesh: &Mesh, node: NodeId) -> Duration {
         let settings = &mesh.settings;
         let rtt_us = self.view.as_ref().and_then(|view| view.members.get(&node)?.rtt_us);
@@ -376,14 +370,14 @@ impl Upstream {
             hop,
             stored_only,
             until: (upstream_request.may_be_cut && self.shard_end != u64::MAX).then_some(self.shard_end),
-            // What the one above asks the origin for has also seen the purges of those who asked this node.
+            // The upstream stamp must also cover the purges known to this node's requester.
             versions: Versions::clone(&self.requester.stamped(self.shared.store.stamp())),
             deadline_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
             trace: self.request_id(),
         }
     }
 
-    /// What a peer that has taken the question on makes of it, if it is of use here.
+    /// Waits for the response to an accepted request, and checks that it is usable.
     async fn answer(
         &self,
         mesh: &Mesh,
@@ -407,7 +401,7 @@ impl Upstream {
         if self.service.settings.bucket.is_some() && !self.shared.applies_soon(&reply.stamp).await {
             return Err(UpstreamError::Ahead);
         }
-        // Last, for nothing waits between this look and the reply's use.
+        // Check this last, so that there is no await between the check and the reply's use.
         if self.is_outdated(mesh, &reply) {
             mesh.counters.stale_responses.increment();
             return Err(UpstreamError::Outdated);
@@ -415,13 +409,13 @@ impl Upstream {
         Ok(reply)
     }
 
-    /// Whether this node knows better than the peer: a purge, or an unsafe request that went through here.
+    /// Whether the reply predates a purge or an unsafe request known to this node.
     fn is_outdated(&self, mesh: &Mesh, reply: &Reply) -> bool {
         if reply.shared().is_none() {
             return false;
         }
         let Ok(tags) = tags::tags(&reply.headers, &self.service.settings.policy.tag_headers) else {
-            // It cannot be told whether a purge names it. Only an older node shares such a one.
+            // Purges cannot be matched against this reply. Only older releases share such replies.
             return true;
         };
         let subject = Subject { service: &self.service.name, url: &self.url, tags: &tags };
@@ -430,7 +424,7 @@ impl Upstream {
     }
 }
 
-/// The hop at which what is asked on this way may wait for others; [`Hop::Origin`] where it waits for no node.
+/// The hop at which this candidate may wait for other nodes; [`Hop::Origin`] if it waits for none.
 fn hop_of(candidate: Candidate) -> Hop {
     match candidate {
         Candidate::Owner(_) => Hop::Owner,
@@ -439,19 +433,17 @@ fn hop_of(candidate: Candidate) -> Hop {
     }
 }
 
-/// Which byte of which object is wanted.
+/// The object and offset to fetch.
 pub struct Target<'a> {
-    /// The object.
     pub key: starling_proto::Key,
-    /// What purges see of it.
+    /// The URL that purges match against.
     pub url: &'a str,
-    /// The first byte that is wanted: it says whose shard it is.
+    /// The first requested byte, which selects the shard.
     pub at: u64,
 }
 
 impl Requester {
-    /// What is asked of the origin now has seen the purges of this node, and those of the peer that asked for
-    /// it: it applied them before it asked.
+    /// Merges the requesting peer's versions into the stamp. The peer applied those purges before it sent the request.
     fn stamped(&self, own: Stamp) -> Stamp {
         let Some(theirs) = &self.versions else { return own };
         let mut both = Versions::clone(&own);
@@ -466,7 +458,7 @@ impl Requester {
     }
 }
 
-/// Why a peer gave no body, or not all of it, in a word.
+/// A short label for a peer error.
 fn word(error: &AskErrorKind) -> &'static str {
     match error {
         AskErrorKind::Connect => "peer-connect",

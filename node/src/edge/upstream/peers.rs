@@ -1,4 +1,4 @@
-//! How peers are asked: what the edge needs of the link, so that a test can put edges of one process in its place.
+//! The edge's interface to the link. Tests replace it with in-process edges.
 
 use std::time::Duration;
 
@@ -13,24 +13,21 @@ use crate::link::{AskError, Link, Peer};
 
 /// Asks peers for objects.
 pub trait Peers: Send + Sync + 'static {
-    /// Asks; ready when the peer has taken the question on. Dropped, the question is withdrawn.
+    /// Resolves when the peer accepts the request. Dropping the future cancels the request.
     fn ask(&self, to: Peer, fetch: wire::Fetch) -> BoxFuture<'static, Result<Accepted, AskError>>;
 
-    /// The time within which this peer usually takes a question on, if it was asked before.
+    /// The peer's usual time to accept a request; `None` before the first one.
     fn usual_ack(&self, peer: NodeId) -> Option<Duration>;
 }
 
-/// A question that was taken on: ready when its answer begins.
+/// An accepted request. Resolves when the response head arrives.
 pub type Accepted = BoxFuture<'static, Result<PeerAnswer, AskError>>;
 
-/// A body that ends after its last bytes when it is whole, and after an error when it is not.
+/// A truncated body ends with an error.
 pub type PeerBody = BoxStream<'static, Result<Bytes, AskError>>;
 
-/// The answer of a peer.
 pub struct PeerAnswer {
-    /// Its head.
     pub head: wire::Answer,
-    /// Its body, as it arrives.
     pub body: PeerBody,
 }
 

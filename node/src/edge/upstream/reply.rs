@@ -1,4 +1,4 @@
-//! What came of a question, whichever way it came.
+//! One response type for origins, buckets and peers.
 
 use std::{collections::VecDeque, ops::Range, sync::Arc, time::Duration};
 
@@ -22,7 +22,7 @@ use crate::{
     origin::{Response, ResponseBody, Tunnel},
 };
 
-/// The members of `Cache-Status` of the nodes above, if there were any.
+/// The `Cache-Status` members of upstream nodes, if any.
 pub type UpstreamCacheStatus = Option<Arc<str>>;
 
 /// An answer of the origin, or of a peer.
@@ -31,35 +31,34 @@ pub struct Reply {
     pub status: StatusCode,
     /// As the origin sent them.
     pub headers: HeaderMap,
-    /// The content.
     pub body: ReplyBody,
-    /// Who gave it: the URL of an origin, the name of a node.
+    /// The origin's URL or the peer's name.
     pub source: Arc<str>,
-    /// What the nodes above say of themselves.
+    /// The `Cache-Status` members of upstream nodes.
     pub upper: UpstreamCacheStatus,
     /// The purges that were applied before the origin was asked.
     pub stamp: Stamp,
-    /// When the origin was asked, by this node's clock; for what a peer gives, not later than that.
+    /// When the origin request was sent, on this node's clock. For a peer response, this is a lower bound.
     pub request_ms: UnixMs,
-    /// When the origin's answer came, in the same way.
+    /// When the origin's response arrived, estimated like `request_ms`.
     pub response_ms: UnixMs,
-    /// Who gives the bytes.
+    /// The hop that supplies the bytes.
     pub fed_by: Hop,
     given: ReplySource,
 }
 
 enum ReplySource {
     ByOrigin,
-    /// By a peer, which says whether it may be shared.
+    /// `None` if the peer marked the response as unshareable.
     ByPeer(Option<Shared>),
 }
 
-/// What a peer says of an answer that may be shared.
+/// A peer's metadata for a shareable response.
 #[derive(Clone, Debug)]
 pub struct Shared {
     /// Its age when it came from the origin.
     pub initial_age_ms: u64,
-    /// Whether the origin was asked because of this question.
+    /// Whether this request caused an origin fetch.
     pub fetched: bool,
     /// Which bytes follow.
     pub range: Range<u64>,
@@ -69,23 +68,21 @@ pub struct Shared {
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{text}")]
 pub struct Truncated {
-    /// In a word.
+    /// A short label.
     pub why: &'static str,
     text: String,
 }
 
-/// A body as it arrives. Dropped before its end, who sends it is told to stop.
+/// A streaming body. Dropping it early cancels the transfer.
 pub enum ReplyBody {
-    /// From the origin.
     Origin(ResponseBody),
     /// From a bucket. The mutex only makes it `Sync`.
     Bucket(Mutex<ByteStream>),
-    /// From a peer: what was held back, then the rest. Nobody locks it; it may be looked at while it is held.
+    /// Buffered chunks, then the rest. The mutex only makes it `Sync`.
     Peer(VecDeque<Bytes>, Mutex<PeerBody>),
 }
 
 impl Reply {
-    /// An answer of the origin.
     pub fn of_origin(response: Response, stamp: Stamp, request_ms: UnixMs, response_ms: UnixMs) -> Self {
         Self {
             status: response.status,
@@ -101,7 +98,7 @@ impl Reply {
         }
     }
 
-    /// An answer of a bucket, which counts as one of the origin.
+    /// A bucket response counts as an origin response.
     pub fn of_bucket(response: SiteResponse, stamp: Stamp, request_ms: UnixMs, response_ms: UnixMs) -> Self {
         let SiteResponse { status, headers, body } = response;
         let (body, source) = (ReplyBody::Bucket(Mutex::new(body)), BUCKET.into());
@@ -109,10 +106,10 @@ impl Reply {
         Self { status, headers, body, source, upper: None, stamp, request_ms, response_ms, fed_by, given }
     }
 
-    /// An answer of the peer called `name`, to a question that was sent and answered at these times.
+    /// Converts the response of the peer `name`, given when the request was sent and answered.
     ///
-    /// Clocks of nodes differ, so the peer tells spans. The answer of the origin is put at the earliest time at
-    /// which it can have come: it is never taken for younger than it is.
+    /// Clocks differ, so the peer sends durations. The origin's response is dated as early as possible, so its age is
+    /// never underestimated.
     pub fn of_peer(
         answer: PeerAnswer,
         name: Arc<str>,
@@ -126,12 +123,12 @@ impl Reply {
         if let Some(provenance) = head.stored {
             delay_ms = provenance.response_delay_ms;
             response_ms = match provenance.fetched {
-                // The origin was asked after the question was sent.
+                // The origin request followed this node's request.
                 true => sent_ms.saturating_add(delay_ms).min(received_ms),
                 false => sent_ms.saturating_sub(provenance.resident_ms),
             };
             if !provenance.fetched {
-                // Whoever this cookie was for, it is not this request. Older versions stored cookies.
+                // Older versions stored cookies. This one belongs to another client.
                 headers.remove(header::SET_COOKIE);
             }
             stamp = Arc::new(provenance.stamp);
@@ -155,17 +152,16 @@ impl Reply {
         })
     }
 
-    /// Whether a peer gave it.
     pub fn is_of_peer(&self) -> bool {
         matches!(self.given, ReplySource::ByPeer(_))
     }
 
-    /// Whether a peer gave it, and says that it is for this client only.
+    /// Whether a peer marked the response as being for this client only.
     pub fn is_private(&self) -> bool {
         matches!(self.given, ReplySource::ByPeer(None))
     }
 
-    /// What a peer says of it, if it may be shared.
+    /// The peer's metadata, if the response is shareable.
     pub fn shared(&self) -> Option<&Shared> {
         match &self.given {
             ReplySource::ByPeer(shared) => shared.as_ref(),
@@ -173,7 +169,7 @@ impl Reply {
         }
     }
 
-    /// How old it was when it came from the origin.
+    /// The age on arrival from the origin.
     pub fn initial_age_ms(&self) -> u64 {
         match self.shared() {
             Some(shared) => shared.initial_age_ms,
@@ -181,13 +177,12 @@ impl Reply {
         }
     }
 
-    /// How old it is.
     pub fn age_ms(&self, now: UnixMs) -> u64 {
         self.initial_age_ms().saturating_add(now.saturating_sub(self.response_ms))
     }
 
-    /// Whether the rest of its body can be had from somebody else: it is shared, of a known length, and its
-    /// validator is strong.
+    /// Whether another node can supply the rest of the body: it is shareable, with a known length and a strong
+    /// validator.
     pub fn is_resumable(&self) -> bool {
         let has_length = self.headers.contains_key(header::CONTENT_LENGTH);
         !self.is_private() && has_length && strong_etag(&self.headers).is_some()
@@ -216,7 +211,7 @@ impl ReplyBody {
         }
     }
 
-    /// The fields that follow the body, once that has ended. Peers give none.
+    /// Available once the body has ended. Peers send no trailers.
     pub fn trailers(&mut self) -> Option<HeaderMap> {
         match self {
             Self::Origin(body) => body.trailers(),
@@ -224,12 +219,12 @@ impl ReplyBody {
         }
     }
 
-    /// Whether the origin ended it with its head.
+    /// Whether the origin's head ended the stream.
     pub fn is_over(&self) -> bool {
         matches!(self, Self::Origin(body) if body.is_over())
     }
 
-    /// What follows a 101.
+    /// The tunnel after a 101.
     pub fn take_tunnel(&mut self) -> Option<Tunnel> {
         match self {
             Self::Origin(body) => body.take_tunnel(),
@@ -237,8 +232,8 @@ impl ReplyBody {
         }
     }
 
-    /// Holds what comes of a peer's body until it is whole, much, or late: if the peer fails by then, nothing
-    /// was handed on, and another can be asked.
+    /// Buffers a peer's body until it ends or reaches the size or time limit. If the peer fails meanwhile, failover is
+    /// still possible.
     pub async fn hold_back(&mut self, bytes_max: usize, time: Duration) -> Result<(), AskError> {
         let Self::Peer(held, rest) = self else { return Ok(()) };
         let until = tokio::time::Instant::now() + time;

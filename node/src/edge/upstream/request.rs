@@ -1,4 +1,4 @@
-//! What is asked, in the words of each way.
+//! An upstream request, and its forms for peers and origins.
 
 use std::sync::Arc;
 
@@ -19,14 +19,14 @@ use super::super::{
 };
 use crate::tracer::SpanContext;
 
-/// For whom something is asked.
+/// The client or peer on whose behalf a fetch is made.
 #[derive(Clone, Debug)]
 pub struct Requester {
-    /// Where its request stands at this node.
+    /// The request's hop at this node.
     pub hop: Hop,
-    /// The peer that asks; none for a client.
+    /// `None` for a client.
     pub node: Option<NodeId>,
-    /// How far the peer that asks, or one for whom it asks, had applied each log; none for a client.
+    /// The log versions applied by the requesting peer or its own requester; `None` for a client.
     pub versions: Option<Arc<Versions>>,
     /// Names the client's request in the logs of all nodes it passes.
     pub request_id: u64,
@@ -41,25 +41,24 @@ impl Requester {
     }
 }
 
-/// One question.
 pub struct UpstreamRequest<'a> {
-    /// The request that causes it.
+    /// The client's request.
     pub request: &'a ClientHead,
-    /// The fields of that request that peers are told.
+    /// The fields to send to peers.
     pub headers: &'a HeaderMap,
     /// The request as the origin sees it, with its conditions and its range.
     pub forward: &'a Forward,
-    /// Whether the answer may end where the shard that is asked for ends.
+    /// Whether the response may end at the shard boundary.
     pub may_be_cut: bool,
-    /// Whether the asker itself sees to it that a part is of the representation it has: a peer that has
-    /// another should say so, not send that.
+    /// Whether the requester checks the representation itself. A peer that has another one should report that instead
+    /// of sending it.
     pub resumes: bool,
     /// Where 1xx responses of the origin go.
     pub interim: Option<mpsc::Sender<Interim>>,
 }
 
 impl UpstreamRequest<'_> {
-    /// The question for a peer: the client's request under the conditions of this node.
+    /// Builds the peer request: the client's request with this node's conditions.
     pub(super) fn wire(&self, shared: &Shared, span: Option<SpanContext>) -> HttpRequest {
         let mut headers = self.headers.clone();
         for name in forward::CONDITIONS {
@@ -86,8 +85,7 @@ impl UpstreamRequest<'_> {
     }
 }
 
-/// A `Range` field that asks for no more than what lies before `end`, where it asks for more and begins before;
-/// none where it may stay as it is.
+/// Truncates a `Range` that crosses `end`; `None` if it needs no change.
 pub fn range_cut(range: &HeaderValue, end: u64) -> Option<HeaderValue> {
     let mut headers = HeaderMap::new();
     headers.insert(header::RANGE, range.clone());

@@ -1,7 +1,6 @@
 //! Decodes request bodies: by length, and chunked (RFC 9112 sections 6 and 7).
 //!
-//! A decoder is fed with whatever arrived and gives the same bytes, or the same refusal, however the stream
-//! was cut into pieces. Trailer fields are checked and dropped.
+//! The result does not depend on how the input is split into reads. Trailer fields are checked and dropped.
 
 use bytes::{Buf, Bytes, BytesMut};
 use http::{HeaderName, HeaderValue};
@@ -12,12 +11,10 @@ use crate::front::refusal::Refusal;
 /// Longest chunk-size line, extensions included. The known attacks on chunk extensions need length or
 /// bytes that are refused here; no known client needs either.
 const SIZE_LINE_BYTES_MAX: usize = 256;
-/// Longest trailer section.
 const TRAILER_BYTES_MAX: usize = 8 << 10;
 /// Hexadecimal digits of a 64-bit number.
 const SIZE_DIGITS_MAX: usize = 16;
 
-/// Decodes one body.
 #[derive(Debug)]
 pub(super) struct Decoder {
     state: State,
@@ -40,12 +37,11 @@ enum State {
     End,
 }
 
-/// What a decoder made of its input.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Piece {
     /// A part of the body, never empty.
     Data(Bytes),
-    /// Nothing until more arrives.
+    /// More input is needed.
     More,
     /// The body is complete; what is left of the input is the next request.
     End,
@@ -69,7 +65,7 @@ impl Decoder {
         }
     }
 
-    /// Bytes that the present chunk, or the whole of a body of known length, still promises.
+    /// The bytes left in the current chunk or fixed-length body.
     pub(super) fn bytes_promised(&self) -> u64 {
         match self.state {
             State::Length | State::Data => self.bytes_left,

@@ -1,4 +1,4 @@
-//! The life of an HTTP/1.1 connection: a head, an answer, a head, an answer.
+//! The HTTP/1.1 connection loop.
 //!
 //! ```text
 //!            ┌──────────────────────────────────────────────┐
@@ -55,12 +55,11 @@ use crate::{
 const INTERIM_QUEUE: usize = 8;
 /// Interim responses are not taken from the queue while so much waits for the client.
 const INTERIM_BYTES_MAX: usize = 16 << 10;
-/// Memory is given back after so long without a request.
+/// Buffers are freed after this long without a request.
 const TIDY_AFTER: Duration = Duration::from_secs(2);
-/// How long a body that nobody reads is waited for.
+/// The time limit for discarding an unread body.
 const DISCARD_TIME: Duration = Duration::from_secs(5);
-/// How long, and for how many bytes, a client that is to read a refusal is kept from a reset
-/// (RFC 9112 section 9.6).
+/// Limits of the lingering close, which lets the client read a refusal before any reset (RFC 9112 section 9.6).
 const LINGER_TIME: Duration = Duration::from_secs(2);
 const LINGER_BYTES_MAX: usize = 512 << 10;
 
@@ -126,7 +125,7 @@ struct Connection<T> {
     wire: Wire<T>,
     timer: Timer,
     client: Arc<Client>,
-    /// Used again for the next request if nobody kept the sender of the last.
+    /// Reused for the next request, unless the last one's sender is still held.
     interim: Option<(mpsc::Sender<Interim>, mpsc::Receiver<Interim>)>,
     drain: Pin<Box<WaitForCancellationFutureOwned>>,
     is_drain_watched: bool,
@@ -135,7 +134,7 @@ struct Connection<T> {
 
 enum Next {
     Head(Head),
-    /// The head of the answer is written already.
+    /// The response head is already written.
     FastPath(ClientBody),
     Http2,
     Closed,
@@ -243,7 +242,7 @@ impl<T: Transport> Connection<T> {
                 return Poll::Ready(Some(read));
             }
             if self.wire.input.is_empty() {
-                // Once asked, the token wakes this task; from then on the flag is cheaper.
+                // Polling the token once registers the waker. After that, the flag is cheaper.
                 let asks_token = !std::mem::replace(&mut self.is_drain_watched, true);
                 if self.client.shared.is_draining() || (asks_token && self.drain.as_mut().poll(cx).is_ready())
                 {
@@ -269,7 +268,7 @@ impl<T: Transport> Connection<T> {
         .await;
         let counters = &self.client.shared.counters;
         match read {
-            // There is nobody to tell that a head was cut off.
+            // The client is gone, so a truncated head gets no response.
             Some(Ok(0)) => Err(Next::Closed),
             Some(Ok(_)) => {
                 if is_idle {
@@ -293,7 +292,7 @@ impl<T: Transport> Connection<T> {
     /// Answers one request.
     async fn exchange<H: Handler>(&mut self, head: Head, handler: &H) -> After {
         self.served += 1;
-        // The head is here: how long its answer takes is the edge's affair.
+        // The head is complete. The edge enforces response timeouts.
         self.timer.clear();
         if let Err(refusal) = self.check(&head) {
             self.refuse(refusal, head.method == Method::HEAD).await;
@@ -403,9 +402,9 @@ impl<T: Transport> Connection<T> {
         let answer = poll_fn(|cx| {
             let answered = handling.as_mut().poll(cx);
             while wire.output.len() < INTERIM_BYTES_MAX {
-                // Asking also has us woken by the next one.
+                // Polling also registers the waker for the next one.
                 let Poll::Ready(Some(Interim { status, headers })) = interim.poll_recv(cx) else { break };
-                // HTTP/1.1 clients that know of 100 alone take early hints for the answer (RFC 8297 section 3).
+                // Some HTTP/1.1 clients mistake early hints for the final response (RFC 8297 section 3).
                 if asked.is_http11 && status != StatusCode::EARLY_HINTS {
                     write::interim(&mut wire.output, status, &headers);
                 }
@@ -436,7 +435,7 @@ impl<T: Transport> Connection<T> {
         answer
     }
 
-    /// Tells the client that the connection goes on in another protocol.
+    /// Sends the 101 that switches protocols.
     async fn switch(&mut self, response: ClientResponse, tunnel: Tunnel) -> After {
         write::switch(&mut self.wire.output, &response.headers, &tunnel.protocol);
         self.timer.set(self.client.shared.limits.write_idle_timeout);
@@ -482,7 +481,7 @@ impl<T: Transport> Connection<T> {
         }
     }
 
-    /// Answers in place of the edge; the connection is to be closed.
+    /// Sends a refusal. The caller must close the connection.
     async fn refuse(&mut self, refusal: Refusal, is_head: bool) {
         self.shared().counters.refuse(refusal);
         write::refusal(&mut self.wire.output, refusal, is_head);
@@ -496,8 +495,8 @@ impl<T: Transport> Connection<T> {
         self.shared().counters.bytes_out.add(taken as u64);
     }
 
-    /// Says that nothing more comes and waits for the client to say so too: a socket that is closed with
-    /// unread input is reset, and a reset overtakes what the client has not read yet.
+    /// Half-closes and waits for the client to close. Closing with unread input would send a reset, which can discard
+    /// data that the client has not read yet.
     async fn linger(&mut self) {
         self.timer.set(LINGER_TIME);
         let mut read_bytes = 0;

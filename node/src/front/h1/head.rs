@@ -1,11 +1,10 @@
 //! Finds and reads a request head (RFC 9112 sections 2 to 6), and knows nothing of sockets.
 //!
-//! A reader that repairs what it gets is half of a smuggling attack; the other half is a server that
-//! repairs it differently. So nothing is repaired here. The one leniency is the empty line before a request
-//! line that RFC 9112 section 2.2 asks for.
+//! Request smuggling relies on two parsers repairing a message differently, so nothing is repaired here. The only
+//! leniency is the empty line before a request line (RFC 9112 section 2.2).
 //!
-//! Field names are tokens, and those with an underscore pass. CGI-like servers behind an origin confuse them with the
-//! same name written with a hyphen; the edge sees to it that nothing it removes comes back that way.
+//! Field names may contain underscores. CGI-like servers confuse them with hyphens, so the edge also removes
+//! look-alikes of the fields it strips.
 
 use bytes::Bytes;
 use http::{
@@ -65,13 +64,13 @@ pub(super) enum Length {
     Chunked,
 }
 
-/// A request head that can be read in one way only.
+/// A validated, unambiguous request head.
 #[derive(Debug)]
 pub(super) struct Head {
     pub(super) method: Method,
     pub(super) authority: String,
     pub(super) path_and_query: String,
-    /// Else it was HTTP/1.0.
+    /// False for HTTP/1.0.
     pub(super) is_http11: bool,
     /// Without `Host` and `Expect`.
     pub(super) headers: HeaderMap,
@@ -170,7 +169,7 @@ fn trim(mut text: &[u8]) -> &[u8] {
     text
 }
 
-/// The value of a field that may stand only once.
+/// The value of a field that may occur only once.
 fn single(
     headers: &HeaderMap,
     name: HeaderName,
@@ -213,7 +212,7 @@ fn origin_form(method: &Method, target: &[u8], host: &str, scheme: Scheme) -> Re
     Ok(path)
 }
 
-/// RFC 9112 section 6.3, without the cases it allows to be settled.
+/// RFC 9112 section 6.3. The ambiguous cases that it allows a server to resolve are rejected.
 fn length(headers: &HeaderMap, is_http11: bool) -> Result<Length, Refusal> {
     let content_length = single(headers, CONTENT_LENGTH, Refusal::ContentLength)?;
     let Some(coding) = single(headers, TRANSFER_ENCODING, Refusal::TransferEncoding)? else {
@@ -228,7 +227,7 @@ fn length(headers: &HeaderMap, is_http11: bool) -> Result<Length, Refusal> {
     if coding.as_bytes().eq_ignore_ascii_case(b"chunked") {
         return Ok(Length::Chunked);
     }
-    // A coding we do not know is only that if `chunked` ends the body after all.
+    // Report an unknown coding only if the final coding is `chunked`.
     let mut codings = coding.as_bytes().split(|byte| *byte == b',').map(trim);
     let ends_chunked = codings.next_back().is_some_and(|last| last.eq_ignore_ascii_case(b"chunked"));
     let is_other =
@@ -248,8 +247,8 @@ fn decimal(digits: &[u8]) -> Option<u64> {
     std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
-/// RFC 9112 section 9.3. A client that names the framing or the host as something of this hop alone asks for
-/// two readings of one request (RFC 9110 section 7.6.1).
+/// RFC 9112 section 9.3. Listing a framing field or `Host` in `Connection` makes the request ambiguous (RFC 9110
+/// section 7.6.1).
 fn keep_alive(headers: &HeaderMap, is_http11: bool) -> Result<bool, Refusal> {
     let (mut keep_alive, mut close) = (is_http11, false);
     for value in headers.get_all(CONNECTION) {

@@ -1,9 +1,8 @@
-//! Carries a request body from the connection to whoever reads it.
+//! Streams a request body from the connection to its reader.
 //!
-//! The reader may sit in another task, such as that of a connection to an origin. Nothing is read from the
-//! client before the reader asks, and then one piece at a time: a reader that is slow slows the client
-//! down, a body that nobody wants is not taken in, and `100 Continue` is sent when the body is first asked
-//! for (RFC 9110 section 10.1.1).
+//! The reader may be in another task, such as an origin connection. The body is read on demand, one chunk at a time. So
+//! a slow reader applies back-pressure, an unwanted body is not read, and `100 Continue` is sent on first demand (RFC
+//! 9110 section 10.1.1).
 
 use std::{
     pin::Pin,
@@ -35,7 +34,7 @@ use crate::{
 /// The connection's end of a request body.
 pub(super) struct Pump {
     decoder: Decoder,
-    /// Gone when the body is complete, failed, or nobody reads it.
+    /// `None` once the body is complete, has failed, or has no reader.
     sender: Option<mpsc::Sender<Result<Bytes, Refusal>>>,
     demand: Arc<Demand>,
     timer: Timer,
@@ -45,7 +44,7 @@ pub(super) struct Pump {
     owes_continue: bool,
 }
 
-/// What the reader asks for.
+/// The reader's demand for more data.
 #[derive(Default)]
 struct Demand {
     wanted: AtomicBool,
@@ -105,7 +104,7 @@ impl Pump {
         self.is_complete
     }
 
-    /// Whether the client still waits to be told to send the body.
+    /// Whether the client is still waiting for `100 Continue`.
     pub(super) fn owes_continue(&self) -> bool {
         self.owes_continue && !self.is_complete
     }
@@ -115,8 +114,8 @@ impl Pump {
         self.decoder.bytes_left()
     }
 
-    /// Moves what the reader asked for. `may_continue` until the head of the final response is written.
-    /// Only a failure is ready; the reader has been told of it then.
+    /// Feeds the reader on demand. `may_continue` holds until the final response head is written. Returns ready only on
+    /// failure, after notifying the reader.
     pub(super) fn poll<T: Transport>(
         &mut self,
         cx: &mut Context<'_>,
@@ -139,7 +138,7 @@ impl Pump {
                 Ok(Piece::Data(bytes)) => {
                     self.timer.clear();
                     self.demand.wanted.store(false, Ordering::Release);
-                    // The channel is empty, because the reader asked; a reader that left wants nothing.
+                    // The channel is empty on demand, so this fails only if the reader is gone.
                     if self.sender.as_ref().is_none_or(|sender| sender.try_send(Ok(bytes)).is_err()) {
                         self.sender = None;
                     }
@@ -173,7 +172,7 @@ impl Pump {
         }
     }
 
-    /// Takes a piece of the body that nobody wants from what was read.
+    /// Discards a buffered piece of an unwanted body.
     pub(super) fn discard<T: Transport>(
         &mut self,
         wire: &mut Wire<T>,
@@ -190,7 +189,7 @@ impl Pump {
             Piece::End => self.is_complete = true,
             Piece::More => {}
         }
-        // What a chunk promises is refused before it comes.
+        // Reject an oversized chunk before its data arrives.
         if self.bytes.saturating_add(self.decoder.bytes_promised()) > shared.limits.body_bytes_max {
             return Err(Refusal::BodyTooLarge);
         }

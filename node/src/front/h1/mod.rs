@@ -1,15 +1,14 @@
 //! HTTP/1.1 as a server, RFC 9112.
 //!
-//! This is our own, because the server of hyper settles what it should refuse: it takes a bare LF for a line
-//! end and resolves a request with both `Transfer-Encoding` and `Content-Length`, so that the next server
-//! on the way may see another request than we did (RFC 9112 section 11.2); and it cannot send interim
-//! responses. Here a request that can be read in two ways is answered 400 and its connection is closed.
+//! We do not use hyper's server because it resolves ambiguity instead of rejecting it. It accepts a bare LF, and
+//! requests with both `Transfer-Encoding` and `Content-Length`, which allows request smuggling (RFC 9112 section 11.2).
+//! It also cannot send interim responses. Here an ambiguous request gets a 400 and its connection is closed.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | [`head`] | finds and reads a request head, strictly; pure |
 //! | [`body`] | decodes request bodies; pure |
-//! | [`incoming`] | carries a request body from the connection to whoever reads it |
+//! | [`incoming`] | streams a request body to its reader |
 //! | [`wire`] | the transport with its two buffers |
 //! | [`write`] | encodes response heads; pure |
 //! | [`date`] | the `Date` field |

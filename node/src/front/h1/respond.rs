@@ -37,15 +37,15 @@ pub(super) const DISCARD_BYTES_MAX: u64 = 64 << 10;
 /// Bodies up to here are copied behind their heads: the kernel takes one piece quicker than two.
 const COPIED_BYTES_MAX: usize = 4 << 10;
 
-/// What of the request matters for the response.
+/// The request properties that affect the response.
 pub(super) struct RequestInfo {
     pub(super) is_head: bool,
     pub(super) is_http11: bool,
-    /// Whether the connection may go on as far as the client and the limits are concerned.
+    /// Whether the client and the limits allow another request.
     pub(super) keep_alive: bool,
 }
 
-/// One exchange on its way out.
+/// Writes one response.
 pub(super) struct Responder<'a, T> {
     pub(super) wire: &'a mut Wire<T>,
     pub(super) timer: &'a mut Timer,
@@ -57,7 +57,7 @@ pub(super) struct Responder<'a, T> {
 }
 
 impl<T: Transport> Responder<'_, T> {
-    /// Writes the response. Tells whether the connection may go on.
+    /// Writes the response. Returns whether the connection can be reused.
     pub(super) async fn run(
         mut self,
         asked: &RequestInfo,
@@ -81,8 +81,8 @@ impl<T: Transport> Responder<'_, T> {
         Ok(keep_alive && !self.is_input_broken)
     }
 
-    /// Whether what the client has not sent yet of its body can be waited for. A client that was not told
-    /// to go on may or may not send its body (RFC 9110 section 10.1.1): nothing can follow that.
+    /// Whether the rest of the request body can be discarded. A client that got no `100 Continue` may or may not send
+    /// it (RFC 9110 section 10.1.1), so its connection cannot be reused.
     fn can_discard(&self) -> bool {
         !self.pump.owes_continue() && self.pump.bytes_left().is_none_or(|left| left <= DISCARD_BYTES_MAX)
     }
@@ -124,7 +124,7 @@ impl<T: Transport> Responder<'_, T> {
         self.send(Bytes::new(), b"").await
     }
 
-    /// Writes all of a body that was at hand.
+    /// Writes an in-memory body.
     pub(super) async fn whole(&mut self, whole: Bytes, body: &mut ClientBody) -> Result<(), Abort> {
         let length = whole.len();
         let mut rest = whole;
@@ -145,7 +145,7 @@ impl<T: Transport> Responder<'_, T> {
         sent
     }
 
-    /// The next piece of the body. What is written already does not wait for it.
+    /// Waits for the next piece of the body, and flushes buffered output meanwhile.
     async fn next(&mut self, body: &mut ClientBody) -> Result<Option<Result<Bytes, BodyError>>, Abort> {
         let mut next = pin!(body.next());
         std::future::poll_fn(|cx| {
@@ -171,7 +171,7 @@ impl<T: Transport> Responder<'_, T> {
         .await
     }
 
-    /// Writes what is to be written, all of it.
+    /// Writes the buffered output, `piece` and `tail` in full.
     async fn send(&mut self, mut piece: Bytes, mut tail: &'static [u8]) -> Result<(), Abort> {
         self.drive(|wire, cx, taken| wire.poll_send(cx, &mut piece, &mut tail, taken)).await
     }
@@ -233,7 +233,7 @@ pub(super) fn poll_gone<T: Transport>(
     pump: &Pump,
     shared: &Shared,
 ) -> Poll<()> {
-    // What belongs to the body is read when its reader asks for it.
+    // Body bytes are read only on the reader's demand.
     let may_read = pump.bytes_left() == Some(0);
     while may_read && !wire.is_read_closed && wire.input.len() < READ_AHEAD_BYTES {
         match wire.poll_read(cx, shared) {

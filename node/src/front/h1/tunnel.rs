@@ -1,5 +1,5 @@
-//! A connection that goes on in another protocol, such as WebSocket: bytes both ways, until one side has ended and
-//! the other has nothing more to say, or both fall silent.
+//! An upgraded connection, such as WebSocket. Bytes are copied in both directions until both have ended or the tunnel
+//! is idle.
 
 use std::{
     io,
@@ -17,10 +17,10 @@ use crate::{
     front::{client::Shared, transport::Transport},
 };
 
-/// What each way takes of memory, also while nothing happens.
+/// The buffer per direction, held even while idle.
 const BUFFER_BYTES: usize = 4 << 10;
 
-/// Carries bytes to the end of the tunnel. What was read of the client already goes first.
+/// Runs the tunnel to its end. Buffered client input is sent first.
 pub(super) async fn run<T: Transport>(wire: Wire<T>, tunnel: Tunnel, mut body: ClientBody, shared: &Shared) {
     let (client_read, client_write) = split(wire.io);
     let client_read =
@@ -45,7 +45,7 @@ pub(super) async fn run<T: Transport>(wire: Wire<T>, tunnel: Tunnel, mut body: C
     }
 }
 
-/// Hands on what comes, and at last that nothing more does.
+/// Copies one direction, then propagates its end.
 async fn pour(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
@@ -63,7 +63,7 @@ async fn pour(
     }
 }
 
-/// Waits for the end of something as long as it moves; `None` when it stood still for `idle`.
+/// Awaits a future while it makes progress; `None` after `idle` without any.
 async fn while_moving<R>(
     moving: impl Future<Output = R>,
     idle: Duration,

@@ -1,4 +1,4 @@
-//! The transport of a connection with what was read ahead and what is to be written.
+//! A connection's transport with its input and output buffers.
 
 use std::{
     cell::RefCell,
@@ -19,14 +19,13 @@ use crate::front::{client::Shared, transport::Transport};
 const READ_BYTES: usize = 16 << 10;
 
 thread_local! {
-    /// All connections of a thread read into this; what they keep has the size of what arrived. So a
-    /// connection that waits holds no read buffer.
+    /// A thread's connections all read into this and copy out what arrived, so an idle connection holds no read buffer.
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BYTES].into_boxed_slice());
 }
 
 pub(super) struct Wire<T> {
     pub(super) io: T,
-    /// Read and not yet understood.
+    /// Read but not yet parsed.
     pub(super) input: BytesMut,
     /// Heads and chunk sizes to be written before anything else.
     pub(super) output: BytesMut,
@@ -47,7 +46,7 @@ impl<T: Transport> Wire<T> {
         SCRATCH.with_borrow_mut(|scratch| {
             let mut buf = ReadBuf::new(scratch);
             match ready!(Pin::new(&mut self.io).poll_read(cx, &mut buf)) {
-                // A TLS client that closes without saying so has closed.
+                // Treat a TLS close without `close_notify` as a normal close.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
                 Err(error) => return Poll::Ready(Err(error)),
                 Ok(()) => {}
@@ -123,7 +122,7 @@ impl<T: Transport> Wire<T> {
         Poll::Ready(Ok(()))
     }
 
-    /// Gives back memory while nothing happens.
+    /// Frees the buffers of an idle connection.
     pub(super) fn tidy(&mut self) {
         if self.input.is_empty() {
             self.input = BytesMut::new();

@@ -33,12 +33,12 @@ impl Framing {
     }
 }
 
-/// What the head of a response says of the connection.
+/// The `Connection` field of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Persistence {
     Close,
     KeepAlive,
-    /// As the version has it anyway.
+    /// The HTTP version's default.
     Default,
 }
 
@@ -83,12 +83,12 @@ pub(super) fn head(
     output.put_slice(b"\r\n");
 }
 
-/// Begins the head of a 200 whose fields somebody else writes.
+/// Starts the head of a 200. The caller writes the fields.
 pub(super) fn begin(output: &mut BytesMut) {
     start(output, StatusCode::OK);
 }
 
-/// Ends it.
+/// Ends a response head.
 pub(super) fn end(output: &mut BytesMut) {
     output.extend_from_slice(b"\r\n");
 }
@@ -147,7 +147,6 @@ pub(super) fn refusal(output: &mut BytesMut, refusal: Refusal, is_head: bool) {
     }
 }
 
-/// Writes the line before a chunk.
 pub(super) fn chunk_size(output: &mut BytesMut, bytes: usize) {
     let mut digits = [0; 16];
     let mut at = digits.len();

@@ -1,7 +1,6 @@
-//! A connection, its streams, and what a client may do to it.
+//! An HTTP/3 connection, its streams and its abuse limits.
 //!
-//! QUIC bounds what a client may send and how many streams it may have. What it cannot see is counted here, as for HTTP/2:
-//! a client that has requests started only to reset them.
+//! QUIC limits data and streams. Rapid resets, which it cannot detect, are counted here as for HTTP/2.
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,13 +24,13 @@ use crate::{
     front::{stream::End, timer::Timer},
 };
 
-/// By how many the requests that a client cancels may outnumber those it waits for.
+/// How far cancelled requests may outnumber completed ones.
 const CANCELLED_MAX: u32 = 256;
-/// How often idleness is looked for.
+/// The interval between idle checks.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// The same once the end was announced.
+/// The interval between idle checks after GOAWAY.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// How long a client may go on with requests after it was asked to go elsewhere. Later ones are sent back untouched.
+/// New requests are accepted for this long after GOAWAY. Later ones are rejected unprocessed.
 const GOODBYE_TIME: Duration = Duration::from_secs(5);
 
 /// Serves a connection to its end; `first` is a request that came already.
@@ -54,7 +53,7 @@ pub(super) async fn serve<H: Handler>(link: Link, first: Option<(SendStream, Rec
             connection.run(first, handler).await;
         }
         Ok(None) => {}
-        // It allows no stream on which it could be told anything (section 6.2).
+        // The client allows no control stream (section 6.2).
         Err(_) => link.fail(Code::StreamCreation),
     }
 }
@@ -69,13 +68,13 @@ async fn greet(link: &Link) -> Option<SendStream> {
 
 struct Connection {
     link: Arc<Link>,
-    /// Where the client is told of the connection.
+    /// The server's control stream.
     control: SendStream,
     timer: Timer,
     idle_since: Instant,
-    /// Frames of streams that were sent and received when it was looked at last.
+    /// The count of stream frames sent and received at the last check.
     frames: u64,
-    /// When the end of the connection was announced.
+    /// When GOAWAY was sent.
     goodbye: Option<Instant>,
     /// No further request is taken.
     is_closed: bool,
@@ -93,7 +92,7 @@ impl Connection {
         if let Some((send, receive)) = first {
             self.request(send, receive, handler, &mut streams).await;
         }
-        // What is still there when this returns ends with the sets.
+        // Returning drops the sets, which cancels the remaining work.
         loop {
             tokio::select! {
                 accepted = link.quic.accept_bi() => match accepted {
@@ -147,7 +146,7 @@ impl Connection {
         }
     }
 
-    /// The client may send a request elsewhere that it knows to be untouched (section 5.2).
+    /// Rejects a request unprocessed, so that the client can retry it elsewhere (section 5.2).
     async fn send_back(&mut self, mut send: SendStream, mut receive: RecvStream) {
         if !std::mem::replace(&mut self.is_closed, true) {
             let id = u64::from(VarInt::from(send.id()));
@@ -157,7 +156,7 @@ impl Connection {
         let _ = send.reset(number(Code::RequestRejected));
     }
 
-    /// What is on its way is served as well, so that no request fails.
+    /// Requests already in transit are still served.
     async fn send_goaway(&mut self) {
         if self.goodbye.is_none() {
             self.goodbye = Some(Instant::now());
@@ -166,12 +165,12 @@ impl Connection {
         }
     }
 
-    /// A client that leaves no room for a few bytes is not waited for: it hears the end by the end.
+    /// Writes to the control stream. A client that grants no window is not waited for, and sees only the close.
     async fn tell(&mut self, message: Bytes) {
         let _ = timeout(LOOK_AGAIN, self.control.write_chunk(message)).await;
     }
 
-    /// Cancelling is a client's right; doing little else is an attack.
+    /// Counts cancellations. A client that mostly cancels is attacking.
     fn note(&mut self, end: End) {
         match end {
             End::Answered => self.cancelled = self.cancelled.saturating_sub(1),
@@ -194,7 +193,7 @@ impl Connection {
         let shared = &self.link.client.shared;
         let stats = self.link.quic.stats();
         let frames = stats.frame_tx.stream + stats.frame_rx.stream;
-        // What was answered may still be on its way.
+        // Responses may still be in transit.
         if frames != std::mem::replace(&mut self.frames, frames) || !has_no_streams {
             self.idle_since = Instant::now();
             return false;

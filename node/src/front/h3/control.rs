@@ -1,4 +1,4 @@
-//! What a client says of the connection, on streams of one direction (RFC 9114 section 6.2).
+//! The client's unidirectional streams (RFC 9114 section 6.2).
 
 use std::sync::{
     Arc,
@@ -14,7 +14,7 @@ use starling_proto::http3::{
 
 use super::{Link, number};
 
-/// Streams of kinds that are not known; some clients open a few, so that servers get used to them. More is an attack.
+/// Limit on streams of unknown type. Some clients open a few as grease.
 const UNKNOWN_MAX: u32 = 64;
 
 /// Which streams a client has opened.
@@ -38,7 +38,7 @@ pub(super) async fn read_stream(
 async fn listen(stream: &mut RecvStream, control_streams: &ControlStreams, link: &Link) -> Result<(), Code> {
     let mut start = Vec::new();
     let (kind, rest) = loop {
-        // A stream may end before it said what it is for.
+        // A stream may end before its type is sent.
         let Ok(Some(chunk)) = stream.read_chunk(64, true).await else { return Ok(()) };
         start.extend_from_slice(&chunk.bytes);
         let mut rest = &start[..];
@@ -74,7 +74,7 @@ async fn listen(stream: &mut RecvStream, control_streams: &ControlStreams, link:
         link.client.shared.counters.bytes_in.add(chunk.bytes.len() as u64);
         take(chunk.bytes)?;
     }
-    // They last as long as the connection, which may have ended, too.
+    // Critical streams may end only with the connection.
     match link.quic.close_reason() {
         Some(_) => Ok(()),
         None => Err(Code::ClosedCriticalStream),

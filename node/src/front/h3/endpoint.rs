@@ -1,4 +1,4 @@
-//! The UDP port beside a listener for HTTPS: who may come in, and how it ends.
+//! The QUIC endpoint beside an HTTPS listener: admission and shutdown.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -28,22 +28,22 @@ use crate::{
     listen::{self, ConnectionLimiter, Drained},
 };
 
-/// Handshakes at a time; who comes when there are more is refused.
+/// Limit on concurrent handshakes. Further clients are refused.
 const HANDSHAKES_MAX: usize = 512;
-/// From so many on a client has to show that it is where it says (RFC 9000 section 8.1): that costs it a round trip, and
-/// keeps places from who only pretends to be many.
+/// From this many handshakes on, clients must validate their address (RFC 9000 section 8.1). That costs a round trip,
+/// and stops spoofed addresses from taking the slots.
 const TRUSTING_HANDSHAKES_MAX: usize = 64;
-/// What a client may send of one body before it is read, in bytes.
+/// The receive window per stream, in bytes.
 const STREAM_WINDOW: u32 = 256 << 10;
-/// What a client may send of all bodies before they are read, in bytes: what a connection can hold of memory.
+/// The receive window per connection, in bytes, which bounds its memory.
 const CONNECTION_WINDOW: u32 = 1 << 20;
-/// Streams by which a client may speak of the connection at a time. Three are in use.
+/// Limit on a client's concurrent unidirectional streams. HTTP/3 needs three.
 const CONTROL_STREAMS_MAX: u32 = 8;
 /// A client that is silent for so long, while there is something to answer, is gone.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
-/// Packets of handshakes that are yet to be accepted, in bytes; they are at once.
+/// The buffer for handshakes that await acceptance, which is normally immediate.
 const INCOMING_BYTES_MAX: u64 = 1 << 20;
-/// How long the ends of connections may be on their way.
+/// How long to wait for connection closes to be delivered.
 const END_TIME: Duration = Duration::from_secs(1);
 
 /// One bound UDP port.
@@ -72,7 +72,6 @@ impl Listener {
     }
 }
 
-/// Why a port cannot be listened at.
 #[derive(Debug, thiserror::Error)]
 pub(in crate::front) enum ListenError {
     #[error(transparent)]
@@ -95,18 +94,18 @@ fn transport(limits: &Limits) -> TransportConfig {
     transport
 }
 
-/// Lets clients in and serves them.
+/// Accepts QUIC connections and serves them.
 pub(in crate::front) struct QuicAcceptor<H> {
     pub(in crate::front) handler: H,
     pub(in crate::front) tls: Tls,
     pub(in crate::front) shared: Arc<Shared>,
     pub(in crate::front) limiter: ConnectionLimiter,
-    /// Nobody is let in any more.
+    /// Stops accepting.
     pub(in crate::front) closing: CancellationToken,
 }
 
 impl<H: Handler> QuicAcceptor<H> {
-    /// Serves until `closing`, then until the clients of then are gone or the drain has taken too long.
+    /// Serves until `closing`, then until the remaining clients are gone or the drain times out.
     pub(in crate::front) async fn run(self: Arc<Self>, listener: Listener) -> Drained {
         let Listener { endpoint, address } = listener;
         let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
@@ -132,7 +131,7 @@ impl<H: Handler> QuicAcceptor<H> {
         drained
     }
 
-    /// Refuses at the first packet whom there is no place for.
+    /// Refuses a client at its first packet if a limit is reached.
     fn admit(
         &self,
         incoming: Incoming,
@@ -151,7 +150,7 @@ impl<H: Handler> QuicAcceptor<H> {
             incoming.refuse();
             return None;
         };
-        // The place itself is taken once the client is known to be there.
+        // The permit is kept only once the address is validated.
         if admit(&self.limiter, &self.shared.counters, incoming.remote_address()).is_none() {
             incoming.refuse();
             return None;
@@ -171,7 +170,7 @@ impl<H: Handler> QuicAcceptor<H> {
             Ok(Err(error)) => return failed(error),
             Err(_) => return counters.timeout_handshake.increment(),
         };
-        // It is the address that the handshake has proven: a later one may be pretended for a moment.
+        // Use the address that the handshake validated. A later one could briefly be spoofed.
         let peer = quic.remote_address();
         let Some(_permit) = admit(&self.limiter, counters, peer) else {
             return quic.close(number(Code::ExcessiveLoad), b"");
@@ -194,11 +193,11 @@ impl<H: Handler> QuicAcceptor<H> {
     }
 }
 
-/// A connection whose client is known to be there.
+/// A connection whose client address is validated.
 struct Validated {
     quic: quinn::Connection,
     handshake: Handshake,
-    /// What it sent with its first packet, which a client can do that was here before. The handshake goes on meanwhile.
+    /// A 0-RTT request, received while the handshake continues.
     first: Option<(SendStream, RecvStream)>,
 }
 

@@ -1,15 +1,15 @@
 //! HTTP/3 as a server (RFC 9114), on the streams of `quinn`.
 //!
-//! The layer between them is our own, and small: `starling_proto::http3` reads the bytes. What libraries there are hold a
-//! frame until it is whole, however long it says it is, and leave to others what makes a request ambiguous.
+//! The HTTP/3 layer is our own, and `starling_proto::http3` parses it. Existing libraries buffer a whole frame whatever
+//! its declared length, and do not reject ambiguous requests.
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | [`endpoint`] | the UDP port: handshakes, and the end |
+//! | [`endpoint`] | the UDP port: handshakes and shutdown |
 //! | [`connection`] | a connection: its limits, its streams, its end |
-//! | [`control`] | what a client says of the connection |
+//! | [`control`] | the client's unidirectional streams |
 //! | [`request_reader`] | a request, frame by frame |
-//! | [`stream`] | one stream, in the words of `quinn` |
+//! | [`stream`] | one request stream on `quinn` |
 
 mod connection;
 mod control;
@@ -29,7 +29,7 @@ use starling_proto::http3::Code;
 pub(super) use self::endpoint::{ListenError, Listener, QuicAcceptor};
 use super::client::Client;
 
-/// What may be written to a client and not be acknowledged yet, in bytes; more as the path bears more.
+/// Bounds on unacknowledged bytes per client. The window grows with the path's capacity.
 const SEND_WINDOW: std::ops::RangeInclusive<u64> = (512 << 10)..=(16 << 20);
 
 /// Ready once the handshake is over, whatever came of it.
@@ -40,7 +40,7 @@ struct Link {
     quic: quinn::Connection,
     client: Arc<Client>,
     handshake: Handshake,
-    /// What the client took of all responses, in bytes: a stream that waits behind others is no slow client.
+    /// Bytes accepted across all responses, so that a stream queued behind others does not count as a slow reader.
     taken: AtomicU64,
 }
 
@@ -49,13 +49,13 @@ impl Link {
         Self { quic, client, handshake, taken: AtomicU64::new(0) }
     }
 
-    /// Waits until the client has shown that it is who speaks. Whether it has.
+    /// Waits for the handshake, and returns whether it succeeded.
     async fn is_proven(&self) -> bool {
         self.handshake.clone().await;
         self.quic.close_reason().is_none()
     }
 
-    /// Ends the connection for what the client did.
+    /// Closes the connection because of a client error.
     fn fail(&self, code: Code) {
         if self.quic.close_reason().is_none() {
             tracing::debug!(?code, peer = %self.client.peer, "an HTTP/3 connection failed");
@@ -73,7 +73,7 @@ impl Link {
         self.taken.load(Ordering::Relaxed)
     }
 
-    /// Has so much wait for acknowledgement as the path can carry: with less it is never full, and more would only lie here.
+    /// Sizes the send window to the path's capacity. Less would limit throughput, and more would waste memory.
     fn fit_send_window(&self) {
         let carried = self.quic.stats().path.cwnd;
         self.quic.set_send_window((2 * carried).clamp(*SEND_WINDOW.start(), *SEND_WINDOW.end()));

@@ -29,18 +29,18 @@ pub(super) struct RequestReader {
     input: Bytes,
     /// All that the client sent is read.
     is_finished: bool,
-    /// What was read to see whether there is anything.
+    /// A peeked frame.
     ahead: Option<Result<Option<Frame>, Fault>>,
 }
 
-/// Why a request does not come to its end.
+/// Why a request could not be read.
 #[derive(Debug)]
 pub(super) enum Fault {
-    /// The client went away, or is sent away.
+    /// The client left, or its connection is being closed.
     Gone,
-    /// The stream makes no request.
+    /// The stream holds no valid request.
     Stream(Code),
-    /// It is answered by the front.
+    /// The front responds with a refusal.
     Refused(Refusal),
 }
 
@@ -50,7 +50,7 @@ impl RequestReader {
         Self { stream, link, frames, input: Bytes::new(), is_finished: false, ahead: None }
     }
 
-    /// Whether it came before the handshake was over.
+    /// Whether the request arrived as 0-RTT data.
     pub(super) fn is_early(&self) -> bool {
         self.stream.is_0rtt()
     }
@@ -58,7 +58,7 @@ impl RequestReader {
     pub(super) fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Result<RequestHead, Fault>> {
         let limits = &self.link.client.shared.limits;
         let (bytes_max, fields_max) = (limits.head_bytes_max, limits.headers_max);
-        // The first frame that is not stepped over is one of fields.
+        // The first frame that is not skipped must be HEADERS.
         let Some(Frame::Headers(section)) = ready!(self.poll_frame(cx))? else {
             return Poll::Ready(Err(Fault::Refused(Refusal::HeadTooLarge)));
         };

@@ -1,4 +1,4 @@
-//! One stream, as `quinn` has it.
+//! One request stream on `quinn`.
 
 use std::{
     future::{Future, poll_fn},
@@ -49,24 +49,24 @@ const EARLY_DATA: HeaderName = HeaderName::from_static("early-data");
 /// A request head, or why there is none.
 type Head = Result<RequestHead, Fault>;
 
-/// What became of a request that is looked at as it comes.
+/// The result of trying the fast path.
 #[allow(clippy::large_enum_variant, reason = "it is taken apart at once")]
 pub(super) enum Answer {
-    /// The answer is handed over, or the client did not want it.
+    /// The response was sent or cancelled.
     Ended(End),
-    /// A part of it is; the rest waits for the client.
+    /// The response is partly sent, and the rest waits for the client.
     Waits(ResponseSender, [Bytes; 2], ClientBody),
-    /// It was not at hand, or the request is not all there yet.
+    /// The fast path declined, or the request is incomplete.
     None(ResponseSender, RequestReader, Option<Head>),
 }
 
-/// Answers a request, if all of it has come and the answer is at hand.
+/// Tries the fast path, if the whole request has arrived.
 pub(super) fn answer_fast_path<H: Handler>(
     mut sender: ResponseSender,
     mut arriving: RequestReader,
     handler: &H,
 ) -> Answer {
-    // Whoever goes on with it asks again, and is woken.
+    // The task that continues the stream polls again with a real waker.
     let mut cx = Context::from_waker(Waker::noop());
     let head = match arriving.poll_head(&mut cx) {
         Poll::Ready(Ok(head)) => head,
@@ -115,7 +115,7 @@ pub(super) fn answer_fast_path<H: Handler>(
     }
 }
 
-/// Sends the rest of an answer that was at hand.
+/// Sends the rest of a fast-path response.
 pub(super) async fn finish(mut sender: ResponseSender, mut pieces: [Bytes; 2], body: ClientBody) -> End {
     let sent = sender.write(&mut pieces).await;
     match sent {
@@ -164,11 +164,11 @@ pub(super) async fn serve<H: Handler>(
     stream::serve(read, is_head, pieces, (&mut sender, version), &link.client, &handler).await
 }
 
-/// What came before the handshake was over may be a repetition by somebody who listened (RFC 8470). What does no harm goes on
-/// at once, and the origin is told; the rest waits for the handshake. False when there is nobody to answer.
+/// 0-RTT data may be a replay (RFC 8470). Safe requests proceed at once, marked with `Early-Data`. Others wait for the
+/// handshake. Returns false if that fails.
 ///
-/// Origins that do not know what they are told get such requests, too: a ticket is good once and at one node alone, so that
-/// they are not repeated but by their client, which may repeat a GET in any case.
+/// Origins that ignore `Early-Data` get these requests too. A ticket is valid once and at one node, so only the client
+/// can repeat them, as it may with any GET.
 async fn heed_early(head: &mut RequestHead, link: &Link) -> bool {
     link.client.shared.counters.http3_early.increment();
     if head.method.is_safe() {
@@ -178,8 +178,7 @@ async fn heed_early(head: &mut RequestHead, link: &Link) -> bool {
     link.is_proven().await
 }
 
-/// Most clients end the stream with the head, and some a moment later: what has no body is not to be taken for a body of
-/// unknown length.
+/// Some clients end the stream shortly after the head. That must not be mistaken for a body of unknown length.
 async fn has_body(
     arriving: &mut RequestReader,
     head: &RequestHead,
@@ -197,7 +196,8 @@ fn check(mut head: RequestHead, has_body: bool, client: &Client) -> Result<reque
     request::read(head.method.clone(), Pseudo::of(&head), headers, has_body, client)
 }
 
-/// The way back to the client. Dropped before its end it is reset: a response that only stops would pass for a whole one.
+/// The sending half of a stream. Dropping it early resets the stream, so that a truncated response does not look
+/// complete.
 pub(super) struct ResponseSender {
     stream: SendStream,
     link: Arc<Link>,
@@ -206,7 +206,7 @@ pub(super) struct ResponseSender {
     gone: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     timer: Timer,
     rate_guard: SlowReaderGuard,
-    /// What the client took, in bytes.
+    /// Bytes that the client has accepted.
     taken: u64,
     is_over: bool,
 }
@@ -217,16 +217,16 @@ impl ResponseSender {
         Self { stream, link, unsent: Bytes::new(), gone: None, timer, rate_guard, taken: 0, is_over: false }
     }
 
-    /// Sends the response before or after others, as the client prefers (RFC 9218).
+    /// Applies the client's priority (RFC 9218).
     fn prefer(&self, headers: &HeaderMap) {
         let urgency = priority::urgency(headers);
         if urgency != priority::DEFAULT {
-            // Failing means that the stream is over, which is found out next.
+            // This fails only if the stream has ended, which the next write reports.
             let _ = self.stream.set_priority(i32::from(priority::DEFAULT) - i32::from(urgency));
         }
     }
 
-    /// Writes all pieces, as far as the client takes them at once; what it took is gone from them.
+    /// Writes as much as flow control allows, and removes it from `pieces`.
     fn poll_write(&mut self, cx: &mut Context<'_>, pieces: &mut [Bytes]) -> Poll<Result<(), Abort>> {
         while let Some(first) = pieces.iter().position(|piece| !piece.is_empty()) {
             match ready!(pin!(self.stream.write_chunks(&mut pieces[first..])).poll(cx)) {
@@ -257,7 +257,7 @@ impl ResponseSender {
             })
             .await;
             let waited = since.elapsed();
-            // Who waits behind other streams, which the client reads as fast as it has to, is not slow.
+            // A stream is not slow if the client reads the other streams fast enough.
             let of_others = u128::from((link.taken() - taken_of_all).saturating_sub(self.taken - taken));
             let is_behind =
                 of_others > 0 && of_others * 1000 >= u128::from(limits.write_rate_min) * waited.as_millis();
@@ -277,7 +277,7 @@ impl ResponseSender {
         }
     }
 
-    /// Ends a response that was at hand.
+    /// Ends a fast-path response.
     fn finish(&mut self, mut body: ClientBody) {
         self.finish_stream();
         body.sent(body.bytes().unwrap_or_default() as usize);
@@ -286,7 +286,7 @@ impl ResponseSender {
 
     fn finish_stream(&mut self) {
         self.is_over = true;
-        // Failing means that the client does not want it any more.
+        // This fails only if the client has cancelled.
         let _ = self.stream.finish();
     }
 
@@ -295,7 +295,7 @@ impl ResponseSender {
         let _ = self.stream.reset(number(code));
     }
 
-    /// A frame of fields.
+    /// Encodes a HEADERS frame.
     fn fields(status: Option<StatusCode>, headers: &HeaderMap) -> Bytes {
         let mut writer = Writer::default();
         writer.begin();

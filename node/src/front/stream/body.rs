@@ -18,8 +18,8 @@ use crate::{
 
 /// Where the pieces of a body come from.
 pub(crate) trait ChunkSource: Send + Unpin + 'static {
-    /// The next piece, for which the client may send as much anew; none when the whole request has come. An error when it
-    /// will not come to its end, or is not as it should be.
+    /// Returns the next chunk and releases its flow-control credit; `None` at the end. Fails if the request is
+    /// truncated or malformed.
     fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Truncated>>>;
 
     /// Whether it is known that nothing more comes.
@@ -28,10 +28,9 @@ pub(crate) trait ChunkSource: Send + Unpin + 'static {
     }
 }
 
-/// The body does not come to its end.
 pub(crate) struct Truncated;
 
-/// What the reader of a body has to tell the stream it belongs to.
+/// Signals from a body's reader to its stream.
 #[derive(Default)]
 pub(crate) struct BodySignals {
     pub(super) changed: Notify,
@@ -45,7 +44,6 @@ struct State {
 }
 
 impl BodySignals {
-    /// Whether the body was asked for.
     pub(super) fn is_asked_for(&self) -> bool {
         self.state.lock().is_asked_for
     }

@@ -1,4 +1,4 @@
-//! Requests whose answer the edge has at hand.
+//! Serves requests through the edge's fast path.
 
 use http::{Method, Version};
 
@@ -8,7 +8,7 @@ use crate::{
     front::{client::Client, plain, target},
 };
 
-/// Has the edge answer a request without a body, if it is plain and the answer is at hand.
+/// Tries the edge's fast path for a plain request without a body.
 pub(crate) fn find<'a, H: Handler>(
     (method, version): (&Method, Version),
     pseudo: Pseudo<'_>,

@@ -1,7 +1,7 @@
 //! One stream of HTTP/2 or HTTP/3: a request in, a response out.
 //!
-//! Both versions carry the same messages in other bytes. What is refused, how long a client is waited for and what
-//! becomes of a response is decided here; a [`Wire`] knows the bytes.
+//! Both versions carry the same messages. This module handles validation, timeouts and responses, and a [`Wire`]
+//! handles the encoding.
 //!
 //! | file | what it does |
 //! | --- | --- |
@@ -43,9 +43,9 @@ use crate::edge::types::{
 /// Interim responses that may wait; more are dropped.
 const INTERIM_QUEUE: usize = 8;
 
-/// The way back to the client.
+/// The sending half of a stream.
 pub(super) trait Wire: Send {
-    /// Sends an interim response. Failing means that the stream is over, which is found out next.
+    /// Sends an interim response. A failure surfaces on the next send.
     fn inform(&mut self, status: StatusCode, headers: HeaderMap);
 
     /// Sends the head of the response; `is_last` if nothing follows it.
@@ -59,17 +59,17 @@ pub(super) trait Wire: Send {
     /// Sends a piece of the body, as fast as the client takes it.
     fn piece(&mut self, piece: Bytes, is_last: bool) -> impl Future<Output = Result<(), Abort>> + Send;
 
-    /// Ends a response of which no piece was the last.
+    /// Ends a response that was not ended with `is_last`.
     fn end(&mut self, trailers: Option<HeaderMap>) -> impl Future<Output = Result<(), Abort>> + Send;
 
     /// Ready when the client does not want the response any more.
     fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()>;
 
-    /// Makes it visible that the response did not come to its end.
+    /// Resets the stream, so that the client sees that the response is incomplete.
     fn reset(&mut self, cut: Abort);
 }
 
-/// How a stream ended, as far as the client's conduct is concerned.
+/// How a stream ended, for abuse detection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
     Answered,
@@ -123,7 +123,7 @@ pub(super) fn ended(sent: Result<(), Abort>, shared: &Shared) -> End {
     End::Answered
 }
 
-/// Has the handler answer. `Err(None)` when the client did not wait for it.
+/// Runs the handler. Returns `Err(None)` if the client cancelled.
 async fn answer<W: Wire, P: ChunkSource, H: Handler>(
     head: request::Head,
     pieces: Option<P>,

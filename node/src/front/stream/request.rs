@@ -30,7 +30,7 @@ impl<'a> Pseudo<'a> {
     }
 }
 
-/// A request head that can be read in one way only.
+/// A validated, unambiguous request head.
 #[derive(Debug)]
 pub(crate) struct Head {
     pub(crate) method: Method,

@@ -1,4 +1,4 @@
-//! How a front ends: nothing new, nothing cut that can finish in time.
+//! Draining: new connections are refused, and requests that can finish in time do.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ async fn idle_and_busy(front: &Running) -> (TcpStream, TcpStream) {
     (idle, busy)
 }
 
-/// The last answer of a connection says that it is the last, and ends like this.
+/// Expects a last response with this body that announces the close.
 async fn ends_with(stream: &mut TcpStream, body: &str) {
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.unwrap();

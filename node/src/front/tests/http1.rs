@@ -1,4 +1,4 @@
-//! HTTP/1.1 as it should be.
+//! Well-formed HTTP/1.1.
 
 use std::time::Duration;
 
@@ -149,7 +149,7 @@ async fn a_body_too_large_is_refused_and_the_client_can_read_why() {
     assert_eq!(front.counters.refusals(Refusal::BodyTooLarge), 2);
 }
 
-/// Load balancers' health checks send such ones, and took the node for down.
+/// Regression: load balancers' health checks send these, and marked the node as down.
 #[tokio::test]
 async fn a_request_of_http_1_0_that_names_no_host_is_for_the_address_it_came_to() {
     let front = run(limits()).await;

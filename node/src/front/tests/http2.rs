@@ -216,7 +216,7 @@ async fn a_farewell_finishes_streams_and_serves_who_comes_after() {
     front.graceful_close.begin();
     front.seen.answer.notify_one();
     assert_eq!(response.await.unwrap().status(), StatusCode::OK);
-    // The client would go on: that it ends is by GOAWAY.
+    // The client keeps the connection open, so only GOAWAY can end it.
     let ended = tokio::time::timeout(Duration::from_secs(20), connection).await;
     assert!(ended.expect("the connection ends").unwrap().is_ok());
     drop(before);

@@ -34,7 +34,7 @@ const NAME: &str = "a.example";
 struct Pair {
     front: Running,
     quic: Connection,
-    /// A client that says nothing of the connection is no client.
+    /// A client must keep its control stream open.
     _control: SendStream,
     endpoint: Endpoint,
 }
@@ -67,7 +67,7 @@ async fn connect(endpoint: &Endpoint, front: &Running) -> (Connection, SendStrea
     (quic, control)
 }
 
-/// A frame of fields.
+/// Encodes a HEADERS frame.
 fn fields(fields: &[(&str, &str)]) -> Bytes {
     let mut writer = Writer::default();
     writer.begin();
@@ -138,7 +138,7 @@ async fn answer(mut receive: RecvStream) -> Result<Vec<Response>, VarInt> {
             Err(other) => panic!("{other:?}"),
         };
         while !input.is_empty() {
-            // Interim responses have heads of their own, where a request has none.
+            // Unlike a request, a response may have interim heads.
             if all.last().is_some_and(|last| last.status < 200) {
                 frames = Frames::of_message(1 << 16);
             }
@@ -171,7 +171,7 @@ async fn a_request_reaches_the_handler_in_the_form_it_has_in_http1() {
     let pair = pair(limits()).await;
     let mut sent = request("GET", "/x?y");
     sent.extend([("cookie", "a=1"), ("cookie", "b=2"), ("priority", "u=0, i")]);
-    // What is not known is stepped over.
+    // Unknown frames are skipped.
     let response = pair.ask(&[&frame(0x21, b"grease"), &fields(&sent)[..]].concat()).await.unwrap();
     assert_eq!(response.status, 200);
     assert_eq!(response.body, "GET a.example /x?y\ncookie: a=1; b=2\npriority: u=0, i\n");
@@ -391,7 +391,7 @@ async fn a_drain_finishes_streams() {
     send.finish().unwrap();
     pair.front.seen.waiting.notified().await;
     pair.front.stop.cancel();
-    // Whoever comes now is sent to TCP at once.
+    // New clients are refused at once, so that they fall back to TCP.
     let refused = loop {
         match pair.endpoint.connect(pair.front.address, NAME).unwrap().await {
             Ok(_) => tokio::task::yield_now().await,
@@ -459,16 +459,16 @@ async fn a_port_that_is_taken_is_named() {
             let text = error.to_string();
             assert!(text.contains(&address.to_string()) && text.contains("`http3 = false`"), "{text}");
         }
-        // Somebody else has the port of TCP.
+        // The TCP port is taken.
         Err(BindError::Listen { .. }) => return,
         other => panic!("{:?}", other.map(drop)),
     }
-    // A node whose operator knows nothing of HTTP/3 starts without.
+    // By default, the node starts without HTTP/3.
     let front = Front::bind(Settings { http3: Http3::IfFree, ..settings }).unwrap();
     assert!(front.quic.is_empty());
 }
 
-/// Brings a client's packets to the front, and remembers them; answers come back once it is open.
+/// Relays and records a client's packets. Replies pass only once it is opened.
 struct Relay {
     address: SocketAddr,
     packets: Arc<Mutex<Vec<Vec<u8>>>>,

@@ -1,4 +1,4 @@
-//! The room as a client sees it: raw bytes in, raw bytes out, a handler that tells what reached it.
+//! Tests the front with raw bytes and a recording handler.
 
 mod drain;
 mod http1;
@@ -34,14 +34,13 @@ use crate::edge::types::{
     BodyError, ClientBody, ClientRequest, ClientResponse, FieldSink, Handler, Interim, PlainGet,
 };
 
-/// What the tests' handler saw.
 #[derive(Default)]
 pub(super) struct Seen {
     /// Requests that reached it.
     pub(super) requests: AtomicUsize,
     /// Requests that were dropped before they were answered.
     pub(super) cancelled: AtomicUsize,
-    /// Told when a request to `/wait` arrived.
+    /// Notified when a request for `/wait` arrives.
     pub(super) waiting: Notify,
     /// Lets a request to `/wait` be answered.
     pub(super) answer: Notify,
@@ -127,7 +126,6 @@ impl Handler for TestHandler {
     }
 }
 
-/// A front that runs.
 pub(super) struct Running {
     pub(super) address: SocketAddr,
     pub(super) seen: Arc<Seen>,
@@ -145,7 +143,7 @@ pub(super) async fn run(limits: Limits) -> Running {
     run_with(on_loopback(limits)).await.0
 }
 
-/// A front whose listeners somebody keeps open.
+/// A front whose listeners outlive it.
 pub(super) async fn run_outlived(limits: Limits) -> Running {
     let mut front = Front::bind(on_loopback(limits)).unwrap();
     front.outlive();

@@ -145,7 +145,7 @@ async fn certificates_are_replaced_whole_or_not_at_all() {
     let error = certificates.read(None).err().unwrap();
     assert!(matches!(error, CertificateError::Key { .. }), "{error}");
     assert!(error.to_string().contains("first.key"), "{error}");
-    // A configuration without any leaves the listener what it has, and the old files are of no matter.
+    // An empty list keeps the current certificates, and does not read the old files.
     certificates.read(Some(Vec::new())).unwrap()();
     connect(&front, "a.example", &[&new], b"http/1.1").await.unwrap();
 }
@@ -195,7 +195,7 @@ async fn a_name_without_its_certificate_is_refused_until_that_is_there() {
     connect(&front, "b.example", &[&of_other], b"http/1.1").await.unwrap();
     assert_eq!(certificates.validity()[0].file, path);
 
-    // Those of files come first, and may come and go beside it.
+    // Certificates from files take precedence, and can be added and removed.
     certificates.read(Some(vec![file])).unwrap()();
     connect(&front, "a.example", &[&of_file], b"http/1.1").await.unwrap();
     connect(&front, "b.example", &[&of_other], b"http/1.1").await.unwrap();
@@ -211,7 +211,7 @@ async fn an_authority_that_asks_is_shown_its_answer_and_nobody_else_is() {
     let (front, _) = run_with(Settings { managed: managed.clone(), ..settings(Vec::new()) }).await;
     managed.expect(&["a.example".to_owned()].into());
     managed.set_answer("a.example", Some(&[7; 32])).unwrap();
-    // No client takes it, for the extension that holds the answer: what was shown is told by the error.
+    // Clients reject the challenge extension, so the error reveals which certificate was presented.
     let shown = async |alpn: &[u8]| connect(&front, "a.example", &[], alpn).await.unwrap_err().to_string();
     assert!(
         shown(b"acme-tls/1").await.contains("UnsupportedCriticalExtension"),
@@ -239,7 +239,7 @@ async fn a_client_resumes_at_any_node_with_the_same_secret() {
         let name = ServerName::try_from("a.example").unwrap();
         let stream = TlsConnector::from(config.clone()).connect(name, front.connect().await).await.unwrap();
         kinds.push(stream.get_ref().1.handshake_kind().unwrap());
-        // With the answer come tickets.
+        // Session tickets arrive with the response.
         get(stream, "a.example").await;
     }
     assert_eq!(kinds, [HandshakeKind::Full, HandshakeKind::Resumed, HandshakeKind::Full]);

@@ -1,4 +1,4 @@
-//! Which certificate a client is shown, by the name it asks for (RFC 6066 section 3).
+//! Certificate selection by SNI (RFC 6066 section 3).
 
 use std::{
     collections::HashMap,
@@ -25,7 +25,7 @@ use crate::{
 
 /// In seconds.
 const DAY: i64 = 86_400;
-/// From so many days before its end on a certificate is warned of: those that renew themselves have 30 left then.
+/// Warn this many days before expiry. Automatic renewal normally happens at 30.
 const EXPIRES_SOON_DAYS: i64 = 14;
 
 /// Why a certificate cannot be used. Every message names the file.
@@ -34,40 +34,18 @@ pub enum CertificateError {
     /// A listener for TLS was set, and no certificate.
     #[error("HTTPS needs at least one certificate and its key")]
     None,
-    /// A file holds nothing of use.
+    /// A file has no usable PEM content.
     #[error("{} {source}", file.display())]
-    Read {
-        /// Which.
-        file: PathBuf,
-        /// Why.
-        source: PemError,
-    },
-    /// What is in the file is no X.509 certificate for servers.
+    Read { file: PathBuf, source: PemError },
+    /// The file holds no X.509 server certificate.
     #[error("{} holds no usable certificate: {reason}", file.display())]
-    Malformed {
-        /// Which.
-        file: PathBuf,
-        /// Why.
-        reason: String,
-    },
-    /// What is in the file is no key of a kind that is supported.
+    Malformed { file: PathBuf, reason: String },
+    /// The file holds no supported key.
     #[error("{} holds no usable key: {reason}", file.display())]
-    MalformedKey {
-        /// Which.
-        file: PathBuf,
-        /// Why.
-        reason: String,
-    },
+    MalformedKey { file: PathBuf, reason: String },
     /// The key belongs to another certificate.
     #[error("the key in {} fits no certificate in {}: {source}", key_file.display(), cert_file.display())]
-    Key {
-        /// The key.
-        key_file: PathBuf,
-        /// The certificate.
-        cert_file: PathBuf,
-        /// Why.
-        source: rustls::Error,
-    },
+    Key { key_file: PathBuf, cert_file: PathBuf, source: rustls::Error },
 }
 
 /// One certificate with its key and the names it is for.
@@ -87,7 +65,7 @@ impl Certificate {
         Self::new(settings, found, key, provider)
     }
 
-    /// A chain with its key, as they stand in `file`.
+    /// Parses a chain and its key from `text`, the content of `file`.
     pub(super) fn read(file: &Path, text: &str, provider: &CryptoProvider) -> Result<Self, CertificateError> {
         let found = pem::certificates_in(text.into()).map_err(unreadable(file))?;
         let key = pem::key_in(text.into()).map_err(unreadable(file))?;
@@ -115,7 +93,7 @@ impl Certificate {
             source,
         };
         let mut problem = None;
-        // The leaf is the one that the key is for, wherever it stands.
+        // The leaf is the certificate that matches the key, in any position.
         for at in 0..found.len() {
             let certified = CertifiedKey::new(in_order(&found, at), Arc::clone(&key));
             match certified.keys_match() {
@@ -136,10 +114,10 @@ impl Certificate {
         Err(of_key(problem.unwrap_or(rustls::Error::NoCertificatesPresented)))
     }
 
-    /// What is wrong with its time, or soon will be.
+    /// A warning if the certificate is outside its validity period or expires soon.
     fn warning(&self, now: i64) -> Option<String> {
         let left = self.valid.end - now;
-        // One for some days is renewed within its last third.
+        // A short-lived certificate is renewed within its last third.
         let soon = (EXPIRES_SOON_DAYS * DAY).min((self.valid.end - self.valid.start) / 4);
         match () {
             () if now < self.valid.start => Some("is not valid yet".to_owned()),
@@ -149,12 +127,12 @@ impl Certificate {
         }
     }
 
-    /// When it ends, in seconds of Unix time.
+    /// The expiry, in Unix seconds.
     pub(super) fn ends(&self) -> i64 {
         self.valid.end
     }
 
-    /// Why it is of no use to any client.
+    /// Why no client would accept the certificate.
     pub(super) fn unfitness(&self) -> Option<String> {
         match () {
             () if now() >= self.valid.end => Some("the certificate has expired".to_owned()),
@@ -178,7 +156,7 @@ fn unreadable(file: &Path) -> impl FnOnce(PemError) -> CertificateError {
     move |source| CertificateError::Read { file, source }
 }
 
-/// The certificate at `leaf`, then who signed it, and who signed that: not all clients sort a chain.
+/// Orders the chain from `leaf` up through its issuers, because not all clients sort it.
 fn in_order(found: &[CertificateDer<'static>], leaf: usize) -> Vec<CertificateDer<'static>> {
     let parsed: Vec<_> = found.iter().map(|der| webpki::EndEntityCert::try_from(der).ok()).collect();
     let mut order = vec![leaf];
@@ -190,7 +168,7 @@ fn in_order(found: &[CertificateDer<'static>], leaf: usize) -> Vec<CertificateDe
     {
         order.push(next);
     }
-    // What is no part of that is sent as it stands there: somebody had a reason.
+    // Keep unrelated certificates in file order, since they may be intentional.
     let rest: Vec<_> = (0..found.len()).filter(|at| !order.contains(at)).collect();
     order.into_iter().chain(rest).map(|at| found[at].clone()).collect()
 }
@@ -200,18 +178,17 @@ pub fn check(settings: &CertificateSettings) -> Result<(), CertificateError> {
     Certificate::load(settings, &aws_lc_rs::default_provider()).map(drop)
 }
 
-/// How long a certificate in use is good.
+/// The validity period of a certificate in use.
 #[derive(Clone, Debug)]
 pub struct Validity {
-    /// Its file.
     pub file: PathBuf,
-    /// For whom, in lower case; `*.example.org` is a wildcard.
+    /// Lower case; `*.example.org` is a wildcard.
     pub names: Vec<String>,
-    /// Its begin, in seconds of Unix time.
+    /// In Unix seconds.
     pub begins: i64,
-    /// Its end, likewise.
+    /// In Unix seconds.
     pub ends: i64,
-    /// What is wrong with its time, or soon will be; to be read after its name.
+    /// A validity warning, phrased to follow the certificate's name.
     pub warning: Option<String>,
 }
 
@@ -221,7 +198,7 @@ pub(super) struct Loaded {
     /// Each with its file, in the order in which they were named.
     pub all: Vec<(PathBuf, Arc<Certificate>)>,
     by_name: HashMap<String, Arc<Certificate>>,
-    /// The first of all.
+    /// The first certificate.
     pub default: Option<Arc<Certificate>>,
 }
 
@@ -243,7 +220,7 @@ impl Loaded {
         let mut by_name = HashMap::new();
         for (_, certificate) in &all {
             for name in &certificate.names {
-                // The first that is for a name wins, as the first of all is the default.
+                // The first certificate for a name wins.
                 by_name.entry(name.clone()).or_insert_with(|| certificate.clone());
             }
         }
@@ -264,7 +241,7 @@ pub(crate) struct CertificateResolver {
     settings: Mutex<Vec<CertificateSettings>>,
     provider: Arc<CryptoProvider>,
     loaded: RwLock<Arc<Loaded>>,
-    /// Those that come and go while the node runs; none where only files are shown.
+    /// Certificates set at run time; `None` if only files are used.
     managed: Option<Arc<Managed>>,
 }
 
@@ -288,7 +265,7 @@ impl CertificateResolver {
         Ok(Self { settings: Mutex::new(settings), provider, loaded, managed })
     }
 
-    /// Reads all files again, or those that are named now. They are used once what it answers is called.
+    /// Reads the given files, or the previous ones again. Calling the result applies them.
     pub(crate) fn read(
         self: Arc<Self>,
         named: Option<Vec<CertificateSettings>>,
@@ -301,7 +278,7 @@ impl CertificateResolver {
         })
     }
 
-    /// How long each is good.
+    /// The validity period of each certificate.
     pub(crate) fn validity(&self) -> Vec<Validity> {
         let (loaded, now) = (Arc::clone(&self.loaded.read()), now());
         let of = |(file, certificate): (PathBuf, Arc<Certificate>)| Validity {
@@ -326,16 +303,15 @@ impl CertificateResolver {
         !self.is_given(host) && !is_managed()
     }
 
-    /// Whether somebody gave a certificate for this host.
+    /// Whether this host has a certificate from a file or an upload.
     pub(crate) fn is_given(&self, host: &str) -> bool {
         let is_uploaded =
             || self.managed.as_ref().is_some_and(|managed| managed.uploaded().of(host).is_some());
         self.loaded.read().of(host).is_some() || is_uploaded()
     }
 
-    /// What a client is shown: the certificate for the name it asks for, of a file before one that was uploaded before one that
-    /// was ordered; else the default, which is that of the first file.
-    /// None is shown for a name whose own certificate is still to come: a wrong one would only be misunderstood.
+    /// Selects by name, preferring files, then uploads, then ACME. Falls back to the first file's certificate, unless
+    /// the name's own is pending: a wrong one would only mislead.
     pub(crate) fn choose(&self, name: Option<&str>) -> Option<Arc<Certificate>> {
         let loaded = Arc::clone(&self.loaded.read());
         if let Some(certificate) = name.and_then(|name| loaded.of(name)) {

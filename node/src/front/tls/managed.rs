@@ -1,5 +1,5 @@
-//! Certificates that come while the node runs: those that were ordered, each for one name, and those that somebody
-//! uploaded, for the names in them. Also answers to the question by which an authority sees whose name it is (TLS-ALPN, RFC 8737).
+//! Certificates set at run time: ACME ones for one name each, and uploaded ones for all their names. Also responds to
+//! TLS-ALPN challenges (RFC 8737).
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -20,15 +20,15 @@ use rustls_pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use super::certificates::{Certificate, CertificateError, Loaded};
 use crate::metrics::Counter;
 
-/// What an authority asks for, and nobody else.
+/// The ALPN protocol that only ACME validators offer.
 pub(super) const CHALLENGE: &[u8] = b"acme-tls/1";
 
-/// Certificates that are set while the front shows them.
+/// Certificates that can change while the front is serving.
 pub struct Managed {
     provider: CryptoProvider,
     suffices: bool,
     uploaded: RwLock<Arc<Loaded>>,
-    /// Held while another set is made.
+    /// Serialises changes to the uploaded set.
     uploading: Mutex<()>,
     certificates: RwLock<BTreeMap<String, Option<ManagedCertificate>>>,
     answers: RwLock<HashMap<String, Arc<CertifiedKey>>>,
@@ -41,10 +41,10 @@ struct ManagedCertificate {
     certificate: Arc<Certificate>,
 }
 
-/// What there is for a name that is managed.
+/// The state of a managed name.
 pub(super) enum Slot {
     Certificate(Arc<Certificate>),
-    /// It is still to come.
+    /// The certificate is pending.
     Awaited,
 }
 
@@ -61,7 +61,7 @@ impl fmt::Debug for Managed {
 }
 
 impl Managed {
-    /// None yet. `suffices`: the front needs no certificates of files beside them.
+    /// Starts empty. `suffices` means that the front needs no certificate files.
     pub fn new(suffices: bool) -> Self {
         Self {
             provider: aws_lc_rs::default_provider(),
@@ -74,7 +74,7 @@ impl Managed {
         }
     }
 
-    /// These names are managed from now on, and no others. Until a certificate is there for one, its clients are refused.
+    /// Replaces the set of managed names. Handshakes for a name are refused until it has a certificate.
     pub fn expect(&self, names: &BTreeSet<String>) {
         let mut certificates = self.certificates.write();
         certificates.retain(|name, _| names.contains(name));
@@ -83,8 +83,7 @@ impl Managed {
         }
     }
 
-    /// Shows new clients this chain, which stands with its key in `text`, the content of `file`. Nothing changes when
-    /// that cannot be shown for the name.
+    /// Installs the chain and key in `text`, the content of `file`. Changes nothing if they are unusable for the name.
     pub fn show(&self, name: &str, file: &Path, text: &str) -> Result<(), CertificateError> {
         let certificate = Certificate::read(file, text, &self.provider)?;
         if !certificate.covers(name) {
@@ -98,15 +97,14 @@ impl Managed {
         Ok(())
     }
 
-    /// Whether a chain and its key can be shown to anybody today; errors speak of them as of `file`.
+    /// Checks that a chain and key are usable now. Errors name `file`.
     pub fn check(&self, file: &Path, text: &str) -> Result<(), CertificateError> {
         let reason = Certificate::read(file, text, &self.provider)?.unfitness();
         reason.map_or(Ok(()), |reason| Err(CertificateError::Malformed { file: file.to_owned(), reason }))
     }
 
-    /// Shows new clients the chains that were uploaded, whoever they ask for of their names. Each stands with its key in the
-    /// text, the content of the file, and takes the place of what was in that file before; an empty text is none. Answers
-    /// with what cannot be shown.
+    /// Installs uploaded certificates for all their names. Each text holds a chain and key, and replaces the previous
+    /// content of its file. An empty text removes it. Returns the errors of unusable ones.
     pub fn set_uploaded(&self, files: &[(PathBuf, &str)]) -> Vec<CertificateError> {
         let _turn = self.uploading.lock();
         let (mut all, mut errors) = (HashMap::new(), Vec::new());
@@ -122,14 +120,14 @@ impl Managed {
             }
         }
         let mut all: Vec<_> = all.into_iter().collect();
-        // The one that is good for longest comes first, at all nodes.
+        // The latest expiry comes first, in the same order on every node.
         all.sort_by(|(one, a), (other, b)| b.ends().cmp(&a.ends()).then_with(|| one.cmp(other)));
         let loaded = Arc::new(Loaded::new(all));
         *self.uploaded.write() = loaded;
         errors
     }
 
-    /// Has an authority that asks about `name` shown this digest; none: it is told nothing any more.
+    /// Sets the TLS-ALPN challenge digest for `name`. `None` removes it.
     pub fn set_answer(&self, name: &str, digest: Option<&[u8; 32]>) -> Result<(), rcgen::Error> {
         let answer = digest.map(|digest| self.certificate_of(name, digest)).transpose()?;
         let mut answers = self.answers.write();
@@ -195,7 +193,7 @@ impl Managed {
     }
 }
 
-/// Whether it is an authority that asks: it offers this protocol alone (RFC 8737 section 3).
+/// Whether the client is an ACME validator, which offers only this protocol (RFC 8737 section 3).
 pub(super) fn is_challenge(hello: &ClientHello<'_>) -> bool {
     hello.alpn().is_some_and(|mut offered| offered.next() == Some(CHALLENGE) && offered.next().is_none())
 }

@@ -16,10 +16,9 @@ use self::tickets::Tickets;
 use super::{client::Shared, settings::CertificateSettings};
 use crate::{clock::Clock, secret::ClusterSecret};
 
-/// Sessions over QUIC that clients may resume, of some hundred bytes each; the oldest give way.
+/// Limit on resumable QUIC sessions, of a few hundred bytes each. The oldest are evicted.
 const SESSIONS_MAX: usize = 32_768;
-/// Handshakes at a time. They are the costliest thing a stranger can ask for; more of them would only make
-/// all of them late.
+/// Limit on concurrent handshakes, the costliest work an anonymous client can cause. More would only slow them all.
 const HANDSHAKES_MAX: usize = 512;
 
 /// Why TLS cannot be offered.
@@ -33,7 +32,7 @@ pub enum TlsError {
     Library(#[from] rustls::Error),
 }
 
-/// The name a client asked for, and what it was shown for it.
+/// The SNI name, and the certificate presented for it.
 pub(crate) type Presented = (String, Arc<Certificate>);
 
 /// Accepts TLS connections.
@@ -52,7 +51,7 @@ pub(crate) struct Accepted {
 }
 
 impl Tls {
-    /// Offers these protocols, the first that the client speaks, too (RFC 7301).
+    /// Negotiates the first of these protocols that the client supports (RFC 7301).
     pub(crate) fn new(
         certificates: Vec<CertificateSettings>,
         managed: Option<Arc<Managed>>,
@@ -86,9 +85,8 @@ impl Tls {
 
     /// The same certificates for QUIC, which does its handshakes itself.
     ///
-    /// A client that comes back to this node may send requests with its first packet (0-RTT). Its ticket is good once, and
-    /// here alone, so that nobody can repeat them; that is why tickets for QUIC are not shared with other nodes. At those a
-    /// client loses no round trip by a whole handshake.
+    /// A returning client may use 0-RTT. To prevent replays, a QUIC ticket is valid once and only at this node. A full
+    /// handshake at another node costs no extra round trip.
     pub(crate) fn quic(&self) -> Result<ServerConfig, TlsError> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let mut config = ServerConfig::builder_with_provider(provider)
@@ -97,12 +95,12 @@ impl Tls {
             .with_cert_resolver(self.chooser.clone());
         config.alpn_protocols = vec![b"h3".to_vec()];
         config.session_storage = ServerSessionMemoryCache::new(SESSIONS_MAX);
-        // QUIC knows all and nothing (RFC 9001 section 4.6.1).
+        // QUIC allows only zero or the maximum (RFC 9001 section 4.6.1).
         config.max_early_data_size = u32::MAX;
         Ok(config)
     }
 
-    /// What a client was shown that asked for this name.
+    /// The certificate presented for this name.
     pub(crate) fn shown(&self, name: &str) -> Option<Presented> {
         Some((name.to_owned(), self.chooser.choose(Some(name))?))
     }
@@ -131,7 +129,7 @@ impl Tls {
         Arc::clone(&self.chooser).read(named)
     }
 
-    /// Does the handshake; `None` when it failed, which is counted, or was all that was wanted.
+    /// Performs the handshake. Returns `None` after a failure, which is counted, or an ACME challenge.
     pub(crate) async fn accept(&self, stream: TcpStream, shared: &Shared) -> Option<Accepted> {
         let handshake = async {
             let _turn = self.handshakes.acquire().await;

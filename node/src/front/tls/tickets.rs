@@ -1,15 +1,15 @@
-//! Tickets by which a client resumes its session (RFC 8446 section 2.2) at any node that has the cluster's secret. Their
-//! keys follow from it and the time, so nodes need not speak of them.
+//! Session tickets (RFC 8446 section 2.2) that work at any node. Their keys derive from the cluster secret and the
+//! time, so nodes need not exchange them.
 
 use rustls::server::ProducesTickets;
 
 use crate::{clock::Clock, secret::ClusterSecret};
 
-/// How long tickets are made with one key. They are good as long again.
+/// The key rotation period. Tickets stay valid for one more period.
 const PERIOD_MS: u64 = 12 * 3_600_000;
 const PERIOD_BYTES: usize = 8;
 
-/// Makes tickets, and opens those of other nodes.
+/// Encrypts tickets, and decrypts those of any node.
 #[derive(Debug)]
 pub(super) struct Tickets {
     pub secret: ClusterSecret,
@@ -26,7 +26,7 @@ impl Tickets {
     fn open(&self, ticket: &[u8], now_ms: u64) -> Option<Vec<u8>> {
         let (period, sealed) = ticket.split_first_chunk::<PERIOD_BYTES>()?;
         let (period, now) = (u64::from_be_bytes(*period), now_ms / PERIOD_MS);
-        // The clock of who made it may be a little ahead.
+        // The issuer's clock may be slightly ahead.
         let is_good = (now.saturating_sub(1)..=now.saturating_add(1)).contains(&period);
         is_good.then(|| self.secret.open(&purpose(period), sealed))?
     }

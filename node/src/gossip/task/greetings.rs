@@ -1,4 +1,4 @@
-//! How nodes come to know each other: seeds, greetings, rosters, dials.
+//! Peer discovery: seeds, greetings, rosters and dials.
 
 use std::net::SocketAddr;
 
@@ -89,7 +89,7 @@ impl Task {
         }
     }
 
-    /// Learns from a greeting; whether who greeted is let in.
+    /// Processes a greeting. Returns whether its sender is admitted.
     fn take_in(&mut self, VerifiedHello { from, hello }: VerifiedHello) -> bool {
         let now = self.clock.now_ms();
         let wire::Hello { state, mut roster } = hello;
@@ -116,7 +116,7 @@ impl Task {
         true
     }
 
-    /// Learns of nodes by what others know of them; each was checked by its ticket.
+    /// Adds roster entries whose tickets have been verified.
     pub(super) fn learn(&mut self, roster: Vec<RosterEntry>) {
         for entry in &roster {
             self.allow(entry.profile.ticket.claim.node);
@@ -126,13 +126,13 @@ impl Task {
         }
     }
 
-    /// A connection to a node that has started anew since is a connection to nobody.
+    /// Drops a stale connection to a node that has restarted.
     pub(super) fn reconnect_if_restarted(&mut self, node: NodeId, incarnation: u64) {
         let has_restarted = (self.view.borrow().members.get(&node))
             .is_some_and(|member| member.profile.incarnation < incarnation);
         if has_restarted && self.peers.is_connected(node) {
             debug!(node = self.tickets.name(node), "a peer has restarted, so its old connections are closed");
-            // An error says that there is none.
+            // This fails only if there is no connection.
             let _ = self.swarm.disconnect_peer_id(node.peer_id());
         }
     }
@@ -143,7 +143,7 @@ impl Task {
         !view.members.iter().any(|(node, member)| *node != view.me && member.status == Status::Alive)
     }
 
-    /// Greets a node that was only told of, or might be back; unless that is being done already.
+    /// Greets a node that is known second-hand or may have returned, unless a greeting is in progress.
     pub(super) fn greet(&mut self, node: NodeId, address: SocketAddr) {
         if !self.peers.is_busy(node) && !self.probes.greet(DialReason::Peer(node), address) {
             self.counts.probes_dropped.add(1);

@@ -1,4 +1,4 @@
-//! What is said by the clock: heartbeats, summaries, and the housekeeping of once in a while.
+//! Periodic work: heartbeats, summaries and housekeeping.
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
@@ -16,10 +16,10 @@ use crate::identity::warning_of_ticket;
 /// Tickets and bans are looked through this often.
 const CHORES_MS: u64 = 1_000;
 
-/// How often the node says that its own ticket will expire, or has.
+/// The interval between warnings that the node's ticket is expiring or has expired.
 const OWN_TICKET_MS: u64 = 24 * 3_600_000;
 
-/// When what is due next.
+/// The next deadline of each periodic job.
 #[derive(Default)]
 pub(super) struct Schedule {
     members_ms: UnixMs,
@@ -39,7 +39,7 @@ fn is_due(at: &mut UnixMs, every_ms: u64, now: UnixMs) -> bool {
 }
 
 impl Task {
-    /// Says and does what is due.
+    /// Runs the jobs that are due.
     pub(super) fn beat(&mut self, now: UnixMs, local: &ReadLocal) {
         let members::Settings { heartbeat_ms, summary_ms, .. } = self.settings.members;
         // Twice in a heartbeat, so that silence is noticed in time.
@@ -77,13 +77,13 @@ impl Task {
         Own { load, health, versions, hot, routes, failover_pops }
     }
 
-    /// Says good-bye to the PoP.
+    /// Announces this node's departure to the PoP.
     pub(super) fn good_bye(&mut self) {
         let state = self.members.leave();
         self.publish(self.topics.pop.clone(), &wire::Gossip::State(Box::new(state)));
     }
 
-    /// What this node says when it greets.
+    /// Updates this node's greeting.
     pub(super) fn publish_hello(&mut self) {
         let hello = wire::Hello { state: self.members.state().clone(), roster: self.roster.clone() };
         self.hello.send_replace(Arc::new(hello));
@@ -137,12 +137,12 @@ impl Task {
             None => {}
         }
         if ends_ms > now {
-            // That it has ended is told when it ends.
+            // Log the expiry as soon as it happens.
             self.beats.own_ticket_ms = self.beats.own_ticket_ms.min(ends_ms);
         }
     }
 
-    /// Shows the ticket from now on that was read anew. It was checked as those of others are.
+    /// Switches to the reloaded ticket, which has been verified.
     fn renew_ticket(&mut self, now: UnixMs) {
         let Some(ticket) = self.renewed.lock().take() else { return };
         info!(expires_ms = ticket.claim.expires_ms, "this node has a new ticket");

@@ -1,4 +1,4 @@
-//! How a node leaves: it says so, and gives the word a moment to get out.
+//! Graceful departure: announce it, and allow time for delivery.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -7,14 +7,14 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{super::probes::DialReason, Task};
 
-/// For the good-bye to reach the neighbours.
+/// Time for the departure message to reach the neighbours.
 const GOOD_BYE: Duration = Duration::from_millis(150);
 
-/// Until the last connection is closed, from the first word on.
+/// Time for the whole departure, until the last connection closes.
 const CLOSING: Duration = Duration::from_millis(300);
 
 impl Task {
-    /// Says good-bye and closes all connections; takes no longer than [`CLOSING`].
+    /// Announces the departure and closes all connections, within [`CLOSING`].
     pub(super) async fn leave(mut self) {
         let started = Instant::now();
         self.good_bye();
@@ -29,8 +29,7 @@ impl Task {
         let _ = timeout_at(started + CLOSING, self.until_nobody_is_connected()).await;
     }
 
-    /// Greets the neighbours once more, with the last word about this node: who has joined a moment ago may have
-    /// nobody in the swarm to tell.
+    /// Also announces the departure by greeting, since a node that just joined may have no swarm peers yet.
     fn greet_with_good_bye(&mut self) {
         self.publish_hello();
         let neighbours = self.members.greet_candidates(&BTreeSet::new(), 0, self.clock.now_ms());

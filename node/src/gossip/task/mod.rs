@@ -42,7 +42,7 @@ use super::{
 };
 use crate::{clock::Clock, identity::Identity};
 
-/// Nodes that a greeting tells of.
+/// Roster entries per greeting.
 const ROSTER_MAX: usize = 1_000;
 
 /// Everything gossip knows; owned by the task.
@@ -65,18 +65,18 @@ pub struct Task {
     incoming: Incoming,
     hello: watch::Sender<Arc<wire::Hello>>,
     view: watch::Sender<Arc<View>>,
-    /// Who a newcomer is told of; made anew with the neighbours.
+    /// The roster for greetings, rebuilt when neighbours are chosen.
     roster: Vec<RosterEntry>,
-    /// Somebody connected since this PoP's roster was told last.
+    /// A peer connected since this PoP's roster was last published.
     has_newcomers: bool,
     /// The members or connections changed since neighbours were chosen.
     is_changed: bool,
     beats: heartbeat::Schedule,
-    /// What the node says of itself has changed so that others act on it: the next heartbeat is due.
+    /// Requests an immediate heartbeat.
     heartbeat_now: Arc<AtomicBool>,
-    /// Whom something waits for.
+    /// Nodes that a caller is waiting for.
     missed: Arc<Mutex<BTreeSet<NodeId>>>,
-    /// A ticket that takes the place of the one that is shown.
+    /// A ticket to replace the current one.
     renewed: Arc<Mutex<Option<Ticket>>>,
 }
 
@@ -87,7 +87,7 @@ struct Incoming {
 }
 
 impl Task {
-    /// Takes the port. Returns the view that others will watch.
+    /// Binds the port. Also returns the watch of the view.
     pub fn new(
         settings: Settings,
         identity: Arc<Identity>,
@@ -137,7 +137,7 @@ impl Task {
             hello,
             view,
         };
-        // Its own ticket is looked at as those of others are, so that a wrong one is found out here.
+        // Verify our own ticket, so that an invalid one fails at startup.
         task.tickets.check(task.members.profile(), task.identity.id, now)?;
         task.publish_hello();
         Ok((task, watched))
@@ -189,7 +189,7 @@ impl Task {
         self.leave().await;
     }
 
-    /// Has the members decide, and carries out what they decide.
+    /// Feeds an input to `Members` and executes its outputs.
     fn tell(&mut self, input: Input) {
         let now = self.clock.now_ms();
         let mut view = None;
@@ -222,7 +222,7 @@ impl Task {
         }
     }
 
-    /// What an operator wants to read of the mesh.
+    /// Logs a member's status change.
     fn on_turned(&mut self, node: NodeId, from: Option<Status>, to: Status) {
         let name = self.tickets.name(node);
         match (from, to) {

@@ -1,4 +1,4 @@
-//! What happens in the swarm.
+//! Swarm event handling.
 
 use std::sync::Arc;
 
@@ -75,7 +75,7 @@ impl Task {
         }
     }
 
-    /// A stranger, or one too many, was sent away.
+    /// Handles a connection refused as unknown or over the limit.
     fn on_refused(&mut self, address: &str, error: &ListenError, peer: Option<PeerId>) {
         self.counts.connections_refused.add(1);
         let ListenError::Denied { cause } = error else {
@@ -126,7 +126,7 @@ impl Task {
         self.swarm.behaviour_mut().gossip.report_message_validation_result(id, &from, acceptance);
         match judged {
             Ok(valid) => {
-                // Of what is good a neighbour answers only for what it says itself: the rest it passes on.
+                // A valid message counts against a neighbour only if it is the author.
                 if message.source == Some(from) {
                     self.count_against(&from);
                 }
@@ -153,7 +153,7 @@ impl Task {
         self.count_against(from);
     }
 
-    /// A neighbour answers for a message; when these are a flood, it is shut out for a while.
+    /// Counts a message against a neighbour, and bans it temporarily if it floods.
     fn count_against(&mut self, from: &PeerId) {
         let Ok(node) = NodeId::of_peer(from) else { return };
         if self.flood.bans(node, self.clock.now_ms()) {

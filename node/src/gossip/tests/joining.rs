@@ -64,7 +64,7 @@ fn when_the_seed_leaves_the_others_stay() {
     let mut seed = cluster.node("lon-1", "eu", "lon").started();
     let b = cluster.node("lon-2", "eu", "lon").knowing(&seed).started();
     let c = cluster.node("lon-3", "eu", "lon").knowing(&seed).started();
-    // A good-bye goes where heartbeats go.
+    // The departure message takes the same path as heartbeats.
     b.waits_until_it_hears(&seed);
     c.waits_until_it_hears(&seed);
     seed.stop();

@@ -1,7 +1,7 @@
 //! Several nodes in one process, each in a runtime of its own, joined by a link of channels.
 //!
-//! Nothing here asserts how long something takes: what must come is waited for with patience, and what must not
-//! come is looked for after something that comes later has come.
+//! No test asserts a duration. Expected events have a long timeout, and absence is checked after a later event has
+//! arrived.
 
 mod joining;
 mod mesh;
@@ -35,7 +35,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::{Channels, Gossip, GossipError, Local, Probe, Settings, VerifiedHello};
 use crate::{channels::seen, clock::Clock, identity::Identity};
 
-/// So long is waited for what must come; it fails a test, and is no measure.
+/// Only fails a test that hangs.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 const FOREVER: u64 = u64::MAX;
@@ -67,7 +67,7 @@ struct Node {
     cluster: Cluster,
     identity: Arc<Identity>,
     settings: Settings,
-    /// The incarnation in what it says by hand.
+    /// The incarnation for messages that the test builds.
     born_ms: u64,
     running: Option<Running>,
 }
@@ -209,7 +209,7 @@ impl Node {
         Ok(())
     }
 
-    /// What it would say if it greeted by hand.
+    /// Builds a greeting for this node.
     fn hello(&self) -> Hello {
         let state = NodeState {
             profile: Profile {
@@ -243,7 +243,6 @@ impl Node {
         &self.running().gossip.counts
     }
 
-    /// Waits until its view is so.
     fn waits_until(&self, what: &str, is_so: impl Fn(&View) -> bool) {
         let mut view = self.running().gossip.view();
         let name = &self.identity.ticket.claim.name;
@@ -253,7 +252,7 @@ impl Node {
         assert!(came.is_ok(), "{name} waited in vain for: {what}; it sees {:?}", self.sees());
     }
 
-    /// Waits until its counts are so; they have no watch of their own.
+    /// Polls the counters until they satisfy the predicate.
     fn waits_until_counted(&self, what: &str, is_so: impl Fn(&super::Counters) -> bool) {
         let came = self.running().runtime.block_on(async {
             let often = async {
@@ -287,7 +286,7 @@ impl Node {
         }
     }
 
-    /// Everybody it knows, with how they stand.
+    /// Returns all known members and their statuses.
     fn sees(&self) -> Vec<(String, Status)> {
         let view = self.running().gossip.view();
         let view = view.borrow();
@@ -298,7 +297,7 @@ impl Node {
         self.running().gossip.view().borrow().members.contains_key(&node)
     }
 
-    /// Ends as a process does that is told to.
+    /// Stops gracefully.
     fn stop(&mut self) {
         let running = self.running.take().expect("it runs");
         running.stop.cancel();
@@ -308,7 +307,7 @@ impl Node {
         running.runtime.shutdown_background();
     }
 
-    /// Ends as a process does that is killed.
+    /// Stops abruptly, like a killed process.
     fn kill(&mut self) {
         let running = self.running.take().expect("it runs");
         self.cluster.link.ports.lock().remove(&self.address());
@@ -343,7 +342,7 @@ impl Link {
         }
     }
 
-    /// As the link does: the one who is greeted looks at the ticket before it says anything.
+    /// As in the real link, the receiver verifies the ticket before it replies.
     fn greet(
         &self,
         from: &Port,

@@ -1,4 +1,4 @@
-//! A bare swarm with a key of its choice, that says what it likes.
+//! A bare swarm that sends arbitrary messages with any key.
 
 use futures_util::StreamExt;
 use libp2p::{
@@ -25,12 +25,11 @@ pub(super) struct Outsider {
     pub topics: Topics,
 }
 
-/// What came of a dial.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Dialled {
-    /// The other speaks gossip on both topics.
+    /// The peer subscribed to both topics.
     IsIn,
-    /// It ended without a word.
+    /// The connection closed without a message.
     Refused,
 }
 
@@ -87,10 +86,10 @@ impl Outsider {
         self.say_bytes(topic, wire::encode(message).expect("it can be written"));
     }
 
-    /// Says something, and sees to it that it is sent.
+    /// Publishes raw bytes and drives the swarm to send them.
     pub fn say_bytes(&mut self, topic: IdentTopic, bytes: Vec<u8>) {
         let _inside = self.runtime.enter();
-        // A full queue is a flood that is held back here; nobody subscribed, one that was sent away.
+        // This fails if a flood fills the queue, or after the node has disconnected us.
         let _ = self.swarm.behaviour_mut().gossip.publish(topic, bytes);
     }
 

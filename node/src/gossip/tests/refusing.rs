@@ -1,4 +1,4 @@
-//! Who is not let in, and what is not believed.
+//! Rejected peers and messages.
 
 use libp2p_identity::Keypair;
 use starling_proto::{
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{clock::Clock, identity::Identity};
 
-/// A node whose ticket is no good, each in its way.
+/// Identities with differently invalid tickets.
 fn strangers(cluster: &Cluster) -> Vec<Identity> {
     let other = Cluster::new().identity("evil-1", "eu", "lon", FOREVER);
     let expired = cluster.identity("evil-2", "eu", "lon", Clock::start().now_ms() - 1);
@@ -92,7 +92,7 @@ fn a_node_is_expelled_when_its_ticket_expires() {
     assert_eq!(late.dial(&a), Dialled::Refused);
 }
 
-/// An admitted node that has greeted `node` and is connected to it; it says what it likes.
+/// An admitted peer, connected to `node`, that sends arbitrary messages.
 fn traitor(cluster: &Cluster, node: &Node, name: &str, pop: &str) -> (Node, Outsider) {
     let traitor = cluster.node(name, "eu", pop);
     node.is_greeted_with(traitor.id(), traitor.hello());
@@ -147,7 +147,7 @@ fn what_an_admitted_node_says_for_others_is_not_believed() {
     swarm.say_bytes(pop.clone(), vec![starling_proto::wire::VERSION; 100]);
     is_rejected(&mut swarm, "no message");
 
-    // The truth is believed, of the same author, after all that.
+    // A valid message from the same author is still accepted.
     swarm.say(pop, &Gossip::State(Box::new(state(&evil, 2))));
     swarm.goes_on_until(a.id(), || {
         a.running().gossip.view().borrow().members[&evil.id()].load.in_flight == 666

@@ -1,4 +1,4 @@
-//! What is believed of an origin's answer.
+//! Validation of origin responses.
 
 use super::{
     super::error::{BadResponse, FetchErrorKind},

@@ -1,5 +1,4 @@
-//! Origins that end connections in good order: after so many requests, when they are reloaded, or when a
-//! connection has idled. It costs nobody an error, and says nothing against the origin.
+//! Graceful closes by the origin (request limit, reload, idle timeout) cause no errors and do not count against it.
 
 use super::{
     super::{error::FetchErrorKind, pool::Pool, settings::PoolSettings},
@@ -14,7 +13,7 @@ use std::sync::{
 };
 use tokio::task::JoinSet;
 
-/// Any failure that counts opens the circuit, and nothing may be tried again at the budget's expense.
+/// One counted failure opens the circuit, and there is no retry budget.
 fn strict(settings: &mut PoolSettings) {
     settings.breaker_failures = 1;
     settings.retry_percent = 0;
@@ -80,7 +79,7 @@ async fn requests_above_the_last_that_goaway_names_are_sent_again_whatever_their
 
 #[tokio::test]
 async fn a_request_that_meets_the_end_of_a_used_connection_is_sent_once_more() {
-    // The second request finds the connection open, and the origin ends it without a word.
+    // The second request reuses the connection, and the origin closes it without responding.
     for promise in ["", "Keep-Alive: timeout=5\r\n"] {
         let kept = format!("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n{promise}\r\n");
         let origin = Scripted::start(vec![say(kept), last(""), ok("again")]).await;

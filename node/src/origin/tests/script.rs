@@ -1,4 +1,4 @@
-//! A small language of origins: a listener, and what it says on each connection.
+//! Scripted test origins.
 
 use super::super::{
     error::{BoxError, FetchError},
@@ -24,7 +24,7 @@ use tokio::{
     task::JoinSet,
 };
 
-/// What an origin does after it has read a request head.
+/// An origin's action after reading a request head.
 #[derive(Clone, Debug)]
 pub(super) enum Action {
     /// Sends these bytes and reads on.

@@ -1,4 +1,4 @@
-//! Origins behind TLS, with certificates of their own making.
+//! TLS test origins with self-signed certificates.
 
 use super::{
     super::{pool::Pool, settings::PoolSettings},
@@ -34,12 +34,11 @@ pub(super) struct Secure {
     _tasks: JoinSet<()>,
 }
 
-/// How an origin shows itself.
+/// A test origin's TLS identity.
 pub(super) struct Shown {
     pub(super) alpn: &'static [u8],
-    /// What its certificate says of it.
     pub(super) certificate: CertificateParams,
-    /// Whether it refuses to speak for any other name than its own.
+    /// Whether it rejects other SNI names.
     pub(super) is_choosy: bool,
 }
 
@@ -58,7 +57,7 @@ impl Secure {
         Self::show(Shown { alpn, certificate, is_choosy: false }, talk).await
     }
 
-    /// The same, shown otherwise.
+    /// Starts an origin with a custom TLS identity.
     pub(super) async fn show<T>(
         shown: Shown,
         talk: impl Fn(TlsStream, Arc<AtomicUsize>) -> T + Send + 'static,
@@ -107,7 +106,7 @@ impl Secure {
         self.pool(|_| ())
     }
 
-    /// The same with other settings.
+    /// A pool of this origin with custom settings.
     pub(super) fn pool(&self, change: impl FnOnce(&mut PoolSettings)) -> Pool {
         pool_of(&[&self.url], |settings| {
             settings.ca_file = Some(self.ca_file.path().to_owned());
@@ -137,7 +136,7 @@ pub(super) async fn http1(mut stream: TlsStream, count: Arc<AtomicUsize>) {
     }
 }
 
-/// Tells each request the name that TLS was asked for.
+/// Responds with the SNI name.
 pub(super) async fn name(mut stream: TlsStream, count: Arc<AtomicUsize>) {
     let name = stream.get_ref().1.server_name().unwrap_or("nobody").to_owned();
     while read_head(&mut stream).await.is_some() {
@@ -148,7 +147,7 @@ pub(super) async fn name(mut stream: TlsStream, count: Arc<AtomicUsize>) {
     }
 }
 
-/// Tells each request what it asked for, after it has refused the first `refuses` of them.
+/// Refuses the first `refuses` requests, and echoes the later ones.
 pub(super) async fn http2(stream: TlsStream, count: Arc<AtomicUsize>, refuses: usize) {
     let mut connection = h2::server::handshake(stream).await.expect("HTTP/2");
     while let Some(Ok((request, mut respond))) = connection.accept().await {
@@ -164,7 +163,7 @@ pub(super) async fn http2(stream: TlsStream, count: Arc<AtomicUsize>, refuses: u
     }
 }
 
-/// What is needed of an HTTP/2 frame (RFC 9113 section 4.1).
+/// A minimal HTTP/2 frame (RFC 9113 section 4.1).
 pub(super) struct Frame {
     pub(super) kind: u8,
     pub(super) stream: u32,
@@ -179,7 +178,7 @@ pub(super) const END_HEADERS: u8 = 4;
 /// `:status: 200` in the static table of HPACK.
 pub(super) const STATUS_200: &[u8] = &[0x88];
 
-/// Greets a client, for origins that do what no library would.
+/// Exchanges the HTTP/2 preface, for origins that write raw frames.
 pub(super) async fn greet(stream: &mut TlsStream) {
     let mut preface = [0; 24];
     stream.read_exact(&mut preface).await.expect("a preface");

@@ -1,4 +1,4 @@
-//! What goes to an origin, and how often.
+//! Request encoding and retries.
 
 use super::{
     super::{error::FetchErrorKind, request::Request},

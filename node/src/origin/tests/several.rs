@@ -151,7 +151,7 @@ async fn one_client_cannot_take_the_origin_from_the_others() {
         let (pool, asked) = (pool.clone(), Request { client: client.into(), ..get(path) });
         tasks.spawn(async move { pool.fetch(asked).await.map(drop) });
     };
-    // Nobody answers: all that this client can get is taken for good.
+    // The origin never responds, so this client keeps every permit it can get.
     for _ in 0..64 {
         ask("/greedy", [192, 0, 2, 1]);
     }

@@ -1,4 +1,4 @@
-//! How much an HTTP/2 origin may send before it is read.
+//! HTTP/2 flow control toward origins.
 
 use super::{
     script::{get, text},

@@ -17,7 +17,7 @@ use super::{
     world::{World, copy, id, propose},
 };
 
-/// Each has places of its own.
+/// Each seed damages different offsets.
 const SEED: u64 = 20_260_417;
 
 fn at(term: u64, index: u64) -> LogId {

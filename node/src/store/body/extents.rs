@@ -1,4 +1,4 @@
-//! The state of a body that is not whole in one piece of memory: sealed slices, fills at work, gaps.
+//! The state of a body that is not one complete buffer: sealed slices, running fills and gaps.
 //!
 //! Invariants:
 //! - Slices are ascending and disjoint; no fill's range overlaps a slice or another fill.
@@ -26,7 +26,7 @@ use super::super::{
 /// Chunks below this are joined to their neighbour, so that a body that trickles in costs no handle per byte.
 const CHUNK_BYTES_MIN: usize = 1 << 10;
 
-/// Failures remembered for those who followed them.
+/// How many fill failures are remembered for their readers.
 const FAILURES_MAX: usize = 4;
 
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ struct Slice {
     len: u32,
     /// Kept here until it is on disk.
     held: Option<Arc<SliceBuf>>,
-    /// Whoever has it in memory; shared with those who come later.
+    /// Lets later readers share a buffer that is still in use.
     live: Weak<SliceBuf>,
     place: Option<SliceLocation>,
 }
@@ -59,9 +59,9 @@ struct Fill {
     sealed: u64,
     at: u64,
     until: u64,
-    /// Who gives the bytes.
+    /// The hop that supplies the bytes.
     fed_by: Hop,
-    /// What arrived after `sealed`, with the offset each chunk starts at.
+    /// The chunks after `sealed`, each with its start offset.
     open: Vec<(u64, Bytes)>,
 }
 
@@ -73,22 +73,25 @@ struct Failure {
     why: &'static str,
 }
 
-/// What a reader finds at its position.
+/// The state of a body at a reader's position.
 #[derive(Debug)]
 pub(in super::super) enum ReadState {
-    /// These bytes.
     Bytes(Bytes),
     /// A slice that is not held here: ask the memory tier, then `live`, then the disk.
-    Stored { start: u64, len: u32, live: Weak<SliceBuf>, place: Option<SliceLocation> },
-    /// They are coming: look again when notified.
+    Stored {
+        start: u64,
+        len: u32,
+        live: Weak<SliceBuf>,
+        place: Option<SliceLocation>,
+    },
+    /// A fill will write these bytes. Retry when notified.
     Coming(Arc<Notify>),
-    /// They are coming, but not from above who looks.
+    /// A fill will write these bytes, but its source is not above the reader's hop.
     Below,
-    /// The body ends here.
     End,
-    /// Nobody has them, nobody brings them.
+    /// The bytes are missing, and no fill covers them.
     Gap,
-    /// The fill that was bringing them failed.
+    /// The fill for these bytes failed.
     Aborted(&'static str),
 }
 
@@ -108,7 +111,7 @@ impl Extents {
         Self { total, slices, ..Self::default() }
     }
 
-    /// Counts failed fills: a reader born at this number is told of later failures only.
+    /// The number of failed fills. A reader sees only the failures after its creation.
     pub fn failed(&self) -> u64 {
         self.failed
     }
@@ -134,7 +137,7 @@ impl Extents {
         Some(at - fill.at)
     }
 
-    /// Up to where the fill that is to bring the byte at `at` goes.
+    /// The end of the fill that covers the byte at `at`.
     pub fn coming_until(&self, at: u64) -> Option<u64> {
         let fill = self.fills.iter().find(|fill| fill.at <= at && at < fill.until)?;
         Some(fill.until.min(self.total.unwrap_or(u64::MAX)))
@@ -191,7 +194,7 @@ impl Extents {
         self.fills.iter_mut().find(|fill| fill.id == id)
     }
 
-    /// What there is at `position` for a reader that was born when `born` fills had failed, and stands at `hop`.
+    /// The state at `position` for a reader at `hop` that was created after `born` fills had failed.
     pub fn look(&self, position: u64, end: u64, (born, hop): (u64, Hop)) -> ReadState {
         if position >= end.min(self.total.unwrap_or(u64::MAX)) {
             return ReadState::End;
@@ -213,7 +216,7 @@ impl Extents {
         failure.map_or(ReadState::Gap, |failure| ReadState::Aborted(failure.why))
     }
 
-    /// What is missing from `range.start` on. None when that byte is present or coming.
+    /// The gap at `range.start`; `None` if that byte is present or coming.
     pub fn gap_in(&self, range: Range<u64>) -> Option<Range<u64>> {
         let start = range.start;
         let end = range.end.min(self.total.unwrap_or(u64::MAX));
@@ -228,7 +231,7 @@ impl Extents {
         Some(start..until)
     }
 
-    /// Begins a fill of `range`, which is a gap, and names it.
+    /// Starts a fill of the gap `range`, and returns its id.
     pub fn begin_fill(&mut self, range: Range<u64>, fed_by: Hop) -> u64 {
         self.next_fill += 1;
         let Range { start, end: until } = range;
@@ -237,14 +240,13 @@ impl Extents {
         self.next_fill
     }
 
-    /// Ends the range of the fill that is to bring the byte at `at` before that byte, which becomes a gap: somebody wants
-    /// it sooner than it would come.
+    /// Shortens the fill that covers `at` to end there. The rest becomes a gap that another fill can fetch sooner.
     pub fn split_fill(&mut self, at: u64) -> bool {
         let fill = self.fills.iter_mut().find(|fill| fill.at < at && at < fill.until);
         fill.map(|fill| fill.until = at).is_some()
     }
 
-    /// Adds what arrived to a fill's open part, up to the end of the fill's range. Answers how much that was.
+    /// Appends to a fill's open part, up to the end of its range. Returns the number of bytes taken.
     pub fn append(&mut self, fill: u64, mut chunk: Bytes) -> usize {
         let Some(fill) = self.fill_mut(fill) else { return 0 };
         chunk.truncate(usize::try_from(fill.until - fill.at).unwrap_or(usize::MAX));
@@ -290,7 +292,7 @@ impl Extents {
         self.slices.insert(index, slice);
     }
 
-    /// Ends a fill that brought all it was to bring.
+    /// Ends a fill that completed its range.
     pub fn end_fill(&mut self, id: u64, total: Option<u64>) {
         self.total = self.total.or(total);
         self.fills.retain(|fill| fill.id != id);
@@ -312,34 +314,34 @@ impl Extents {
         self.changed.notify_waiters();
     }
 
-    /// The slice is on disk.
+    /// Records the slice's location on disk.
     pub fn place(&mut self, start: u64, place: SliceLocation) {
         if let Some(slice) = self.slice_mut(start) {
             slice.place = Some(place);
         }
     }
 
-    /// The slice need not be kept here any more; whoever wants it asks the tiers.
+    /// Stops holding the slice. Readers then get it from the tiers.
     pub fn release(&mut self, start: u64) {
         if let Some(slice) = self.slice_mut(start) {
             slice.held = None;
         }
     }
 
-    /// The slice was read from disk: those who come later share it.
+    /// Lets later readers share a slice that was read from disk.
     pub fn revive(&mut self, start: u64, buf: &Arc<SliceBuf>) {
         if let Some(slice) = self.slice_mut(start) {
             slice.live = Arc::downgrade(buf);
         }
     }
 
-    /// The slice is nowhere, or not what it was: from now on a gap. `place` says which was tried.
+    /// Turns a missing or damaged slice into a gap. `place` is the location that was tried.
     pub fn lose(&mut self, start: u64, place: Option<SliceLocation>) -> bool {
         let found = self.slices.iter().position(|s| s.start == start && s.place == place && s.held.is_none());
         found.map(|index| self.slices.remove(index)).is_some()
     }
 
-    /// What a record can say of the body: the slices that are on disk.
+    /// The slices that are on disk, for the index record.
     pub fn placed(&self) -> Vec<SliceRecord> {
         let placed = |s: &Slice| s.place.map(|place| SliceRecord { start: s.start, len: s.len, place });
         self.slices.iter().filter_map(placed).collect()
@@ -350,7 +352,7 @@ impl Extents {
         match (&self.slices[..], self.total?, self.is_arriving()) {
             ([], 0, false) => Some(Bytes::new()),
             ([slice], total, false) if u64::from(slice.len) == total => {
-                // `Bytes` of its own: it costs a handle less than a shared slice.
+                // A copy needs one handle less than a shared slice.
                 slice.held.as_ref().map(|buf| Bytes::copy_from_slice(buf.as_slice()))
             }
             _ => None,

@@ -1,8 +1,7 @@
-//! A body: bytes that are here, that are coming, or that are missing.
+//! A body whose bytes may be present, arriving or missing.
 //!
-//! A small body that is whole is one piece of memory and nothing else. Every other body is [`extents`]: slices
-//! in memory or on disk, the fills that bring more, and gaps. Readers follow a fill at any distance; neither a
-//! reader nor a writer that goes away harms another.
+//! A small complete body is a single buffer. Any other consists of [`extents`]: slices in memory or on disk, running
+//! fills, and gaps. Readers may trail a fill by any distance. Dropping a reader or writer does not harm the others.
 
 mod extents;
 mod reader;
@@ -41,9 +40,9 @@ struct Shared {
     tiers: Weak<Tiers>,
     /// The whole body, when it is small and complete: read without a lock by every hit.
     whole: OnceLock<Bytes>,
-    /// Else its extents; gone once `whole` is set.
+    /// `None` once `whole` is set.
     extents: Mutex<Option<Box<Extents>>>,
-    /// Nothing of it goes to disk; what memory has of it goes with it.
+    /// Never written to disk. Its slices leave memory when it is dropped.
     transient: bool,
     /// Requests that could have used a copy in a file.
     requests: AtomicU32,
@@ -63,7 +62,6 @@ impl Drop for Shared {
 }
 
 impl Body {
-    /// A body that is one piece of memory.
     pub(super) fn whole(id: u64, bytes: Bytes, tiers: &Arc<Tiers>) -> Self {
         Self(Arc::new(Shared {
             id,
@@ -75,7 +73,7 @@ impl Body {
         }))
     }
 
-    /// A body that is about to arrive, and who brings it.
+    /// Creates an empty body and its first fill.
     pub(super) fn arriving(
         id: u64,
         new: &NewObject,
@@ -88,7 +86,6 @@ impl Body {
         (body.clone(), BodyWriter::new(body, tiers.clone(), fill, range, true))
     }
 
-    /// A body in extents.
     pub(super) fn sparse(id: u64, extents: Extents, tiers: &Arc<Tiers>, transient: bool) -> Self {
         Self(Arc::new(Shared {
             id,
@@ -105,18 +102,16 @@ impl Body {
         self.on(|bytes| Some(bytes.len() as u64), |extents| extents.total)
     }
 
-    /// Whether every byte is here.
     pub fn is_whole(&self) -> bool {
         self.on(|_| true, |extents| extents.is_whole() && !extents.is_arriving())
     }
 
-    /// Whether all of it is here, or somebody is bringing bytes of it: one look, for what arrives may be whole in the
-    /// next moment.
+    /// Checks both in one step, since an arriving body may become whole at any moment.
     pub fn is_here_or_arriving(&self) -> bool {
         self.on(|_| true, |extents| extents.is_arriving() || extents.is_whole())
     }
 
-    /// The whole body, where it is small and at hand.
+    /// The whole body, if it is a single buffer in memory.
     pub fn inline(&self) -> Option<Bytes> {
         self.0.whole.get().cloned()
     }
@@ -150,35 +145,34 @@ impl Body {
         self.with_extents(|extents| extents.gaps(range)).unwrap_or_default()
     }
 
-    /// How many bytes must still arrive before the one at `at` does; None when nobody is bringing it.
+    /// How many bytes must arrive before the one at `at`; `None` if no fill covers it.
     pub fn bytes_before(&self, at: u64) -> Option<u64> {
         self.with_extents(|extents| extents.bytes_before(at)).flatten()
     }
 
-    /// Up to where whoever is to bring the byte at `at` goes on; None when nobody is.
+    /// The end of the fill that covers the byte at `at`, if any.
     pub fn coming_until(&self, at: u64) -> Option<u64> {
         self.with_extents(|extents| extents.coming_until(at)).flatten()
     }
 
-    /// Whether all of `range` is here; what lies past the end of the body is not asked for.
+    /// Whether all of `range` is present, ignoring any part beyond the end of the body.
     pub fn has(&self, range: Range<u64>) -> bool {
         self.on(|_| true, |extents| extents.has(range))
     }
 
-    /// Reads `range`, following whoever brings it; an end of `u64::MAX` means the end of the body, wherever
-    /// that will be.
+    /// Reads `range`, waiting for fills. An end of `u64::MAX` means the end of the body.
     pub fn reader(&self, range: Range<u64>) -> BodyReader {
         self.reader_at(range, Hop::Client)
     }
 
-    /// The same for who stands at `hop`, and waits only for bytes that come from above it.
+    /// A reader that waits only for fills fed from above `hop`.
     pub fn reader_at(&self, range: Range<u64>, hop: Hop) -> BodyReader {
         let born = self.with_extents(|extents| extents.failed()).unwrap_or_default();
         BodyReader::new(self.clone(), range, born, hop)
     }
 
-    /// Fills a gap from `range.start` on with what `fed_by` gives, up to the next byte that is here or coming:
-    /// see [`BodyWriter::range`]. None when that first byte is here or coming already.
+    /// Starts filling the gap at `range.start`, up to the next byte that is present or coming (see
+    /// [`BodyWriter::range`]). Returns `None` if there is no gap there.
     pub fn writer(&self, range: Range<u64>, fed_by: Hop) -> Option<BodyWriter> {
         let tiers = self.0.tiers.upgrade()?;
         let (fill, range) = self.with_extents(|extents| {
@@ -188,8 +182,8 @@ impl Body {
         Some(BodyWriter::new(self.clone(), tiers, fill, range, false))
     }
 
-    /// Brings `range`, in the place of a fill that is far behind and now ends before it: none of it is brought twice. None
-    /// where that cannot be, and nothing has changed.
+    /// Takes `range` over from a fill that is far behind, which then ends before it. Returns `None` and changes nothing
+    /// if that is impossible.
     pub fn take_over(&self, range: Range<u64>, fed_by: Hop) -> Option<BodyWriter> {
         let is_whole = !self.0.transient && self.coming_until(range.start) == Some(range.end);
         let has_split = is_whole && self.with_extents(|extents| extents.split_fill(range.start))?;
@@ -200,23 +194,23 @@ impl Body {
         self.0.id
     }
 
-    /// Whether somebody is bringing bytes of it.
+    /// Whether a fill is running.
     pub fn is_arriving(&self) -> bool {
         self.with_extents(|extents| extents.is_arriving()).unwrap_or_default()
     }
 
-    /// Whether somebody is bringing bytes of it for whom one at `hop` may wait.
+    /// Whether a fill is running that a reader at `hop` may wait for.
     pub fn is_arriving_at(&self, hop: Hop) -> bool {
         self.with_extents(|extents| extents.is_arriving_at(hop)).unwrap_or_default()
     }
 
-    /// Whether nothing of it goes to disk.
+    /// Whether the body stays off the disk.
     pub(super) fn is_transient(&self) -> bool {
         self.0.transient
     }
 
-    /// Remembers under which object lookup finds this body. Answers whether fills are still at work: the
-    /// last of them records the object then.
+    /// Links the body to its committed object. Returns whether fills are still running, in which case the last one
+    /// writes the record.
     pub(super) fn commit(&self, object: &Arc<Object>) -> bool {
         let arriving = self.with_extents(|extents| {
             extents.committed = Arc::downgrade(object);
@@ -225,12 +219,11 @@ impl Body {
         arriving.unwrap_or_default()
     }
 
-    /// Turns a small body that is complete into one piece of memory, and forgets how it came.
-    /// Answers whether it did.
+    /// Converts a small complete body to a single buffer and drops its extents. Returns whether it did.
     pub(super) fn settle(&self) -> bool {
         let mut extents = self.0.extents.lock();
         let Some(bytes) = extents.as_ref().and_then(|extents| extents.as_one_piece()) else { return false };
-        // Whoever finds no extents behind the lock finds the whole.
+        // A reader that finds no extents under the lock must find `whole` set.
         self.0.whole.get_or_init(|| bytes);
         if let Some(extents) = extents.take() {
             extents.changed.notify_waiters();
@@ -259,14 +252,14 @@ impl Body {
         self.with_extents(|extents| extents.slice_starts().collect()).unwrap_or_default()
     }
 
-    /// The memory it takes beside its slices of the memory tier.
+    /// Memory use, excluding slices in the memory tier.
     pub(super) fn weight(&self) -> u64 {
         // A shared handle, once cloned, has a count of its own.
         let bytes = |bytes: &Bytes| bytes.len() as u64 + 2 * ALLOCATION as u64;
         self.on(bytes, |extents| extents.weight()) + (size_of::<Shared>() + ALLOCATION) as u64
     }
 
-    /// Asks the one state or the other.
+    /// Runs the closure for the body's current form.
     fn on<T>(&self, whole: impl FnOnce(&Bytes) -> T, sparse: impl FnOnce(&mut Extents) -> T) -> T {
         if let Some(bytes) = self.0.whole.get() {
             return whole(bytes);
@@ -293,7 +286,7 @@ impl Body {
     }
 }
 
-/// Its name and length: bodies are no matter for logs.
+/// Prints the id and length, never the content.
 impl std::fmt::Debug for Body {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Body").field("id", &self.id()).field("total", &self.total()).finish_non_exhaustive()

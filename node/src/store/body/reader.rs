@@ -1,4 +1,4 @@
-//! Reading a body, at its own pace, while it arrives or after.
+//! Reads a body during or after its arrival.
 
 use std::{
     ops::Range,
@@ -13,15 +13,15 @@ use super::{
     Body, ReadState,
 };
 
-/// Reads a range of a body. Dropping it harms no one.
+/// Reads a range of a body. It can be dropped at any time.
 #[derive(Debug)]
 pub struct BodyReader {
     body: Body,
     position: u64,
     end: u64,
-    /// How many fills had failed before: those are gaps, not failures of somebody this reader followed.
+    /// The number of fills that failed before this reader was created. It sees those as gaps.
     born: u64,
-    /// Where this reader stands: it waits for what comes from above only.
+    /// The reader waits only for fills fed from above this hop.
     hop: Hop,
 }
 
@@ -30,11 +30,10 @@ impl BodyReader {
         Self { body, position: range.start, end: range.end, born, hop }
     }
 
-    /// The next bytes, as soon as there are any; None at the end. At most one slice at a time, shared with all
-    /// who read it. After an error the position is that of the first byte that is missing: once somebody
-    /// brings it, this can be called again.
+    /// Returns the next bytes, at most one shared slice, or `None` at the end. After an error, the position is the
+    /// first missing byte, and the call can be repeated once a fill covers it.
     ///
-    /// Nothing is lost when the future is dropped.
+    /// This method is cancel-safe.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ReadError> {
         loop {
             match self.look() {
@@ -55,7 +54,7 @@ impl BodyReader {
                     let notified = changed.notified();
                     tokio::pin!(notified);
                     notified.as_mut().enable();
-                    // What came between the look and the registration wakes nobody: look again.
+                    // Check again: bytes that arrived before the registration trigger no wake-up.
                     if matches!(self.look(), ReadState::Coming(_)) {
                         notified.await;
                     }

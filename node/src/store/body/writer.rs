@@ -1,4 +1,4 @@
-//! Bringing the bytes of a body.
+//! Writes the bytes of a body.
 
 use std::{collections::VecDeque, ops::Range, sync::Arc};
 
@@ -9,7 +9,7 @@ use super::{
     Body,
 };
 
-/// Brings one contiguous range of a body. Dropped before [`finish`](Self::finish), it aborts.
+/// Writes one contiguous range of a body. Dropping it before [`finish`](Self::finish) aborts the fill.
 #[derive(Debug)]
 pub struct BodyWriter {
     body: Body,
@@ -17,11 +17,11 @@ pub struct BodyWriter {
     fill: u64,
     range: Range<u64>,
     position: u64,
-    /// Whether it brings a new body, not a gap of a known one.
+    /// Whether this is a new body rather than a gap in an existing one.
     first: bool,
     /// A push failed or was dropped half-way: nothing can follow it.
     broken: bool,
-    /// Others bring the rest of its range.
+    /// Another fill took over the rest of the range.
     is_relieved: bool,
     ended: bool,
     /// The last slices, kept for followers while the disk cannot keep them.
@@ -47,22 +47,22 @@ impl BodyWriter {
         }
     }
 
-    /// What it is to bring: ask the origin for this. An end of `u64::MAX` is the end of the body.
+    /// The range to fetch. An end of `u64::MAX` means the end of the body.
     pub fn range(&self) -> Range<u64> {
         self.range.clone()
     }
 
-    /// The offset in the body of the next byte it brings.
+    /// The body offset of the next byte to write.
     pub fn position(&self) -> u64 {
         self.position
     }
 
-    /// Whether it has brought all that is still wanted of it: others bring the rest, and it can finish.
+    /// Whether the writer can finish early because another fill took over the rest.
     pub fn is_relieved(&self) -> bool {
         self.is_relieved
     }
 
-    /// Adds the next bytes; readers have them at once. Waits while too much waits to be written to disk.
+    /// Appends bytes, which readers see immediately. Waits while the disk write queue is full.
     ///
     /// After an error, or when the future was dropped, the fill can only be given up.
     pub async fn push(&mut self, mut chunk: Bytes) -> Result<(), WriteError> {
@@ -118,7 +118,7 @@ impl BodyWriter {
         Ok(())
     }
 
-    /// Gives the fill up. Who follows it is told `why`, where the bytes end; a new body is not found any more.
+    /// Aborts the fill. Readers get `why` where the bytes end, and lookups no longer find a new body.
     pub fn abort(mut self, why: &'static str) {
         self.give_up(why);
     }
@@ -136,8 +136,8 @@ impl BodyWriter {
         }
     }
 
-    /// Makes a slice of the open part and hands it to the tiers. `total`: the length of the body, where it is
-    /// only known now. A body of one slice stays in one piece, with its head.
+    /// Seals the open part into a slice and hands it to the tiers. `total` is the body length, if it has only now
+    /// become known. A single-slice body stays with its head.
     async fn seal(&mut self, total: Option<u64>) {
         let open = self.body.with_extents(|extents| extents.open_part(self.fill));
         let Some((start, buf)) = open.flatten() else { return };
@@ -146,7 +146,7 @@ impl BodyWriter {
             true => None,
             false => self.tiers.dirty(buf.as_slice().len()).await,
         };
-        // Nothing can give a slice back that passes through memory alone.
+        // A transient slice cannot be read back from disk.
         let held = permit.is_some() || whole_in_one || self.body.is_transient();
         self.body.with_extents(|extents| extents.seal(self.fill, &buf, held));
         // A long body that the disk keeps enters memory when it is read again.

@@ -1,7 +1,7 @@
-//! The free space of the disk, of which a part is left to the logs of purges.
+//! Free disk space, part of which is reserved for the purge logs.
 //!
-//! Stored bodies can be fetched again. A purge that finds no space cannot be acknowledged, and takes the node out of its
-//! region's group. So the cache ends where the reserve begins, whatever its cap says.
+//! Bodies can be fetched again, but a purge that cannot be written is not acknowledged and takes the node out of its
+//! Raft group. So the cache never uses the reserve, whatever its cap.
 
 use std::{
     fs::File,
@@ -13,23 +13,23 @@ use nix::{sys::statvfs::statvfs, unistd::syncfs};
 /// Left free for the logs, with their write buffers and compactions.
 pub(super) const RESERVE_BYTES: u64 = 128 << 20;
 
-/// Of a small disk no more than this part is reserved.
+/// The reserve is at most the disk size divided by this.
 const RESERVE_PART: u64 = 4;
 
 /// The file system under a directory.
 pub(in super::super) struct FreeSpace {
     dir: PathBuf,
-    /// As if others had taken so much.
+    /// Simulated usage by other programs.
     #[cfg(test)]
     pub taken: std::sync::atomic::AtomicU64,
 }
 
-/// How much space there is beside the reserve.
+/// Free space relative to the reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in super::super) enum Space {
-    /// So many bytes are free for the cache.
+    /// Bytes available to the cache.
     Free(u64),
-    /// So many bytes are missing of the reserve.
+    /// Bytes missing from the reserve.
     Lacking(u64),
 }
 
@@ -42,7 +42,7 @@ impl FreeSpace {
         }
     }
 
-    /// What there is now. What the system does not tell is taken to be enough: the next write will tell. Blocks.
+    /// Measures the space; blocks. If the query fails, assumes enough and leaves detection to the next write.
     pub fn now(&self) -> Space {
         let Ok(disk) = statvfs(&self.dir) else { return Space::Free(u64::MAX) };
         #[allow(clippy::useless_conversion, reason = "their width differs from system to system")]
@@ -54,7 +54,7 @@ impl FreeSpace {
         Space::of(u64::saturating_mul(all, unit), free)
     }
 
-    /// Has the file system give back now what was deleted; some do so only when they write their next state. Blocks.
+    /// Makes the file system release deleted files now, which some defer until their next commit. Blocks.
     pub fn settle(&self) {
         if let Ok(dir) = File::open(&self.dir) {
             let _ = syncfs(dir);

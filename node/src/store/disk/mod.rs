@@ -1,7 +1,7 @@
-//! The disk tier: what readers and fills see of it.
+//! The disk tier's interface for readers and fills.
 //!
-//! Everything that changes the disk goes through one queue to one [`writer`], so that a record is written after
-//! its slices and no two changes of one key meet. Readers go to the [`segments`] themselves.
+//! All changes go through one queue to one [`writer`], so a record is written after its slices and changes to a key
+//! never race. Readers access the [`segments`] directly.
 
 mod free_space;
 mod read_pool;
@@ -26,13 +26,13 @@ use read_pool::ReadPool;
 use sketch::Sketch;
 pub(super) use writer::DiskWriter;
 
-/// Work that may wait for the scribe.
+/// The capacity of the writer's queue.
 const JOBS_MAX: usize = 256;
 
-/// Slices that are read from disk at one time: bounds the memory that readers of many bodies take.
+/// Limit on concurrent slice reads, which bounds their memory.
 const READS_MAX: usize = 32;
 
-/// Lookups in the index at one time. Those that a hanging disk keeps hold a thread each, and others need threads, too.
+/// Limit on concurrent index lookups, so that a stalled disk cannot occupy all blocking threads.
 const LOOKUPS_MAX: usize = 128;
 
 /// One change of the disk.
@@ -43,7 +43,7 @@ pub(super) enum Job {
     Record(Arc<Object>),
     /// Delete a record.
     Remove { key: Key, body: u64, done: Option<oneshot::Sender<()>> },
-    /// Say when all before this is done.
+    /// Signal when all earlier jobs are done.
     Flush(oneshot::Sender<()>),
 }
 
@@ -58,7 +58,7 @@ pub(super) struct Disk {
     reads: Arc<ReadPool>,
     lookups: Arc<ReadPool>,
     sketch: Sketch,
-    /// After a failed write: until when no other is tried, and no fill waits for the disk.
+    /// The end of the backoff after a failed write. Until then, nothing is written and no fill waits for the disk.
     rests_until: Mutex<Option<Instant>>,
 }
 
@@ -87,7 +87,7 @@ impl Disk {
         (disk, queue)
     }
 
-    /// Room for bytes that wait to be written. None while the disk does not take any.
+    /// Reserves space in the write queue; `None` while the disk accepts no writes.
     pub async fn dirty(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         if self.is_resting() {
             return None;
@@ -96,23 +96,23 @@ impl Disk {
         self.health.writes.unless_stalled(room).await?.ok()
     }
 
-    /// Queues a change; waits while the queue is full. False when it was dropped: the store was closed, or the disk does
-    /// not answer.
+    /// Queues a job, waiting for space. Returns false if it was dropped because the store is closed or the disk is
+    /// stalled.
     pub async fn send(&self, job: Job) -> bool {
         matches!(self.health.writes.unless_stalled(self.jobs.send(job)).await, Some(Ok(())))
     }
 
-    /// Waits until something that was queued is done. False when the disk does not answer: it may be done later.
+    /// Waits for a queued job. Returns false if the disk stalls; the job may still complete later.
     pub async fn done(&self, wait: oneshot::Receiver<()>) -> bool {
         self.health.writes.unless_stalled(wait).await.is_some()
     }
 
-    /// Looks something up in the index. None when the disk does not answer.
+    /// Runs an index lookup; `None` if the disk is stalled.
     pub async fn look_up<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         self.blocking(&self.lookups, work).await
     }
 
-    /// Reads a slice and proves it.
+    /// Reads a slice and verifies its checksum.
     pub async fn read(
         self: &Arc<Self>,
         body: u64,
@@ -141,7 +141,7 @@ impl Disk {
         self.health.reads.unless_stalled(pool.run(watched)).await?
     }
 
-    /// Reads a slice and proves it; blocks.
+    /// Reads a slice and verifies its checksum; blocks.
     pub fn read_blocking(
         &self,
         body: u64,
@@ -157,7 +157,7 @@ impl Disk {
         (self.write_queue_bytes_max - self.dirty.available_permits()) as u64
     }
 
-    /// Whether nothing is to be written now: a write failed a moment ago, or does not return.
+    /// Whether writes are suspended because one failed recently or is stalled.
     pub fn is_resting(&self) -> bool {
         self.rests_until.lock().is_some_and(|until| Instant::now() < until)
             || self.health.writes.stalled().is_some()
@@ -173,10 +173,9 @@ fn segment_bytes(usable: u64) -> u64 {
     (usable / 64).clamp(8 << 20, 128 << 20).min(usable / 4)
 }
 
-/// Whether bodies are kept on disk: a cap below four slices is none.
+/// A cap below four slices disables the disk tier.
 pub(super) fn is_wanted(settings: &Settings) -> bool {
     segment_bytes(settings.disk_bytes_max) >= u64::from(settings.slice_bytes)
 }
 
-/// The index as the scribe and the sweeper use it.
 pub(super) type SharedIndex = Arc<Index>;

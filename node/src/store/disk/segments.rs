@@ -1,8 +1,8 @@
-//! Segment files: bodies, slice after slice, and nothing else.
+//! Segment files, which contain only body slices.
 //!
-//! A segment is written once, from its start to its end, by one writer, and deleted as a whole. It carries
-//! nothing that is needed to open the store: where slices lie is in the index, so opening reads no body. After
-//! a restart writing begins in a new segment; what an unrecorded slice left behind goes with its segment.
+//! One writer appends to a segment, and it is deleted as a whole. Slice locations are in the index, so opening the
+//! store reads no segment. After a restart, writing starts in a new segment. Unrecorded slices are reclaimed with their
+//! segment.
 
 use std::{
     collections::BTreeMap,
@@ -27,7 +27,7 @@ pub enum SliceError {
     /// The file is not there, is too short, or the system failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The bytes are not those that were written.
+    /// Checksum mismatch.
     #[error("the checksum differs")]
     Damaged,
 }
@@ -36,15 +36,15 @@ pub enum SliceError {
 pub(in super::super) struct Segments {
     dir: PathBuf,
     open: Cache<u32, Arc<File>>,
-    /// Of each segment, the one being written included.
+    /// Includes the active segment.
     sizes: Mutex<BTreeMap<u32, Size>>,
 }
 
-/// What a segment takes of the disk, in bytes.
+/// A segment's disk usage, in bytes.
 #[derive(Clone, Copy, Default)]
 pub(in super::super) struct Size {
     pub file: u64,
-    /// The cost of the records that were written with it. They go when it does.
+    /// The cost of the records written while it was active, which are deleted with it.
     pub records: u64,
 }
 
@@ -55,7 +55,7 @@ impl Size {
 }
 
 impl Segments {
-    /// Takes stock of `dir`. Segments before `oldest` were given up before the last stop: they are deleted.
+    /// Scans `dir`. Deletes segments before `oldest`, which were evicted before the last shutdown.
     pub fn open(dir: &Path, oldest: u32, cost: impl Fn(u32) -> u64) -> io::Result<Self> {
         std::fs::create_dir_all(dir)?;
         let mut sizes = BTreeMap::new();
@@ -71,7 +71,7 @@ impl Segments {
         Ok(Self { dir: dir.to_owned(), open: Cache::new(OPEN_FILES_MAX), sizes: Mutex::new(sizes) })
     }
 
-    /// Reads a slice and proves it.
+    /// Reads a slice and verifies its checksum.
     pub fn read(&self, body: u64, start: u64, len: u32, place: SliceLocation) -> Result<Vec<u8>, SliceError> {
         let file = self
             .open
@@ -104,7 +104,7 @@ impl Segments {
         self.sizes.lock().first_key_value().map(|(id, size)| (*id, size.file))
     }
 
-    /// Deletes a segment. Who has it open reads on.
+    /// Deletes a segment. Open handles stay readable.
     pub fn delete(&self, id: u32) -> io::Result<()> {
         self.open.remove(&id);
         match std::fs::remove_file(self.path(id)) {
@@ -118,7 +118,7 @@ impl Segments {
         self.sizes.lock().values().map(|size| size.file).sum()
     }
 
-    /// What counts against the cap: the files and their records.
+    /// The bytes that count against the cap: files and their records.
     pub fn cost(&self) -> u64 {
         self.sizes.lock().values().map(|size| size.total()).sum()
     }

@@ -1,4 +1,4 @@
-//! Which slices are read often: a count-min sketch that forgets.
+//! A count-min sketch with ageing that finds frequently read slices.
 
 use std::sync::atomic::{
     AtomicU8, AtomicU32,
@@ -22,7 +22,6 @@ impl Sketch {
         Self { counters: (0..WIDTH).map(|_| AtomicU8::new(0)).collect(), reads: AtomicU32::new(0) }
     }
 
-    /// Counts one read.
     pub fn count(&self, body: u64, start: u64) {
         for index in Self::indexes(body, start) {
             let _ = self.counters[index].fetch_update(Relaxed, Relaxed, |count| count.checked_add(1));
@@ -35,7 +34,7 @@ impl Sketch {
         }
     }
 
-    /// How often it was read lately.
+    /// The estimated number of recent reads.
     pub fn reads(&self, body: u64, start: u64) -> u8 {
         let counts = Self::indexes(body, start).map(|index| self.counters[index].load(Relaxed));
         counts.into_iter().min().unwrap_or_default()

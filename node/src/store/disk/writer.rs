@@ -1,20 +1,19 @@
-//! The one who writes to disk.
+//! The disk tier's single writer.
 //!
-//! Slices are appended to the active segment; a full segment is followed by a new one, and then the oldest
-//! segments go until the cap holds again. Before a segment goes, those of its slices that are read often are
-//! appended again, up to half a segment's worth, so that there is always progress.
+//! Slices are appended to the active segment. When it is full, a new one starts, and the oldest are evicted to meet the
+//! cap. Frequently read slices of an evicted segment are appended again, up to half a segment, so eviction always makes
+//! progress.
 //!
 //! Records count against the cap with the segment that was active when they were written, so responses without a body
 //! fill segments and go with them, too.
 //!
-//! Nothing is synced: what was written before `kill -9` is in the page cache, and what a power cut tore the
-//! checksum finds. A record is written after its slices, so it never names bytes that were not written.
+//! Nothing is synced: the page cache survives `kill -9`, and checksums detect writes torn by a power cut. A record is
+//! written after its slices, so it never refers to unwritten bytes.
 //!
-//! When a write fails the scribe stops trying for a while; slices that come meanwhile stay in memory only.
+//! After a failed write, the writer backs off. New slices stay in memory meanwhile.
 //!
-//! Once a second it looks whether the disk has the free space that the logs of purges may need. Where others took it, the
-//! oldest segments are deleted at once: a full disk takes no change of the index either. The index forgets them
-//! afterwards, bit by bit.
+//! Once a second, the writer checks the space reserved for the purge logs. If it is short, the oldest segments are
+//! deleted immediately. The index is updated gradually afterwards, because a full disk rejects index writes too.
 
 use std::{
     collections::HashMap,
@@ -49,16 +48,16 @@ const BATCH: usize = 32;
 /// How long after a failed write the next is tried.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
-/// The same trouble is logged once in this time.
+/// The minimum interval between repeats of a log message.
 const LOG_EVERY: Duration = Duration::from_secs(60);
 
-/// Between two looks at the free space.
+/// The interval between free-space checks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// For so long deleted segments are taken out of the index before other work is done.
+/// The time slice for removing deleted segments from the index.
 const FORGET_FOR: Duration = Duration::from_millis(100);
 
-/// A slice that was read so often lately is written again when its segment goes.
+/// A slice with this many recent reads is rewritten when its segment is evicted.
 const HOT_READS: u8 = 2;
 
 /// Owns the active segment and all changes of the index that concern objects.
@@ -67,17 +66,17 @@ pub(in super::super) struct DiskWriter {
     disk: Arc<Disk>,
     index: SharedIndex,
     segment_bytes: u64,
-    /// The cap for segments and records: the operator's without the overhead of the index, or a narrower quota.
+    /// The cap for segments and records: the configured one minus index overhead, or a smaller quota.
     disk_bytes_max: u64,
     active: Option<Active>,
     /// The first segment that the index may name.
     oldest: u32,
-    /// The first that was not deleted.
+    /// The first segment that was not deleted.
     kept_from: u32,
-    /// What it is at, while it works.
+    /// The current operation, for stall detection.
     step: Option<Operation>,
     looked_at: Option<Instant>,
-    /// When it was logged that others need the space, and that writes fail.
+    /// When low space and write failures were last logged.
     lacking_logged_at: Option<Instant>,
     failed_logged_at: Option<Instant>,
 }
@@ -147,7 +146,7 @@ impl DiskWriter {
         }
     }
 
-    /// The next operation begins, and the last one has ended.
+    /// Ends the current operation and starts the next.
     fn next_step(&mut self) {
         self.step = None;
         self.step = Some(self.disk.health.writes.begin());
@@ -203,7 +202,7 @@ impl DiskWriter {
         }
     }
 
-    /// Deletes records that were to go while the disk did not answer.
+    /// Deletes records whose removal was deferred by a stall.
     fn forget_removed(&mut self) {
         if self.disk.is_resting() {
             return;
@@ -226,7 +225,7 @@ impl DiskWriter {
         let mut others = self.index.variants(&object.key)?;
         let known = others.iter().position(|(other, _)| *other == id).map(|at| others.swap_remove(at).1);
         let is_new = known.is_none();
-        // A settled body has forgotten where it lies; its first record has not.
+        // A settled body no longer knows its location, but its first record does.
         let slices = match object.body.placed() {
             Some(slices) => slices,
             None if object.body.total() == Some(0) => Vec::new(),
@@ -246,7 +245,7 @@ impl DiskWriter {
             slices,
         };
         let home = self.active.as_ref().map(|active| active.id).filter(|_| is_new);
-        // No segment would ever take such a record with it.
+        // No segment eviction would ever remove such a record.
         let is_homeless = is_new && home.is_none() && record.slices.is_empty();
         if !record.is_worth_keeping() || is_homeless {
             return Ok(());
@@ -279,7 +278,7 @@ impl DiskWriter {
         }
     }
 
-    /// Writes down what the active segment was charged, for the next start. A failure is seen by the next record, too.
+    /// Persists the active segment's record cost. A failure also surfaces on the next record write.
     fn save_cost(&mut self) {
         if let Some(active) = &mut self.active
             && active.saved_cost != active.size.records
@@ -305,7 +304,7 @@ impl DiskWriter {
         let active = self.active.as_mut().ok_or_else(|| io::Error::other("no segment is active"))?;
         let offset = active.size.file;
         let written = active.file.write_all_at(bytes, offset);
-        // What a failed write left behind counts against the cap, too.
+        // Bytes left by a failed write count against the cap too.
         active.size.file += len;
         self.disk.segments.set_size(active.id, active.size);
         self.tiers.counters.disk_bytes.add(len);
@@ -344,7 +343,7 @@ impl DiskWriter {
             let Some((oldest, _)) = self.disk.segments.oldest().filter(|(oldest, _)| *oldest != id) else {
                 break;
             };
-            // The index may name some before it that were deleted for want of space.
+            // The index may still list earlier segments that were deleted to free space.
             while self.oldest <= oldest {
                 self.reclaim(self.oldest).map_err(io::Error::other)?;
             }
@@ -362,7 +361,7 @@ impl DiskWriter {
         Ok(())
     }
 
-    /// Deletes the oldest segments, until they held so many bytes or none is left; answers how many they held.
+    /// Deletes the oldest segments until `bytes` are freed or none is left. Returns the bytes freed.
     fn delete_oldest(&mut self, bytes: u64) -> io::Result<u64> {
         let mut deleted = 0;
         while deleted < bytes
@@ -378,7 +377,7 @@ impl DiskWriter {
         Ok(deleted)
     }
 
-    /// Gives the space back that the logs may need; an error says that nothing is left to give.
+    /// Restores the reserve for the logs. Fails if nothing is left to delete.
     fn give_back(&mut self) -> io::Result<()> {
         let lacking = self.disk.free_space.now().lacking();
         if lacking == 0 {
@@ -398,8 +397,7 @@ impl DiskWriter {
         if deleted < lacking { Err(no_space()) } else { Ok(()) }
     }
 
-    /// The disk is full, though there is free space: a quota is in force. What was stored up to now, less a reserve, is
-    /// the cap from now on.
+    /// Handles a quota (a full disk despite free space) by lowering the cap to the current usage minus a reserve.
     fn keep_within_quota(&mut self) -> io::Result<()> {
         if self.disk.free_space.now().lacking() > 0 {
             return self.give_back();
@@ -412,7 +410,7 @@ impl DiskWriter {
         self.delete_oldest(reserve).map(drop)
     }
 
-    /// Looks after the free space, and takes deleted segments out of the index.
+    /// Checks the free space, and removes deleted segments from the index.
     fn monitor_space(&mut self) {
         let now = Instant::now();
         if self.looked_at.is_some_and(|at| now - at < LOOK_EVERY) {
@@ -434,9 +432,9 @@ impl DiskWriter {
         }
     }
 
-    /// Takes a segment out of the index; what is hot moves to the active one.
+    /// Removes a segment from the index, and moves its hot slices to the active one.
     fn reclaim(&mut self, segment: u32) -> Result<(), IndexError> {
-        // One segment goes for each that comes: were more than half moved, nothing might get free.
+        // One segment is evicted per new one, so moving more than half might free nothing.
         let mut room = self.segment_bytes / 2;
         for (key, id) in self.index.in_segment(segment)? {
             self.next_step();
@@ -512,7 +510,7 @@ fn no_space() -> io::Error {
     io::Error::new(io::ErrorKind::StorageFull, "the remaining space is reserved for the purge log")
 }
 
-/// Whether something is to be logged again, and if so, that it was.
+/// Whether a message may be logged again. If so, updates `logged_at`.
 fn is_due(logged_at: &mut Option<Instant>) -> bool {
     let is_due = logged_at.is_none_or(|at| at.elapsed() >= LOG_EVERY);
     if is_due {

@@ -1,18 +1,16 @@
-//! RocksDB behind its handle: closed for writes by the first one that fails, and opened anew when the disk is well.
+//! The RocksDB handle. It turns read-only on the first failed write, and is reopened when the disk recovers.
 //!
-//! RocksDB itself keeps the error of a sync for as long as it is open, and nobody could say what is on disk by
-//! then: the kernel may have dropped pages and hold what it has of them for clean, so a second sync that succeeds
-//! proves nothing. So:
+//! RocksDB keeps a sync error until it is closed, and the state on disk is unknown by then. The kernel may have marked
+//! unwritten pages clean, so a later successful sync proves nothing. Therefore:
 //!
-//! 1. From a failed write or sync on nothing is written, and nothing acknowledged, be it that RocksDB would take
-//!    it. What is there can still be read: a write that failed is in no memtable.
-//! 2. It is opened anew when a file beside it could be written and synced.
-//! 3. Opening replays RocksDB's logs from what the kernel has of them, and writes what it found into new tables and
-//!    a new manifest, each synced, before it is done (`avoid_flush_during_recovery` must stay off). What is read
-//!    afterwards is from those: the unsynced end of an old log counts for nothing once they are there.
-//! 4. Before anybody may use it, what was acknowledged is looked for, what was refused is taken back, and what is
-//!    applied is written once more, synced. If any of that fails it is closed again.
-//! 5. Where RocksDB found its files damaged, there is nothing to open again: they go, and it begins empty.
+//! 1. After a failed write or sync, nothing is written or acknowledged, even if RocksDB would accept it. Reads still
+//!    work, since a failed write reaches no memtable.
+//! 2. The index is reopened once a probe file beside it can be written and synced.
+//! 3. Opening replays the write-ahead logs into new tables and a new manifest, and syncs them
+//!    (`avoid_flush_during_recovery` must stay off). From then on, nothing depends on the unsynced tail of an old log.
+//! 4. Before the index is used, acknowledged entries are verified, refused ones are rolled back, and the applied state
+//!    is rewritten and synced. If any of that fails, it is closed again.
+//! 5. If RocksDB reported corruption, the files are deleted and the index starts empty.
 
 use std::{
     fs::File,
@@ -36,35 +34,35 @@ use crate::{
     synced::{SyncedWrites, is_damage},
 };
 
-/// What is written beside the index to see whether the disk takes it.
+/// The content of the probe file.
 const PROBE: [u8; 4096] = [0; 4096];
 
-/// The database of an index, for one use of it.
+/// Read access to the open database.
 pub(super) type DbGuard<'a> = MappedRwLockReadGuard<'a, Opened>;
 
 /// RocksDB with all families of the index.
 pub(super) struct Opened(DB);
 
-/// What stays when RocksDB is opened anew.
+/// The state that survives reopening.
 pub(super) struct Handle {
     pub path: PathBuf,
     tuning: Tuning,
     /// None: it was closed, and could not be opened again yet.
     db: RwLock<Option<Opened>>,
-    /// The write that failed, since which none is tried.
+    /// The failure that blocks all further writes.
     failure: watch::Sender<Option<Failure>>,
     pub reopened: Counter,
     pub synced: SyncedWrites,
 }
 
-/// Why nothing is written.
+/// Why writes are blocked.
 #[derive(Clone, Debug)]
 pub(in super::super) struct Failure {
-    /// What the first write was told.
+    /// The error of the first failed write.
     pub error: String,
     /// Files of the index are damaged.
     is_damage: bool,
-    /// Why it could not be opened anew, the last time that was tried.
+    /// The error of the last attempt to reopen.
     pub reopening: Option<String>,
 }
 
@@ -105,17 +103,17 @@ impl Handle {
         })
     }
 
-    /// The database. Not to be asked for again while it is held: who waits to open it anew would wait for ever.
+    /// Do not call this while holding a guard: it would deadlock with a pending reopen.
     pub fn db(&self) -> Result<DbGuard<'_>, IndexError> {
         RwLockReadGuard::try_map(self.db.read(), Option::as_ref).map_err(|_| self.failing())
     }
 
-    /// The same, if that needs no waiting.
+    /// Returns `None` instead of waiting.
     pub fn db_now(&self) -> Option<DbGuard<'_>> {
         RwLockReadGuard::try_map(self.db.try_read()?, Option::as_ref).ok()
     }
 
-    /// Writes, unless a write failed before. What is `synced` is on disk when this returns.
+    /// Writes, unless an earlier write failed. A `synced` batch is durable on return.
     pub fn write(&self, db: &Opened, batch: WriteBatch, synced: bool) -> Result<(), IndexError> {
         self.change(|| write(db, batch, synced))
     }
@@ -131,14 +129,13 @@ impl Handle {
         })
     }
 
-    /// Why nothing is written, whenever that changes.
+    /// Watches the failure that blocks writes.
     pub fn failure(&self) -> watch::Receiver<Option<Failure>> {
         self.failure.subscribe()
     }
 
-    /// Closes RocksDB and opens it anew, if the disk takes writes; then `settle` puts it right before anybody else
-    /// may use it, and is told whether it is empty, because its files were damaged. Waits for those who read. Does
-    /// nothing when no write failed.
+    /// Reopens RocksDB if a write failed and the disk has recovered. Waits for readers. `settle` repairs the database
+    /// before it is shared, and is told whether it was emptied because of corruption.
     pub fn reopen(
         &self,
         settle: impl FnOnce(&Opened, bool) -> Result<(), IndexError>,
@@ -146,7 +143,7 @@ impl Handle {
         let reopened = probe(&self.path).and_then(|()| {
             let is_damaged = self.failure.borrow().as_ref().is_some_and(|failure| failure.is_damage);
             let mut place = self.db.write();
-            // Closed first: a directory is opened once at a time.
+            // Close first, because RocksDB locks its directory.
             *place = None;
             if is_damaged {
                 destroy(&self.path)?;
@@ -201,7 +198,7 @@ impl Handle {
         IndexError::Failing(failure.as_ref().map_or_else(String::new, |failure| failure.error.clone()))
     }
 
-    /// As if a write had failed, in that files are damaged, or otherwise.
+    /// Simulates a failed write, with or without corruption.
     #[cfg(test)]
     pub fn fail(&self, is_damage: bool) {
         let error = "a test injected this failure".to_owned();
@@ -209,19 +206,19 @@ impl Handle {
     }
 }
 
-/// Takes all of RocksDB's files away. It must be closed.
+/// Deletes RocksDB's files. It must be closed.
 pub(super) fn destroy(path: &Path) -> Result<(), rocksdb::Error> {
     DB::destroy(&Options::default(), path)
 }
 
-/// Writes to an index that is only being opened, or that the handle lets write.
+/// Writes without checking for an earlier failure. For use while opening, or after that check.
 pub(super) fn write(db: &Opened, batch: WriteBatch, synced: bool) -> Result<(), rocksdb::Error> {
     let mut options = WriteOptions::default();
     options.set_sync(synced);
     db.write_opt(batch, &options)
 }
 
-/// Whether the disk keeps what is written, seen by a file beside the index: what is open can still be read then.
+/// Tests the disk with a file beside the index, which stays open for reads meanwhile.
 fn probe(index: &Path) -> Result<(), IndexError> {
     let path = index.with_extension("probe");
     let write = || -> io::Result<()> {

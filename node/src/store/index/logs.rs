@@ -1,19 +1,19 @@
-//! The logs of the regions, and what they came to, as the index keeps them.
+//! The region logs and their applied state, as stored in the index.
 //!
 //! | name in `meta` | value |
 //! | --- | --- |
-//! | `life` | which start this is |
+//! | `life` | the start counter |
 //! | `applied` | [`Versions`]: how far each log is applied |
-//! | `floors` | [`Versions`]: up to where entries of a log were stepped over |
-//! | `own` | the epoch of the log that this node began itself, standing alone |
-//! | `pinned`, `unmarked`, `mark/` | what is left of those that were dropped before their time: see [`marks`](super::marks) |
-//! | `shields/` and a region | who shields it, and the entry that named them |
-//! | `service/` and a name | the last word on a service, or a record in that form |
+//! | `floors` | [`Versions`]: up to where each log's entries were skipped |
+//! | `own` | the epoch of the log that this node started in standalone mode |
+//! | `remains`, `unmarked`, `mark/` | purges of entries that were dropped early: see [`marks`](super::marks) |
+//! | `shields/` and a region | its shields, and the entry that set them |
+//! | `service/` and a name | the latest value of a service, or a record encoded as one |
 //! | `oldest_segment` | the first segment that may be named |
-//! | `tally` | what the index has to have: see [`recovery`](super::startup) |
+//! | `tally` | the checkpoint: see [`startup`](super::startup) |
 //!
-//! Entries and all that applying them changes are one synced batch: after a crash all of it is there, or nothing.
-//! A value that cannot be read is an error, not a miss: without it purged content could come back.
+//! Entries and their effects are written in one atomic, synced batch. An unreadable value is an error, not a miss,
+//! because purged content could come back without it.
 
 use rocksdb::{Direction, IteratorMode, WriteBatch};
 use starling_proto::{
@@ -36,19 +36,19 @@ pub(super) const CHECKPOINT: &[u8] = b"tally";
 const SHIELDS: &[u8] = b"shields/";
 const SERVICE: &[u8] = b"service/";
 
-/// After every name there is: a name begins with a key, a number or a word.
+/// Sorts after every key, since each starts with a cache key, a number or text.
 pub(super) const PAST_ALL: [u8; 64] = [0xff; 64];
 
-/// What the index says about the time before this start.
+/// The state that earlier runs left in the index.
 pub(in super::super) struct StartupState {
-    /// Which start this is; no two of one data directory have the same.
+    /// The start counter, unique within a data directory.
     pub number: u64,
     pub applied: Versions,
     pub floors: Versions,
     /// The epoch of the log that this node began itself, if it did.
     pub own: Option<u64>,
     pub catalog: Catalog,
-    /// What is left of entries that were dropped before their time.
+    /// Purges of entries that were dropped early.
     pub pinned: PinnedEntries,
     pub oldest_segment: u32,
 }
@@ -56,16 +56,16 @@ pub(in super::super) struct StartupState {
 /// One step forward in one log.
 pub(in super::super) struct Advance<'a> {
     pub region: &'a Region,
-    /// The place the entries follow.
+    /// The version that the entries follow.
     pub after: Version,
-    /// What was stepped over came to this, if something was.
+    /// A snapshot of the skipped entries, if any.
     pub base: Option<&'a Base>,
     pub entries: &'a [Entry],
-    /// This node begins the log with it.
+    /// Whether this node starts a new log with this step.
     pub begins: bool,
 }
 
-/// What the logs came to, as it was acknowledged: what an index has to say that is opened anew.
+/// The acknowledged state of the logs, which a reopened index must match.
 pub(in super::super) struct AppliedState<'a> {
     pub applied: &'a Versions,
     pub floors: &'a Versions,
@@ -74,10 +74,9 @@ pub(in super::super) struct AppliedState<'a> {
     pub pinned: &'a PinnedEntries,
 }
 
-/// The beginning of a log that was dropped.
+/// The prefix that was dropped from a log.
 #[derive(Default)]
 pub(in super::super) struct Dropped {
-    /// How many entries went.
     pub entries: u64,
     /// How many of them were not old enough.
     pub early: u64,
@@ -86,7 +85,6 @@ pub(in super::super) struct Dropped {
 }
 
 impl Advance<'_> {
-    /// Where the log stands after it.
     pub fn last(&self) -> Version {
         self.entries.last().map_or(self.after, |entry| entry.version)
     }
@@ -103,9 +101,8 @@ impl Index {
         self.has_entries(count)
     }
 
-    /// Makes entries durable, and with them how far the logs are `applied` and what they came to: all of it is on
-    /// disk when this returns, or nothing of it is used. `floors` and `catalog` are given where they are other than
-    /// before, the catalog as it was and as it is.
+    /// Atomically and durably writes entries, the `applied` versions and the resulting state. `floors` and `catalog`
+    /// (old and new) are passed only if they changed.
     pub fn advance(
         &self,
         advance: &Advance<'_>,
@@ -132,20 +129,19 @@ impl Index {
         self.write_with_checkpoint(db, batch, true, |entries| entries + added)
     }
 
-    /// Makes a change of the catalog durable that no entry brought.
+    /// Persists a catalog change that did not come from an entry.
     pub fn replace_catalog(&self, before: &Catalog, after: &Catalog) -> Result<(), IndexError> {
         let (db, mut batch) = (&*self.db()?, WriteBatch::default());
         put_catalog(db, &mut batch, before, after)?;
         self.write_with_checkpoint(db, batch, true, |entries| entries)
     }
 
-    /// Takes an index into use again that could not be written: opens it anew, and has it say what is applied, no
-    /// more and no less. One whose files are damaged begins empty: entries are stepped over then. An error leaves it
-    /// closed, or as it was: to be called again, until the disk is well.
+    /// Reopens a failed index and makes it match the applied state exactly. A corrupt one starts empty, and its entries
+    /// count as skipped. On error it stays closed or unchanged, and the caller should retry.
     pub fn reopen(&self, known: &AppliedState<'_>) -> Result<(), IndexError> {
         self.handle.reopen(|db, is_empty| {
             let mut checkpoint = self.checkpoint.lock();
-            // How many of them are taken back is not known: they are counted at the next start.
+            // The number of rolled-back entries is unknown, so the next start recounts.
             let next =
                 Checkpoint { entries: is_empty.then_some(0), ..checkpoint.after(true, |entries| entries) };
             let mut batch = WriteBatch::default();
@@ -184,7 +180,7 @@ impl Index {
             }
             let entry: Entry = codec::decode(&value)?;
             if found.last().is_some_and(|last| last.version.index + 1 != entry.version.index) {
-                // What is between was stepped over here.
+                // This node skipped the entries in between.
                 break;
             }
             bytes += entry.text_bytes();
@@ -199,9 +195,9 @@ impl Index {
         Ok(value.map(|value| codec::decode(&value)).transpose()?)
     }
 
-    /// Drops the beginning of a region's log, so that what is left has no new gap: entries committed before
-    /// `oldest_ms`, and `excess` at least. An entry without a time (0) is old when a later one is. `pinned` takes what has to be remembered of those that were not old
-    /// enough, and is written with it.
+    /// Drops a prefix of a region's log: all entries committed before `oldest_ms`, and at least `excess`. An undated
+    /// entry (time 0) is old if a later one is. Entries dropped early are noted in `pinned`, which is written in the
+    /// same batch.
     pub fn drop_entries(
         &self,
         region: &Region,
@@ -212,7 +208,7 @@ impl Index {
     ) -> Result<Dropped, IndexError> {
         let (db, first) = (&*self.db()?, region_name(region));
         let (mut dropped, mut marks) = (Dropped::default(), NewMarks::default());
-        // Entries without a time that follow those: they are as old as what comes after them.
+        // Undated entries take the age of the next dated one.
         let mut undated = 0;
         let mut end = None;
         for item in db.iterator_cf(db.family(PURGES), IteratorMode::From(&first, Direction::Forward)) {
@@ -236,7 +232,7 @@ impl Index {
             dropped.entries += undated + 1;
             undated = 0;
             dropped.last = Some(entry.version);
-            // The name right after it.
+            // The next possible key.
             end = Some([&name[..], &[0]].concat());
         }
         if let Some(end) = end {
@@ -249,8 +245,8 @@ impl Index {
         Ok(dropped)
     }
 
-    /// An index of the versions whose logs held nothing but purges: its entries cannot be read by this one, and no
-    /// object may outlive the purges that name it, so both go, at once.
+    /// Clears an index of the former schema. Its entries are unreadable, and no object may outlive its purges, so both
+    /// are deleted atomically.
     pub(super) fn leave_former_schema(&self, db: &Opened) -> Result<(), IndexError> {
         let Some(startup) = db.get_cf(db.family(META), STARTS)?.filter(|startup| codec::is_former(startup))
         else {
@@ -276,17 +272,16 @@ impl Index {
     }
 }
 
-/// Takes back what was refused: of an index that was opened anew, which has to have all that is `applied`.
+/// Rolls back refused entries in a reopened index, which must contain everything in `applied`.
 fn take_back(db: &Opened, batch: &mut WriteBatch, applied: &Versions) -> Result<(), IndexError> {
     let there: Versions = meta(db, APPLIED)?.unwrap_or_default();
     let lacks = |(region, at): &(&Region, Version)| there.get(region).is_none_or(|there| there < *at);
     if let Some((region, at)) = applied.iter().find(lacks) {
-        // It was synced, so the disk did not do what it said. The next start finds a log that is whole, and fetches
-        // the rest from others.
+        // The disk lost a synced write. The next start finds a consistent shorter log, and fetches the rest from peers.
         return Err(IndexError::Lost { region: region.clone(), at });
     }
     for (region, _) in there.iter() {
-        // A write that failed may have come as far as the disk, and what was refused may be said anew otherwise.
+        // A failed write may have reached the disk, and its index may be reused for another entry.
         let refused = match applied.get(region) {
             Some(at) => entry_name(region, Version { index: at.index + 1, ..at }),
             None => region_name(region),
@@ -299,7 +294,7 @@ fn take_back(db: &Opened, batch: &mut WriteBatch, applied: &Versions) -> Result<
     Ok(())
 }
 
-/// Writes what the logs came to.
+/// Writes the applied state.
 pub(super) fn put_known(
     db: &Opened,
     batch: &mut WriteBatch,
@@ -369,7 +364,7 @@ pub(super) fn catalog(db: &Opened) -> Result<Catalog, IndexError> {
     Ok(catalog)
 }
 
-/// The values in `meta` whose names begin so, with the rest of their names.
+/// The values in `meta` under a key prefix, with the rest of each key.
 fn named(db: &Opened, prefix: &[u8]) -> Result<Vec<(String, Vec<u8>)>, IndexError> {
     let mut found = Vec::new();
     let mode = IteratorMode::From(prefix, Direction::Forward);
@@ -389,18 +384,18 @@ pub(super) fn meta<T: serde::de::DeserializeOwned>(
     Ok(value.map(|value| codec::decode(&value)).transpose()?)
 }
 
-/// Entries of one log lie together, in their order; a later life after an earlier one.
+/// Keys sort by log, then epoch, then index.
 fn entry_name(region: &Region, version: Version) -> Vec<u8> {
     [&region_name(region)[..], &version.epoch.to_be_bytes(), &version.index.to_be_bytes()].concat()
 }
 
-/// With what the names of all entries of a region begin.
+/// The key prefix of a region's entries.
 fn region_name(region: &Region) -> Vec<u8> {
     let name = region.as_str().as_bytes();
     [&(name.len() as u64).to_be_bytes()[..], name].concat()
 }
 
-/// After all names that begin so.
+/// A key after all keys with this prefix.
 fn past(prefix: &[u8]) -> Vec<u8> {
     [prefix, &PAST_ALL].concat()
 }

@@ -3,7 +3,7 @@
 //! | name | value |
 //! | --- | --- |
 //! | `mark/` and a hash | the last dropped purge of one selector, region, epoch and mode, as an [`Entry`] |
-//! | `pinned` | [`PinnedEntries::all`], which earlier releases read and write too |
+//! | `remains` | [`PinnedEntries::all`], which earlier releases read and write too |
 //! | `unmarked` | a copy of that, and [`PinnedEntries::unmarked`] |
 
 use std::collections::HashMap;

@@ -1,15 +1,15 @@
-//! Whether all of the index is there, seen at each start, and what becomes of it when it is not.
+//! The startup check that the index is complete, and recovery if it is not.
 //!
-//! The index is a cache but for one thing: without the purges that it had, objects that it has would be purged content
-//! that came back. Each write to the logs carries a [`Checkpoint`], which the start compares with what is there:
+//! The index is only a cache, except that losing purges while keeping objects would bring purged content back. So each
+//! log write carries a [`Checkpoint`], which startup verifies:
 //!
 //! | what the start finds | what it does |
 //! | --- | --- |
 //! | fewer synced writes than there were ([`SyncedWrites`]) | the logs stay as far as they go; all objects are forgotten |
-//! | files that are damaged or missing, or fewer entries than were written | a new index, with what is left of what the logs came to |
+//! | damaged or missing files, or fewer entries than were written | a new index, with the applied state if that is readable |
 //! | a value that this version does not know | an error: another version may know it |
 //!
-//! A power cut takes the unsynced end of RocksDB's log away, and none of this: then everything stays.
+//! A power cut loses only the unsynced tail of RocksDB's log, and triggers none of these.
 
 use std::path::Path;
 
@@ -31,13 +31,13 @@ use crate::{
     synced::{SyncedWrites, is_manifest_cut},
 };
 
-/// What the index has to have.
+/// The counts that a complete index must match.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
     /// Synced writes, this one among them.
     pub writes: u64,
-    /// The start that wrote this. Releases that keep no tally count their starts: after one of theirs `entries` says
-    /// nothing.
+    /// The start that wrote this. Releases without checkpoints also count starts, and `entries` is invalid after one of
+    /// theirs.
     pub startup: u64,
     /// Entries of all logs; none before they were counted.
     pub entries: Option<u64>,
@@ -50,8 +50,8 @@ impl Checkpoint {
 }
 
 impl Index {
-    /// Opens the index and begins a new life, of which `read` makes what is needed: all that it reads is there, or the
-    /// index begins anew. Bodies stay where they are, and nobody names them any more.
+    /// Opens the index, records the start, and loads its state with `read`. An incomplete index is recreated, which
+    /// leaves the bodies on disk unreferenced.
     pub fn restore<T>(
         path: &Path,
         tuning: Tuning,
@@ -101,7 +101,7 @@ impl Index {
         })
     }
 
-    /// Begins a new life: counts it, and reads what the ones before left, but for the entries.
+    /// Increments the start counter, and reads the persisted state except for the entries.
     fn record_start(&self) -> Result<StartupState, IndexError> {
         let db = &*self.db()?;
         let said: Checkpoint = meta(db, CHECKPOINT)?.unwrap_or_default();
@@ -118,7 +118,7 @@ impl Index {
             for family in [OBJECTS, SEGMENTS] {
                 batch.delete_range_cf(db.family(family), &[][..], &PAST_ALL[..]);
             }
-            // Its last entries were told to others, under names that must not be given again.
+            // The lost entries may be known elsewhere, so their ids must not be reused.
             batch.delete_cf(db.family(META), OWN);
             startup.own = None;
         }
@@ -130,7 +130,7 @@ impl Index {
         Ok(startup)
     }
 
-    /// So many entries were found.
+    /// Checks the number of entries found against the checkpoint.
     pub(super) fn has_entries(&self, count: u64) -> Result<(), IndexError> {
         let mut checkpoint = self.checkpoint.lock();
         match checkpoint.entries.replace(count) {
@@ -160,7 +160,7 @@ impl Index {
         Ok(())
     }
 
-    /// What can still be read of a damaged index: what its logs came to, in whole.
+    /// Salvages the applied state of a damaged index, if all of it is readable.
     fn left(&self) -> Option<StartupState> {
         let db = &*self.db().ok()?;
         let said: Checkpoint = meta(db, CHECKPOINT).ok()?.unwrap_or_default();
@@ -169,7 +169,7 @@ impl Index {
         Some(startup)
     }
 
-    /// Writes what is left into a new index. It has no entries: all of them count as stepped over.
+    /// Writes the salvaged state into a new index. All entries count as skipped.
     fn take_over(&self, left: &StartupState) -> Result<(), IndexError> {
         let (db, mut batch) = (&*self.db()?, WriteBatch::default());
         let StartupState { number, applied, own, catalog, pinned, .. } = left;

@@ -29,7 +29,7 @@ impl Tuning {
         Self { buffer_bytes: share.clamp(BUFFER_BYTES.0, BUFFER_BYTES.1) }
     }
 
-    /// What the index takes of the disk beside its records: its write-ahead log, and tables that are being compacted.
+    /// Disk usage beyond the records: the write-ahead log, and tables being compacted.
     pub fn overhead_bytes(self) -> u64 {
         8 * self.buffer_bytes
     }

@@ -238,7 +238,7 @@ async fn readers_of_one_slice_share_one_read_and_one_allocation() {
     assert!(chunks.iter().all(|chunk| chunk.as_ptr() == chunks[0].as_ptr()));
 }
 
-/// Who has it can read it; nobody else finds it, and nothing of it stays.
+/// Its holder can read it, but lookups do not find it.
 #[tokio::test]
 async fn a_transient_body_leaves_nothing_behind() {
     let dir = tempfile::tempdir().expect("a directory");

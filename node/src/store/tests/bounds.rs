@@ -1,4 +1,4 @@
-//! Logs and table have bounds, and nothing that was purged comes back for them.
+//! Enforcing the bounds on logs and table never brings purged content back.
 
 use super::{
     purges::SKEW_MAX_MS,
@@ -94,7 +94,7 @@ async fn assert_the_first_15_are_left_out(store: &Store) {
     assert_eq!(missing.base, Some(Base::default()), "what was dropped is not passed over in silence");
 }
 
-/// Each base holds all services: as many as there are logs were too much for one message.
+/// Regression: each base holds all services, so one per log overflowed the message.
 #[tokio::test]
 async fn a_reply_has_one_base_and_no_more_text_beside_it_than_fits() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
@@ -156,7 +156,7 @@ async fn a_table_that_is_full_purges_more_and_not_less() {
     }
 }
 
-/// Two million selectors took 700 MB, whatever budget the node had, and took them again at each start.
+/// Regression: two million selectors took 700 MB regardless of the budget, also after a restart.
 #[tokio::test]
 async fn purges_and_what_is_stored_share_one_budget_of_memory() {
     const BUDGET: u64 = 1 << 20;
@@ -171,7 +171,7 @@ async fn purges_and_what_is_stored_share_one_budget_of_memory() {
     let assert_bounded = |store: &Store| {
         let stats = store.stats();
         assert!(stats.purge_bytes <= BUDGET / 4 && stats.purge_selectors_merged > 0, "{stats:?}");
-        // What is less than a hundredth is not worth a change.
+        // Budget changes below 1% are deferred.
         assert!(stats.memory_bytes + stats.purge_bytes <= BUDGET + BUDGET / 50, "{stats:?}");
     };
     // Four times what the table may take.

@@ -9,7 +9,7 @@ use super::*;
 /// Set for the process that is to be killed: where it writes.
 const VICTIM_DIR: &str = "STARLING_TEST_VICTIM_DIR";
 
-/// Stores, replaces and purges until it is killed, and tells each purge that was acknowledged.
+/// Stores, replaces and purges until it is killed, and prints each acknowledged purge.
 #[tokio::test(flavor = "multi_thread")]
 async fn victim() {
     let Ok(dir) = std::env::var(VICTIM_DIR) else { return };

@@ -1,7 +1,7 @@
 //! Bits that flip on disk.
 //!
-//! RocksDB opens a log of which the end is damaged, and says nothing: acknowledged purges were gone, and what they had
-//! named was a hit again.
+//! Regression: RocksDB silently skips a damaged log tail, so acknowledged purges were lost and their objects were hits
+//! again.
 
 use std::{
     collections::BTreeSet,
@@ -12,10 +12,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::*;
 
-/// Each has places of its own.
+/// Each seed damages different offsets.
 const SEED: u64 = 20_260_417;
 
-/// The start of a story: what was stored, and what of it purged, with the names of the purges.
+/// The fixture: stored objects, some of them purged, and the purges' ids.
 struct Past {
     dir: tempfile::TempDir,
     purges: BTreeSet<Version>,
@@ -46,7 +46,7 @@ async fn past() -> Past {
     Past { dir, purges }
 }
 
-/// All files of the index but its lock and the text that RocksDB writes for people.
+/// All index files except RocksDB's lock and info log.
 fn files(dir: &Path) -> Vec<std::path::PathBuf> {
     let entries = std::fs::read_dir(dir.join("index")).expect("reads").map(|entry| entry.expect("an entry"));
     let mut files: Vec<_> = entries.map(|entry| entry.path()).collect();
@@ -56,7 +56,7 @@ fn files(dir: &Path) -> Vec<std::path::PathBuf> {
     files
 }
 
-/// No purged object is used as it is, and no purge gets the name of one before.
+/// Checks that no purged object is served unvalidated and no purge id is reused.
 async fn evaluate(past: &Past, dir: &Path, what: &str) -> usize {
     let store = Store::open(settings(dir), NOW).await.unwrap_or_else(|error| panic!("{what}: {error}"));
     let mut kept = 0;
@@ -68,7 +68,7 @@ async fn evaluate(past: &Past, dir: &Path, what: &str) -> usize {
             kept += 1;
         }
     }
-    // RocksDB may come upon the damage by itself, and refuses writes until the index has begun anew.
+    // RocksDB may detect the damage itself, and then refuses writes until the index is recreated.
     let since = Instant::now();
     let next = loop {
         match store.write(purge_url("next"), 0, NOW + 1).await {
@@ -102,7 +102,7 @@ async fn a_bit_that_flips_in_the_index_brings_no_purged_object_back() {
     }
 }
 
-/// A power cut leaves the end of RocksDB's log as it likes, after the last write that was synced.
+/// A power cut may leave anything in RocksDB's log after the last synced write.
 #[tokio::test]
 async fn a_torn_end_of_the_log_costs_only_what_was_not_synced() {
     let past = past().await;
@@ -133,7 +133,7 @@ async fn an_index_that_is_found_damaged_while_it_is_used_begins_anew_and_forgets
     let index = &store.0.tiers.index;
     index.fail(true);
     store.0.purges.reopen(index).expect("begins anew");
-    // Such a thing comes from a peer that is behind.
+    // A lagging peer could send such an object.
     let old = NewObject { stamp: before, ..new("a", &store, Some(300)) };
     put_new(&store, old, &content(2, 300)).await;
     let last = store.write(purge_url("b"), 0, NOW).await.expect("purges").version;
@@ -153,8 +153,7 @@ async fn an_index_that_is_found_damaged_while_it_is_used_begins_anew_and_forgets
     }
 }
 
-/// What a release that keeps no tally leaves: none at all, or one from before it was used. Such a release counts its
-/// starts, and drops entries that are old.
+/// A release without checkpoints leaves none, or an outdated one. It still counts starts and drops old entries.
 #[tokio::test]
 async fn a_directory_that_a_release_without_a_tally_used_opens_whole() {
     for was_used_before in [false, true] {

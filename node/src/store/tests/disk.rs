@@ -1,4 +1,4 @@
-//! What is on disk: restarts, damage, the cap, failures.
+//! The disk tier: restarts, damage, the cap, failures.
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -23,7 +23,7 @@ async fn objects_survive_a_restart() {
     assert!(store.lookup_memory(&Key::of("small")).is_some(), "a disk hit is in memory afterwards");
 }
 
-/// Most of what is stored is asked for once.
+/// Most objects are requested only once.
 #[tokio::test]
 async fn a_small_object_lies_packed_until_it_is_asked_for() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -234,7 +234,7 @@ async fn the_cap_holds_under_churn_and_what_is_hot_stays() {
     assert!((40..110).contains(&left), "{left} of the cold objects fit beside the hot one");
 }
 
-/// So that the next read goes to disk.
+/// Forces the next read to go to disk.
 fn forget_in_memory(store: &Store, text: &str) {
     let memory = &store.0.tiers.memory;
     for object in store.0.tiers.peek(&Key::of(text)).iter().flat_map(|variants| &variants.objects) {
@@ -287,7 +287,7 @@ async fn a_record_that_cannot_be_read_is_a_miss_and_is_deleted() {
     assert_eq!(store.stats().records_damaged, 1, "it was deleted");
 }
 
-/// Bodies took the last byte of a disk that had less room than the cap says, and no purge was acknowledged any more.
+/// Regression: bodies filled a disk smaller than the cap, and purges failed.
 #[tokio::test]
 async fn the_cache_gives_back_what_purges_need_of_the_disk() {
     let dir = tempfile::tempdir().expect("a directory");

@@ -1,4 +1,4 @@
-//! The log that a node standing alone writes, and directories that others left.
+//! A standalone node's log, and data directories from other nodes or releases.
 
 use super::*;
 
@@ -92,8 +92,7 @@ async fn forgotten_deletions_stay_forgotten_and_deleted_after_a_restart() {
     assert_eq!(Vec::from_iter(store.catalog().borrow().services().cloned()), [service_at("0", 5)]);
 }
 
-/// Its entries have another layout, so they are not read; objects without the purges that name them would be purged
-/// content that came back.
+/// Its entries are unreadable, and keeping objects without their purges would bring purged content back.
 #[tokio::test]
 async fn a_directory_of_the_former_layout_begins_empty() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -131,7 +130,7 @@ async fn what_cannot_be_read_of_the_logs_is_said_and_not_passed_over() {
     }
 }
 
-/// It was called damaged, with the advice to move it away: purges would have been lost for want of the right release.
+/// Regression: it was reported as damaged, and following the advice to move it away would have lost purges.
 #[tokio::test]
 async fn an_index_of_a_later_release_is_not_taken_for_damaged() {
     let dir = tempfile::tempdir().expect("a directory");

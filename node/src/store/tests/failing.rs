@@ -8,7 +8,7 @@ use crate::store::index::Advance;
 /// Set for the process whose files may not grow: where it writes.
 const CRAMPED_DIR: &str = "STARLING_TEST_CRAMPED_DIR";
 
-/// A step that changes all there is: it leaves two entries out, and brings a purge, a service and shields.
+/// A batch that touches all state: it skips two entries, and has a purge, a service and shields.
 fn step(number: u64) -> Batch {
     let known = 5 * (number - 1);
     let base = Base { shields: None, services: vec![service_at("base", number)] };
@@ -21,7 +21,7 @@ fn step(number: u64) -> Batch {
     batch_of("us", 7, known + 2, Some(base), changes)
 }
 
-/// Whether the store holds `step`s up to some number, and nothing of the next one; answers the number.
+/// Asserts that the store holds only complete `step`s, and returns the last one's number.
 async fn steps_in(store: &Store) -> u64 {
     let us = region("us");
     let Some(at) = store.stamp().get(&us) else {
@@ -48,7 +48,7 @@ async fn steps_in(store: &Store) -> u64 {
     number
 }
 
-/// Entries, versions, floors and catalog stand or fall together, wherever a crash cut what was written.
+/// Entries, versions, floors and catalog are atomic, wherever a crash truncates the write.
 #[tokio::test]
 async fn a_step_is_on_disk_as_a_whole_or_not_at_all() {
     const STEPS: u64 = 4;
@@ -125,7 +125,7 @@ async fn what_could_not_be_written_is_refused_and_not_applied() {
     store.write(purge_url("object"), 0, NOW).await.expect("there is room again");
 }
 
-/// Runs a test of this file as a process whose files may not grow beyond some length; answers what it says.
+/// Runs a test of this file in a process with a file size limit, and returns its output.
 fn run_cramped(test: &str, dir: &Path) -> String {
     let exe = std::env::current_exe().expect("has a path");
     // Ignored, the signal becomes an error of the write that would pass the limit (setrlimit(2)). The process may
@@ -179,11 +179,11 @@ async fn cramped_for_a_while() {
     })
     .await;
     println!("applied {}", number + 1);
-    // No end that is clean: what counts is on disk.
+    // Skip the clean shutdown: acknowledged writes must already be on disk.
     std::process::exit(0);
 }
 
-/// RocksDB keeps the error of a write until it is opened anew.
+/// RocksDB keeps a write error until it is reopened.
 #[tokio::test]
 async fn the_index_is_written_again_when_the_disk_is_well_without_a_restart() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -206,7 +206,7 @@ fn versions(region: &Region, at: Version) -> Versions {
     versions
 }
 
-/// The write whose sync failed may lie in the log that is read when the index is opened anew.
+/// A write whose sync failed may be in the log that reopening replays.
 #[tokio::test]
 async fn what_was_refused_is_taken_back_when_the_index_is_opened_anew() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -215,7 +215,7 @@ async fn what_was_refused_is_taken_back_when_the_index_is_opened_anew() {
     store.apply(step(1)).await.expect("applies");
     put(&store, "object", &content(1, 9_000)).await;
 
-    // As a step is written, and nothing else of it.
+    // Write the step to the index without applying it.
     let Batch { region: us, after, base, entries, .. } = step(2);
     let last = entries.last().expect("has some").version;
     let (applied, mut catalog) = (versions(&us, last), Catalog::default());

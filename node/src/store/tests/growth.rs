@@ -1,4 +1,4 @@
-//! What must hold however many objects there are.
+//! Properties that must hold for any number of objects.
 
 use std::os::unix::fs::MetadataExt;
 

@@ -1,4 +1,4 @@
-//! A disk that does not answer: what it was to do is given up, and nobody waits for it.
+//! A stalled disk: its work is abandoned, and nothing waits for it.
 
 use std::{sync::mpsc, thread::JoinHandle};
 
@@ -16,7 +16,7 @@ impl Hang {
         let detector = Arc::clone(detector);
         let thread = std::thread::spawn(move || {
             let _hangs = detector.hangs.lock();
-            // From the first word on, until the other end is dropped.
+            // Stall from the first message until the sender is dropped.
             while held.recv().is_ok() {}
         });
         holding.send(()).expect("it is held");
@@ -29,7 +29,7 @@ impl Hang {
     }
 }
 
-/// A write that does not return is no error. Every fill waited for it, and with it whoever read what it brought.
+/// Regression: a hung write blocked every fill and its readers.
 #[tokio::test(flavor = "multi_thread")]
 async fn bodies_arrive_while_no_write_returns() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -73,7 +73,7 @@ async fn bodies_arrive_while_no_write_returns() {
     assert_eq!(read_all(&find(&store, "last").await.expect("is on disk")).await, Ok(content(4, 9_000)));
 }
 
-/// Who brought the purges of others waited for ever, and kept a thread each.
+/// Regression: each replicated purge waited forever and held a thread.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_brings_purges_does_not_wait_for_a_disk_that_does_not_answer() {
     let dir = tempfile::tempdir().expect("a directory");

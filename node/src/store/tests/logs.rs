@@ -1,4 +1,4 @@
-//! The purge logs of other nodes: applied in order, once, from whoever has them.
+//! Other nodes' purge logs are applied in order and once, from any source.
 
 use starling_proto::purge::{ApplyError, PurgeTable};
 
@@ -9,7 +9,7 @@ pub(super) async fn open_as(dir: &Path, region: &str) -> Store {
     Store::open(settings, NOW).await.expect("opens")
 }
 
-/// Brings `to` up to date from `from`; answers how many batches that took.
+/// Brings `to` up to date from `from`. Returns the number of batches.
 pub(super) async fn catch_up(to: &Store, from: &Store) -> usize {
     let mut rounds = 0;
     loop {
@@ -102,8 +102,8 @@ async fn swept_entries_are_stepped_over() {
     assert_eq!(fra.stats().purge_selectors, 1, "the swept one names nothing that may be used");
 }
 
-/// Changes of leaders and voters carry no time. Taken for old, they were dropped at each start, and a node that had
-/// not heard of them had to step over them: what it had was fetched anew.
+/// Regression: leader and voter changes are undated, and were dropped as old at each start. A lagging node then had to
+/// skip them and refetch its cache.
 #[tokio::test]
 async fn entries_without_a_time_are_as_old_as_what_follows_them() {
     let (here, there) =
@@ -290,7 +290,7 @@ async fn an_entry_is_found_by_its_name() {
     }
 }
 
-/// A node whose disk was put back to what it was some time ago.
+/// A node whose disk was restored from an old backup.
 #[tokio::test]
 async fn purges_come_again_to_a_directory_that_was_restored() {
     let dirs = [(); 3].map(|()| tempfile::tempdir().expect("a directory"));

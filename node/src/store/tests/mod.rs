@@ -1,4 +1,4 @@
-//! The store as its users see it. Each file tells one kind of story in the language of this one.
+//! Tests of the store's public interface. This file holds the shared helpers.
 
 mod bodies;
 mod bounds;
@@ -53,7 +53,7 @@ async fn open(dir: &Path) -> Store {
     Store::open(settings(dir), NOW).await.expect("opens")
 }
 
-/// Bytes that tell whose they are and where they belong.
+/// Bytes that depend on the seed and their offset.
 fn content(seed: u64, len: usize) -> Bytes {
     let word = |at: u64| xxhash_rust::xxh3::xxh3_64_with_seed(&at.to_le_bytes(), seed).to_le_bytes();
     (0..len.div_ceil(8) as u64).flat_map(word).take(len).collect::<Vec<u8>>().into()
@@ -154,7 +154,7 @@ fn batch_of(name: &str, epoch: u64, after: u64, base: Option<Base>, changes: Vec
     Batch { region, since: 0, after: Version { epoch, index: after }, base, entries }
 }
 
-/// Asks until it is so.
+/// Polls until the condition holds.
 async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     let begun = Instant::now();
     while !is_so().await {

@@ -1,4 +1,4 @@
-//! Purges: durable, before they are acknowledged, and no way back.
+//! Purges are durable before they are acknowledged, and are never undone.
 
 use std::time::Duration;
 

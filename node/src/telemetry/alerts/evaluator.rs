@@ -1,4 +1,4 @@
-//! The rounds of a node that has a webhook.
+//! The alert evaluation loop of a node that has a webhook.
 
 use std::{
     collections::BTreeMap,
@@ -156,7 +156,7 @@ impl<'a> Evaluator<'a> {
     }
 }
 
-/// The other living nodes, by rising id.
+/// The other live nodes, by ascending id.
 fn others(view: &View) -> Vec<NodeId> {
     let living = view.members.iter().filter(|(id, member)| **id != view.me && member.status.is_in_ring());
     living.map(|(id, _)| *id).collect()

@@ -1,6 +1,6 @@
-//! The alerts that fire or ended lately, and how much of each the webhook has taken.
+//! Firing and recently resolved alerts, and their delivery state.
 //!
-//! All that changes of an alert only grows, so copies merge to the same result in any order.
+//! An alert's mutable fields are monotonic, so copies merge to the same result in any order.
 
 use std::{
     collections::BTreeMap,

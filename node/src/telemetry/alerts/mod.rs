@@ -48,7 +48,7 @@ starling_proto::settings! {
     }
 }
 
-/// The evaluator's question to each node.
+/// The evaluator's request to each node.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Survey {
     /// Origins that fail somewhere.
@@ -69,7 +69,7 @@ pub(super) struct Report {
 pub(super) struct Alerts {
     file: PathBuf,
     settings: watch::Sender<Option<Arc<Settings>>>,
-    /// It is there for as long as [`Self::run`] runs.
+    /// Valid while [`Self::run`] runs.
     observe: Mutex<Weak<Observe>>,
     history: Mutex<History>,
     unsaved: Notify,

@@ -1,4 +1,4 @@
-//! What one node contributes to the rules.
+//! One node's input to the alert rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use starling_proto::purge::Versions;
 /// Origins, and certificates, that one node reports.
 pub(super) const ITEMS_MAX: usize = 1_000;
 
-/// Looks at this node. It reports the origins that fail here, and the given ones.
+/// Observes this node. Reports the origins that fail here, and the given ones.
 pub type Observe = Box<dyn Fn(&BTreeSet<OriginId>) -> Observation + Send + Sync>;
 
 /// A service's name and the URL of one of its origins.
@@ -22,7 +22,7 @@ pub struct Observation {
     pub origins: Vec<OriginState>,
     /// Counts since the node's start, by service.
     pub traffic: BTreeMap<String, Traffic>,
-    /// What is wrong with the time of a certificate, by its hosts.
+    /// Certificate validity warnings, by hosts.
     pub certificates: BTreeMap<String, String>,
     /// How far the node has applied each region's log.
     pub applied: Versions,
@@ -33,7 +33,6 @@ pub struct Observation {
 /// One origin, as one node sees it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct OriginState {
-    /// Which.
     pub id: OriginId,
     /// Its health check fails.
     pub is_unhealthy: bool,
@@ -41,7 +40,7 @@ pub struct OriginState {
     pub failed_ms_ago: Option<u64>,
     /// The age of its last response.
     pub answered_ms_ago: Option<u64>,
-    /// What went wrong last.
+    /// The last error.
     pub problem: String,
 }
 
@@ -54,9 +53,9 @@ pub struct Traffic {
     pub errors: u64,
     /// Requests of clients that were looked up in the cache.
     pub lookups: u64,
-    /// Requests of clients that went past it.
+    /// Client requests that bypassed the cache.
     pub passes: u64,
-    /// Responses of origins, to both kinds.
+    /// Origin responses, for lookups and passes.
     pub fetches: u64,
 }
 
@@ -68,7 +67,7 @@ impl OriginState {
 }
 
 impl Observation {
-    /// Cuts it to what one call carries.
+    /// Truncates the observation to fit into one call.
     pub(super) fn bounded(mut self) -> Self {
         self.origins.truncate(ITEMS_MAX);
         self.certificates = self.certificates.into_iter().take(ITEMS_MAX).collect();

@@ -37,13 +37,13 @@ pub(super) struct Input<Id> {
     pub id: Id,
     pub name: String,
     pub is_dead: bool,
-    /// How far gossip says that it has applied the logs.
+    /// The node's applied versions according to gossip.
     pub gossiped: Versions,
-    /// None if it did not answer: then its last one holds.
+    /// `None` if the node did not respond. Its previous observation then applies.
     pub observation: Option<Observation>,
 }
 
-/// What the evaluator remembers between rounds.
+/// The evaluator's state between rounds.
 pub(super) struct Rules<Id = NodeId> {
     nodes: BTreeMap<Id, Input<Id>>,
     /// Origins that failed somewhere in the last round. Every node reports on them in this one.
@@ -200,7 +200,7 @@ impl<Id: Ord + Copy> Rules<Id> {
         })
     }
 
-    /// The ratios that have enough requests to be judged, each with its problem, if it has one.
+    /// The ratios with enough requests to evaluate, each with its problem, if any.
     fn ratios(&self, limits: &Thresholds) -> BTreeMap<Labels, Option<String>> {
         let mut sums: BTreeMap<&str, Traffic> = BTreeMap::new();
         for (service, traffic) in self.window.iter().flat_map(|(_, step)| step) {

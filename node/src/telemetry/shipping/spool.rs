@@ -25,7 +25,7 @@ use crate::{metrics::Counter, telemetry::endpoint::Health};
 
 /// A file counts in whole blocks, which also bounds the number of files.
 const BLOCK_BYTES: u64 = 4_096;
-/// The most that waits in memory because it could not be written.
+/// Limit on batches held in memory because they could not be written.
 const MEMORY_BYTES_MAX: u64 = 32 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,7 +35,6 @@ pub(super) struct BatchName {
     pub lines: u64,
 }
 
-/// What is sent of a batch.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Payload {
     pub content_type: String,

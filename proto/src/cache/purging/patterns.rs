@@ -1,12 +1,12 @@
 //! Reads the regular expressions that cache plugins send to Varnish. None is ever run: the forms that only list
 //! tags, hosts or the start of a path are taken apart, and all others give `None`.
 
-/// Characters that mean something in a regular expression, beside the `.`, which names are full of.
+/// Regex metacharacters, except `.`, which is common in names.
 pub(super) const SPECIAL: &[char] = &['(', ')', '[', ']', '{', '}', '|', '^', '$', '+', '?', '*', '\\'];
 /// What plugins put around a tag so that it matches one member of a list.
 const TAG_BOUNDARIES: [&str; 6] = ["(^|,)", "(,|$)", "($|,)", "(,.+)?$", r"(^|\s)", r"(\s|$)"];
 
-/// What a pattern of paths stands for.
+/// The meaning of a path pattern.
 pub(super) enum Path {
     Exact(String),
     Prefix(String),

@@ -1,4 +1,4 @@
-//! Other PoPs: what their speakers say, what this one says to them, and whom it connects to.
+//! Summaries from and to other PoPs, and connections to their nodes.
 
 use super::*;
 use crate::traffic::{Fitness, PopName, PopReport};
@@ -115,7 +115,7 @@ fn a_bad_path_to_another_pop_is_this_nodes_own_and_is_probed() {
     assert_eq!((fixture.status(1), fixture.is_passed_over(1)), (Some(Status::Alive), false));
 }
 
-/// It was alone in its PoP, so nobody told of its death, and for half a minute each purge waited for it.
+/// Regression: nobody reported the death of a PoP's only node, so every purge waited for it for 30 s.
 #[test]
 fn a_node_elsewhere_that_is_missed_and_not_found_is_dead_as_soon_as_a_neighbour() {
     let begins = || {
@@ -160,7 +160,7 @@ fn a_node_elsewhere_that_is_missed_lives_while_anybody_finds_it_or_its_pop_tells
         silent.link_works(70);
         silent.tell(Input::Missed(id(1)));
         for (target, via) in silent.probes() {
-            // Not from here, but others reach it.
+            // Only indirect probes succeed.
             silent.tell(Input::Probed { target, via, took_us: via.map(|_| 300) });
             found_by.extend(via);
         }
@@ -273,8 +273,8 @@ fn a_pop_whose_standing_turns_says_so_at_once_and_one_that_is_silent_takes_nobod
     assert_eq!(fixture.view().pops.others.len(), 0, "nothing is left to a PoP that may be dead");
 }
 
-/// The lowest was believed, dead or just started: others counted on room that was gone, or sent nobody to a PoP that was
-/// well.
+/// Regression: the speaker with the lowest id won even if dead or just started, so other PoPs relied on lost capacity
+/// or avoided a healthy PoP.
 #[test]
 fn of_those_that_speak_for_a_pop_the_one_counts_that_lives_and_knows_the_most() {
     let mut fixture = Fixture::among(&[]);

@@ -1,4 +1,4 @@
-//! Stories of one node and what it makes of the others.
+//! Membership scenarios from one node's point of view.
 //!
 //! The node under test is number 50 of `eu/lon`; its neighbours have other numbers, and time begins at [`START`].
 
@@ -76,7 +76,7 @@ struct Fixture {
     members: Members,
     now: UnixMs,
     seq: u64,
-    /// What was asked for since [`Fixture::asked`] was called last.
+    /// Outputs since the last call to [`Fixture::asked`].
     outputs: Vec<Output>,
 }
 
@@ -138,12 +138,12 @@ impl Fixture {
         }
     }
 
-    /// What was asked for since the last time.
+    /// Takes the outputs since the last call.
     fn asked(&mut self) -> Vec<Output> {
         std::mem::take(&mut self.outputs)
     }
 
-    /// Whom it had probed since the last time: the target, and through whom.
+    /// Takes the probes since the last call, as target and intermediary.
     fn probes(&mut self) -> Vec<(NodeId, Option<NodeId>)> {
         let probe = |output| match output {
             Output::Probe { target, via } => Some((target, via)),

@@ -1,4 +1,4 @@
-//! Nodes of the own PoP: silence, bad paths, probes, verdicts and returns.
+//! Nodes of the same PoP: silence, bad paths, probes, deaths and returns.
 
 use super::*;
 

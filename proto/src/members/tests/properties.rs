@@ -1,4 +1,4 @@
-//! What holds whatever happens.
+//! Property tests.
 
 use proptest::prelude::*;
 
@@ -78,7 +78,7 @@ proptest! {
 
     #[test]
     fn whoever_is_heard_within_the_bound_on_any_path_is_never_dead(
-        // In each span of up to `dead_after` all that may happen, ended by one sign of life.
+        // Each span lasts up to `dead_after`, has arbitrary events, and ends with a sign of life.
         spans in prop::collection::vec(
             (prop::collection::vec(lifeless(), 0..ticks()), any_event().prop_filter("life", |e| e.is_life())),
             1..30,

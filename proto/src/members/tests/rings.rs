@@ -1,10 +1,10 @@
-//! The ring before the last change, and who may be asked by it.
+//! The previous ring and its members.
 
 use super::*;
 
 #[test]
 fn a_joiner_knows_the_ring_it_joined() {
-    // What it owns now the others owned before it came: without them it would fill all of it from the origin.
+    // Without the previous owners, a new node would fill all its keys from the origin.
     let mut fixture = Fixture::begins();
     [1, 2, 3].iter().for_each(|number| fixture.hears(*number));
     assert_eq!(fixture.ring(), ids(&[1, 2, 3, ME]));

@@ -1,24 +1,24 @@
-//! Asking: with whom this node compares what it has applied, and when it has caught up.
+//! Anti-entropy: choosing peers to compare with, and detecting catch-up.
 
 use std::{collections::BTreeMap, ops::Bound};
 
 use super::{Output, Peer, Replica, is_behind};
 use crate::NodeId;
 
-/// Comparisons under way at one time.
+/// Concurrent comparisons.
 pub(super) const COMPARISONS_MAX: usize = 4;
-/// Nodes that came back at once and are asked for it; the others come in their turn, or when they are ahead.
+/// Returned nodes queued for immediate comparison. Others wait for their turn, or until they are ahead.
 pub(super) const RETURNED_MAX: usize = 4;
 
-/// A comparison under way.
+/// A comparison in flight.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Compared {
-    /// Whether it says something of now: this node was not cut off since it began.
+    /// False if this node has been isolated since the comparison began.
     counts: bool,
 }
 
 impl Replica {
-    /// Begins the comparisons that something asks for.
+    /// Starts the comparisons that are due.
     pub(super) fn compare(&mut self, now_ms: u64, out: &mut Vec<Output>) {
         self.compare_with_ahead(now_ms, out);
         while let Some(id) = self.returned.front().copied().filter(|_| self.has_room()) {
@@ -57,7 +57,7 @@ impl Replica {
         self.is_level |= level && compared.counts && speaks;
     }
 
-    /// This node was cut off: what it knows counts for nothing until it has been level with somebody again.
+    /// Marks this node as not caught up after it was isolated.
     pub(super) fn doubt(&mut self) {
         self.is_level = false;
         self.comparing.values_mut().for_each(|compared| compared.counts = false);
@@ -88,7 +88,7 @@ impl Replica {
         self.comparing.len() < COMPARISONS_MAX
     }
 
-    /// Whether it may be asked out of its turn: not again before there is news of it, or time has passed.
+    /// Whether a peer may be asked out of turn, which requires that it advanced or time has passed.
     fn may_ask(&self, id: &NodeId, now_ms: u64) -> bool {
         let Some(peer) = self.peers.get(id) else { return false };
         let is_due = peer

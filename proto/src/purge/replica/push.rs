@@ -1,19 +1,19 @@
-//! Telling: what of the own region's log a node is sent, over which path, and when again.
+//! Pushes of this region's log: content, routing and retries.
 
 use std::{cmp::Reverse, collections::VecDeque};
 
 use super::{Output, Peer, Replica, Version, is_behind};
 use crate::{NodeId, purge::Region};
 
-/// A push under way.
+/// A push in flight.
 #[derive(Clone, Debug)]
 pub(super) struct Push {
     began_ms: u64,
-    /// Where the log stood when it began: who is there when it has ended was reached.
+    /// The log's head when the push began. A node that ends up there was reached.
     aim: Version,
     after: Option<Version>,
     relay: Vec<NodeId>,
-    /// It is a try of what failed before.
+    /// Whether this is a retry.
     is_again: bool,
 }
 
@@ -25,7 +25,7 @@ struct Plan {
 }
 
 impl Replica {
-    /// Begins what pushes may begin now.
+    /// Starts the pushes that are due.
     pub(super) fn push(&mut self, now_ms: u64, out: &mut Vec<Output>) {
         let Some(region) = self.leads.clone() else { return };
         let Some(head) = self.stamp.get(&region).filter(|head| head.index > 0) else { return };
@@ -81,7 +81,7 @@ impl Replica {
             if relays.is_empty() && !through_relays.iter().any(|id| self.peers[id].may_relay) {
                 directly.append(&mut through_relays);
             }
-            // Who lacks more than the relay does could not apply what the relay is sent.
+            // A node further behind than the relay could not apply the relayed batch.
             let is_level = |id: &NodeId, relay: &NodeId| match (known(id), known(relay)) {
                 (Some(at), Some(relay)) => at.epoch == relay.epoch && at.index >= relay.index,
                 (at, relay) => at.is_none() && relay.is_none(),
@@ -103,7 +103,7 @@ impl Replica {
         plans
     }
 
-    /// Who of these tells the others: as many as the PoP lacks of relays that are at it now.
+    /// Picks enough relays to bring the PoP's active ones up to the target.
     fn relays(&self, nodes: &[NodeId], region: &Region, now_ms: u64) -> Vec<NodeId> {
         let pop = nodes.first().and_then(|id| self.peers.get(id)).map(|peer| peer.pop);
         let is_at_it = |((of, to), push): &(&(Region, NodeId), &Push)| {
@@ -163,7 +163,7 @@ impl Replica {
                 peer.answered_ms = Some(now_ms);
             }
             peer.failed = !answered || (told == 0 && !push.relay.is_empty());
-            // Who is sent much comes nearer with each push.
+            // A node far behind needs several pushes, so progress is not a failure.
             if is_behind(at, push.aim) && (!answered || at == push.after) {
                 (peer.direct, peer.wait_until_ms) = (true, again_ms);
             }

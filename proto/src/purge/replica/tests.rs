@@ -246,7 +246,7 @@ fn a_node_compares_with_neighbours_and_others_in_turn() {
         }
         asked.extend(compares(&replica.handle(Input::Tick, now_ms)));
     }
-    // First somebody elsewhere, to have caught up.
+    // A remote node comes first, which catching up requires.
     let expected = [id(1, 0), id(0, 1), id(1, 1), id(0, 2), id(1, 2), id(0, 1)];
     assert_eq!(asked, expected);
 }
@@ -286,7 +286,7 @@ fn a_node_has_caught_up_when_it_is_level_with_somebody_since_it_was_cut_off() {
     assert!(!replica.is_caught_up());
     replica.handle(level(1, 0), 1_004);
     assert!(replica.is_caught_up());
-    // What was asked before the cut says nothing of after it.
+    // A comparison begun before the partition does not count.
     assert!(!compares(&replica.handle(Input::Tick, 9_000)).is_empty());
     replica.handle(Input::View(alone), 9_001);
     replica.handle(Input::View(neighbours), 9_002);
@@ -318,7 +318,7 @@ fn act() -> impl Strategy<Value = Act> {
     ]
 }
 
-/// Nodes are as the bits of `seed` have it: two of each.
+/// Two bits of `seed` set each node's state.
 fn views(seed: u64) -> Arc<View> {
     let view = view(4, 5, |_| ());
     let mut view = View::clone(&view);

@@ -76,7 +76,7 @@ fn not_naming() -> Vec<Selector> {
     ]
 }
 
-/// Selectors were counted, whatever they cost: two million took a small node more memory than it had.
+/// Regression: only the selector count was limited, and two million exhausted a small node's memory.
 #[test]
 fn the_table_keeps_to_its_budget_of_memory_and_forgets_no_purge() {
     const BUDGET: usize = 64 << 10;
@@ -202,7 +202,7 @@ fn a_reborn_region_makes_old_objects_revalidate() {
     assert_eq!(table.check(other, &stamp(1, 1)), Purged::Unknown);
 }
 
-/// The rebirth once hid the purges after it: a hard-purged object was revalidated, and a 304 brought it back.
+/// Regression: a new epoch hid later purges, so a 304 revived a hard-purged object.
 #[test]
 fn a_hard_purge_after_a_rebirth_is_hard_for_objects_from_before_it() {
     let table =
@@ -212,7 +212,7 @@ fn a_hard_purge_after_a_rebirth_is_hard_for_objects_from_before_it() {
     assert_eq!(check(&table, &stamp(2, 1)), Purged::No);
 }
 
-/// A restored mark of the old life once replaced the one of the new, and with it its purge.
+/// Regression: a restored mark of the old epoch replaced the new epoch's, losing its purge.
 #[test]
 fn entries_of_two_lives_are_restored_in_any_order() {
     let (old, new) = (hard(5, Selector::Service), entry(2, 1, Mode::Hard, Selector::Service));
@@ -228,7 +228,7 @@ fn entries_of_two_lives_are_restored_in_any_order() {
     }
 }
 
-/// A stamp that did not know the region once passed for newer than one that knew its former life.
+/// Regression: a stamp without the region counted as newer than one from its earlier epoch.
 #[test]
 fn a_rebirth_reaches_objects_whose_stamp_does_not_know_the_region() {
     let older = Versions::default();
@@ -244,7 +244,7 @@ fn a_rebirth_reaches_objects_whose_stamp_does_not_know_the_region() {
     }
 }
 
-/// The second rebirth once made a hard purge soft for objects from before the first.
+/// Regression: a second epoch change made a hard purge soft for objects from before the first.
 #[test]
 fn a_hard_purge_stays_hard_over_two_rebirths() {
     let table = table(&[
@@ -346,9 +346,9 @@ fn names(selector: &Selector, url: &str, tags: &[String]) -> bool {
 enum Step {
     /// The next entry is applied.
     Entry(Selector, Mode),
-    /// So many entries are stepped over.
+    /// This many entries are skipped.
     Over(u64),
-    /// The log begins anew, so many entries ago.
+    /// A new epoch began this many entries ago.
     Anew(u64),
 }
 
@@ -376,14 +376,14 @@ fn regions() -> [Region; 2] {
     [eu(), Region::new("us")]
 }
 
-/// The logs as they are, and a table that came by them step by step.
+/// The true logs, and a table built from them step by step.
 #[derive(Default)]
 struct Model {
     table: PurgeTable,
     entries: Vec<Entry>,
     /// Places before which entries may be missing.
     gaps: Vec<(Region, Version)>,
-    /// Lives that the node stood in.
+    /// The epochs that the node has been in.
     lives: Vec<(Region, u64)>,
 }
 
@@ -449,8 +449,8 @@ impl Model {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
-    /// The table against its definition, over regions, lives and entries that were stepped over; and again after a
-    /// restart, whatever order the entries come back in.
+    /// Checks the table against its model across regions, epochs and skipped entries, and after restoring entries in
+    /// any order.
     #[test]
     fn the_table_says_what_the_logs_say(
         steps in proptest::collection::vec(any_step(), 0..16),
@@ -475,7 +475,7 @@ proptest! {
         prop_assert_eq!(restored.applied(), model.table.applied());
         prop_assert_eq!(restored.len(), model.table.len());
 
-        // What was fetched earlier is purged at least as hard, as far as the lives of its logs are known here.
+        // An older object is purged at least as hard, provided its epochs are known here.
         let is_known = |(region, at): (&Region, Version)| model.lives.contains(&(region.clone(), at.epoch));
         if stamp.iter().all(is_known) {
             prop_assert!(restored.check(subject, &stamp.meet(&other)) >= expected);

@@ -1,4 +1,4 @@
-//! A world of peers, and what can be said of it from outside.
+//! A simulated cluster, and measurements on it.
 
 use std::rc::Rc;
 
@@ -11,23 +11,19 @@ use crate::{
 /// One second of simulated time.
 pub const SECOND: Micros = 1_000_000;
 
-/// How large a town is, and how its nodes behave.
+/// The cluster's size and its nodes' behaviour.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterSettings {
-    /// Nodes.
     pub nodes: u32,
     /// Nodes of one PoP.
     pub pop_size: u32,
     /// Regions, over which the PoPs are spread.
     pub regions: u8,
-    /// The first so many PoPs listen to what others say of themselves; the rest only pass it on.
+    /// Only this many PoPs store other PoPs' summaries. The rest just relay them.
     ///
-    /// Everything is still carried everywhere; this bounds the work of a simulation whose nodes' far views are
-    /// alike anyway.
+    /// All messages are still delivered. This saves work, since views of remote PoPs are alike anyway.
     pub pops_that_listen: u16,
-    /// The paths and the gossip.
     pub sim: Settings,
-    /// The nodes.
     pub peer: PeerSettings,
 }
 
@@ -44,7 +40,7 @@ impl Default for ClusterSettings {
     }
 }
 
-/// What nodes got wrong: they took healthy ones for what they are not.
+/// False positives of the failure detector.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Errors {
     /// How often a node declared a healthy one of its PoP dead.
@@ -55,7 +51,7 @@ pub struct Errors {
 
 /// A simulated mesh of [`Peer`]s.
 pub struct SimCluster {
-    /// The simulation; what is done to nodes through it and not through the town counts as the network's fault.
+    /// Faults injected directly here, bypassing the cluster's methods, count as network faults.
     pub sim: Sim<Peer>,
     directory: Rc<Directory>,
     listening: Rc<PeerSettings>,
@@ -67,7 +63,7 @@ pub struct SimCluster {
 }
 
 impl SimCluster {
-    /// A town in which nobody lives yet.
+    /// Creates a cluster with no running nodes.
     pub fn new(seed: u64, settings: &ClusterSettings) -> Self {
         let world = World::new(settings.nodes, settings.pop_size, settings.regions);
         let mut directory = Directory::new(world.clone(), &mut Rng::new(!seed));
@@ -86,11 +82,11 @@ impl SimCluster {
         }
     }
 
-    /// A town in which all nodes but these have run for a while and know each other.
+    /// Creates a converged cluster of all nodes except `but`.
     pub fn settled(seed: u64, settings: &ClusterSettings, but: &[Node]) -> Self {
         let mut cluster = Self::new(seed, settings);
         let nodes: Vec<Node> = (0..settings.nodes).filter(|node| !but.contains(node)).collect();
-        // Spread over a second, as the hands of an operator would.
+        // Spread the starts over a second.
         let pause = SECOND / Micros::from(settings.nodes.max(1));
         for node in nodes {
             cluster.start(node);
@@ -100,7 +96,7 @@ impl SimCluster {
         cluster
     }
 
-    /// Starts a node, for the first time or again. It is told of one other that runs, in its own PoP if there is one.
+    /// Starts or restarts a node, seeded with one running node, from its own PoP if possible.
     pub fn start(&mut self, node: Node) {
         let site = self.world().sites()[node as usize];
         let runs = |other: &Node| *other != node && self.sim.is_up(*other);
@@ -136,7 +132,7 @@ impl SimCluster {
         self.sim.resume(node);
     }
 
-    /// SIGTERM: good-bye, and gone 100 ms later.
+    /// SIGTERM: the node announces its departure and exits 100 ms later.
     pub fn stop(&mut self, node: Node) {
         self.falls_ill(node);
         self.sim.act(node, |peer, _, out| peer.leave(out));
@@ -144,22 +140,19 @@ impl SimCluster {
         self.sim.crash(node);
     }
 
-    /// Lets so many seconds pass.
+    /// Advances the simulation by `seconds`.
     pub fn run(&mut self, seconds: u64) {
         self.sim.run_for(seconds * SECOND);
     }
 
-    /// Where all nodes stand.
     pub fn world(&self) -> &World {
         self.directory.world()
     }
 
-    /// Who all nodes are.
     pub fn directory(&self) -> &Directory {
         &self.directory
     }
 
-    /// The paths.
     pub fn network(&mut self) -> &mut Network {
         self.sim.network_mut()
     }
@@ -180,7 +173,7 @@ impl SimCluster {
         self.sim.machine(by)?.members().status(&self.directory.id(of))
     }
 
-    /// How long after `since` each running neighbour first saw the node so or worse; none for who never did.
+    /// Returns how long after `since` each running neighbour first saw this status or worse; `None` if it never did.
     pub fn times_to(&self, status: Status, of: Node, since: Micros) -> Vec<Option<Micros>> {
         let first = |by: &Node| {
             let turns = self.sim.machine(*by)?.turns();
@@ -190,7 +183,7 @@ impl SimCluster {
         self.neighbours(of).iter().map(first).collect()
     }
 
-    /// Wrong turns since then: about nodes that were healthy, by nodes that were.
+    /// Counts false positives between healthy nodes after `since`.
     pub fn errors(&self, since: Micros) -> Errors {
         let mut errors = Errors::default();
         for by in self.up() {
@@ -261,10 +254,10 @@ impl SimCluster {
     }
 }
 
-/// What is thought of a node so shortly after it came back may still be about before.
+/// Status changes this soon after a node's return may still stem from its outage.
 const GRACE: Micros = 3 * SECOND;
 
-/// The spread of times that may not have come; those that did not are left out, and their number is given too.
+/// Returns the distribution of the times present, and the number missing.
 pub fn spread_ms(times: &[Option<Micros>]) -> (Distribution, usize) {
     let came: Vec<u64> = times.iter().flatten().map(|time| time / 1_000).collect();
     let missing = times.len() - came.len();

@@ -1,4 +1,4 @@
-//! Who the simulated nodes are: what would be in their tickets, and which topics they share.
+//! The simulated nodes' identities and topics.
 
 use core::net::{Ipv4Addr, SocketAddr};
 
@@ -12,7 +12,7 @@ use crate::{
 /// The clock of every node when the simulation begins.
 const BEGINNING_MS: UnixMs = 1_750_000_000_000;
 
-/// What all nodes of a simulation agree on from outside: their names.
+/// The node identities that the whole simulation shares.
 #[derive(Debug)]
 pub struct Directory {
     ids: Vec<NodeId>,
@@ -25,7 +25,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Names for the nodes of this world. Ids are in no order, as keys are not.
+    /// Generates identities. Ids are in random order, like real keys.
     pub(in crate::sim) fn new(world: World, rng: &mut Rng) -> Self {
         let id = |node: usize| {
             let mut bytes = [0; 32];
@@ -68,12 +68,12 @@ impl Directory {
         self.world.sites()[one as usize] == self.world.sites()[other as usize]
     }
 
-    /// What time it is by the clocks of the nodes.
+    /// Converts simulated time to the nodes' wall clock.
     pub fn unix_ms(now: Micros) -> UnixMs {
         BEGINNING_MS + now / 1_000
     }
 
-    /// What a node that starts now says of itself.
+    /// Returns the profile of a node that starts now.
     pub(in crate::sim) fn profile(&self, node: Node, now: Micros) -> Profile {
         let site = self.world.sites()[node as usize];
         let region = REGIONS[site.region as usize];

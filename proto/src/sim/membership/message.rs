@@ -1,4 +1,4 @@
-//! What simulated nodes say to each other about themselves: the real messages, and what they weigh.
+//! The real membership messages and their encoded sizes.
 
 use std::sync::Arc;
 
@@ -13,13 +13,11 @@ use crate::{
 pub enum PeerMessage {
     /// A heartbeat, in the PoP's topic.
     State(Box<NodeState>),
-    /// A word to the world, by one of a PoP's speakers.
+    /// A PoP's summary and its speaker, on the global topic.
     Summary(NodeId, Arc<PopSummary>),
-    /// A greeting.
     Hello(Box<Hello>, Greeting),
-    /// A question; the answer comes with the same number.
+    /// A request and its id, which the reply repeats.
     Call(u32, Call),
-    /// The answer.
     Reply(u32, Reply),
 }
 
@@ -28,7 +26,7 @@ pub enum PeerMessage {
 pub enum Greeting {
     /// A newcomer asks who is there.
     Joining,
-    /// One who has heard of the other, and knows the mesh already.
+    /// The sender already knows the mesh, and knows the receiver second-hand.
     Meeting,
     /// The answer to either.
     Answer,

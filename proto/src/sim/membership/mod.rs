@@ -1,8 +1,7 @@
 //! Membership in the simulated mesh: the real [`Members`](crate::members::Members), thousands of times.
 //!
-//! [`Peer`] is the driver that a node has around its `Members`: it sends heartbeats and summaries, greets,
-//! carries out probes, and stands in for the requests of clients with small questions to the nodes of its PoP.
-//! [`SimCluster`] is a world of them, and knows what nobody in it knows: who really lives.
+//! [`Peer`] drives one `Members`: it sends heartbeats, summaries, greetings and probes, and simulates client traffic by
+//! small requests within its PoP. [`SimCluster`] holds the peers and the ground truth of which are alive.
 
 mod cluster;
 mod directory;

@@ -13,16 +13,16 @@ use crate::{
     wire::{Call, Hello, Reply},
 };
 
-/// What a node does by itself.
+/// A simulated node's behaviour.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerSettings {
-    /// The bounds of silence.
+    /// Failure detection settings.
     pub members: members::Settings,
     /// Requests that each node sends to others of its PoP, per second: what notices a bad path first.
     pub requests_per_s: u32,
-    /// A question that is not answered in this time has failed, in milliseconds.
+    /// The request timeout.
     pub ack_timeout_ms: u64,
-    /// Whether it listens to what other PoPs say of themselves. What does not listen still passes it on.
+    /// Whether it stores other PoPs' summaries. It relays them either way.
     pub hears_world: bool,
 }
 
@@ -37,14 +37,11 @@ impl Default for PeerSettings {
     }
 }
 
-/// A change of mind of one node about another of its PoP.
+/// A change in a neighbour's status, as one node sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StatusChange {
-    /// When.
     pub at: Micros,
-    /// About whom.
     pub about: Node,
-    /// What it thinks now.
     pub to: Status,
 }
 
@@ -59,7 +56,7 @@ pub struct Peer {
     /// Encoded length of summaries with as many roster entries.
     summary_bytes: BTreeMap<usize, u32>,
     next_summary_ms: UnixMs,
-    /// Whom it greets when it starts: its `--peer`.
+    /// The node it greets at startup, like `--peer`.
     seed: Option<Node>,
     /// The nodes of its PoP, as it sees them.
     shown: BTreeMap<Node, Status>,
@@ -69,7 +66,7 @@ pub struct Peer {
     is_leaving: bool,
 }
 
-/// A question under way.
+/// A request in flight.
 #[derive(Clone, Copy)]
 struct PendingCall {
     to: Node,
@@ -79,7 +76,7 @@ struct PendingCall {
 
 #[derive(Clone, Copy)]
 enum Purpose {
-    /// In place of a request.
+    /// Simulates a client request.
     Request,
     /// For `Members`.
     Probe { target: NodeId, via: Option<NodeId> },
@@ -87,11 +84,11 @@ enum Purpose {
     IndirectProbe { requester: Node, number: u32, target: NodeId },
 }
 
-/// Nodes that a greeting tells of.
+/// Roster entries per greeting.
 const ROSTER_MAX: usize = 1_000;
 const BEAT: u32 = 0;
 const REQUEST: u32 = 1;
-/// Tokens from here on are the timeouts of questions.
+/// Timer tokens from this value up are request timeouts.
 const QUESTIONS: u32 = 16;
 
 type Effects = Vec<Effect<PeerMessage>>;
@@ -135,12 +132,12 @@ impl Peer {
         &self.shown
     }
 
-    /// All changes of its mind about nodes of its PoP, in order.
+    /// All status changes of its neighbours, in order.
     pub fn turns(&self) -> &[StatusChange] {
         &self.turns
     }
 
-    /// It says good-bye.
+    /// Announces its departure.
     pub fn leave(&mut self, out: &mut Effects) {
         self.is_leaving = true;
         let state = self.members.leave();
@@ -196,7 +193,7 @@ impl Peer {
         out.push(Effect::Timer { after: after / 2 + self.rng.below(after), token: REQUEST });
     }
 
-    /// Greets a node. Whom it knows it tells only who asks for that.
+    /// Greets a node, with a roster only if `tells_roster`.
     fn greet(&self, to: Node, why: Greeting, tells_roster: bool, now: Micros, out: &mut Effects) {
         let roster = match tells_roster {
             true => self.members.roster(ROSTER_MAX, Directory::unix_ms(now)),
@@ -249,14 +246,14 @@ impl Peer {
         let number = self.next_number;
         self.next_number = self.next_number.checked_add(1).unwrap_or(QUESTIONS);
         self.asked.insert(number, PendingCall { to, at: now, why });
-        // Who asks through another waits for two answers.
+        // An indirect probe takes two round trips.
         let waits = if matches!(call, Call::PingFor(_)) { 2 } else { 1 };
         let bytes = bytes_of(&call);
         out.push(Effect::Send { to, message: Rc::new(PeerMessage::Call(number, call)), bytes });
         out.push(Effect::Timer { after: waits * self.settings.ack_timeout_ms * 1_000, token: number });
     }
 
-    /// A question is over: answered (by the one who was asked), refused, or out of time.
+    /// Completes a request that was answered, refused or timed out.
     fn asked(&mut self, number: u32, answer: Option<&Reply>, refused: bool, now: Micros, out: &mut Effects) {
         let Some(PendingCall { to, at, why }) = self.asked.remove(&number) else { return };
         let took_us = answer.map(|_| (now - at) as u32);

@@ -15,7 +15,7 @@ use crate::{
 
 /// Objects, all of one service.
 const OBJECTS: u32 = 6;
-/// For so long things go wrong; then all is well, and everybody has so long to converge.
+/// The length of the fault phase, and of the calm phase in which nodes must converge.
 const STORMY: Micros = 6_000 * MS;
 const CALM: Micros = 6_000 * MS;
 
@@ -180,7 +180,7 @@ impl SimCluster {
         self.change_and_purge(object, Some(region));
     }
 
-    /// The origin has something new, then it is purged: in this region, or in the first that takes it.
+    /// Changes an object at the origin, and purges it in this region or the first that accepts.
     fn change_and_purge(&mut self, object: Option<Object>, region: Option<Region>) {
         let objects = object.map_or(0..OBJECTS, |object| object..object + 1);
         objects.for_each(|object| self.oracle.borrow_mut().contents[object as usize] += 1);
@@ -197,7 +197,7 @@ impl SimCluster {
         regions.into_iter().find(|region| self.commit(region, change.clone(), object));
     }
 
-    /// Commits in a region's log, at most of its nodes at once; false when so many cannot be had.
+    /// Commits at a majority of the region's nodes at once. Returns false without a quorum.
     fn commit(&mut self, region: &Region, change: Change, object: Option<Object>) -> bool {
         let head = self.oracle.borrow().heads().get(region).unwrap_or_default();
         let version = Version { index: head.index + 1, ..head };
@@ -271,7 +271,7 @@ impl SimCluster {
         self.copies.insert(node, disk.unwrap_or_default());
     }
 
-    /// A start with a disk of some time ago, where others still have what was committed since.
+    /// Restarts from an old disk, if other nodes still have the later commits.
     fn restore(&mut self, node: Node) {
         let region = region_of(&self.directory, node);
         let head = self.oracle.borrow().heads().get(&region);
@@ -284,7 +284,7 @@ impl SimCluster {
         }
     }
 
-    /// A region's log is lost, and begins a new life at one of its nodes.
+    /// Loses a region's log and starts a new epoch at this node.
     fn new_epoch(&mut self, node: Node) {
         let region = region_of(&self.directory, node);
         if self.sim.is_up(node) {

@@ -1,4 +1,4 @@
-//! What a node keeps over a restart: its logs, what it has applied, and its objects, always in step.
+//! A node's durable state: logs, applied versions and objects, always consistent.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +16,10 @@ pub(super) struct Disk {
     pub table: PurgeTable,
     /// All purges that were applied, for the table.
     kept: Vec<Entry>,
-    /// What others can be sent.
+    /// The entries available to peers.
     logs: BTreeMap<Region, Vec<Entry>>,
     pub objects: BTreeMap<Object, Body>,
-    /// How far each life of each log was applied or stepped over. Only [`Oracle`] looks at it.
+    /// How far each epoch of each log was applied or skipped. Only [`Oracle`] reads it.
     lives: BTreeMap<(Region, u64), u64>,
 }
 
@@ -32,13 +32,13 @@ impl Disk {
         self.lives.get(&(region.clone(), epoch)).copied().unwrap_or(0)
     }
 
-    /// Whether a log was ever applied up to here, or is in a later life.
+    /// Whether a log was ever applied up to `at`, or is in a later epoch.
     pub fn has(&self, region: &Region, at: Version) -> bool {
         self.reached(region, at.epoch) >= at.index
             || self.applied().get(region).is_some_and(|now| now.epoch > at.epoch)
     }
 
-    /// As it is read after a restart.
+    /// Returns the state after a restart.
     pub fn reopened(mut self, flaw: Option<InjectedBug>) -> Self {
         if flaw == Some(InjectedBug::RestartForgetsPurges) {
             self.kept.clear();
@@ -108,7 +108,7 @@ impl Disk {
         true
     }
 
-    /// Writes an entry, whatever it follows: that is looked after before.
+    /// Writes an entry. The caller checks the order.
     pub fn write(&mut self, entry: &Entry) {
         let Entry { region, version, .. } = entry;
         if self.table.apply(entry).is_err() {
@@ -139,12 +139,12 @@ impl Disk {
         self.live(region, to);
     }
 
-    /// What `there` has not applied of the logs here.
+    /// Returns the entries that `there` lacks.
     pub fn missing(&self, there: &Versions) -> Vec<Batch> {
         self.applied().iter().filter_map(|(region, _)| self.after(region, there.get(region))).collect()
     }
 
-    /// What follows `there` in a log, if anything does.
+    /// Returns a log's entries after `there`, if any.
     pub fn after(&self, region: &Region, there: Option<Version>) -> Option<Batch> {
         let here = self.applied().get(region)?;
         if there.is_some_and(|there| there >= here) {

@@ -19,12 +19,12 @@ const CLIENT: u8 = 0;
 const OWNER: u8 = 1;
 const SHIELD: u8 = 2;
 
-/// A fill under way, and who waits for it.
+/// A fill in flight and its waiters.
 pub(super) struct Fill {
-    /// What was applied before the origin was asked, if it is.
+    /// The versions applied before the origin request, if there is one.
     stamp: Stamp,
     clients: usize,
-    /// Peers, with the number of their question and what they had applied.
+    /// Waiting peers, with their request ids and applied versions.
     peers: Vec<(Node, u32, Versions)>,
 }
 
@@ -41,7 +41,7 @@ impl Peer {
         }
     }
 
-    /// A peer fetches: it is answered once this node has applied what it has (promise P2).
+    /// Handles a peer's fetch once this node has caught up with that peer (promise P2).
     pub fn fetched_by(&mut self, fetch: (Node, u32, Object, u8, Versions), out: &mut Effects) {
         let is_behind = !self.disk.applied().covers(&fetch.4);
         if is_behind && self.flaw != Some(InjectedBug::PeersAnswerWithoutCatchingUp) {
@@ -61,7 +61,7 @@ impl Peer {
         }
     }
 
-    /// This node has applied more: fetches may go on that waited for it.
+    /// Resumes fetches that waited for this node to catch up.
     pub fn answer_waiting(&mut self, out: &mut Effects) {
         let applied = self.disk.applied().clone();
         let (ready, waiting) =
@@ -72,7 +72,7 @@ impl Peer {
         }
     }
 
-    /// What is stored, if it may be used as it is.
+    /// Returns the stored body if it needs no revalidation.
     fn stored(&self, object: Object) -> Option<Body> {
         let body = self.disk.objects.get(&object)?;
         let is_trusted =
@@ -113,7 +113,7 @@ impl Peer {
         self.timer(self.me, Purpose::Origin(object), after, out);
     }
 
-    /// The origin looks at what it has; its answer takes a while to come.
+    /// Reads the origin's content now, and delivers it after a delay.
     pub fn origin_answers(&mut self, object: Object, out: &mut Effects) {
         let (content, given) = {
             let mut oracle = self.oracle.borrow_mut();
@@ -133,7 +133,7 @@ impl Peer {
         self.filled(object, Body { content, stamp, given }, out);
     }
 
-    /// A peer's answer is here; it carries the stamp of who asked the origin.
+    /// Handles a peer's response, which carries the stamp of the origin fetch.
     pub fn fetched(&mut self, object: Object, mut body: Body, out: &mut Effects) {
         if self.flaw == Some(InjectedBug::StampedByWhoStores) {
             body.stamp = Arc::new(self.disk.applied().clone());

@@ -4,13 +4,13 @@
 //!
 //! | file | what lives there |
 //! | --- | --- |
-//! | `oracle` | what nobody in the mesh knows: the committed logs, the origin, and the promises |
+//! | `oracle` | ground truth: the committed logs, the origin, and the promises |
 //! | `disk` | what a node keeps over a restart, and how batches change it |
-//! | `peer` | a node: its replica, and what it does for it |
+//! | `peer` | the driver of a node's replica |
 //! | `fills` | a node: its cache, its fills, and what it answers |
 //! | `cluster` | a mesh of them, the writers of the logs, and the faults of a seed |
 //!
-//! A [`InjectedBug`] is a bug that can be planted: the tests see that each is caught.
+//! The tests check that each [`InjectedBug`] is caught.
 
 mod cluster;
 mod disk;
@@ -27,7 +27,7 @@ use crate::{
 /// An object, by number.
 type Object = u32;
 
-/// A bug in every node of a town.
+/// A bug injected into every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum InjectedBug {
     StampTakenAfterAsking,
@@ -50,11 +50,11 @@ enum InjectedBug {
 struct Body {
     content: u64,
     stamp: Stamp,
-    /// When the origin gave it, in the order of all that happens. No node looks at it.
+    /// The global sequence number of the origin's response. Nodes never read it.
     given: u64,
 }
 
-/// What nodes say to each other; numbers are the asker's.
+/// Messages between nodes. The requester chooses the request ids.
 #[derive(Debug)]
 enum PeerMessage {
     State { node: Node, incarnation: u64, versions: Versions },

@@ -1,4 +1,4 @@
-//! What nobody in the mesh knows: the committed logs, the origin, and whether the promises hold.
+//! Ground truth: the committed logs, the origin, and checks of the promises.
 
 use std::collections::BTreeMap;
 
@@ -11,9 +11,9 @@ use crate::{
 /// The committed logs, the origin, and what was broken.
 #[derive(Debug, Default)]
 pub(super) struct Oracle {
-    /// Every life of every log.
+    /// Every epoch of every log.
     pub logs: BTreeMap<(Region, u64), Vec<Entry>>,
-    /// The present life of each.
+    /// Each log's current epoch.
     pub epochs: BTreeMap<Region, u64>,
     purges: Vec<Issued>,
     /// What the origin has of each object.
@@ -36,7 +36,7 @@ struct Issued {
 }
 
 impl Oracle {
-    /// The next place in the order of all that happens.
+    /// Returns the next global sequence number.
     pub fn next(&mut self) -> u64 {
         self.order += 1;
         self.order
@@ -62,7 +62,7 @@ impl Oracle {
         }
     }
 
-    /// A node applies an entry: the one that was committed there, once, after the one before it.
+    /// Checks that a node applies the committed entry, once and in order.
     pub fn applies(&mut self, node: Node, before: Option<Version>, entry: &Entry) {
         let Version { epoch, index } = entry.version;
         let follows = match before {
@@ -79,10 +79,10 @@ impl Oracle {
         }
     }
 
-    /// A node begins again, with a disk, while the others are as given.
+    /// Records a node's restart from `disk`, given the other nodes' disks.
     pub fn rejoins<'a>(&mut self, node: Node, disk: &Disk, others: impl Iterator<Item = &'a Disk>) {
         let all = others.map(|disk| disk.applied().clone()).reduce(|one, other| meet(&one, &other));
-        // Who is level with this one from now on is level with little.
+        // Catching up with this node guarantees only what its disk has.
         self.musts.values_mut().for_each(|must| *must = meet(must, disk.applied()));
         self.musts.insert(node, all.unwrap_or_default());
     }

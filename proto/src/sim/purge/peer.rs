@@ -1,4 +1,4 @@
-//! A node: its replica, and what it does for it.
+//! The driver of a simulated node's replica.
 
 use std::{
     cell::RefCell,
@@ -40,10 +40,10 @@ pub(super) struct Peer {
     incarnation: u64,
     heard: BTreeMap<Node, PeerState>,
     shown: BTreeMap<Node, (Status, u64, Versions)>,
-    /// What was asked and is not answered, by number.
+    /// Pending requests by id.
     pub asked: BTreeMap<u32, (Node, Purpose)>,
     next_number: u32,
-    /// Fetches of peers that wait until this node has caught up with who asks.
+    /// Peer fetches waiting for this node to catch up with the requester.
     pub waiting: Vec<(Node, u32, Object, u8, Versions)>,
 }
 
@@ -59,7 +59,7 @@ pub(super) enum Purpose {
     Beat,
     Tick,
     Push(Region),
-    /// A push is told on, to so many still; the answer to the asker.
+    /// A relayed push: the outstanding targets and the reply to the requester.
     Relay {
         requester: Node,
         number: u32,
@@ -67,10 +67,10 @@ pub(super) enum Purpose {
         nodes: Vec<(Node, Option<Version>)>,
         region: Region,
     },
-    /// One of those told: which relay it belongs to.
+    /// A push to one target of this relay.
     Told(u32),
     Compare,
-    /// For peers that wait.
+    /// Catching up for waiting peers.
     Level,
     Fetch(Object),
     /// The origin looks at what it has, then its answer arrives.
@@ -105,19 +105,18 @@ impl Peer {
             shown: BTreeMap::new(),
             fills: BTreeMap::new(),
             asked: BTreeMap::new(),
-            // Answers to questions of an earlier life find no question of this one.
+            // A random start keeps replies to an earlier incarnation from matching new requests.
             next_number: rng.below(1 << 31) as u32,
             rng,
             waiting: Vec::new(),
         }
     }
 
-    /// The region whose log is written where this node stands.
     pub fn region(&self) -> Region {
         region_of(&self.directory, self.me)
     }
 
-    /// It leads its region's group now, or no more.
+    /// Sets whether this node leads its region.
     pub fn lead(&mut self, leads: bool, now: Micros, out: &mut Effects) {
         let region = leads.then(|| self.region());
         self.tell(Input::Leads(region), now, out);
@@ -215,7 +214,7 @@ impl Peer {
         self.timer(self.me, Purpose::Beat, BEAT, out);
     }
 
-    /// Shows the replica the mesh, if it is other than before.
+    /// Passes the view to the replica if it changed.
     fn look(&mut self, now: Micros, out: &mut Effects) {
         let status = |heard: &PeerState| match now - heard.at {
             silent if silent >= DEAD_AFTER => Status::Dead,
@@ -254,7 +253,7 @@ impl Peer {
         self.tell(Input::Told { node, region: region.clone(), at }, now, out);
     }
 
-    /// A relay heard of one of those it told, or waited long enough.
+    /// Handles a relay target's acknowledgement or timeout.
     fn relayed(&mut self, relay: u32, by: Option<(Node, Option<Version>)>, out: &mut Effects) {
         let Some((_, Purpose::Relay { requester, number, waits, nodes, region })) =
             self.asked.get_mut(&relay)
@@ -336,7 +335,7 @@ impl Peer {
         }
     }
 
-    /// What was asked has failed, or a time has come.
+    /// Handles a failed request or an expired timer.
     fn over(&mut self, number: u32, now: Micros, out: &mut Effects) {
         if let Some((_, Purpose::Relay { .. })) = self.asked.get(&number) {
             return self.relayed(number, None, out);

@@ -1,4 +1,4 @@
-//! The run: demand, routes on their way, decisions.
+//! The simulation loop: demand, route propagation and decisions.
 
 use std::{
     cmp::Reverse,
@@ -22,19 +22,18 @@ use crate::{
 };
 
 const TICK_MS: u64 = 500;
-/// Between two decisions of one PoP.
+/// The interval between a PoP's decisions.
 const DECIDE_MS: u64 = 1_000;
-/// Between two summaries, and how long a dead PoP is believed in.
+/// The summary interval, and how long a dead PoP goes unnoticed.
 const SUMMARY_MS: u64 = 2_000;
 const BELIEVED_MS: u64 = 10_000;
-/// What a region wants in a flash crowd, of the usual.
+/// A region's demand in a flash crowd, in percent of normal.
 const FLASH_PERCENT: u64 = 170;
-/// Until a session to a dead PoP is found dead (BFD, 100 ms x 3).
+/// The time to detect a dead PoP's session (BFD, 100 ms x 3).
 const BFD_MS: u64 = 300;
 
 type Reports = Rc<BTreeMap<PopName, PopReport>>;
 
-/// What one PoP is at the moment.
 struct PopState {
     policy: Option<TrafficPolicy>,
     settings: Settings,
@@ -45,7 +44,7 @@ struct PopState {
     capacity: u64,
     adverts: Vec<Advert>,
     died_ms: u64,
-    /// How late it hears the others.
+    /// The delay of other PoPs' reports.
     lag_ms: u64,
     /// Demand by slice, as its routes bring it.
     carried: Vec<u64>,
@@ -62,14 +61,13 @@ struct PendingUpdate {
     installed: Installed,
 }
 
-/// The simulation.
 pub(super) struct Sim {
     plan: Plan,
     rng: Rng,
     topology: Topology,
     now: u64,
     live: Vec<PopState>,
-    /// By PoP, prefix, uplink: what routers have, what comes, and when the last of it comes.
+    /// By PoP, prefix and uplink: installed routes, pending updates, and the last arrival time.
     installed: Vec<Installed>,
     coming: BinaryHeap<Reverse<PendingUpdate>>,
     last_coming_ms: Vec<u64>,
@@ -146,7 +144,7 @@ impl Sim {
         sim
     }
 
-    /// Goes on for so long.
+    /// Advances the simulation by `ms`.
     pub fn run_for(&mut self, ms: u64) {
         let until_ms = self.now + ms;
         while self.now < until_ms {
@@ -239,7 +237,7 @@ impl Sim {
         }
     }
 
-    /// Routes that were on their way are there: clients choose anew.
+    /// Installs due routes and reroutes clients.
     fn arrive(&mut self) {
         let mut touched: BTreeSet<(usize, usize)> = BTreeSet::new();
         while let Some(Reverse(coming)) = self.coming.peek() {
@@ -272,7 +270,7 @@ impl Sim {
             let slow_ms = if self.rng.happens(100_000) { 10_000 } else { 2_000 };
             let route = self.route(pop, prefix, uplink);
             let at_ms = self.now + after_ms + 100 + self.rng.below(slow_ms);
-            // What was said later never arrives earlier.
+            // Updates arrive in order.
             let at_ms = at_ms.max(self.last_coming_ms[route]);
             self.last_coming_ms[route] = at_ms;
             self.seq += 1;
@@ -302,7 +300,7 @@ impl Sim {
         }
     }
 
-    /// All PoPs tell of themselves; the dead are silent, and believed in for a while.
+    /// Publishes all live PoPs' reports. A dead PoP's last report lingers for a while.
     fn tell(&mut self) {
         let before = self.views.back().map(|(_, view)| Rc::clone(view)).unwrap_or_default();
         let mut reports = BTreeMap::new();
@@ -366,7 +364,7 @@ impl Sim {
         over.iter().for_each(|fault| self.end(fault));
         let pops = self.live.len();
         let per_million = self.plan.faults_per_minute * pops as u64 * 1_000 / 60;
-        // The first minute is left in peace.
+        // The first minute has no faults.
         if self.now < 60_000 || !self.rng.happens(per_million as u32) {
             return;
         }
@@ -463,7 +461,7 @@ impl Sim {
         self.settle(&loads);
     }
 
-    /// Notes which faults are not felt any more: long enough after they began to have been felt at all.
+    /// Marks faults as settled, once they have had time to take effect.
     fn settle(&mut self, loads: &[u64]) {
         let place: BTreeMap<&PopName, usize> =
             self.topology.pops.iter().enumerate().map(|(at, pop)| (&pop.name, at)).collect();
@@ -486,16 +484,14 @@ impl Sim {
     }
 }
 
-/// What stories have happen.
+/// Controls for test scenarios.
 #[cfg(test)]
 impl Sim {
-    /// So much of the time went by, in milliseconds.
     pub fn now_ms(&self) -> u64 {
         self.now
     }
 
-    /// The clients that come to a PoP by its busier provider want so much more that the PoP is loaded by this much
-    /// in all, in thousandths of its capacity.
+    /// Raises demand from a PoP's busier provider until its total load is `load_permille`.
     pub fn surge(&mut self, pop: usize, load_permille: u64, lasts_ms: u64) {
         let clients = self.by_busier_provider(pop);
         let surging: u64 = clients.iter().map(|client| self.demand[*client]).sum();
@@ -508,23 +504,22 @@ impl Sim {
         self.set_demand();
     }
 
-    /// Nodes of a PoP die, until it is loaded by this much, in thousandths of what is left of it.
+    /// Reduces a PoP's capacity until its load is `load_permille`.
     pub fn shrink(&mut self, pop: usize, load_permille: u64) {
         let live = &mut self.live[pop];
         live.capacity = live.carried.iter().sum::<u64>() * 1_000 / load_permille.max(1);
     }
 
-    /// A PoP carries this much from now on.
+    /// Sets a PoP's capacity.
     pub fn resize(&mut self, pop: usize, capacity: u64) {
         self.live[pop].capacity = capacity;
     }
 
-    /// What a PoP can carry.
     pub fn capacity(&self, pop: usize) -> u64 {
         self.live[pop].capacity
     }
 
-    /// Nodes die everywhere, until each PoP is loaded by this much, in thousandths of what is left of it.
+    /// Reduces every PoP's capacity until its load is `load_permille`.
     pub fn overload_all(&mut self, load_permille: u64) {
         (0..self.live.len()).for_each(|pop| self.shrink(pop, load_permille));
     }

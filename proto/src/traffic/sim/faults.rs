@@ -1,4 +1,4 @@
-//! What goes wrong, and for how long.
+//! Injected faults.
 
 use crate::sim::Rng;
 
@@ -9,15 +9,15 @@ pub(super) enum Kind {
     Death,
     /// Half of its nodes die.
     Half,
-    /// It serves, but not all.
+    /// The PoP is degraded but still serves.
     Degradation,
-    /// Clients of one of its providers, near it, want several times as much.
+    /// Nearby demand from one of its providers multiplies.
     Surge,
     /// It is drained.
     Drain,
 }
 
-/// Something that goes wrong at a PoP, and is over at a time.
+/// A temporary fault at a PoP.
 #[derive(Clone, Debug)]
 pub(super) struct Fault {
     pub kind: Kind,
@@ -65,7 +65,7 @@ impl Fault {
         }
     }
 
-    /// One of any kind, at any PoP, for one to ten minutes.
+    /// Picks a random fault and PoP, lasting one to ten minutes.
     pub fn random(pops: usize, now: u64, rng: &mut Rng) -> Self {
         let kind = Kind::random(rng);
         Self::new(kind, rng.below(pops as u64) as usize, now, 60_000 + rng.below(540_000))

@@ -1,18 +1,16 @@
-//! What a run measured, as text, CSV and SVG.
+//! Simulation results as text, CSV and SVG.
 
 use core::fmt::Write as _;
 
 use crate::sim::Distribution;
 
-/// A fault, and how long it was felt.
+/// A fault and the duration of its impact.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultImpact {
-    /// What happened.
     pub kind: &'static str,
-    /// After so many milliseconds no client was at the dead PoP any more; only of deaths.
+    /// Time until no client was routed to the dead PoP. Only set for deaths.
     pub landed_ms: Option<u64>,
-    /// After so many milliseconds neither the PoP nor who takes over from it was overloaded; none: not before the
-    /// fault itself was over.
+    /// Time until neither the PoP nor its failover PoPs were overloaded; `None` if the fault ended first.
     pub settled_ms: Option<u64>,
 }
 
@@ -23,30 +21,29 @@ pub struct Sample {
     pub at_ms: u64,
     /// Changes of adverts since the sample before, at all PoPs.
     pub changes: u32,
-    /// Of all demand, what is at dead PoPs, in millionths.
+    /// The share of demand at dead PoPs, in millionths.
     pub dead_ppm: u32,
-    /// Of all demand, what is at overloaded PoPs, in millionths.
+    /// The share of demand at overloaded PoPs, in millionths.
     pub overloaded_ppm: u32,
-    /// Of all demand, what is beyond the capacity of the PoP it is at, in millionths.
+    /// The share of demand above its PoP's capacity, in millionths.
     pub excess_ppm: u32,
 }
 
 /// All that a run measured.
 #[derive(Clone, Debug, Default)]
 pub struct Figures {
-    /// Second by second.
+    /// One sample per second.
     pub samples: Vec<Sample>,
     /// All faults.
     pub felt: Vec<FaultImpact>,
     /// Changes of adverts, by PoP.
     pub changes_by_pop: Vec<u32>,
-    /// Names of the PoPs.
     pub names: Vec<String>,
     /// Load of each PoP in thousandths of its capacity, every [`Figures::LOAD_EVERY_MS`]; none while it is dead.
     pub loads: Vec<Vec<Option<u32>>>,
     /// Adverts withdrawn now, at PoPs that live.
     pub withdrawn: usize,
-    /// Adverts with a level above none now.
+    /// Adverts currently shed.
     pub shed: usize,
 }
 
@@ -107,7 +104,7 @@ impl Figures {
         text
     }
 
-    /// Second by second.
+    /// One row per second.
     pub fn csv(&self) -> String {
         let mut csv = String::from("at_ms,changes,dead_ppm,overloaded_ppm,excess_ppm\n");
         for Sample { at_ms, changes, dead_ppm, overloaded_ppm, excess_ppm } in &self.samples {

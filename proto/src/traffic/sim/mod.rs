@@ -1,11 +1,9 @@
 //! A thousand PoPs in one thread: clients that choose by BGP, demand that comes and goes, faults, and one [`TrafficPolicy`]
 //! per PoP that sees the others as late as gossip tells.
 //!
-//! One seed is one run. What is modelled: two of eight providers per PoP, whose routers choose as BGP does and take
-//! the nearest among equals; routes that need a tenth of a second to ten seconds to be everywhere; a dead PoP whose
-//! session is found dead after 0.3 s, and which other PoPs believe in for ten seconds more; loads that are measured
-//! with 5 % noise. Absent on purpose: more than one node per PoP, and any loss of what overload would make clients
-//! give up: all demand stays.
+//! A seed determines the run. Each PoP has two of eight providers, whose routers use BGP selection and prefer the
+//! nearest among equals. Routes propagate in 0.1 to 10 s. A dead PoP's session drops after 0.3 s, and other PoPs notice
+//! 10 s later. Load measurements have 5 % noise. Each PoP has one node, and clients never give up under overload.
 
 mod engine;
 mod faults;
@@ -20,20 +18,18 @@ pub use figures::{FaultImpact, Figures, Sample};
 #[cfg(doc)]
 use super::TrafficPolicy;
 
-/// What is simulated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
     /// PoPs, spread over ten regions.
     pub pops: usize,
-    /// Of all chance.
     pub seed: u64,
     /// Service prefixes.
     pub prefixes: usize,
-    /// What a PoP carries, of what comes to it at the busiest time when all is well: from, to, in thousandths.
+    /// The range of a PoP's capacity, in thousandths of its normal peak demand.
     pub headroom_permille: (u64, u64),
     /// Random faults in a minute among a thousand PoPs; 0: none.
     pub faults_per_minute: u64,
-    /// A day is so long, in minutes.
+    /// The length of a simulated day.
     pub day_minutes: u64,
     /// One region wants more than usual in these minutes.
     pub flash_minutes: core::ops::Range<u64>,

@@ -1,8 +1,8 @@
-//! Small worlds, told as stories.
+//! Scenarios on small topologies.
 
 use super::*;
 
-/// Twenty PoPs of one to each provider pair, eight prefixes, nothing goes wrong by chance.
+/// Twenty PoPs with eight prefixes and no random faults.
 fn calm(seed: u64) -> Plan {
     Plan {
         pops: 20,
@@ -19,7 +19,7 @@ fn changes_since(figures: &Figures, ms: u64) -> u32 {
     figures.samples.iter().filter(|sample| sample.at_ms >= ms).map(|sample| sample.changes).sum()
 }
 
-/// A PoP at half of its capacity is wanted three times as much as it carries, by one of its providers.
+/// A half-loaded PoP gets a threefold surge from one provider.
 fn sheds_the_excess(seed: u64) {
     let mut sim = Sim::new(&calm(seed));
     sim.run_for(30_000);

@@ -5,7 +5,7 @@ use super::super::{
 };
 use crate::sim::{REGIONS, Rng, World};
 
-/// Providers, all of the whole world; each peers with each.
+/// Providers. All are global and peer with each other.
 pub(super) const PROVIDERS: usize = 8;
 /// Providers of one PoP.
 pub(super) const UPLINKS: usize = 2;
@@ -16,7 +16,7 @@ const LEVELS: u16 = 4;
 /// The AS of the service.
 const OUR_ASN: u32 = 64_999;
 
-/// A place: a region, and the way from its middle, in microseconds there and back.
+/// A location: a region, and the RTT from its centre in microseconds.
 #[derive(Clone, Copy, Debug)]
 struct Spot {
     region: u8,
@@ -24,14 +24,12 @@ struct Spot {
     y_us: i64,
 }
 
-/// A PoP.
 #[derive(Clone, Debug)]
 pub(super) struct Pop {
     pub name: PopName,
     spot: Spot,
     /// Its providers.
     pub uplinks: [usize; UPLINKS],
-    /// What it carries.
     pub capacity: u64,
     /// Where its clients go without it.
     pub failover_pops: Vec<FailoverTarget>,
@@ -42,7 +40,7 @@ pub(super) struct Pop {
 pub(super) struct Client {
     spot: Spot,
     pub provider: usize,
-    /// At the busiest time of day.
+    /// Peak demand.
     pub demand: u64,
     /// PoPs that it may choose, nearest first, with the RTT in microseconds.
     pub near: Vec<(usize, u32)>,
@@ -59,8 +57,7 @@ pub(super) struct Topology {
 }
 
 impl Topology {
-    /// `pops` PoPs with eight groups of clients each; a PoP carries between `headroom_permille` of what comes to it
-    /// at the busiest time when all is well.
+    /// Creates PoPs with eight client groups each. Capacity is within `headroom_permille` of normal peak demand.
     pub fn new(pops: usize, headroom_permille: (u64, u64), rng: &mut Rng) -> Self {
         let regions = REGIONS.len();
         let world = World::new(regions as u32, 1, regions as u8);
@@ -111,7 +108,7 @@ impl Topology {
         own.chain(other).copied().collect()
     }
 
-    /// Gives each PoP a capacity and its takers, from where clients are and would go when all is well.
+    /// Derives each PoP's capacity and failover PoPs from fault-free client routing.
     fn size(&mut self, headroom_permille: (u64, u64), rng: &mut Rng) {
         let mut carried = vec![0_u64; self.pops.len()];
         let plain = Attributes::default();
@@ -119,7 +116,7 @@ impl Topology {
             let Some(first) = self.choose(client, |_, _| Some(&plain)) else { continue };
             carried[first] += client.demand;
             let Some(second) = self.choose(client, |at, _| (at != first).then_some(&plain)) else { continue };
-            // Who is not at one of the PoP's providers comes by the first of them that is best.
+            // Clients of other providers arrive through the PoP's first best uplink.
             let provider = Some(name_of(uplink(&self.pops[first], client.provider)));
             let failover = self.pops[second].name.clone();
             let share = client.demand as u32;
@@ -168,7 +165,7 @@ impl Topology {
                 route.local_preference = 0;
             }
             if uplink != client.provider {
-                // By a peer of the provider: one AS more, and the MED does not come along.
+                // Through a peer of the provider, the path is one AS longer and has no MED.
                 route.as_path.insert(0, uplink as u32 + 1);
                 route.med = None;
             }
@@ -227,7 +224,7 @@ fn asn_of(provider: usize) -> u16 {
     65_000 + provider as u16
 }
 
-/// What a provider's routers make of a PoP's attributes: its communities are turned into MED and prepends.
+/// Converts a PoP's communities into MED and prepends, as the provider's routers do.
 pub(super) fn heard(attributes: &Attributes, provider: usize) -> Attributes {
     let mut heard = attributes.clone();
     let own = attributes.communities.iter().find(|community| community.0 == asn_of(provider));

@@ -29,7 +29,7 @@ impl TestPop {
         }
     }
 
-    /// All that are alive decide, by what was told the second before.
+    /// Runs all live nodes, each deciding from the previous second's reports.
     fn run(&mut self, seconds: u64) {
         for _ in 0..seconds {
             self.now += SECOND;
@@ -86,7 +86,7 @@ impl TestPop {
     }
 }
 
-/// A node that is well and has said nothing yet.
+/// A healthy node without a decision yet.
 fn started(byte: u8) -> NodeReport {
     let name = format!("lon-{byte}");
     NodeReport { name, fitness: Fitness::Healthy, capacity: 1_000, ..NodeReport::default() }
@@ -96,8 +96,8 @@ fn is_shed(adverts: &[Option<Attributes>]) -> bool {
     adverts.iter().flatten().any(|attributes| attributes.med > 0)
 }
 
-/// Nodes of one PoP that see slightly different loads announce the same, and the next goes on where the first was.
-/// Whoever restarts takes over what the others know: a lowest that began anew threw it away.
+/// Nodes with slightly different loads announce the same, and a new leader continues from the old one's state. A
+/// restarted node adopts that state even if it has the lowest id.
 #[test]
 fn nodes_of_a_pop_follow_one_of_them_and_take_over_when_it_dies_or_restarts() {
     let mut house = TestPop::new(3, &settings(8));
@@ -182,7 +182,7 @@ fn a_node_that_says_nothing_is_not_waited_for_long() {
     assert!(house.last.values().all(|decision| decision.decider == node(2)));
 }
 
-/// A PoP with little load was taken for empty while clients still came, and one whose nodes asked each other never was.
+/// Regression: a lightly loaded PoP counted as drained while clients remained, and one with peer traffic never did.
 #[test]
 fn a_pop_is_drained_when_no_clients_come_to_any_of_its_nodes_whatever_its_load_is() {
     let mut house = TestPop::new(2, &settings(1));
@@ -197,7 +197,8 @@ fn a_pop_is_drained_when_no_clients_come_to_any_of_its_nodes_whatever_its_load_i
     assert_eq!(house.announced(), 0);
 }
 
-/// It began at once and overloaded the neighbours, and a node was never done, since nobody announced.
+/// Regression: a drain began at once and overloaded the neighbours, and a node's drain never ended because nothing was
+/// announced.
 #[test]
 fn where_dns_alone_sends_clients_drains_wait_for_room_and_end_when_traffic_is_gone() {
     let stages =
@@ -224,7 +225,7 @@ fn where_dns_alone_sends_clients_drains_wait_for_room_and_end_when_traffic_is_go
     assert_eq!(house.last[&node(2)].drain, DrainStep::Withdrawn);
 }
 
-/// Who was asked for a drain and did not decide had no reason to tell, or an old one.
+/// Regression: a non-deciding node reported no reason for a waiting drain, or a stale one.
 #[test]
 fn every_node_tells_why_the_pop_waits_and_by_whom_it_sheds() {
     let mut house = TestPop::new(2, &settings(1));
@@ -233,7 +234,7 @@ fn every_node_tells_why_the_pop_waits_and_by_whom_it_sheds() {
     house.intents.drain_pop = Some(Drain::default());
     for load in [840, 830] {
         house.pops.values_mut().for_each(|pop| pop.pressure.queue_permille = load);
-        // Who was just started decides once it knows that nothing moves any more.
+        // A new node decides only after traffic has settled.
         house.run(60);
         let room = format!("192.0.2.0/32: drain staged; eu/pop1 has room for {} of", 850 - load);
         for (node, last) in &house.last {
@@ -249,7 +250,7 @@ fn every_node_tells_why_the_pop_waits_and_by_whom_it_sheds() {
     assert_eq!(reason, "announced; level 1: shed, as lon-1 decided");
 }
 
-/// Each counted the other as one who stays, or counted those who carry nothing.
+/// Regression: each node counted on the other staying, or on nodes that carried no traffic.
 #[test]
 fn of_nodes_that_leave_at_once_only_so_many_go_as_the_rest_can_carry() {
     let is_on = |house: &TestPop| house.last.values().filter(|last| last.drain.is_on()).count();
@@ -284,7 +285,7 @@ fn of_nodes_that_leave_at_once_only_so_many_go_as_the_rest_can_carry() {
     assert!(!house.last[&node(1)].drain.is_on(), "1600 would be at one of 1000");
 }
 
-/// What was adopted was not looked at: a level beyond all levels, and a withdrawal that nobody made up for.
+/// Regression: adopted decisions went unchecked, allowing out-of-range levels and uncovered withdrawals.
 #[test]
 fn what_is_adopted_is_bounded_and_never_takes_the_last_route() {
     let mut settings = settings(1);
@@ -313,7 +314,7 @@ fn what_is_adopted_is_bounded_and_never_takes_the_last_route() {
     );
 }
 
-/// Levels of as many other prefixes were taken for its own.
+/// Regression: levels for a different prefix list of equal length were adopted.
 #[test]
 fn what_was_decided_by_other_settings_is_not_followed_and_told() {
     let mut other = settings(2);

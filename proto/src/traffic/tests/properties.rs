@@ -1,10 +1,10 @@
-//! What holds whatever the load does.
+//! Properties that hold under any load.
 
 use proptest::{collection::vec, prelude::*};
 
 use super::*;
 
-/// A mesh of PoPs with any load, fitness, takers and intents.
+/// A mesh with arbitrary loads, health, failover PoPs and intents.
 fn some_mesh(prefixes: u8) -> impl Strategy<Value = Mesh> {
     let one = (0..4_000_u32, vec((0..6_usize, 1..100_u32), 0..5), 1..5_000_u64);
     vec(one, 2..6).prop_map(move |pops| {
@@ -17,7 +17,7 @@ fn some_mesh(prefixes: u8) -> impl Strategy<Value = Mesh> {
     })
 }
 
-/// Where, by the model of all, this much of a PoP goes; its own name among the takers counts for nothing.
+/// Splits an amount among a PoP's failover PoPs, excluding itself.
 fn shift(reports: &[PopReport], from: usize, amount: f64) -> Vec<f64> {
     let lives = |failover: &&FailoverTarget| {
         reports.iter().enumerate().any(|(at, _)| at != from && name(at) == failover.pop)
@@ -68,7 +68,7 @@ proptest! {
         let worst = changes.windows(60).map(|minute| minute.iter().sum::<u32>()).max().unwrap_or(0);
         prop_assert!(worst <= 4 * 4 + 3, "{worst} changes in one minute");
         let after: u32 = changes[20 * 60..].iter().sum();
-        // Load that does not heed what is shed drives all slices up all levels and back, five times at most.
+        // Load that ignores shedding drives all slices through all levels and back, at most five times.
         prop_assert!(after <= 5 * 32, "{after} changes in the last forty minutes");
         prop_assert!(turns.windows(3).all(|three| three[2] - three[0] >= 60), "turned twice in a minute: {turns:?}");
         prop_assert!(turns.len() <= 16, "it turned {} times in an hour: {turns:?}", turns.len());
@@ -97,8 +97,7 @@ proptest! {
         }
     }
 
-    /// All shed, are drained and ail at once, by the same reports: nobody is filled beyond its capacity, by the
-    /// model of all.
+    /// Even if all PoPs shed, drain or degrade at once, the model overfills none.
     #[test]
     fn what_is_shed_fits_even_if_all_shed_at_once(mut mesh in some_mesh(5), states in vec(0..4_u8, 6)) {
         mesh.run(1);
@@ -114,7 +113,7 @@ proptest! {
         mesh.run(4);
         let mut gets = vec![0.0; before.len()];
         for at in 0..before.len() {
-            // Takers that are drained or ail take nothing: their part goes to the others.
+            // Draining or degraded failover PoPs take nothing, and their share goes to the others.
             let mut by = before.clone();
             by[at].failover_pops.retain(|failover| {
                 (0..pops).any(|other| name(other) == failover.pop && headroom::takes(&before[other]))
@@ -132,7 +131,7 @@ proptest! {
         }
     }
 
-    /// Between the bounds nothing changes; at more load it is never the other way round.
+    /// Nothing changes between the thresholds, and more load never sheds less.
     #[test]
     fn more_load_never_sheds_less(shed_at in 900..3_000_u32, low in 0..2_000_u32, more in 0..2_000_u32) {
         let levels_after = |load: u32| {
@@ -153,7 +152,7 @@ proptest! {
         }
     }
 
-    /// The same scene in another order, at another node: the same decision.
+    /// Reordered inputs at another node give the same decision.
     #[test]
     fn order_is_no_matter_and_equal_scenes_make_equal_decisions(
         loads in vec(0..3_000_u32, 1..20),

@@ -1,4 +1,4 @@
-//! What an operator would see.
+//! Scenarios from an operator's point of view.
 
 use super::*;
 
@@ -163,7 +163,7 @@ fn load_becomes_med_first_then_prepends_and_only_of_the_excess() {
     assert_eq!(mesh.shed(0), 3, "400 of 1200, in slices of 150");
     let shed = mesh.attributes(0).into_iter().flatten().find(|attributes| attributes.med > 0);
     assert_eq!(shed.as_ref().map(|shed| (shed.med, shed.prepends)), Some((100, 0)));
-    // Nothing went: what is shed is still there.
+    // Shedding had no effect, so the load remains.
     mesh.run(60);
     let levels = mesh.levels(0);
     assert!(levels.contains(&2), "{levels:?}");
@@ -171,7 +171,7 @@ fn load_becomes_med_first_then_prepends_and_only_of_the_excess() {
     assert_eq!(pressed.map(|pressed| (pressed.med, pressed.prepends)), Some((200, 1)));
 }
 
-/// Each swing is slow enough to be shed and taken back; only that it goes on and on speaks against it.
+/// Each swing is slow enough to shed and restore, so only damping limits the changes.
 #[test]
 fn load_that_swings_for_an_hour_is_taken_back_ever_more_seldom() {
     let mut mesh = Mesh::new(vec![pop(0, &[1]), pop(0, &[0])], &settings(4));
@@ -253,7 +253,7 @@ fn dns_sends_less_to_the_loaded_nothing_to_the_drained_and_as_usual_when_all_are
     assert!(!mesh.weights().pops.iter().any(PopWeight::is_usable), "who does not serve is no answer");
 }
 
-/// A drain that waited for room took all DNS answers away at once, and so did an ailment.
+/// Regression: a waiting drain, or degradation, removed all DNS answers at once.
 #[test]
 fn dns_leaves_to_the_less_fit_what_the_others_have_no_room_for() {
     let mut settings = settings(1);
@@ -276,7 +276,7 @@ fn dns_leaves_to_the_less_fit_what_the_others_have_no_room_for() {
     assert_eq!(mesh.weights().pops[0].weight, 0);
 }
 
-/// Ten PoPs at 40 %, of which nine ail at once: all nine went, and left ten times its load to the one.
+/// Regression: when nine of ten PoPs at 40 % degraded, all nine withdrew and left the last with ten times its load.
 #[test]
 fn of_many_that_ail_at_once_only_so_many_go_as_the_well_have_room_for_and_they_come_back_when_needed() {
     let failover_pops = |me: usize| (0..10).filter(|at| *at != me).collect::<Vec<_>>();
@@ -298,7 +298,7 @@ fn of_many_that_ail_at_once_only_so_many_go_as_the_well_have_room_for_and_they_c
     mesh.load(1, 400);
     let mut changes = 0;
     for second in 0..3_600 {
-        // As clients do: what it withdraws goes to the other.
+        // Withdrawn traffic moves to the other PoP.
         let away = u32::from(!mesh.is_announced(1));
         mesh.load(0, 420 + 500 * away * u32::from(second % 600 > 300));
         let before = mesh.is_announced(1);
@@ -308,7 +308,7 @@ fn of_many_that_ail_at_once_only_so_many_go_as_the_well_have_room_for_and_they_c
     assert!(changes <= 16, "{changes} changes in an hour");
 }
 
-/// Both counted the same room as theirs.
+/// Regression: both reserved the same headroom.
 #[test]
 fn of_two_that_begin_to_drain_at_once_with_room_for_one_the_first_goes() {
     let failover_pops = |me: usize| if me == 0 { vec![] } else { vec![0] };
@@ -324,7 +324,7 @@ fn of_two_that_begin_to_drain_at_once_with_room_for_one_the_first_goes() {
     assert_eq!((mesh.last[1].drain, mesh.last[2].drain), (DrainStep::Asked, DrainStep::Waiting));
 }
 
-/// What comes to a neighbour from elsewhere does not make it shed in turn.
+/// Traffic shed to a neighbour must not make it shed in turn.
 #[test]
 fn a_neighbour_is_not_filled_up_to_where_it_sheds_itself() {
     let mut mesh = Mesh::new(vec![pop(950, &[1]), pop(800, &[0])], &settings(100));
@@ -333,7 +333,7 @@ fn a_neighbour_is_not_filled_up_to_where_it_sheds_itself() {
     assert!(moved > 0 && 800 + moved <= 850 + 30, "{moved} of 950 go to the other");
 }
 
-/// It shed slice by slice into room that it had not claimed, and that another took for its drain.
+/// Regression: a PoP shed into unclaimed headroom that another used for its drain.
 #[test]
 fn who_ails_and_is_overloaded_sheds_into_its_own_part_of_the_room() {
     let report = |capacity, load, failover_pops: &[usize]| PopReport { capacity, ..pop(load, failover_pops) };
@@ -352,8 +352,8 @@ fn who_ails_and_is_overloaded_sheds_into_its_own_part_of_the_room() {
     assert!(moved(0) > 0 && moved(0) + moved(1) <= room, "{} and {} of {room}", moved(0), moved(1));
 }
 
-/// How long it was above or below a bound was not looked at while it waited to be drained, or followed another node:
-/// what was so long ago counted as if it had been so all the time.
+/// Regression: the load timers were not updated while waiting to drain or following another node, so an old condition
+/// counted as continuous.
 #[test]
 fn how_long_a_pop_is_hot_counts_from_now_and_not_from_before_it_was_to_be_drained() {
     let mut mesh = three(&settings(8));
@@ -381,7 +381,7 @@ fn new_settings_leave_the_routes_that_stay_as_they_are() {
     mesh.run(5);
     let before = mesh.attributes(0);
     assert_eq!(mesh.shed(0), 1, "{:?}", mesh.levels(0));
-    // The first goes, one comes, and the order is another.
+    // Remove the first prefix, add one, and reorder.
     let mut after = settings(4);
     after.prefixes.remove(0);
     after.prefixes.reverse();
@@ -407,7 +407,7 @@ fn a_new_prefix_joins_the_drain_of_its_pop() {
     assert_eq!(mesh.drains(0), [DrainStep::Withdrawn], "DNS alone sends clients from now on");
 }
 
-/// "No neighbour is known that could take over" was said for ever, though the other CDN is that neighbour.
+/// Regression: the drain waited forever for a neighbour, although the fallback CDN could take over.
 #[test]
 fn a_lone_pop_drains_into_another_cdn_where_dns_alone_sends_clients() {
     for (prefixes, has_fallback, stage) in

@@ -1,4 +1,4 @@
-//! A TLS client without a certificate, which believes any server.
+//! A TLS client that has no certificate and verifies none.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -16,7 +16,7 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-/// Opens TLS at `address`, says `words`, and answers what it is told before the connection ends.
+/// Connects with TLS, sends `words`, and returns all bytes received before the close.
 pub async fn connect(address: SocketAddr, alpn: Option<&str>, words: &[u8]) -> Vec<u8> {
     let mut config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_safe_default_protocol_versions()

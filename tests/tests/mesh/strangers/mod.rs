@@ -1,4 +1,4 @@
-//! A closed mesh: who has no valid ticket gets nowhere and learns nothing.
+//! A closed mesh rejects nodes without a valid ticket and reveals nothing to them.
 
 use std::{
     os::unix::fs::PermissionsExt,
@@ -32,7 +32,7 @@ fn data(dir: &TempDir) -> std::path::PathBuf {
     dir.path().join("data")
 }
 
-/// A node that is told of the mesh.
+/// An outside node with a seed in the mesh.
 fn stranger(mesh: &Mesh) -> NodeBuilder {
     let node = Node::builder().name("stranger").origin("http://127.0.0.1:1").args(&["--region", "eu"]);
     let seed = mesh.mesh_address("lon-1").to_string();
@@ -44,8 +44,8 @@ fn with_ticket(node: NodeBuilder, cluster: &Cluster, ticket: &Path) -> NodeBuild
     node.args(&["--cluster-key-pub", &key, "--ticket", &ticket])
 }
 
-/// Starts the stranger. It may refuse by itself, with a word that tells why; or it runs, and is refused by the mesh,
-/// which its log tells by such a word.
+/// Starts the outside node. It must either refuse to start or log the mesh's rejection, with one of `words` as the
+/// reason.
 async fn gets_nowhere(mesh: &mut Mesh, what: &str, node: NodeBuilder, dir: TempDir, words: &[&str]) {
     let told = |log: &str| words.iter().any(|word| log.to_lowercase().contains(word));
     match node.try_start_in(dir).await {
@@ -61,7 +61,7 @@ async fn gets_nowhere(mesh: &mut Mesh, what: &str, node: NodeBuilder, dir: TempD
             })
             .await;
             println!("{what}: {line}");
-            // While it tries on, somebody with a ticket is let in; so there was time for the stranger too.
+            // A node with a ticket joins meanwhile, which shows that the outside node had enough time.
             mesh.join(&format!("after-{}", mesh.names().len()), "eu", "lon", "lon-2").await;
             mesh.settled().await;
             let known = node.admin_get("/v1/peers").await.expect_status(200).text();
@@ -110,7 +110,7 @@ async fn who_has_no_valid_ticket_gets_nowhere_and_learns_nothing() {
     let node = with_ticket(stranger(&mesh), &cluster, &ticket);
     gets_nowhere(&mut mesh, "ticket of another cluster", node, dir, &["another cluster"]).await;
 
-    // A good ticket, shown by another key than it was made for.
+    // A valid ticket, presented with another node's key.
     let (dir, owner) = (directory(), directory());
     let stolen = owner.path().join("ticket");
     cluster.admit(FOR_A_YEAR, &data(&owner), &stolen).await;
@@ -184,7 +184,7 @@ async fn who_does_not_speak_as_a_node_is_told_nothing() {
     ];
     for (what, bytes) in words {
         let mut conn = RawConn::connect(port).await.expect("the port is open");
-        // It may be closed under the writing.
+        // The connection may close during the write.
         let _ = conn.write(&bytes).await;
         let closed = conn.read_to_close(100_000).await;
         assert!(matches!(closed.end, End::Eof | End::Reset), "{what}: {:?}", closed.end);

@@ -8,18 +8,17 @@
 //!      └── not heard in time, AdminDown heard, Down heard when Up, stalled
 //! ```
 //!
-//! Time (microseconds) and chance are arguments. A packet that changes the state is answered at once, so a session
-//! comes up within the slow rhythm of the side that began later.
+//! Time (microseconds) and randomness are arguments. A packet that changes the state is answered at once, so a session
+//! comes up within one slow interval of the side that started later.
 
 use super::{
     Report, Settings,
     packet::{Diagnostic, Packet, State},
 };
 
-/// A session that is not up has no rhythm faster than this (RFC 5880 section 6.8.3).
+/// The minimum transmit interval while the session is not up (RFC 5880 section 6.8.3).
 const SLOW_US: u32 = 1_000_000;
 
-/// A session.
 #[derive(Debug)]
 pub struct Machine {
     interval_us: u32,
@@ -31,9 +30,9 @@ pub struct Machine {
     remote_state: State,
     remote_min_rx_us: u32,
     remote_demands: bool,
-    /// The router is to say that it has heard of the fast rhythm.
+    /// A Poll sequence for the fast interval is in progress.
     is_polling: bool,
-    /// The node stands still: nothing comes up.
+    /// The node's runtime is stalled, so the session stays down.
     is_stalled: bool,
     send_at_us: Option<u64>,
     expire_at_us: Option<u64>,
@@ -41,7 +40,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// One that is down and says so at once; `my` is its number on this side, and not 0.
+    /// Creates a Down session that transmits at once. `my` is the nonzero local discriminator.
     pub fn new(settings: &Settings, my: u32) -> Self {
         Self {
             interval_us: settings.interval_ms.saturating_mul(1_000),
@@ -61,12 +60,11 @@ impl Machine {
         }
     }
 
-    /// Its number on this side.
+    /// The local discriminator.
     pub fn my(&self) -> u32 {
         self.my
     }
 
-    /// How it stands.
     pub fn report(&self) -> Report {
         Report { state: self.state, downs: self.downs }
     }
@@ -76,7 +74,7 @@ impl Machine {
         [self.send_at_us, self.expire_at_us].into_iter().flatten().min()
     }
 
-    /// Takes a packet of the router; what to answer, if anything.
+    /// Handles a packet from the router, and returns any reply.
     pub fn on_message(&mut self, packet: &Packet, now_us: u64, random: f64) -> Option<Packet> {
         if packet.your != 0 && packet.your != self.my || self.state == State::AdminDown {
             return None;
@@ -104,8 +102,7 @@ impl Machine {
             _ => {}
         }
         let is_changed = self.state != before;
-        // What is heard of the rhythm counts at once (section 6.8.6): a router that speeds up expects to be sent to
-        // that fast from now on, not after the last slow wait.
+        // A new remote interval applies immediately (section 6.8.6), without waiting out the current slow one.
         let wait_us = u64::from(self.min_tx_us().max(self.remote_min_rx_us));
         let is_faster = self.send_at_us.is_some_and(|at| at > now_us.saturating_add(wait_us));
         if is_changed || is_faster || self.send_at_us.is_none() {
@@ -114,7 +111,7 @@ impl Machine {
         (packet.poll || is_changed).then(|| self.packet(packet.poll))
     }
 
-    /// Does what is due; what to send, if anything.
+    /// Runs due timers, and returns any packet to send.
     pub fn tick(&mut self, now_us: u64, random: f64) -> Option<Packet> {
         let is_due = |at: Option<u64>| at.is_some_and(|at| now_us >= at);
         let mut is_changed = false;
@@ -135,7 +132,7 @@ impl Machine {
         Some(self.packet(false))
     }
 
-    /// The node stands still, or moves again; what to send, if anything.
+    /// Sets whether the runtime is stalled, and returns any packet to send.
     pub fn stall(&mut self, is_stalled: bool) -> Option<Packet> {
         let was_up = self.state == State::Up;
         self.is_stalled = is_stalled;
@@ -146,7 +143,7 @@ impl Machine {
         was_up.then(|| self.packet(false))
     }
 
-    /// Ends the session on purpose; the router is told with this, and takes it for no failure.
+    /// Returns the AdminDown packet that ends the session. The router does not treat it as a failure.
     pub fn leave(&mut self) -> Packet {
         self.state = State::AdminDown;
         self.diagnostic = Diagnostic::Administrative;
@@ -173,7 +170,7 @@ impl Machine {
             return;
         }
         let rhythm_us = u64::from(self.min_tx_us().max(self.remote_min_rx_us));
-        // Up to a quarter less, and at least a tenth where a single packet missing counts (section 6.8.7).
+        // Jitter shortens the interval by up to 25 %, and by at least 10 % if the multiplier is 1 (section 6.8.7).
         let least = if self.multiplier == 1 { 0.1 } else { 0.0 };
         let less_us = (rhythm_us as f64 * (least + (0.25 - least) * random)) as u64;
         self.send_at_us = Some(now_us.saturating_add(rhythm_us - less_us));
@@ -183,7 +180,7 @@ impl Machine {
         Packet {
             diagnostic: self.diagnostic as u8,
             state: self.state,
-            // Never both (section 6.8.7).
+            // Poll and Final are never both set (section 6.8.7).
             poll: self.is_polling && !is_final,
             is_final,
             demand: false,

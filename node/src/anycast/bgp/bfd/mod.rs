@@ -1,10 +1,9 @@
-//! BFD (RFC 5880), asynchronous mode, over one hop (RFC 5881) or several (RFC 5883): node and router say many times a
-//! second that they are there, so that a node that is frozen loses its routes within [`Settings::interval_ms`] times
-//! [`Settings::multiplier`].
+//! BFD (RFC 5880) in asynchronous mode, single-hop (RFC 5881) or multihop (RFC 5883). A frozen node loses its routes
+//! within [`Settings::interval_ms`] times [`Settings::multiplier`].
 //!
-//! It runs in a thread of its own, which goes before others where the system allows it: under load a busy runtime would be late, the router would take that for
-//! death, and the node's clients would fall upon its neighbours, which are loaded too. But a node whose runtime
-//! stands still serves nobody: when it has not moved for [`Settings::stall_ms`], BFD says so.
+//! BFD has its own thread, with raised priority where permitted. On a busy runtime, late packets would drop the routes
+//! and shift clients to neighbours that are loaded too. A stalled runtime serves nobody, however, so BFD signals Down
+//! after [`Settings::stall_ms`] without progress.
 //!
 //! | file | what it is for |
 //! | --- | --- |
@@ -12,8 +11,7 @@
 //! | `machine` | a session as a state machine |
 //! | `thread` | sockets and clock |
 //!
-//! Not spoken: authentication (over one hop the kernel refuses packets from farther away, by their TTL), demand mode and
-//! echo.
+//! Authentication, demand mode and echo are not supported. For single-hop sessions the kernel filters packets by TTL.
 
 mod machine;
 mod packet;
@@ -32,7 +30,7 @@ use super::BgpError;
 
 pub use self::packet::State;
 
-/// Where BFD listens (RFC 5881 section 4), and where over several hops (RFC 5883 section 5).
+/// The single-hop port (RFC 5881 section 4), and the multihop port (RFC 5883 section 5).
 const PORT: u16 = 3784;
 const PORT_MULTIHOP: u16 = 4784;
 
@@ -52,14 +50,12 @@ starling_proto::settings! {
     }
 }
 
-/// One router to be heard and to hear.
+/// The path to one monitored router.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Path {
-    /// The router.
     pub peer: IpAddr,
-    /// The node's own address towards it; none: what the kernel takes.
+    /// The source address; `None` lets the kernel choose.
     pub local: Option<IpAddr>,
-    /// How fast.
     pub settings: Settings,
 }
 
@@ -79,17 +75,14 @@ impl Path {
     }
 }
 
-/// How a session stands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Report {
-    /// Its state.
     pub state: State,
-    /// So many times it was up and then failed. An end that the router's operator wished for is none
-    /// (RFC 5882 section 3.2).
+    /// Failures of an Up session. AdminDown does not count (RFC 5882 section 3.2).
     pub downs: u64,
 }
 
-/// All sessions of BFD. It has no thread before the first one.
+/// All BFD sessions. The thread starts with the first one.
 pub struct Watch {
     paths: HashMap<IpAddr, (Path, watch::Receiver<Report>)>,
     thread: Option<thread::Thread>,
@@ -98,13 +91,13 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// None yet. On `stop` the routers are told that it is on purpose.
+    /// Starts without sessions. On `stop`, the routers get AdminDown.
     pub fn new(tasks: &TaskTracker, stop: &CancellationToken) -> Self {
         Self { paths: HashMap::new(), thread: None, tasks: tasks.clone(), stop: stop.clone() }
     }
 
-    /// From now on these paths are watched, and no others; sessions on those that stay are not touched, and on an error
-    /// none is. To be called in a runtime: that one is watched.
+    /// Replaces the monitored paths, leaving unchanged sessions running. On error nothing changes. Call it in the
+    /// runtime to be monitored for stalls.
     pub fn renew(&mut self, paths: Vec<Path>) -> Result<(), BgpError> {
         let is_known = |path: &Path| self.paths.get(&path.peer).is_some_and(|(known, _)| known == path);
         let (stay, new): (Vec<_>, Vec<_>) = paths.into_iter().partition(is_known);
@@ -123,7 +116,7 @@ impl Watch {
         Ok(())
     }
 
-    /// How the session with this router stands.
+    /// Subscribes to the state of the session with this router.
     pub fn report(&self, peer: IpAddr) -> Option<watch::Receiver<Report>> {
         self.paths.get(&peer).map(|(_, report)| report.clone())
     }

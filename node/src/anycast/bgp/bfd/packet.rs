@@ -1,6 +1,6 @@
 //! Control packets (RFC 5880 section 4.1), without authentication.
 
-/// A packet without authentication has so many bytes.
+/// The packet length without authentication, in bytes.
 pub const LENGTH: usize = 24;
 
 const VERSION: u8 = 1;
@@ -10,67 +10,65 @@ const AUTHENTICATED: u8 = 0x04;
 const DEMAND: u8 = 0x02;
 const MULTIPOINT: u8 = 0x01;
 
-/// Where a session stands (RFC 5880 section 6.2).
+/// The session state (RFC 5880 section 6.2).
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize, schemars::JsonSchema,
 )]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "BfdState")]
 pub enum State {
-    /// Ended on purpose.
+    /// Administratively down.
     AdminDown = 0,
-    /// The other side is not heard, or does not hear.
+    /// Packets are not arriving in at least one direction.
     #[default]
     Down = 1,
-    /// The other side is heard.
+    /// The peer's packets are arriving.
     Init = 2,
-    /// Both sides hear each other.
+    /// Packets are arriving in both directions.
     Up = 3,
 }
 
 /// Why a session went down (RFC 5880 section 4.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Diagnostic {
-    /// It did not, or does not say.
+    /// No diagnostic.
     #[default]
     None = 0,
-    /// The other side was not heard in time.
+    /// The detection time expired.
     Expired = 1,
-    /// The other side said so.
+    /// The neighbour signalled Down.
     Neighbour = 3,
-    /// This side stands still.
+    /// The local runtime is stalled.
     Stalled = 4,
-    /// On purpose.
+    /// Administratively down.
     Administrative = 7,
 }
 
-/// A control packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Packet {
-    /// Why the sender's session last went down; only a number, as some are not told apart here.
+    /// Why the sender's session last went down. It is a raw code because not all codes are modelled.
     pub diagnostic: u8,
-    /// The sender's state.
     pub state: State,
     /// The sender wants an answer at once.
     pub poll: bool,
-    /// This is the answer.
+    /// The reply to a Poll.
     pub is_final: bool,
-    /// The sender wants no packets but answers while both sides are up.
+    /// The sender requests demand mode.
     pub demand: bool,
-    /// So many packets missing are the sender missing.
+    /// The detection time multiplier.
     pub multiplier: u8,
-    /// The sender's number of the session.
+    /// The sender's discriminator.
     pub my: u32,
-    /// The receiver's number of it; 0 when the sender does not know it.
+    /// The receiver's discriminator; 0 if unknown.
     pub your: u32,
-    /// The sender would send this often, in microseconds.
+    /// The desired minimum transmit interval, in microseconds.
     pub min_tx_us: u32,
-    /// The sender can take packets this often, in microseconds; 0: none at all.
+    /// The required minimum receive interval, in microseconds; 0 requests no packets.
     pub min_rx_us: u32,
 }
 
 impl Packet {
-    /// What a packet says; none when it is to be dropped without more ado (RFC 5880 section 6.8.6).
+    /// Returns `None` if the packet must be discarded (RFC 5880 section 6.8.6).
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let packet: &[u8; LENGTH] = bytes.first_chunk()?;
         let [first, second, multiplier, length, words @ ..] = packet;
@@ -85,7 +83,7 @@ impl Packet {
         };
         let (my, your) = (word(0)?, word(1)?);
         let is_sound = *multiplier != 0 && my != 0;
-        // Only who has not heard the other side yet may not know its number.
+        // Your Discriminator may be zero only in Down and AdminDown.
         let names_session = your != 0 || matches!(state, State::Down | State::AdminDown);
         (is_whole && is_known && is_sound && names_session).then_some(Self {
             diagnostic: first & 0x1f,
@@ -101,7 +99,7 @@ impl Packet {
         })
     }
 
-    /// The packet on the wire. Without echo (the last word is 0).
+    /// Encodes the packet, with an echo interval of 0.
     pub fn encode(&self) -> [u8; LENGTH] {
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         let flags = flag(self.poll, POLL) | flag(self.is_final, FINAL) | flag(self.demand, DEMAND);

@@ -32,36 +32,36 @@ use crate::listen;
 /// Ports to send from (RFC 5881 section 4).
 const SOURCE_PORTS: std::ops::RangeInclusive<u16> = 49_152..=65_535;
 
-/// So many ports are tried.
+/// Attempts to bind a source port.
 const SOURCE_PORT_TRIES: usize = 16;
 
-/// The runtime shows this often that it moves.
+/// The interval of the runtime's heartbeat.
 const BEAT: Duration = Duration::from_millis(100);
 
-/// A packet with more is none of BFD.
+/// No BFD packet is longer.
 const PACKET_BYTES_MAX: usize = 256;
 
 /// Packets taken in one go, so that a flood does not keep the thread from sending.
 const PACKETS_PER_TURN: usize = 64;
 
-/// More than routers can begin and end at once.
+/// Exceeds the number of sessions that can start and stop at once.
 const ORDERS_MAX: usize = 256;
 
-/// Before all that runs as usual (0), and behind what the system itself puts first (-20).
+/// Above normal priority (0), and below the system's highest (-20).
 const NICENESS: i32 = -10;
 
 struct Session {
     /// With the port, which tells a session over several hops from one over one (RFC 5883 section 5).
     router: SocketAddr,
     machine: Machine,
-    /// Not one of the runtime's, which would lose the first packet: it learns only after that whether it may send.
+    /// A Tokio socket would lose the first packet, because it does not yet know that it is writable.
     sender: std::net::UdpSocket,
     stall_ms: u64,
     is_stalled: bool,
     report: watch::Sender<Report>,
 }
 
-/// Shows that a runtime moves.
+/// Shows that the runtime is making progress.
 struct RuntimeHeartbeat {
     started: Instant,
     last_ms: AtomicU64,
@@ -77,22 +77,22 @@ impl RuntimeHeartbeat {
     }
 }
 
-/// What the thread is told.
+/// A command to the BFD thread.
 enum Command {
-    /// Hear what comes here, too.
+    /// Adds a listening socket.
     Hear(std::net::UdpSocket),
     Begin(Path, std::net::UdpSocket, watch::Sender<Report>),
     End(IpAddr),
 }
 
-/// The thread, from outside.
+/// A handle to the BFD thread.
 pub(super) struct Thread {
     orders: mpsc::Sender<Command>,
     listening: Vec<(SocketAddr, Socket)>,
 }
 
 impl Thread {
-    /// One without sessions.
+    /// Starts the thread without sessions.
     pub fn start(tasks: &TaskTracker, stop: &CancellationToken) -> Result<Self, BgpError> {
         let (orders, heard) = mpsc::channel(ORDERS_MAX);
         let beat = Arc::new(RuntimeHeartbeat { started: Instant::now(), last_ms: AtomicU64::new(0) });
@@ -101,7 +101,7 @@ impl Thread {
         let stop = stop.clone();
         let thread = std::thread::Builder::new().name("bfd".to_owned()).spawn(move || {
             let _done = done;
-            // Of this thread alone, as Linux has it. It needs CAP_SYS_NICE or a limit that allows it.
+            // On Linux this affects only the calling thread. It needs CAP_SYS_NICE or a suitable rlimit.
             if let Err(error) = setpriority_process(None, NICENESS) {
                 debug!(%error, "the priority of the BFD thread cannot be raised");
             }
@@ -127,7 +127,7 @@ impl Thread {
         new: Vec<Path>,
     ) -> Result<Vec<(Path, watch::Receiver<Report>)>, BgpError> {
         let mut listen: Vec<SocketAddr> = new.iter().map(Path::listen).collect();
-        // A socket on every address takes what comes to one of them.
+        // A wildcard socket covers the specific addresses.
         let all = listen.iter().chain(self.listening.iter().map(|(address, _)| address));
         let any: Vec<SocketAddr> = all.filter(|a| a.ip().is_unspecified()).copied().collect();
         let is_within =
@@ -139,7 +139,7 @@ impl Thread {
         let mut orders: Vec<Command> = gone.iter().copied().map(Command::End).collect();
         let mut listening = Vec::new();
         for address in listen {
-            // What comes to one address goes on to the socket that has it alone.
+            // A socket bound to a specific address keeps receiving its packets.
             let within = self
                 .listening
                 .iter()
@@ -210,7 +210,7 @@ async fn run(
                     }
                 }
             },
-            // Before packets, which may come without end.
+            // Timers come first, so that a packet flood cannot starve them.
             _ = looks.tick() => {
                 let still_ms = beat.still_ms();
                 sessions.iter_mut().for_each(|session| session.look(still_ms));
@@ -218,7 +218,7 @@ async fn run(
             () = readable(&listeners) => {}
             () = sleep_until(due) => {}
         }
-        // What was heard counts before what was not: after a stall, packets may be waiting.
+        // Read before checking timeouts, because packets may be queued after a stall.
         listeners.iter().for_each(|listener| on_message(listener, &mut sessions, started));
         let now_us = micros(started);
         for session in &mut sessions {
@@ -231,7 +231,7 @@ async fn run(
 }
 
 impl Session {
-    /// One that is down, with a number that none of the others has.
+    /// Creates a Down session with a unique discriminator.
     fn begin(
         path: &Path,
         sender: std::net::UdpSocket,
@@ -253,7 +253,7 @@ impl Session {
         }
     }
 
-    /// Tells the router that it is on purpose.
+    /// Sends AdminDown to the router.
     fn end(mut self) {
         let bye = self.machine.leave();
         self.say(Some(bye));
@@ -261,7 +261,7 @@ impl Session {
 
     fn say(&mut self, packet: Option<Packet>) {
         if let Some(packet) = packet
-            // Unsent is as good as lost on the way. But a first error may be about a packet before (ICMP).
+            // A failed send counts as packet loss. Retry once, because the error may be ICMP for an earlier packet.
             && let Err(error) = self.sender.send(&packet.encode()).or_else(|_| self.sender.send(&packet.encode()))
         {
             debug!(router = %self.router.ip(), %error, "a BFD packet was not sent");
@@ -297,8 +297,8 @@ fn on_message(listener: &UdpSocket, sessions: &mut [Session], started: Instant) 
     for _ in 0..PACKETS_PER_TURN {
         let Ok((length, from)) = listener.try_recv_from(&mut bytes) else { return };
         let Some(packet) = bytes.get(..length).and_then(Packet::decode) else { continue };
-        // By who sent it, as on one link a router has one session (RFC 5881 section 3); the machine looks at the
-        // number.
+        // Demultiplex by source, since a router has one session per link (RFC 5881 section 3). The state machine checks
+        // the discriminator.
         let router = SocketAddr::new(from.ip().to_canonical(), at.port());
         if let Some(session) = sessions.iter_mut().find(|session| session.router == router) {
             let said = session.machine.on_message(&packet, micros(started), rand::random());
@@ -324,8 +324,8 @@ fn micros(started: Instant) -> u64 {
     u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX)
 }
 
-/// One that is bound beside the sockets `within`, which have single addresses of it: the kernel allows that while all of
-/// them do, which would allow others, too, to listen there.
+/// Binds a socket that overlaps the specific addresses of `within`. The kernel requires address reuse on all of them,
+/// which also lets other processes bind there while it is on.
 fn listener(address: SocketAddr, within: &[&Socket]) -> io::Result<Socket> {
     let socket = socket(address)?;
     if address.port() != PORT_MULTIHOP {
@@ -360,8 +360,7 @@ fn socket(address: SocketAddr) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// A packet filter that lets through what was sent with a TTL (hop limit) of 255. The kernel tells a UDP socket the
-/// TTL of a packet only beside it, which is not to be had without `unsafe`; the filter looks for itself.
+/// A socket filter that accepts only a TTL (hop limit) of 255. Reading the TTL from ancillary data would need `unsafe`.
 fn only_from_next_hop(is_ipv4: bool) -> [SockFilter; 4] {
     // linux/filter.h: the network header, whatever the socket sees; and where the TTL is in it.
     const NETWORK_HEADER: u32 = -0x0010_0000_i32 as u32;
@@ -381,7 +380,7 @@ fn only_from_next_hop(is_ipv4: bool) -> [SockFilter; 4] {
 mod tests {
     use super::{super::State, *};
 
-    /// Who is heard by a listener on loopback, when sent with this TTL.
+    /// Whether a loopback listener receives a packet sent with this TTL.
     async fn is_heard(ttl: u32, any: &str) -> bool {
         let listener: std::net::UdpSocket =
             listener(SocketAddr::new(any.parse().unwrap(), 0), &[]).unwrap().into();
@@ -422,8 +421,8 @@ mod tests {
         assert!(!one.reuse_address().unwrap() && !all.reuse_address().unwrap());
     }
 
-    /// RFC 5883 section 5: over several hops packets come to another port, where their TTL is not looked at. They are no
-    /// way around that for a session over one.
+    /// RFC 5883 section 5: the multihop port does not check the TTL, so its packets must not reach a single-hop
+    /// session.
     #[tokio::test]
     async fn a_session_hears_what_comes_to_its_own_port() {
         let listener: std::net::UdpSocket = listener("127.0.0.1:0".parse().unwrap(), &[]).unwrap().into();

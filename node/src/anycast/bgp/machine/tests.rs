@@ -25,7 +25,7 @@ fn hello() -> Hello {
     Hello { asn: 64500, router_id: [10, 0, 0, 1].into(), hold_s: 90, is_four_octet: true, v4: true, v6: true }
 }
 
-/// What messages of these outputs are: their types, and the code and subcode of a NOTIFICATION.
+/// Returns the message types in these outputs, with the code and subcode of a NOTIFICATION.
 fn kinds(outputs: &[Output]) -> Vec<String> {
     let kind = |output: &Output| match output {
         Output::Connect => "connect".to_owned(),
@@ -122,7 +122,7 @@ fn without_hold_time() -> Machine {
     machine
 }
 
-/// A router that spoke BFD on another port was taken for watched: nothing would ever have told its end.
+/// Regression: a router running BFD on another port counted as monitored, so its failure went undetected.
 #[test]
 fn a_session_without_a_hold_time_stands_as_long_as_bfd_watches() {
     let mut machine = without_hold_time();
@@ -269,8 +269,8 @@ fn input(kind: u8) -> Input {
 }
 
 proptest! {
-    /// In any order of events: nothing is said without a connection, one connection is made at a time, routes are
-    /// told only to a router that agreed, and there is always a next step, but after the end.
+    /// For any event order: nothing is sent without a connection, one connection is made at a time, routes are sent
+    /// only after negotiation, and a next step is scheduled until the session stops.
     #[test]
     fn in_any_order_the_session_stays_sane(events in prop::collection::vec((any_input(), 0_u64..15_000, 0.0..1.0_f64), 0..200)) {
         let mut machine = machine();
@@ -278,7 +278,7 @@ proptest! {
         for (kind, later, random) in events {
             now_ms += later;
             let input = input(kind);
-            // The connection's events come from a connection.
+            // Connection events occur only while there is a connection.
             let is_possible = match &input {
                 Input::Connected(_) => is_connecting,
                 Input::Ended(_) => is_connected || is_connecting,

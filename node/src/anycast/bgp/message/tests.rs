@@ -219,7 +219,7 @@ fn a_notification_that_cannot_be_read_is_one_all_the_same() {
 }
 
 proptest! {
-    /// Whatever is said is one message of lawful length that a strict reader takes, with all that was meant.
+    /// Every encoded message has a legal length and round-trips through a strict decoder.
     #[test]
     fn what_is_said_can_be_read(attributes in any_attributes(), bits in any::<u32>(), length in 0_u8..33, is_internal: bool) {
         let prefix = Prefix::new(Ipv4Addr::from(bits).into(), length).unwrap().trunc();
@@ -239,7 +239,7 @@ proptest! {
         }
     }
 
-    /// Whatever comes, in whatever pieces: no panic, no message without end, nothing kept beyond one message.
+    /// For any input and chunking: no panic, no endless message, and at most one message buffered.
     #[test]
     fn whatever_comes_is_read_or_refused(
         kind in 0_u8..8,
@@ -270,7 +270,7 @@ proptest! {
         }
     }
 
-    /// OPENs are where most is read: valid ones with bytes changed.
+    /// Mutates valid OPENs, which exercise the most parsing.
     #[test]
     fn a_damaged_open_is_read_or_refused(flips in prop::collection::vec((19_usize..64, any::<u8>()), 1..8)) {
         let mut bytes = open(4_200_000_001, [10, 0, 0, 2].into(), 9, &[Family::V4, Family::V6]).unwrap().to_vec();

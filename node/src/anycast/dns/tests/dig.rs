@@ -1,4 +1,4 @@
-//! The door as `dig` sees it, which checks replies in its own way.
+//! Tests the DNS server with `dig`, which validates replies independently.
 
 use std::{net::SocketAddr, sync::Arc};
 

@@ -1,4 +1,4 @@
-//! What is no good query, and the code that each kind gets.
+//! Malformed queries and their response codes.
 
 use std::sync::LazyLock;
 
@@ -15,7 +15,7 @@ const NAME: &str = "www.cdn.example.";
 /// A root name, type TXT, class IN, no TTL, no data.
 const RECORD: [u8; 11] = [0, 0, 16, 0, 1, 0, 0, 0, 0, 0, 0];
 
-/// What is asked, and the code; none for no reply at all.
+/// Queries and their expected codes; `None` means no reply.
 fn table() -> Vec<(&'static str, Vec<u8>, Option<ResponseCode>)> {
     let a = || Ask::a(NAME);
     let kind = |kind: u16| Ask::new(NAME, RecordType::from(kind));
@@ -184,7 +184,7 @@ fn an_error_is_no_longer_than_its_query() {
     for (what, octets, expected) in table() {
         if matches!(expected, Some(FormErr | NotImp | Refused | BADVERS)) {
             let reply = raw(&responder, &octets, Transport::Udp).expect(what);
-            // A header alone is what is said to what had no more.
+            // The smallest reply is a bare header.
             assert!(reply.len() <= octets.len().max(12), "{what}: {} to {}", reply.len(), octets.len());
         }
     }

@@ -1,4 +1,4 @@
-//! The door as a client sees it: octets in, octets out.
+//! Tests the DNS server at the wire level.
 
 mod dig;
 mod malformed;

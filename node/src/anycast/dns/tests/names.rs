@@ -208,7 +208,7 @@ fn without_a_pop_and_another_cdn_those_that_drain_are_answered_and_if_none_serve
     let mut found = answers(&ask(&responder, &Ask::a("www.cdn.example.")));
     found.sort();
     assert_eq!(found, ["198.51.100.1", "198.51.100.2", "198.51.100.3"]);
-    // The last one that serves is being drained. Dead ones were answered beside it, or instead of it.
+    // Regression: while the last serving PoP drained, answers included dead PoPs.
     weights.pops[2].weight = 5;
     responder.set_weights(&weights);
     assert_eq!(answers(&ask(&responder, &Ask::a("www.cdn.example."))), ["198.51.100.3"]);
@@ -242,7 +242,7 @@ fn settings_that_cannot_be_are_named() {
         (|s| s.zones[0].nameservers.clear(), "zones[0].nameservers"),
         (|s| s.zones[0].nameservers[0].addresses.clear(), "zones[0].nameservers[0].addresses"),
         (|s| s.zones[1].nameservers[0].name = String::new(), "zones[1].nameservers[0].name"),
-        // Written as `names` are, it was taken for a server that is nowhere.
+        // Regression: a relative name was accepted as a nonexistent server.
         (|s| s.zones[0].nameservers[0].name = "ns1".to_owned(), "zones[0].nameservers[0].name"),
         (|s| s.zones[0].nameservers[0].name = "ns1.eu".to_owned(), "zones[0].nameservers[0].name"),
         (|s| s.zones[1].nameservers[0].name = "ns1".to_owned(), "zones[1].nameservers[0].name"),

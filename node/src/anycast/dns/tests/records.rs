@@ -1,4 +1,4 @@
-//! Ordinary records beside names that lead to PoPs, and who answers.
+//! Static records and server identity.
 
 use hickory_proto::{
     op::ResponseCode::{NXDomain, NoError, Refused},
@@ -35,7 +35,7 @@ const RECORDS: &[(&str, &str, &str)] = &[
     ("ns1.sub", "A", "192.0.2.54"),
 ];
 
-/// Whoever delegated a whole domain lost its mail, and no certificate for `*` could be had.
+/// A fully delegated domain needs these records for mail and wildcard certificates.
 #[test]
 fn a_zone_has_mail_verification_and_certificates_beside_its_pops() {
     let responder = responder_of(&with(RECORDS), &three());
@@ -55,7 +55,7 @@ fn a_zone_has_mail_verification_and_certificates_beside_its_pops() {
         ("shop.cdn.example.", RecordType::CNAME, "shops.example.com."),
         ("mail.cdn.example.", RecordType::A, "192.0.2.25"),
         ("x.wild.cdn.example.", RecordType::TXT, "any"),
-        // An explicit name is none that `*` stands for.
+        // `*` does not match an explicit name.
         ("_acme-challenge.cdn.example.", RecordType::A, ""),
         ("mail.cdn.example.", RecordType::AAAA, ""),
         ("www.cdn.example.", RecordType::MX, ""),

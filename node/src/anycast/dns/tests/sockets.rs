@@ -1,4 +1,4 @@
-//! The door with real sockets.
+//! Tests the DNS server on real sockets.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -30,7 +30,7 @@ impl Open {
         Self::with(settings, three())
     }
 
-    /// With these weights before anyone has said some.
+    /// Starts with these initial weights.
     fn with(settings: &Settings, weights: Weights) -> Self {
         let (weights, receiver) = watch::channel(Arc::new(weights));
         let server = Server::bind(settings, receiver).unwrap();
@@ -106,7 +106,7 @@ async fn every_address_answers_over_udp_and_tcp() {
     open.close().await;
 }
 
-/// Replies left from the first address of the machine, and clients of its others took none.
+/// Regression: replies left from the machine's first address, so clients of other addresses dropped them.
 #[tokio::test]
 async fn on_all_addresses_a_reply_leaves_from_the_one_that_was_asked() {
     let listen = ["0.0.0.0:0", "[::]:0"].map(|address| address.parse().unwrap()).to_vec();
@@ -178,7 +178,7 @@ async fn new_weights_hold_from_the_next_query_on() {
     open.close().await;
 }
 
-/// A node that began answered with the other CDN until its first decision.
+/// Regression: a starting node answered with the fallback CDN until its first decision.
 #[tokio::test]
 async fn until_the_first_weights_there_is_no_answer_and_then_there_is() {
     let open = Open::with(&loopback(), Weights::default());
@@ -190,7 +190,7 @@ async fn until_the_first_weights_there_is_no_answer_and_then_there_is() {
     }
     let soa = ask_udp(open.addresses[0], &Ask::new("fall.example.", RecordType::SOA)).await;
     assert_eq!(soa.answers.len(), 1, "the zone is there");
-    // What is decided counts, even that no PoP can be answered.
+    // A decision that no PoP is available counts too.
     open.weights.send_replace(Arc::new(down()));
     let fallen = async {
         while answers(&ask_udp(open.addresses[0], &Ask::a("x.fall.example.")).await)
@@ -203,7 +203,7 @@ async fn until_the_first_weights_there_is_no_answer_and_then_there_is() {
     open.close().await;
 }
 
-/// Such a client kept its connection, and with it the door, open.
+/// Regression: such a client blocked shutdown.
 #[tokio::test]
 async fn the_door_closes_on_a_client_that_never_pauses() {
     let open = Open::server(&loopback());
@@ -254,7 +254,7 @@ async fn queries_on_one_connection_are_answered_all_however_they_are_cut() {
     open.close().await;
 }
 
-/// The reply to the query before shows that the door has seen the first part.
+/// The reply to the previous query shows that the server has read the first part.
 #[tokio::test]
 async fn a_query_cut_anywhere_waits_for_its_rest() {
     let open = Open::server(&loopback());
@@ -270,7 +270,7 @@ async fn a_query_cut_anywhere_waits_for_its_rest() {
     open.close().await;
 }
 
-/// It was closed after 100,000 queries, and who had sent more lost them.
+/// Regression: connections closed after 100,000 queries, losing pipelined ones.
 #[tokio::test]
 async fn a_connection_has_as_many_queries_as_it_likes() {
     const QUERIES: usize = 100_100;
@@ -312,7 +312,7 @@ async fn a_client_that_takes_no_replies_is_closed_and_others_are_served() {
     open.weights.send_replace(Arc::new(weights([many])));
     let mut greedy = open.tcp().await;
     let query = framed(&numbered(1)).repeat(1000);
-    // Fails when the door has closed the connection.
+    // Fails when the server has closed the connection.
     let flood = async { while greedy.write_all(&query).await.is_ok() {} };
     timeout(PATIENCE, flood).await.expect("the door closes the connection");
     assert_eq!(open.counters.tcp_timeouts.get(), 1);

@@ -1,4 +1,4 @@
-//! Who is sent where, over many clients.
+//! The distribution of many clients over PoPs.
 
 use std::{
     collections::{BTreeMap, HashSet},

@@ -66,7 +66,8 @@ fn the_subnet_decides_and_comes_back_with_the_bits_that_decide() {
         (&[0, 1, 24, 0, 10, 1, 2], &[0, 1, 24, 24, 10, 1, 2]),
         // Of longer ones 24 bits are used, and of IPv6 56.
         (&[0, 1, 32, 0, 10, 1, 2, 3], &[0, 1, 32, 24, 10, 1, 2, 3]),
-        // Of a shorter one 24 are wanted too: resolvers kept the answer for all in it, who may have PoPs of their own.
+        // A shorter subnet gets scope 24 too. Otherwise resolvers cache the answer for clients that may have other
+        // PoPs.
         (&[0, 1, 20, 0, 10, 1, 0x20], &[0, 1, 20, 24, 10, 1, 0x20]),
         (&[0, 2, 64, 0, 0x20, 1, 0xd, 0xb8, 0, 0xa, 0, 1], &[0, 2, 64, 56, 0x20, 1, 0xd, 0xb8, 0, 0xa, 0, 1]),
     ];

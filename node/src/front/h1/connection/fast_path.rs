@@ -1,4 +1,4 @@
-//! Requests whose answer the edge has at hand.
+//! Serves requests through the edge's fast path.
 
 use http::Version;
 
@@ -12,7 +12,7 @@ use crate::{
 };
 
 impl<T: Transport> Connection<T> {
-    /// The answer to a plain request, where the edge has it at hand. Its head is written.
+    /// Tries the fast path. On a hit, writes the head and returns the body.
     pub(super) fn fast_path<H: Handler>(&mut self, head_bytes: usize, handler: &H) -> Option<ClientBody> {
         let client = &*self.client;
         if self.served + 1 >= client.shared.limits.requests_per_connection_max || client.is_leaving() {

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Two machines and the packets between them, in a time that only moves when it is told to.
+/// Two connected state machines on a manual clock.
 struct Pair {
     sides: [Machine; 2],
     now_us: u64,
@@ -141,7 +141,7 @@ fn a_router_that_wants_no_packets_gets_none() {
 }
 
 proptest! {
-    /// Whatever is heard: no panic, no fast rhythm unless up, no state but the four, and polls are answered.
+    /// For any input: no panic, no fast interval unless up, only valid states, and polls are answered.
     #[test]
     fn whatever_is_heard_the_rhythm_is_kept(heard in prop::collection::vec(
         (0_u8..4, any::<bool>(), any::<bool>(), any::<u8>(), 0_u32..3, any::<u32>(), any::<u32>(), 0_u64..2_000_000),
@@ -167,14 +167,14 @@ proptest! {
     }
 }
 
-/// A router as FRR is: until its Poll is answered it says 1 s, and it misses the node by its own fast rhythm from then
-/// on, which the node's last slow wait would outlast.
+/// A router that behaves like FRR. It advertises 1 s until its Poll is answered, and then uses its fast detection time,
+/// which is shorter than the node's last slow interval.
 struct Router {
     interval_us: u32,
     state: State,
     your: u32,
     is_polling: bool,
-    /// The rhythm it says, both ways.
+    /// The advertised interval, for both directions.
     said_us: u32,
     remote_min_tx_us: u32,
     remote_min_rx_us: u32,
@@ -271,7 +271,7 @@ impl Router {
     }
 }
 
-/// How often each side lost the other in 30 s, the node's first; and how they stand.
+/// Returns each side's Down transitions in 30 s, the node's first, and the final states.
 fn downs(interval_ms: u32, random: f64) -> (u64, u64, [State; 2]) {
     let mut node = Machine::new(&Settings { interval_ms, ..Settings::default() }, 7);
     let mut router = Router::new(interval_ms * 1_000);
