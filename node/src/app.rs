@@ -65,8 +65,7 @@ pub struct Running {
 }
 
 impl Running {
-    /// Starts a node: when this returns it listens, answers, and is on its way into the mesh. On an error what
-    /// was opened is closed.
+    /// Starts a node. On return it serves requests and is joining the mesh. An error leaves nothing open.
     pub async fn start(config: Config) -> anyhow::Result<Self> {
         Self::start_from(config, None).await
     }
@@ -77,7 +76,7 @@ impl Running {
         formats::check(&config.store.dir)?;
         let store = Store::open(config.store.clone(), clock.now_ms()).await?;
         if let Err(error) = formats::note(&config.store.dir) {
-            // It is looked at by earlier releases alone.
+            // Only earlier releases need the file.
             tracing::warn!(%error, "the release could not be recorded in the data directory");
         }
         let node = Self::build(config, sources, clock, access_log, store.clone()).await;
@@ -158,14 +157,13 @@ impl Running {
         })
     }
 
-    /// Where it listens.
     pub fn addresses(&self) -> &Addresses {
         &self.addresses
     }
 
-    /// Reads the configuration again, and the certificates, and opens the access log anew.
+    /// Reloads the configuration and the certificates, and reopens the access log.
     pub async fn reload(&self) {
-        // What came of it is in the log.
+        // The reload logs its own result.
         let _ = Arc::clone(&self.reload).run().await;
     }
 
@@ -174,8 +172,7 @@ impl Running {
         self.routing.stop_limit() + 2 * self.drain_timeout + END_LIMIT
     }
 
-    /// Drains the node and ends it: what is under way is finished within the drain timeout, and nothing of it
-    /// is left when this returns.
+    /// Drains and stops the node. Requests get the drain timeout to finish, and no task outlives this call.
     pub async fn stop(self) {
         let core = self.core;
         tracing::info!("draining");
@@ -206,12 +203,12 @@ impl Running {
         let _ = tokio::time::timeout(LOG_TIMEOUT, core.telemetry.close()).await;
         core.store.close().await;
         self.stop_admin.cancel();
-        // The admin API only tells of the node: what it lost cannot matter any more.
+        // An error of the admin API no longer matters.
         let _ = self.admin.await;
         core.tasks.close();
         core.tasks.wait().await;
         let access_log = core.access_log;
-        // A log that cannot be flushed has said so itself; a disk that does not answer may never take it.
+        // The log reports its own flush errors. A hung disk may block the flush for ever.
         let closing = tokio::task::spawn_blocking(move || access_log.close());
         let _ = tokio::time::timeout(LOG_TIMEOUT, closing).await;
     }

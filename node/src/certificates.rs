@@ -1,5 +1,4 @@
-//! Certificates that come while the node runs: who tells their orderer of the services and of the other nodes, and runs it; and
-//! what the admin API tells and sets of them.
+//! Connects the ACME orderer to the services, the other nodes and the admin API.
 
 use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 
@@ -29,7 +28,7 @@ use crate::{
     services::ServiceViews,
 };
 
-/// What is known of certificates, and what it is sealed with on its way to other nodes.
+/// The known certificates, and the secret that encrypts them between nodes.
 #[derive(Clone)]
 pub struct Certificates {
     acme: Acme,
@@ -46,9 +45,8 @@ impl Certificates {
     }
 }
 
-/// What is ordered, and who orders it.
+/// Owns the managed certificates and their orderer.
 pub struct CertificateManager {
-    /// What is known of it.
     pub acme: Acme,
     orderer: Orderer,
     /// Whether there is an authority to order from.
@@ -57,7 +55,7 @@ pub struct CertificateManager {
 }
 
 impl CertificateManager {
-    /// Reads what was kept; nothing is ordered yet.
+    /// Loads the stored certificates. It orders nothing yet.
     pub fn open(
         settings: Option<Settings>,
         data: &Path,
@@ -73,13 +71,12 @@ impl CertificateManager {
         Ok(Self { acme, orderer, orders, secret })
     }
 
-    /// What answers the other nodes of a mesh.
+    /// The handle that answers peers' calls.
     pub fn shared(&self) -> Option<Certificates> {
         Some(Certificates { acme: self.acme.clone(), secret: self.secret.clone()? })
     }
 
-    /// Orders for the hosts of these services, but for those for which somebody gave a certificate. Answers with who is told of
-    /// certificates that somebody gives.
+    /// Orders certificates for the services' hosts that have none from the operator. Returns the admin API's handle.
     pub fn run(
         self,
         services: watch::Receiver<Arc<ServiceViews>>,
@@ -108,7 +105,7 @@ impl CertificateManager {
     }
 }
 
-/// What the admin API may ask.
+/// The certificate operations of the admin API.
 struct AdminCertificates {
     acme: Acme,
     uploads: Uploads,
@@ -137,7 +134,7 @@ impl admin::Certificates for AdminCertificates {
 
     fn set(&self, name: String, pem: Option<String>) -> BoxFuture<'static, Result<Vec<String>, ApiError>> {
         let uploads = self.uploads.clone();
-        // Who asked may leave; what was begun is done for all nodes.
+        // The task completes the change on all nodes even if the caller disconnects.
         let set = self.tasks.spawn(async move { uploads.set(&name, pem).await });
         let going =
             |_| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", "the node is going away");
@@ -206,7 +203,7 @@ impl Peers for ByLink {
     }
 }
 
-/// The hosts of all services, and what keeps them so.
+/// Returns the hosts of all services, and the task that updates them.
 fn hosts(
     mut services: watch::Receiver<Arc<ServiceViews>>,
 ) -> (watch::Receiver<Arc<BTreeSet<String>>>, impl Future<Output = ()> + Send + 'static) {

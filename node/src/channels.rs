@@ -1,16 +1,15 @@
-//! How a `watch` channel is waited at.
+//! Deadlock-free waiting on a `watch` channel.
 //!
-//! What tokio's `Receiver::wait_for` and `borrow` answer holds the channel's read lock. While it lives, a sender waits;
-//! and while a sender waits, so does every later reader. A task that keeps such an answer and looks at the same channel
-//! once more therefore waits for the sender, which waits for the task: soon every thread stands behind them. So nothing
-//! here answers with a lock, clippy refuses `wait_for` elsewhere, and who uses `borrow` lets go of what it answers before
-//! anything is called that may look at the same channel.
+//! Tokio's `Receiver::wait_for` and `borrow` return a read guard. The guard blocks senders, and a blocked sender blocks
+//! later readers. A task that holds a guard and reads the channel again can therefore deadlock, and soon all threads
+//! do. This module returns no guards, and clippy forbids `wait_for` elsewhere. Drop the result of `borrow` before
+//! calling anything that may read the same channel.
 
 use tokio::sync::watch::{Receiver, error::RecvError};
 
-/// Waits for a value that `is_so`, and answers with a copy of it. An error says that no other value will come.
+/// Waits for a value that satisfies `is_so`, and returns a copy. An error means that the channel is closed.
 ///
-/// `is_so` is asked under the channel's lock: it looks at its argument alone.
+/// `is_so` runs under the channel's lock, so it must read only its argument.
 pub async fn seen<T: Clone>(
     channel: &mut Receiver<T>,
     is_so: impl FnMut(&T) -> bool,
@@ -29,7 +28,7 @@ mod tests {
     async fn what_was_seen_holds_up_no_sender() {
         let (sender, mut channel) = watch::channel(1);
         let value = seen(&mut channel, |value| *value == 1).await;
-        // It would wait here for ever.
+        // A retained guard would deadlock here.
         sender.send_replace(2);
         assert_eq!((value.expect("it is there"), *channel.borrow()), (1, 2));
         drop(sender);

@@ -1,8 +1,7 @@
-//! What a data directory was written with, so that one of another release is opened, or refused by a sentence that
-//! says which release to start.
+//! The format version of a data directory. A node refuses a newer format and names the release to run.
 //!
-//! A directory is opened by the release that wrote it and by the next one. One that a later release wrote is opened as
-//! long as that one wrote nothing in it that this one cannot read: the file `format` in it tells.
+//! A release opens its own directories and those of its predecessor. It opens those of later releases if the file
+//! `format` allows it.
 
 use std::{
     fs::{self, File},
@@ -12,12 +11,12 @@ use std::{
 
 use rocksdb::{BlockBasedOptions, DB, Options};
 
-/// What is written here. A release raises it when it leaves behind what the one before it cannot read.
+/// A release raises this when it writes data that its predecessor cannot read.
 const FORMAT: u32 = 1;
-/// The format, and the release that wrote it last, in a line. The first release left none.
+/// One line with the format and the last writer's release. The first release wrote no such file.
 const FILE: &str = "format";
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
-/// How RocksDB writes its tables. Its own default follows its releases, whose tables older ones refuse.
+/// RocksDB's table format is pinned, because its default rises and older versions refuse newer tables.
 const TABLES: i32 = 7;
 
 /// A later release wrote what this one cannot read. The directory stays as it is.
@@ -32,11 +31,11 @@ pub struct TooNew {
     release: String,
 }
 
-/// Whether this release can read a data directory; asked before anything in it is opened.
+/// Checks that this release can read a data directory. Call it before opening anything there.
 pub fn check(dir: &Path) -> Result<(), TooNew> {
     let text = fs::read_to_string(dir.join(FILE)).unwrap_or_default();
     let mut words = text.split_whitespace();
-    // What is no number says nothing: all that is read from the directory is marked by itself as well.
+    // An unreadable number is ignored, because all data also carries its own version marker.
     let format = words.next().and_then(|word| word.parse::<u32>().ok());
     match format {
         Some(format) if format > FORMAT => Err(TooNew {
@@ -47,7 +46,7 @@ pub fn check(dir: &Path) -> Result<(), TooNew> {
     }
 }
 
-/// Says in a data directory, which only this process uses, that this release writes there.
+/// Records this release in a data directory. The caller must have exclusive use of it.
 pub fn note(dir: &Path) -> io::Result<()> {
     let (file, text) = (dir.join(FILE), format!("{FORMAT} {RELEASE}\n"));
     if fs::read_to_string(&file).is_ok_and(|found| found == text) {
@@ -60,15 +59,14 @@ pub fn note(dir: &Path) -> io::Result<()> {
     fs::rename(new, file)
 }
 
-/// How tables are written, whatever RocksDB's release.
+/// Table options with the pinned format.
 pub fn tables() -> BlockBasedOptions {
     let mut tables = BlockBasedOptions::default();
     tables.set_format_version(TABLES);
     tables
 }
 
-/// The column families of a database beside those that are known: RocksDB opens all or none, and a later release may
-/// have made some.
+/// Lists unknown column families. A later release may have added some, and RocksDB must open all of them.
 pub fn other_families(path: &Path, known: &[&str]) -> Vec<String> {
     // Where there is no database yet, there are none.
     let mut families = DB::list_cf(&Options::default(), path).unwrap_or_default();

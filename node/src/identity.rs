@@ -1,7 +1,7 @@
-//! Who this node is to other nodes: its key, its ticket, and whom it lets in.
+//! The node's key, ticket and admission policy.
 //!
-//! The key is made at the first start and stays in the data directory, readable by its owner alone. The ticket
-//! comes from who runs the cluster, as one line in a file; in an open mesh the node makes its own, unsigned.
+//! The key is generated at the first start and stays in the data directory, readable only by its owner. The operator
+//! supplies the ticket as a one-line file. In an open mesh the node creates an unsigned one.
 
 use std::{
     fs::{self, OpenOptions},
@@ -54,75 +54,40 @@ fn expand_home(path: String) -> PathBuf {
 /// The node's identity; made once at start, shared by link and gossip.
 #[derive(Clone)]
 pub struct Identity {
-    /// Its ed25519 key.
     pub keypair: Keypair,
-    /// The public half.
+    /// The public key.
     pub id: NodeId,
     /// Its ticket; unsigned in an open mesh.
     pub ticket: Ticket,
-    /// Whom it lets in.
     pub admission: Admission,
 }
 
-/// Why a node has no identity.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// A file cannot be read.
     #[error("cannot read {}: {source}", path.display())]
-    Read {
-        /// Which.
-        path: PathBuf,
-        source: io::Error,
-    },
-    /// A file cannot be written.
+    Read { path: PathBuf, source: io::Error },
     #[error("cannot write {}: {source}", path.display())]
-    Write {
-        /// Which.
-        path: PathBuf,
-        source: io::Error,
-    },
+    Write { path: PathBuf, source: io::Error },
     /// The key file holds something else.
     #[error("{} holds no key: it should be 64 hexadecimal digits; take it from a copy, as a new key is another identity", path.display())]
-    NoKey {
-        /// Which.
-        path: PathBuf,
-    },
+    NoKey { path: PathBuf },
     /// Others could read the key.
     #[error("{} may be read by others than its owner (mode {mode:03o}): set it to 600", path.display())]
-    KeyExposed {
-        /// Which.
-        path: PathBuf,
-        /// Its permissions.
-        mode: u32,
-    },
+    KeyExposed { path: PathBuf, mode: u32 },
     /// The ticket file holds something else.
     #[error("{} holds no ticket: {why}", path.display())]
-    NoTicket {
-        /// Which.
-        path: PathBuf,
-        /// What is wrong with it.
-        why: TicketError,
-    },
-    /// A name of the node cannot stand in a ticket.
+    NoTicket { path: PathBuf, why: TicketError },
+    /// One of the node's names is not valid in a ticket.
     #[error("the node cannot be named so: {0}")]
     Name(TicketError),
-    /// A cluster lets nobody in without one.
+    /// A cluster with a key requires a ticket.
     #[error("this cluster asks for tickets, and the node was given none: see `starling cluster admit`")]
     TicketMissing,
-    /// The ticket is of no use here.
     #[error("the ticket in {} is of no use to node {node}: {why}", path.display())]
-    TicketRefused {
-        /// Which file.
-        path: PathBuf,
-        /// This node.
-        node: NodeId,
-        /// What is wrong.
-        why: Box<TicketError>,
-    },
-    /// The ticket speaks of other names.
+    TicketRefused { path: PathBuf, node: NodeId, why: Box<TicketError> },
+    /// The ticket's names differ from the configured ones.
     #[error("the ticket in {} is for {what} {ticket:?}, but this node's is {here:?}", path.display())]
     TicketNames {
-        /// Which file.
         path: PathBuf,
         /// Which name: `name`, `region` or `PoP`.
         what: &'static str,
@@ -134,8 +99,7 @@ pub enum IdentityError {
 }
 
 impl Identity {
-    /// Loads the key, or makes it; loads the ticket and checks it as others will, or writes an unsigned one
-    /// for an open mesh.
+    /// Loads or generates the key. Verifies the ticket as peers will, or creates an unsigned one for an open mesh.
     pub fn load(
         data_dir: &Path,
         name: &str,
@@ -175,7 +139,7 @@ impl Identity {
 }
 
 impl Identity {
-    /// The ticket in this file, which is to take the place of the one the node has; checked as at the start.
+    /// Reads a replacement ticket, and verifies it as at startup.
     pub fn renewed(&self, path: &Path) -> Result<Ticket, IdentityError> {
         let Claim { name, region, pop, .. } = &self.ticket.claim;
         let ticket = read_ticket(path)?;
@@ -184,11 +148,11 @@ impl Identity {
     }
 }
 
-/// From so long before its end on a ticket is warned of.
+/// Warnings begin this long before a ticket expires.
 const TICKET_ENDS_SOON_MS: u64 = 30 * DAY_MS;
 const DAY_MS: u64 = 24 * 3_600_000;
 
-/// What an operator should know of the end of a node's own ticket.
+/// The warning about the expiry of the node's ticket, if one is due.
 pub fn warning_of_ticket(ends_ms: UnixMs, now: UnixMs) -> Option<String> {
     const WAY_OUT: &str = "issue a new one with `starling cluster admit`, then `starling reload`";
     match ends_ms.saturating_sub(now) {
@@ -201,7 +165,7 @@ pub fn warning_of_ticket(ends_ms: UnixMs, now: UnixMs) -> Option<String> {
     }
 }
 
-/// The node's key in this data directory; made, with the directory, when there is none.
+/// Loads the node's key. Creates the key and the directory if they are missing.
 pub fn load_key(data_dir: &Path) -> Result<Keypair, IdentityError> {
     let path = data_dir.join(KEY_FILE);
     match read_key(&path) {
@@ -212,7 +176,7 @@ pub fn load_key(data_dir: &Path) -> Result<Keypair, IdentityError> {
     }
 }
 
-/// The key in this file; refused when others than its owner could read it.
+/// Reads a key, and refuses a file that other users can read.
 pub fn read_key(path: &Path) -> Result<Keypair, IdentityError> {
     let failed = |source| IdentityError::Read { path: path.to_owned(), source };
     let text = text::read(path).map_err(failed)?;
@@ -225,7 +189,7 @@ pub fn read_key(path: &Path) -> Result<Keypair, IdentityError> {
     Ok(Keypair::ed25519_from_bytes(&mut seed).expect("any 32 bytes are an ed25519 seed"))
 }
 
-/// Makes a key and writes it to this file, which must not be there; its directory is made.
+/// Generates a key in a new file, and creates its directory.
 pub fn make_key(path: &Path) -> Result<Keypair, IdentityError> {
     let keypair = Keypair::generate_ed25519();
     let seed = keypair.clone().try_into_ed25519().expect("it was made as ed25519").secret();
@@ -235,7 +199,7 @@ pub fn make_key(path: &Path) -> Result<Keypair, IdentityError> {
     Ok(keypair)
 }
 
-/// Writes a file that only its owner can read, whole or not at all; an existing one is left alone, with an error.
+/// Atomically writes a file that only its owner can read. Fails if the file exists.
 pub fn write_secret(path: &Path, text: &str) -> io::Result<()> {
     let beside = write_beside(path, text)?;
     let linked = fs::hard_link(&beside, path);
@@ -244,7 +208,7 @@ pub fn write_secret(path: &Path, text: &str) -> io::Result<()> {
     sync_directory_of(path)
 }
 
-/// As [`write_secret`], and an existing file gives way: it or the new one is there, whatever happens meanwhile.
+/// Like [`write_secret`], but atomically replaces an existing file.
 pub fn replace_secret(path: &Path, text: &str) -> io::Result<()> {
     fs::rename(write_beside(path, text)?, path)?;
     sync_directory_of(path)
@@ -254,7 +218,7 @@ fn write_beside(path: &Path, text: &str) -> io::Result<PathBuf> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".new");
     let beside = path.with_file_name(name);
-    // What a start that was cut short left behind.
+    // An interrupted start may have left the temporary file.
     match fs::remove_file(&beside) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -277,7 +241,7 @@ fn read_ticket(path: &Path) -> Result<Ticket, IdentityError> {
     text.parse().map_err(|why| IdentityError::NoTicket { path: path.to_owned(), why })
 }
 
-/// What every peer would say of this ticket is said here, at the start, with the file's name.
+/// Runs the peers' checks locally, so that a bad ticket fails at startup with the file's name.
 fn check_ticket(
     ticket: &Ticket,
     path: &Path,
@@ -286,7 +250,7 @@ fn check_ticket(
     admission: &Admission,
     now_ms: UnixMs,
 ) -> Result<(), IdentityError> {
-    // Where the node will be seen from is not known yet, and is no property of the ticket.
+    // The source address is not known yet, and the ticket does not depend on it.
     let anywhere = IpAddr::from(Ipv4Addr::LOCALHOST);
     admission.check(ticket, node, anywhere, now_ms).map_err(|why| IdentityError::TicketRefused {
         path: path.to_owned(),
@@ -306,7 +270,6 @@ fn check_ticket(
     }
 }
 
-/// Bytes as hexadecimal digits.
 pub fn hex(bytes: &[u8]) -> String {
     use std::fmt::Write as _;
     bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {

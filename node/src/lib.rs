@@ -1,7 +1,7 @@
-//! Starling: a CDN in one binary. What the mesh decides is in `starling_proto`; here it is done.
+//! Starling: a CDN in one binary. `starling_proto` makes the decisions, and this crate does the I/O.
 //!
-//! Each room has one job and knows few others; `ARCHITECTURE.md` has the table, and a test holds it against
-//! the imports. [`app`] is the one file that knows every room.
+//! `ARCHITECTURE.md` lists the rooms (top-level modules) and their allowed imports, which a test checks. [`app`]
+//! connects them.
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 

@@ -27,18 +27,17 @@ pub const TLS_RECORD_BYTES: usize = (16 << 10) - 64;
 /// Buffers of a UDP socket for QUIC, where the system allows.
 const QUIC_BYTES: usize = 4 << 20;
 
-/// Listeners that the process was started with and that nobody has asked for yet. They are the process's own, as its
-/// environment is.
+/// Inherited listeners that are still unclaimed. They are global to the process, like its environment.
 static INHERITED: Mutex<Vec<StdListener>> = Mutex::new(Vec::new());
 
-/// Takes over the listeners that the service manager hands to the process (`LISTEN_FDS`, as sd_listen_fds(3) has it):
-/// [`tcp`] gives them to whoever asks for their address. Clients that connected before the process was there wait in them.
+/// Adopts the service manager's listeners (`LISTEN_FDS`, sd_listen_fds(3)), including the clients in their backlogs.
+/// [`tcp`] returns them by address.
 ///
-/// One that is not `wanted` any more is shut for good, so that its address is free. To be called before there are
-/// threads: it changes the environment.
+/// Listeners that are not `wanted` are shut down to free their addresses. Call this before starting threads, because it
+/// changes the environment.
 pub fn inherit(wanted: &[SocketAddr]) {
     let mut given = ListenFd::from_env();
-    // What is no TCP socket stays where it is.
+    // Other kinds of descriptors are left alone.
     let listeners = (0..given.len()).filter_map(|index| given.take_tcp_listener(index).ok().flatten());
     let (kept, others): (Vec<_>, Vec<_>) =
         listeners.partition(|listener| listener.local_addr().is_ok_and(|address| wanted.contains(&address)));
@@ -49,8 +48,7 @@ pub fn inherit(wanted: &[SocketAddr]) {
     INHERITED.lock().extend(kept);
 }
 
-/// A listener at `address`, for which the system holds up to `backlog` connections until they are accepted. An
-/// address that was listened at a moment ago is free at once.
+/// Listens on `address`. A recently used address can be reused at once.
 pub fn tcp(address: SocketAddr, backlog: i32) -> io::Result<TcpListener> {
     if let Some(listener) = inherited(address) {
         listener.set_nonblocking(true)?;
@@ -72,7 +70,7 @@ pub fn udp(address: SocketAddr) -> io::Result<Socket> {
 /// A UDP socket at `address` that holds bursts of QUIC, as far as the system allows.
 pub fn quic(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = udp(address)?;
-    // With less it does, too.
+    // Smaller buffers work too.
     let _ = socket.set_recv_buffer_size(QUIC_BYTES);
     let _ = socket.set_send_buffer_size(QUIC_BYTES);
     tell_if_cut("net.core.rmem_max", socket.recv_buffer_size());
@@ -81,9 +79,9 @@ pub fn quic(address: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket.into())
 }
 
-/// Linux cuts a buffer to what its setting says, without an error.
+/// Linux silently caps a buffer at its sysctl limit.
 fn tell_if_cut(setting: &str, granted: io::Result<usize>) {
-    // Linux answers with twice the size, of which half is for its own records: socket(7).
+    // Linux reports twice the size, to include its bookkeeping: socket(7).
     let granted = granted.map_or(0, |bytes| if cfg!(target_os = "linux") { bytes / 2 } else { bytes });
     if granted < QUIC_BYTES {
         tracing::info!(
@@ -93,7 +91,7 @@ fn tell_if_cut(setting: &str, granted: io::Result<usize>) {
     }
 }
 
-/// What counts as one client where they are counted: one is usually given a whole IPv6 /64.
+/// The key for per-client limits. An IPv6 client usually owns a whole /64.
 pub fn client(address: IpAddr) -> IpAddr {
     match address {
         IpAddr::V6(v6) => match v6.to_ipv4_mapped() {

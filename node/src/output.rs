@@ -1,8 +1,7 @@
-//! What the process says to whoever started it.
+//! Writes to standard output and standard error without panicking.
 //!
-//! A reader may leave before it has heard all (`starling status | head -1`), and a disk that takes the text may be full.
-//! Neither undoes what was done, nor is it a reason for a node to end, so nobody panics over it as `println!` does:
-//! clippy refuses that.
+//! A pipe may close early (`starling status | head -1`), or a disk may be full. Neither should end the process, so
+//! clippy forbids `println!`.
 
 use std::{
     fmt::Display,
@@ -27,11 +26,11 @@ pub fn is_heard(line: impl Display) -> bool {
 
 /// Writes a line to standard error.
 pub fn complain(line: impl Display) {
-    // There is nobody left to be told.
+    // There is nowhere to report this error.
     let _ = write(io::stderr().lock(), line);
 }
 
-/// An error with its causes. Many errors tell theirs themselves: each is told once.
+/// Formats an error with its causes, and skips those that its message already includes.
 pub fn causes(error: &anyhow::Error) -> String {
     let mut told = String::new();
     for cause in error.chain().map(ToString::to_string) {
@@ -44,7 +43,7 @@ pub fn causes(error: &anyhow::Error) -> String {
     told
 }
 
-/// What to add to the error of a listener that the system does not allow because of its port; else nothing.
+/// A hint for an error that a privileged port caused. It is empty for other errors.
 pub fn low_port(address: SocketAddr, error: &io::Error) -> &'static str {
     let is_low = (1..1_024).contains(&address.port()) && error.kind() == ErrorKind::PermissionDenied;
     if is_low { " (ports below 1024 are for root, and for who has CAP_NET_BIND_SERVICE)" } else { "" }

@@ -1,7 +1,7 @@
 //! Certificates and keys as people save them: with a byte-order mark, as UTF-16, indented, with lines of any length or
 //! none (secret managers, JSON, `.env`), with `-----END…----------BEGIN…` where a file had no last line end, or as DER.
 //!
-//! No message says anything of what is inside a file: it may be a key, and messages go into logs.
+//! Errors never quote a file's content, because it may be a key.
 
 use std::{fs, io, path::Path};
 
@@ -16,19 +16,16 @@ use crate::text;
 /// Files that are longer hold no certificates.
 const BYTES_MAX: u64 = 16 << 20;
 
-/// Why a file is of no use.
 #[derive(Debug, thiserror::Error)]
 pub enum PemError {
-    /// The system does not give it.
     #[error("cannot be read: {0}")]
     Io(#[from] io::Error),
-    /// It is too long.
     #[error("has more than {BYTES_MAX} bytes")]
     TooLong,
-    /// It begins and does not end.
+    /// A section has no END line.
     #[error("is cut off: a `-----BEGIN` has no `-----END`")]
     Cut,
-    /// What stands between the marks is not what belongs there.
+    /// A section's content is invalid.
     #[error("holds characters that belong into no {0}")]
     Garbled(&'static str),
     /// A password is needed.
@@ -37,9 +34,8 @@ pub enum PemError {
     /// It holds something else.
     #[error("holds no {wanted}{}", found.as_ref().map(|found| format!(", but a {found}")).unwrap_or_default())]
     Other {
-        /// What is looked for.
         wanted: &'static str,
-        /// What is there, in the words of its first mark.
+        /// The label of the first section.
         found: Option<String>,
     },
 }
@@ -49,7 +45,7 @@ pub fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, PemErro
     certificates_in(read(file)?)
 }
 
-/// All certificates in these bytes, which somebody wrote as a file.
+/// Parses all certificates in a file's content.
 pub fn certificates_in(bytes: Vec<u8>) -> Result<Vec<CertificateDer<'static>>, PemError> {
     const WANTED: &str = "certificate";
     if is_der(&bytes) {
@@ -74,7 +70,7 @@ pub fn key(file: &Path) -> Result<PrivateKeyDer<'static>, PemError> {
     key_in(read(file)?)
 }
 
-/// The first private key in these bytes, which somebody wrote as a file.
+/// Parses the first private key in a file's content.
 pub fn key_in(bytes: Vec<u8>) -> Result<PrivateKeyDer<'static>, PemError> {
     const WANTED: &str = "private key";
     if is_der(&bytes) {
@@ -93,7 +89,7 @@ pub fn key_in(bytes: Vec<u8>) -> Result<PrivateKeyDer<'static>, PemError> {
     PrivateKeyDer::from_pem_slice(section.pem().as_bytes()).map_err(|_| PemError::Garbled(WANTED))
 }
 
-/// Whom the system trusts, and the authorities in this file.
+/// The system's root certificates, plus those in this file.
 pub fn roots(file: Option<&Path>) -> Result<RootCertStore, PemError> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
@@ -110,13 +106,13 @@ fn read(file: &Path) -> Result<Vec<u8>, PemError> {
     Ok(fs::read(file)?)
 }
 
-/// A sequence whose length takes more than one byte, as that of every certificate and key does but for the shortest.
+/// Detects a SEQUENCE with a long-form length, which all but the shortest certificates and keys have.
 fn is_der(bytes: &[u8]) -> bool {
     matches!(bytes, [0x30, 0x81..=0x84, ..])
         || matches!(bytes, [0x30, length, ..] if usize::from(*length) + 2 == bytes.len())
 }
 
-/// What stands between two marks.
+/// The content between a BEGIN and an END line.
 struct Section {
     label: String,
     /// Without white space.
@@ -125,7 +121,7 @@ struct Section {
 }
 
 impl Section {
-    /// As RFC 7468 has it.
+    /// The RFC 7468 encoding.
     fn pem(&self) -> String {
         let Self { label, base64, .. } = self;
         let mut pem = format!("-----BEGIN {label}-----\n");
@@ -147,9 +143,9 @@ fn sections(text: &str) -> Result<Vec<Section>, PemError> {
         let (label, after) = after.split_once("-----").ok_or(PemError::Cut)?;
         let (body, after) = after.split_once(&format!("-----END {label}-----")).ok_or(PemError::Cut)?;
         rest = after;
-        // Line ends that somebody wrote as two characters.
+        // Line ends may be escaped.
         let body = body.replace("\\r", "").replace("\\n", "\n");
-        // Lines before the first empty one may speak of encryption (RFC 1421); OpenSSL writes them.
+        // OpenSSL writes encryption headers before the first empty line (RFC 1421).
         let (fields, base64) = match body.contains("Proc-Type:") {
             true => body.split_once("\n\n").or_else(|| body.split_once("\r\n\r\n")).unwrap_or((&body, "")),
             false => ("", &*body),
@@ -160,7 +156,7 @@ fn sections(text: &str) -> Result<Vec<Section>, PemError> {
             is_encrypted: fields.contains("ENCRYPTED"),
         });
     }
-    // Only labels that a standard knows are named in messages.
+    // Errors quote only standard labels.
     for section in &mut sections {
         if SectionKind::try_from(section.label.as_bytes()).is_err() && !section.label.contains("PRIVATE KEY")
         {

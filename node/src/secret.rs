@@ -1,5 +1,5 @@
-//! The cluster's secret: what its operator gives to all nodes, and to nobody else. What they say to each other of keys is
-//! sealed with it, and so is what any of them has to open again that another one gave away.
+//! The secret that all nodes of a cluster share. It encrypts keys between nodes, and data that one node issues and
+//! another must decrypt.
 
 use std::{fmt, fs, io, os::unix::fs::PermissionsExt as _, path::Path};
 
@@ -11,10 +11,8 @@ use crate::text;
 const CHARACTERS_MIN: usize = 32;
 const SALT_BYTES: usize = 16;
 
-/// Why a file holds no secret.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretError {
-    /// It cannot be read.
     #[error("cannot be read: {0}")]
     Read(#[from] io::Error),
     /// It can be guessed.
@@ -27,12 +25,11 @@ pub enum SecretError {
     Exposed(u32),
 }
 
-/// The secret; whoever has it opens what others sealed with it.
+/// The shared key for sealing and opening.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClusterSecret([u8; 32]);
 
 impl ClusterSecret {
-    /// The secret in this file.
     pub fn read(file: &Path) -> Result<Self, SecretError> {
         let text = text::read(file)?;
         let mode = fs::metadata(file)?.permissions().mode() & 0o777;
@@ -45,12 +42,12 @@ impl ClusterSecret {
         }
     }
 
-    /// The secret that follows from this key material.
+    /// Derives a secret from key material.
     pub fn derive(material: &[u8]) -> Self {
         Self(blake3::derive_key("starling cluster secret", material))
     }
 
-    /// Seals bytes for `purpose`: none but who knows both reads or makes such.
+    /// Encrypts and authenticates bytes, bound to `purpose`.
     pub fn seal(&self, purpose: &str, plain: &[u8]) -> Option<Vec<u8>> {
         let salt: [u8; SALT_BYTES] = rand::random();
         let mut sealed = plain.to_vec();
@@ -58,7 +55,7 @@ impl ClusterSecret {
         Some([&salt, &nonce.as_ref()[..], &sealed].concat())
     }
 
-    /// What was sealed for `purpose`; none when it was not, or is damaged.
+    /// Returns `None` if the bytes are damaged or were not sealed for `purpose`.
     pub fn open(&self, purpose: &str, sealed: &[u8]) -> Option<Vec<u8>> {
         let (salt, rest) = sealed.split_at_checked(SALT_BYTES)?;
         let (nonce, rest) = rest.split_at_checked(NONCE_LEN)?;
@@ -69,7 +66,7 @@ impl ClusterSecret {
         Some(plain)
     }
 
-    /// Each sealing has a key of its own: nonces drawn by many nodes would meet under one.
+    /// Each message has its own key, because random nonces from many nodes could collide under one.
     fn key(&self, purpose: &str, salt: &[u8]) -> Option<RandomizedNonceKey> {
         let key = blake3::keyed_hash(&self.0, &[purpose.as_bytes(), b"\0", salt].concat());
         RandomizedNonceKey::new(&AES_256_GCM, key.as_bytes()).ok()
@@ -77,7 +74,7 @@ impl ClusterSecret {
 }
 
 impl fmt::Debug for ClusterSecret {
-    /// Tells one from another, and nothing of it.
+    /// Distinguishes secrets without revealing them.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mark = blake3::keyed_hash(&self.0, b"mark").to_hex();
         write!(f, "ClusterSecret({})", &mark[..8])

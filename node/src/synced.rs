@@ -1,12 +1,11 @@
-//! Whether RocksDB still has all that it was told to keep.
+//! Detects synced writes that RocksDB has lost.
 //!
-//! RocksDB reads its log up to the first damaged record, and opens with what is before it. That is right for the torn
-//! end that a power cut leaves: nobody was promised those writes. Damage in the middle takes synced writes with it in
-//! the same silence. So every synced write carries its number, and when it is on disk the number goes into a small
-//! file beside it. A database that says less than this file has lost writes that were acknowledged.
+//! RocksDB silently stops reading its log at the first damaged record. That suits a tail torn by a power cut, but
+//! damage in the middle also drops synced writes. Every synced write therefore carries a number, which is then copied
+//! to a small file. A database with a lower number than that file has lost acknowledged writes.
 //!
-//! The file is written after the sync and is not synced itself: it may be behind, and is never ahead. Only where a
-//! power cut and damage to the last half minute's writes come together, the loss is not seen.
+//! The file is written after the sync and is not synced itself, so it may lag but never lead. A loss goes undetected
+//! only if a power cut coincides with damage to the last half minute's writes.
 //!
 //! RocksDB's MANIFEST, which names its tables, is read like that, too: see [`is_manifest_cut`].
 
@@ -36,8 +35,7 @@ pub struct SyncedWrites {
 }
 
 impl SyncedWrites {
-    /// Reads the file of the database in `dir`, or makes it. To be called by who has the database open, so that it is
-    /// alone.
+    /// Opens or creates the file in `dir`. The caller must hold the database open, which excludes other processes.
     pub fn open(dir: &Path) -> io::Result<Self> {
         let path = dir.join(NAME);
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
@@ -52,7 +50,7 @@ impl SyncedWrites {
         Ok(this)
     }
 
-    /// Forgets what was synced: the database in `dir` is closed, and begins anew.
+    /// Forgets the number before the closed database in `dir` is re-created.
     pub fn forget(dir: &Path) -> io::Result<()> {
         match std::fs::remove_file(dir.join(NAME)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -60,14 +58,13 @@ impl SyncedWrites {
         }
     }
 
-    /// Whether a database whose last synced write has this number lost some. So it does when that cannot be said,
-    /// because both copies are damaged.
+    /// Whether a database whose last synced write is `last` has lost writes. It is also true if both copies are
+    /// damaged.
     pub fn lacks_some(&self, last: u64) -> bool {
         self.at_open.is_none_or(|synced| last < synced)
     }
 
-    /// The write with this number is on disk. If this cannot be noted down, later damage may go unseen, and nothing
-    /// else is wrong.
+    /// Records a synced write. A failure here only means that later damage may go undetected.
     pub fn note(&self, number: u64) {
         if let Err(error) = self.file.write_all_at(&copies_of(number), 0) {
             tracing::debug!(%error, "the number of the last synced write was not noted down");
@@ -75,8 +72,7 @@ impl SyncedWrites {
     }
 }
 
-/// Whether an error of RocksDB says that files are damaged or missing, not that the system has no room, no right or no
-/// time for it.
+/// Whether an error means damaged or missing files, as opposed to a full disk, a denied permission or a timeout.
 pub fn is_damage(error: &rocksdb::Error) -> bool {
     match error.kind() {
         ErrorKind::Corruption | ErrorKind::NotFound => true,
@@ -85,17 +81,17 @@ pub fn is_damage(error: &rocksdb::Error) -> bool {
     }
 }
 
-/// Whether the MANIFEST of the database in `dir` has a record of which the length is damaged. No checksum covers it: a
-/// record that seems to go beyond the end of the file is taken for one that a power cut tore, and is left out with all
-/// that follows it. The tables that it named would be gone in silence. To be asked before the database is opened.
+/// Whether a record in the MANIFEST has a damaged length, which no checksum covers. RocksDB treats a record that
+/// overruns the file as torn, and silently drops it, all later records and their tables. Call this before opening the
+/// database.
 pub fn is_manifest_cut(dir: &Path) -> bool {
     let manifest = std::fs::read_to_string(dir.join("CURRENT"))
         .and_then(|current| std::fs::read(dir.join(current.trim_end())));
-    // What cannot be read RocksDB says itself.
+    // RocksDB reports read errors itself.
     manifest.is_ok_and(|manifest| manifest.chunks(BLOCK_BYTES).any(has_damaged_length))
 }
 
-/// Whether a record that seems too long is whole, when one bit of its length is another.
+/// Whether flipping one bit of an overlong record's length makes the record valid.
 fn has_damaged_length(mut block: &[u8]) -> bool {
     // Checksum, length and type, then the record.
     while let Some((header, rest)) = block.split_first_chunk::<7>() {
@@ -132,7 +128,7 @@ fn copies_of(number: u64) -> [u8; 2 * COPY_BYTES] {
     bytes
 }
 
-/// The greatest number of which a copy is whole; 0 of a file that was never written.
+/// The highest number with an intact copy, or 0 for a file that was never written.
 fn last_of(bytes: &[u8]) -> Option<u64> {
     if bytes.is_empty() {
         return Some(0);

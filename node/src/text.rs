@@ -6,10 +6,9 @@ use std::{
     path::Path,
 };
 
-/// No text is longer, so that a wrong file or a device cannot fill the memory.
+/// This limit keeps a wrong file or a device from filling the memory.
 const BYTES_MAX: u64 = 64 << 20;
 
-/// What a file says.
 pub fn read(file: &Path) -> io::Result<String> {
     read_from(fs::File::open(file)?)
 }
@@ -19,7 +18,7 @@ pub fn read_configured(file: &Path) -> Result<String, String> {
     read(file).map_err(|error| format!("{file:?} cannot be read: {error}"))
 }
 
-/// What a file says, or standard input where the file is `-`.
+/// Reads a file, or standard input for `-`.
 pub fn read_or_input(file: &Path) -> io::Result<String> {
     if file.as_os_str() != "-" {
         return read(file);
@@ -42,7 +41,7 @@ fn no_text() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "it is no text in UTF-8 or UTF-16")
 }
 
-/// Bytes as text in which what is none is replaced: for who looks for something between.
+/// Decodes bytes and replaces invalid sequences, for callers that only search the text.
 pub fn lossy(bytes: Vec<u8>) -> String {
     decode(bytes.clone()).unwrap_or_else(|| String::from_utf8_lossy(&bytes).into_owned())
 }

@@ -1,8 +1,7 @@
-//! Who may do what: bearer tokens with scopes, for the admin API and for `PURGE` on client listeners.
+//! Bearer tokens with scopes, for the admin API and for `PURGE` on client listeners.
 //!
-//! A presented token is hashed and compared with every hash in constant time, so that neither the comparison nor the
-//! number of tokens before a match tells anything about them. The tokens themselves are kept only to check what is
-//! signed with them; of a token that is configured by its hash nothing else is known.
+//! A presented token is hashed and compared with every hash in constant time, so timing reveals neither content nor
+//! position. Plaintext tokens are kept only to verify signatures. A token configured by its hash has no plaintext here.
 //!
 //! Tokens come from the node's file, or are issued at run time for the whole mesh ([`IssuedTokens`]).
 
@@ -17,11 +16,10 @@ pub use self::issued::{IssueError, IssuedTokens, PREFIX};
 /// One token, as its operator set it.
 #[derive(Clone, Debug)]
 pub struct Token {
-    /// Stands in the log instead of the token.
+    /// Logs show this instead of the token.
     pub name: String,
     /// BLAKE3 of the token; comparing hashes takes constant time.
     pub hash: blake3::Hash,
-    /// What its holder may do.
     pub scopes: Vec<Scope>,
     /// The services it is limited to; all when absent.
     pub services: Option<Vec<String>>,
@@ -29,12 +27,11 @@ pub struct Token {
     pub secret: Option<TokenSecret>,
 }
 
-/// A token as its holder knows it. No log shows it.
+/// A plaintext token. Logs never show it.
 #[derive(Clone)]
 pub struct TokenSecret(String);
 
 impl TokenSecret {
-    /// This token.
     pub fn new(token: impl Into<String>) -> Self {
         Self(token.into())
     }
@@ -60,7 +57,6 @@ pub enum Scope {
 }
 
 impl Scope {
-    /// Every scope.
     pub const ALL: [Self; 4] = [Self::Purge, Self::Read, Self::Upload, Self::Admin];
 
     /// The scope called `text`.
@@ -85,18 +81,18 @@ pub enum Refusal {
     /// 401: no token.
     #[error("a token is needed: Authorization: Bearer TOKEN")]
     Missing,
-    /// 401: none of ours.
+    /// 401: the token is unknown.
     #[error("this token is not known here")]
     Unknown,
-    /// 403: one of ours, for something else.
+    /// 403: the token lacks the permission.
     #[error("this token does not hold the scope for it")]
     Scope,
-    /// 401: signed by nobody we know.
+    /// 401: the signer is unknown.
     #[error(
         "no token of this name can sign: the id is the name of a token, and `starling tokens` shows which ones can"
     )]
     Signer,
-    /// 401: not signed by who it says.
+    /// 401: the signature does not match.
     #[error("the signature does not match: another token made it, or something was changed on the way")]
     Signature,
 }
@@ -134,7 +130,7 @@ impl Tokens {
         self.authorise_presented(bearer(headers), scope)
     }
 
-    /// The same for a token that came by another field.
+    /// The same for a token from another header.
     pub fn authorise_presented(&self, presented: Option<&[u8]>, scope: Scope) -> Result<Arc<Token>, Refusal> {
         let presented = presented.ok_or(Refusal::Missing)?;
         let hash = blake3::hash(presented);
@@ -147,8 +143,7 @@ impl Tokens {
         token.ok_or(Refusal::Unknown)?.allowing(scope)
     }
 
-    /// The token called `name`, if it made a signature and allows `scope`. Several tokens may have one name, while one
-    /// takes the place of another.
+    /// The token called `name`, if it made the signature and allows `scope`. Tokens may share a name during rotation.
     pub fn authorise_signed(
         &self,
         name: &str,

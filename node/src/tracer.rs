@@ -53,7 +53,6 @@ struct Shared {
 /// The place of a span in its trace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpanContext {
-    /// The trace.
     pub trace_id: [u8; 16],
     /// The span. Its low half is that of the request id: by this a node tells the `traceparent` of another node from
     /// one that a client sent and nobody sampled.
@@ -65,7 +64,6 @@ pub struct SpanContext {
 /// A finished span.
 #[derive(Debug)]
 pub struct Span {
-    /// Its place.
     pub context: SpanContext,
     /// Whether this node sent the request, rather than served it.
     pub is_client: bool,
@@ -73,7 +71,6 @@ pub struct Span {
     pub name: String,
     /// Since the Unix epoch.
     pub start: Duration,
-    /// How long it took.
     pub duration: Duration,
     /// The kind of failure, if it failed.
     pub error: Option<String>,

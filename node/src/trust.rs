@@ -1,4 +1,4 @@
-//! How far this node trusts what it has stored; set by who follows the region logs, read on every hit.
+//! Whether this node may trust its cache. Replication sets this, and every hit reads it.
 
 use std::sync::{
     Arc,
@@ -19,7 +19,7 @@ struct Inner {
 }
 
 impl Trust {
-    /// Of a node that stands alone: no purge comes from elsewhere, so it cannot miss one.
+    /// A standalone node cannot miss a purge, so it always trusts its cache.
     pub fn alone() -> Self {
         let trust = Self::default();
         trust.set_caught_up(true);
@@ -27,12 +27,11 @@ impl Trust {
         trust
     }
 
-    /// Whether the node has caught up with the mesh since it came (promise P4).
+    /// Whether the node has caught up with the mesh since it joined (P4).
     pub fn is_caught_up(&self) -> bool {
         self.0.caught_up.load(Relaxed)
     }
 
-    /// Says whether it has.
     pub fn set_caught_up(&self, caught_up: bool) {
         self.0.caught_up.store(caught_up, Relaxed);
     }
@@ -42,7 +41,7 @@ impl Trust {
         up_ms < self.0.fenced_until_ms.load(Acquire)
     }
 
-    /// Trusts until then; 0 ends it.
+    /// Sets the fence's expiry. 0 ends it now.
     pub fn fence(&self, until_up_ms: u64) {
         self.0.fenced_until_ms.store(until_up_ms, Release);
     }

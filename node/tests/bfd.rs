@@ -27,7 +27,7 @@ struct Side {
 
 fn side(local: IpAddr, peer: IpAddr, stall_ms: u64) -> Side {
     let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
-    // Nothing here is found out by silence, however long the machine has no time for these threads.
+    // The detection time is long, so that a busy machine causes no timeout.
     let settings = Settings { interval_ms: 100, multiplier: 50, stall_ms, ..Settings::default() };
     let mut watch = Watch::new(&tasks, &stop);
     watch.renew(vec![Path { peer, local: Some(local), settings }]).unwrap();
@@ -65,7 +65,7 @@ async fn a_runtime_that_stands_still_is_noticed_and_comes_back() {
         let _inside = runtime.enter();
         side(a, b, 2_000)
     };
-    // A machine that stood still has brought it down before.
+    // A stalled machine may already have brought the session down.
     let downs = far.is(State::Up).await.downs;
     let (freeze, frozen) = std::sync::mpsc::sync_channel::<()>(0);
     // The only worker waits, as it would in an endless loop.

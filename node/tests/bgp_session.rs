@@ -1,5 +1,5 @@
-//! The speaker and a router that plays a part, over loopback. What the router says and hears is written out in
-//! octets: the codec is not its own judge.
+//! Tests the BGP speaker against a scripted router on loopback. Messages are literal octets, so the codec does not
+//! check itself.
 #![allow(missing_docs)]
 
 use std::{net::Ipv4Addr, sync::Arc, time::Duration};
@@ -14,10 +14,10 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// Nothing here takes longer, but for a fault.
+/// A timeout that should never expire.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Between two looks at how a session stands.
+/// The interval for polling a session's state.
 const LOOK: Duration = Duration::from_millis(2);
 
 const OPEN: u8 = 1;
@@ -60,7 +60,7 @@ impl Fixture {
         Router(stream)
     }
 
-    /// A router that has said and heard what there is to say before routes.
+    /// A router that has completed the handshake.
     async fn agreed(&self, hold_s: u16) -> Router {
         let mut router = self.router().await;
         assert_eq!(router.hear().await.0, OPEN);
@@ -170,7 +170,7 @@ async fn a_router_of_another_as_is_refused_and_named() {
     let state = fixture.state(|state| state.fault.is_some()).await;
     assert!(state.fault.unwrap().contains("AS 64501, not 64500"));
     drop(router);
-    // And it comes again.
+    // The speaker reconnects.
     fixture.agreed(90).await.hears_route(&PREFIX, 1).await;
     fixture.end().await;
 }
@@ -251,8 +251,8 @@ async fn what_the_router_announces_is_ignored_whatever_it_is() {
     fixture.end().await;
 }
 
-/// Questions without number from a router that does not read the answers: it is answered once for many, so that
-/// the latest routes are not behind hours of answers.
+/// A router floods refresh requests without reading. The speaker coalesces them, so that new routes do not queue behind
+/// hours of responses.
 #[tokio::test]
 async fn a_router_that_only_asks_is_not_answered_without_end() {
     let fixture = Fixture::new(60).await;
@@ -288,7 +288,7 @@ async fn a_router_that_only_asks_is_not_answered_without_end() {
     fixture.end().await;
 }
 
-/// A router that never pauses: it was read from and read from, and heard neither news nor that the node is there.
+/// Regression: a router that never paused starved the speaker's updates and keepalives.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_router_that_talks_without_end_is_told_all_the_same() {
     let fixture = Fixture::new(3).await;
@@ -322,7 +322,7 @@ async fn a_router_that_talks_without_end_is_told_all_the_same() {
     fixture.end().await;
 }
 
-/// What waits to be written counted as told: the node would have left before its router had heard of it.
+/// Regression: queued updates counted as sent, so the node could exit before its router had them.
 #[tokio::test]
 async fn what_is_not_written_yet_does_not_count_as_told() {
     let fixture = Fixture::new(60).await;

@@ -1,5 +1,4 @@
-//! Twelve nodes in one process: two regions, four PoPs. Nothing of a node is global, so that many can live side
-//! by side; and a mesh is a mesh wherever its nodes run.
+//! Twelve nodes in two regions and four PoPs run in one process, because nodes share no global state.
 
 use std::{
     collections::BTreeMap,
@@ -30,7 +29,7 @@ const POPS: [(&str, &str); 4] = [("eu", "lon"), ("eu", "fra"), ("us", "nyc"), ("
 const REGIONS: [&str; 2] = ["eu", "us"];
 const NODES_PER_POP: usize = 3;
 
-/// An origin that counts what it is asked.
+/// An origin that counts requests.
 struct Origin {
     address: SocketAddr,
     asked: Arc<AtomicUsize>,
@@ -116,12 +115,12 @@ async fn ask(address: SocketAddr, target: &str) -> String {
     String::from_utf8(answer).expect("it is text")
 }
 
-/// Waits until what `admin` tells of its peers has `alive` living nodes in `pops` PoPs.
+/// Waits until the node at `admin` reports `alive` live nodes.
 async fn sees(admin: SocketAddr, alive: usize) {
     let mut seen = String::new();
     let looking = async {
         while seen.matches("\"status\":\"alive\"").count() != alive {
-            // A look at what another task changes; how long that takes is not what is tested.
+            // The test polls, and sets no target for the delay.
             sleep(Duration::from_millis(20)).await;
             seen = ask(admin, "/v1/peers").await;
         }
@@ -130,7 +129,7 @@ async fn sees(admin: SocketAddr, alive: usize) {
     assert!(found.is_ok(), "{alive} nodes should be alive in {seen}");
 }
 
-/// Waits until the node knows how far every region's log is committed, and has applied it: then it knows who shields.
+/// Waits until the node has applied every region's head, and thus knows the shields.
 async fn trusts(admin: SocketAddr) {
     let mut status = String::new();
     let looking = async {
@@ -174,7 +173,7 @@ async fn twelve_nodes_of_one_process_are_a_mesh() {
     }
     assert_eq!(origin.asked(), REGIONS.len(), "one request for each region");
 
-    // The first one, which all others may have found the mesh by, goes; the rest stay together.
+    // The mesh stays connected after its first seed node stops.
     nodes.remove(0).stop().await;
     for node in &nodes {
         sees(node.addresses().admin[0], nodes.len()).await;

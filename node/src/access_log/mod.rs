@@ -65,11 +65,9 @@ starling_proto::settings! {
 /// Which requests are logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// None.
     Off,
     /// A share of them, and all that failed on our side (5xx) or were cut off.
     Sampled,
-    /// All.
     Full,
 }
 
@@ -157,7 +155,7 @@ impl AccessLog {
         self.0.has_subscribers.store(!subscribers.is_empty(), Relaxed);
     }
 
-    /// Has the file opened anew, after it was rotated. Later lines go to the new file.
+    /// Reopens the file after rotation. Later lines go to the new file.
     pub fn reopen(&self) {
         self.0.file.iter().for_each(LogFile::reopen);
     }

@@ -25,7 +25,6 @@ pub struct QueueLimits {
 pub struct Batch {
     /// The lines, each with its line feed.
     pub text: Vec<u8>,
-    /// Their number.
     pub lines: usize,
     /// [`LineQueue::flush`] was called.
     pub is_flushed: bool,
@@ -46,7 +45,6 @@ struct State {
 }
 
 impl LineQueue {
-    /// An empty queue.
     pub fn new(limits: QueueLimits) -> Self {
         Self { limits, state: Mutex::default(), changed: Condvar::new() }
     }

@@ -16,9 +16,7 @@ pub enum Value<'a> {
     Absent,
     /// The field has no value.
     Null,
-    /// `true` or `false`.
     Bool(bool),
-    /// A whole number.
     Number(u64),
     /// A duration, written in milliseconds with three decimals, rounded up.
     Millis(Duration),
@@ -26,15 +24,13 @@ pub enum Value<'a> {
     Time(u64),
     /// Text of our own, which needs no escaping.
     Word(&'static str),
-    /// Bytes that somebody else chose.
+    /// Untrusted bytes.
     Text(&'a [u8]),
     /// A whole number that JSON carries as a string.
     Digits(u64),
     /// Bytes that are written in hexadecimal.
     Hex(&'a [u8; 16]),
-    /// An address.
     Ip(IpAddr),
-    /// An address with its port.
     Socket(&'a SocketAddr),
 }
 

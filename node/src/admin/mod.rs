@@ -97,7 +97,6 @@ pub struct AdminState {
     pub operations: Operations,
     /// The status of now; cheap, never blocks.
     pub status: Arc<dyn Fn() -> StatusReport + Send + Sync>,
-    /// The services of now.
     pub services: watch::Receiver<Arc<ServiceViews>>,
     /// Says whether a service may be set.
     pub check: CheckService,

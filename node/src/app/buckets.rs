@@ -22,7 +22,6 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The rest of the node, as buckets see it.
 pub struct BucketHost {
-    /// The services of now.
     pub services: watch::Receiver<Arc<ServiceViews>>,
     /// Writes to the region's log.
     pub purges: Purges,

@@ -1,4 +1,4 @@
-//! A node as a process: signals, the watchdog, and what it tells whoever started it.
+//! Runs a node as a process: signals, the watchdog and readiness notifications.
 
 use std::net::SocketAddr;
 
@@ -21,8 +21,8 @@ use crate::{
 
 /// Runs a node until it is told to stop by SIGTERM or SIGINT, and drains it.
 ///
-/// On SIGHUP the configuration is read again from its `sources`: see [`reload`]. An error is returned only when the node
-/// cannot start; what was opened by then is closed.
+/// SIGHUP reloads the configuration from `sources`: see [`reload`]. Only a failed start returns an error, and it leaves
+/// nothing open.
 pub async fn run(mut config: Config, sources: Sources) -> anyhow::Result<()> {
     let mut terminate = signal(SignalKind::terminate()).context("SIGTERM cannot be handled")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("SIGINT cannot be handled")?;
@@ -56,8 +56,7 @@ pub async fn run(mut config: Config, sources: Sources) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// One line for each listener on standard output, so that whoever started the node on port 0 learns where
-/// it listens.
+/// Prints each listener's address, so that a caller that asked for port 0 learns the real port.
 fn announce(addresses: &Addresses) {
     let mesh: Vec<SocketAddr> = addresses.mesh.into_iter().collect();
     let all = [

@@ -1,7 +1,7 @@
-//! What a node takes over of its configuration while it runs: services, certificates, its ticket, routes and routers,
-//! DNS zones, the receivers of logs, traces and alerts, and the file of the access log.
+//! Reloads services, certificates, the ticket, routes and routers, DNS zones, the receivers of logs, traces and alerts,
+//! and the file of the access log.
 //!
-//! The sources are read as at the start. What is wrong with them is told, and everything stays as it was.
+//! The sources are read as at startup. An invalid configuration is reported and changes nothing.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -30,7 +30,6 @@ pub struct Reload {
     sources: Option<Sources>,
     services: FileServices,
     certificates: Certificates,
-    /// Those of the admin API.
     admin_certificates: Certificates,
     acme: Acme,
     identity: Arc<Identity>,
@@ -38,11 +37,11 @@ pub struct Reload {
     access_log: AccessLog,
     telemetry: Telemetry,
     routes: Reloader,
-    /// What only a start takes over, by section, as it was when that was told last.
+    /// The sections that need a restart, as of the last report.
     fixed: Mutex<BTreeMap<&'static str, String>>,
 }
 
-/// The sections that only a start takes over, each in a form that shows a change.
+/// The sections that need a restart, in a comparable form.
 pub fn fixed(config: &Config) -> BTreeMap<&'static str, String> {
     let Config {
         node, front, store, admin, admin_certificate, acme, log, mesh, anycast, capacity, dns, ..
@@ -108,9 +107,9 @@ impl Reload {
         reloaded
     }
 
-    /// Takes over what can be. Answers with what waits for a restart; the error is for people.
+    /// Applies the reloadable settings, and returns the changes that need a restart.
     fn apply(&self) -> Result<Vec<String>, String> {
-        // One at a time, whoever asks.
+        // The lock serialises reloads.
         let mut before = self.fixed.lock();
         self.access_log.reopen();
         let config =
@@ -126,7 +125,7 @@ impl Reload {
             let ticket = self.identity.renewed(file).map_err(|error| error.to_string())?;
             changes.push(Box::new(move || gossip.renew_ticket(ticket)));
         }
-        // From here on nothing can be wrong.
+        // Nothing can fail from here on.
         changes.into_iter().for_each(|change| change());
         self.acme.retry();
         let Some(config) = config else { return Ok(Vec::new()) };

@@ -1,4 +1,4 @@
-//! Nodes that stand alone, in this process.
+//! Tests of standalone nodes in this process.
 
 use std::{
     io::{Read, Write},
@@ -93,7 +93,7 @@ async fn a_start_that_fails_leaves_nothing_behind() {
     node.stop().await;
 }
 
-/// Its host is answered for from the moment that the API has answered, and no longer than that.
+/// Each change takes effect before the API responds.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_is_set_and_deleted_while_the_node_runs() {
     let dir = tempfile::tempdir().unwrap();
@@ -120,7 +120,7 @@ async fn a_service_is_set_and_deleted_while_the_node_runs() {
         let deleted = ask(admin, "DELETE", name, "localhost", "").await;
         assert!(deleted.contains("200 OK"), "{deleted}");
     }
-    // What the command line gives stays, and says why.
+    // A service from the command line stays, and the API gives the reason.
     let services = get(admin, "/v1/services").await;
     assert!(!services.contains("\"new\"") && services.contains("started with --origin"), "{services}");
     assert!(ask(http, "GET", "/", "other.example", "").await.contains(" 50"), "its origin is not there");

@@ -19,8 +19,7 @@ pub fn default_secret(identity: &Identity, mesh: Option<&MeshSettings>) -> Optio
     }
 }
 
-/// Without tokens nobody may use `PURGE` on the client's listener: who comes from loopback may be a proxy
-/// that passes on a stranger's request.
+/// Without tokens, client listeners refuse `PURGE`. Even a loopback client may be a proxy for a stranger.
 pub fn purge_guard(tokens: Tokens) -> PurgeGuard {
     Arc::new(move |headers, service| {
         let presented = headers.get("fastly-key").map(|key| key.as_bytes()).or_else(|| bearer(headers));

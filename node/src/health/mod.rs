@@ -22,34 +22,27 @@ use crate::{
     trust::Trust,
 };
 
-/// Rates are counted over at least this long; who asks more often is told the last ones again.
+/// The shortest interval for rates. More frequent calls get the previous rates.
 const SAMPLE_MIN: Duration = Duration::from_millis(250);
-/// A write that failed is held against the disk for so long.
+/// A failed write marks the disk unhealthy for this long.
 const DISK_ERROR_WINDOW: Duration = Duration::from_secs(30);
 /// Ticks of a second in `/proc/self/stat`: `USER_HZ`, which Linux keeps at 100 for all programs.
 const TICKS_PER_S: u64 = 100;
 
-/// Where the node's vital signs are read.
+/// The sources of the node's load and health.
 pub struct NodeStats {
-    /// What is served, and how much.
     pub edge: Edge,
-    /// What is stored.
     pub store: Store,
     /// The budget of memory, in bytes.
     pub memory_bytes_max: u64,
-    /// Whether the node is being emptied.
     pub draining: watch::Receiver<bool>,
-    /// Whether it ends: it is not ready any more.
+    /// Whether the node is shutting down, and thus not ready.
     pub ending: watch::Receiver<bool>,
-    /// How far it trusts what is stored.
     pub trust: Trust,
     pub clock: Clock,
-    /// How long a request waits.
     pub queue_delay: QueueDelay,
-    /// What it bears.
     pub capacity: Capacity,
     pub routes: Option<Routes>,
-    /// What was read last.
     pub sampled: Mutex<Option<Sample>>,
 }
 
@@ -62,7 +55,7 @@ pub struct Sample {
     disk_failed: Option<Instant>,
 }
 
-/// What only grows.
+/// Monotonic counters.
 #[derive(Clone, Copy, Debug, Default)]
 struct Totals {
     cpu_ticks: u64,
@@ -71,7 +64,7 @@ struct Totals {
     disk_write_errors: u64,
 }
 
-/// Per second, but for the share of the processors.
+/// Rates per second, except for the CPU share.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Rates {
     cpu_permille: u16,
@@ -80,7 +73,7 @@ struct Rates {
 }
 
 impl NodeStats {
-    /// The signs of now. It is asked at every heartbeat and reads a few counters.
+    /// The current load and health. Every heartbeat calls this, so it only reads a few counters.
     pub fn local(&self) -> Local {
         let stats = self.store.stats();
         let counters = self.edge.counters();
@@ -140,11 +133,10 @@ impl NodeStats {
     }
 }
 
-/// Whether no more than half of the services are without an origin that is well: where most are, it is the way from here
-/// that fails, and not one customer's origin.
+/// Whether at most half of the services lack a healthy origin. More suggest a fault in this node's network.
 ///
-/// By active checks alone, which all nodes make alike. A circuit knows only what clients asked: it says nothing where none
-/// come, and nobody would close it again where none come any more.
+/// Only active checks count, because all nodes run them alike. A circuit breaker needs client requests to open, and to
+/// close again.
 fn most_have_origins(services: impl Iterator<Item = Vec<OriginHealth>>) -> bool {
     let (mut all, mut without) = (0_usize, 0_usize);
     for origins in services {
@@ -155,7 +147,7 @@ fn most_have_origins(services: impl Iterator<Item = Vec<OriginHealth>>) -> bool 
     without * 2 <= all
 }
 
-/// Adds to what the node says of itself what was decided last.
+/// Adds the latest routing decision to the node's heartbeat.
 fn add_routes(local: &mut Local, status: RouteStatus, routes: Option<&Routes>) {
     local.routes = status;
     let Some(news) = routes.and_then(Routes::now) else { return };
@@ -209,7 +201,7 @@ fn ticks_in(stat: &str) -> Option<u64> {
 mod tests {
     use super::*;
 
-    /// A circuit that was open when the node's routes went stayed open for want of requests, and the routes away.
+    /// Regression: a withdrawn node got no requests, so its circuit stayed open and its routes never returned.
     #[test]
     fn a_circuit_takes_no_routes_away_and_active_checks_do_when_most_services_fail() {
         let origin = |healthy, circuit| OriginHealth {

@@ -1,8 +1,7 @@
-//! How long what is ready to run waits for a thread.
+//! Measures how long runnable tasks wait for a thread.
 //!
-//! A probe lines up behind what is ready, many times a second, and looks how long it took to come to its turn. What
-//! a request waits between its arrival and the first work on it is that time, once for each of its steps. An idle
-//! node answers within some ten microseconds; one that has more to do than its cores can takes milliseconds.
+//! A probe task yields many times a second and times its return. A request pays this delay at each of its steps. It is
+//! tens of microseconds on an idle node, and milliseconds on an overloaded one.
 
 use std::{
     sync::{
@@ -14,12 +13,12 @@ use std::{
 
 use tokio_util::sync::CancellationToken;
 
-/// Between two looks.
+/// The sampling interval.
 const EVERY: Duration = Duration::from_millis(20);
-/// So many looks count: one alone may have met the end of a long step of something else.
+/// The smoothing window in samples, because a single sample may be an outlier.
 const SMOOTH: u64 = 16;
 
-/// The delay of now; a cheap handle.
+/// The current delay. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct QueueDelay(Arc<AtomicU32>);
 
@@ -29,7 +28,7 @@ impl QueueDelay {
         self.0.load(Relaxed)
     }
 
-    /// Looks until `stop`.
+    /// Samples until `stop`.
     pub async fn run(self, stop: CancellationToken) {
         let mut smoothed_ns = 0;
         loop {
@@ -38,7 +37,7 @@ impl QueueDelay {
                 () = stop.cancelled() => return,
             }
             let ready = Instant::now();
-            // Behind all that this thread has ready.
+            // This queues the probe behind all runnable tasks of the thread.
             tokio::task::yield_now().await;
             let waited_ns = u64::try_from(ready.elapsed().as_nanos()).unwrap_or(u64::MAX);
             smoothed_ns = smoothed(smoothed_ns, waited_ns);
@@ -47,7 +46,7 @@ impl QueueDelay {
     }
 }
 
-/// The mean, in which each later look counts for less.
+/// An exponentially weighted moving average.
 fn smoothed(before_ns: u64, now_ns: u64) -> u64 {
     before_ns - before_ns / SMOOTH + now_ns / SMOOTH
 }

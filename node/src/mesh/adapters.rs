@@ -51,14 +51,14 @@ impl Prober {
                 Some(_) = under_way.join_next() => {}
                 probe = probes.recv(), if under_way.len() < PROBES_MAX => match probe {
                     Some(probe) => drop(under_way.spawn(self.clone().send(probe))),
-                    // Gossip has ended, and nobody waits for what is under way.
+                    // Gossip has stopped, so pending probes no longer matter.
                     None => return,
                 },
             }
         }
     }
 
-    /// Whoever sent the errand may have stopped waiting: its answer is news for nobody then.
+    /// The result is discarded if gossip has stopped waiting for it.
     async fn send(self, probe: Probe) {
         match probe {
             Probe::Greet { address, expected, reply } => {
@@ -68,7 +68,7 @@ impl Prober {
                 };
                 let _ = reply.send(heard);
             }
-            // A probe that was not sent says nothing of its target: then the errand is dropped without an answer.
+            // An unsent probe proves nothing about its target, so it is dropped without a reply.
             Probe::Ping { target, via: None, addresses, reply } => {
                 if let Ok(took) = self.ping(target, addresses).await {
                     let _ = reply.send(took);
@@ -82,13 +82,13 @@ impl Prober {
         }
     }
 
-    /// How long the node took to say that it is there; none when it did not.
+    /// Returns the round-trip time, or `None` if the node did not respond.
     async fn ping(&self, node: NodeId, at: Addresses) -> Result<Option<Duration>, NotSent> {
         let (reply, took) = self.ask(self.peer(node, at), Call::Ping, self.ping_timeout).await?;
         Ok((reply == Some(Reply::Pong)).then_some(took))
     }
 
-    /// As [`Self::ping`], by way of another node, which is given time for its own ping.
+    /// Like [`Self::ping`], but through another node. The timeout allows for that node's ping.
     async fn ping_through(
         &self,
         node: NodeId,
@@ -100,7 +100,7 @@ impl Prober {
         Ok((reply == Some(Reply::PongOf(node, true))).then_some(took))
     }
 
-    /// The answer, and how long it took. While there is no place for a call here it is tried again.
+    /// Returns the reply and its latency. Retries while the local limit of calls is reached.
     async fn ask(
         &self,
         peer: Peer,
@@ -124,7 +124,7 @@ impl Prober {
     }
 }
 
-/// Too many calls to the peer were under way here: it was not asked.
+/// The local limit of calls to the peer was reached.
 struct NotSent;
 
 pub(super) async fn pass_greetings(
@@ -132,7 +132,7 @@ pub(super) async fn pass_greetings(
     heard: mpsc::Sender<VerifiedHello>,
 ) {
     while let Some(Greeting { from, hello, .. }) = greetings.recv().await {
-        // Gossip ends before the link: who greets a node that leaves is not told on.
+        // Gossip stops before the link, so late greetings are dropped.
         let _ = heard.send(VerifiedHello { from, hello }).await;
     }
 }
@@ -140,17 +140,17 @@ pub(super) async fn pass_greetings(
 pub(super) async fn pass_reports(mut reports: mpsc::Receiver<Report>, news: mpsc::Sender<LinkUpdate>) {
     while let Some(report) = reports.recv().await {
         if let Some(sample) = translate(&report) {
-            // The next report says the same: one that finds no place may be lost.
+            // A full channel may drop this, because the next report repeats it.
             let _ = news.try_send(sample);
         }
     }
 }
 
-/// What a report says of its peer; nothing when this node asked too much at a time.
+/// Returns `None` if the request hit a local limit, which proves nothing about the peer.
 fn translate(report: &Report) -> Option<LinkUpdate> {
     let took = match &report.outcome {
         Ok(took) => Some(*took),
-        // It answered, if only to say no.
+        // A refusal also proves that the peer is alive.
         Err(AskErrorKind::Refused(_)) => Some(Duration::ZERO),
         Err(AskErrorKind::Full) => return None,
         Err(_) => None,

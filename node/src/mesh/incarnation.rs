@@ -13,7 +13,7 @@ pub fn next(data: &Path, now: UnixMs) -> anyhow::Result<u64> {
     let path = data.join("incarnation");
     let before = match std::fs::read(&path) {
         Ok(bytes) => number(&bytes).unwrap_or_else(|| {
-            // A crash of the machine may have left it so; the clock has gone on since then.
+            // A machine crash may have torn the file. The clock has advanced since then.
             tracing::warn!(path = %path.display(), "the file holds no number, so the incarnation comes from the clock alone");
             0
         }),
@@ -30,7 +30,7 @@ fn number(bytes: &[u8]) -> Option<u64> {
     std::str::from_utf8(bytes).ok()?.trim().parse().ok()
 }
 
-/// The old content or the new one is there after a crash, and the new one once this has returned.
+/// Replaces the file atomically, and syncs it.
 fn write_durably(dir: &Path, path: &Path, text: &str) -> io::Result<()> {
     let beside = path.with_extension("new");
     let mut file = std::fs::File::create(&beside)?;

@@ -228,7 +228,7 @@ impl TaskGroup {
     }
 }
 
-/// The shield rings that the logs come to, and what keeps them so.
+/// Returns the catalog's shield rings, and the task that updates them.
 fn shields(
     mine: Region,
     store: &Store,
@@ -248,7 +248,7 @@ fn shields(
     (shields, following)
 }
 
-/// What a node says before it has heard of anybody.
+/// The greeting of a node that knows no peers yet.
 fn greeting(profile: Profile) -> Hello {
     let local = Local::default();
     let state = NodeState {
@@ -264,7 +264,7 @@ fn greeting(profile: Profile) -> Hello {
     Hello { state, roster: Vec::new() }
 }
 
-/// Who this node is, from its key, and its ticket where the mesh wants one. The key is made at the first start.
+/// Loads the node's key, and its ticket if the mesh requires one. The first start generates the key.
 pub fn identity(node: &NodeSettings, mesh: Option<&MeshSettings>) -> anyhow::Result<Arc<Identity>> {
     let admission = mesh.map_or(starling_proto::ticket::Admission::Open, |mesh| mesh.admission);
     let ticket = mesh.and_then(|mesh| mesh.ticket.as_deref());
@@ -274,7 +274,7 @@ pub fn identity(node: &NodeSettings, mesh: Option<&MeshSettings>) -> anyhow::Res
     Ok(Arc::new(identity))
 }
 
-/// The view of a node that stands alone: itself.
+/// The view of a standalone node, which contains only itself.
 pub fn alone(identity: &Identity, local: Local, now: UnixMs) -> Arc<View> {
     const WEIGHT: u16 = 100;
     let nowhere = SocketAddr::from(([0, 0, 0, 0], 0));

@@ -77,7 +77,7 @@ fn kib_in(text: &str, name: &str) -> Option<u64> {
 }
 
 fn open_files() -> Option<u64> {
-    // Linux 6.2 tells the number as the size; before that it is 0, and they are counted.
+    // Since Linux 6.2 the directory's size is the count. Older kernels report 0.
     match fs::metadata("/proc/self/fd").ok()?.len() {
         // One of them is the directory that is read.
         0 => Some((fs::read_dir("/proc/self/fd").ok()?.count() as u64).saturating_sub(1)),
@@ -85,7 +85,7 @@ fn open_files() -> Option<u64> {
     }
 }
 
-/// The least of what the machine has, and of what each control group above the process allows.
+/// The minimum of the machine's memory and the limits of the enclosing cgroups.
 fn memory_limit() -> Option<u64> {
     let machine = kib_in(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:");
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
@@ -93,7 +93,7 @@ fn memory_limit() -> Option<u64> {
     machine.into_iter().chain(limits(Path::new(GROUPS), group)).min()
 }
 
-/// The limits of a group and of those that it is in, where they have any.
+/// The limits of a cgroup and its ancestors.
 fn limits(root: &Path, group: &str) -> impl Iterator<Item = u64> {
     let own = root.join(group);
     let within: Vec<_> =

@@ -1,16 +1,15 @@
-//! How many files, sockets among them, the process may have open.
+//! The limit of open files, which includes sockets.
 //!
-//! Shells and service managers start a process with a soft limit that is far below the hard one, often 1024; a process
-//! may raise it by itself. A node that is out of files accepts nobody, neither a client nor who asks whether it is
-//! ready, so what the limit leaves for clients is theirs, and the rest is kept for the node's own work.
+//! The soft limit is often 1024, so the node raises it. A node without free descriptors cannot even accept a readiness
+//! check. It therefore reserves some for its own work and gives clients the rest.
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-/// For the disk, origins, other nodes and the admin API.
+/// The reserve for the disk, origins, peers and the admin API.
 const OTHERS: u64 = 1_000;
 
-/// Raises the limit as far as the process may, and answers how many clients at a time it has room for:
-/// `connections_max`, or fewer, which is logged.
+/// Raises the limit as far as allowed, and returns the number of clients that fit. It logs a result below
+/// `connections_max`.
 pub fn raise(connections_max: usize) -> usize {
     let limit = getrlimit(Resource::RLIMIT_NOFILE)
         .and_then(|(soft, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map(|()| hard).or(Ok(soft)));
@@ -27,7 +26,7 @@ pub fn raise(connections_max: usize) -> usize {
     clients
 }
 
-/// As many clients as so many files have room for.
+/// The number of clients that fit into this limit.
 fn clients(files: u64, connections_max: usize) -> usize {
     let room = files - OTHERS.min(files / 2);
     usize::try_from(room).map_or(connections_max, |room| room.min(connections_max))

@@ -1,14 +1,13 @@
-//! What the node tells the service manager that started it, as systemd's sd_notify(3) has it.
+//! Notifies the service manager by sd_notify(3).
 //!
-//! Each word is a datagram to the socket that `NOTIFY_SOCKET` names. Where nobody named one, nothing is said; where the
-//! service manager cannot be reached, the node goes on all the same.
+//! Each message is a datagram to `NOTIFY_SOCKET`, if that is set. A failure to send does not stop the node.
 //!
-//! | when | what is said |
+//! | when | message |
 //! | --- | --- |
-//! | `/readyz` says yes | `READY=1` |
-//! | the configuration is read again, for whatever reason | `RELOADING=1`, then `READY=1` |
+//! | `/readyz` succeeds | `READY=1` |
+//! | any reload | `RELOADING=1`, then `READY=1` |
 //! | the node drains | `STOPPING=1`, and how long that may take |
-//! | twice in each `WATCHDOG_USEC` | `WATCHDOG=1`, for as long as the runtime goes on |
+//! | twice in each `WATCHDOG_USEC` | `WATCHDOG=1`, while the runtime makes progress |
 //! | clients' listeners are open | `FDSTORE=1` with each: they stay open until the next process takes them over |
 
 use std::{
@@ -33,30 +32,30 @@ use tokio::{runtime::Handle, task::JoinSet};
 
 use crate::front::Front;
 
-/// A service manager that takes no message for so long is not waited for.
+/// The timeout for sending a message.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Says that the node is ready, for the first time or again.
+/// Reports readiness after startup or a reload.
 pub fn ready(status: &str) {
     tell(&format!("READY=1\nSTATUS={status}"));
 }
 
-/// Says that the configuration is being read; [`ready`] has to follow.
+/// Reports a reload. [`ready`] must follow.
 pub fn reloading() {
-    // systemd takes the `READY=1` that answers a reload for one that came after this time.
+    // systemd uses this time to match the next `READY=1` to its reload request.
     let now = clock_gettime(ClockId::CLOCK_MONOTONIC).map(Duration::from).unwrap_or_default();
     tell(&format!("RELOADING=1\nMONOTONIC_USEC={}\nSTATUS=reading the configuration", now.as_micros()));
 }
 
-/// Says that the node drains, which takes no longer than `limit`.
+/// Reports a drain that takes at most `limit`.
 pub fn stopping(limit: Duration) {
     tell(&format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}\nSTATUS=draining", limit.as_micros()));
 }
 
-/// Has the listeners for clients kept open when the process ends, so that a restart refuses nobody: who connects
-/// meanwhile waits for the next process, which finds them by [`listen::inherit`](crate::listen::inherit).
+/// Stores the client listeners with the service manager, so that a restart refuses no connection. The next process
+/// adopts them in [`listen::inherit`](crate::listen::inherit).
 ///
-/// A service manager that keeps no files (`FileDescriptorStoreMax=` of systemd) lets them go, and says nothing.
+/// Without `FileDescriptorStoreMax=`, systemd silently discards them.
 pub fn keep_listeners(front: &mut Front) {
     if env::var_os(SOCKET).is_none() {
         return;
@@ -68,14 +67,14 @@ pub fn keep_listeners(front: &mut Front) {
     front.outlive();
 }
 
-/// Tells that the runtime goes on, for as long as it is held.
+/// Sends watchdog pings from the runtime until it is dropped.
 #[must_use = "it tells nothing more when it is dropped"]
 pub struct KeepAlive {
     _beat: JoinSet<()>,
 }
 
 impl KeepAlive {
-    /// Begins if the service manager wants to hear it.
+    /// Starts the pings if the service manager expects them.
     pub fn start(runtime: &Handle) -> Self {
         let mut beat = JoinSet::new();
         if let Some(limit) = watchdog_limit(|name| env::var(name).ok()) {
@@ -93,14 +92,14 @@ impl KeepAlive {
 
 const SOCKET: &str = "NOTIFY_SOCKET";
 
-/// After so long without a word the service manager takes this process for dead; none when it does not watch it.
+/// The service manager's watchdog timeout, if it watches this process.
 fn watchdog_limit(variable: impl Fn(&str) -> Option<String>) -> Option<Duration> {
     let is_for_another = variable("WATCHDOG_PID").is_some_and(|pid| pid != process::id().to_string());
     let limit = variable("WATCHDOG_USEC")?.parse().ok().filter(|&limit| limit > 0)?;
     (!is_for_another).then_some(Duration::from_micros(limit))
 }
 
-/// A name that systemd takes for a file: it separates them by colons.
+/// A descriptor name without colons, which systemd uses as separators.
 fn file_name(address: SocketAddr) -> String {
     address.to_string().replace(':', "_")
 }
@@ -124,7 +123,7 @@ fn send(message: &str, files: &[RawFd]) -> io::Result<()> {
 
 fn send_to(name: &OsStr, message: &str, files: &[RawFd]) -> io::Result<()> {
     let address = match name.as_bytes() {
-        // Linux has sockets without a file (unix(7)).
+        // This is an abstract socket (unix(7)).
         [b'@', name @ ..] => UnixAddr::new_abstract(name)?,
         _ => UnixAddr::new(Path::new(name))?,
     };

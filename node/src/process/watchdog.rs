@@ -1,16 +1,15 @@
-//! Ends a node that stands still, so that whoever keeps it running starts it again.
+//! Aborts a deadlocked node, so that its supervisor restarts it.
 //!
-//! Threads that wait for each other for ever leave sockets open that still accept: a load balancer that checks by TCP
-//! notices nothing, and no signal is heard. So a thread outside the runtime looks once a second whether the runtime's
-//! clock goes on. Where it does not, that has one of these causes, of which only the last is a reason to end:
+//! A deadlocked process still passes TCP health checks, and handles no signal. A thread outside the runtime therefore
+//! checks once a second that the runtime's timer advances. A stall has one of these causes, and only the last is fatal:
 //!
-//! | cause | how it is known |
+//! | cause | evidence |
 //! | --- | --- |
-//! | the machine slept, or the process was stopped (a signal, a debugger, a frozen cgroup) | this thread stood still with the others: it took no look, or took it late |
-//! | more to do than the machine can | some thread is ready to run |
-//! | a disk that does not answer | some thread waits in the kernel, where no signal reaches it |
-//! | a pipe or terminal that takes no more of the log | some thread is in a call that writes |
-//! | threads that wait for each other | every thread sleeps, and none for a file, at [`STILL_LOOKS`] looks in a row |
+//! | a suspended machine or stopped process (signal, debugger, frozen cgroup) | the watchdog's own check is missed or late |
+//! | overload | some thread is runnable |
+//! | a hung disk | some thread is in uninterruptible sleep |
+//! | a blocked log pipe or terminal | some thread is in a write call |
+//! | deadlock | every thread sleeps, and none on a file, in [`STILL_LOOKS`] consecutive checks |
 
 use std::{
     fs, io,
@@ -26,13 +25,13 @@ use std::{
 use nix::libc::{self, c_long};
 use tokio::{runtime::Handle, task::JoinSet};
 
-/// Between two looks.
+/// The sampling interval.
 const EVERY: Duration = Duration::from_secs(1);
-/// So many looks in a row end the node at which nothing moved though nothing kept it.
+/// The node aborts after this many consecutive checks find a deadlock.
 const STILL_LOOKS: u32 = 20;
-/// The log has so long to take the last line: it may need a lock that is never free again.
+/// The timeout for the last log line, which may need a deadlocked lock.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
-/// Calls that wait for a file, a pipe or a terminal; of those that read only one that no socket knows.
+/// System calls that block on a file, a pipe or a terminal. Read calls that sockets also use are left out.
 const FILE_CALLS: [c_long; 7] = [
     libc::SYS_openat,
     libc::SYS_pread64,
@@ -43,26 +42,25 @@ const FILE_CALLS: [c_long; 7] = [
     libc::SYS_fdatasync,
 ];
 
-/// Looks for as long as it is held.
+/// Watches until it is dropped.
 #[must_use = "it looks no more when it is dropped"]
 pub struct Watchdog {
     _keep_alive: JoinSet<()>,
     _watching: SyncSender<()>,
 }
 
-/// What a look found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Observation {
-    /// The runtime went on.
+    /// The runtime made progress.
     Moving,
-    /// It did not, for a reason that passes.
+    /// The runtime stalled for a transient reason.
     HeldUp,
-    /// It did not, and every thread waits for another.
+    /// The runtime stalled, and every thread waits for another.
     Still,
 }
 
 impl Watchdog {
-    /// Watches over a runtime, and ends the process when that stands still.
+    /// Aborts the process if this runtime deadlocks.
     pub fn start(runtime: &Handle) -> io::Result<Self> {
         Self::watch(runtime, EVERY, end)
     }
@@ -101,7 +99,7 @@ impl Watchdog {
     }
 }
 
-/// So many looks in a row found it still.
+/// Updates the count of consecutive checks that found a deadlock.
 fn after(still: u32, look: Observation) -> u32 {
     match look {
         Observation::Moving | Observation::HeldUp => 0,
@@ -109,8 +107,7 @@ fn after(still: u32, look: Observation) -> u32 {
     }
 }
 
-/// Whether every thread of the process but this one waits for another, or for the network. Where the system does not
-/// say, they count as busy.
+/// Whether all other threads wait for a thread or the network. A thread in an unknown state counts as busy.
 fn is_asleep() -> bool {
     let own = fs::read_link("/proc/thread-self").ok().and_then(|path| Some(path.file_name()?.to_owned()));
     let (Some(own), Ok(threads)) = (own, fs::read_dir("/proc/self/task")) else { return false };
@@ -119,7 +116,7 @@ fn is_asleep() -> bool {
         let told = |file| fs::read_to_string(thread.path().join(file));
         match (told("stat"), told("syscall")) {
             (Ok(stat), Ok(call)) => state(&stat) == Some('S') && call_number(&call).is_some_and(is_waiting),
-            // A thread that is gone by now holds up nobody.
+            // A thread that has exited blocks nothing.
             _ => !thread.path().exists(),
         }
     })
@@ -139,7 +136,7 @@ fn is_waiting(call: c_long) -> bool {
     !FILE_CALLS.contains(&call)
 }
 
-/// Ends the process by a signal, so that there is a core dump where those are kept: it shows who waits for whom.
+/// Ends the process by a signal, so that a core dump can show the deadlock.
 fn end() {
     let (told, is_told) = sync_channel(1);
     let tell = move || {
@@ -163,14 +160,14 @@ mod tests {
 
     const SOON: Duration = Duration::from_millis(5);
 
-    /// Set for the process that is to stand still.
+    /// Marks the child process that should deadlock.
     const STILL: &str = "STARLING_TEST_STANDS_STILL";
 
     fn runtime() -> tokio::runtime::Runtime {
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("it starts")
     }
 
-    /// Threads that wait for each other, in a process that has no others.
+    /// Deadlocks all threads of the child process.
     #[test]
     fn stands_still() {
         if std::env::var_os(STILL).is_none() {
@@ -213,7 +210,7 @@ mod tests {
         let mut busy = JoinSet::new();
         let enough = Instant::now() + 3 * STILL_LOOKS * SOON;
         for _ in 0..2 {
-            // Both workers compute, and the runtime's clock stands.
+            // Both workers spin, so the runtime's timer stalls.
             busy.spawn_on(async move { while Instant::now() < enough {} }, runtime.handle());
         }
         runtime.block_on(busy.join_all());

@@ -20,23 +20,23 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-/// Entries whose times are kept: the last ones.
+/// Times are kept for this many recent entries.
 const ENTRIES_MAX: u64 = 4_096;
-/// Times kept of one node.
+/// The limit of times kept per node.
 const STEPS_MAX: usize = 1_024;
 
-/// The record of one node; a cheap handle.
+/// Clones share their state.
 #[derive(Clone)]
 pub struct AckLog(Arc<Inner>);
 
 struct Inner {
     state: Mutex<Acks>,
-    /// Grows when somebody has applied more.
+    /// Increases whenever a node advances.
     generation: watch::Sender<u64>,
     view: watch::Receiver<Arc<View>>,
 }
 
-/// Who has applied the log, and when.
+/// Each node's progress through the log.
 #[derive(Debug, Default)]
 struct Acks {
     epoch: u64,
@@ -44,12 +44,11 @@ struct Acks {
     nodes: BTreeMap<NodeId, Progress>,
 }
 
-/// The times at which a place in the log was first known to be reached; both grow.
+/// Log positions, and when each was first known to be reached. Both ascend.
 #[derive(Debug, Default)]
 struct Progress(VecDeque<(u64, u64)>);
 
 impl AckLog {
-    /// An empty record about the nodes of `view`.
     pub fn new(view: watch::Receiver<Arc<View>>) -> Self {
         Self(Arc::new(Inner { state: Mutex::default(), generation: watch::Sender::new(0), view }))
     }
@@ -59,7 +58,7 @@ impl AckLog {
         self.0.state.lock().commit(at, now_ms);
     }
 
-    /// This node has applied the log up to here; what is applied is committed.
+    /// Records this node's applied position, which implies a commit.
     pub fn applied_here(&self, at: Version, now_ms: u64) {
         let me = self.0.view.borrow().me;
         let mut state = self.0.state.lock();
@@ -69,10 +68,10 @@ impl AckLog {
         self.notify();
     }
 
-    /// These nodes have applied the log up to there.
+    /// Records the applied positions of these nodes.
     pub fn reached(&self, nodes: impl IntoIterator<Item = (NodeId, Version)>, now_ms: u64) {
         let mut state = self.0.state.lock();
-        // Every node's word is to be taken in: no short cut.
+        // Every report must be recorded, so this must not short-circuit.
         let news = nodes.into_iter().fold(false, |news, (node, at)| state.reach(node, at, now_ms) | news);
         let is_crowded = state.nodes.len() > self.0.view.borrow().members.len();
         if is_crowded {
@@ -85,13 +84,13 @@ impl AckLog {
         }
     }
 
-    /// Who has applied an entry of the own region's log, as is known here; none when the log lives another epoch.
+    /// The local receipt for an entry of this region, or `None` if the log is in another epoch.
     pub fn receipt(&self, of: Version) -> Option<Receipt> {
         let view = Arc::clone(&self.0.view.borrow());
         self.0.state.lock().receipt(of, &view)
     }
 
-    /// As [`receipt`](Self::receipt), once nobody who is not dead is missing, or when the time is up.
+    /// Like [`receipt`](Self::receipt), but waits until only dead nodes are missing, or until the deadline.
     pub async fn when_complete(&self, of: Version, deadline: Instant) -> Option<Receipt> {
         let (mut generation, mut view) = (self.0.generation.subscribe(), self.0.view.clone());
         loop {
@@ -125,7 +124,7 @@ impl Acks {
         }
     }
 
-    /// Whether this is news.
+    /// Returns whether the position is new.
     fn reach(&mut self, node: NodeId, at: Version, now_ms: u64) -> bool {
         if !self.enter_epoch(at.epoch) {
             return false;
@@ -134,7 +133,7 @@ impl Acks {
         match at.index.cmp(&progress.last()) {
             std::cmp::Ordering::Equal => false,
             std::cmp::Ordering::Less => {
-                // Its disk is older than what it once said: what it lost it has not applied.
+                // The node's disk was rolled back, so the lost entries no longer count as applied.
                 progress.roll_back(at.index);
                 false
             }
@@ -145,7 +144,7 @@ impl Acks {
         }
     }
 
-    /// Whether an epoch of the log is the record's; a later one begins a new record.
+    /// Returns whether this is the current epoch. A later epoch resets the record.
     fn enter_epoch(&mut self, epoch: u64) -> bool {
         if epoch > self.epoch {
             *self = Self { epoch, ..Self::default() };
@@ -189,7 +188,7 @@ impl Progress {
     }
 
     fn roll_back(&mut self, to: u64) {
-        // It was known to be at this place by the time of the first move past it.
+        // The first step past this position bounds the time at which the node reached it.
         let mut when_ms = None;
         while self.last() > to {
             when_ms = self.0.pop_back().map(|(_, at_ms)| at_ms);
@@ -199,7 +198,7 @@ impl Progress {
         }
     }
 
-    /// When this place was first known to be reached, as far as times are kept; none when it is not reached.
+    /// The earliest retained time at which this position was reached, if it was.
     fn when(&self, index: u64) -> Option<u64> {
         let first = self.0.partition_point(|(reached, _)| *reached < index);
         self.0.get(first).map(|(_, at_ms)| *at_ms)

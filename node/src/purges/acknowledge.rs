@@ -20,18 +20,18 @@ use crate::{
     region::GroupStatus,
 };
 
-/// One question waits no longer than this for an entry to be applied by all; then it is asked again.
+/// One request waits at most this long for all acknowledgements, and is then repeated.
 const WAIT_MAX: Duration = Duration::from_secs(1);
-/// Time on the way, beyond that.
+/// The extra allowance for the network.
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
-/// An answer that says that somebody is missing is asked for again after this, at the earliest.
+/// The minimum delay before an incomplete receipt is requested again.
 const AGAIN_AFTER: Duration = Duration::from_millis(100);
-/// Questions of this node under way: each keeps one of the places for calls to the leader.
+/// The limit of concurrent requests, each of which occupies a call slot to the leader.
 const REQUESTS_MAX: usize = 16;
-/// Nodes of another region that are asked before what is known here has to do.
+/// This many nodes of another region are tried before the fallback to local knowledge.
 const ASKED_MAX: usize = 2;
 
-/// Tells who has applied an entry of any region; a cheap handle.
+/// Finds the nodes that have applied an entry of any region. Clones share their state.
 #[derive(Clone)]
 pub struct AckTracker(Arc<Inner>);
 
@@ -57,8 +57,7 @@ impl AckTracker {
         Self(Arc::new(Inner { parts, permits: Semaphore::new(REQUESTS_MAX) }))
     }
 
-    /// Who has applied an entry, once nobody who is not dead is missing, or at the deadline. Times that nobody wrote
-    /// down are taken to be `at_most_ms()`.
+    /// Waits until only dead nodes are missing, or until the deadline. Unrecorded times default to `at_most_ms()`.
     pub async fn receipt(&self, id: &EntryId, deadline: Instant, at_most_ms: impl Fn() -> u64) -> Receipt {
         loop {
             let started = Instant::now();
@@ -77,7 +76,7 @@ impl AckTracker {
         }
     }
 
-    /// The same, as far as it is known here, at once.
+    /// Builds a receipt from local knowledge, without waiting.
     pub fn known(&self, id: &EntryId, at_most_ms: u64) -> Receipt {
         let Parts { ack_log, replicator, view, region, .. } = &self.0.parts;
         if let Some(receipt) = (id.region == *region).then(|| ack_log.receipt(id.version)).flatten() {
@@ -97,8 +96,8 @@ impl AckTracker {
         receipt
     }
 
-    /// Answers [`Call::Receipt`]: the leader by its record. Others pass a question of another region on to the leader;
-    /// who is asked by its own region is taken for the leader, and says when it is not.
+    /// Answers [`Call::Receipt`]. The leader uses its record. Other nodes forward requests from other regions to the
+    /// leader, and refuse those from their own.
     pub async fn answer(&self, from: NodeId, id: EntryId, wait_ms: u32) -> Reply {
         self.0.parts.counters.answered.increment();
         let Parts { ack_log, gossip, view, status, region, .. } = &self.0.parts;
@@ -109,7 +108,7 @@ impl AckTracker {
         let (me, leader) = (view.borrow().me, status.borrow().leader);
         if leader == Some(me) {
             let receipt = ack_log.when_complete(id.version, Instant::now() + wait).await;
-            // Who is dead by the leader's verdict is missing in no receipt.
+            // A receipt stops waiting for a node once the leader declares it dead.
             gossip.seek(receipt.as_ref().map_or(&[], |receipt| &receipt.missing));
             return Reply::Receipt(receipt);
         }
@@ -169,8 +168,8 @@ impl AckTracker {
         }
     }
 
-    /// The leader leaves out whom it holds for dead, and whom it has not heard of. Who is alive by what is known here
-    /// is waited for, unless it has said that it has it.
+    /// The leader omits nodes that it considers dead or does not know. If such a node is alive in the local view, it
+    /// counts as missing until it reports the entry.
     fn add_unnamed(&self, id: &EntryId, receipt: &mut Receipt, at_most_ms: u64) {
         let Parts { replicator, view, .. } = &self.0.parts;
         let has_acked =
@@ -185,7 +184,7 @@ impl AckTracker {
         }
     }
 
-    /// This node knows best whether it has it, at its own time.
+    /// Local state overrides the leader's report about this node.
     fn add_me(&self, id: &EntryId, receipt: &mut Receipt, at_most_ms: u64) {
         let me = self.0.parts.view.borrow().me;
         let has_it = self.0.parts.replicator.applied(&id.region).is_some_and(|at| at.reaches(id.version));
@@ -197,7 +196,7 @@ impl AckTracker {
     }
 }
 
-/// The nodes that are neither dead nor gone by this view, and of which the receipt says nothing.
+/// The nodes that the receipt omits although they have neither died nor left.
 fn unnamed(view: &View, receipt: &Receipt) -> Vec<NodeId> {
     let named: BTreeSet<NodeId> =
         receipt.applied.iter().map(|(node, _)| *node).chain(receipt.missing.iter().copied()).collect();

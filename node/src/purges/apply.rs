@@ -13,20 +13,16 @@ use tokio::{sync::watch, time::timeout};
 use super::Replicator;
 use crate::{region::Log, store::Store};
 
-/// Longest time that entries are fetched from others for the group.
+/// The timeout for fetching entries from peers.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
-/// Nodes that are asked for them.
+/// The limit of peers to try.
 const ASKED_MAX: usize = 5;
 
-/// The own region's log.
+/// The local region's log.
 pub struct StoreLog {
-    /// Where it is.
     pub store: Store,
-    /// Who fetches what is missing.
     pub replicator: Replicator,
-    /// Who may have it.
     pub view: watch::Receiver<Arc<View>>,
-    /// The own region.
     pub region: Region,
 }
 
@@ -51,7 +47,7 @@ impl Log for StoreLog {
     fn catch_up(&self, to: Version) -> BoxFuture<'static, ()> {
         let (replicator, region) = (self.replicator.clone(), self.region.clone());
         let mut nodes = self.view.borrow().nearest(|_| true);
-        // Those that are known to have it first, then those of the region, which may have it and not have said so.
+        // Try nodes known to have the entry first. Other nodes of the region may have it unreported.
         let is_ahead = |node: &_| replicator.reached(node, &region).is_some_and(|at| at >= to);
         nodes.sort_by_cached_key(|node| !is_ahead(node));
         async move {

@@ -19,9 +19,9 @@ use crate::link::{Incoming, Peer};
 const WAITING_MAX: usize = 1_024;
 
 impl Replicator {
-    /// Applies what a node knows and this one does not; answers whether nothing is left of that.
+    /// Pulls and applies the entries that this node lacks. Returns whether it caught up with the peer.
     pub async fn anti_entropy(&self, with: NodeId) -> bool {
-        // Logs that are not taken up here; the node is told so, that it sends others.
+        // The peer learns which logs this node ignores, so that it sends the others.
         let mut ignored = BTreeSet::new();
         for _ in 0..ROUNDS_MAX {
             let Some(peer) = Peer::of(&self.0.parts.view.borrow(), with) else { return false };
@@ -53,7 +53,7 @@ impl Replicator {
                 match self.0.parts.store.apply(batch).await {
                     Ok(new) => {
                         self.0.parts.counters.batches_applied.add(u64::from(new));
-                        // What came by another way meanwhile was not asked for in vain.
+                        // Entries that arrived by another path meanwhile also count as progress.
                         progressed |= new || self.0.parts.store.stamp().get(&region) == Some(at);
                     }
                     Err(error) => {

@@ -1,11 +1,11 @@
-//! Step 6: keeps this node's lease on what it knows of every region's head (promise P5), by [`Fence`].
+//! Step 6: renews this node's leases on every region's head (P5), using [`Fence`].
 //!
-//! One node of the PoP, its delegate, asks the regions whose leases are half over; the others ask the delegate, which
-//! hands on what time is left, and names the regions it has no lease on. Who is left with too little asks the regions
-//! itself. A lease counts from *before* its question was sent.
+//! The PoP's delegate renews half-expired leases with the regions. Other nodes ask the delegate, which returns the
+//! remaining times and names the regions without a lease. A node that gets too little time asks the regions itself. A
+//! lease counts from *before* its request was sent.
 //!
-//! Time is [`Clock::up_ms`]: Linux' `CLOCK_MONOTONIC`, which stands still while the machine is suspended. A machine
-//! that wakes up takes its leases to be younger than they are, by as long as it slept.
+//! Time is [`Clock::up_ms`], or `CLOCK_MONOTONIC`, which stops during suspend. A resumed machine therefore
+//! underestimates the age of its leases by the time it slept.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,18 +35,18 @@ use tokio_util::sync::CancellationToken;
 use super::{Replication, metrics::Counters, millis};
 use crate::{clock::Clock, link::Peer, trust::Trust};
 
-/// Leases are renewed so often in their time.
+/// Renewal rounds per lease period.
 const RENEWALS: u32 = 4;
-/// While there is no fence, the delegate seeks it this often, at least.
+/// An unfenced delegate retries at least this often.
 const SEEK_EVERY: Duration = Duration::from_millis(250);
-/// Longest and shortest wait for an answer.
+/// The minimum and maximum timeout of a call.
 const CALL_TIMEOUT: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
-/// Nodes of one region that are asked, one after the other.
+/// The limit of nodes to try per region, in sequence.
 const ASKED_MAX: usize = 3;
 
-/// How heads and leases are asked for.
+/// Requests heads and leases.
 pub trait Heads: Send + Sync + 'static {
-    /// The head of the own region, as a quorum confirms it.
+    /// The local region's head, confirmed by a quorum.
     fn own(&self, timeout: Duration) -> BoxFuture<'static, Option<Version>>;
     /// A lease on the head of that node's region.
     fn of(&self, node: NodeId, timeout: Duration) -> BoxFuture<'static, Option<Lease>>;
@@ -72,13 +72,13 @@ pub struct Leases(Arc<Inner>);
 struct Inner {
     parts: Parts,
     fence: Mutex<Fence>,
-    /// By region, how far the order is turned in which its nodes are asked: one node on for each that told no head.
+    /// The rotation of each region's candidates. Each failure advances it by one.
     failed: Mutex<BTreeMap<Region, usize>>,
     until_ms: AtomicU64,
 }
 
 impl Leases {
-    /// A fence that is down until it [runs](Self::run).
+    /// The node is unfenced until [`run`](Self::run) obtains leases.
     pub(super) fn new(parts: Parts) -> Self {
         Self(Arc::new(Inner {
             parts,
@@ -88,7 +88,7 @@ impl Leases {
         }))
     }
 
-    /// Keeps the leases until `stop`; then the node trusts no longer than they last.
+    /// Renews the leases until `stop`, after which they expire.
     pub(super) async fn run(self, heads: Arc<dyn Heads>, stop: CancellationToken) {
         let Parts { view, stamps, fence, .. } = &self.0.parts;
         let (mut view, mut stamps) = (view.clone(), stamps.clone());
@@ -112,7 +112,7 @@ impl Leases {
                     }
                 }
                 Some(_) = renewing.join_next() => {
-                    // One that took long is not followed by the next at once.
+                    // Even a slow round is followed by a pause.
                     next = (began + self.pause()).max(Instant::now() + SEEK_EVERY.min(*fence / RENEWALS));
                 }
                 () = sleep_until(next), if renewing.is_empty() => {
@@ -131,7 +131,7 @@ impl Leases {
         let mut leases = fence.hand_on(&applied, self.0.parts.clock.up_ms());
         let mut without = self.regions(&fence);
         without.retain(|region| leases.iter().all(|lease| lease.region != *region));
-        // A node that has just come may not know them: it is not fenced without them.
+        // A new node may not know these regions, and must not count as fenced without them.
         leases.extend(without.into_iter().map(named));
         Reply::Leases(leases)
     }
@@ -141,17 +141,17 @@ impl Leases {
         self.0.until_ms.load(Relaxed).saturating_sub(self.0.parts.clock.up_ms())
     }
 
-    /// Has the node know that there is a region, though nothing is known of its head: the fence ends.
+    /// Registers a region whose head is unknown. The node is unfenced until it has a lease on it.
     pub(super) fn require(&self, region: &Region) {
         if self.0.fence.lock().regions().all(|known| known != region) {
             self.granted(self.0.parts.clock.up_ms(), vec![named(region.clone())]);
         }
     }
 
-    /// From the beginning of one renewal to that of the next.
+    /// The interval between the starts of two rounds.
     fn pause(&self) -> Duration {
         let every = self.0.parts.fence / RENEWALS;
-        // Others leave it to the delegate to look for a region that does not answer.
+        // Only the delegate retries an unreachable region quickly.
         let is_delegate = self.delegate().is_none();
         let soonest = if is_delegate { SEEK_EVERY.min(every) } else { every / 2 };
         match Duration::from_millis(self.remaining_ms()) {
@@ -163,8 +163,7 @@ impl Leases {
 
     async fn renew(&self, heads: &dyn Heads) {
         let Parts { clock, fence, .. } = &self.0.parts;
-        // A region has time for two nodes that do not answer, and the whole is over well before a lease that is not
-        // renewed by it ends.
+        // This allows two timeouts per region, and ends the round well before any other lease expires.
         let timeout = (*fence / (2 * RENEWALS)).clamp(CALL_TIMEOUT.0, CALL_TIMEOUT.1);
         let mut ends_within = *fence / 2;
         let mut by_delegate = false;
@@ -174,7 +173,7 @@ impl Leases {
                 self.granted(asked_ms, leases);
                 by_delegate = true;
             }
-            // The delegate renews at one half, or a renewal later.
+            // The delegate renews at half of the lease period, or one round later.
             ends_within = *fence / RENEWALS;
         }
         let due = self.due(ends_within);
@@ -201,7 +200,7 @@ impl Leases {
         self.regions(&fence).into_iter().filter(ends_in_time).collect()
     }
 
-    /// Asks one region for its head; answers whether it told it.
+    /// Requests one region's head, and returns whether that succeeded.
     async fn renew_one(&self, heads: &dyn Heads, region: Region, timeout: Duration) -> bool {
         let Parts { clock, view, region: own, fence, .. } = &self.0.parts;
         if region == *own {
@@ -216,13 +215,13 @@ impl Leases {
         if nodes.is_empty() {
             return false;
         }
-        // The nearest may all be cut off from the others of their region: who did not answer is asked last.
+        // The nearest nodes may all be partitioned from their region, so failed nodes go last.
         let failed = self.0.failed.lock().get(&region).copied().unwrap_or_default();
         let count = nodes.len();
         nodes.rotate_left(failed % count);
         for node in nodes.into_iter().take(ASKED_MAX) {
             let asked_ms = clock.up_ms();
-            // A node speaks for its own region only.
+            // A node can grant leases only for its own region.
             if let Some(lease) = heads.of(node, timeout).await.filter(|lease| lease.region == region) {
                 self.0.parts.counters.by_regions.increment();
                 self.granted(asked_ms, vec![lease]);
@@ -238,17 +237,17 @@ impl Leases {
     fn granted(&self, asked_ms: u64, mut leases: Vec<Lease>) {
         let fence_ms = millis(self.0.parts.fence);
         for lease in &mut leases {
-            // The region waits no longer than it says, and this node trusts no longer than it is told to.
+            // The shorter of the granted and the configured period applies.
             lease.remaining_ms = lease.remaining_ms.min(fence_ms);
         }
         self.0.fence.lock().granted(asked_ms, &leases);
         self.publish();
     }
 
-    /// Says until when the node may trust its cache, from what is known now.
+    /// Publishes the time until which the node may trust its cache.
     fn publish(&self) {
         let Parts { trust, stamps, .. } = &self.0.parts;
-        // Under the lock: what was known earlier is not said later.
+        // The lock keeps an older result from overwriting a newer one.
         let fence = self.0.fence.lock();
         let regions = self.regions(&fence);
         let until_ms = fence.until_ms(&stamps.borrow(), regions.iter()).unwrap_or_default();
@@ -256,7 +255,7 @@ impl Leases {
         trust.fence(until_ms);
     }
 
-    /// Every region that is known, from whatever source: of each the head must be known.
+    /// All regions known from any source. Each needs a lease.
     fn regions(&self, fence: &Fence) -> BTreeSet<Region> {
         let Parts { view, stamps, region, .. } = &self.0.parts;
         let mut regions: BTreeSet<Region> = fence.regions().cloned().collect();
@@ -271,7 +270,7 @@ impl Leases {
         regions
     }
 
-    /// The node that asks for all of the PoP: the living one with the lowest id. None when it is this one.
+    /// The PoP's live node with the lowest id, or `None` if that is this node.
     fn delegate(&self) -> Option<NodeId> {
         let view = self.0.parts.view.borrow();
         let me = &view.members.get(&view.me)?.profile.ticket.claim;

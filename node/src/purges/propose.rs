@@ -17,20 +17,20 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{CommitError, Replication};
 use crate::link::{AskErrorKind, Peer};
 
-/// Between two rounds.
+/// The pause between rounds.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Less time than this is not worth a question.
+/// The minimum time for an attempt.
 const SLICE_MIN: Duration = Duration::from_millis(20);
-/// An answer is on its way for so long, at most: the one asked is to give up earlier.
+/// The peer gives up this much earlier, so that its reply arrives in time.
 const MARGIN: Duration = Duration::from_millis(100);
 /// Nodes of other regions that are asked in one round.
 const OTHERS_MAX: usize = 6;
 
-/// How regions are asked.
+/// Sends proposals to regions.
 pub trait Proposer: Send + Sync + 'static {
     /// The name of this node.
     fn name(&self) -> String;
-    /// Asks the own region.
+    /// Proposes to the local region.
     fn local(&self, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>>;
     /// Nodes of other regions: one of each, the nearest first, then a second of each.
     fn others(&self) -> Vec<NodeId>;
@@ -38,7 +38,7 @@ pub trait Proposer: Send + Sync + 'static {
     fn remote(&self, node: NodeId, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>>;
 }
 
-/// Why a change is not known to be committed, after all ways were tried.
+/// Why a change is not known to be committed, after all attempts.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
     /// No region has a quorum.
@@ -50,7 +50,7 @@ pub enum Failure {
     /// It may be committed, or may be later.
     #[error("unknown whether it was committed: {0}")]
     Unknown(String),
-    /// Nobody was asked.
+    /// The change was never proposed.
     #[error("failed, nothing was committed: too many changes are in progress on this node; try again")]
     Busy,
     /// It can never be committed.
@@ -74,15 +74,12 @@ impl From<Failure> for CommitError {
 /// A change on its way into a log.
 #[derive(Clone, Debug)]
 pub struct PendingChange {
-    /// By which it is recognised; never 0.
+    /// The idempotency key, which is never 0.
     pub key: u128,
-    /// When it was asked for.
+    /// The time of submission.
     pub at_ms: UnixMs,
-    /// It.
     pub change: Change,
-    /// When nobody waits for it any more.
     pub deadline: Instant,
-    /// Which regions may commit it.
     pub regions: Regions,
 }
 
@@ -95,7 +92,7 @@ pub enum Regions {
     Own,
 }
 
-/// Has a change committed by the first region that can. Answers who did: none is the own region.
+/// Commits a change in the first region that can. Also returns the remote node, or `None` for the local region.
 pub async fn commit(
     proposer: &dyn Proposer,
     pending: &PendingChange,
@@ -108,7 +105,7 @@ pub async fn commit(
         let count = tries.size_hint().0;
         for (tried, whom) in tries.enumerate() {
             let left = pending.left();
-            // The last one has all the time that is left, the own region half of it.
+            // The last attempt gets all remaining time, and each earlier one gets half.
             let slice = if tried + 1 == count { left } else { left / 2 };
             if slice < SLICE_MIN {
                 break;
@@ -128,7 +125,7 @@ pub async fn commit(
                 Err(why) => failures.add(why, |node| whom.is_none() && node == proposer.name()),
             }
         }
-        // A disk that failed does not heal in a moment, and whoever waits should know.
+        // A failed disk does not recover quickly, so the caller should learn of it now.
         let is_hopeless = failures.is_disk;
         if is_hopeless || pending.left() < PAUSE + SLICE_MIN {
             return Err(failures.sum());
@@ -150,14 +147,14 @@ impl PendingChange {
     }
 }
 
-/// What the ways said.
+/// The errors of the attempts.
 #[derive(Default)]
 struct Failures {
-    /// Of this round.
+    /// The errors of the current round.
     texts: Vec<String>,
     /// Whether the disk of this node failed.
     is_disk: bool,
-    /// Of any round: what may be committed may be so although it failed later.
+    /// An unknown outcome from any round. A later failure does not rule out that commit.
     unknown: Option<String>,
 }
 

@@ -12,14 +12,14 @@ use tokio::task::JoinSet;
 use super::replicate::{CALL_TIMEOUT, ROUNDS_MAX, Replicator};
 use crate::link::Peer;
 
-/// Longest wait for a neighbour that a push is passed on to: who asked for it waits as long.
+/// The timeout of a relayed push. It also delays the reply to the original sender.
 const RELAY_TIMEOUT: Duration = Duration::from_millis(500);
-/// Neighbours that one push is passed on to.
+/// The limit of relay targets per push.
 const RELAYS_MAX: usize = 512;
 
 impl Replicator {
-    /// Sends a node what follows `after` in a log, and has it tell those in `relay`, until it has all. Answers what
-    /// nodes said of themselves on the way; none when the node did not answer.
+    /// Pushes all entries after `after` to a node, which forwards them to `relay`. Returns the reported positions, or
+    /// `None` if the node did not respond.
     pub(super) async fn push(
         &self,
         to: NodeId,
@@ -31,7 +31,7 @@ impl Replicator {
         let mut at = after;
         let (mut fell_back, mut has_relayed) = (false, relay.is_empty());
         for _ in 0..ROUNDS_MAX {
-            // An empty push asks how far it is. One that has all still asks those that it is to tell.
+            // An empty push queries the node's position. An up-to-date node still queries its relay targets.
             let (batch, relay_to) = match self.following(region, at).await {
                 Some(batch) => (batch, relay.clone()),
                 None if acks.is_none() => (self.probe(region)?, Vec::new()),
@@ -44,10 +44,10 @@ impl Replicator {
             let reported = reached.iter().find(|reach| reach.node == to).map(|reach| reach.at);
             acks.get_or_insert_default().extend(reached);
             let Some(reported) = reported else { return acks };
-            // It knows nothing of the log, or it knows another epoch of it: from the beginning then.
+            // Start from the beginning if the node lacks the log or has another epoch.
             let now = reported.filter(|now| now.epoch == sent.epoch).unwrap_or(Version { index: 0, ..sent });
             let is_behind = !is_probe && now.index < sent.index;
-            // It has less than was thought, or could not write it down: once more from there, and no more.
+            // The node is further behind than expected, or its write failed. Retry once from its position.
             if is_behind && (Some(now) == at || std::mem::replace(&mut fell_back, true)) {
                 return acks;
             }
@@ -76,14 +76,14 @@ impl Replicator {
         }
     }
 
-    /// Takes what a node pushed, and tells those of the own PoP that are named; both at once.
+    /// Applies a push and concurrently relays it to the named nodes of this PoP.
     pub(super) async fn on_push(&self, from: NodeId, batch: Batch, relay: Vec<NodeId>) -> Reply {
         let (region, sent) = (batch.region.clone(), last(&batch));
         let relaying = self.relay(from, &batch, relay);
         let ((), mut reached) = tokio::join!(self.apply_pushed(from, batch.clone()), relaying);
         let at = self.applied(&region);
         if !is_probe(&batch) && at.is_none_or(|at| at < sent) {
-            // Who sends entries has them, and is asked for what is missing before them.
+            // The sender has these entries, so it can fill any gap before them.
             self.report_position(from, &region, Some(sent));
         }
         reached.insert(0, Reach { node: self.0.me, at });
@@ -108,7 +108,7 @@ impl Replicator {
         }
     }
 
-    /// Tells those that are named and stand in the own PoP, all at once; who does not answer soon is left to others.
+    /// Relays to the named nodes of this PoP in parallel, and gives up on slow ones.
     async fn relay(&self, from: NodeId, batch: &Batch, relay: Vec<NodeId>) -> Vec<Reach> {
         let mut reached = Vec::new();
         let mut reported = JoinSet::new();
@@ -118,7 +118,7 @@ impl Replicator {
                 let call = Call::Push { batch, relay: Vec::new() };
                 let reply = link.call(peer, call, RELAY_TIMEOUT).await;
                 let Ok(Reply::Reached(reached)) = reply else { return None };
-                // It speaks for itself only.
+                // Only the node's report about itself counts.
                 reached.into_iter().find(|reach| reach.node == node)
             });
         }
@@ -147,7 +147,7 @@ impl Replicator {
             .collect()
     }
 
-    /// What follows `at`; nothing when that is not known, or is all there is.
+    /// The entries after `at`, or `None` if `at` is unknown or the end of the log.
     async fn following(&self, region: &Region, at: Option<Version>) -> Option<Batch> {
         let at = at.filter(|at| self.applied(region) != Some(*at))?;
         match self.0.parts.store.missing_of(region, Some(at)).await {
@@ -159,7 +159,7 @@ impl Replicator {
         }
     }
 
-    /// A push of nothing; none when the log is not known here either.
+    /// An empty push, or `None` if this node lacks the log.
     fn probe(&self, region: &Region) -> Option<Batch> {
         let epoch = self.0.parts.store.stamp().get(region)?.epoch;
         let after = Version { epoch, index: 0 };
@@ -167,12 +167,12 @@ impl Replicator {
     }
 }
 
-/// Whether the batch only asks: there is nothing in it to apply.
+/// Whether the batch has nothing to apply.
 fn is_probe(batch: &Batch) -> bool {
     batch.entries.is_empty() && batch.base.is_none() && batch.after.index == 0
 }
 
-/// Where who applies the batch stands afterwards.
+/// The log position after this batch.
 pub(super) fn last(batch: &Batch) -> Version {
     batch.entries.last().map_or(batch.after, |entry| entry.version)
 }

@@ -47,7 +47,7 @@ impl Purges {
         let timeout = if wait == Wait::Committed { Duration::ZERO } else { timeout };
         let fenced_at = purge.and_then(|purge| purge.fenced_at);
         let receipt = self.wait_until(&commit, wait, Instant::now() + timeout, fenced_at, true).await;
-        // Nobody has it: it was never committed, as far as can be seen from here.
+        // An entry that no node has was presumably never committed.
         Ok((entry.is_some() || !receipt.applied.is_empty()).then_some(receipt))
     }
 
@@ -84,7 +84,7 @@ impl Purges {
         };
         let all_have = |receipt: &Receipt| all_have(&view.borrow(), receipt);
         if wait == Wait::Fenced && !all_have(&receipt) && Instant::now() < until {
-            // Those that are held for dead, or to have left, may be alive, with a lease.
+            // A node that counts as dead or gone may be alive and hold a lease.
             sleep_until(until).await;
             receipt = acks.known(id, since());
         }
@@ -122,7 +122,7 @@ impl Purges {
             .applied
             .iter()
             .map(|(node, after_ms)| {
-                // Of its own time this node knows best.
+                // The local measurement is more exact for this node.
                 let own_ms = commit.applied_after_ms.filter(|after_ms| node == me && *after_ms > 0);
                 Applied { node: name(node), after_ms: own_ms.unwrap_or(*after_ms) }
             })

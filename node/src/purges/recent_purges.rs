@@ -7,10 +7,9 @@ use tokio::time::Instant;
 
 use super::PurgeReceipt;
 
-/// Purges that are remembered.
+/// The limit of remembered purges.
 const RECENT_MAX: usize = 1_000;
 
-/// What is remembered of one.
 #[derive(Clone, Debug)]
 pub struct RecentPurge {
     number: u64,
@@ -18,13 +17,13 @@ pub struct RecentPurge {
     pub id: Option<EntryId>,
     /// When it was known to be committed.
     pub acknowledged: Option<Instant>,
-    /// When no lease is left that was given before.
+    /// When all earlier leases have expired.
     pub fenced_at: Option<Instant>,
-    /// As it was told last.
+    /// The latest receipt.
     pub receipt: PurgeReceipt,
 }
 
-/// The last ones, the latest at the end.
+/// Ordered from oldest to newest.
 #[derive(Debug, Default)]
 pub struct RecentPurges {
     number: u64,
@@ -32,7 +31,7 @@ pub struct RecentPurges {
 }
 
 impl RecentPurges {
-    /// A purge was sent; answers by which number it is told on.
+    /// Registers a purge, and returns its number for later updates.
     pub fn begin(&mut self) -> u64 {
         self.number += 1;
         let receipt = PurgeReceipt::default();
@@ -44,19 +43,18 @@ impl RecentPurges {
         number
     }
 
-    /// More is known of it, if it is still remembered.
+    /// Updates a purge if it is still remembered.
     pub fn update(&mut self, number: u64, update: impl FnOnce(&mut RecentPurge)) {
         if let Some(recent) = self.purges.iter_mut().rev().find(|recent| recent.number == number) {
             update(recent);
         }
     }
 
-    /// It was not sent after all, or it failed, and whoever sent it was told.
+    /// Removes a purge that was never proposed, or whose failure the caller has seen.
     pub fn forget(&mut self, number: u64) {
         self.purges.retain(|recent| recent.number != number);
     }
 
-    /// The purge with this entry.
     pub fn find(&self, id: &EntryId) -> Option<&RecentPurge> {
         self.purges.iter().rev().find(|recent| recent.id.as_ref() == Some(id))
     }
@@ -72,7 +70,6 @@ impl RecentPurges {
         latest
     }
 
-    /// All, the latest first.
     pub fn latest_first(&mut self) -> impl Iterator<Item = &mut RecentPurge> {
         self.purges.iter_mut().rev()
     }

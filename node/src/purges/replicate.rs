@@ -1,7 +1,7 @@
 //! Step 2: replicates the logs of all regions to all nodes, by a push at commit and by anti-entropy.
 //!
-//! [`Replica`] decides whom to tell and whom to ask; here it is done. One task hears what happened and carries the
-//! decisions out; what peers push and ask is answered beside it.
+//! [`Replica`] decides where to push and pull. One task feeds it events and executes its decisions. Peers' calls are
+//! answered concurrently.
 //!
 //! ```text
 //!   store (applied) ─┐                          ┌─▶ push: what follows, to a node and those it tells
@@ -10,10 +10,10 @@
 //! ```
 //!
 //! Invariants:
-//! - Entries are applied by the store alone, which takes each log in its order; a push that leaves a gap changes
-//!   nothing, and who sent it learns where to begin.
-//! - A log that is not known here is taken up only if some node of the mesh is of its region.
-//! - A push is passed on once, inside the PoP: it cannot circle.
+//! - Only the store applies entries, in log order. A push that leaves a gap changes nothing, and the sender learns
+//!   where to resume.
+//! - An unknown log is accepted only if its region has a node in the mesh.
+//! - A push is relayed once, inside the PoP, so it cannot loop.
 
 use std::sync::Arc;
 
@@ -34,19 +34,19 @@ use tokio_util::sync::CancellationToken;
 use super::{Leases, ack_log::AckLog, metrics::Counters};
 use crate::{clock::Clock, link::Link, region::GroupStatus, store::Store, trust::Trust};
 
-/// Between two ticks of the decisions.
+/// The tick interval of [`Replica`].
 const TICK: Duration = Duration::from_millis(100);
-/// Longest wait for a node to apply what it is sent, or to tell what it knows.
+/// The timeout of a push or a pull.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Messages that one push or one comparison exchanges at most; the next one goes on.
+/// The limit of messages in one push or anti-entropy round. The next one continues from there.
 pub(super) const ROUNDS_MAX: usize = 64;
-/// Logs that are taken up from others, at most.
+/// The limit of logs accepted from peers.
 const LOGS_MAX: usize = 2_048;
-/// What nodes said of themselves and is not heard yet; what finds no place is said again.
+/// The limit of queued position reports. Peers repeat dropped ones.
 const REPORTS_MAX: usize = 4_096;
 
-/// Said in [`Call::Missing`] of a log that is not taken up: it is later than any epoch, so nothing of it is sent. It
-/// is no word of what is applied.
+/// Marks an ignored log in [`Call::Missing`]. It exceeds every epoch, so the peer sends nothing. It is not an applied
+/// position.
 pub(super) const IGNORED: Version = Version { epoch: u64::MAX, index: u64::MAX };
 
 pub(super) struct Parts {
@@ -75,7 +75,7 @@ pub(super) struct Inner {
     reports: Mutex<Option<mpsc::Receiver<Input>>>,
 }
 
-/// What became of a decision.
+/// The result of executing a decision.
 enum Outcome {
     Push { to: NodeId, region: Region, reached: Option<Vec<Reach>> },
     Compare { with: NodeId, level: bool },
@@ -91,7 +91,7 @@ impl Replicator {
         Self(Arc::new(Inner { parts, me, own, replica, report, reports }))
     }
 
-    /// Pushes and compares until `stop`; `standing` says when this node leads its region's group. To be called once.
+    /// Runs pushes and anti-entropy until `stop`. `status` shows whether this node leads its region. Call it once.
     pub(super) async fn run(self, mut status: watch::Receiver<GroupStatus>, stop: CancellationToken) {
         let Some(mut reports) = self.0.reports.lock().take() else { return };
         let parts = &self.0.parts;
@@ -99,7 +99,7 @@ impl Replicator {
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut under_way: JoinSet<Outcome> = JoinSet::new();
-        // What was there before the first change.
+        // These inputs give the initial state.
         let mut inputs = vec![
             Input::View(view.borrow_and_update().clone()),
             Input::Applied(stamps.borrow_and_update().clone()),
@@ -129,7 +129,7 @@ impl Replicator {
         match call {
             Call::Push { batch, relay } => self.on_push(from, batch, relay).await,
             Call::Missing(there) => {
-                // It says, too, how far the asker is.
+                // The request also reports the requester's positions.
                 let has = there.iter().filter(|(_, at)| *at != IGNORED);
                 has.for_each(|(region, at)| self.report_position(from, region, Some(at)));
                 match self.0.parts.store.missing(Stamp::new(there)).await {
@@ -144,7 +144,7 @@ impl Replicator {
         }
     }
 
-    /// How far a node is known to have applied a log: by its own word or by gossip.
+    /// A node's applied position in a log, from its own reports or from gossip.
     pub fn reached(&self, node: &NodeId, region: &Region) -> Option<Version> {
         let said = self.0.replica.lock().reached(region).and_then(|nodes| nodes.get(node).copied());
         said.or_else(|| self.0.parts.view.borrow().members.get(node)?.versions.get(region))
@@ -162,7 +162,7 @@ impl Replicator {
         Input::Leads((status.leader == Some(self.0.me)).then(|| self.0.own.clone()))
     }
 
-    /// Has the decisions made, and writes down what the input said of who has applied what.
+    /// Runs the state machine, and records the acknowledgements in the input.
     fn decide(&self, input: Input) -> Vec<Output> {
         let Parts { clock, ack_log, .. } = &self.0.parts;
         let now_ms = clock.up_ms();
@@ -221,13 +221,12 @@ impl Replicator {
         }
     }
 
-    /// Notes what a node said of itself. One that finds no place is lost: gossip and the next push say it again.
+    /// Queues a position report. A full queue drops it, and gossip or the next push repeats it.
     pub(super) fn report_position(&self, node: NodeId, region: &Region, at: Option<Version>) {
         let _ = self.0.report.try_send(Input::Told { node, region: region.clone(), at });
     }
 
-    /// Promise P4. A node that nobody told of others, and that never knew any, has nobody to catch up with. One that
-    /// was given addresses, or whose logs tell of others, waits for them.
+    /// Guarantee P4. A node waits for peers only if its configuration or its logs name some.
     fn is_caught_up(&self) -> bool {
         let Parts { store, view, has_peers, .. } = &self.0.parts;
         self.0.replica.lock().is_caught_up()
@@ -241,7 +240,7 @@ impl Replicator {
                     .all(|(_, _, shields)| shields.0.iter().all(|shield| shield.node == self.0.me)))
     }
 
-    /// Whether entries of this log are taken: it is known here, or it is of a region of the mesh.
+    /// Whether the log is known here or belongs to a region of the mesh.
     pub(super) fn accepts(&self, region: &Region) -> bool {
         let stamp = self.0.parts.store.stamp();
         let is_of_mesh = || {

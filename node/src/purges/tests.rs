@@ -121,7 +121,7 @@ async fn an_accepted_purge_is_carried_out_though_nobody_waits() {
     assert_eq!(purges.receipts().len(), 1);
 }
 
-/// All of a burst were begun at once, and for most it was not known in the end whether they were committed.
+/// Regression: a whole burst started at once, and most outcomes were unknown.
 #[tokio::test]
 async fn what_finds_no_place_in_a_burst_is_refused_and_not_begun() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -144,7 +144,7 @@ async fn an_entry_that_nobody_wrote_has_no_receipt() {
     assert_eq!(told, None);
 }
 
-/// The leader may hold a node for dead that serves here, or the other way round: no verdict ends the wait early.
+/// Nodes may disagree about which are dead, so a death must not end the wait early.
 #[test]
 fn all_have_it_only_when_every_known_node_said_so_dead_and_gone_ones_too() {
     let receipt = |applied: &[u8], missing: &[u8]| Receipt {
@@ -159,7 +159,7 @@ fn all_have_it_only_when_every_known_node_said_so_dead_and_gone_ones_too() {
     }
 }
 
-/// The acknowledgement came later than the commit, and a lease was given before: no lease is left after this.
+/// Old leases predate the commit, and thus the acknowledgement from which the wait counts.
 #[test]
 fn a_fence_is_waited_for_in_whole() {
     let id = EntryId { region: Region::new("eu"), version: Version { epoch: 1, index: 1 } };
@@ -173,8 +173,8 @@ fn a_fence_is_waited_for_in_whole() {
     assert_eq!(commit(0).fenced_at(), acknowledged, "nobody holds a lease");
 }
 
-/// Once a greater epoch was taken for "further": purges that a group committed in a former epoch of its log counted as
-/// applied everywhere, while every node left them out.
+/// Regression: a higher epoch counted as "further", so purges of an earlier epoch counted as applied although every
+/// node skipped them.
 #[tokio::test]
 async fn an_entry_of_a_former_epoch_of_the_log_is_not_applied_and_never_comes() {
     let dir = tempfile::tempdir().expect("a directory");

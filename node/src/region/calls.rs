@@ -1,8 +1,8 @@
-//! What members of the group ask, and what they are told.
+//! Handles calls from members of the group.
 //!
-//! Invariants: nothing is told to who is not of the region; a message of another group changes nothing; a vote is
-//! given to nobody who lacks an entry that is known to be committed, and by nobody who may have forgotten what it
-//! acknowledged.
+//! Invariants: group calls from outside the region are refused. Another group's messages change nothing. No candidate
+//! gets a vote if it lacks an entry known to be committed. A node that may have lost acknowledged entries does not
+//! vote.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -31,13 +31,13 @@ use super::{
 };
 use crate::channels::seen;
 
-/// Who asks for the head is answered within this.
+/// The timeout of a request for the head.
 const HEAD_MAX: Duration = Duration::from_secs(2);
-/// Who is to lead has so long to be elected.
+/// A successor has this long to win the election.
 const ELECT_MAX: Duration = Duration::from_secs(5);
-/// Why a leader is refused that was rolled back.
+/// The refusal that a rolled-back leader gets.
 const OVERWRITTEN: &str = "the leader lacks entries that are committed here; this node resets its log";
-/// Between two attempts to be elected, at most.
+/// The longest interval between campaigns.
 const ELECT_EVERY: Duration = Duration::from_secs(1);
 
 impl Member {
@@ -58,7 +58,7 @@ impl Member {
                     Err(_) => Reply::Refused(Refusal::NotServed),
                 }
             }
-            // Who is of the region asks the leader itself: it is not sent on twice.
+            // Nodes of this region ask the leader directly, so their proposals are not forwarded again.
             Call::Propose(proposal) => Reply::Proposed(self.propose(proposal, !is_of_region).await),
             Call::Head => {
                 let head = self.head(HEAD_MAX, !is_of_region).await;
@@ -235,7 +235,7 @@ impl Member {
         }
     }
 
-    /// Stands for election until somebody else than before leads.
+    /// Campaigns until the leader changes.
     async fn campaign(&self, running: &Running) -> Result<(), String> {
         let (since, mut metrics) = (Instant::now(), running.raft.metrics());
         let before = metrics.borrow().current_leader;
@@ -263,9 +263,9 @@ impl Member {
     }
 }
 
-/// Whether a leader's log, of which these entries are, lacks some that are committed here. An entry of a later term
-/// stands after all that was committed in earlier ones (Ongaro 2014, section 3.6.3), unless disks were rolled back.
-/// Raft itself takes what is committed for equal everywhere, and would mix the two logs: this node's has to go.
+/// Whether these entries show that the leader lacks some that are committed here. An entry of a later term follows all
+/// entries committed in earlier terms (Ongaro 2014, section 3.6.3), unless disks were rolled back. Raft assumes that
+/// committed entries match and would mix the logs, so this node must discard its own.
 async fn is_overwritten(running: &Running, ids: &[LogId]) -> bool {
     let stands_in_place_of =
         |last: LogId| ids.iter().any(|id| id.leader_id.term > last.leader_id.term && id.index <= last.index);
@@ -274,7 +274,7 @@ async fn is_overwritten(running: &Running, ids: &[LogId]) -> bool {
         let metrics = metrics.borrow();
         (metrics.last_applied, metrics.last_log_index)
     };
-    // What is committed lies between the two: Raft is asked only where that matters.
+    // The commit index lies between the two. Query Raft only if its exact value matters.
     let (Some(applied), Some(end)) = (applied, end) else { return false };
     if !stands_in_place_of(LogId { index: end.max(applied.index), ..applied }) {
         return false;
@@ -287,7 +287,7 @@ async fn is_overwritten(running: &Running, ids: &[LogId]) -> bool {
     is_overwritten
 }
 
-/// Whether what was proposed cannot have been written by who answers this.
+/// Whether this error proves that the responder did not write the proposal.
 pub(super) fn is_unwritten(error: &NotCommitted) -> bool {
     matches!(error, NotCommitted::NoQuorum { .. } | NotCommitted::Refused(_))
 }

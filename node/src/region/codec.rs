@@ -1,18 +1,15 @@
-//! How the group writes to its disk and to its members: one schema byte, then bincode in serde mode.
+//! The group's encoding on disk and on the wire: one schema byte, then bincode in serde mode.
 //!
-//! This is the one module of the group that names bincode. What is of another schema, does not decode within the
-//! limit or leaves bytes over is an error, never skipped.
+//! Only this module of the group uses bincode. An unknown schema, an oversized value and trailing bytes are errors.
 
 use serde::{Serialize, de::DeserializeOwned};
 
 const SCHEMA: u8 = 1;
 
-/// What a damaged length can make us allocate is bounded. A call has a smaller bound of its own; what stands on disk
-/// may be larger than a call, for Raft sends a snapshot in pieces: regions that did not hear of each other may each
-/// have set as many services as one catalog takes.
+/// Bounds the allocation for a damaged length. It exceeds the limit of a call, because snapshots travel in chunks, and
+/// partitioned regions may each have filled a whole catalog.
 const BYTES_MAX: usize = 64 << 20;
 
-/// `value` in bytes.
 pub(super) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, String> {
     let mut bytes = vec![SCHEMA];
     bincode::serde::encode_into_std_write(value, &mut bytes, config()).map_err(|error| error.to_string())?;
@@ -22,7 +19,6 @@ pub(super) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, String> {
     }
 }
 
-/// The value that `bytes` are.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     let rest = match bytes.split_first() {
         Some((&SCHEMA, rest)) => rest,

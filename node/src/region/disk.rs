@@ -1,16 +1,16 @@
-//! The group's own RocksDB: what it must not forget.
+//! The group's durable state, in its own RocksDB.
 //!
 //! | column family | key | value |
 //! | --- | --- | --- |
 //! | `log` | index, big endian | an entry |
 //! | `meta` | a name | see [`Name`] |
 //!
-//! Every call here blocks, but for [`Disk::run`], which takes it to a blocking thread. What cannot be read is an
-//! error that names the directory; nothing is skipped.
+//! All calls block, except [`Disk::run`], which uses a blocking thread. Unreadable data is never skipped: it causes an
+//! error that names the directory.
 //!
-//! Opening looks whether all is there: a node that forgot its vote, or an entry, would give its voice for their loss.
-//! Where files are damaged, or written entries or votes are missing, everything goes, but for what keeps the node out
-//! of groups that are over. Then it is a newcomer: it votes when a leader has brought it all that is committed.
+//! Opening checks for completeness, because a node that lost a vote or an entry could elect a leader without it. After
+//! damage or loss, everything but [`Retained`] is discarded. The node is then a newcomer, which votes only once a
+//! leader has sent it all committed entries.
 
 use std::{
     io,
@@ -41,43 +41,41 @@ use crate::{
 const LOG: &str = "log";
 const META: &str = "meta";
 
-/// What is remembered under a name.
+/// The keys of the `meta` column family.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Name {
-    /// The vote.
     Vote,
     /// The last log id that is known to be committed; may lag.
     Committed,
     /// The last entry that was dropped from the beginning of the log.
     Purged,
-    /// What is applied: the last log id, and the last membership; may lag.
+    /// The last applied log id and membership; may lag.
     Applied,
     /// The last snapshot.
     Snapshot,
-    /// What was promised to who wants to form a group.
+    /// The promise given to a node that forms a group.
     Promise,
-    /// The greatest epoch that was ever promised, to whomever: no group is formed with it, or a lower one, any more.
+    /// The highest epoch ever promised. New groups must exceed it.
     Promised,
-    /// The id of the last group that this node was of, or let go: an older one is not joined any more.
+    /// The id of the last group that this node joined or abandoned. It never joins an older one.
     GroupId,
     /// Whether this node was taken in with an empty disk, and may lack what it acknowledged in an earlier epoch.
     Newcomer,
-    /// What has to be there: a [`Checkpoint`].
+    /// The [`Checkpoint`].
     Checkpoint,
 }
 
-/// What was written, so that it is seen when some of it is missing.
+/// A summary of the writes, which reveals lost ones.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 struct Checkpoint {
-    /// Writes that are synced, or will be, this one among them.
+    /// The count of writes that are or will be synced, including this one.
     writes: u64,
     /// The index after the last entry.
     end: u64,
-    /// The term of the vote. A release that keeps no tally may have shortened the log in a later term.
+    /// The term of the vote. A release without checkpoints may have truncated the log in a later term.
     term: u64,
 }
 
-/// Why a disk cannot be used as it is.
 enum LoadError {
     /// Files are damaged, or something is missing.
     Damaged(String),
@@ -89,37 +87,37 @@ pub(super) struct Disk {
     db: DB,
     path: PathBuf,
     synced: SyncedWrites,
-    /// Held while it is written.
+    /// Held during a write.
     checkpoint: Mutex<Checkpoint>,
-    /// The leader's entries.
+    /// Tracks the sync of the leader's entries.
     pub syncing: Syncing,
-    /// Held while it is decided where the log begins.
+    /// Held while choosing the start of the log.
     pub purging: Mutex<()>,
     closed: CancellationToken,
-    /// After the database: dropped when that is closed.
+    /// Declared after the database, so that it drops once that is closed.
     _closing: DropGuard,
 }
 
-/// What a node still knows when it forgot its group: see [`Name::GroupId`] and [`Name::Promised`].
+/// The state that survives a reset: see [`Name::GroupId`] and [`Name::Promised`].
 pub(super) struct Retained {
     pub group_id: u64,
     pub promised: u64,
 }
 
-/// Changes that are written at once.
+/// An atomic batch.
 #[derive(Default)]
 pub(super) struct Writes {
     batch: WriteBatch,
-    /// The log ends here after it.
+    /// The end of the log after this batch.
     end: Option<u64>,
-    /// It ends here at least.
+    /// A lower bound for that end.
     end_min: u64,
     /// The term of a new vote.
     term: Option<u64>,
 }
 
 impl Disk {
-    /// Opens the directory, making it where it is missing, and looks whether all that is in it can be read.
+    /// Opens or creates the directory, and checks its content.
     pub fn open(path: &Path) -> io::Result<Self> {
         std::fs::create_dir_all(path)?;
         #[cfg(test)]
@@ -173,7 +171,7 @@ impl Disk {
         })
     }
 
-    /// Whether all is there that was written.
+    /// Checks that no write was lost.
     fn check(&self) -> Result<(), LoadError> {
         for item in self.db.iterator_cf(self.family(META), IteratorMode::Start) {
             item.map_err(|error| unfit(&self.path, &error))?;
@@ -227,7 +225,6 @@ impl Disk {
         }
     }
 
-    /// What is remembered under a name.
     pub fn get<T: DeserializeOwned>(&self, name: Name) -> io::Result<Option<T>> {
         let found = self.db.get_pinned_cf(self.family(META), name.key());
         let found = found.map_err(|error| self.wrong(error))?;
@@ -235,28 +232,27 @@ impl Disk {
         decoded.map_err(|error| self.wrong(format!("{name:?} cannot be read: {error}")))
     }
 
-    /// Remembers one thing, durably.
+    /// Writes and syncs one value.
     pub fn put<T: Serialize>(&self, name: Name, value: &T) -> io::Result<()> {
         let mut writes = Writes::default();
         self.set(&mut writes, name, value)?;
         self.write(writes, true)
     }
 
-    /// Adds a thing that is to be remembered.
+    /// Adds a value to the batch.
     pub fn set<T: Serialize>(&self, writes: &mut Writes, name: Name, value: &T) -> io::Result<()> {
         let bytes = codec::encode(value).map_err(|error| self.wrong(error))?;
         writes.batch.put_cf(self.family(META), name.key(), bytes);
         Ok(())
     }
 
-    /// Remembers a vote, durably.
+    /// Writes and syncs a vote.
     pub fn put_vote(&self, vote: &Vote) -> io::Result<()> {
         let mut writes = Writes { term: Some(vote.leader_id().term), ..Writes::default() };
         self.set(&mut writes, Name::Vote, vote)?;
         self.write(writes, true)
     }
 
-    /// Adds an entry.
     pub fn add(&self, writes: &mut Writes, entry: &Entry) -> io::Result<()> {
         let bytes = codec::encode(entry).map_err(|error| self.wrong(error))?;
         writes.batch.put_cf(self.family(LOG), entry.log_id.index.to_be_bytes(), bytes);
@@ -264,13 +260,13 @@ impl Disk {
         Ok(())
     }
 
-    /// Adds the end of the entries from `from` on.
+    /// Deletes the entries from `from` on.
     pub fn truncate(&self, writes: &mut Writes, from: u64) {
         self.drop_entries(writes, from, u64::MAX);
         writes.end = Some(from);
     }
 
-    /// Adds the end of the entries up to `upto`, which are applied and in a snapshot.
+    /// Deletes the entries up to `upto`, which are applied and in a snapshot.
     pub fn purge(&self, writes: &mut Writes, upto: &LogId) -> io::Result<()> {
         self.drop_entries(writes, 0, upto.index + 1);
         writes.end_min = upto.index + 1;
@@ -281,7 +277,7 @@ impl Disk {
         writes.batch.delete_range_cf(self.family(LOG), from.to_be_bytes(), to.to_be_bytes());
     }
 
-    /// What keeps this node out of groups that are over.
+    /// The state that keeps this node out of superseded groups.
     pub fn retained(&self) -> io::Result<Retained> {
         Ok(Retained {
             group_id: self.get(Name::GroupId)?.unwrap_or_default(),
@@ -289,7 +285,7 @@ impl Disk {
         })
     }
 
-    /// Forgets everything but this, at once: the node is a newcomer.
+    /// Atomically discards everything but `kept`, and marks the node as a newcomer.
     pub fn reset(&self, kept: Retained) -> io::Result<()> {
         let mut writes = Writes { term: Some(0), ..Writes::default() };
         self.truncate(&mut writes, 0);
@@ -301,7 +297,7 @@ impl Disk {
         self.write(writes, true)
     }
 
-    /// Writes; what is `synced` is on disk when this returns, with all that was written before it.
+    /// With `synced`, this batch and all earlier ones are durable on return.
     pub fn write(&self, mut writes: Writes, synced: bool) -> io::Result<()> {
         #[cfg(test)]
         super::tests::faults::check(&self.path)?;
@@ -335,12 +331,12 @@ impl Disk {
         Ok(())
     }
 
-    /// Whether this node writes the entry as the leader: nobody else has its term.
+    /// Whether this node writes the entry as the leader, which is unique in its term.
     pub fn is_own(&self, entry: &LogId, me: NodeId) -> bool {
         entry.leader_id.voted_for() == Some(me) && entry.leader_id.term == self.checkpoint.lock().term
     }
 
-    /// The entries of a range, until they have `bytes_max` together; one at least.
+    /// Reads entries until they total `bytes_max`, but at least one.
     pub fn entries(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let from = match range.start_bound() {
             Bound::Included(from) => *from,
@@ -370,7 +366,7 @@ impl Disk {
         }
     }
 
-    /// Copies what is on it now, while it is used.
+    /// Copies the open database.
     #[cfg(test)]
     pub fn copy_to(&self, path: &Path) {
         let checkpoint = rocksdb::checkpoint::Checkpoint::new(&self.db).expect("begun");

@@ -1,10 +1,9 @@
-//! How a group comes to be.
+//! Bootstraps a group.
 //!
-//! The lowest id of the nodes that see each other asks each of the others to be of its group and of no other. A
-//! promise is on disk before it is given, and is kept until the group is there, or until the one who asked says
-//! that it has given up, or has been gone for long. Only with all promises the group is formed, and only by the
-//! one who asked, so there is one membership. Invariant: nobody is of two groups, nobody forms a group while
-//! another is known to be there.
+//! Among the nodes that see each other, the lowest id asks the others for an exclusive promise to join its group. A
+//! promise is synced before it is sent. It holds until the group exists, or the initiator gives up or stays silent for
+//! long. Only the initiator forms the group, and only with all promises, so there is one membership. No node belongs to
+//! two groups, or forms one while it knows of another.
 
 use std::{collections::BTreeMap, io, sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -18,24 +17,24 @@ use super::{
     wire::{Promise, Request, Response, State, ask},
 };
 
-/// A question to who should form a group is answered within this.
+/// The timeout of a request to a prospective member.
 const ASK_MAX: Duration = Duration::from_secs(2);
-/// Who asked for promises and was not heard of for so long forms nothing any more.
+/// An initiator that is silent for this long counts as having given up.
 const GONE_AFTER: Duration = Duration::from_secs(60);
-/// Promises that are older are asked for again.
+/// Older promises are requested again.
 const FRESH: Duration = Duration::from_secs(10);
 
-/// What is remembered between two attempts.
+/// The state between attempts.
 #[derive(Default)]
 pub(super) struct Forming {
-    /// Who was seen, and since when.
+    /// The visible nodes, and when that set last changed.
     seen: Option<(Vec<NodeId>, Instant)>,
-    /// Since when the one who has this node's promise is silent.
+    /// When the holder of this node's promise fell silent.
     silent_since: Option<Instant>,
 }
 
 impl Member {
-    /// One attempt to form a group; nothing is waited for longer than a few seconds.
+    /// Tries once to form a group. No step waits longer than a few seconds.
     pub async fn form(&self, running: &Running, forming: &mut Forming) {
         let me = self.settings.me;
         let now = Instant::now();
@@ -94,14 +93,14 @@ impl Member {
                 }
                 Err(error) => tracing::error!(%error, "the group was not formed"),
             }
-            // Whether it was written is seen at the next look, or after the restart that a failed disk brings.
+            // The next tick, or the restart after a disk failure, shows whether the write succeeded.
             return;
         }
         *self.forming.lock() = None;
         let _ = self.store_promise(running, None).await;
     }
 
-    /// For whom is waited before a group is formed, for people; `there` nodes of the region are.
+    /// Describes the nodes that are still awaited, given that `there` are present.
     fn unseen(&self, there: usize) -> Option<String> {
         let region = &self.settings.region;
         match self.settings.expect {
@@ -111,7 +110,7 @@ impl Member {
                 )
             }),
             None if there > 1 || !self.settings.has_peers => None,
-            // A group that is formed alone supersedes an older one, which may be where the peers are.
+            // A group formed alone would supersede an older one that the peers may have.
             None => {
                 let view = self.view.borrow();
                 let others = view.members.iter().filter(|(id, _)| **id != self.settings.me);
@@ -137,7 +136,7 @@ impl Member {
         }
     }
 
-    /// How long the same nodes are to be seen before a group is formed.
+    /// How long the set of nodes must be stable before a group forms.
     fn patience(&self, there: usize) -> Duration {
         match self.settings.expect {
             _ if there == 1 && !self.settings.has_peers => Duration::ZERO,
@@ -147,7 +146,7 @@ impl Member {
         }
     }
 
-    /// Answers who wants this node in its group.
+    /// Handles a request for a promise.
     pub async fn promise(&self, running: &Running, from: NodeId, promise: Promise) -> Result<(), String> {
         let mut held = running.held_promise.lock().await;
         if running.group_id().is_some() {
@@ -176,12 +175,12 @@ impl Member {
         keep(running, &mut held, Some(promise)).await.map_err(|error| error.to_string())
     }
 
-    /// Whether no promise to another is held.
+    /// Whether no other node holds this node's promise.
     async fn is_free(&self, running: &Running, forming: &mut Forming) -> bool {
         let held = running.held_promise.lock().await.clone();
         let Some(Promise { by, epoch, .. }) = held else { return true };
         let is_given_up = if by == self.settings.me {
-            // From before a restart: what is not formed then will not be.
+            // The attempt predates a restart and will never complete.
             true
         } else {
             match ask(&*self.wire, by, &Request::State, ASK_MAX).await {
@@ -206,7 +205,7 @@ impl Member {
         keep(running, &mut held, promise).await
     }
 
-    /// What all others say of themselves; none when one does not answer.
+    /// The states of all other nodes, or `None` if one does not respond.
     pub async fn states(&self, nodes: &[NodeId]) -> Option<Vec<State>> {
         let others = nodes.iter().filter(|id| **id != self.settings.me);
         let asked = others.map(|id| ask(&*self.wire, *id, &Request::State, ASK_MAX));
@@ -225,8 +224,8 @@ impl Member {
     }
 }
 
-/// Holds a promise, or none any more. The greatest epoch that was promised stays: who asked for it may have formed its
-/// group all the same, and that group must not supersede a later one.
+/// Stores or clears the promise. The highest promised epoch stays, because its group may have formed anyway and must
+/// not supersede a later one.
 async fn keep(running: &Running, held: &mut Option<Promise>, promise: Option<Promise>) -> io::Result<()> {
     let epoch = promise.as_ref().map_or(0, |promise| promise.epoch);
     let promised = running.promised.load(Relaxed).max(epoch);

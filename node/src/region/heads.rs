@@ -1,7 +1,7 @@
-//! How far the log is committed.
+//! Reads the commit index.
 //!
-//! A leader asks a quorum whether it still leads, once for all who asked before that began (Ongaro 2014, section
-//! 6.4): one round is under way at most, however many ask.
+//! The leader confirms its leadership with a quorum (Ongaro 2014, section 6.4). One round runs at a time, and serves
+//! all requests that arrived before it began.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::SeqCst},
@@ -20,11 +20,11 @@ use super::{
     types::{LogId, version},
 };
 
-/// Rounds of questions to a quorum.
+/// Batches read-index rounds.
 #[derive(Default)]
 pub(super) struct Reads {
     begun: AtomicU64,
-    /// The last round that ended, and its answer; held while one is under way.
+    /// The last finished round and its result. A running round holds the lock.
     last: Mutex<(u64, Option<LogId>)>,
 }
 
@@ -34,7 +34,7 @@ impl Reads {
         let before = self.begun.load(SeqCst);
         let mut last = self.last.lock().await;
         if last.0 <= before {
-            // One that nobody waited for to its end has a number, too, and no answer.
+            // A cancelled round uses a number but leaves no result.
             let number = self.begun.fetch_add(1, SeqCst) + 1;
             *last = (number, ask.await);
         }
@@ -43,7 +43,7 @@ impl Reads {
 }
 
 impl Member {
-    /// How far the log is committed, as a quorum says.
+    /// The commit position, confirmed by a quorum.
     pub async fn head(&self, limit: Duration, may_forward: bool) -> Option<Version> {
         let running = self.running();
         if let Some(running) = running.as_ref().filter(|running| running.leads()) {
@@ -62,7 +62,7 @@ impl Member {
     }
 
     async fn head_here(&self, running: &Running) -> Option<Version> {
-        // What is heard of before a quorum confirms the leader is in its log, or is lost.
+        // An entry known before the quorum's confirmation is either in the leader's log or lost.
         let known = self.known_head();
         let read = running.reads.read(async { running.raft.ensure_linearizable().await.ok()? }).await?;
         if self.is_lost.load(SeqCst) || self.has_lost(known, running).await {

@@ -1,4 +1,4 @@
-//! What the leader does for its group, and what the others watch for.
+//! The periodic work of leaders and followers.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -22,34 +22,34 @@ use super::{
     types::{MemberInfo, Membership, Metrics, end, id_and_epoch},
 };
 
-/// Between two changes of the membership.
+/// The pause between membership changes.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Members beyond the voters.
+/// The limit of non-voting members.
 const LEARNERS_MAX: usize = 16;
-/// Who said good-bye so long ago will not be back soon, and is not counted on any more.
+/// A member that left this long ago is released.
 const RELEASE_AFTER: Duration = Duration::from_secs(60);
-/// Who lacks no more entries than this has caught up.
+/// A member has caught up if it lacks at most this many entries.
 const LAG_MAX: u64 = 64;
-/// Between two questions of who hears no leader, to those who may know more.
+/// A node without a leader queries its peers at this interval.
 const ASK_EVERY: Duration = Duration::from_secs(2);
 
-/// What is remembered while this node leads, or while it does not.
+/// The state between ticks, in any role.
 #[derive(Default)]
 pub(super) struct Leading {
     changed: Option<Instant>,
     changing: Option<Changing>,
-    /// How far the log was known to be applied at the last look.
+    /// The highest known applied position at the last tick.
     known_head: Option<Version>,
-    /// Since when a later epoch of the log is known than that of this group.
+    /// When an epoch later than the group's became known.
     outdated_since: Option<Instant>,
-    /// Since when members are neither alive nor suspect.
+    /// When each member stopped being alive or suspect.
     silent: HashMap<NodeId, Instant>,
     leaderless_since: Option<Instant>,
     asked: Option<Instant>,
 }
 
-/// A change that is under way. Of the voters it is two writes, of which only who asked for it makes the second: it is
-/// given up with the leadership only, never because it takes long.
+/// A membership change in progress. A change of voters takes two writes, and only its initiator makes the second. It is
+/// therefore cancelled only on loss of leadership, never by a timeout.
 struct Changing {
     term: u64,
     begins_epoch: bool,
@@ -70,7 +70,7 @@ impl Member {
                 return;
             }
         }
-        // What is heard of may be on its way into the log: only what is still lacking at the next look is lost.
+        // A reported entry may still be in flight. It counts as lost only if the next tick still lacks it.
         let known = leading.known_head.take();
         let metrics = running.metrics();
         let is_lost = self.is_lost.load(Relaxed);
@@ -120,8 +120,8 @@ impl Member {
         self.change(running, leading, change, false);
     }
 
-    /// Entries that others have applied are not in the log that a quorum has: it was rolled back. What is written
-    /// from now on is of another epoch, so that nobody takes it for what was lost.
+    /// The quorum's log lacks applied entries, so it was rolled back. A new epoch keeps new entries distinct from the
+    /// lost ones.
     fn begin_epoch(&self, running: &Running, metrics: &Metrics, leading: &mut Leading) {
         let membership = metrics.membership_config.membership();
         let Some((group_id, known)) = id_and_epoch(membership) else { return };
@@ -136,9 +136,8 @@ impl Member {
         self.change(running, leading, ChangeMembers::SetNodes(member_infos.collect()), true);
     }
 
-    /// A later epoch of the log is known than that of this group: its disks are older copies, or it is to give way to a
-    /// later group. Whether it is known that there is none: every node of the region says so, or those that are there
-    /// do, and the others had their time.
+    /// A later epoch means that this group was restored from old disks, or superseded. Returns true once all nodes of
+    /// the region report no later group, or the reachable ones do and the others have timed out.
     async fn is_the_last(&self, running: &Running, leading: &mut Leading) -> bool {
         let since = *leading.outdated_since.get_or_insert_with(Instant::now);
         let others = self.region().into_iter().filter(|(id, _)| *id != self.settings.me);
@@ -149,7 +148,7 @@ impl Member {
             && (response.iter().all(Option::is_some) || since.elapsed() >= self.tuning.lost_after)
     }
 
-    /// A group with this id is there: it takes the place of an older one.
+    /// Records that this group exists. It supersedes older ones.
     fn observe_group(&self, group_id: u64) {
         self.superseded.send_if_modified(|known| std::mem::replace(known, group_id.max(*known)) < group_id);
     }
@@ -213,7 +212,7 @@ impl Member {
         seen.collect()
     }
 
-    /// Stands for election only with all that is known to be committed; looks around while nobody leads.
+    /// Allows campaigns only if the log has all entries known to be committed. Queries peers while there is no leader.
     pub async fn follow(&self, running: &Running, metrics: &Metrics, leading: &mut Leading) {
         leading.silent.clear();
         self.released.lock().clear();
@@ -270,9 +269,8 @@ impl Member {
         self.is_lost.store(is_lost, Relaxed);
     }
 
-    /// Whether this log has as many entries as the leader's, and not the one that began the leader's epoch of it. So it
-    /// is when a leader that was rolled back was elected in the same term once more: it writes other entries under log
-    /// ids that this node has, and Raft takes them for the same.
+    /// Detects a log that is as long as the leader's but lacks the entry that began the leader's epoch. A rolled-back
+    /// leader that wins the same term again causes this: it reuses log ids, and Raft assumes that the entries match.
     async fn compare_with(&self, leader: NodeId, running: &Running, leading: &mut Leading) {
         if leading.asked.is_some_and(|asked| asked.elapsed() < ASK_EVERY) {
             return;
@@ -285,8 +283,8 @@ impl Member {
         }
     }
 
-    /// Gives the group up when so many of its voters lost their disks that nobody can be elected any more: they vote
-    /// when a leader has filled them again. Then a later group can be formed.
+    /// Abandons the group if too many voters lost their disks for an election, since they vote only after a leader has
+    /// refilled them. A later group can then form.
     async fn abandon_if_unelectable(&self, running: &Running, metrics: &Metrics) {
         let Some(group_id) = running.group_id() else { return };
         let membership = metrics.membership_config.membership();
@@ -310,8 +308,8 @@ impl Member {
     }
 }
 
-/// The voters that a change goes to of which only the first half is written: whoever made it is gone, or was refused.
-/// Until it is finished a majority of the old voters is needed as well as one of the new.
+/// The target voters of a joint membership whose initiator is gone or was refused. Until the change completes, commits
+/// need majorities of both the old and the new voters.
 fn unfinished(membership: &Membership) -> Option<BTreeSet<NodeId>> {
     match membership.get_joint_config().as_slice() {
         [_, .., last] => Some(last.clone()),

@@ -1,7 +1,7 @@
 //! Raft's state machine: committed entries go into the node's logs, which make them durable.
 //!
-//! What is remembered here may lag behind the node's logs: applying an entry twice is harmless there. A snapshot
-//! is small: who installs it fetches the entries from whoever has them, and steps over those that nobody gives.
+//! This state may lag behind the node's logs, which apply entries idempotently. Snapshots are small: a node that
+//! installs one fetches the entries from peers, and skips unavailable ones.
 
 use std::{
     io::{self, Cursor},
@@ -23,28 +23,27 @@ use super::{
     types::{Entry, LogId, Members, SnapshotMeta, StorageError, Types, entry, id_and_epoch, version},
 };
 
-/// How long exact entries are looked for before a snapshot is stepped to.
+/// The timeout for fetching entries before skipping to a snapshot.
 const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 /// Entries in one batch for the node's logs.
 const BATCH_ENTRIES_MAX: usize = 256;
 /// Bytes of entries that are read at once.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// What is applied.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Applied {
     pub last: Option<LogId>,
     pub members: Members,
 }
 
-/// The state machine, and what builds its snapshots.
+/// The state machine and snapshot builder.
 #[derive(Clone)]
 pub(super) struct Machine {
     pub disk: Arc<Disk>,
     pub log: Arc<dyn Log>,
     pub region: Region,
     pub applied: Applied,
-    /// Up to here the node's logs have entries, some of which Raft has yet to bring here.
+    /// The last entry passed to the node's logs, which may be ahead of Raft's apply calls.
     given: Option<LogId>,
     /// Held while the kept snapshot is compared and replaced: one is built while another is installed.
     keeping: Arc<Mutex<()>>,
@@ -61,7 +60,7 @@ impl Applied {
         id_and_epoch(self.members.membership()).map_or(0, |(_, epoch)| epoch)
     }
 
-    /// Goes on to the next entry, and answers where that stands in the region's log.
+    /// Advances by one entry, and returns its position in the region's log.
     fn pass(&mut self, entry: &Entry) -> Version {
         self.last = Some(entry.log_id);
         if let EntryPayload::Membership(membership) = &entry.payload {
@@ -77,7 +76,7 @@ impl Machine {
         Ok(Self { disk, log, region, applied, given: None, keeping: Arc::default() })
     }
 
-    /// Gives the node's logs what they lack of what was applied: they may be of an older disk, or have begun anew.
+    /// Replays applied entries that the node's logs lack, as after a restore or a reset of the store.
     pub async fn refill(&self) -> io::Result<()> {
         let Some(last) = self.applied.last else { return Ok(()) };
         if self.log.applied() >= Some(version(self.applied.epoch(), last.index)) {
@@ -93,7 +92,7 @@ impl Machine {
                 self.step_to(&to, base).await.map_err(io::Error::other)?;
                 to
             }
-            // Whose entries these are is not known without what was before them.
+            // The epoch of these entries is unknown without their predecessors.
             (Some(_), None) => return Ok(()),
         };
         loop {
@@ -107,7 +106,7 @@ impl Machine {
         }
     }
 
-    /// Has the node's logs go on after a snapshot.
+    /// Advances the node's logs to a snapshot.
     async fn step_to(&self, to: &Applied, base: Base) -> Result<(), StorageError> {
         let Some(last) = to.last else { return Ok(()) };
         let after = version(to.epoch(), last.index);
@@ -140,8 +139,8 @@ impl Machine {
         Ok(())
     }
 
-    /// Entries after this one that are committed by now. A group with one voter commits each by itself, and the store
-    /// syncs each write: in a burst, what waits for its turn goes with the first.
+    /// The committed entries after `last`. A single voter commits entries one by one and the store syncs each write, so
+    /// reading ahead batches a burst.
     async fn committed_after(&self, last: LogId) -> Result<Vec<Entry>, StorageError> {
         let Some(committed) = self.disk.syncing.committed().filter(|committed| *committed > last) else {
             return Ok(Vec::new());
@@ -151,14 +150,14 @@ impl Machine {
         self.disk.run(read).await.map_err(reading)
     }
 
-    /// Gives entries that follow each other to the node's logs.
+    /// Passes consecutive entries to the node's logs.
     async fn give(
         &self,
         after: Version,
         entries: Vec<starling_proto::purge::Entry>,
     ) -> Result<(), StorageError> {
-        // The first entry of a later epoch may stand far into Raft's log, and the node's logs may be from an older
-        // disk than Raft's: entries that nobody gives any more are stepped over.
+        // An epoch may start far into Raft's log, and the store's disk may be older than Raft's. Unavailable entries
+        // are skipped.
         let is_behind = || {
             let known = self.log.applied().filter(|known| known.epoch == after.epoch);
             known.map_or(0, |known| known.index) < after.index
@@ -172,7 +171,7 @@ impl Machine {
         self.log.apply(batch).await.map_err(refused)
     }
 
-    /// Keeps a snapshot, unless one is kept that goes further; answers the one that is kept then.
+    /// Stores a snapshot unless a later one exists, and returns the stored one.
     async fn keep(
         &self,
         kept: StoredSnapshot,
@@ -187,7 +186,7 @@ impl Machine {
             if let Some(applied) = applied {
                 disk.set(&mut writes, Name::Applied, &applied)?;
                 if let Some(last) = &applied.last {
-                    // Raft dropped them when it began with this.
+                    // Raft dropped these entries when it began the installation.
                     disk.purge(&mut writes, last)?;
                 }
             }
@@ -256,7 +255,7 @@ impl RaftStateMachine<Types> for Machine {
         let applied = Applied { last: meta.last_log_id, members: meta.last_membership.clone() };
         if let Some(last) = applied.last {
             let to = version(applied.epoch(), last.index);
-            // Who lacks the time for the exact entries steps over them: nothing but precision is lost.
+            // After a timeout the entries are skipped, which only costs precision.
             let _ = tokio::time::timeout(CATCH_UP_MAX, self.log.catch_up(to)).await;
             self.step_to(&applied, base).await?;
         }

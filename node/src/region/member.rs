@@ -1,5 +1,4 @@
-//! A node's part in its group: opens what is on disk, keeps Raft running over it, and starts it anew when the disk
-//! failed or another group superseded this one.
+//! Runs this node's Raft instance, and restarts it after a disk failure or when another group supersedes it.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -40,22 +39,21 @@ use super::{
 };
 use crate::clock::Clock;
 
-/// Between two looks at what is to be done.
+/// The interval of periodic work.
 const TICK: Duration = Duration::from_millis(200);
-/// A disk that failed is tried again after this, then after twice as long.
+/// The first delay of the exponential backoff after a disk failure.
 const RETRY_MIN: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// A disk that held for so long is a good one.
+/// The backoff resets after this long without a failure.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
-/// Raft has so long to end.
+/// The timeout of Raft's shutdown.
 const END_MAX: Duration = Duration::from_secs(10);
 /// Proposals that wait here; more are refused.
 pub(super) const PROPOSALS_MAX: usize = 256;
-/// Proposals that are under way to other nodes: half of what the link carries to one of them, so that Raft's own
-/// messages have places left.
+/// The limit of forwarded proposals. It is half of the link's limit per peer, to leave slots for Raft's messages.
 pub(super) const FORWARDS_MAX: usize = 32;
 
-/// What tests make shorter.
+/// Values that tests shorten.
 #[derive(Clone, Debug)]
 pub(super) struct Tuning {
     /// Entries between two snapshots, and entries that are kept behind one.
@@ -63,19 +61,19 @@ pub(super) struct Tuning {
     pub keep: u64,
     /// A disk that failed is tried again after this.
     pub retry: Duration,
-    /// Without `expect`, the same nodes are to be seen for so long.
+    /// Without `expect`, the set of nodes must be stable for this long.
     pub stable: Duration,
-    /// And a node that sees nobody of its region looks for them so long, where it may form a group alone.
+    /// A node that may form a group alone first waits this long for others of its region.
     pub alone_after: Duration,
-    /// A group that nobody is of any more is given up after this.
+    /// A group without remaining members is abandoned after this.
     pub new_epoch_after: Duration,
     /// Silent members are replaced after this.
     pub replace_after: Duration,
-    /// When not all voters answer, entries that none of those has are given up after this.
+    /// If some voters are unreachable, entries that no reachable voter has count as lost after this.
     pub lost_after: Duration,
 }
 
-/// What is behind the handle.
+/// The state behind a `Group`.
 pub(super) struct Member {
     pub settings: Settings,
     pub tuning: Tuning,
@@ -91,25 +89,25 @@ pub(super) struct Member {
     pub superseded: watch::Sender<u64>,
     /// The epoch of the group that this node asks others to form.
     pub forming: Mutex<Option<u64>>,
-    /// Since when this node is of no group and hears of none.
+    /// Since when this node has had no group and known of none.
     pub ungrouped_since: Mutex<Option<Instant>>,
-    /// How far the region's log was ever heard of while this node runs. Who said so may be dead, and who had the
-    /// entries may be back with an older disk: they were committed all the same.
+    /// The highest position reported since this node started. Those entries were committed, even if the reporter has
+    /// died or their holders were rolled back.
     pub known: Mutex<Option<Version>>,
-    /// Votes are given though entries are known that the candidate lacks: no voter has them any more.
+    /// Allows votes for a candidate that lacks known entries, because no voter has them.
     pub is_lost: AtomicBool,
-    /// Entries were known at the last look that the log lacks at this one.
+    /// The log still lacks entries that were known at the previous tick.
     pub is_lacking: AtomicBool,
-    /// It is about to go, and stands for election no more: else who hands its leadership over may win it back.
+    /// A leaving node does not campaign, or it could win back the leadership that it transferred.
     pub leaving: AtomicU32,
-    /// Who writes with a key holds its lock until what became of it is known.
+    /// A write holds the lock of its key until its outcome is known.
     pub key_locks: Mutex<HashMap<u128, Arc<tokio::sync::Mutex<()>>>>,
     pub proposal_permits: Semaphore,
     /// Proposals on their way to other nodes.
     pub forwards: Semaphore,
     /// Members that will not come back, as an operator said.
     pub released: Mutex<BTreeSet<NodeId>>,
-    /// Why no group is formed yet, for people.
+    /// The message that explains why no group has formed yet.
     pub waiting: Mutex<Option<String>>,
     pub tasks: TaskTracker,
 }
@@ -125,21 +123,21 @@ pub(super) struct Running {
     pub is_newcomer: Arc<AtomicBool>,
     /// The greatest epoch that was promised.
     pub promised: Arc<AtomicU64>,
-    /// When a leader last had a message taken here; Raft names the last leader for as long as nobody else stands.
+    /// When this node last accepted a leader's message. Raft keeps naming the last leader until another node campaigns.
     pub led: Arc<Mutex<Option<Instant>>>,
     pub reads: Arc<Reads>,
     /// Entries that went ahead of their message.
     pub incoming: Arc<Mutex<Incoming>>,
-    /// The group's log is another one than this: its leader was rolled back.
+    /// Cancelled when this log diverges from that of a rolled-back leader.
     pub overwritten: CancellationToken,
 }
 
 enum Ended {
     Stopped,
     Failed(String),
-    /// A later group took the place of this one, which is left for good.
+    /// A later group replaced this one permanently.
     Superseded(u64),
-    /// The group goes on with another log than this node's.
+    /// The group's log has diverged from this node's.
     Overwritten,
 }
 
@@ -163,13 +161,11 @@ impl Running {
         self.raft.metrics().borrow().clone()
     }
 
-    /// The id of the group that this node is of.
     pub fn group_id(&self) -> Option<u64> {
         id_and_epoch(self.raft.metrics().borrow().membership_config.membership())
             .map(|(group_id, _)| group_id)
     }
 
-    /// The epoch of its log.
     pub fn epoch(&self) -> Option<u64> {
         id_and_epoch(self.raft.metrics().borrow().membership_config.membership()).map(|(_, epoch)| epoch)
     }
@@ -178,14 +174,14 @@ impl Running {
         self.raft.metrics().borrow().state == ServerState::Leader
     }
 
-    /// The entries of this name that went ahead of their message, or how much of them is there.
+    /// The entries that were sent ahead under this id, or the bytes received so far.
     pub fn held(&self, id: u64) -> Result<Vec<Entry>, u64> {
         let incoming = self.incoming.lock();
         incoming.entries(id).ok_or_else(|| incoming.held(id))
     }
 
-    /// Up to where the log goes, as its disk has it. Metrics are told once Raft has worked through all that was asked of
-    /// it, which may be thousands of entries. None when Raft has ended, or the disk cannot be read.
+    /// The end of the log on disk. Raft's metrics can lag by thousands of queued entries. Returns `None` if Raft has
+    /// stopped or the disk is unreadable.
     async fn end(&self) -> Option<Version> {
         let id_and_epoch =
             self.raft.with_raft_state(|state| id_and_epoch(state.membership_state.effective().membership()));
@@ -200,7 +196,7 @@ impl Member {
         self.running.lock().clone()
     }
 
-    /// The nodes of the region that may be in the group, and how they are.
+    /// The region's nodes that are eligible for the group, with their states.
     pub fn region(&self) -> Vec<(NodeId, Node)> {
         let view = self.view.borrow();
         let may = view.members.iter().filter(|(_, node)| {
@@ -210,14 +206,14 @@ impl Member {
         may.map(|(id, node)| (*id, node.clone())).collect()
     }
 
-    /// Those of them that are there, this one among them.
+    /// The live ones among them, including this node.
     pub fn live(&self) -> Vec<(NodeId, Node)> {
         let mut region = self.region();
         region.retain(|(id, node)| *id == self.settings.me || node.status == Status::Alive);
         region
     }
 
-    /// A node's place in a group of this epoch.
+    /// A node's membership record for this group and epoch.
     pub fn member_info(node: &Node, (group_id, epoch): (u64, u64)) -> MemberInfo {
         let claim = &node.profile.ticket.claim;
         MemberInfo {
@@ -229,7 +225,7 @@ impl Member {
         }
     }
 
-    /// How far the region's log is known to be, or to have been, applied anywhere.
+    /// The highest position that any node is known to have applied.
     pub fn known_head(&self) -> Option<Version> {
         let advertised = {
             let view = self.view.borrow();
@@ -240,7 +236,7 @@ impl Member {
         *known
     }
 
-    /// Takes note of what nodes say, also while the disk fails here and no group runs.
+    /// Tracks the positions that peers report, even while Raft is down after a disk failure.
     async fn listen(self: Arc<Self>) {
         let mut view = self.view.clone();
         while view.changed().await.is_ok() {
@@ -249,13 +245,13 @@ impl Member {
         }
     }
 
-    /// Whether entries are known that this log lacks, though it should have them: of its own epoch, or of a later one.
-    /// While much is written the metrics lag behind, and it may seem so: see [`Self::has_lost`].
+    /// Whether the log lacks known entries of its own or a later epoch. Lagging metrics cause false positives under
+    /// load: see [`Self::has_lost`].
     pub fn lacks(&self, known: Option<Version>, metrics: &Metrics) -> bool {
         known.is_some_and(|known| end(metrics).is_some_and(|end| end < known))
     }
 
-    /// Whether the log itself lacks what was known before this is called. One that cannot be asked counts as if it did.
+    /// Whether the log on disk lacks entries known before this call. An unreadable log counts as lacking them.
     pub async fn has_lost(&self, known: Option<Version>, running: &Running) -> bool {
         self.lacks(known, &running.metrics()) && running.end().await < known
     }
@@ -310,7 +306,7 @@ impl Member {
         let _ = timeout(END_MAX, self.tasks.wait()).await;
     }
 
-    /// Says why no group is formed yet; nothing once that is under way.
+    /// Sets or clears the reason why no group has formed.
     pub fn wait_because(&self, why: Option<String>) {
         *self.waiting.lock() = why.clone();
         self.status.send_if_modified(|status| {
@@ -394,7 +390,7 @@ impl Member {
             heartbeat_interval: heartbeat_ms,
             election_timeout_min: election.start,
             election_timeout_max: election.end,
-            // Who installs a snapshot first looks for the exact entries.
+            // Installing a snapshot includes an attempt to fetch the skipped entries.
             install_snapshot_timeout: 20_000,
             replication_lag_threshold: snapshot_every + keep,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_every),
@@ -430,7 +426,7 @@ impl Member {
         }
     }
 
-    /// Does what is to be done now and then, for ever.
+    /// Runs the periodic work for ever.
     async fn work(self: &Arc<Self>, running: Running) {
         let (mut forming, mut leading) = (Forming::default(), Leading::default());
         let mut known = None;
@@ -515,11 +511,10 @@ impl Member {
     }
 }
 
-/// Between which bounds Raft chooses a node's election timeout, for a silence after which it is to stand for election.
+/// The bounds of Raft's election timeout that make a node campaign after `silence_ms`.
 ///
-/// A node that heard a leader stands when it was silent for the upper bound, which is the leader's lease, and the
-/// timeout: so after at least the whole silence, and at most a fifth more. A candidate stands again after the timeout
-/// alone, and its votes are to come within the lower bound.
+/// A follower campaigns after the leader's lease (the upper bound) plus its timeout, which is 100 to 120 % of
+/// `silence_ms`. A candidate retries after the timeout alone, and its votes must arrive within the lower bound.
 pub(super) fn election_timeout_ms(heartbeat_ms: u64, silence_ms: u64) -> Range<u64> {
     let min = (silence_ms / 5 * 2).max(heartbeat_ms + 1);
     min..silence_ms.saturating_sub(min).max(min + 1)

@@ -1,18 +1,17 @@
-//! The region's group: a Raft log of purges and service changes, and who is in the group.
+//! The region's Raft group: its log of purges and service changes, and its membership.
 //!
-//! Entries are on disk at a majority of the voters before they are acknowledged. What is committed is given to the
-//! node's logs through [`Log`], which also know entries that came another way; so a group whose disks were rolled
-//! back is noticed.
+//! Entries are durable at a majority of voters before they are acknowledged. Committed entries go to the node's logs
+//! through [`Log`]. Those logs also receive entries from peers, which reveals a rolled-back group.
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | [`member`] | a node's part: Raft over a disk, started anew when either fails |
-//! | [`form`], [`lead`] | how a group comes to be; what its leader does for it |
-//! | [`propose`], [`heads`], [`calls`] | changes; how far the log is committed; what members ask |
-//! | [`release`] | letting go of who will not come back |
-//! | [`types`] | what Raft is made of here |
-//! | [`disk`], [`storage`], [`syncing`], [`machine`] | RocksDB, Raft's log on it, when it is synced, what committed entries become |
-//! | [`wire`], [`network`], [`pieces`], [`codec`] | messages, how they reach members, long ones too, how they are written |
+//! | [`member`] | runs Raft, and restarts it after a failure |
+//! | [`form`], [`lead`] | bootstrap; periodic work of leaders and followers |
+//! | [`propose`], [`heads`], [`calls`] | proposals; the read index; calls from members |
+//! | [`release`] | removal of permanently lost members |
+//! | [`types`] | the openraft types |
+//! | [`disk`], [`storage`], [`syncing`], [`machine`] | RocksDB, the log store, group commit, the state machine |
+//! | [`wire`], [`network`], [`pieces`], [`codec`] | messages, transport, chunking, encoding |
 
 mod calls;
 mod codec;
@@ -59,31 +58,28 @@ use crate::{clock::Clock, link::Link};
 /// Another voter gets this long to take over from a leader that drains.
 pub const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The logs of this node, as the group sees them. Errors are for people.
+/// The group's interface to this node's logs. Errors are messages for the operator.
 pub trait Log: Send + Sync + 'static {
-    /// Makes entries of the own region durable and applies them; what is known already is left out.
+    /// Persists and applies entries of the local region, and skips known ones.
     fn apply(&self, batch: Batch) -> BoxFuture<'static, Result<(), String>>;
-    /// How far the own region's log is applied here, by whatever way its entries came.
+    /// The applied position of the local region's log, from any source.
     fn applied(&self) -> Option<Version>;
     /// The entry of the own region that carries this key, if it is remembered.
     fn find(&self, key: u128) -> Option<(Version, UnixMs)>;
-    /// What the logs came to.
     fn catalog(&self) -> Arc<Catalog>;
-    /// Fetches entries of the own region up to `to` from whoever has them, as far as can be done soon.
+    /// Tries briefly to fetch the local region's entries up to `to` from peers.
     fn catch_up(&self, to: Version) -> BoxFuture<'static, ()>;
 }
 
-/// What the group needs of the rest of the node.
+/// The group's dependencies.
 pub struct Parts {
-    /// How other members are reached.
     pub link: Link,
-    /// Who is in the mesh.
     pub view: watch::Receiver<Arc<View>>,
     /// The logs of this node.
     pub log: Arc<dyn Log>,
 }
 
-/// How the group stands, as this node sees it.
+/// This node's view of the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupStatus {
     /// `none` (not in a group), `learner`, `follower`, `candidate`, `leader`, or `failed`.
@@ -96,29 +92,23 @@ pub struct GroupStatus {
     pub epoch: u64,
     /// The voters of the committed membership.
     pub voters: Vec<NodeId>,
-    /// Its learners.
     pub learners: Vec<NodeId>,
-    /// What operators call them, also those that the mesh has forgotten.
+    /// The members' names, including those that gossip has forgotten.
     pub names: BTreeMap<NodeId, String>,
     /// The last entry that is known to be committed.
     pub committed: Option<Version>,
-    /// What keeps the group from its work here, for people.
+    /// The message that explains why the group cannot work on this node.
     pub problem: Option<String>,
 }
 
-/// Why the group cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Its directory cannot be used.
     #[error("the region's log in {path} cannot be opened: {detail}")]
-    Storage {
-        path: PathBuf,
-        /// What is wrong with it.
-        detail: String,
-    },
+    Storage { path: PathBuf, detail: String },
 }
 
-/// The region's group, at one of its nodes; a cheap handle.
+/// This node's handle to the region's group. Clones share their state.
 #[derive(Clone)]
 pub struct Group(Arc<Member>);
 
@@ -166,30 +156,28 @@ impl Group {
         })))
     }
 
-    /// Takes part until `stop`: forms the group or joins it, and as its leader keeps its membership. To be called
-    /// once. A disk that fails is tried again; meanwhile the role is `failed`.
+    /// Forms or joins the group, and maintains its membership while leading, until `stop`. Call it once. A failed disk
+    /// is retried, and meanwhile the role is `failed`.
     pub async fn run(&self, stop: CancellationToken) {
         self.0.run(stop).await;
     }
 
-    /// How the group stands, whenever that changes.
+    /// Subscribes to the group's status.
     pub fn status(&self) -> watch::Receiver<GroupStatus> {
         self.0.status.subscribe()
     }
 
-    /// Has a change committed by this node's region, wherever its leader is; asks again while its leader changes,
-    /// until the proposal's deadline.
+    /// Commits a change through the region's leader. Retries across leader changes until the proposal's deadline.
     pub async fn propose(&self, proposal: Proposal) -> Result<Committed, NotCommitted> {
         self.0.propose(proposal, true).await
     }
 
-    /// How far the region's log is committed by now, as a quorum confirms (Raft's read index, Ongaro 2014 section
-    /// 6.4); asks the leader where it is another.
+    /// Gets the commit position from the leader, confirmed by a quorum (read index, Ongaro 2014 section 6.4).
     pub async fn head(&self, timeout: Duration) -> Option<Version> {
         self.0.head(timeout, true).await
     }
 
-    /// Has the group go on without a member that is dead and will not come back.
+    /// Removes a dead member that will not return.
     pub async fn release(&self, node: NodeId, timeout: Duration) -> Result<(), String> {
         self.0.release(node, timeout).await
     }
@@ -216,7 +204,7 @@ impl Group {
         self.0.hand_over(timeout).await;
     }
 
-    /// A node that has handed its leadership over stays, and stands again when the group needs a leader.
+    /// Cancels a hand-over, so that the node may campaign again.
     pub fn stay(&self) {
         self.0.stay();
     }

@@ -21,7 +21,7 @@ use super::{
     wire::{Lost, Request, Response, Wire, ask},
 };
 
-/// Between two attempts to reach a member that cannot be reached.
+/// The backoff for an unreachable member.
 const PAUSE: Duration = Duration::from_millis(200);
 /// A vote is on two disks before it is answered.
 const VOTE_TIMEOUT_MIN: Duration = Duration::from_millis(500);
@@ -32,25 +32,25 @@ type Failed<E = RaftError<NodeId>> = RPCError<NodeId, MemberInfo, E>;
 pub(super) struct Network {
     pub wire: Arc<dyn Wire>,
     pub disk: Arc<Disk>,
-    /// The id of a group that superseded this one, when somebody told of it.
+    /// The id of a superseding group that a peer reported.
     pub superseded: watch::Sender<u64>,
 }
 
-/// The way to one member.
+/// Raft's client for one member.
 pub(super) struct PeerClient {
     channel: Channel,
     sizer: PieceSizer,
     /// Entries that go ahead of their message.
     outgoing: Option<Outgoing>,
-    /// The next message goes whole, whatever its length: releases that know no pieces refuse them.
+    /// Sends the next message unsplit, because older releases refuse pieces.
     goes_whole: bool,
 }
 
-/// How one member is asked.
+/// Sends requests to one member.
 struct Channel {
     to: NodeId,
     group_id: u64,
-    /// The epoch of the log here when the way was made.
+    /// The local log's epoch when this channel was created.
     epoch: u64,
     wire: Arc<dyn Wire>,
     disk: Arc<Disk>,
@@ -100,8 +100,8 @@ impl Channel {
 }
 
 impl PeerClient {
-    /// Sends pieces of what is outgoing for half of the time, and says meanwhile that the leader is there. To be asked
-    /// again: the last answer is that of the message that names them.
+    /// Sends pieces for half of the timeout, along with heartbeats. Raft calls again until the message that refers to
+    /// the pieces has been answered.
     async fn append_in_pieces(
         &mut self,
         mut rpc: AppendEntriesRequest<Types>,
@@ -171,7 +171,7 @@ impl RaftNetwork<Types> for PeerClient {
         }
         let length = self.outgoing.as_ref().map_or(0, Outgoing::len);
         let goes_whole = std::mem::take(&mut self.goes_whole);
-        // Raft takes no part of a log's beginning for an answer; that is short.
+        // Raft accepts no partial success at the start of a log, where entries are short anyway.
         if length > self.sizer.bytes && rpc.prev_log_id.is_some() && !goes_whole {
             return self.append_in_pieces(rpc, limit).await;
         }

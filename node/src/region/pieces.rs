@@ -1,9 +1,8 @@
-//! Entries that are longer than a heartbeat can carry.
+//! Splits entries that take longer than a heartbeat to send.
 //!
-//! Raft waits for the answer to a message as long as lies between two heartbeats, then it begins anew. A large purge
-//! would never come over a slow way like that, and hold up all that is written after it. So long entries go ahead of
-//! their message, piece by piece, over as many heartbeats as it takes; the message itself then only names them. What
-//! arrived stays at the member, and is gone on with after a pause.
+//! Raft resends a message that is unanswered after one heartbeat interval. On a slow link a large purge would never
+//! arrive, and would block all later entries. Large entries therefore travel ahead in pieces, and the message only
+//! refers to them. The member keeps received pieces, so an interrupted transfer resumes.
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -13,17 +12,17 @@ use super::{
     types::{Entry, LogId},
 };
 
-/// Entries that go to a member in one message have so many bytes at most, but for a single one.
+/// The limit of entry bytes per message. A single entry may exceed it.
 pub(super) const MESSAGE_BYTES_MAX: usize = 64 << 10;
-/// A piece is as long as came through before: at least this, and at most.
+/// The bounds of the adaptive piece size.
 const PIECE_BYTES: (usize, usize) = (4 << 10, 512 << 10);
-/// No entries are longer, whatever is announced.
+/// The limit of reassembled entries, whatever length the sender declares.
 const ENTRIES_BYTES_MAX: usize = 4 << 20;
 
-/// A part of entries in bytes.
+/// A chunk of encoded entries.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Piece {
-    /// Names the entries: their checksum.
+    /// The checksum of the entries.
     pub id: u64,
     pub at: u64,
     pub bytes: Vec<u8>,
@@ -35,33 +34,33 @@ pub(super) struct Outgoing {
     first: LogId,
     pub last: LogId,
     bytes: Vec<u8>,
-    /// What the member has.
+    /// The bytes that the member has.
     held: usize,
 }
 
-/// What arrived of entries.
+/// The pieces received so far.
 #[derive(Default)]
 pub(super) struct Incoming {
     id: u64,
     bytes: Vec<u8>,
 }
 
-/// How much comes through between two heartbeats.
+/// Estimates the bytes that fit into one heartbeat interval.
 pub(super) struct PieceSizer {
     pub bytes: usize,
-    /// Something is under way. If it still is when the next begins, it took too long.
+    /// A send is pending. If this is still set at the next send, it timed out.
     is_waiting: bool,
 }
 
 impl Outgoing {
-    /// None of no entries.
+    /// Returns `None` for an empty list.
     pub fn new(entries: &[Entry]) -> Result<Option<Self>, String> {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(None) };
         let bytes = codec::encode(&entries)?;
         Ok(Some(Self { id: xxh3_64(&bytes), first: first.log_id, last: last.log_id, bytes, held: 0 }))
     }
 
-    /// Whether these are the same entries, or the same and more.
+    /// Whether `entries` starts with the outgoing entries.
     pub fn begins(&self, entries: &[Entry]) -> bool {
         entries.first().is_some_and(|first| first.log_id == self.first)
             && entries.iter().any(|entry| entry.log_id == self.last)
@@ -71,21 +70,21 @@ impl Outgoing {
         self.bytes.len()
     }
 
-    /// What is to be sent next; none when the member has all.
+    /// The next piece, or `None` if the member has all.
     pub fn next(&self, bytes_max: usize) -> Option<Piece> {
         let rest = self.bytes.get(self.held..).filter(|rest| !rest.is_empty())?;
         let bytes = rest[..rest.len().min(bytes_max)].to_vec();
         Some(Piece { id: self.id, at: self.held as u64, bytes })
     }
 
-    /// The member says that it has so much.
+    /// Records the byte count that the member reported.
     pub fn has(&mut self, held: u64) {
         self.held = usize::try_from(held).map_or(0, |held| held.min(self.bytes.len()));
     }
 }
 
 impl Incoming {
-    /// Adds a piece, if it is the next one; answers how much is there.
+    /// Appends a piece if it is the next one, and returns the bytes received.
     pub fn add(&mut self, piece: &Piece) -> u64 {
         if self.id != piece.id {
             *self = Self { id: piece.id, bytes: Vec::new() };
@@ -96,12 +95,12 @@ impl Incoming {
         self.held(piece.id)
     }
 
-    /// How much is there of the entries with this name.
+    /// The bytes received for this id.
     pub fn held(&self, id: u64) -> u64 {
         if self.id == id { self.bytes.len() as u64 } else { 0 }
     }
 
-    /// The entries with this name, if all of them are there.
+    /// The entries with this id, if they are complete.
     pub fn entries(&self, id: u64) -> Option<Vec<Entry>> {
         (self.id == id && xxh3_64(&self.bytes) == id).then(|| codec::decode(&self.bytes).ok())?
     }
@@ -114,14 +113,14 @@ impl Default for PieceSizer {
 }
 
 impl PieceSizer {
-    /// Something is sent now.
+    /// Records the start of a send.
     pub fn begin(&mut self) {
         if std::mem::replace(&mut self.is_waiting, true) {
             self.bytes = (self.bytes / 2).max(PIECE_BYTES.0);
         }
     }
 
-    /// It was answered, and had so many bytes.
+    /// Records that a send of this size was answered.
     pub fn end(&mut self, bytes: usize) {
         self.is_waiting = false;
         if bytes >= self.bytes {

@@ -1,8 +1,7 @@
-//! Changes on their way into the log, and how far the log has come.
+//! Proposes changes, and transfers leadership.
 //!
-//! A change with a key is written once: the leader looks the key up when everything that earlier leaders committed
-//! is applied here, and lets nobody else write with it until what became of its own write is known. In each epoch of
-//! the log it is written anew.
+//! A key is written once per epoch. The leader looks it up after applying all entries of earlier terms, and locks it
+//! until the write's outcome is known.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
@@ -28,17 +27,15 @@ use super::{
 };
 use crate::channels::seen;
 
-/// Who sets a service holds the lock of this key, too, which no proposal has: each sees what the one before it came
-/// to, and together they stay within the bounds of the catalog.
+/// A reserved key whose lock serialises catalog changes, so that together they respect the catalog's limits.
 const CATALOG: u128 = 0;
-/// Between two attempts; while no leader is known, twice as long each time.
+/// The pause between attempts. It doubles while no leader is known.
 const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(400);
-/// One attempt by way of another node, at least and at most.
+/// The bounds of the timeout for a forwarded attempt.
 const ATTEMPT_MIN: Duration = Duration::from_millis(100);
 const ATTEMPT_MAX: Duration = Duration::from_secs(3);
 
-/// What came of an attempt.
 enum Attempt {
     Done(Committed),
     Never(NotCommitted),
@@ -64,7 +61,7 @@ impl Member {
             return Err(NotCommitted::Refused("the proposal has no key".to_owned()));
         }
         let Ok(_permit) = self.proposal_permits.try_acquire() else {
-            // The asker may try elsewhere, or later.
+            // The requester may retry elsewhere or later.
             return Err(self.no_quorum(format!("{PROPOSALS_MAX} proposals wait here already")));
         };
         let deadline = Instant::now() + Duration::from_millis(proposal.deadline_ms.into());
@@ -122,11 +119,11 @@ impl Member {
         if !may_forward {
             return not("this node does not lead the group");
         }
-        // The link has few places for each peer, and Raft's own messages need them more.
+        // The link has few call slots per peer, and Raft's messages take priority.
         let Ok(Ok(_permit)) = timeout_at(deadline, self.forwards.acquire()).await else {
             return not("too many proposals of this node are under way to others");
         };
-        // What is known of the leader may have changed meanwhile.
+        // The leader may have changed meanwhile.
         let leader = self.running().and_then(|running| running.metrics().current_leader);
         let leader = leader.filter(|leader| *leader != self.settings.me);
         let Some(to) = leader.or_else(|| self.another(attempts, proposal.key)) else {
@@ -147,12 +144,12 @@ impl Member {
         }
     }
 
-    /// Some other node of the region that may be in the group: of the voters first, which one is up to the key.
+    /// Picks another eligible node of the region by the key, and prefers voters.
     pub(super) fn another(&self, attempts: usize, key: u128) -> Option<NodeId> {
         let voters = self.status.borrow().voters.clone();
         let mut others: Vec<NodeId> = self.live().iter().map(|(id, _)| *id).collect();
         others.retain(|id| *id != self.settings.me);
-        // Voters first: who does not lead says so at once, and is asked no more than its turn.
+        // Voters come first. A non-leader refuses at once, and the next attempt moves on.
         others.sort_by_key(|id| !voters.contains(id));
         let voting = others.iter().filter(|id| voters.contains(id)).count();
         let first = usize::try_from(key % voting.max(1) as u128).unwrap_or_default();
@@ -160,7 +157,7 @@ impl Member {
         others.get(attempts.checked_rem(others.len())?).copied()
     }
 
-    /// Writes it as the leader, unless it is written already.
+    /// Writes the proposal as the leader, unless its key is already in the log.
     async fn write(self: &Arc<Self>, running: &Running, proposal: &Proposal, deadline: Instant) -> Attempt {
         let Some(held) = self.lock_key(proposal.key, deadline).await else {
             return Attempt::Not {
@@ -189,14 +186,14 @@ impl Member {
             self.unlock_key(proposal.key, held);
             return not("the leader cannot reach a majority of the voters");
         }
-        // What was written in a former epoch may be what was lost.
+        // An entry of an earlier epoch may have been lost.
         let found = self.log.find(proposal.key).filter(|(version, _)| Some(version.epoch) == epoch);
         if let Some((version, at_ms)) = found {
             self.unlock_key(proposal.key, held);
             return Attempt::Done(self.committed(version, at_ms));
         }
         let Proposal { key, at_ms, ref change, .. } = *proposal;
-        // Purges are forgotten by this time: a proposer whose clock is behind must not have its own forgotten early.
+        // Purges expire by this time, so a proposer's slow clock must not shorten their retention.
         let at_ms = at_ms.max(self.clock.now_ms());
         let setting = match change {
             Change::Service(_) | Change::Record(..) => match self.make_room(change, deadline).await {
@@ -211,7 +208,7 @@ impl Member {
         let proposed = Proposed { change: change.clone(), key, at_ms };
         let (member, raft) = (Arc::clone(self), running.raft.clone());
         let (sender, response) = oneshot::channel();
-        // It goes on when nobody waits for it any more: its key is held until it is known what became of it.
+        // The task outlives the caller, so that the key stays locked until the outcome is known.
         self.tasks.spawn(async move {
             let written = raft.client_write(proposed).await;
             if let Some(setting) = setting {
@@ -232,13 +229,13 @@ impl Member {
         }
     }
 
-    /// The lock of a key, once nobody else writes with it; none when the time is up.
+    /// Returns `None` at the deadline.
     async fn lock_key(&self, key: u128, deadline: Instant) -> Option<OwnedMutexGuard<()>> {
         let lock = Arc::clone(self.key_locks.lock().entry(key).or_default());
         timeout_at(deadline, lock.lock_owned()).await.ok()
     }
 
-    /// Lets one service or record at a time be set, and none that the catalog has no room for.
+    /// Serialises changes of services and records, and refuses those that exceed the catalog's limits.
     async fn make_room(&self, change: &Change, deadline: Instant) -> Result<OwnedMutexGuard<()>, Attempt> {
         let Some(setting) = self.lock_key(CATALOG, deadline).await else {
             return Err(not("another change of the catalog is under way"));
@@ -252,7 +249,7 @@ impl Member {
         }
     }
 
-    /// Lets the next one with this key write, and forgets keys that nobody waits for.
+    /// Releases the lock, and removes locks without waiters.
     fn unlock_key(&self, key: u128, held: OwnedMutexGuard<()>) {
         drop(held);
         let mut key_locks = self.key_locks.lock();
@@ -293,7 +290,8 @@ impl Member {
     pub async fn hand_over(&self, limit: Duration) {
         self.leaving.fetch_add(1, Relaxed);
         let Some(running) = self.running() else { return };
-        // The heir's first attempt deposes this leader, and may win only when the others no longer wait for it.
+        // The successor's first campaign deposes this leader, but can win only after the followers' leader leases
+        // expire.
         running.raft.runtime_config().elect(false);
         if !running.leads() {
             return;
@@ -309,7 +307,7 @@ impl Member {
         let deadline = Instant::now() + limit;
         for (_, successor) in successors {
             let left = deadline.saturating_duration_since(Instant::now());
-            // One that leaves, too, refuses.
+            // A successor that is also leaving refuses.
             let response = ask(&*self.wire, successor, &Request::Elect(group_id), left).await;
             if matches!(response, Ok(Response::Yes)) || !running.leads() {
                 return;

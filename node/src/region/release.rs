@@ -1,7 +1,7 @@
-//! Letting go of a member that will not come back.
+//! Removes a member that will not return.
 //!
-//! A voter that is only silent stays one, since a smaller group survives fewer losses. An operator who knows that its
-//! machine is gone says so here; the leader then counts on it no more.
+//! A silent voter keeps its place, because a smaller group survives fewer failures. The operator can declare its
+//! machine permanently lost.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,11 +15,11 @@ use super::{
 };
 use crate::channels::seen;
 
-/// The leader is told again after this: it may be another one by now.
+/// The request is repeated at this interval, because the leader may change.
 const AGAIN: Duration = Duration::from_secs(2);
 
 impl Member {
-    /// Has the leader let go of a member, and waits until it has.
+    /// Asks the leader to remove a member, and waits for the removal.
     pub async fn release(self: &Arc<Self>, node: NodeId, limit: Duration) -> Result<(), String> {
         let deadline = Instant::now() + limit;
         let is_out = |status: &GroupStatus| {
@@ -58,7 +58,7 @@ impl Member {
         }
     }
 
-    /// As the leader: a member that is not there is counted on no more.
+    /// On the leader, marks an absent member for removal.
     pub(super) fn mark_released(&self, running: &Running, node: NodeId) -> Result<(), String> {
         let status = self.view.borrow().members.get(&node).map(|member| member.status);
         match status {

@@ -15,12 +15,12 @@ use super::{
     types::{Entry, LogId, StorageError, Types, Vote},
 };
 
-/// The log; a cheap handle, which reads too.
+/// The log store and reader. Clones share the disk.
 #[derive(Clone)]
 pub(super) struct LogStore {
     pub disk: Arc<Disk>,
     pub me: NodeId,
-    /// A leader whose disk takes longer to sync is to be silent, so that another leads.
+    /// A leader whose sync takes longer falls silent, so that another node is elected.
     pub sync_limit: Duration,
 }
 
@@ -57,15 +57,15 @@ impl RaftLogStorage<Types> for LogStore {
         self.disk.run(move |disk| disk.put_vote(&vote)).await.map_err(writing)
     }
 
-    /// Read once, when Raft starts. A node that led stands for election again, in a later term: its disk may be an
-    /// older copy, and in the term that it led it would write other entries under ids that its followers have.
+    /// Raft reads this once at startup. A former leader must win a later term: its disk may be an old copy, and in the
+    /// same term it would reuse its followers' log ids.
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
         let vote: Option<Vote> = self.disk.run(|disk| disk.get(Name::Vote)).await.map_err(reading)?;
         let is_own = |vote: &Vote| vote.leader_id().voted_for() == Some(self.me);
         Ok(vote.map(|vote| Vote { committed: vote.committed && !is_own(&vote), ..vote }))
     }
 
-    /// Not synced: a restart that does not know it learns it from the leader.
+    /// This needs no sync, because a restarted node learns it from the leader.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
         self.disk.syncing.commit(committed);
         let write = move |disk: &Disk| {
@@ -123,8 +123,8 @@ impl RaftLogStorage<Types> for LogStore {
         self.disk.run(write).await.map_err(writing)
     }
 
-    /// Entries stay until what they came to is on this disk: Raft has this called while a snapshot is still being
-    /// installed, and would look for them after a restart. What stays goes with the snapshot that takes their place.
+    /// Entries stay until their applied state is on this disk. Raft calls this during a snapshot's installation, and
+    /// would need them after a restart. Storing the snapshot deletes the rest.
     async fn purge(&mut self, upto: LogId) -> Result<(), StorageError> {
         let write = move |disk: &Disk| {
             let _alone = disk.purging.lock();

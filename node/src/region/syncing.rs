@@ -1,12 +1,11 @@
-//! One sync for many entries.
+//! Group commit: one sync for many entries.
 //!
-//! Raft has the leader write its entries one by one, and does nothing else meanwhile. Were each synced by itself, a
-//! region would commit no more than its leader's disk syncs in a second. So the leader's own entries are written, and
-//! synced together while they are on their way to the other voters already.
+//! Raft writes the leader's entries one by one and blocks meanwhile, so a sync for each would cap commits at the disk's
+//! sync rate. The leader therefore syncs its entries together, while it already replicates them.
 //!
-//! Invariant: nobody learns that an entry is committed before it is synced here. To Raft it is earlier, when a majority
-//! has it, the leader's unsynced copy among them: what Raft says is held back, from the node's own logs and from the
-//! members. So a power cut that takes the unsynced end of the leader's log takes nothing that was acknowledged or applied.
+//! Invariant: a commit is not visible before the entry is synced here. Raft counts the leader's unsynced copy towards
+//! the majority, so its commit index is withheld from the node's logs and from the members. A power cut thus loses
+//! nothing that was acknowledged or applied.
 
 use std::{
     io,
@@ -20,7 +19,7 @@ use tokio::sync::watch;
 use super::{disk::Disk, types::LogId};
 use crate::channels::seen;
 
-/// How far the entries that this node wrote as the leader are synced, and how far Raft says that the log is committed.
+/// The synced position of the leader's entries, and Raft's commit position.
 #[derive(Default)]
 pub(super) struct Syncing(watch::Sender<State>, Mutex<Option<LogId>>);
 
@@ -28,9 +27,9 @@ pub(super) struct Syncing(watch::Sender<State>, Mutex<Option<LogId>>);
 struct State {
     written: Option<LogId>,
     synced: Option<LogId>,
-    /// Since when a sync is under way.
+    /// When the running sync began.
     since: Option<Instant>,
-    /// Why they cannot be synced: the disk has to be opened anew.
+    /// The error of a failed sync. The disk must then be reopened.
     failure: Option<String>,
 }
 
@@ -41,7 +40,7 @@ impl State {
 }
 
 impl Syncing {
-    /// The entry after `before` is written, the last one for now.
+    /// Records the write of `last`, which follows `before`.
     pub fn wrote(&self, before: Option<LogId>, last: LogId) {
         self.0.send_modify(|state| {
             if state.synced == state.written {
@@ -51,25 +50,25 @@ impl Syncing {
         });
     }
 
-    /// How much of what Raft says to be committed may be told.
+    /// The part of Raft's commit position that may be published.
     pub fn visible(&self, committed: Option<LogId>) -> Option<LogId> {
         let state = self.0.borrow();
         if state.synced == state.written { committed } else { committed.min(state.synced) }
     }
 
-    /// Raft says so.
+    /// Records Raft's commit position.
     pub fn commit(&self, committed: Option<LogId>) {
         *self.1.lock() = committed;
     }
 
-    /// Up to where entries may be applied.
+    /// The last entry that may be applied.
     pub fn committed(&self) -> Option<LogId> {
         let committed = *self.1.lock();
         self.visible(committed)
     }
 
-    /// Waits while a sync takes longer than `limit`. Raft waits for this before it writes an entry, and says nothing
-    /// meanwhile: the others elect a node whose disk answers.
+    /// Waits while a sync has taken longer than `limit`. This blocks Raft's next write and its heartbeats, so the
+    /// others elect a node with a working disk.
     pub async fn keep_up(&self, limit: Duration) {
         let keeps_up = |state: &State| state.since.is_none_or(|since| since.elapsed() < limit);
         // The sender lives as long as this.
@@ -86,7 +85,7 @@ impl Syncing {
 }
 
 impl Disk {
-    /// Syncs what is written, unless that is under way: then it goes on until all is.
+    /// Starts a sync unless one is running. A running one repeats until all writes are synced.
     pub fn sync_soon(self: &Arc<Self>) {
         let mut is_idle = false;
         self.syncing.0.send_modify(|state| {

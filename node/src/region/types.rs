@@ -1,4 +1,4 @@
-//! What the group is made of, in the words of openraft.
+//! The group's openraft types.
 
 use std::io::Cursor;
 
@@ -9,7 +9,7 @@ use starling_proto::{
     purge::{Change, Region, Shield, Shields, Version},
 };
 
-/// A change on its way into the log, with what its entry will carry beside it.
+/// A proposed change with its entry's metadata.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Proposed {
     pub change: Change,
@@ -17,14 +17,13 @@ pub(super) struct Proposed {
     pub at_ms: UnixMs,
 }
 
-/// A member's place in the group.
+/// The data that a membership holds for each node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct MemberInfo {
     pub name: String,
     pub pop: String,
     pub weight: u16,
-    /// Which group this is: the epoch with which it was formed. It never changes while the group lives, and a group
-    /// with a greater one takes the place of this.
+    /// The epoch in which the group formed. It never changes, and a group with a higher id supersedes this one.
     pub group_id: u64,
     /// The epoch of the log, the same in all members of a membership. It is the group's id until entries that
     /// others know are found to be lost.
@@ -56,13 +55,13 @@ pub(super) fn id_and_epoch(membership: &Membership) -> Option<(u64, u64)> {
     membership.nodes().next().map(|(_, member_info)| (member_info.group_id, member_info.epoch))
 }
 
-/// Up to where a node's Raft log goes; none before there is a membership.
+/// The end of a node's Raft log, or `None` before the first membership.
 pub(super) fn end(metrics: &Metrics) -> Option<Version> {
     let (_, epoch) = id_and_epoch(metrics.membership_config.membership())?;
     Some(Version { epoch, index: metrics.last_log_index.map_or(0, |last| last + 1) })
 }
 
-/// The shields that a membership names: its voters, of a joint one those it changes to.
+/// The shields are the voters. A joint membership gives its target voters.
 pub(super) fn shields(membership: &Membership) -> Shields {
     let voters = membership.get_joint_config().last();
     let shield = |node: &NodeId| {
@@ -72,7 +71,7 @@ pub(super) fn shields(membership: &Membership) -> Shields {
     Shields(voters.into_iter().flatten().map(shield).collect())
 }
 
-/// Where an entry with this index stands: Raft counts from 0, a region's log from 1.
+/// Raft counts from 0, and a region's log from 1.
 pub(super) fn version(epoch: u64, index: u64) -> Version {
     Version { epoch, index: index + 1 }
 }

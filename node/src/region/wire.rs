@@ -1,4 +1,4 @@
-//! What members of a group say to each other, and how it reaches them.
+//! The messages between members, and their transport.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use super::{codec, pieces::Piece, types::Types};
 use crate::link::{AskErrorKind, Link, Peer};
 
-/// A question to a member.
+/// A request to a member.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Request {
     /// A message of Raft, to a member of the group with this id.
@@ -28,21 +28,20 @@ pub(super) enum Request {
     /// With the epoch of the candidate's log.
     Vote(u64, u64, VoteRequest<NodeId>),
     Snapshot(u64, InstallSnapshotRequest<Types>),
-    /// How do you stand?
+    /// Queries the member's state.
     State,
-    /// Be of the group that I form, and of no other until it is formed or I say that it is not.
+    /// Asks the node to join no other group until the sender has formed its own or given up.
     Promise(Promise),
-    /// Stand for election: I want to leave.
+    /// Asks the member to campaign, because the leader is leaving.
     Elect(u64),
-    /// A part of entries that a message will name, to a member of the group with this id.
+    /// A chunk of entries for a later `AppendHeld`, to a member of the group with this id.
     Piece(u64, Piece),
-    /// As `Append`, with the entries of this name that went ahead.
+    /// Like `Append`, with the id of entries that were sent ahead.
     AppendHeld(u64, AppendEntriesRequest<Types>, u64),
     /// To the leader of the group with this id: this node will not come back.
     Release(u64, NodeId),
 }
 
-/// Its answer.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Response {
     Append(AppendEntriesResponse<NodeId>),
@@ -51,37 +50,37 @@ pub(super) enum Response {
     State(State),
     /// It is promised, or done.
     Yes,
-    /// No, and why.
+    /// A refusal with its reason.
     No(String),
     /// The group is superseded by one with this id.
     Superseded(u64),
-    /// So many bytes of the entries are there.
+    /// The bytes of the entries received so far.
     Held(u64),
 }
 
-/// What a node says of itself.
+/// The response to [`Request::State`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct State {
-    /// The id of the group that it is of.
+    /// The id of the node's group.
     pub group_id: Option<u64>,
     /// The epoch of the group that it asks others to form.
     pub forming: Option<u64>,
     /// How far the region's log is applied there.
     pub applied: Option<Version>,
-    /// Up to where its Raft log goes.
+    /// The end of its Raft log.
     pub last: Option<Version>,
-    /// It is of no group that is formed later with this id, or a lower one.
+    /// The node joins a new group only if its id is higher than this.
     pub promised: u64,
 }
 
-/// That a node will be of one group, and of no other.
+/// A node's commitment to join one group and no other.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Promise {
-    /// Who forms it.
+    /// The initiator.
     pub by: NodeId,
-    /// Its id.
+    /// The group's id.
     pub epoch: u64,
-    /// Who is asked, in order.
+    /// The prospective members, in order.
     pub set: Vec<NodeId>,
 }
 
@@ -89,12 +88,12 @@ pub(super) struct Promise {
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{why}")]
 pub(super) struct Lost {
-    /// Whether the question may have been answered all the same.
+    /// Whether the peer may have processed the request anyway.
     pub may_have_arrived: bool,
     pub why: String,
 }
 
-/// How other nodes are asked. Tests have one that can be cut.
+/// The transport to other nodes. Tests substitute one that they can partition.
 pub(super) trait Wire: Send + Sync + 'static {
     fn call(&self, to: NodeId, call: Call, timeout: Duration) -> BoxFuture<'static, Result<Reply, Lost>>;
 }
@@ -126,7 +125,6 @@ impl Wire for Linked {
     }
 }
 
-/// Asks a member.
 pub(super) async fn ask(
     wire: &dyn Wire,
     to: NodeId,

@@ -1,4 +1,4 @@
-//! What the operator asks of the routes, and how far it is done.
+//! Starts and ends an operator's drain, and reports its progress.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,8 +11,7 @@ use crate::{
     channels::seen,
 };
 
-/// Within this a drain has been told to the others, and it is known what becomes of it: about twice what that takes, and
-/// less than the command line waits.
+/// About twice the time that a drain needs to reach the peers and be decided. It is below the CLI's timeout.
 const ACK_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Drains the node or its PoP, or ends that. Without routes the node only says that it is not ready.
@@ -43,7 +42,8 @@ pub async fn set_draining(
     }
 }
 
-/// What is decided once the drain is told to the others, which takes some heartbeats; or what is known by then.
+/// Returns the decision once the drain has reached the peers, which takes some heartbeats, or the latest one at the
+/// timeout.
 async fn acknowledged(
     routes: &Routes,
     news: Arc<Snapshot>,
@@ -51,7 +51,7 @@ async fn acknowledged(
     is_forced: bool,
 ) -> Arc<Snapshot> {
     let mut changes = routes.news();
-    // A drain that waits for room has its answer; one by force does not wait, but may have until now.
+    // Waiting for headroom is a result for a normal drain. For a forced one it can only be an outdated state.
     let least = if is_forced { DrainStep::Asked } else { DrainStep::Waiting };
     let is_acknowledged = |news: &Arc<Snapshot>| {
         let stages = stages(news, what);
@@ -63,7 +63,7 @@ async fn acknowledged(
     }
 }
 
-/// How far it is with a drain.
+/// The progress of a drain.
 pub(super) fn status(news: &Snapshot, what: DrainScope) -> DrainStatus {
     let is_wanted = match what {
         DrainScope::Node => news.drain_node.is_some(),
@@ -74,7 +74,7 @@ pub(super) fn status(news: &Snapshot, what: DrainScope) -> DrainStatus {
     DrainStatus { draining: matches!(state, DrainState::Draining | DrainState::Drained), state, notes }
 }
 
-/// How far the drain of the node is, or that of each prefix of its PoP.
+/// The drain step of the node, or of each prefix of its PoP.
 fn stages(news: &Snapshot, what: DrainScope) -> &[DrainStep] {
     match what {
         DrainScope::Node => std::slice::from_ref(&news.decision.drain),

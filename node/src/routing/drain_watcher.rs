@@ -1,4 +1,4 @@
-//! What follows from a drain, besides routes.
+//! The effects of a drain on gossip, clients and Raft.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,10 +18,10 @@ use crate::{
     region::{Group, HAND_OVER_TIMEOUT},
 };
 
-/// Routers that are not told by then are not waited for.
+/// The longest wait for the withdrawal to reach the routers.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Does what a drain wants besides routes.
+/// Follows the routing decisions, and applies a drain's other effects.
 pub(super) struct DrainWatcher {
     pub(super) routes: Routes,
     pub(super) draining: watch::Sender<bool>,
@@ -32,10 +32,9 @@ pub(super) struct DrainWatcher {
 }
 
 impl DrainWatcher {
-    /// What neighbours act on is said at once. The node says that it is draining as soon as its own drain sends traffic
-    /// away; a drain of the PoP does not say so, for its nodes would pass each other over, and still have to serve. Once
-    /// all routes are gone, the clients that are left are sent elsewhere, and if the node alone was drained another
-    /// leads the region.
+    /// Gossips at once any change that peers act on. The node advertises `draining` when its own drain diverts traffic.
+    /// A PoP drain does not, because its nodes would skip each other while they still serve. Once all routes are gone,
+    /// client connections close gracefully, and a node drain also transfers leadership.
     pub(super) async fn run(self) {
         let mut news = self.routes.news();
         let (mut was_on, mut was_gone, mut said) = (false, false, None);
@@ -75,10 +74,10 @@ impl DrainWatcher {
         }
     }
 
-    /// Waits until the routers have heard: before that, who connects again would land here.
+    /// Waits for the routers to converge. Until then a reconnecting client would return here.
     async fn converged(&self) {
         if let Some(bgp) = &self.bgp {
-            // Who has not heard by then is not waited for.
+            // The drain continues after a timeout.
             let _ = timeout(WITHDRAW_TIMEOUT, bgp.withdrawn()).await;
         }
         sleep(self.pause).await;
@@ -91,7 +90,7 @@ fn is_gone(news: &Snapshot) -> bool {
     !news.is_leaving && (is_drained(DrainScope::Node) || is_drained(DrainScope::Pop))
 }
 
-/// Whether the drain is ended before this is: then it was not for long enough to send anybody away.
+/// Whether the drain is cancelled before `done` completes.
 async fn ends_before(mut news: watch::Receiver<Arc<Snapshot>>, done: impl Future<Output = ()>) -> bool {
     tokio::select! {
         _ = seen(&mut news, |news| !is_gone(news)) => true,
@@ -107,7 +106,7 @@ mod tests {
 
     use super::*;
 
-    /// Clients were sent away and the region's leadership given up by a node that was to stay.
+    /// Regression: a cancelled drain still closed connections and transferred leadership.
     #[tokio::test]
     async fn who_is_drained_no_longer_sends_nobody_away() {
         let drained = Snapshot {

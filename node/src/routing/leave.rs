@@ -1,4 +1,4 @@
-//! The node's end: its traffic goes elsewhere first.
+//! Moves traffic away before shutdown.
 
 use std::time::Duration;
 
@@ -11,27 +11,27 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use super::{CONVERGENCE, Routing, clients, is_near};
 use crate::anycast::{self, DrainScope};
 
-/// How long a node waits at its end until its traffic is gone, where DNS sends none to it.
+/// The longest wait for traffic to stop, without DNS routing.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
-/// A node that ends asks its routers first, and withdraws after this part of the time that it has.
+/// A stopping node signals graceful shutdown, and withdraws after this fraction of its time limit.
 const GRACEFUL_SHUTDOWN_DIVISOR: u32 = 4;
-/// The word that a PoP is left is with the other PoPs by then.
+/// The time for a PoP's withdrawal to reach the other PoPs.
 const GOSSIP_DELAY: Duration = Duration::from_secs(1);
-/// Between two looks at what is left of the traffic.
+/// The interval for checking the remaining traffic.
 const POLL_EVERY: Duration = Duration::from_millis(500);
-/// A guard that asks the node for its routes has seen the last ones after so many of its pauses.
+/// A health-check sidecar has seen the latest routes after this many poll intervals.
 const SIDECAR_POLLS: u32 = 3;
 
-/// How long the steps of the node's end may take.
+/// The durations of the shutdown's steps.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct DrainTiming {
-    /// All of it.
+    /// The total limit.
     stop_limit: Duration,
-    /// From the community to the withdrawal.
+    /// The time from the graceful-shutdown community to the withdrawal.
     graceful_shutdown: Duration,
-    /// Until a guard has asked.
+    /// The time until a sidecar has polled.
     pub(super) sidecar_poll: Duration,
-    /// Until resolvers have forgotten the PoP; none where DNS sends nobody to it.
+    /// The time until cached DNS answers expire, if DNS routes to this PoP.
     dns_ttl: Option<Duration>,
 }
 
@@ -57,9 +57,8 @@ impl Routing {
         self.routes.as_ref().map(|_| self.timing.lock().stop_limit).unwrap_or_default()
     }
 
-    /// Sends traffic away as a drain does, though never for longer than `anycast.stop_limit_ms`: the routers are
-    /// asked, then all routes are withdrawn, then it waits until routers and resolvers know, and the traffic is gone.
-    /// Everything is served meanwhile.
+    /// Drains within `anycast.stop_limit_ms`. The node signals graceful shutdown, withdraws all routes, and waits for
+    /// routers, resolvers and the remaining traffic. It serves requests throughout.
     pub async fn leave(&self) {
         let Some(routes) = &self.routes else { return };
         let timing = *self.timing.lock();
@@ -71,7 +70,7 @@ impl Routing {
                 sleep_until(limit.min(Instant::now() + timing.graceful_shutdown)).await;
             }
         } else if timing.dns_ttl.is_some() {
-            // Who ends at the same time has said so by then.
+            // Nodes that stop at the same time have announced it by then.
             sleep_until(limit.min(Instant::now() + GOSSIP_DELAY)).await;
         }
         let dns_ttl = timing.dns_ttl.filter(|_| self.is_the_last_of_its_pop());
@@ -82,10 +81,10 @@ impl Routing {
             if let Some(bgp) = &self.bgp {
                 bgp.withdrawn().await;
             }
-            // Who connects again would land here before.
+            // Until then a reconnecting client would return here.
             sleep(timing.sidecar_poll.max(CONVERGENCE).max(dns_ttl.unwrap_or_default())).await;
             self.graceful_close.begin();
-            // What is on its way to this node when the routers hear of it still comes.
+            // Requests in flight at the withdrawal still arrive.
             let mut before = None;
             loop {
                 let clients = clients(&self.edge);

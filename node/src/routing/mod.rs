@@ -38,12 +38,12 @@ use crate::{
     trust::Trust,
 };
 
-/// What resolvers may remember where this node does not answer them itself, by the default of `dns.zones.ttl_s`.
+/// The assumed TTL if this node serves no DNS. It is the default of `dns.zones.ttl_s`.
 const TTL: Duration = Duration::from_secs(20);
-/// Clients land elsewhere so long after the routers were told.
+/// The time that routers need to converge after an update.
 const CONVERGENCE: Duration = Duration::from_millis(500);
 
-/// The doors, open; nothing has been decided yet.
+/// The open announcers, before the first decision.
 pub struct Announcers {
     settings: Option<anycast::Settings>,
     /// A node without prefixes and DNS has nothing to decide.
@@ -58,27 +58,22 @@ pub struct Announcers {
     stop: DropGuard,
 }
 
-/// What the driver looks at.
 pub struct Deps {
     pub me: NodeId,
-    /// The mesh as it is now.
     pub view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
-    /// Changes of it.
+    /// Signals changes of the view.
     pub changes: Option<watch::Receiver<Arc<View>>>,
-    /// Who serves clients.
     pub edge: Edge,
     pub clock: Clock,
-    /// Whether the node is being emptied.
     pub draining: watch::Sender<bool>,
-    /// How far the node trusts its store.
     pub trust: Trust,
     /// Sends clients elsewhere.
     pub graceful_close: GracefulClose,
-    /// What it has in a mesh; none when the node stands alone.
+    /// A standalone node has none.
     pub mesh: Option<(Gossip, Group)>,
 }
 
-/// The node's routes, at work.
+/// The running driver and announcers.
 pub struct Routing {
     routes: Option<Routes>,
     weights: watch::Receiver<Arc<Weights>>,
@@ -95,7 +90,7 @@ pub struct Routing {
 }
 
 impl Announcers {
-    /// Binds the DNS door and begins the BGP sessions, which have nothing to say yet. Dropped, it ends them.
+    /// Binds the DNS listener and starts the BGP sessions, without routes. Dropping the result stops them.
     pub fn open(
         settings: Option<anycast::Settings>,
         dns: Option<&dns::Settings>,
@@ -123,12 +118,12 @@ impl Announcers {
         self.routes.as_ref().map(|(routes, _)| routes.clone())
     }
 
-    /// What DNS answers, if it is spoken.
+    /// The DNS names, if this node serves DNS.
     pub fn names(&self) -> Option<dns::Names> {
         self.dns.as_ref().map(dns::Server::names)
     }
 
-    /// Has the driver decide from now on. Without prefixes and DNS there is nothing to decide.
+    /// Starts the driver, unless the node has neither prefixes nor DNS.
     pub fn run(self, pop: PopName, deps: Deps, tasks: &TaskTracker) -> Routing {
         let names = self.names();
         let stop = self.stop.disarm();
@@ -192,12 +187,11 @@ impl Announcers {
 }
 
 impl Routing {
-    /// Who decides; none when there is nothing to decide.
+    /// The driver's handle, if there is a driver.
     pub fn routes(&self) -> Option<Routes> {
         self.routes.clone()
     }
 
-    /// What takes over other settings.
     pub fn reloader(&self) -> Reloader {
         Reloader {
             routes: self.routes.clone(),
@@ -208,7 +202,6 @@ impl Routing {
         }
     }
 
-    /// What tells of them.
     pub fn reporter(&self, name: String, clock: Clock) -> RoutesReporter {
         let (routes, weights, bgp) = (self.routes.clone(), self.weights.clone(), self.bgp.clone());
         RoutesReporter {
@@ -222,7 +215,7 @@ impl Routing {
         }
     }
 
-    /// The speaker in the node.
+    /// The built-in BGP speaker.
     pub fn bgp(&self) -> Option<Bgp> {
         self.bgp.clone()
     }
@@ -232,12 +225,11 @@ impl Routing {
         &self.dns_addresses
     }
 
-    /// What DNS counts.
     pub fn dns_counters(&self) -> Option<Arc<dns::Counters>> {
         self.counters.clone()
     }
 
-    /// Takes leave of the routers and answers no more DNS queries.
+    /// Closes the BGP sessions and stops DNS.
     pub fn end(&self) {
         self.stop.cancel();
     }

@@ -1,4 +1,4 @@
-//! What of the routes and of DNS changes while the node runs.
+//! Reloads the settings of routes and DNS.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use super::{leave::DrainTiming, ttl};
 use crate::anycast::{self, Routes, bgp::Bgp, dns};
 
-/// Takes over other settings; a cheap handle.
+/// A cheap handle that applies new settings.
 #[derive(Clone)]
 pub struct Reloader {
     pub(super) routes: Option<Routes>,
@@ -19,8 +19,8 @@ pub struct Reloader {
     pub(super) pop: PopName,
 }
 
-/// What waits for a restart, by section, in a form that shows a change. What only guards read is among it: they are
-/// processes of their own.
+/// The settings that need a restart, by section, in a comparable form. They include those of sidecars, which are
+/// separate processes.
 pub fn fixed(
     anycast: Option<&anycast::Settings>,
     dns: Option<&dns::Settings>,
@@ -37,8 +37,7 @@ pub fn fixed(
 }
 
 impl Reloader {
-    /// Takes over what it can; answers with what it could not. It waits, so it is to be called where that stops nobody,
-    /// and in a runtime.
+    /// Applies the reloadable settings, and returns the rest. Call it on a blocking thread of the runtime.
     pub fn run(&self, settings: Option<anycast::Settings>, dns: Option<&dns::Settings>) -> Vec<String> {
         let mut notes = Vec::new();
         if let (Some(names), Some(settings)) = (&self.names, dns)
@@ -46,7 +45,7 @@ impl Reloader {
         {
             notes.push(format!("the zones stay as they were: {error}"));
         }
-        // Without either the driver has nothing to decide, which only a start changes.
+        // Without either, the driver has no work, and only a restart changes that.
         let Some(mut settings) = settings.or_else(|| self.names.is_some().then(Default::default)) else {
             return notes;
         };
@@ -56,10 +55,10 @@ impl Reloader {
         {
             notes.push(format!("the routers stay as they were: anycast.bgp: {error}"));
         }
-        // It speaks until a restart, whether the file still has it or not.
+        // The BGP speaker runs until a restart, even if the file no longer has it.
         settings.bgp = self.bgp.as_ref().map(Bgp::settings);
         if let Some(routes) = &self.routes {
-            // Who ends meanwhile needs no other settings.
+            // A stopped driver needs no settings.
             let _ = Handle::current().block_on(routes.renew(settings));
         }
         notes

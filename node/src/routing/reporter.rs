@@ -1,4 +1,4 @@
-//! What `/v1/routes` tells.
+//! Builds the response of `/v1/routes`.
 
 use std::sync::Arc;
 
@@ -15,15 +15,12 @@ use crate::{
     clock::Clock,
 };
 
-/// What `/v1/routes` is put together from.
+/// The sources of `/v1/routes`.
 pub struct RoutesReporter {
     pub(super) name: String,
     pub(super) pop: PopName,
-    /// Who decides.
     pub(super) routes: Option<Routes>,
-    /// The mesh as it is now.
     pub(super) view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
-    /// The weights of now.
     pub(super) weights: watch::Receiver<Arc<Weights>>,
     /// The sessions with the routers.
     pub(super) bgp: Option<Bgp>,
@@ -31,13 +28,13 @@ pub struct RoutesReporter {
 }
 
 impl RoutesReporter {
-    /// What is announced now; none when nothing was decided lately.
+    /// The current announcements, or `None` without a recent decision.
     pub fn adverts(&self) -> Option<Vec<Advert>> {
         let Some(routes) = &self.routes else { return Some(Vec::new()) };
         routes.now().map(|news| news.decision.adverts.clone())
     }
 
-    /// The routes of now; none when nothing was decided lately.
+    /// The current routes, or `None` without a recent decision.
     pub fn report(&self) -> Option<RoutesReport> {
         let Some(routes) = &self.routes else {
             return Some(RoutesReport { node: self.name.clone(), ..RoutesReport::default() });

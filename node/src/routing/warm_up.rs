@@ -1,4 +1,4 @@
-//! What a node waits for at its start before it announces anything.
+//! Delays the first announcement until the node has warmed up.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use starling_proto::{
 use super::is_near;
 use crate::{clock::Clock, trust::Trust};
 
-/// What a node waits for at its start before it announces anything.
+/// Delays the first announcement until the node has warmed up.
 pub(super) struct WarmUpGate {
     pub(super) trust: Trust,
     pub(super) clock: Clock,
@@ -20,10 +20,10 @@ pub(super) struct WarmUpGate {
 }
 
 impl WarmUpGate {
-    /// Longer than other PoPs take to say of themselves how they are.
+    /// This exceeds the time that other PoPs need to publish their summaries.
     const LIMIT_MS: u64 = 6_000;
 
-    /// It knows the purges that it must not miss and how others are, or nobody tells.
+    /// Whether the node has caught up with purges and its peers' states, or the limit has passed.
     pub(super) fn is_open(&self) -> bool {
         let up_ms = self.clock.up_ms();
         let is_trusted = || self.trust.is_caught_up() && self.trust.is_fenced(up_ms);
@@ -32,12 +32,12 @@ impl WarmUpGate {
     }
 }
 
-/// Whether every other PoP that is known has said how it is, and every other node of the own PoP has spoken for itself.
+/// Whether every known PoP has sent a summary, and every other node of this PoP a heartbeat.
 fn has_heard(view: &View) -> bool {
     let Some(me) = view.members.get(&view.me) else { return false };
     view.members.iter().filter(|(id, member)| **id != view.me && member.status == Status::Alive).all(
         |(_, member)| match is_near(me, member) {
-            // Whoever speaks says what it carries.
+            // Every heartbeat carries a capacity.
             true => member.routes.capacity > 0,
             false => view.pops.others.contains_key(&PopName::of(&member.profile.ticket.claim)),
         },

@@ -27,7 +27,7 @@ pub fn warnings(store: &Store) -> Vec<String> {
     warnings
 }
 
-/// Has the catalog forget deletions that are older than any entry of a log, and than 31 days.
+/// Drops tombstones from the catalog that are older than every log entry and than 31 days.
 pub async fn forget_deletions(
     store: Store,
     file: FileServices,

@@ -1,12 +1,12 @@
-//! Services that come, change and go while the node runs.
+//! Adds, changes and removes services at run time.
 //!
 //! ```text
 //!   admin ──check──▶ registry           file ──▶ registry ──▶ edge (table, health checks), admin (what is served)
 //!   admin ──set────▶ setter ──▶ region log ──▶ store's catalog ──▶ ▲
 //! ```
 //!
-//! [`begin`] makes what the edge starts with, from the file and from what the store knew when it was opened;
-//! [`Reconciler::run`] follows the catalog from there. A change is proposed by a [`Setter`].
+//! [`begin`] builds the initial services from the file and the stored catalog. [`Reconciler::run`] then follows the
+//! catalog, and a [`Setter`] proposes changes.
 
 pub mod limits;
 mod registry;
@@ -39,20 +39,20 @@ use crate::{
     records::{Commit, CommitError},
 };
 
-/// Time for a change that is committed to reach this node's own edge, before whoever set it is answered.
+/// The longest wait for a committed change to reach the local edge before the caller gets its response.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Says whether a service may be set like this, by name and TOML; the error is for people.
+/// Validates a service's name and TOML. The error is a message for the operator.
 pub type CheckService = Arc<dyn Fn(&str, &str) -> Result<(), String> + Send + Sync>;
 
-/// Follows the catalog, and has the edge serve what it says.
+/// Keeps the edge's services in step with the catalog.
 pub struct Reconciler {
     registry: Arc<Mutex<Registry>>,
     catalog: watch::Receiver<Arc<Catalog>>,
     views: watch::Sender<Arc<ServiceViews>>,
-    /// The catalog that the edge serves by.
+    /// The catalog that the edge currently reflects.
     settled: watch::Sender<Arc<Catalog>>,
-    /// Told when the file was read again.
+    /// Notified after a reload.
     file_changed: Arc<Notify>,
 }
 
@@ -64,32 +64,31 @@ pub struct FileServices {
 }
 
 impl FileServices {
-    /// Their names.
     pub fn names(&self) -> HashSet<String> {
         self.registry.lock().file().keys().cloned().collect()
     }
 
-    /// The file says these now. They are served as soon as they are set up.
+    /// Replaces the file's services. They are served as soon as they are built.
     pub fn replace(&self, services: Vec<ServiceSettings>) {
         self.registry.lock().replace_file(services);
         self.changed.notify_one();
     }
 }
 
-/// Has services set in all of the mesh.
+/// Sets services for the whole mesh.
 pub struct Setter {
     catalog: watch::Receiver<Arc<Catalog>>,
     settled: watch::Receiver<Arc<Catalog>>,
     me: NodeId,
     clock: Clock,
-    /// The time of the last change from here: the next is after it, also before that is applied.
+    /// The time of this node's last change. The next one is later, even if this one is not applied yet.
     last: Mutex<Hlc>,
     propose: Commit,
 }
 
-/// The services to start with, and what keeps them up to date.
+/// Returns the initial services and their reconciler.
 ///
-/// Fails when a service of the file cannot be set up. What the mesh said never keeps a node from starting.
+/// Fails if a service of the file cannot be built. A service set at run time never prevents startup.
 pub fn begin(
     file: Vec<ServiceSettings>,
     parse: Parse,
@@ -106,17 +105,15 @@ pub fn begin(
 }
 
 impl Reconciler {
-    /// What the admin API tells of the services.
     pub fn views(&self) -> watch::Receiver<Arc<ServiceViews>> {
         self.views.subscribe()
     }
 
-    /// What takes in the node's file when it is read again.
     pub fn of_file(&self) -> FileServices {
         FileServices { registry: Arc::clone(&self.registry), changed: Arc::clone(&self.file_changed) }
     }
 
-    /// How the admin API checks a definition before it has it set: also whether the catalog has room for it.
+    /// Returns the admin API's check of a definition, which includes the catalog's limits.
     pub fn check(&self) -> CheckService {
         let (registry, catalog) = (Arc::clone(&self.registry), self.catalog.clone());
         Arc::new(move |name, definition| {
@@ -130,7 +127,7 @@ impl Reconciler {
         })
     }
 
-    /// What sets services in all of the mesh, in the name of `me`.
+    /// Returns a setter whose changes carry `me` as their author.
     pub fn setter(&self, me: NodeId, clock: Clock, propose: Commit) -> Setter {
         let (catalog, settled) = (self.catalog.clone(), self.settled.subscribe());
         Setter { catalog, settled, me, clock, last: Mutex::default(), propose }
@@ -157,7 +154,7 @@ impl Reconciler {
             let (registry, catalog, services) =
                 (Arc::clone(&self.registry), self.catalog.clone(), edge.services());
             let views = ServiceViews::clone(&self.views.borrow());
-            // Certificates are read on the way.
+            // The update reads certificate files.
             match tokio::task::spawn_blocking(move || update(&registry, &catalog, &services, views)).await {
                 Ok(Update { services, views, names, catalog }) => {
                     names.iter().for_each(|name| checks.follow(name, services.by_name(name)));
@@ -231,7 +228,6 @@ fn view(listed: Listed, services: &Services, errors: &HashMap<&str, String>) -> 
     }
 }
 
-/// The health checks that run.
 struct HealthChecks {
     /// By service.
     running: HashMap<String, Vec<(Pool, CancellationToken)>>,
@@ -240,7 +236,7 @@ struct HealthChecks {
 }
 
 impl HealthChecks {
-    /// Starts those of a service's new pools, and ends those of its pools that are gone.
+    /// Starts checks for a service's new pools, and stops those of removed pools.
     fn follow(&mut self, name: &str, service: Option<&Arc<Service>>) {
         let mut before = self.running.remove(name).unwrap_or_default();
         if let Some(service) = service {
@@ -262,13 +258,13 @@ impl HealthChecks {
 }
 
 impl Setter {
-    /// Has a service set, or deleted, and answers with the entry that says so. When it is committed this waits for a
-    /// moment until it is served here, so that whoever asks next is told of it.
+    /// Sets or deletes a service, and returns the entry's id. It waits briefly for the local edge, so that the next
+    /// request sees the change.
     pub async fn set(&self, name: String, definition: Option<String>) -> Result<EntryId, CommitError> {
         let change = {
             let mut last = self.last.lock();
             let catalog = Arc::clone(&self.catalog.borrow());
-            // Also what deletes a service of the file is one name more.
+            // Deleting a service of the file also adds a name to the catalog.
             catalog.room_for(&name, definition.as_deref()).map_err(CommitError::Refused)?;
             let known = catalog.latest().max(*last);
             let change = service_change(known, self.me, self.clock.now_ms(), name, definition);
@@ -286,7 +282,7 @@ impl Setter {
     }
 }
 
-/// What is said of a service now: after all that was said until `known`, whatever the clock shows.
+/// Builds a change whose timestamp is after `known`, whatever the clock shows.
 pub fn service_change(
     known: Hlc,
     me: NodeId,

@@ -1,10 +1,8 @@
-//! What is to be served here: the services of the file, and over them what the mesh was told at run time.
+//! Merges the services of the file with those set at run time.
 //!
-//! The mesh's last word on a name holds over the file's, also when it is that there is no such service; but a node that was
-//! started with `--origin` serves that until it is started without. What was said
-//! last is known by its time ([`Hlc`]), which is the same at all nodes. So is who gets a host that two services of the
-//! mesh claim: who was set first; the other one is left out as a whole. The file's services, which are a node's own,
-//! keep their hosts at that node.
+//! The latest run-time change or deletion by [`Hlc`] overrides the file's service of that name. A service from
+//! `--origin` survives a deletion. If two run-time services claim a host, the one set first wins on all nodes, and the
+//! other is not served at all. The file's services keep their hosts on their own node.
 //!
 //! A change can only affect services that are linked to it by contested hosts, so only those are looked at again.
 
@@ -17,15 +15,15 @@ use starling_proto::purge::{Catalog, Hlc, ServiceChange};
 
 use crate::edge::ServiceSettings;
 
-/// Makes settings of a definition. The error is for people.
+/// Parses a definition. The error is a message for the operator.
 pub type Parse = Box<dyn Fn(&str, &str) -> Result<ServiceSettings, String> + Send>;
 
-/// The services that are known here, and how they came about.
+/// The known services and their sources.
 pub struct Registry {
     file: HashMap<String, Arc<ServiceSettings>>,
     parse: Parse,
     overrides: HashMap<String, Override>,
-    /// The catalog that `said` follows.
+    /// The catalog that the overrides reflect.
     applied: Catalog,
     /// For each host, the services that ask for it.
     claims: HashMap<String, Vec<String>>,
@@ -33,25 +31,25 @@ pub struct Registry {
     changed: BTreeSet<String>,
 }
 
-/// The last word of the mesh on a service.
+/// The latest run-time change of a service.
 struct Override {
-    /// None: there is to be no such service.
+    /// `None` means that the service is deleted.
     definition: Option<String>,
-    /// Why the definition is not understood here.
+    /// The error from parsing the definition.
     problem: Option<String>,
-    /// What was understood last, and when that was said.
+    /// The last valid definition, with its timestamp.
     parsed: Option<(Hlc, Arc<ServiceSettings>)>,
 }
 
-/// A service that somebody named, and what became of it.
+/// A known service and its state.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Listed {
     pub name: String,
-    /// The mesh's last word, where it is not of the file.
+    /// The run-time definition, unless the service comes from the file.
     pub definition: Option<String>,
-    /// It as it is to be served; none when it is not.
+    /// The effective settings, or `None` if the service is not served.
     pub settings: Option<Arc<ServiceSettings>>,
-    /// Why it is not served, or not as it was said last.
+    /// Why the service, or its latest definition, is not served.
     pub problem: Option<String>,
 }
 
@@ -69,7 +67,7 @@ impl Registry {
         &self.file
     }
 
-    /// The file says other services now.
+    /// Replaces the file's services after a reload.
     pub fn replace_file(&mut self, file: Vec<ServiceSettings>) {
         let mut gone: BTreeSet<String> = self.file.keys().cloned().collect();
         for settings in file {
@@ -84,7 +82,7 @@ impl Registry {
         }
     }
 
-    /// Takes in what the mesh said since. Each definition is read once.
+    /// Applies the catalog's changes. Each definition is parsed once.
     pub fn apply(&mut self, catalog: &Catalog) {
         let before = std::mem::replace(&mut self.applied, catalog.clone());
         for name in catalog.changed_services(&before) {
@@ -97,7 +95,7 @@ impl Registry {
         }
     }
 
-    /// Has a service returned by the next [`Self::take_changed`].
+    /// Includes a service in the next [`Self::take_changed`].
     pub fn retry(&mut self, name: &str) {
         self.changed.insert(name.to_owned());
     }
@@ -114,8 +112,8 @@ impl Registry {
         names.into_iter().collect()
     }
 
-    /// What becomes of the names from [`Self::take_changed`], deleted ones left out: those of the file, then those of the mesh,
-    /// the earlier before the later.
+    /// Resolves the names from [`Self::take_changed`], without deleted ones. The file's services come first, then
+    /// run-time ones from oldest to newest.
     pub fn list_of(&self, names: &[String]) -> Vec<Listed> {
         let mut wanted: Vec<_> = names.iter().filter_map(|name| self.wanted(name)).collect();
         wanted.sort_by_key(|(at, _)| *at);
@@ -142,7 +140,6 @@ impl Registry {
         list
     }
 
-    /// All services.
     #[cfg(test)]
     pub fn list(&self) -> Vec<Listed> {
         self.list_of(&Vec::from_iter(BTreeSet::from_iter(
@@ -150,8 +147,8 @@ impl Registry {
         )))
     }
 
-    /// Whether a service may be set like this from here: it is understood, and its hosts are free. The hosts of a
-    /// service that lost them to another count as taken, too: else an update of who has them now would move them.
+    /// Checks that a definition parses and its hosts are free. The claims of a service that lost a conflict count too,
+    /// or an update of the winner would transfer the hosts.
     pub fn check(&self, name: &str, definition: &str) -> Result<ServiceSettings, String> {
         let settings = (self.parse)(name, definition)?;
         for host in &settings.hosts {
@@ -164,8 +161,8 @@ impl Registry {
         Ok(settings)
     }
 
-    /// The settings that count for a name, with their time if they come from the mesh. A service that the mesh redefined in a
-    /// way that was never understood here is served as the file says.
+    /// The effective settings of a name, with their timestamp if set at run time. The file's settings apply if no
+    /// run-time definition has ever parsed here.
     fn wanted(&self, name: &str) -> Option<(Option<Hlc>, &Arc<ServiceSettings>)> {
         let of_file = self.file.get(name).map(|settings| (None, settings));
         match self.overrides.get(name) {

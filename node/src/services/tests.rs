@@ -1,4 +1,4 @@
-//! Services come, change, clash and go; who is asked what is at the end of each story.
+//! Tests of adding, changing and deleting services, and of host conflicts.
 
 use std::collections::BTreeSet;
 
@@ -70,7 +70,7 @@ fn a_change_touches_only_its_service_and_the_rivals_for_its_hosts() {
     assert_eq!(registry.take_changed(), ["more"]);
 }
 
-/// Who is served with which hosts, and who is not.
+/// Lists the services with their hosts, and those that are not served.
 fn told(registry: &Registry) -> Vec<String> {
     let line = |listed: &Listed| match (&listed.settings, &listed.problem) {
         (Some(settings), None) => format!("{}: {}", listed.name, settings.hosts.join(" ")),
@@ -178,7 +178,7 @@ fn changes() -> impl Strategy<Value = Vec<TestChange>> {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Nodes hear of changes in different orders, and look in between.
+    /// Nodes receive changes in different orders, and reconcile in between.
     #[test]
     fn all_nodes_come_to_the_same_in_whatever_order_they_hear(
         (changes, order) in changes().prop_flat_map(|changes| {
@@ -225,7 +225,7 @@ proptest! {
 
 const SHOP: &str = "hosts = 'shop.org'\norigins = 'http://127.0.0.1:1'\nhealth = { interval_ms = 10 }\n";
 
-/// A catalog that changes, and what follows it.
+/// A catalog and its reconciler.
 struct Node {
     catalog: watch::Sender<Arc<Catalog>>,
     live: Reconciler,
@@ -246,7 +246,7 @@ fn names(views: &ServiceViews) -> Vec<(&str, ServiceSource, bool)> {
     views.sorted().map(|view| (view.name.as_str(), view.source, view.problem.is_some())).collect()
 }
 
-/// What was set before the node stopped is there from its first request on.
+/// Services set before a restart apply from the first request.
 #[tokio::test]
 async fn a_node_begins_with_what_it_knew() {
     let node = start(catalog(&[("shop", 1, Some(SHOP)), ("newer", 2, Some("magic = true"))]));
@@ -290,7 +290,7 @@ async fn what_the_catalog_has_no_room_for_is_neither_checked_in_nor_proposed() {
     assert!(matches!(less, Err(CommitError::Unavailable(_))), "what takes less is proposed");
 }
 
-/// Health checks run for what is served, and for as long as it is.
+/// Health checks run only while their service is served.
 #[tokio::test]
 async fn health_checks_come_and_go_with_their_service() {
     let mut checks =
@@ -336,7 +336,7 @@ fn edge(store: &crate::store::Store, services: Services) -> Edge {
     })
 }
 
-/// From the API to the edge: it is served when it is answered, and what did not change is untouched.
+/// A change is served once the API responds, and other services are untouched.
 #[tokio::test]
 async fn what_is_set_is_served_when_that_is_answered() {
     let dir = tempfile::tempdir().unwrap();

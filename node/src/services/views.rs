@@ -1,4 +1,4 @@
-//! What the API knows of all services, indexed so that a purge costs the same however many there are.
+//! The API's view of all services, indexed so that a purge costs the same however many there are.
 
 use std::sync::Arc;
 
@@ -19,12 +19,10 @@ pub struct ServiceViews {
 }
 
 impl ServiceViews {
-    /// The number of services.
     pub fn len(&self) -> usize {
         self.by_name.len()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.by_name.is_empty()
     }
@@ -70,7 +68,6 @@ impl ServiceViews {
         self.by_name.insert(&view.name, Arc::clone(&view));
     }
 
-    /// Removes a service.
     pub fn remove(&mut self, name: &str) {
         let Some(view) = self.by_name.remove(name) else { return };
         self.by_id.remove(&id_of(name));
@@ -88,7 +85,7 @@ impl FromIterator<ServiceView> for ServiceViews {
     }
 }
 
-/// What the API knows of a service, to tell it and to normalise URLs as its cache keys are.
+/// The data that the API needs to describe a service and to normalise URLs like its cache keys.
 #[derive(Clone, Debug, Default)]
 pub struct ServiceView {
     pub name: String,
@@ -96,19 +93,16 @@ pub struct ServiceView {
     pub hosts: Vec<String>,
     /// Its origins' URLs.
     pub origins: Vec<String>,
-    /// Its bucket, if it has one.
     pub bucket: Option<BucketSettings>,
     /// Whether it sends clients to HTTPS.
     pub https_only: bool,
-    /// How its keys are made.
     pub key: KeyRules,
-    /// What clients of other CDNs call it, beside its name and hosts.
+    /// Further ids for other CDNs' clients, besides the name and the hosts.
     pub purge_ids: Vec<String>,
-    /// Who said last what it is.
     pub source: ServiceSource,
-    /// It as TOML, if it is of the mesh.
+    /// The TOML definition, if the service was set at run time.
     pub definition: Option<String>,
-    /// Why it is not served, or not as it was set last; for people.
+    /// Why the service, or its latest definition, is not served.
     pub problem: Option<String>,
 }
 
@@ -123,7 +117,7 @@ pub enum ServiceSource {
     Mesh,
 }
 
-/// What stands for a service where vendors have an id of 32 hexadecimal digits: it is the same at all nodes.
+/// The service's id of 32 hexadecimal digits for vendor APIs. It is the same on all nodes.
 pub(crate) fn id_of(name: &str) -> String {
     blake3::hash(name.as_bytes()).to_hex()[..32].to_owned()
 }

@@ -86,7 +86,6 @@ impl IssuedTokens {
         self.get(name).filter(|token| token.hash == hash).map(|_| (text, id)).ok_or(IssueError::Exists)
     }
 
-    /// Revokes a token.
     pub async fn revoke(&self, name: &str) -> Result<EntryId, CommitError> {
         self.records.set(KIND, name, None, None).await
     }

@@ -26,7 +26,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{settings::Limits, *};
 
-/// For what must happen, and would otherwise hang the test.
+/// A timeout that should never expire.
 const SOON: Duration = Duration::from_secs(20);
 const BOTH: [Carrier; 2] = [Carrier::Tcp, Carrier::Quic];
 
@@ -219,7 +219,7 @@ async fn soon<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(SOON, future).await.expect("it happens")
 }
 
-/// Waits for something that no event tells of.
+/// Polls for a condition.
 async fn eventually(mut holds: impl FnMut() -> bool) {
     soon(async {
         while !holds() {

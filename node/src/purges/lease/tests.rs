@@ -180,7 +180,7 @@ async fn only_regions_whose_leases_are_half_over_are_asked_again() {
     assert_eq!(world.asked(), [("head", Some(node(7)))], "eu has more than half of its time");
 }
 
-/// The nearest nodes may all be on the small side of a region that is cut in two.
+/// The nearest nodes may all be on the minority side of a partition.
 #[tokio::test]
 async fn a_region_is_not_given_up_because_the_same_three_do_not_answer() {
     let us = [10, 11, 12, 13, 14].map(|seed| (seed, "us", Status::Alive));
@@ -195,7 +195,7 @@ async fn a_region_is_not_given_up_because_the_same_three_do_not_answer() {
     assert_eq!(asked, [10, 11, 12, 13, 14].map(node));
 }
 
-/// It is cut off, and this node has never met one of its nodes: without the name it would be fenced.
+/// This node has never met the partitioned region, and would otherwise count as fenced.
 #[tokio::test]
 async fn a_region_that_the_delegate_cannot_ask_is_named_to_a_node_that_does_not_know_it() {
     let delegate = World::new(&[(8, "us", Status::Dead)], &[("eu", 1), ("ap", 1)]);
@@ -226,7 +226,7 @@ async fn a_region_whose_log_is_passed_over_ends_the_fence() {
     assert!(!world.is_fenced(), "and it is not forgotten");
 }
 
-/// The delegate looks for a region that does not answer: many others would be too many.
+/// Fast retries by every node would flood the region.
 #[tokio::test]
 async fn without_a_fence_only_the_delegate_hurries() {
     let world = World::new(&[(1, "eu", Status::Alive)], &[("eu", 1)]);
@@ -235,7 +235,7 @@ async fn without_a_fence_only_the_delegate_hurries() {
     assert_eq!(world.fence.pause(), SEEK_EVERY);
 }
 
-/// A node that says it is of one region and tells the head of another would fence with what it cannot know.
+/// A node cannot know another region's head, so such a lease would be unsound.
 #[tokio::test]
 async fn a_node_speaks_for_its_own_region_only() {
     let world = World::new(&[(7, "us", Status::Alive)], &[("eu", 1), ("us", 1)]);

@@ -11,7 +11,6 @@ use starling_proto::{
 use super::*;
 use crate::purges::tests::{node, view_of};
 
-/// What a region does when it is asked.
 #[derive(Clone)]
 enum Response {
     Yes,
@@ -19,7 +18,7 @@ enum Response {
     Nothing,
 }
 
-/// The own region, and nodes of others; each follows its script and repeats its last line.
+/// Each region follows its script and then repeats the last response.
 struct Script {
     local: Mutex<VecDeque<Response>>,
     remote: HashMap<NodeId, Response>,
@@ -86,9 +85,9 @@ fn unknown(text: &str) -> Response {
     Response::No(NotCommitted::Unknown(text.to_owned()))
 }
 
-/// Enough for any machine; what is waited for comes earlier.
+/// A timeout that should never expire.
 const LONG: Duration = Duration::from_secs(600);
-/// Where nothing but the end of the time is waited for.
+/// A timeout that should expire.
 const SHORT: Duration = Duration::from_millis(300);
 
 async fn committed(script: &Script, timeout: Duration) -> Result<Option<NodeId>, Failure> {
@@ -132,7 +131,7 @@ async fn an_election_is_waited_for() {
     assert_eq!(script.asked().len(), 3);
 }
 
-/// It may have been committed by the leader that fell silent, although nobody else knows of it yet.
+/// The silent leader may have committed the change before any other node learnt of it.
 #[tokio::test]
 async fn what_was_unknown_once_is_not_told_as_failed() {
     let script = Script::new(&[unknown("lon-1 fell silent"), no_quorum("eu")], &[(1, no_quorum("us"))]);
@@ -163,7 +162,7 @@ async fn a_full_disk_is_told_at_once_and_a_refusal_ends_it() {
     assert_eq!(committed(&refused, LONG).await, Err(Failure::Refused("too large".to_owned())));
 }
 
-/// A leader whose disk fails may have sent the change to others before; whoever leads next may commit it.
+/// A leader may replicate a change before its disk fails, and its successor may commit it.
 #[tokio::test]
 async fn the_full_disk_of_another_node_leaves_it_unknown_and_is_tried_past() {
     let full = |node: &str| {

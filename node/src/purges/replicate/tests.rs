@@ -1,4 +1,4 @@
-//! Nodes of one mesh in this process, whose logs are written by hand: none of them leads a group.
+//! Tests of an in-process mesh. They write the logs directly, without a Raft leader.
 
 use starling_proto::purge::{Change, Mode, Purge, Selector};
 use tempfile::TempDir;
@@ -10,7 +10,7 @@ use crate::{
     channels::seen,
 };
 
-/// Longer than anything takes that will come at all.
+/// A timeout that should never expire.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 struct Node {
@@ -100,12 +100,12 @@ async fn a_push_reaches_a_node_and_those_it_is_to_tell_and_says_so() {
         one.sees(other).await;
     }
     let region = Region::new("eu");
-    // All know the first entry: what follows can be applied by whoever is sent it.
+    // All nodes have the first entry, so any of them can apply the next.
     let first = eu.write().await;
     for node in [&relay, &told, &elsewhere] {
         node.applies("eu", first).await;
     }
-    // A slow machine may miss the time that a relay gives the others; then the next entry shows it.
+    // A slow machine may exceed the relay timeout, so the test retries with another entry.
     let mut before = first;
     let entry = loop {
         let entry = eu.write().await;
@@ -128,7 +128,7 @@ async fn a_push_reaches_a_node_and_those_it_is_to_tell_and_says_so() {
     end([eu, relay, told, elsewhere]).await;
 }
 
-/// Its disk may be an old one: until it has met somebody it revalidates what it has (promise P4).
+/// The node's disk may be old, so it revalidates until it has reached a peer (P4).
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_reaches_none_of_those_it_was_told_of_has_not_caught_up() {
     let nobody = std::net::TcpListener::bind("127.0.0.1:0").expect("binds");

@@ -1,4 +1,4 @@
-//! What the leader does not commit, and by whose clock it writes.
+//! Tests of the leader's limits and timestamps.
 
 use std::ops::Range;
 
@@ -30,7 +30,7 @@ async fn services_that_are_set_at_once_stay_within_the_bounds_together() {
         |one: &&Result<_, _>| matches!(one, Err(NotCommitted::Refused(why)) if why.contains("4194304"));
     assert_eq!(all.iter().filter(|one| one.is_ok()).count(), 4, "{all:?}");
     assert_eq!(all.iter().filter(refused).count(), 2, "{all:?}");
-    // What is no service goes on, and what takes less.
+    // Purges and changes that need less space still commit.
     world.propose(1, 100).await.expect("committed");
     let kept = all.iter().position(Result::is_ok).expect("some") + 1;
     set(world.group(2), 101, kept.to_string(), 0).await.expect("committed");

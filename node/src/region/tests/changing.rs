@@ -1,4 +1,4 @@
-//! What must not stay half done, or be forgotten.
+//! Tests of interrupted membership changes and of promises.
 
 use std::{collections::BTreeSet, io::Cursor, sync::Arc};
 
@@ -28,7 +28,7 @@ async fn a_change_of_voters_that_nobody_finished_is_finished_by_the_leader() {
         let leader = world.settled(5).await;
         let others: Vec<u8> = (1..=5).filter(|number| *number != leader).collect();
         let Some(running) = world.group(leader).0.running() else { continue };
-        // The union of old and new voters is what is wanted: nothing else asks for another change.
+        // The union of old and new voters is the desired set, so nothing else triggers a change.
         let mut fewer: BTreeSet<NodeId> = others.iter().take(2).map(|number| id(*number)).collect();
         fewer.insert(id(leader));
         world.cut(&[leader], &others);
@@ -42,7 +42,7 @@ async fn a_change_of_voters_that_nobody_finished_is_finished_by_the_leader() {
             if is_joint { config.log_id().map(Some) } else { change.is_finished().then_some(None) }
         })
         .await;
-        // Whoever asked for it is gone after the first half.
+        // The initiator disappears after the joint step.
         change.abort();
         let _ = change.await;
         world.mend();
@@ -88,7 +88,7 @@ async fn a_group_is_formed_later_than_all_that_was_ever_promised() {
         other => panic!("{other:?}"),
     };
     assert!(matches!(told(two.answer(id(1), ask(far)).await), Response::Yes));
-    // The one who asked has given up, as it says.
+    // The initiator reports that it has given up.
     let running = two.0.running().expect("it runs");
     loop {
         if running.held_promise.lock().await.is_none() {
@@ -151,7 +151,7 @@ async fn a_snapshot_that_was_installed_is_not_replaced_by_an_older_one() {
     assert_eq!(kept.meta, meta(9));
 }
 
-/// A region once kept a voter for good whose machine had burnt down, and its other two could lose nobody.
+/// Regression: a destroyed machine stayed a voter, so the other two could tolerate no failure.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_dead_voter_goes_when_an_operator_says_that_it_will_not_come_back() {
     let mut world = World::formed(&[1, 2, 3]).await;

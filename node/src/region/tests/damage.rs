@@ -1,4 +1,4 @@
-//! Disks on which bits flip, or that were put back to what they were.
+//! Tests of corrupted and restored disks.
 
 use std::{path::Path, time::Duration};
 
@@ -42,13 +42,12 @@ fn remember(disk: &Disk, applied: LogId) {
     disk.write(writes, false).expect("is written");
 }
 
-/// What was acknowledged of a disk.
+/// The disk's acknowledged state.
 fn known(disk: &Disk) -> (Option<Vote>, Option<LogId>) {
     (disk.get(Name::Vote).expect("reads"), disk.last().expect("reads"))
 }
 
-/// A voter that forgot its vote, or an entry that it acknowledged, and did not know it, would help to elect a leader
-/// without them.
+/// A voter that silently lost its vote or an acknowledged entry could elect a leader without it.
 #[test]
 fn a_bit_that_flips_makes_a_newcomer_or_changes_nothing() {
     let positions =
@@ -112,8 +111,8 @@ fn a_disk_of_a_release_without_a_tally_opens_whole() {
     assert_eq!(known(&Disk::open(dir.path()).expect("opens")), expected);
 }
 
-/// Raft drops the log before the snapshot that takes its place is written. A node that was killed between the two
-/// asked its disk for entries that were gone, at each start.
+/// Regression: Raft purges the log before it stores the snapshot. A node killed in between looked for the purged
+/// entries at every start.
 #[tokio::test]
 async fn entries_are_dropped_when_what_they_came_to_is_on_disk() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -129,7 +128,7 @@ async fn entries_are_dropped_when_what_they_came_to_is_on_disk() {
     assert_eq!(known(&Disk::open(dir.path()).expect("opens")).1, Some(at(1, 19)));
 }
 
-/// As former releases left it.
+/// Earlier releases could leave this state.
 #[test]
 fn a_log_that_was_dropped_before_it_was_applied_begins_anew() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -146,7 +145,7 @@ fn a_log_that_was_dropped_before_it_was_applied_begins_anew() {
     assert_eq!(disk.get(Name::Promised).expect("reads"), Some(7_u64), "a promise holds");
 }
 
-/// Hurts the newest part of a disk.
+/// Corrupts the newest data of a disk.
 fn damage(dir: &Path) {
     let files = std::fs::read_dir(dir).expect("reads").map(|file| file.expect("a file").path());
     let logs = files.filter(|file| file.extension().is_some_and(|log| log == "log"));
@@ -173,7 +172,7 @@ async fn a_voter_whose_disk_is_damaged_is_filled_again() {
     world.holds(&told).await;
 }
 
-/// Nobody who is left can be elected, and who lost its disk joins no group but one that has a leader.
+/// No remaining node is electable, and a node with a lost disk joins only a group that has a leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_region_whose_only_voter_lost_its_disk_forms_another_group() {
     let mut world = World::new(Some(2));
@@ -191,8 +190,8 @@ async fn a_region_whose_only_voter_lost_its_disk_forms_another_group() {
     world.holds(&[(1, before), (2, after)]).await;
 }
 
-/// The other node had applied more than its leader ever knew of. Its Raft took the leader's log for its own up to
-/// there, counted backwards, and ended for good.
+/// Regression: a follower had applied more than its leader knew. Its Raft assumed that the logs matched, moved
+/// backwards and stopped permanently.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_follows_a_leader_that_was_rolled_back_goes_on_with_its_log() {
     for (is_of_term, written) in [(true, 1), (true, 40), (false, 1), (false, 40)] {
@@ -217,7 +216,7 @@ async fn who_follows_a_leader_that_was_rolled_back_goes_on_with_its_log() {
         world.kill(voter).await;
         world.restore_disk(voter, &kept);
         world.logs.remove(&voter);
-        // It hears by gossip of what it lost, and writes before the other hears of it.
+        // The voter learns of its loss by gossip, and writes before the other node notices.
         world.cut(&[voter], &[other]);
         world.say(&[other], lost);
         world.start(voter).await;

@@ -1,4 +1,4 @@
-//! How groups come to be, grow and end.
+//! Tests of how groups form, grow and end.
 
 use starling_proto::members::Status;
 

@@ -30,7 +30,7 @@ async fn a_region_of_one_node_says_that_its_disk_failed() {
     let world = World::formed(&[1]).await;
     let before = world.propose(1, 1).await.expect("committed").id.version;
     break_disk(&world.path(1));
-    // Its entry may be in the log: only what comes when the failure is known is certainly not.
+    // This entry may be in the log. Only proposals after the failure is detected certainly are not.
     let unknown = propose(world.group(1), 2, 1_500).await;
     let path = world.path(1).display().to_string();
     let Err(NotCommitted::Unknown(why)) = unknown else { panic!("{unknown:?}") };
@@ -80,9 +80,8 @@ async fn a_voter_with_an_older_disk_elects_nobody_who_lacks_what_it_acknowledged
     world.holds(&[(1, told), (2, after)]).await;
 }
 
-/// The entry is on two disks. One is replaced by an older copy while the node with the other is away, and the third
-/// node could write nothing down: it knows of the entry by gossip, from nodes of which one is dead by now and the other
-/// has forgotten it. Once these two elected a leader, and wrote something else in its place.
+/// Regression: two disks have the entry. One is rolled back while the other is offline. The third node, whose disk was
+/// full, knows the entry only from earlier gossip. The two running nodes elected a leader and overwrote it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_heard_of_an_entry_while_its_disk_was_full_elects_nobody_who_lost_it() {
     let mut world = World::formed(&[1, 2, 3]).await;
@@ -163,8 +162,8 @@ async fn rolled_back(numbers: &[u8], lost: u128) {
     world.holds(&told).await;
 }
 
-/// The disk has the leader's own vote of this term, and not what it wrote since. Once it led on by that vote, and
-/// wrote other entries under log ids that its followers had: their logs differed, and nobody could tell.
+/// Regression: the restored disk has the leader's vote but not its later entries. It kept leading and reused log ids,
+/// so the logs diverged undetected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_with_an_older_disk_does_not_lead_the_same_term_again() {
     for keeps_store in [true, false] {
@@ -201,7 +200,7 @@ async fn a_leader_with_an_older_disk_does_not_lead_the_same_term_again() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_region_of_one_node_leads_again_in_a_later_term_without_a_pause() {
     let mut world = World::new(Some(1));
-    // Longer than the test: nothing of it is waited for.
+    // The test must pass without an election timeout.
     world.election = Duration::from_secs(600);
     world.start(1).await;
     world.settled(1).await;
@@ -214,7 +213,7 @@ async fn a_region_of_one_node_leads_again_in_a_later_term_without_a_pause() {
     world.holds(&[(1, told)]).await;
 }
 
-/// What such a group commits nobody applies, for every node has gone on to the later epoch: so it commits nothing.
+/// Every node is in the later epoch and would ignore this group's entries, so it must commit none.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_group_that_is_older_than_its_log_acknowledges_nothing_until_it_began_another_epoch() {
     let mut world = World::new(Some(3));
@@ -227,7 +226,7 @@ async fn a_group_that_is_older_than_its_log_acknowledges_nothing_until_it_began_
     world.holds(&[(1, told)]).await;
     let away = leader % 3 + 1;
     let others: Vec<u8> = [1, 2, 3].into_iter().filter(|number| *number != away).collect();
-    // It may be of a later group, for all that can be known.
+    // The unreachable node might belong to a later group.
     world.cut(&[away], &others);
     let later = Version { epoch: told.epoch + (1 << 40), index: 3 };
     for log in world.logs.values() {

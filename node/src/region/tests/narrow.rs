@@ -1,4 +1,4 @@
-//! Ways that carry less between two heartbeats than an entry has.
+//! Tests of links that need several heartbeats for one entry.
 
 use starling_proto::{
     purge::{Change, Mode, Purge, Selector, Version},
@@ -26,8 +26,7 @@ async fn members_of_the_first_release_get_large_purges_whole() {
     world.holds(&[(1, large), (2, small)]).await;
 }
 
-/// Each message had as long as lies between two heartbeats, then the whole entry was sent anew: it never came, and
-/// nothing after it.
+/// Regression: the entry was resent whole at each heartbeat, so neither it nor later entries arrived.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_purge_that_takes_many_heartbeats_is_committed_and_its_leader_stays() {
     let world = World::formed(&[1, 2, 3]).await;

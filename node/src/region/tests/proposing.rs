@@ -1,4 +1,4 @@
-//! What is acknowledged stands once, at one place, at every node.
+//! Tests that an acknowledged entry appears once, at the same position on every node.
 
 use std::{
     sync::{
@@ -55,8 +55,8 @@ async fn a_key_is_written_once_though_it_is_proposed_again_elsewhere() {
     world.holds(&[(5, first)]).await;
 }
 
-/// While one purge follows another Raft tells nobody how far its log has come. Once that was taken for a log that had lost
-/// what the node had applied: it began another epoch, and all that the mesh had stored was asked of the origin again.
+/// Regression: Raft's metrics lag during a burst, which looked like a rolled-back log. The new epoch made the mesh
+/// revalidate everything.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_storm_of_purges_loses_nothing() {
     let world = World::formed(&[1]).await;
@@ -159,7 +159,7 @@ async fn leadership_is_handed_over_before_the_leader_leaves() {
     let world = World::formed(&[1, 2, 3]).await;
     let leader = world.settled(3).await;
     world.group(leader).hand_over(Duration::from_secs(20)).await;
-    // What nodes publish of how they stand comes a little later.
+    // The published status lags slightly.
     let leads = |number: &u8| world.group(*number).0.running().is_some_and(|running| running.leads());
     let leaders: Vec<u8> = world.nodes.keys().copied().filter(leads).collect();
     assert!(leaders.iter().any(|number| *number != leader), "{leaders:?} lead, and {leader} did");
@@ -182,7 +182,7 @@ async fn who_leaves_as_well_does_not_inherit_and_who_stays_after_all_does() {
     assert!(leads(others[0]) && !leads(leader));
 }
 
-/// Not a measurement to hold anybody to: it prints what the machine makes of it.
+/// This prints the throughput but sets no target for it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commits_go_on_under_load() {
     for nodes in [1, 3] {

@@ -1,4 +1,4 @@
-//! A region: its nodes, what they see of each other, their logs and disks.
+//! A test region: nodes, views, logs and disks.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
@@ -28,7 +28,7 @@ use super::super::{
 };
 use crate::channels::seen;
 
-/// For what must happen, and would otherwise hang the test.
+/// A timeout that should never expire.
 const SOON: Duration = Duration::from_secs(90);
 
 pub fn id(number: u8) -> NodeId {
@@ -39,15 +39,15 @@ pub fn region() -> Region {
     Region::new("eu")
 }
 
-/// A node's logs, as the store keeps them; it supersedes the node.
+/// An in-memory stand-in for the store's logs. It outlives the node.
 #[derive(Default)]
 pub struct Memory {
     entries: Mutex<BTreeMap<(u64, u64), Entry>>,
     applied: Mutex<Option<Version>>,
     catalog: Mutex<Catalog>,
-    /// Up to here entries were stepped over.
+    /// Entries up to here were skipped.
     pub floor: Mutex<Option<Version>>,
-    /// Who has entries.
+    /// The peers to fetch entries from.
     others: Mutex<Vec<Arc<Memory>>>,
     pub fails: Mutex<bool>,
 }
@@ -77,7 +77,7 @@ impl Memory {
                 self.catalog.lock().apply(&entry);
                 self.entries.lock().insert((epoch, index), entry);
             } else if let Some(had) = self.entries.lock().get(&(epoch, index)) {
-                // Before it knows what it lost, a leader that was rolled back begins its term in the place of that.
+                // A rolled-back leader may put its term's first entry at a lost position before it notices the loss.
                 let is_first = entry.change == Change::Nothing;
                 assert!(is_first || *had == entry, "an entry never changes: {had:?}, {entry:?}");
             }
@@ -86,7 +86,7 @@ impl Memory {
         Ok(())
     }
 
-    /// Where the entries with this key stand.
+    /// The positions of the entries with this key.
     pub fn positions(&self, key: u128) -> Vec<Version> {
         let entries = self.entries.lock();
         entries.values().filter(|entry| entry.key == key).map(|entry| entry.version).collect()
@@ -98,7 +98,7 @@ impl Memory {
         entries.values().find(|entry| entry.version.index == index).map(|entry| entry.change.clone())
     }
 
-    /// As if entries of a later epoch had been heard of.
+    /// Simulates the arrival of entries from a later epoch.
     pub fn live_later(&self, at: Version) {
         *self.applied.lock() = Some(at);
     }
@@ -108,7 +108,6 @@ impl Memory {
     }
 }
 
-/// The handle that the group gets.
 pub struct Logs(pub Arc<Memory>);
 
 impl Log for Logs {
@@ -151,12 +150,12 @@ impl Log for Logs {
     }
 }
 
-/// What lies between the nodes.
+/// The simulated network.
 #[derive(Default)]
 pub struct Net {
     groups: Mutex<HashMap<NodeId, Group>>,
     cut: Mutex<HashSet<(NodeId, NodeId)>>,
-    /// What the way to a node carries of the group's messages in a millisecond.
+    /// The bandwidth to a node for group messages, in bytes per millisecond.
     pub narrow: Mutex<HashMap<NodeId, usize>>,
     /// Nodes of the first release: they know no pieces.
     pub old: Mutex<HashSet<NodeId>>,
@@ -210,7 +209,6 @@ pub struct Running {
     task: JoinHandle<()>,
 }
 
-/// The region.
 pub struct World {
     pub expect: Option<usize>,
     pub has_peers: bool,
@@ -222,7 +220,7 @@ pub struct World {
     pub nodes: BTreeMap<u8, Running>,
     views: BTreeMap<u8, watch::Sender<Arc<View>>>,
     members: BTreeMap<u8, (String, Status)>,
-    /// How far nodes say that they have applied the log.
+    /// The applied positions that nodes advertise.
     said: BTreeMap<u8, Version>,
 }
 
@@ -301,7 +299,7 @@ impl World {
         self.nodes.insert(number, Running { group, stop, task });
     }
 
-    /// As `kill -9`: nobody hears of it any more. The others do not see it at once.
+    /// Simulates `kill -9`. The other nodes do not notice at once.
     pub async fn kill(&mut self, number: u8) {
         let Running { stop, task, .. } = self.nodes.remove(&number).expect("it runs");
         self.net.groups.lock().remove(&id(number));
@@ -314,13 +312,13 @@ impl World {
         self.show();
     }
 
-    /// These nodes say that they have come so far, and no other says anything.
+    /// Makes only these nodes advertise a position.
     pub fn say(&mut self, numbers: &[u8], at: Version) {
         self.said = numbers.iter().map(|number| (*number, at)).collect();
         self.show();
     }
 
-    /// Cuts all ways between the two sides.
+    /// Partitions the two sides.
     pub fn cut(&self, one: &[u8], other: &[u8]) {
         let pairs = one.iter().flat_map(|a| other.iter().map(|b| (id(*a), id(*b))));
         self.net.cut.lock().extend(pairs.flat_map(|(a, b)| [(a, b), (b, a)]));
@@ -330,7 +328,7 @@ impl World {
         self.net.cut.lock().clear();
     }
 
-    /// The logs of all nodes know where to look for what they lack.
+    /// Lets the nodes' logs fetch entries from each other.
     fn introduce(&self) {
         for (number, log) in &self.logs {
             let others = self.logs.iter().filter(|(other, _)| *other != number);
@@ -378,7 +376,7 @@ impl World {
         found.unwrap_or_else(|_| panic!("node {number} stays {last:?}")).expect("it runs")
     }
 
-    /// Waits until all that run know one leader and so many voters; answers the leader.
+    /// Waits until all running nodes agree on a leader and this many voters. Returns the leader.
     pub async fn settled(&self, voters: usize) -> u8 {
         let running: Vec<NodeId> = self.nodes.keys().map(|number| id(*number)).collect();
         eventually(|| {
@@ -404,7 +402,7 @@ impl World {
         eventually(|| logs.iter().all(has).then_some(())).await;
     }
 
-    /// Every key stands once, at the place that was told, in all logs of those that run.
+    /// Asserts that every running node has each key once, at its acknowledged position.
     pub async fn holds(&self, told: &[(u128, Version)]) {
         let last = told.iter().map(|(_, at)| *at).max().expect("some");
         self.applied(last).await;
@@ -451,7 +449,7 @@ pub async fn propose(group: Group, key: u128, deadline_ms: u32) -> Result<Commit
     group.propose(Proposal { key, at_ms: 7, change: Change::Purge(purge), deadline_ms }).await
 }
 
-/// Waits for something that no event tells of.
+/// Polls for a condition.
 pub async fn eventually<T>(mut look: impl FnMut() -> Option<T>) -> T {
     let found = async {
         loop {
