@@ -1,4 +1,4 @@
-//! Connections that peers make: listeners, greetings, questions, and the end.
+//! Connections that peers make: listeners, greetings, requests, and the end.
 
 use std::{
     net::SocketAddr,
@@ -20,21 +20,20 @@ use tracing::{debug, info, warn};
 
 use super::{
     Inner,
+    auth::HandshakeError,
     carried::Carried,
     dial,
     events::Greeting,
     frame::{Expect, Frame, FrameError, Framed},
     metrics::ConnectionIn,
     peers::PeerEntry,
-    quic,
-    reception::Unwelcome,
-    tls,
+    quic, tls,
 };
 use crate::listen::{self, ConnectionLimiter, ConnectionPermit, log_panic};
 
 /// How often idle connections and forgotten peers are looked for.
 const PRUNE_EVERY: Duration = Duration::from_secs(1);
-/// What is read from the socket of the answering side in one go: questions.
+/// What is read from the socket of the answering side in one go: requests.
 const READ_BYTES: usize = 4 << 10;
 /// The accepting side closes an idle connection so much later than the dialling side, which thereby seldom finds
 /// one closed that it is about to use.
@@ -109,40 +108,40 @@ impl Inner {
                 // Health checks and scans end here.
                 Err(error) => {
                     let why = dial::of_tls(&error).map_or_else(|| error.to_string(), tls::why_failed);
-                    return Err((None, Unwelcome::Handshake(why)));
+                    return Err((None, HandshakeError::Handshake(why)));
                 }
             };
-            let id = dial::peer_of(&tls).map_err(|why| (None, Unwelcome::Certificate(why)))?;
+            let id = dial::peer_of(&tls).map_err(|why| (None, HandshakeError::Certificate(why)))?;
             let mut framed = Framed::new(Carried::Tcp(Box::new(tls)));
             let first = framed.next(Expect::Hello).await;
-            let welcome = self.reception.welcome(first, id, address);
-            welcome.map(|(hello, expires_ms)| (framed, id, hello, expires_ms)).map_err(|why| (Some(id), why))
+            let checked = self.auth.authenticate(first, id, address);
+            checked.map(|(hello, expires_ms)| (framed, id, hello, expires_ms)).map_err(|why| (Some(id), why))
         });
-        let (mut framed, id, hello, expires_ms) = match greeted.await.unwrap_or(Err((None, Unwelcome::Late)))
-        {
-            Ok(greeted) => greeted,
-            Err((id, why)) => return self.reception.turned_away(address, id, &why),
-        };
+        let (mut framed, id, hello, expires_ms) =
+            match greeted.await.unwrap_or(Err((None, HandshakeError::Late))) {
+                Ok(greeted) => greeted,
+                Err((id, why)) => return self.auth.log_rejection(address, id, &why),
+            };
         drop(handshake);
         let Some(_permit) = self.permit(&self.connections, address) else { return };
         let admitted = self.admit(Greeting { from: id, address, hello: *hello }, expires_ms);
         framed.belongs_to(&admitted.peer);
-        self.reception.put_hello(&mut framed);
-        // Where the first question came with the greeting, both are answered together.
+        self.auth.put_hello(&mut framed);
+        // Where the first request came with the greeting, both are answered together.
         if framed.is_clean()
             && let Err(error) = framed.flush(within).await
         {
-            return debug!(%address, node = %id, %error, "a peer left at its greeting");
+            return debug!(%address, node = %id, %error, "a peer disconnected during the handshake");
         }
         let idle_timeout = self.settings.idle_timeout + IDLE_GRACE;
         loop {
-            let question = tokio::select! {
+            let request = tokio::select! {
                 biased;
-                question = timeout(idle_timeout, framed.next(Expect::Question)) => question,
+                request = timeout(idle_timeout, framed.next(Expect::Request)) => request,
                 () = self.stopping.cancelled() => return,
             };
-            let answered = match question {
-                Ok(Ok(Some(question))) => self.answer(&mut framed, &admitted, question).await,
+            let answered = match request {
+                Ok(Ok(Some(request))) => self.answer(&mut framed, &admitted, request).await,
                 Ok(Ok(None)) | Err(_) => return,
                 Ok(Err(error)) => Err(Cut::Frame(error)),
             };
@@ -160,14 +159,14 @@ impl Inner {
         let within = self.settings.connect_timeout;
         let connected = timeout(within, async { incoming.accept()?.await }).await;
         let Ok(Ok(connection)) = connected else {
-            return self.reception.turned_away(address, None, &Unwelcome::Late);
+            return self.auth.log_rejection(address, None, &HandshakeError::Late);
         };
         let greeted = timeout(within, async {
-            let id = quic::peer_of(&connection).map_err(|why| (None, Unwelcome::Certificate(why)))?;
-            let stream = connection.accept_bi().await.map_err(|_| (Some(id), Unwelcome::Closed))?;
+            let id = quic::peer_of(&connection).map_err(|why| (None, HandshakeError::Certificate(why)))?;
+            let stream = connection.accept_bi().await.map_err(|_| (Some(id), HandshakeError::Closed))?;
             let mut framed = Framed::new(Carried::quic(stream));
             let first = framed.next(Expect::Hello).await;
-            match self.reception.welcome(first, id, address) {
+            match self.auth.authenticate(first, id, address) {
                 Ok((hello, expires_ms)) => Ok((framed, id, hello, expires_ms)),
                 Err(why) => {
                     framed.abort();
@@ -175,47 +174,47 @@ impl Inner {
                 }
             }
         });
-        let (mut framed, id, hello, expires_ms) = match greeted.await.unwrap_or(Err((None, Unwelcome::Late)))
-        {
-            Ok(greeted) => greeted,
-            Err((id, why)) => {
-                quic::close(&connection);
-                return self.reception.turned_away(address, id, &why);
-            }
-        };
+        let (mut framed, id, hello, expires_ms) =
+            match greeted.await.unwrap_or(Err((None, HandshakeError::Late))) {
+                Ok(greeted) => greeted,
+                Err((id, why)) => {
+                    quic::close(&connection);
+                    return self.auth.log_rejection(address, id, &why);
+                }
+            };
         drop(handshake);
         let Some(_permit) = self.permit(&self.connections, address) else { return };
         let admitted = Arc::new(self.admit(Greeting { from: id, address, hello: *hello }, expires_ms));
         framed.belongs_to(&admitted.peer);
         quic::open_up(&connection, self.settings.requests_max);
-        self.reception.put_hello(&mut framed);
+        self.auth.put_hello(&mut framed);
         if framed.flush(within).await.is_err() {
             return;
         }
         framed.finish();
-        let mut questions = JoinSet::new();
+        let mut requests = JoinSet::new();
         loop {
             tokio::select! {
                 biased;
-                Some(ended) = questions.join_next() => log_panic(ended),
+                Some(ended) = requests.join_next() => log_panic(ended),
                 stream = connection.accept_bi() => match stream {
                     Ok(stream) => {
                         let framed = Framed::new(Carried::quic(stream));
                         let (link, admitted) = (self.clone(), admitted.clone());
-                        questions.spawn(link.serve_stream(connection.clone(), framed, admitted));
+                        requests.spawn(link.serve_stream(connection.clone(), framed, admitted));
                     }
-                    // Its questions end with it.
+                    // Its requests end with it.
                     Err(_) => break,
                 },
                 () = self.stopping.cancelled() => {
-                    while let Some(ended) = questions.join_next().await {
+                    while let Some(ended) = requests.join_next().await {
                         log_panic(ended);
                     }
                     return quic::close(&connection);
                 }
             }
         }
-        while let Some(ended) = questions.join_next().await {
+        while let Some(ended) = requests.join_next().await {
             log_panic(ended);
         }
     }
@@ -227,9 +226,9 @@ impl Inner {
         admitted: Arc<Admitted>,
     ) {
         framed.belongs_to(&admitted.peer);
-        let question = timeout(self.settings.ack_timeout, framed.next(Expect::Question)).await;
-        let answered = match question {
-            Ok(Ok(Some(question))) => self.answer(&mut framed, &admitted, question).await,
+        let request = timeout(self.settings.ack_timeout, framed.next(Expect::Request)).await;
+        let answered = match request {
+            Ok(Ok(Some(request))) => self.answer(&mut framed, &admitted, request).await,
             // It was given up before it was asked.
             Ok(Ok(None)) | Err(_) => Ok(()),
             Ok(Err(error)) => Err(Cut::Frame(error)),
@@ -237,10 +236,10 @@ impl Inner {
         match answered {
             Ok(()) => {
                 framed.finish();
-                // At the end of the link, the connection is closed behind its last question.
+                // At the end of the link, the connection is closed behind its last request.
                 let _ = timeout(self.limits.stall_timeout, framed.delivered()).await;
             }
-            // The question is given up, the connection goes on.
+            // The request is given up, the connection goes on.
             Err(Cut::Frame(FrameError::Broken(_) | FrameError::Stalled)) => framed.abort(),
             Err(cut) => {
                 framed.abort();
@@ -256,34 +255,34 @@ impl Inner {
         let peer = self.peers.of(greeting.from);
         let address = greeting.address;
         if is_new {
-            self.doors.greeted(greeting);
+            self.senders.greeted(greeting);
         }
         peer.admitted_ms.fetch_max(expires_ms, Relaxed);
         Admitted { _counted: ConnectionIn::new(&peer), peer, address }
     }
 
-    /// Answers one question. Fails when its connection is to be closed.
-    async fn answer(&self, framed: &mut Framed, admitted: &Admitted, question: Frame) -> Result<(), Cut> {
+    /// Answers one request. Fails when its connection is to be closed.
+    async fn answer(&self, framed: &mut Framed, admitted: &Admitted, request: Frame) -> Result<(), Cut> {
         let Admitted { peer, address, .. } = admitted;
-        if self.reception.is_expired(peer.admitted_ms.load(Relaxed)) {
+        if self.auth.is_expired(peer.admitted_ms.load(Relaxed)) {
             return Err(Cut::Expired);
         }
         if !self.peers.is_within_rate(peer) {
             return Err(Cut::TooFast);
         }
         peer.counters.answered.add(1);
-        match question {
+        match request {
             Frame::Fetch(fetch) => self.answer_fetch(framed, peer, *fetch).await?,
             Frame::Call(call) => self.answer_call(framed, peer, call).await?,
             Frame::Greet(hello) => {
-                let checked = self.reception.check(&hello, peer.id, *address);
+                let checked = self.auth.check(&hello, peer.id, *address);
                 let expires_ms = checked.map_err(|why| Cut::Frame(FrameError::Protocol(why.to_string())))?;
                 peer.admitted_ms.fetch_max(expires_ms, Relaxed);
-                self.doors.greeted(Greeting { from: peer.id, address: *address, hello: *hello });
-                self.reception.put_greet(framed);
+                self.senders.greeted(Greeting { from: peer.id, address: *address, hello: *hello });
+                self.auth.put_greet(framed);
                 framed.flush(self.limits.stall_timeout).await?;
             }
-            _ => return Err(Cut::Frame(FrameError::Protocol("no question".to_owned()))),
+            _ => return Err(Cut::Frame(FrameError::Protocol("the frame is not a request".to_owned()))),
         }
         Ok(())
     }
@@ -291,8 +290,10 @@ impl Inner {
     fn cut(&self, admitted: &Admitted, why: &Cut) {
         let Admitted { peer, address, .. } = admitted;
         match why {
-            // It has gone, or gave up its question: that is no offence.
-            Cut::Frame(FrameError::Broken(_)) => debug!(node = %peer.id, %address, %why, "a peer has gone"),
+            // It has gone, or gave up its request: that is no offence.
+            Cut::Frame(FrameError::Broken(_)) => {
+                debug!(node = %peer.id, %address, %why, "a peer disconnected")
+            }
             Cut::Expired => {
                 self.totals.cut_off.add(1);
                 info!(node = %peer.id, %address, "a peer's ticket has expired");
@@ -310,7 +311,7 @@ impl Inner {
 enum Cut {
     #[error(transparent)]
     Frame(#[from] FrameError),
-    #[error("it asks too much in too short a time")]
+    #[error("it exceeds the request rate limit")]
     TooFast,
     #[error("its ticket has expired")]
     Expired,

@@ -1,4 +1,4 @@
-//! How long a peer usually takes to take a question on.
+//! How long a peer usually takes to take a request on.
 
 use std::time::Duration;
 

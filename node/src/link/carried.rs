@@ -74,7 +74,7 @@ impl Carried {
         }
     }
 
-    /// Nothing more will be sent. A TCP connection stays open, for the next question.
+    /// Nothing more will be sent. A TCP connection stays open, for the next request.
     pub(super) fn finish(&mut self) {
         if let Self::Quic { send, .. } = self {
             // Failing means that the peer has stopped it, which shows when it is read.
@@ -98,8 +98,8 @@ impl Carried {
         }
     }
 
-    /// Returns when the asker has gone, or said something where nothing is to be said. A QUIC stream of a
-    /// question ends when the question is complete; there, the asker that goes stops the answer.
+    /// Returns when the requester has gone, or said something where nothing is to be said. A QUIC stream of a
+    /// request ends when the request is complete; there, the requester that goes stops the answer.
     pub(super) async fn gone(&mut self, buffer: &mut BytesMut) {
         match self {
             Self::Tcp(tls) => {

@@ -157,7 +157,7 @@ impl Shared {
 }
 
 impl Inner {
-    /// A stream for one question to this peer; whether its connection was made for it.
+    /// A stream for one request to this peer; whether its connection was made for it.
     pub(super) async fn quic_stream(
         &self,
         peer: &Arc<PeerEntry>,
@@ -238,12 +238,12 @@ impl Inner {
         let stream = connection.open_bi().await.map_err(refused)?;
         let mut framed = Framed::new(Carried::quic(stream));
         framed.belongs_to(peer);
-        self.reception.put_hello(&mut framed);
+        self.auth.put_hello(&mut framed);
         framed.flush(self.settings.connect_timeout).await?;
         framed.finish();
         let first = framed.next(Expect::Hello).await;
-        let welcome = self.reception.welcome(first, peer.id, address);
-        welcome.map_err(|why| AskErrorKind::NotAdmitted(why.to_string()))?;
+        let checked = self.auth.authenticate(first, peer.id, address);
+        checked.map_err(|why| AskErrorKind::NotAdmitted(why.to_string()))?;
         Ok(dialled.keep())
     }
 }

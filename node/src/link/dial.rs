@@ -59,7 +59,7 @@ impl Inner {
 
     /// Fails if `shown` is somebody else than expected, or this node itself.
     pub(super) fn must_be(&self, shown: NodeId, expected: Option<NodeId>) -> Result<(), AskErrorKind> {
-        if shown == self.reception.identity.id {
+        if shown == self.auth.identity.id {
             return Err(AskErrorKind::NotAdmitted("it is this node itself".to_owned()));
         }
         match expected {

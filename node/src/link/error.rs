@@ -1,13 +1,13 @@
-//! Why a question got no answer.
+//! Why a request got no answer.
 
 use starling_proto::{NodeId, wire::Refusal};
 
-/// The asker has gone.
+/// The requester has gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the peer that asked has gone")]
 pub struct Gone;
 
-/// Why a peer gave no answer, or not all of it. Questions are idempotent: another may be asked after any of them.
+/// Why a peer gave no answer, or not all of it. Requests are idempotent: another may be asked after any of them.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind}")]
 pub struct AskError {
@@ -17,29 +17,29 @@ pub struct AskError {
     pub kind: AskErrorKind,
 }
 
-/// What happened to a question.
+/// What happened to a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AskErrorKind {
     /// No connection: refused, no route, or not in time.
-    #[error("could not connect")]
+    #[error("this node could not connect")]
     Connect,
     /// It is not who it should be, or does not let this node in.
-    #[error("not admitted: {0}")]
+    #[error("the connection was not admitted: {0}")]
     NotAdmitted(String),
-    /// It did not take the question on in time, or stopped saying that it works on it.
-    #[error("silent too long")]
+    /// It did not take the request on in time, or stopped saying that it works on it.
+    #[error("the peer was silent too long")]
     Silent,
     /// The connection broke.
     #[error("the connection broke")]
     Broken,
     /// It says no.
-    #[error("refused: {0}")]
+    #[error("the peer refused: {0}")]
     Refused(Refusal),
     /// It broke the protocol.
-    #[error("broke the protocol: {0}")]
+    #[error("the peer violated the protocol: {0}")]
     Protocol(String),
-    /// Too many questions to this peer are under way here.
-    #[error("too many questions are under way")]
+    /// Too many requests to this peer are under way here.
+    #[error("too many requests are under way")]
     Full,
 }
 

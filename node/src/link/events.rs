@@ -5,7 +5,7 @@ use std::{net::SocketAddr, time::Duration};
 use starling_proto::{NodeId, wire};
 use tokio::sync::{mpsc, oneshot};
 
-use super::{answering::Answering, error::AskErrorKind};
+use super::{error::AskErrorKind, server::Answering};
 use crate::metrics::Counter;
 
 /// Fetches that wait to be taken by the edge.
@@ -31,12 +31,12 @@ pub struct Incoming {
 #[derive(Clone, Debug)]
 pub struct Report {
     pub peer: NodeId,
-    /// How it went: the time until it took the question on, or what went wrong. A refusal is a sign of life and
+    /// How it went: the time until it took the request on, or what went wrong. A refusal is a sign of life and
     /// reported as the former.
     pub outcome: Result<Duration, AskErrorKind>,
 }
 
-/// A small question that a peer asks of this node.
+/// A small request that a peer asks of this node.
 pub struct IncomingCall {
     /// Who asks.
     pub from: NodeId,
@@ -69,7 +69,7 @@ pub struct Events {
 }
 
 /// The other ends of [`Events`]. None of them ever waits: what finds no place is refused or dropped.
-pub(super) struct Doors {
+pub(super) struct EventSenders {
     pub(super) fetches: mpsc::Sender<Incoming>,
     pub(super) calls: mpsc::Sender<IncomingCall>,
     greetings: mpsc::Sender<Greeting>,
@@ -77,16 +77,16 @@ pub(super) struct Doors {
     pub(super) greetings_dropped: Counter,
 }
 
-impl Doors {
+impl EventSenders {
     pub(super) fn new() -> (Self, Events) {
         let (fetches, fetches_out) = mpsc::channel(FETCHES_MAX);
         let (calls, calls_out) = mpsc::channel(CALLS_MAX);
         let (greetings, greetings_out) = mpsc::channel(GREETINGS_MAX);
         let (reports, reports_out) = mpsc::channel(REPORTS_MAX);
-        let doors = Self { fetches, calls, greetings, reports, greetings_dropped: Counter::default() };
+        let senders = Self { fetches, calls, greetings, reports, greetings_dropped: Counter::default() };
         let events =
             Events { fetches: fetches_out, calls: calls_out, greetings: greetings_out, reports: reports_out };
-        (doors, events)
+        (senders, events)
     }
 
     pub(super) fn greeted(&self, greeting: Greeting) {

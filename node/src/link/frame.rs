@@ -3,9 +3,9 @@
 //! | kind | from | payload | what it says |
 //! | --- | --- | --- | --- |
 //! | `Hello` | both | [`wire::Hello`], no roster | the first frame of a connection: who I am |
-//! | `Greet` | both | [`wire::Hello`] | a question and its answer: who I am, and whom I know |
-//! | `Fetch` | asker | [`wire::Fetch`] | a question |
-//! | `Call` | asker | [`wire::Call`] | a small question |
+//! | `Greet` | both | [`wire::Hello`] | a request and its answer: who I am, and whom I know |
+//! | `Fetch` | requester | [`wire::Fetch`] | a request |
+//! | `Call` | requester | [`wire::Call`] | a small request |
 //! | `Working` | asked | – | it was taken on, and is worked on |
 //! | `Answer` | asked | [`wire::Answer`] | the head; `Data`, then `End` or `Fail`, follow |
 //! | `Data` | asked | bytes | a piece of the body |
@@ -90,8 +90,8 @@ impl Kind {
 pub(super) enum Expect {
     /// The first frame of a connection; a short one, for its sender is not known yet.
     Hello,
-    /// A question.
-    Question,
+    /// A request.
+    Request,
     /// Anything that answers one.
     Answer,
 }
@@ -102,7 +102,7 @@ impl Expect {
         const HELLO_BYTES_MAX: usize = 32 << 10;
         match self {
             Self::Hello => kind == Kind::Hello && bytes <= HELLO_BYTES_MAX,
-            Self::Question => matches!(kind, Kind::Greet | Kind::Fetch | Kind::Call),
+            Self::Request => matches!(kind, Kind::Greet | Kind::Fetch | Kind::Call),
             Self::Answer => !matches!(kind, Kind::Hello | Kind::Fetch | Kind::Call),
         }
     }
@@ -321,7 +321,7 @@ impl Framed {
         self.carried.abort();
     }
 
-    /// Whether it can carry another question.
+    /// Whether it can carry another request.
     pub(super) fn is_reusable(&mut self) -> bool {
         self.is_clean() && self.carried.is_quiet()
     }

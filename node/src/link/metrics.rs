@@ -51,7 +51,7 @@ impl Collector for LinkMetrics {
             /// Mesh connections that this node closed: the peer was not admitted (`stranger`), the limit was reached
             /// (`total`), or the peer broke the protocol, exceeded its rate or had an expired ticket (`cut-off`).
             counter starling_link_refused_total = By("reason", [
-                ("stranger", &link.reception.strangers),
+                ("stranger", &link.auth.strangers),
                 ("total", &link.totals.connections_refused),
                 ("cut-off", &link.totals.cut_off),
             ]);

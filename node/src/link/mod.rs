@@ -1,21 +1,21 @@
 //! The data plane between nodes: object fetches and small calls, streamed, authenticated, bounded.
 //!
-//! Two carriers behind one door, with one framing: pooled TCP with TLS 1.3, one question at a time on a
-//! connection, and QUIC, one stream for each question. Both sides prove by TLS which
+//! Two carriers behind one door, with one framing: pooled TCP with TLS 1.3, one request at a time on a
+//! connection, and QUIC, one stream for each request. Both sides prove by TLS which
 //! node they are, and show a ticket before anything else is said; to a stranger nothing is said at all.
 //!
 //! The edges of the room: it knows nothing of objects, rings or caches. What peers ask leaves it as [`Events`];
-//! whom to ask, and where they are, comes with each question.
+//! whom to ask, and where they are, comes with each request.
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | [`settings`] | whom to ask, how to behave |
-//! | [`asking`] | the side that asks: questions, answers, bodies |
-//! | [`answering`] | the side that answers: tells that work goes on, carries the answer back |
+//! | [`client`] | the side that asks: requests, answers, bodies |
+//! | [`server`] | the side that answers: tells that work goes on, carries the answer back |
 //! | [`accept`] | connections that peers make, and their end |
 //! | [`dial`] | connections to peers over TCP |
 //! | [`quic`], [`connections`] | the socket of QUIC; connections to peers over it |
-//! | [`reception`] | greetings: who is let in |
+//! | [`auth`] | greetings: who is let in |
 //! | [`tls`] | who is behind a connection |
 //! | [`frame`], [`carried`] | frames, and what carries them |
 //! | [`peers`], [`ack`], [`metrics`] | what is remembered and counted of each peer |
@@ -23,9 +23,9 @@
 
 mod accept;
 mod ack;
-mod answering;
-mod asking;
+mod auth;
 mod carried;
+mod client;
 mod connections;
 mod dial;
 mod error;
@@ -34,7 +34,7 @@ mod frame;
 mod metrics;
 mod peers;
 mod quic;
-mod reception;
+mod server;
 mod settings;
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "a test's tasks end with its runtime")]
@@ -48,14 +48,14 @@ use starling_proto::{NodeId, wire};
 use tokio::{net::TcpListener, sync::watch};
 use tokio_util::sync::CancellationToken;
 
-pub use answering::{Answering, BodySender};
-pub use asking::{Answered, Asked, Body};
+pub use client::{Answered, Body, PendingResponse};
 pub use error::{AskError, AskErrorKind, Gone};
 pub use events::{Events, Greeting, Incoming, IncomingCall, Report};
 pub use metrics::LinkMetrics;
+pub use server::{Answering, BodySender};
 pub use settings::{Carrier, LinkError, Peer, Settings};
 
-use self::{events::Doors, metrics::Totals, peers::Peers, reception::Reception, settings::Limits};
+use self::{auth::Authenticator, events::EventSenders, metrics::Totals, peers::Peers, settings::Limits};
 use crate::{
     identity::Identity,
     listen::{self, ConnectionLimiter, ConnectionLimits},
@@ -73,8 +73,8 @@ pub struct Link(Arc<Inner>);
 struct Inner {
     settings: Settings,
     limits: Limits,
-    reception: Reception,
-    doors: Doors,
+    auth: Authenticator,
+    senders: EventSenders,
     peers: Peers,
     tls: tls::Configs,
     endpoint: quinn::Endpoint,
@@ -86,7 +86,7 @@ struct Inner {
     handshakes: ConnectionLimiter,
     /// The inbound connections of authenticated peers.
     connections: ConnectionLimiter,
-    /// No more questions are taken.
+    /// No more requests are taken.
     stopping: CancellationToken,
     totals: Totals,
 }
@@ -115,11 +115,11 @@ impl Link {
         let quic_address =
             quic_address.map_err(|source| LinkError::Listen { address: settings.listen_quic, source })?;
         let addresses = (listener.local_addr().map_err(refused)?, quic_address);
-        let (doors, events) = Doors::new();
+        let (senders, events) = EventSenders::new();
         let inner = Inner {
             limits,
-            reception: Reception::new(identity, hello),
-            doors,
+            auth: Authenticator::new(identity, hello),
+            senders,
             peers: Peers::new(limits, settings.requests_max),
             tls,
             endpoint,
@@ -146,7 +146,7 @@ impl Link {
         self.0.addresses
     }
 
-    /// Accepts peers until `stop`, then ends all connections: those on which a question is being answered have
+    /// Accepts peers until `stop`, then ends all connections: those on which a request is being answered have
     /// `silence_timeout` to finish. To be called once, and awaited at drain.
     pub async fn run(&self, stop: CancellationToken) {
         let listener = self.0.listener.lock().take();
@@ -155,20 +155,20 @@ impl Link {
         }
     }
 
-    /// Asks a peer for an object: returns when the peer has taken the question on, within `ack_timeout` after it
-    /// was connected to. A refusal is an error. Dropped, the question is given up.
-    pub async fn ask(&self, to: Peer, fetch: &wire::Fetch) -> Result<Asked, AskError> {
+    /// Asks a peer for an object: returns when the peer has taken the request on, within `ack_timeout` after it
+    /// was connected to. A refusal is an error. Dropped, the request is given up.
+    pub async fn ask(&self, to: Peer, fetch: &wire::Fetch) -> Result<PendingResponse, AskError> {
         self.0.ask(to, fetch).await
     }
 
-    /// The time within which this peer usually takes a question on (a high percentile of the last ones), if it
+    /// The time within which this peer usually takes a request on (a high percentile of the last ones), if it
     /// was asked before.
     pub fn usual_ack(&self, peer: NodeId) -> Option<Duration> {
         let entry = self.0.peers.get(peer)?;
         entry.acks.lock().usual()
     }
 
-    /// Asks a small question; answered within `timeout`, connecting included.
+    /// Asks a small request; answered within `timeout`, connecting included.
     pub async fn call(&self, to: Peer, call: wire::Call, timeout: Duration) -> Result<wire::Reply, AskError> {
         self.0.call(to, &call, timeout).await
     }

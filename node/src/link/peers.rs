@@ -65,7 +65,7 @@ impl PeerEntry {
         }
     }
 
-    /// Keeps a connection for the next question.
+    /// Keeps a connection for the next request.
     pub(super) fn keep_idle(&self, mut framed: Framed, address: SocketAddr) {
         framed.rest();
         let mut idle = self.idle.lock();
@@ -142,7 +142,7 @@ impl Peers {
 
     /// Counts a request of the peer against its rate limit.
     pub(super) fn is_within_rate(&self, peer: &PeerEntry) -> bool {
-        peer.rate.lock().allows(Rate::per_second(self.limits.questions_per_s_max), self.now_ms())
+        peer.rate.lock().allows(Rate::per_second(self.limits.requests_per_s_max), self.now_ms())
     }
 
     /// Closes what idled too long, and forgets who was not heard of for long.
@@ -151,7 +151,7 @@ impl Peers {
             entry.close_old(idle_timeout);
         }
         let oldest_ms = self.now_ms().saturating_sub(millis(self.limits.forget_after));
-        // Who has a connection or a question holds the entry.
+        // Who has a connection or a request holds the entry.
         self.entries
             .lock()
             .retain(|_, entry| Arc::strong_count(entry) > 1 || entry.seen_ms.load(Relaxed) >= oldest_ms);

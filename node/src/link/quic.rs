@@ -21,10 +21,10 @@ use super::{
 };
 use crate::listen;
 
-/// What one question may have on its way: the longest call.
-const QUESTION_WINDOW: u32 = (wire::Call::BYTES_MAX + HEADER_BYTES) as u32;
-/// What all questions of a peer together may have on their way. They are read as they come.
-const QUESTIONS_WINDOW: u32 = 4 * QUESTION_WINDOW;
+/// What one request may have on its way: the longest call.
+const REQUEST_WINDOW: u32 = (wire::Call::BYTES_MAX + HEADER_BYTES) as u32;
+/// What all requests of a peer together may have on their way. They are read as they come.
+const REQUESTS_WINDOW: u32 = 4 * REQUEST_WINDOW;
 /// What a peer may send before it was let in: a greeting.
 const STRANGER_WINDOW: u32 = 64 << 10;
 /// What may be sent to a peer and not be acknowledged yet.
@@ -45,7 +45,7 @@ pub(super) fn bind(settings: &Settings, configs: &tls::Configs) -> Result<(Endpo
         .max_concurrent_bidi_streams(VarInt::from_u32(1))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .datagram_receive_buffer_size(None)
-        .stream_receive_window(VarInt::from_u32(QUESTION_WINDOW))
+        .stream_receive_window(VarInt::from_u32(REQUEST_WINDOW))
         .receive_window(VarInt::from_u32(STRANGER_WINDOW))
         .send_window(SEND_WINDOW);
     let mut server = ServerConfig::with_crypto(Arc::new(server));
@@ -92,11 +92,11 @@ impl Dialler {
     }
 }
 
-/// Lets a peer that was admitted ask: so many questions at a time, and a fetch's bytes for each.
+/// Lets a peer that was admitted ask: so many requests at a time, and a fetch's bytes for each.
 pub(super) fn open_up(connection: &Connection, requests_max: usize) {
     let requests_max = u32::try_from(requests_max.saturating_add(CALLS_MAX)).unwrap_or(u32::MAX);
     connection.set_max_concurrent_bi_streams(VarInt::from_u32(requests_max));
-    connection.set_receive_window(VarInt::from_u32(QUESTIONS_WINDOW));
+    connection.set_receive_window(VarInt::from_u32(REQUESTS_WINDOW));
 }
 
 /// What was agreed on.

@@ -72,12 +72,12 @@ starling_proto::settings! {
 /// Limits that are no operator's business; tests tighten them.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// Questions that one peer may ask in a second; above that it is cut off. A node's cores are busy long
+    /// Requests that one peer may ask in a second; above that it is cut off. A node's cores are busy long
     /// before.
-    pub(super) questions_per_s_max: u32,
+    pub(super) requests_per_s_max: u32,
     /// Fetches over QUIC to one peer at a time that may have much unread; those beyond them have narrower windows.
     pub(super) wide_fetches_max: usize,
-    /// An answer of which nothing can be sent for this long is cut: the asker is there, and does not read.
+    /// An answer of which nothing can be sent for this long is cut: the requester is there, and does not read.
     pub(super) stall_timeout: Duration,
     /// A peer unheard of for this long is forgotten, with what was counted of it.
     pub(super) forget_after: Duration,
@@ -88,7 +88,7 @@ pub(super) struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            questions_per_s_max: 100_000,
+            requests_per_s_max: 100_000,
             wide_fetches_max: 32,
             stall_timeout: Duration::from_secs(60),
             forget_after: Duration::from_secs(600),

@@ -63,7 +63,7 @@ pub(super) fn check_state(state: &NodeState) -> Result<(), WireError> {
     let Some(pop_decision) = &state.routes.pop_decision else { return Ok(()) };
     check("levels of slices", pop_decision.levels.len(), PREFIXES_MAX * PROVIDERS_MAX)?;
     check("drains of prefixes", pop_decision.drains.len(), PREFIXES_MAX)?;
-    check("prefixes set by hand", pop_decision.overrides.len(), PREFIXES_MAX)
+    check("overrides", pop_decision.overrides.len(), PREFIXES_MAX)
 }
 
 pub(super) fn check_summary(summary: &PopSummary) -> Result<(), WireError> {
@@ -72,5 +72,5 @@ pub(super) fn check_summary(summary: &PopSummary) -> Result<(), WireError> {
     let names = failover_pops.iter().flat_map(|taker| {
         [Some(&taker.pop.region), Some(&taker.pop.pop), taker.provider.as_ref()].into_iter().flatten()
     });
-    check("bytes of a taker's name", names.map(String::len).max().unwrap_or(0), NAME_BYTES_MAX)
+    check("bytes of a failover PoP's name", names.map(String::len).max().unwrap_or(0), NAME_BYTES_MAX)
 }

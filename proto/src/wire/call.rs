@@ -132,7 +132,7 @@ pub enum NotCommitted {
         why: String,
     },
     /// Nothing was written, or what was written is not acknowledged: the disk failed.
-    #[error("{node} could not write it down: {why}")]
+    #[error("{node} could not write it to disk: {why}")]
     NotDurable {
         /// The name of the node at fault.
         node: String,

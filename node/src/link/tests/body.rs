@@ -5,18 +5,18 @@ use super::*;
 /// What may be on its way at most while nobody reads: windows, kernel buffers, queues.
 const ON_ITS_WAY_MAX: usize = 24 << 20;
 
-async fn ask_and_take(asker: &Node, asked: &mut Node, carrier: Carrier) -> (Asked, Answering) {
-    let (to, question) = (asked.peer(carrier), fetch("/"));
+async fn ask_and_take(client: &Node, server: &mut Node, carrier: Carrier) -> (PendingResponse, Answering) {
+    let (to, request) = (server.peer(carrier), fetch("/"));
     let (held, incoming) =
-        soon(async { tokio::join!(asker.link.ask(to, &question), asked.next_fetch()) }).await;
+        soon(async { tokio::join!(client.link.ask(to, &request), server.next_fetch()) }).await;
     (held.expect("taken on"), incoming.answering)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_does_not_read_stops_who_sends() {
     for carrier in BOTH {
-        let (asker, mut asked) = (Node::start().await, Node::start().await);
-        let (held, answering) = ask_and_take(&asker, &mut asked, carrier).await;
+        let (client, mut server) = (Node::start().await, Node::start().await);
+        let (held, answering) = ask_and_take(&client, &mut server, carrier).await;
         let (sent, mut progress) = watch::channel(0);
         let sending = tokio::spawn(async move {
             let mut body = answering.answer(head(200)).await?;
@@ -35,22 +35,22 @@ async fn who_does_not_read_stops_who_sends() {
         assert!(!sending.is_finished());
         let whole = read(&mut body).await.expect("it goes on when it is read");
         assert_eq!(whole.len(), 2 * ON_ITS_WAY_MAX);
-        soon(sending).await.expect("no panic").expect("the asker waits");
+        soon(sending).await.expect("no panic").expect("the requester waits");
     }
 }
 
 #[tokio::test]
 async fn giving_up_reaches_who_answers() {
     for carrier in BOTH {
-        let (asker, mut asked) = (Node::start().await, Node::start().await);
+        let (client, mut server) = (Node::start().await, Node::start().await);
         // Before the head.
-        let (held, mut answering) = ask_and_take(&asker, &mut asked, carrier).await;
+        let (held, mut answering) = ask_and_take(&client, &mut server, carrier).await;
         drop(held);
         soon(answering.cancelled()).await;
         assert_eq!(answering.answer(head(200)).await.map(drop), Err(Gone));
         // In the middle of a body, while it is idle and while it is sent.
         for is_idle in [true, false] {
-            let (held, answering) = ask_and_take(&asker, &mut asked, carrier).await;
+            let (held, answering) = ask_and_take(&client, &mut server, carrier).await;
             let mut sender = answering.answer(head(200)).await.expect("it waits");
             sender.send(pattern(100_000)).await.expect("it waits");
             let mut body = soon(held.answer()).await.expect("answered").body;
@@ -62,20 +62,20 @@ async fn giving_up_reaches_who_answers() {
             soon(async { while sender.send(pattern(100_000)).await.is_ok() {} }).await;
             assert_eq!(sender.finish().await, Err(Gone));
         }
-        eventually(|| asked.in_flight(&asker).1 == 0).await;
-        assert_eq!(asker.in_flight(&asked).0, 0);
+        eventually(|| server.in_flight(&client).1 == 0).await;
+        assert_eq!(client.in_flight(&server).0, 0);
     }
 }
 
 #[tokio::test]
-async fn a_question_given_up_before_it_is_taken_on_is_cancelled_too() {
+async fn a_request_given_up_before_it_is_taken_on_is_cancelled_too() {
     for carrier in BOTH {
-        let (asker, mut asked) = (Node::start().await, Node::start().await);
-        let (to, question) = (asked.peer(carrier), fetch("/"));
+        let (client, mut server) = (Node::start().await, Node::start().await);
+        let (to, request) = (server.peer(carrier), fetch("/"));
         let mut incoming = tokio::select! {
             biased;
-            incoming = asked.next_fetch() => incoming,
-            _ = async { let _held = asker.link.ask(to, &question).await; std::future::pending::<()>().await } => unreachable!(),
+            incoming = server.next_fetch() => incoming,
+            _ = async { let _held = client.link.ask(to, &request).await; std::future::pending::<()>().await } => unreachable!(),
         };
         soon(incoming.answering.cancelled()).await;
     }
@@ -84,8 +84,8 @@ async fn a_question_given_up_before_it_is_taken_on_is_cancelled_too() {
 #[tokio::test]
 async fn a_body_that_is_given_up_by_its_sender_is_broken_and_never_short() {
     for carrier in BOTH {
-        let (asker, mut asked) = (Node::start().await, Node::start().await);
-        let (held, answering) = ask_and_take(&asker, &mut asked, carrier).await;
+        let (client, mut server) = (Node::start().await, Node::start().await);
+        let (held, answering) = ask_and_take(&client, &mut server, carrier).await;
         let mut sender = answering.answer(head(200)).await.expect("it waits");
         sender.send(pattern(1_000)).await.expect("it waits");
         drop(sender);
@@ -98,19 +98,19 @@ async fn a_body_that_is_given_up_by_its_sender_is_broken_and_never_short() {
 
 #[tokio::test]
 async fn a_body_dropped_at_its_end_costs_no_connection() {
-    let (asker, mut asked) = (Node::start().await, Node::start().await);
+    let (client, mut server) = (Node::start().await, Node::start().await);
     for _ in 0..3 {
-        let (held, answering) = ask_and_take(&asker, &mut asked, Carrier::Tcp).await;
+        let (held, answering) = ask_and_take(&client, &mut server, Carrier::Tcp).await;
         let mut sender = answering.answer(head(200)).await.expect("it waits");
         sender.send(pattern(1_000)).await.expect("it waits");
         sender.finish().await.expect("it waits");
         let mut body = soon(held.answer()).await.expect("answered").body;
         assert_eq!(soon(body.next()).await.expect("a piece").expect("bytes"), pattern(1_000));
         // The end is on its way, or here; that it is not read is no reason to connect anew.
-        eventually(|| asked.in_flight(&asker).1 == 0).await;
+        eventually(|| server.in_flight(&client).1 == 0).await;
         drop(body);
     }
-    assert_eq!(asker.entry_of(&asked).counters.connects.get(), 1);
+    assert_eq!(client.entry_of(&server).counters.connects.get(), 1);
 }
 
 #[tokio::test]
@@ -118,8 +118,8 @@ async fn who_works_long_is_waited_for_before_the_head_and_in_the_body() {
     for carrier in BOTH {
         let impatient = Settings { silence_timeout: Duration::from_millis(400), ..settings() };
         let start = || Node::start_with(impatient.clone(), Limits::default(), Keypair::generate_ed25519());
-        let (asker, mut asked) = (start().await, start().await);
-        let (held, answering) = ask_and_take(&asker, &mut asked, carrier).await;
+        let (client, mut server) = (start().await, start().await);
+        let (held, answering) = ask_and_take(&client, &mut server, carrier).await;
         let long = impatient.silence_timeout * 3;
         let answer = async {
             // What is timed is the point here.
@@ -133,6 +133,6 @@ async fn who_works_long_is_waited_for_before_the_head_and_in_the_body() {
         let ask = async { read(&mut held.answer().await?.body).await };
         let (whole, sent) = soon(async { tokio::join!(ask, answer) }).await;
         assert_eq!(whole.expect("it was waited for").len(), 20, "{carrier:?}");
-        sent.expect("the asker waits");
+        sent.expect("the requester waits");
     }
 }

@@ -20,7 +20,7 @@ async fn a_greeting_tells_both_sides_who_the_other_is_and_whom_it_knows() {
     get(&one, other.peer(Carrier::Tcp), "/1").await.expect("answered");
     let stats = &one.entry_of(&other).counters;
     assert_eq!((stats.connects.get(), stats.reuses.get()), (1, 1), "the greeting's connection is used again");
-    assert!(other.events.greetings.try_recv().is_err(), "a question is no greeting");
+    assert!(other.events.greetings.try_recv().is_err(), "a request is no greeting");
     assert!(one.events.greetings.try_recv().is_err(), "who greets is told by the answer alone");
 }
 
@@ -56,7 +56,7 @@ async fn who_is_not_expected_is_told_nothing() {
         .expect("bound");
     let error = soon(one.link.greet(nobody, None)).await.map(drop).expect_err("nobody");
     assert_eq!((error.peer, error.kind), (None, AskErrorKind::Connect));
-    eventually(|| other.link.0.reception.strangers.get() == 1).await;
+    eventually(|| other.link.0.auth.strangers.get() == 1).await;
     assert!(other.events.greetings.try_recv().is_err());
 }
 
@@ -69,7 +69,7 @@ async fn the_roster_is_for_who_has_shown_a_ticket() {
             framed.put(Kind::Hello, &hello(ticket.clone(), 0)).expect("short");
             framed.flush(SOON).await.expect("sent");
             // Nothing else comes.
-            framed.next(crate::link::frame::Expect::Question).await
+            framed.next(crate::link::frame::Expect::Request).await
         };
         let address = impostor.peer().address;
         let (error, next) = soon(async { tokio::join!(one.link.greet(address, None), play) }).await;
@@ -86,5 +86,5 @@ async fn greetings_that_nobody_takes_are_dropped_and_counted() {
     for _ in 0..70 {
         soon(one.link.greet(address, None)).await.expect("greeted");
     }
-    assert!(other.link.0.doors.greetings_dropped.get() > 0);
+    assert!(other.link.0.senders.greetings_dropped.get() > 0);
 }

@@ -79,13 +79,13 @@ impl Acted {
         framed
     }
 
-    /// The next connection, with greetings exchanged and the first question read.
-    pub(super) async fn accept_question(&self) -> Framed {
+    /// The next connection, with greetings exchanged and the first request read.
+    pub(super) async fn accept_request(&self) -> Framed {
         let mut framed = self.accept().await;
         framed.put(Kind::Hello, &hello(self.identity.ticket.clone(), 0)).expect("short");
         framed.flush(SOON).await.expect("sent");
-        let question = soon(framed.next(Expect::Question)).await.expect("a frame");
-        assert!(matches!(question, Some(Frame::Fetch(_) | Frame::Call(_))));
+        let request = soon(framed.next(Expect::Request)).await.expect("a frame");
+        assert!(matches!(request, Some(Frame::Fetch(_) | Frame::Call(_))));
         framed
     }
 }

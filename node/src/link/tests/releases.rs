@@ -32,19 +32,19 @@ fn with_more(frame: &[u8]) -> Vec<u8> {
 
 #[tokio::test]
 async fn nodes_of_the_releases_before_and_after_are_answered() {
-    let mut asked = Node::start().await;
-    asked.serve();
-    let (address, _) = asked.link.addresses();
+    let mut server = Node::start().await;
+    server.serve();
+    let (address, _) = server.link.addresses();
     for (protocols, agreed) in
         [(FORMER, "starling-link/1"), (&["starling-link/2"], "starling-link/2"), (NEXT, "starling-link/3")]
     {
         let keypair = Keypair::generate_ed25519();
         let hello = frame(Kind::Hello, &hello(identity(keypair.clone()).ticket, 0)).expect("short");
-        let question = frame(Kind::Fetch, &fetch("/3")).expect("short");
+        let request = frame(Kind::Fetch, &fetch("/3")).expect("short");
         let tls = dial(address, speaking(protocols, &keypair)).await.expect("a protocol in common");
         assert_eq!(tls.get_ref().1.alpn_protocol(), Some(agreed.as_bytes()));
         let mut framed = Framed::new(Carried::Tcp(Box::new(tls)));
-        for said in [&hello, &question] {
+        for said in [&hello, &request] {
             match protocols == NEXT {
                 true => framed.put_made(&with_more(said)),
                 false => framed.put_made(said),
@@ -73,7 +73,7 @@ async fn what_a_later_release_says_more_is_skipped() {
         let hello = hello(later.identity.ticket.clone(), 0);
         framed.put_made(&with_more(&frame(Kind::Hello, &hello).expect("short")));
         framed.flush(SOON).await.expect("sent");
-        soon(framed.next(Expect::Question)).await.expect("a question");
+        soon(framed.next(Expect::Request)).await.expect("a request");
         framed.put_made(&with_more(&frame(Kind::Answer, &head(200)).expect("short")));
         framed.put_bare(Kind::End);
         framed.flush(SOON).await.expect("sent");
@@ -85,11 +85,11 @@ async fn what_a_later_release_says_more_is_skipped() {
 
 #[tokio::test]
 async fn a_release_too_far_away_is_told_so() {
-    let asked = Node::start().await;
-    let (address, _) = asked.link.addresses();
+    let server = Node::start().await;
+    let (address, _) = server.link.addresses();
     let far = speaking(&["starling-link/5", "starling-link/4"], &Keypair::generate_ed25519());
     let error = dial(address, far).await.map(drop).expect_err("nothing in common");
     let why = crate::link::dial::of_tls(&error).map(tls::why_failed).expect("TLS says it");
     assert!(why.contains("no protocol in common"), "{why}");
-    eventually(|| asked.link.0.reception.strangers.get() == 1).await;
+    eventually(|| server.link.0.auth.strangers.get() == 1).await;
 }

@@ -12,14 +12,14 @@ async fn who_does_not_read_holds_up_neither_calls_nor_other_fetches() {
     for carrier in BOTH {
         let limits = Limits { wide_fetches_max: 4, ..Limits::default() };
         let start = || Node::start_with(settings(), limits, Keypair::generate_ed25519());
-        let (asker, mut asked) = (start().await, start().await);
-        let to = asked.peer(carrier);
+        let (client, mut server) = (start().await, start().await);
+        let to = server.peer(carrier);
         let (sent, mut progress) = watch::channel(0_usize);
         let mut unread = Vec::new();
         for _ in 0..12 {
-            let question = fetch("/");
+            let request = fetch("/");
             let (taken, incoming) =
-                soon(async { tokio::join!(asker.link.ask(to, &question), asked.next_fetch()) }).await;
+                soon(async { tokio::join!(client.link.ask(to, &request), server.next_fetch()) }).await;
             let sent = sent.clone();
             tokio::spawn(async move {
                 let mut body = incoming.answering.answer(head(200)).await?;
@@ -36,15 +36,15 @@ async fn who_does_not_read_holds_up_neither_calls_nor_other_fetches() {
         while tokio::time::timeout(Duration::from_millis(300), progress.changed()).await.is_ok() {}
 
         let answer = async {
-            let IncomingCall { reply, .. } = asked.events.calls.recv().await.expect("a call");
+            let IncomingCall { reply, .. } = server.events.calls.recv().await.expect("a call");
             reply.send(wire::Reply::Pong).expect("it waits");
         };
         let (reply, ()) =
-            soon(async { tokio::join!(asker.link.call(to, wire::Call::Ping, SOON), answer) }).await;
+            soon(async { tokio::join!(client.link.call(to, wire::Call::Ping, SOON), answer) }).await;
         assert_eq!(reply, Ok(wire::Reply::Pong), "{carrier:?}");
-        asked.serve();
+        server.serve();
         for bytes in [1_000, 3_000_000] {
-            let whole = get(&asker, to, &format!("/{bytes}")).await;
+            let whole = get(&client, to, &format!("/{bytes}")).await;
             assert!(whole.is_ok_and(|whole| whole == pattern(bytes)), "{bytes} over {carrier:?}");
         }
         let whole = read(&mut unread.pop().expect("there are twelve")).await;
@@ -56,16 +56,16 @@ async fn who_does_not_read_holds_up_neither_calls_nor_other_fetches() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_longest_calls_and_replies_arrive() {
     for carrier in BOTH {
-        let (asker, mut asked) = (Node::start().await, Node::start().await);
-        let to = asked.peer(carrier);
+        let (client, mut server) = (Node::start().await, Node::start().await);
+        let to = server.peer(carrier);
         let long = pattern((4 << 20) - 64);
         let answer = async {
-            let IncomingCall { call, reply, .. } = asked.events.calls.recv().await.expect("a call");
+            let IncomingCall { call, reply, .. } = server.events.calls.recv().await.expect("a call");
             assert!(call == wire::Call::Group(long.clone()));
             reply.send(wire::Reply::Group(long.clone())).expect("it waits");
         };
         let call = wire::Call::Group(long.clone());
-        let (reply, ()) = soon(async { tokio::join!(asker.link.call(to, call, SOON), answer) }).await;
+        let (reply, ()) = soon(async { tokio::join!(client.link.call(to, call, SOON), answer) }).await;
         assert!(reply == Ok(wire::Reply::Group(long)), "{carrier:?}");
     }
 }

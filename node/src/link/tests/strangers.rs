@@ -10,7 +10,7 @@ use crate::link::{
     tls::Configs,
 };
 
-/// Greetings, with a question behind them, that let nobody in who holds `keypair`.
+/// Greetings, with a request behind them, that let nobody in who holds `keypair`.
 fn bad_greetings(keypair: &Keypair) -> Vec<(&'static str, Vec<u8>)> {
     let id = NodeId::of(&keypair.public()).expect("ed25519");
     let other = NodeId::of(&Keypair::generate_ed25519().public()).expect("ed25519");
@@ -24,7 +24,7 @@ fn bad_greetings(keypair: &Keypair) -> Vec<(&'static str, Vec<u8>)> {
         ("another node's", issued(claim(other), &cluster())),
         ("forged", forged),
     ];
-    let question = frame(Kind::Fetch, &fetch("/")).expect("short");
+    let request = frame(Kind::Fetch, &fetch("/")).expect("short");
     let good = frame(Kind::Hello, &hello(issued(claim(id), &cluster()), 0)).expect("short");
     let mut version = good.to_vec();
     version[5] = 99;
@@ -34,10 +34,10 @@ fn bad_greetings(keypair: &Keypair) -> Vec<(&'static str, Vec<u8>)> {
         .collect();
     bad.push(("another version", version));
     bad.push(("HTTP", b"GET / HTTP/1.1\r\nhost: a\r\n\r\n".to_vec()));
-    bad.push(("a question first", question.to_vec()));
+    bad.push(("a request first", request.to_vec()));
     bad.push(("too long", vec![Kind::Hello as u8, 0x7f, 0xff, 0xff, 0xff]));
     for (_, bytes) in &mut bad {
-        bytes.extend_from_slice(&question);
+        bytes.extend_from_slice(&request);
     }
     bad
 }
@@ -54,17 +54,17 @@ fn other_protocols(keypair: &Keypair) -> Vec<Configs> {
     protocols.into_iter().map(with).collect()
 }
 
-async fn learnt_nothing(mut asked: Node, strangers: u64) {
-    eventually(|| asked.link.0.reception.strangers.get() == strangers).await;
-    assert!(asked.events.fetches.try_recv().is_err(), "nothing was acted on");
-    assert!(asked.events.greetings.try_recv().is_err(), "nobody was introduced");
-    assert!(asked.link.0.peers.all().is_empty(), "nobody is remembered");
+async fn learnt_nothing(mut server: Node, strangers: u64) {
+    eventually(|| server.link.0.auth.strangers.get() == strangers).await;
+    assert!(server.events.fetches.try_recv().is_err(), "nothing was acted on");
+    assert!(server.events.greetings.try_recv().is_err(), "nobody was introduced");
+    assert!(server.link.0.peers.all().is_empty(), "nobody is remembered");
 }
 
 #[tokio::test]
 async fn over_tcp_a_stranger_gets_not_a_byte() {
-    let asked = Node::start().await;
-    let (address, _) = asked.link.addresses();
+    let server = Node::start().await;
+    let (address, _) = server.link.addresses();
     let keypair = Keypair::generate_ed25519();
     let mut strangers = 0;
     for (what, bytes) in bad_greetings(&keypair) {
@@ -81,14 +81,14 @@ async fn over_tcp_a_stranger_gets_not_a_byte() {
         }
         strangers += 1;
     }
-    learnt_nothing(asked, strangers).await;
+    learnt_nothing(server, strangers).await;
 }
 
 #[tokio::test]
 async fn over_tcp_a_stranger_without_a_nodes_certificate_gets_no_connection() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    let asked = Node::start().await;
-    let (address, _) = asked.link.addresses();
+    let server = Node::start().await;
+    let (address, _) = server.link.addresses();
     // No certificate at all, and one that is no node's.
     let key = rcgen::generate_simple_self_signed(["node".to_owned()]).expect("made");
     let chain = vec![key.cert.der().clone()];
@@ -122,13 +122,13 @@ async fn over_tcp_a_stranger_without_a_nodes_certificate_gets_no_connection() {
         bytes.len() <= 7 && bytes.first().is_none_or(|kind| *kind == 21),
         "a TLS alert at most: {bytes:?}"
     );
-    learnt_nothing(asked, 3).await;
+    learnt_nothing(server, 3).await;
 }
 
 #[tokio::test]
 async fn over_quic_a_stranger_gets_not_a_byte() {
-    let asked = Node::start().await;
-    let (_, address) = asked.link.addresses();
+    let server = Node::start().await;
+    let (_, address) = server.link.addresses();
     let keypair = Keypair::generate_ed25519();
     let mut strangers = 0;
     for (what, bytes) in bad_greetings(&keypair) {
@@ -155,61 +155,61 @@ async fn over_quic_a_stranger_gets_not_a_byte() {
         assert!(refused.is_err() || quic::peer_of(&refused.expect("connected")).is_err());
         strangers += 1;
     }
-    learnt_nothing(asked, strangers).await;
+    learnt_nothing(server, strangers).await;
 }
 
 #[tokio::test]
 async fn who_says_nothing_is_cut_in_time() {
     let hasty = Settings { connect_timeout: Duration::from_millis(200), ..settings() };
-    let asked = Node::start_with(hasty, Limits::default(), Keypair::generate_ed25519()).await;
-    let (tcp, udp) = asked.link.addresses();
+    let server = Node::start_with(hasty, Limits::default(), Keypair::generate_ed25519()).await;
+    let (tcp, udp) = server.link.addresses();
     let configs = configs(&Keypair::generate_ed25519());
     let mut tls = dial(tcp, configs.client.clone()).await.expect("its key is fine");
     assert_eq!(all_of(&mut tls).await, b"");
     let connection =
         endpoint(&configs).connect(udp, "node").expect("an address").await.expect("its key is fine");
     soon(connection.closed()).await;
-    learnt_nothing(asked, 2).await;
+    learnt_nothing(server, 2).await;
 }
 
 #[tokio::test]
 async fn who_was_refused_says_so() {
     for carrier in BOTH {
-        let asked = Node::start().await;
+        let server = Node::start().await;
         let keypair = Keypair::generate_ed25519();
         let ticket =
             issued(claim(NodeId::of(&keypair.public()).expect("ed25519")), &Keypair::generate_ed25519());
         let stranger = Identity { ticket: ticket.clone(), ..identity(keypair) };
         let (_hello, heard) = watch::channel(Arc::new(hello(ticket, 0)));
         let (link, _events) = Link::bind(settings(), Arc::new(stranger), heard).await.expect("bound");
-        let error = soon(link.ask(asked.peer(carrier), &fetch("/"))).await.map(drop).expect_err("refused");
+        let error = soon(link.ask(server.peer(carrier), &fetch("/"))).await.map(drop).expect_err("refused");
         assert!(matches!(error.kind, AskErrorKind::NotAdmitted(_)), "{carrier:?}: {:?}", error.kind);
     }
 }
 
 #[tokio::test]
-async fn a_ticket_that_expires_ends_the_connection_at_the_next_question() {
+async fn a_ticket_that_expires_ends_the_connection_at_the_next_request() {
     for carrier in BOTH {
-        let mut asked = Node::start().await;
-        asked.serve();
+        let mut server = Node::start().await;
+        server.serve();
         let keypair = Keypair::generate_ed25519();
         let id = NodeId::of(&keypair.public()).expect("ed25519");
-        let life_ms = 1_500;
-        let expires_ms = crate::clock::Clock::start().now_ms() + life_ms;
+        let lifetime_ms = 1_500;
+        let expires_ms = crate::clock::Clock::start().now_ms() + lifetime_ms;
         let ticket = issued(Claim { expires_ms, ..claim(id) }, &cluster());
         let (_hello, heard) = watch::channel(Arc::new(hello(ticket.clone(), 0)));
         let member = Identity { ticket, ..identity(keypair) };
         let (link, _events) = Link::bind(settings(), Arc::new(member), heard).await.expect("bound");
         let ask =
-            || async { link.ask(asked.peer(carrier), &fetch("/1")).await?.answer().await.map(|a| a.head) };
+            || async { link.ask(server.peer(carrier), &fetch("/1")).await?.answer().await.map(|a| a.head) };
         soon(ask()).await.expect("answered while it is valid");
-        tokio::time::sleep(Duration::from_millis(life_ms + 10)).await;
+        tokio::time::sleep(Duration::from_millis(lifetime_ms + 10)).await;
         let error = soon(ask()).await.expect_err("it has expired");
         assert!(
             matches!(error.kind, AskErrorKind::NotAdmitted(_) | AskErrorKind::Broken),
             "{:?}",
             error.kind
         );
-        assert_eq!(asked.link.0.totals.cut_off.get(), 1, "{carrier:?}");
+        assert_eq!(server.link.0.totals.cut_off.get(), 1, "{carrier:?}");
     }
 }

@@ -1,6 +1,6 @@
 //! The side that asks.
 //!
-//! A question holds its place and its connection until its answer has ended, and reads the connection itself:
+//! A request holds its place and its connection until its answer has ended, and reads the connection itself:
 //! nothing is buffered beyond what its caller takes. Dropped before that, it closes the connection, or stops the
 //! stream, which tells the peer; unless the end is here already.
 
@@ -30,9 +30,9 @@ use super::{
     settings::{Carrier, Peer},
 };
 
-/// A question that a peer has taken on: it is there, and works on it.
-pub struct Asked {
-    question: Question,
+/// A request that a peer has taken on: it is there, and works on it.
+pub struct PendingResponse {
+    request: InFlight,
     head: Option<Box<wire::Answer>>,
 }
 
@@ -44,20 +44,20 @@ pub struct Answered {
 }
 
 /// A body as it arrives. Dropped before its end, the peer is told to stop.
-pub struct Body(Question);
+pub struct Body(InFlight);
 
-impl Asked {
+impl PendingResponse {
     /// Waits for the head, as long as the peer says that it works on it.
     pub async fn answer(self) -> Result<Answered, AskError> {
-        let Self { mut question, mut head } = self;
+        let Self { mut request, mut head } = self;
         loop {
             if let Some(head) = head {
-                return Ok(Answered { head: *head, body: Body(question) });
+                return Ok(Answered { head: *head, body: Body(request) });
             }
-            head = match question.next().await? {
+            head = match request.next().await? {
                 Frame::Working => None,
                 Frame::Answer(head) => Some(head),
-                other => return Err(question.no_answer(other)),
+                other => return Err(request.no_answer(other)),
             };
         }
     }
@@ -66,25 +66,25 @@ impl Asked {
 impl Body {
     /// The next bytes; `None` once it is whole. After an error, `None` too. May be given up and called again.
     pub async fn next(&mut self) -> Option<Result<Bytes, AskError>> {
-        let question = &mut self.0;
-        question.framed.as_ref()?;
+        let request = &mut self.0;
+        request.framed.as_ref()?;
         loop {
-            return match question.next().await {
+            return match request.next().await {
                 Ok(Frame::Data(bytes)) => Some(Ok(bytes)),
                 Ok(Frame::Working) => continue,
                 Ok(Frame::End) => {
-                    question.over();
+                    request.over();
                     None
                 }
-                Ok(other) => Some(Err(question.no_answer(other))),
+                Ok(other) => Some(Err(request.no_answer(other))),
                 Err(error) => Some(Err(error)),
             };
         }
     }
 }
 
-/// A question under way.
-struct Question {
+/// A request under way.
+struct InFlight {
     link: Arc<Inner>,
     peer: Arc<PeerEntry>,
     address: SocketAddr,
@@ -93,7 +93,7 @@ struct Question {
     _place: OwnedSemaphorePermit,
 }
 
-impl Question {
+impl InFlight {
     async fn next(&mut self) -> Result<Frame, AskError> {
         let Some(framed) = &mut self.framed else { return Err(AskErrorKind::Broken.of(self.peer.id)) };
         let kind = match timeout(self.link.settings.silence_timeout, framed.next(Expect::Answer)).await {
@@ -110,7 +110,7 @@ impl Question {
         let kind = match frame {
             Frame::Refusal(why) => AskErrorKind::Refused(why),
             Frame::Fail => AskErrorKind::Broken,
-            _ => return self.failed(AskErrorKind::Protocol("an answer out of order".to_owned())),
+            _ => return self.failed(AskErrorKind::Protocol("a response frame is out of order".to_owned())),
         };
         self.peer.counters.failed(&kind);
         self.over();
@@ -133,7 +133,7 @@ impl Question {
     }
 }
 
-impl Drop for Question {
+impl Drop for InFlight {
     fn drop(&mut self) {
         let Some(framed) = &mut self.framed else { return };
         if framed.is_connection() && framed.ends_here() {
@@ -142,37 +142,41 @@ impl Drop for Question {
     }
 }
 
-/// Where a question goes, and how long its first frame may take.
-struct Errand<'a> {
+/// Where a request goes, and how long its first frame may take.
+struct OutboundRequest<'a> {
     to: Peer,
     of: Use,
     peer: &'a Arc<PeerEntry>,
-    question: Bytes,
+    request: Bytes,
     within: Duration,
     /// Whether the time to the first frame measures the path, and not the work of the peer.
     measures_rtt: bool,
 }
 
 impl Inner {
-    pub(super) async fn ask(self: &Arc<Self>, to: Peer, fetch: &wire::Fetch) -> Result<Asked, AskError> {
+    pub(super) async fn ask(
+        self: &Arc<Self>,
+        to: Peer,
+        fetch: &wire::Fetch,
+    ) -> Result<PendingResponse, AskError> {
         let peer = self.peers.of(to.id);
         let place = self.place(&peer, &peer.asking)?;
-        let question = make(Kind::Fetch, fetch).map_err(|kind| kind.of(to.id))?;
-        let errand = Errand {
+        let request = make(Kind::Fetch, fetch).map_err(|kind| kind.of(to.id))?;
+        let outbound = OutboundRequest {
             to,
             of: Use::Fetch,
             peer: &peer,
-            question,
+            request,
             within: self.settings.ack_timeout,
             measures_rtt: true,
         };
-        let (framed, first) = self.put(errand).await?;
+        let (framed, first) = self.put(outbound).await?;
         let (link, address) = (self.clone(), to.address);
-        let mut question = Question { link, peer, address, framed: Some(framed), _place: place };
+        let mut request = InFlight { link, peer, address, framed: Some(framed), _place: place };
         match first {
-            Frame::Working => Ok(Asked { question, head: None }),
-            Frame::Answer(head) => Ok(Asked { question, head: Some(head) }),
-            other => Err(question.no_answer(other)),
+            Frame::Working => Ok(PendingResponse { request, head: None }),
+            Frame::Answer(head) => Ok(PendingResponse { request, head: Some(head) }),
+            other => Err(request.no_answer(other)),
         }
     }
 
@@ -195,21 +199,21 @@ impl Inner {
             }
         }
         let place = self.place(&peer, &peer.calling)?;
-        let question = make(Kind::Call, call).map_err(|kind| kind.of(to.id))?;
+        let request = make(Kind::Call, call).map_err(|kind| kind.of(to.id))?;
         let measures_rtt =
             !matches!(call, wire::Call::Analytics(_) | wire::Call::Admin(_) | wire::Call::Telemetry(_));
-        let errand = Errand { to, of: Use::Call, peer: &peer, question, within, measures_rtt };
-        let (framed, first) = timeout(within, self.put(errand))
+        let outbound = OutboundRequest { to, of: Use::Call, peer: &peer, request, within, measures_rtt };
+        let (framed, first) = timeout(within, self.put(outbound))
             .await
             .unwrap_or_else(|_| Err(self.failed(&peer, AskErrorKind::Silent)))?;
         let (link, address) = (self.clone(), to.address);
-        let mut question = Question { link, peer, address, framed: Some(framed), _place: place };
+        let mut request = InFlight { link, peer, address, framed: Some(framed), _place: place };
         match first {
             Frame::Reply(reply) => {
-                question.over();
+                request.over();
                 Ok(reply)
             }
-            other => Err(question.no_answer(other)),
+            other => Err(request.no_answer(other)),
         }
     }
 
@@ -225,19 +229,19 @@ impl Inner {
         peer.counters.connects.add(1);
         let within = self.settings.connect_timeout;
         let exchange = async {
-            self.reception.put_hello(&mut framed);
+            self.auth.put_hello(&mut framed);
             framed.flush(within).await?;
-            self.hear_hello(&mut framed, id, address).await?;
+            self.read_hello(&mut framed, id, address).await?;
             // Only now is it known that what this node knows goes to one of its own.
-            self.reception.put_greet(&mut framed);
+            self.auth.put_greet(&mut framed);
             framed.flush(within).await?;
             match framed.next(Expect::Answer).await? {
                 Some(Frame::Greet(hello)) => {
-                    let checked = self.reception.check(&hello, id, address);
+                    let checked = self.auth.check(&hello, id, address);
                     checked.map_err(|why| AskErrorKind::NotAdmitted(why.to_string()))?;
                     Ok(*hello)
                 }
-                Some(_) => Err(AskErrorKind::Protocol("an answer out of order".to_owned())),
+                Some(_) => Err(AskErrorKind::Protocol("a response frame is out of order".to_owned())),
                 None => Err(AskErrorKind::Broken),
             }
         };
@@ -258,26 +262,26 @@ impl Inner {
         })
     }
 
-    /// Sends a question and waits for the first frame that comes back. A connection that had been used before and
-    /// breaks before a frame came was closed meanwhile: then the question is sent once more, on a fresh one.
-    async fn put(&self, errand: Errand<'_>) -> Result<(Framed, Frame), AskError> {
-        let peer = errand.peer;
+    /// Sends a request and waits for the first frame that comes back. A connection that had been used before and
+    /// breaks before a frame came was closed meanwhile: then the request is sent once more, on a fresh one.
+    async fn put(&self, outbound: OutboundRequest<'_>) -> Result<(Framed, Frame), AskError> {
+        let peer = outbound.peer;
         let mut may_be_stale = true;
         loop {
-            let connected = self.connection(&errand, may_be_stale).await;
+            let connected = self.connection(&outbound, may_be_stale).await;
             let (mut framed, is_fresh) = connected.map_err(|kind| self.failed(peer, kind))?;
             framed.belongs_to(peer);
             if !is_fresh {
                 peer.counters.reuses.add(1);
             }
             let sent = Instant::now();
-            let exchange = self.exchange(&mut framed, &errand, is_fresh);
-            match timeout(errand.within, exchange).await.unwrap_or(Err(AskErrorKind::Silent)) {
-                Ok(frame) if !errand.measures_rtt => return Ok((framed, frame)),
+            let exchange = self.exchange(&mut framed, &outbound, is_fresh);
+            match timeout(outbound.within, exchange).await.unwrap_or(Err(AskErrorKind::Silent)) {
+                Ok(frame) if !outbound.measures_rtt => return Ok((framed, frame)),
                 Ok(frame) => {
                     let took = sent.elapsed();
                     peer.acks.lock().add(took);
-                    self.doors.report(peer.id, Ok(took));
+                    self.senders.report(peer.id, Ok(took));
                     return Ok((framed, frame));
                 }
                 Err(AskErrorKind::Broken) if !is_fresh && may_be_stale => {
@@ -291,10 +295,10 @@ impl Inner {
 
     async fn connection(
         &self,
-        errand: &Errand<'_>,
+        outbound: &OutboundRequest<'_>,
         may_be_stale: bool,
     ) -> Result<(Framed, bool), AskErrorKind> {
-        let Errand { to, of, peer, .. } = errand;
+        let OutboundRequest { to, of, peer, .. } = outbound;
         match to.carrier {
             Carrier::Quic => self.quic_stream(peer, to.address, *of).await,
             Carrier::Tcp => {
@@ -304,8 +308,8 @@ impl Inner {
                 }
                 let (mut framed, _) = self.dial_tcp(to.address, Some(to.id)).await?;
                 peer.counters.connects.add(1);
-                // The question follows at once: a round trip less.
-                self.reception.put_hello(&mut framed);
+                // The request follows at once: a round trip less.
+                self.auth.put_hello(&mut framed);
                 Ok((framed, true))
             }
         }
@@ -314,42 +318,42 @@ impl Inner {
     async fn exchange(
         &self,
         framed: &mut Framed,
-        errand: &Errand<'_>,
+        outbound: &OutboundRequest<'_>,
         is_fresh: bool,
     ) -> Result<Frame, AskErrorKind> {
-        framed.put_made(&errand.question);
-        framed.flush(errand.within).await?;
+        framed.put_made(&outbound.request);
+        framed.flush(outbound.within).await?;
         framed.finish();
         if is_fresh && framed.is_connection() {
-            self.hear_hello(framed, errand.to.id, errand.to.address).await?;
+            self.read_hello(framed, outbound.to.id, outbound.to.address).await?;
         }
         framed.next(Expect::Answer).await?.ok_or(AskErrorKind::Broken)
     }
 
-    async fn hear_hello(
+    async fn read_hello(
         &self,
         framed: &mut Framed,
         id: NodeId,
         address: SocketAddr,
     ) -> Result<(), AskErrorKind> {
         let first = framed.next(Expect::Hello).await;
-        let welcome = self.reception.welcome(first, id, address);
-        welcome.map(drop).map_err(|why| AskErrorKind::NotAdmitted(why.to_string()))
+        let checked = self.auth.authenticate(first, id, address);
+        checked.map(drop).map_err(|why| AskErrorKind::NotAdmitted(why.to_string()))
     }
 
     /// Counts a failure and tells of it.
     pub(super) fn failed(&self, peer: &PeerEntry, kind: AskErrorKind) -> AskError {
         peer.counters.failed(&kind);
         if let AskErrorKind::NotAdmitted(why) = &kind {
-            tracing::warn!(node = %peer.id, %why, "no connection is had to a peer");
+            tracing::warn!(node = %peer.id, %why, "the handshake with a peer failed");
         }
-        self.doors.report(peer.id, Err(kind.clone()));
+        self.senders.report(peer.id, Err(kind.clone()));
         kind.of(peer.id)
     }
 }
 
-fn make<M: Message>(kind: Kind, question: &M) -> Result<Bytes, AskErrorKind> {
-    frame::frame(kind, question).map_err(|error| AskErrorKind::Protocol(format!("the question is {error}")))
+fn make<M: Message>(kind: Kind, request: &M) -> Result<Bytes, AskErrorKind> {
+    frame::frame(kind, request).map_err(|error| AskErrorKind::Protocol(format!("the request is {error}")))
 }
 
 /// The first protocol of the link that has this call.

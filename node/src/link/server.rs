@@ -1,10 +1,10 @@
 //! The side that answers.
 //!
-//! The task of the connection (or stream) speaks for the one who works on the answer: it tells the asker that work
-//! goes on, however busy that one is, sends what comes through a short queue, and notices when the asker goes.
+//! The task of the connection (or stream) speaks for the one who works on the answer: it tells the requester that work
+//! goes on, however busy that one is, sends what comes through a short queue, and notices when the requester goes.
 //!
 //! So who works on an answer waits for nothing without an end, be it the origin, a peer or the disk, and drops its way
-//! back when nothing more will come: the asker then goes on elsewhere.
+//! back when nothing more will come: the requester then goes on elsewhere.
 
 use std::{io, time::Duration};
 
@@ -25,98 +25,98 @@ use super::{
 
 /// Pieces of an answer between who makes it and the connection's task.
 const QUEUE_MAX: usize = 2;
-/// An answer that comes within this acknowledges its question by itself.
+/// An answer that comes within this acknowledges its request by itself.
 const AT_ONCE: Duration = Duration::from_millis(1);
 
 /// What is said on the way back.
-enum Said {
+enum ResponsePart {
     Head(Box<wire::Answer>),
     Data(Bytes),
     End,
-    No(Refusal),
+    Refusal(Refusal),
 }
 
 /// The way back to who asked. While it is held the peer is told, again and again, that work goes on.
 pub struct Answering {
-    way: mpsc::Sender<Said>,
+    sender: mpsc::Sender<ResponsePart>,
 }
 
 impl Answering {
     /// Sends the head; the body follows.
     pub async fn answer(self, head: wire::Answer) -> Result<BodySender, Gone> {
-        self.way.send(Said::Head(Box::new(head))).await.map_err(|_| Gone)?;
-        Ok(BodySender { way: self.way })
+        self.sender.send(ResponsePart::Head(Box::new(head))).await.map_err(|_| Gone)?;
+        Ok(BodySender { sender: self.sender })
     }
 
     /// Says no.
     pub async fn refuse(self, why: Refusal) {
         // Who has gone needs no refusal.
-        let _ = self.way.send(Said::No(why)).await;
+        let _ = self.sender.send(ResponsePart::Refusal(why)).await;
     }
 
-    /// Returns when the asker has given up.
+    /// Returns when the requester has given up.
     pub async fn cancelled(&mut self) {
-        self.way.closed().await;
+        self.sender.closed().await;
     }
 }
 
-/// Sends a body. Dropped before [`finish`](Self::finish), the body ends in an error at the asker. While it is
+/// Sends a body. Dropped before [`finish`](Self::finish), the body ends in an error at the requester. While it is
 /// held and silent, the peer is told that work goes on.
 pub struct BodySender {
-    way: mpsc::Sender<Said>,
+    sender: mpsc::Sender<ResponsePart>,
 }
 
 impl BodySender {
-    /// Sends the next bytes; waits while the asker reads slower.
+    /// Sends the next bytes; waits while the requester reads slower.
     pub async fn send(&mut self, bytes: Bytes) -> Result<(), Gone> {
-        self.way.send(Said::Data(bytes)).await.map_err(|_| Gone)
+        self.sender.send(ResponsePart::Data(bytes)).await.map_err(|_| Gone)
     }
 
     /// Says that the body is whole.
     pub async fn finish(self) -> Result<(), Gone> {
-        self.way.send(Said::End).await.map_err(|_| Gone)
+        self.sender.send(ResponsePart::End).await.map_err(|_| Gone)
     }
 
-    /// Returns when the asker has given up.
+    /// Returns when the requester has given up.
     pub async fn cancelled(&mut self) {
-        self.way.closed().await;
+        self.sender.closed().await;
     }
 }
 
 /// One answer on its way.
-struct Telling<'a> {
+struct ResponseWriter<'a> {
     framed: &'a mut Framed,
-    /// Longest wait for the asker to read on.
+    /// Longest wait for the requester to read on.
     stall: Duration,
     is_headed: bool,
 }
 
-impl Telling<'_> {
+impl ResponseWriter<'_> {
     /// Sends or keeps what was said; whether that was the last of it.
-    async fn tell(&mut self, said: Option<Said>) -> Result<bool, FrameError> {
-        match said {
-            Some(Said::Head(head)) => {
+    async fn write(&mut self, part: Option<ResponsePart>) -> Result<bool, FrameError> {
+        match part {
+            Some(ResponsePart::Head(head)) => {
                 if let Err(error) = self.framed.put(Kind::Answer, &*head) {
                     return self.refuse(&Refusal::Failed(format!("the head: {error}")));
                 }
                 self.is_headed = true;
                 return Ok(false);
             }
-            Some(Said::Data(bytes)) => {
+            Some(ResponsePart::Data(bytes)) => {
                 self.framed.send_data(bytes, self.stall).await?;
                 return Ok(false);
             }
-            Some(Said::End) => self.framed.put_bare(Kind::End),
-            Some(Said::No(why)) => return self.refuse(&why),
+            Some(ResponsePart::End) => self.framed.put_bare(Kind::End),
+            Some(ResponsePart::Refusal(why)) => return self.refuse(&why),
             None if self.is_headed => self.framed.put_bare(Kind::Fail),
-            None => return self.refuse(&Refusal::Failed("it was given up".to_owned())),
+            None => return self.refuse(&Refusal::Failed("the request was abandoned".to_owned())),
         }
         Ok(true)
     }
 
     fn refuse(&mut self, why: &Refusal) -> Result<bool, FrameError> {
         if self.framed.put(Kind::Refusal, why).is_err() {
-            let short = Refusal::Failed("for a reason too long to tell".to_owned());
+            let short = Refusal::Failed("the reason is too long to send".to_owned());
             self.framed.put(Kind::Refusal, &short).expect("it is short");
         }
         Ok(true)
@@ -132,56 +132,56 @@ impl Inner {
         fetch: wire::Fetch,
     ) -> Result<(), FrameError> {
         let stall = self.limits.stall_timeout;
-        let (way, mut said) = mpsc::channel(QUEUE_MAX);
-        let incoming = Incoming { from: peer.id, fetch, answering: Answering { way } };
+        let (sender, mut parts) = mpsc::channel(QUEUE_MAX);
+        let incoming = Incoming { from: peer.id, fetch, answering: Answering { sender } };
         let place = peer.answering.try_acquire();
         let refusal = match &place {
             Err(_) => Some(Refusal::Busy),
-            Ok(_) => match self.doors.fetches.try_send(incoming) {
+            Ok(_) => match self.senders.fetches.try_send(incoming) {
                 Ok(()) => None,
                 Err(mpsc::error::TrySendError::Full(_)) => Some(Refusal::Busy),
                 Err(mpsc::error::TrySendError::Closed(_)) => Some(Refusal::Draining),
             },
         };
-        let mut telling = Telling { framed, stall, is_headed: false };
+        let mut writer = ResponseWriter { framed, stall, is_headed: false };
         if let Some(refusal) = refusal {
             self.totals.busy.add(1);
-            telling.refuse(&refusal)?;
-            return telling.framed.flush(stall).await;
+            writer.refuse(&refusal)?;
+            return writer.framed.flush(stall).await;
         }
         let every = self.settings.silence_timeout / 4;
-        let mut tell_at = Instant::now() + AT_ONCE.min(every);
+        let mut keepalive_at = Instant::now() + AT_ONCE.min(every);
         loop {
             let next = tokio::select! {
                 biased;
-                next = said.recv() => next,
-                () = telling.framed.gone() => return Err(gone(telling.framed)),
-                () = sleep_until(tell_at) => {
-                    telling.framed.put_bare(Kind::Working);
-                    telling.framed.flush(stall).await?;
-                    tell_at = Instant::now() + every;
+                next = parts.recv() => next,
+                () = writer.framed.gone() => return Err(gone(writer.framed)),
+                () = sleep_until(keepalive_at) => {
+                    writer.framed.put_bare(Kind::Working);
+                    writer.framed.flush(stall).await?;
+                    keepalive_at = Instant::now() + every;
                     continue;
                 }
             };
-            let mut is_over = telling.tell(next).await?;
+            let mut is_over = writer.write(next).await?;
             // A small body leaves with its head, if it is as good as there.
-            while !is_over && telling.framed.has_unsent() {
-                match said.try_recv() {
-                    Ok(next) => is_over = telling.tell(Some(next)).await?,
+            while !is_over && writer.framed.has_unsent() {
+                match parts.try_recv() {
+                    Ok(next) => is_over = writer.write(Some(next)).await?,
                     Err(_) => {
                         tokio::task::yield_now().await;
-                        match said.try_recv() {
-                            Ok(next) => is_over = telling.tell(Some(next)).await?,
+                        match parts.try_recv() {
+                            Ok(next) => is_over = writer.write(Some(next)).await?,
                             Err(_) => break,
                         }
                     }
                 }
             }
-            telling.framed.flush(stall).await?;
+            writer.framed.flush(stall).await?;
             if is_over {
                 return Ok(());
             }
-            tell_at = Instant::now() + every;
+            keepalive_at = Instant::now() + every;
         }
     }
 
@@ -194,7 +194,7 @@ impl Inner {
     ) -> Result<(), FrameError> {
         let stall = self.limits.stall_timeout;
         let (reply, replied) = oneshot::channel();
-        let handed = self.doors.calls.try_send(IncomingCall { from: peer.id, call, reply });
+        let handed = self.senders.calls.try_send(IncomingCall { from: peer.id, call, reply });
         let reply = match handed {
             Ok(()) => tokio::select! {
                 biased;
@@ -215,6 +215,6 @@ impl Inner {
 fn gone(framed: &mut Framed) -> FrameError {
     match framed.is_clean() {
         true => FrameError::Broken(io::ErrorKind::ConnectionAborted.into()),
-        false => FrameError::Protocol("it speaks while it is being answered".to_owned()),
+        false => FrameError::Protocol("it sent data before the response had ended".to_owned()),
     }
 }

@@ -16,7 +16,7 @@ use super::frame::{Frame, FrameError, Framed, Kind};
 use crate::{clock::Clock, identity::Identity, metrics::Counter};
 
 /// Checks tickets and says hello.
-pub(super) struct Reception {
+pub(super) struct Authenticator {
     pub(super) identity: Arc<Identity>,
     hello: watch::Receiver<Arc<wire::Hello>>,
     clock: Clock,
@@ -27,22 +27,22 @@ pub(super) struct Reception {
 
 /// Why a greeting is not taken.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Unwelcome {
+pub(super) enum HandshakeError {
     #[error(transparent)]
     Ticket(#[from] TicketError),
-    #[error("no greeting: {0}")]
+    #[error("the greeting is invalid: {0}")]
     NoGreeting(FrameError),
     #[error("it closed the connection instead of greeting: its log may say why")]
     Closed,
-    #[error("no TLS: {0}")]
+    #[error("the TLS handshake failed: {0}")]
     Handshake(String),
-    #[error("its certificate: {0}")]
+    #[error("its certificate is invalid: {0}")]
     Certificate(String),
-    #[error("no greeting in time")]
+    #[error("the greeting timed out")]
     Late,
 }
 
-impl Reception {
+impl Authenticator {
     pub(super) fn new(identity: Arc<Identity>, hello: watch::Receiver<Arc<wire::Hello>>) -> Self {
         Self {
             identity,
@@ -89,20 +89,22 @@ impl Reception {
     }
 
     /// Takes what came instead of, or as, the first frame.
-    pub(super) fn welcome(
+    pub(super) fn authenticate(
         &self,
         first: Result<Option<Frame>, FrameError>,
         shown_by: NodeId,
         address: SocketAddr,
-    ) -> Result<(Box<wire::Hello>, UnixMs), Unwelcome> {
+    ) -> Result<(Box<wire::Hello>, UnixMs), HandshakeError> {
         match first {
             Ok(Some(Frame::Hello(hello))) => {
                 let expires_ms = self.check(&hello, shown_by, address)?;
                 Ok((hello, expires_ms))
             }
-            Ok(Some(_)) => Err(Unwelcome::NoGreeting(FrameError::Protocol("no Hello".to_owned()))),
-            Ok(None) | Err(FrameError::Broken(_)) => Err(Unwelcome::Closed),
-            Err(error) => Err(Unwelcome::NoGreeting(error)),
+            Ok(Some(_)) => Err(HandshakeError::NoGreeting(FrameError::Protocol(
+                "the first frame is not a Hello".to_owned(),
+            ))),
+            Ok(None) | Err(FrameError::Broken(_)) => Err(HandshakeError::Closed),
+            Err(error) => Err(HandshakeError::NoGreeting(error)),
         }
     }
 
@@ -111,7 +113,7 @@ impl Reception {
     }
 
     /// Somebody was turned away. The log names one in a second; all are counted.
-    pub(super) fn turned_away(&self, address: SocketAddr, id: Option<NodeId>, why: &Unwelcome) {
+    pub(super) fn log_rejection(&self, address: SocketAddr, id: Option<NodeId>, why: &HandshakeError) {
         self.strangers.add(1);
         let id = id.map_or_else(|| "unknown".to_owned(), |id| id.to_string());
         let now_ms = self.clock.up_ms().max(1);
