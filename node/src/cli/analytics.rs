@@ -8,7 +8,6 @@ use super::{
     show, watch,
 };
 
-/// What `starling stats` shows.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Examples:\n  starling stats --watch --last 5m\n  starling stats --service shop --last 24h\n  starling stats --last 30d --step 1d --json"
@@ -21,7 +20,6 @@ pub struct StatsOptions {
     selection: Selection,
 }
 
-/// The position of a matching message among those a router received.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Examples:\n  starling top\n  starling top --watch --last 5m --service shop --limit 25"
@@ -59,11 +57,13 @@ struct Selection {
 }
 
 pub(super) async fn stats(StatsOptions { step, selection }: StatsOptions) -> Result<u8, ClientError> {
-    watch::tell(&selection.watch, &format!("/v1/analytics?{}", selection.query(step)), show::stats).await
+    watch::get_and_print(&selection.watch, &format!("/v1/analytics?{}", selection.query(step)), show::stats)
+        .await
 }
 
 pub(super) async fn top(TopOptions { selection }: TopOptions) -> Result<u8, ClientError> {
-    watch::tell(&selection.watch, &format!("/v1/analytics/top?{}", selection.query(None)), show::top).await
+    watch::get_and_print(&selection.watch, &format!("/v1/analytics/top?{}", selection.query(None)), show::top)
+        .await
 }
 
 impl Selection {

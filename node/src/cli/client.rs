@@ -1,4 +1,4 @@
-//! Speaks JSON with a node's admin API, over HTTP/1.1, in the clear or with TLS.
+//! The HTTP/1.1 client for a node's admin API.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -18,25 +18,23 @@ use starling_proto::Authority;
 use super::{ClientOptions, FAILED, TIMED_OUT};
 use crate::{admin::ErrorBody, output::complain, pem, text};
 
-/// Where a node has its admin API unless it is told otherwise.
+/// The default address of the admin API.
 const ADMIN: &str = "http://127.0.0.1:9000";
 
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// One node's API.
 pub(super) struct Client {
     base: String,
     token: Option<String>,
     http: HttpClient<HttpsConnector<HttpConnector>, Full<Bytes>>,
 }
 
-/// What is sent, and its media type.
 pub(super) struct Body {
     pub kind: &'static str,
     pub bytes: Bytes,
 }
 
-/// Why a command failed.
+/// The failure of a command.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ClientError {
     #[error("--admin {0:?} is not a URL such as http://127.0.0.1:9000")]
@@ -45,16 +43,18 @@ pub(super) enum ClientError {
     Authority { path: String, why: String },
     #[error("no node answers at {base}: {reason} (is it running, and is --admin right?)")]
     Unreachable { base: String, reason: String, is_refused: bool },
-    #[error("the node at {base} was asked, and was lost before it answered: {reason}")]
+    #[error(
+        "the node at {base} received the request, but the connection was lost before it answered: {reason}"
+    )]
     Lost { base: String, reason: String },
     #[error("the node at {base} did not answer within {timeout:?}")]
     TimedOut { base: String, timeout: Duration },
     #[error("{message}{}", field.as_ref().map(|f| format!(" (in {f})")).unwrap_or_default())]
     Refused { status: StatusCode, code: String, message: String, field: Option<String> },
-    #[error("{base} is no node of Starling: it answers {status}")]
+    #[error("{base} is not a Starling node: it answers {status}")]
     NoNode { base: String, status: StatusCode },
-    #[error("{base} does not answer as a node does: {reason}")]
-    Garbled { base: String, reason: String },
+    #[error("{base} sent an unexpected response: {reason}")]
+    Malformed { base: String, reason: String },
     #[error("{path} cannot be read: {source}")]
     File { path: String, source: std::io::Error },
     #[error(transparent)]
@@ -64,10 +64,10 @@ pub(super) enum ClientError {
 }
 
 impl ClientError {
-    /// Whether the node may have done, or may yet do, what it was asked.
-    pub fn leaves_open(&self) -> bool {
+    /// Whether the node may have carried out the request, or may still do so.
+    pub fn is_outcome_unknown(&self) -> bool {
         match self {
-            Self::Lost { .. } | Self::TimedOut { .. } | Self::Garbled { .. } => true,
+            Self::Lost { .. } | Self::TimedOut { .. } | Self::Malformed { .. } => true,
             Self::Refused { status, code, .. } => *status == StatusCode::GATEWAY_TIMEOUT || code == "unknown",
             Self::Url(_)
             | Self::Authority { .. }
@@ -79,8 +79,8 @@ impl ClientError {
         }
     }
 
-    /// Whether it may go by itself: the node is there, and too busy to answer or not ready to.
-    pub fn is_passing(&self) -> bool {
+    /// Whether the node is up but busy or not ready, so that a retry may help.
+    pub fn is_transient(&self) -> bool {
         match self {
             Self::Lost { .. } | Self::TimedOut { .. } => true,
             Self::Refused { status, .. } => {
@@ -148,7 +148,7 @@ impl Client {
         self.ask(Method::DELETE, path, None, timeout).await
     }
 
-    /// A body without an end; `timeout` is for its head.
+    /// Opens an endless response. `timeout` applies to its head.
     pub async fn stream(&self, path: &str, timeout: Duration) -> Result<Incoming, ClientError> {
         self.within(timeout, self.send(Method::GET, path, None)).await
     }
@@ -162,7 +162,7 @@ impl Client {
     ) -> Result<Value, ClientError> {
         let bytes =
             self.within(timeout, async { self.read(self.send(method, path, body).await?).await }).await?;
-        serde_json::from_slice(&bytes).map_err(|error| self.garbled(error))
+        serde_json::from_slice(&bytes).map_err(|error| self.malformed(error))
     }
 
     async fn within<T>(
@@ -176,11 +176,11 @@ impl Client {
 
     async fn read(&self, body: Incoming) -> Result<Bytes, ClientError> {
         let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
-        Ok(body.map_err(|error| self.garbled(error))?.to_bytes())
+        Ok(body.map_err(|error| self.malformed(error))?.to_bytes())
     }
 
-    fn garbled(&self, reason: impl ToString) -> ClientError {
-        ClientError::Garbled { base: self.base.clone(), reason: reason.to_string() }
+    fn malformed(&self, reason: impl ToString) -> ClientError {
+        ClientError::Malformed { base: self.base.clone(), reason: reason.to_string() }
     }
 
     /// The body of a successful response.
@@ -193,7 +193,7 @@ impl Client {
             request = request.header(header::CONTENT_TYPE, body.kind);
         }
         let bytes = body.map(|body| body.bytes).unwrap_or_default();
-        let request = request.body(Full::new(bytes)).map_err(|error| self.garbled(error))?;
+        let request = request.body(Full::new(bytes)).map_err(|error| self.malformed(error))?;
         let response = self.http.request(request).await.map_err(|error| {
             let reason = reason(&error);
             let base = self.base.clone();
@@ -216,11 +216,11 @@ impl Client {
                 }
                 Err(ClientError::Refused { status, code, message, field })
             }
-            // Whoever it is refused it; a proxy's 5xx says nothing of what the node behind it did.
+            // Another server refused the request. A proxy's 5xx, by contrast, leaves the outcome open.
             Err(_) if status.is_client_error() => {
                 Err(ClientError::NoNode { base: self.base.clone(), status })
             }
-            Err(_) => Err(self.garbled(format!("status {status}"))),
+            Err(_) => Err(self.malformed(format!("status {status}"))),
         }
     }
 }
@@ -235,7 +235,7 @@ pub(super) fn read_file(path: &Path) -> Result<String, ClientError> {
     text::read_or_input(path).map_err(|source| ClientError::File { path: path.display().to_string(), source })
 }
 
-/// Trusts whom the system trusts, and the authorities in this file.
+/// Trusts the system's root certificates and those in this file.
 fn tls(authorities: Option<&Path>) -> Result<ClientConfig, ClientError> {
     let roots = pem::roots(authorities).map_err(|error| {
         let path = authorities.map_or_else(String::new, |path| path.display().to_string());
@@ -253,7 +253,7 @@ fn reason(error: &(dyn std::error::Error + 'static)) -> String {
     causes.last().map_or_else(String::new, ToString::to_string)
 }
 
-/// Whether the machine is there, and nobody listens at the port.
+/// Whether the connection was refused, which shows that no process listens on the port.
 fn is_refused(error: &(dyn std::error::Error + 'static)) -> bool {
     std::iter::successors(Some(error), |error| error.source())
         .filter_map(|error| error.downcast_ref::<std::io::Error>())

@@ -28,72 +28,65 @@ const KEY_FILE: &str = "cluster.key";
 const PUBLIC_FILE: &str = "cluster.pub";
 const SECRET_FILE: &str = "cluster.secret";
 
-/// Commands about the key of a cluster.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Make the key of a new cluster: `cluster.key`, which signs tickets, and `cluster.pub` and `cluster.secret`, which every
-    /// node gets
+    /// Create a cluster's keys: `cluster.key` signs tickets, and every node gets `cluster.pub` and `cluster.secret`
     Init(InitOptions),
     /// Sign a node's ticket
     Admit(AdmitOptions),
 }
 
-/// Where a new cluster's key goes.
 #[derive(Args, Debug)]
 pub struct InitOptions {
     /// The directory for these files
     #[arg(long, value_name = "DIR", default_value = ".")]
     pub dir: PathBuf,
-    /// Print what was made as JSON
+    /// Print the result as JSON
     #[arg(long)]
     pub json: bool,
 }
 
-/// Who is let in, and as what.
 #[derive(Args, Debug)]
 #[command(
     group(ArgGroup::new("who").required(true).args(["node_id", "data"])),
     after_help = "Examples:\n  starling cluster admit --name lon-1 --region eu --pop lon --data /var/lib/starling\n  starling cluster admit --name nyc-1 --region us --pop nyc --node-id 12D3KooW... --no-shield --expires 90d"
 )]
 pub struct AdmitOptions {
-    /// What the node is called; must be its `--name`
+    /// The node's name, which must match its `--name`
     #[arg(long, value_name = "NAME", value_parser = name)]
     pub name: String,
-    /// The region it stands in; must be its `--region`
+    /// The node's region, which must match its `--region`
     #[arg(long, value_name = "NAME", value_parser = name)]
     pub region: String,
-    /// The place inside the region; must be its `--pop`
+    /// The node's PoP, which must match its `--pop`
     #[arg(long, value_name = "NAME", value_parser = name)]
     pub pop: String,
-    /// The node's id, as its log and `starling peers` tell it
+    /// The node's id, as its log and `starling peers` show it
     #[arg(long, value_name = "ID")]
     pub node_id: Option<NodeId>,
-    /// The node's data directory, on this machine: its key is made there if there is none yet
+    /// The node's data directory on this machine; a missing node key is created there
     #[arg(long, value_name = "DIR")]
     pub data: Option<PathBuf>,
-    /// It may not stand between a region and the origins
+    /// Never use the node as a shield
     #[arg(long)]
     pub no_shield: bool,
-    /// How long the ticket is good, with a unit; or `never`
+    /// The ticket's lifetime, such as 90d, or `never`
     #[arg(long, value_name = "TIME", default_value = "365d")]
     pub expires: Expiry,
     /// The cluster's secret key
     #[arg(long, value_name = "FILE", default_value = KEY_FILE)]
     pub key: PathBuf,
-    /// Where the ticket goes; `-` is standard output [default: NAME.ticket]
+    /// The ticket's file; `-` is standard output [default: NAME.ticket]
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
-    /// Print what was signed as JSON
+    /// Print the ticket's details as JSON
     #[arg(long)]
     pub json: bool,
 }
 
-/// How long a ticket is good.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expiry {
-    /// For so long.
     After(Duration),
-    /// For ever.
     Never,
 }
 
@@ -104,7 +97,7 @@ impl std::str::FromStr for Expiry {
         match text {
             "never" => Ok(Self::Never),
             time => match parse_duration(time) {
-                Ok(Duration::ZERO) => Err("a ticket is good for some time".to_owned()),
+                Ok(Duration::ZERO) => Err("a ticket's lifetime must be above zero".to_owned()),
                 Ok(time) => Ok(Self::After(time)),
                 Err(_) => Err(format!("`{time}` is not a time such as `365d` or `12h`, nor `never`")),
             },
@@ -121,13 +114,12 @@ impl Expiry {
     }
 }
 
-/// Something was written: for people, and as JSON.
+/// The output of a command, as text and as JSON.
 struct Written {
     text: String,
     json: Value,
 }
 
-/// Runs a command about the cluster.
 pub(super) fn run(command: ClusterCommand) -> ExitCode {
     let (written, json) = match command {
         ClusterCommand::Init(options) => (init(&options.dir), options.json),
@@ -150,7 +142,7 @@ fn init(dir: &Path) -> anyhow::Result<Written> {
     let keypair = identity::make_key(&key_file).map_err(|error| match error {
         IdentityError::Write { source, .. } if source.kind() == io::ErrorKind::AlreadyExists => {
             anyhow::anyhow!(
-                "{} is there already: whoever replaces a cluster's key shuts out all its nodes",
+                "{} is there already: a new cluster key would lock out all nodes",
                 key_file.display()
             )
         }
@@ -175,8 +167,8 @@ fn init(dir: &Path) -> anyhow::Result<Written> {
 }
 
 fn admit(options: &AdmitOptions, now: UnixMs) -> anyhow::Result<Written> {
-    let cluster =
-        identity::read_key(&options.key).context("no cluster key, which `starling cluster init` makes")?;
+    let cluster = identity::read_key(&options.key)
+        .context("there is no cluster key; `starling cluster init` creates one")?;
     let node = match (&options.node_id, &options.data) {
         (Some(id), _) => *id,
         (None, Some(data)) => {

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use super::{
-    ClientOptions, DONE, WAY,
+    ClientOptions, DONE, NETWORK_TIMEOUT,
     client::{Client, ClientError, escape},
 };
 use crate::{
@@ -24,13 +24,12 @@ const SILENCE_MAX: Duration = Duration::from_secs(20);
 const RECONNECT_AFTER: Duration = Duration::from_secs(1);
 const LINE_BYTES_MAX: usize = 1 << 20;
 
-/// Which requests to show, and for how long.
 #[derive(Args, Debug)]
 #[command(
     after_help = "The command shows requests that end while it runs. It needs no access log.\n\nA filter compares fields by = != < <= > >=, or with a regular expression by ~ and !~.\n`and`, `or`, `not` and parentheses combine comparisons. --json shows the fields.\n\nExamples:\n  starling logs --follow --where 'status>=500'\n  starling logs -f --where 'service=shop and path~^/api/ and duration_ms>250'\n  starling logs --for 1m --where 'pop=lon and cache!=hit' --json"
 )]
 pub struct LogsOptions {
-    /// Go on until the command is stopped
+    /// Keep running until the command is interrupted
     #[arg(short, long)]
     pub follow: bool,
     /// Show only requests that match; if it is repeated, all must match
@@ -42,7 +41,6 @@ pub struct LogsOptions {
     /// End after this many requests
     #[arg(short = 'n', long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     pub limit: Option<u64>,
-    /// How to reach the node.
     #[command(flatten)]
     pub client: ClientOptions,
 }
@@ -56,7 +54,7 @@ pub(super) async fn run(options: LogsOptions) -> Result<u8, ClientError> {
     let filters = options.filters.iter().filter(|one| !one.is_empty()).map(|one| format!("({one})"));
     let filter = filters.collect::<Vec<_>>().join(" and ");
     let path = format!("/v1/logs?where={}", escape(&filter));
-    let mut body = client.stream(&path, WAY).await?;
+    let mut body = client.stream(&path, NETWORK_TIMEOUT).await?;
     let duration = options.duration.or((!options.follow).then_some(LISTEN));
     if options.duration.is_none() && !options.follow {
         complain(format_args!("starling: showing the requests of the next {LISTEN:?}; --follow goes on"));
@@ -75,8 +73,8 @@ pub(super) async fn run(options: LogsOptions) -> Result<u8, ClientError> {
 async fn reconnect(client: &Client, path: &str) -> Result<Incoming, ClientError> {
     loop {
         sleep(RECONNECT_AFTER).await;
-        match client.stream(path, WAY).await {
-            Err(error) if error.is_passing() || matches!(error, ClientError::Unreachable { .. }) => {}
+        match client.stream(path, NETWORK_TIMEOUT).await {
+            Err(error) if error.is_transient() || matches!(error, ClientError::Unreachable { .. }) => {}
             other => return other,
         }
     }

@@ -1,7 +1,6 @@
-//! What a package ships of the command line: completions for shells, and man pages.
+//! Shell completions and man pages for packages.
 //!
-//! Both are made from the commands as `--help` tells them, by the binary itself: a build script would compile the whole
-//! command line once more.
+//! The binary generates both from its commands, because a build script would compile the whole command line again.
 
 use std::{fs, path::Path};
 
@@ -11,7 +10,6 @@ use clap_complete::Shell;
 use super::{Cli, DONE, FAILED};
 use crate::output::complain;
 
-/// The script that a shell reads.
 pub fn completions(shell: Shell) -> String {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "starling", &mut script);
@@ -19,7 +17,7 @@ pub fn completions(shell: Shell) -> String {
     String::from_utf8_lossy(&script).trim_end().to_owned()
 }
 
-/// Writes `starling.1`, and a page for each command, into `dir`. The exit code is the answer.
+/// Writes `starling.1` and a page for each command into `dir`, and returns the exit code.
 pub fn write_pages(dir: &Path) -> u8 {
     let written = fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(Cli::command(), dir));
     match written {

@@ -32,7 +32,7 @@ pub use self::{
     analytics::{StatsOptions, TopOptions},
     certificates::{CertificatesCommand, CertificatesOptions},
     cluster::{AdmitOptions, ClusterCommand, Expiry, InitOptions},
-    events::announce_to_stderr,
+    events::log_to_stderr,
     logs::LogsOptions,
     node::{KeyOptions, NodeOptions},
     peers::{PeersCommand, PeersOptions},
@@ -49,7 +49,6 @@ use crate::{
     output::{causes, complain, say},
 };
 
-/// Everything a person can ask of `starling`.
 #[derive(Debug, Parser)]
 #[command(
     name = "starling",
@@ -58,66 +57,62 @@ use crate::{
     after_help = "Try it:\n  starling node --origin https://example.com\n  curl -i -H 'Host: example.com' http://127.0.0.1:8080/\n  starling purge --all\n\nExit codes: 0 done, 1 failed, 2 usage, 3 timed out."
 )]
 pub struct Cli {
-    /// What to do.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// The commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Run a node
     Node(Box<NodeOptions>),
     /// Purge cached objects, by URL, tag, host, prefix or all of a service
     Purge(PurgeOptions),
-    /// Show who has applied a purge, when, and who has not; or the last purges that were sent to a node
+    /// Show which nodes have applied a purge, or list the last purges that were sent to a node
     Receipts(ReceiptsOptions),
     /// Release a directory on all nodes at once, with no origin; list releases, or roll back
     Push(PushOptions),
-    /// Show a node's state: store, hit ratio, origins, mesh, its region's group
+    /// Show a node's status: store, hit ratio, origins, mesh and Raft group
     Status(WatchOptions),
     /// Show the traffic of the whole mesh over time, by service and PoP
     Stats(StatsOptions),
     /// Show the most requested URLs, the most frequent misses and the last errors of the whole mesh
     Top(TopOptions),
-    /// List the nodes of the mesh as a node sees them, or give up one that is dead for good
+    /// List the nodes of the mesh, or remove a permanently dead one
     Peers(PeersOptions),
-    /// Show the ring of a node's PoP, and who owns an object
+    /// Show the ring of a node's PoP, and the owner of an object
     Ring(RingOptions),
     /// Show the requests of all nodes as they end
     Logs(LogsOptions),
-    /// List the services, show one, or change them in all of the mesh
+    /// List or show services, or change them on all nodes
     Services(ServicesOptions),
     /// List the tokens of the admin API, or create and revoke them for all nodes
     Tokens(TokensOptions),
-    /// List the certificates that clients are shown, or give some to all nodes
+    /// List certificates, or upload and delete them on all nodes
     Certificates(CertificatesOptions),
     /// Fill the cache before clients come: from URLs, lists, sitemaps, buckets, or by popularity in access logs
     Warm(WarmOptions),
-    /// Show what a node announces, with the reason for every choice; or tell BIRD or ExaBGP
+    /// Show a node's announcements and their reasons, or run the health-check sidecar for BIRD or ExaBGP
     Routes(RoutesOptions),
-    /// Send clients of a node (or with --pop of its PoP) elsewhere, by routes and DNS and by the node's own
-    /// `/readyz`; who comes nevertheless is served
+    /// Move clients away from a node or its PoP through routes, DNS and `/readyz`; the node still serves any that
+    /// arrive
     Drain(DrainOptions),
     /// End a drain
     Undrain(UndrainOptions),
-    /// Have a node read its configuration and certificates again, as SIGHUP does
+    /// Reload a node's configuration and certificates, as SIGHUP does
     Reload(ClientOptions),
-    /// Make the key of a cluster, and let nodes in
+    /// Create a cluster's keys, and admit nodes
     Cluster {
-        /// What to do.
         #[command(subcommand)]
         command: ClusterCommand,
     },
     /// Work with configuration files
     Config {
-        /// What to do with them.
         #[command(subcommand)]
         command: ConfigCommand,
     },
     /// Print the version
     Version,
-    /// Print what makes a shell complete these commands
+    /// Print a shell completion script
     #[command(
         after_help = "Examples:\n  starling completions bash > /etc/bash_completion.d/starling\n  starling completions zsh > /usr/local/share/zsh/site-functions/_starling\n  starling completions fish > ~/.config/fish/completions/starling.fish"
     )]
@@ -128,31 +123,29 @@ pub enum Command {
     /// Write the man pages, one for each command
     #[command(hide = true)]
     Man {
-        /// The folder they are written into.
+        /// The output directory
         dir: PathBuf,
     },
 }
 
-/// Commands about configuration files.
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// Check a file: `ok` with a summary, or every problem with its line
+    /// Check a file, and print a summary or every problem with its line
     Check {
         /// The file.
         file: PathBuf,
     },
 }
 
-/// How to reach a node.
 #[derive(Args, Debug)]
 pub struct ClientOptions {
     /// The node's admin API [default: http://127.0.0.1:9000]
     #[arg(long, value_name = "URL", env = "STARLING_ADMIN")]
     pub admin: Option<String>,
-    /// Its bearer token, when it wants one
+    /// The bearer token, if the API requires one
     #[arg(long, value_name = "TOKEN", env = "STARLING_TOKEN", hide_env_values = true)]
     pub token: Option<String>,
-    /// Certificates of authorities that its TLS may be signed by, beside those that the system trusts
+    /// CA certificates to trust in addition to the system's
     #[arg(long, value_name = "FILE", env = "STARLING_CA_FILE")]
     pub ca_file: Option<PathBuf>,
     /// Print the node's answer as JSON
@@ -160,7 +153,6 @@ pub struct ClientOptions {
     pub json: bool,
 }
 
-/// What to ask of the ring.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Examples:\n  starling ring\n  starling ring https://example.org/style.css\n  starling ring 00112233445566778899aabbccddeeff"
@@ -169,7 +161,6 @@ pub struct RingOptions {
     /// An object: its key (32 hexadecimal digits, as in Starling-Debug), or its URL
     #[arg(value_name = "KEY|URL")]
     pub object: Option<String>,
-    /// How to reach the node.
     #[command(flatten)]
     pub client: ClientOptions,
 }
@@ -177,9 +168,9 @@ pub struct RingOptions {
 const DONE: u8 = 0;
 const FAILED: u8 = 1;
 const TIMED_OUT: u8 = 3;
-/// For the way there and back, beyond the time that the node may take itself.
-const WAY: Duration = Duration::from_secs(10);
-/// Threads that are still at work when a node has ended.
+/// The allowance for the network, on top of the time that the node may take.
+const NETWORK_TIMEOUT: Duration = Duration::from_secs(10);
+/// The wait for threads that still run after a node has stopped.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs a command to its end.
@@ -205,7 +196,7 @@ pub fn run(command: Command) -> ExitCode {
             .map_err(ClientError::Runtime)
             .and_then(|runtime| {
                 let code = runtime.block_on(ask(command));
-                // A read of standard input has no end of its own (ExaBGP's commands): it is not waited for.
+                // A read of ExaBGP's standard input may block for ever, so the runtime does not wait for it.
                 runtime.shutdown_background();
                 code
             }),
@@ -225,7 +216,7 @@ fn run_node(options: &NodeOptions) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    announce_to_stderr(&config.log);
+    log_to_stderr(&config.log);
     config.notes.iter().for_each(|note| tracing::warn!("{note}"));
     listen::inherit(&[&config.front.http[..], &config.front.https].concat());
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
@@ -242,12 +233,12 @@ fn run_node(options: &NodeOptions) -> ExitCode {
             ExitCode::FAILURE
         }
     };
-    // A thread that waits for a disk that does not answer cannot be called back.
+    // A thread that is blocked on a hung disk cannot be cancelled.
     runtime.shutdown_timeout(END_TIMEOUT);
     code
 }
 
-/// Reads a file as a node would that is started with it here.
+/// Reads a file as `starling node --config` would on this machine.
 fn check(file: &std::path::Path) -> u8 {
     let node = NodeOptions::augment_args(clap::Command::new("starling config check"));
     let options = node.get_matches_from(["".as_ref(), "--config".as_ref(), file.as_os_str()]);
@@ -276,13 +267,13 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         Command::Push(options) => push::run(options).await,
         Command::Receipts(options) => purge::receipts(options).await,
         Command::Warm(options) => warm::run(options).await,
-        Command::Status(options) => watch::tell(&options, "/v1/status", show::status).await,
+        Command::Status(options) => watch::get_and_print(&options, "/v1/status", show::status).await,
         Command::Stats(options) => analytics::stats(options).await,
         Command::Top(options) => analytics::top(options).await,
         Command::Peers(options) => peers::run(options).await,
         Command::Ring(options) => {
             let path = ring_path(options.object.as_deref());
-            tell(&options.client, &path, show::ring).await
+            get_and_print(&options.client, &path, show::ring).await
         }
         Command::Logs(options) => logs::run(options).await,
         Command::Services(options) => services::run(options).await,
@@ -292,7 +283,8 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         Command::Drain(options) => routes::drain(options).await,
         Command::Undrain(options) => routes::undrain(options).await,
         Command::Reload(options) => {
-            let answer = Client::new(&options)?.post("/v1/reload", &serde_json::json!({}), WAY).await?;
+            let answer =
+                Client::new(&options)?.post("/v1/reload", &serde_json::json!({}), NETWORK_TIMEOUT).await?;
             show::print(&answer, options.json, show::reloaded);
             Ok(DONE)
         }
@@ -307,17 +299,17 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
     }
 }
 
-async fn tell(
+async fn get_and_print(
     options: &ClientOptions,
     path: &str,
     human: fn(&serde_json::Value) -> String,
 ) -> Result<u8, ClientError> {
-    let answer = Client::new(options)?.get(path, WAY).await?;
+    let answer = Client::new(options)?.get(path, NETWORK_TIMEOUT).await?;
     show::print(&answer, options.json, human);
     Ok(DONE)
 }
 
-/// What is not a key is taken for a URL: the node says what is wrong with it.
+/// Anything but a key is sent as a URL, which the node validates.
 fn ring_path(object: Option<&str>) -> String {
     let is_key = |text: &str| text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     match object {

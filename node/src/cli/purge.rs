@@ -1,7 +1,7 @@
-//! `starling purge` and `starling receipts`: what is purged, who has applied it, and how that ends.
+//! `starling purge` and `starling receipts`.
 //!
-//! A purge that was committed stands, whatever was not waited for; one whose end is not known may stand. Neither is
-//! a failure to be told by exit code 1: both are 3, and the text says which.
+//! Exit code 1 means that nothing was purged. A purge that is committed but incomplete, or whose outcome is unknown,
+//! exits with 3, and the message says which.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -10,14 +10,13 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use starling_proto::purge::EntryId;
 
-use super::{Client, ClientError, ClientOptions, DONE, TIMED_OUT, WAY, client::read_file, show};
+use super::{Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, TIMED_OUT, client::read_file, show};
 use crate::{
     admin::{PurgeBody, PurgeReceipt, Wait},
     config::parse_duration,
     output::complain,
 };
 
-/// What to purge.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Examples:\n  starling purge https://example.org/news\n  starling purge --file changed.txt\n  starling purge --tag article-7 --tag front --soft\n  starling purge --prefix example.org/img/ --service shop --wait committed\n  starling purge --all --wait fenced --timeout 20s --idempotency-key deploy-2026-11-22\n\nExit codes: 0 done, 1 failed: nothing was purged, 2 usage, 3 timed out: the purge is committed but not complete, or it is not known whether it is committed, or a part of a long list was refused; the text says which."
@@ -27,84 +26,79 @@ pub struct PurgeOptions {
     /// The same as --url
     #[arg(value_name = "URL")]
     pub urls: Vec<String>,
-    /// The URLs of this file, one a line; `-` is standard input
+    /// Purge the URLs in this file, one per line; `-` is standard input
     #[arg(long, value_name = "FILE")]
     pub file: Option<PathBuf>,
-    /// All variants of this URL; may be repeated
+    /// Purge all variants of this URL (repeatable)
     #[arg(long, value_name = "URL")]
     pub url: Vec<String>,
-    /// Objects that the origin tagged with this; may be repeated
+    /// Purge the objects with this tag (repeatable)
     #[arg(long, value_name = "TAG")]
     pub tag: Vec<String>,
-    /// Objects of this host; may be repeated
+    /// Purge the objects of this host (repeatable)
     #[arg(long, value_name = "HOST")]
     pub host: Vec<String>,
-    /// Objects whose host/path begins with this; may be repeated
+    /// Purge the objects whose host/path begins with this (repeatable)
     #[arg(long, value_name = "PREFIX")]
     pub prefix: Vec<String>,
-    /// Every object of the service
+    /// Purge every object of the service
     #[arg(long)]
     pub all: bool,
     /// The service [default: the one with that host, or the only one]
     #[arg(long, value_name = "NAME")]
     pub service: Option<String>,
-    /// Make objects stale instead of removing them: they are revalidated, and may stand in for a dead origin
+    /// Mark objects stale instead of removing them; they are revalidated, and may be served if the origin fails
     #[arg(long)]
     pub soft: bool,
-    /// When the purge counts as done
+    /// The state to wait for
     #[arg(long, value_enum, default_value = "applied")]
     pub wait: WaitFor,
-    /// How long to wait for that, with a unit; at most 60s
+    /// The longest wait, up to 60s
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_duration)]
     pub timeout: Duration,
-    /// A word for this purge, 1 to 255 bytes: the same purge, sent again with the same word after a failure or a
-    /// time-out, is committed once. Another purge with the same word is another purge
+    /// A key of 1 to 255 bytes that makes a retry safe: the same purge with the same key is committed once. A different
+    /// purge with the same key is still committed
     #[arg(long, value_name = "KEY")]
     pub idempotency_key: Option<String>,
-    /// How to reach the node.
     #[command(flatten)]
     pub client: ClientOptions,
 }
 
-/// When a purge counts as done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum WaitFor {
-    /// The node has taken it, and goes on with it
+    /// The node has accepted the purge and continues with it
     Accepted,
-    /// It survives any restart, and the loss of a minority of the region's voters
+    /// The purge survives any restart, and the loss of a minority of the region's voters
     Committed,
     /// Every node has applied it
     Applied,
-    /// Every node has applied it, or does not trust what it has stored for services with freshness = "strict"
+    /// Every node has applied it, or is fenced off its cache for services with freshness = "strict"
     Fenced,
 }
 
-/// Which receipts to show.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  starling receipts\n  starling receipts eu/0000019a3f5c2b10/42\n  starling receipts eu/0000019a3f5c2b10/42 --wait fenced --timeout 20s\n\nExit codes: 0 done, 1 failed, 2 usage, 3 timed out: what was waited for has not come."
+    after_help = "Examples:\n  starling receipts\n  starling receipts eu/0000019a3f5c2b10/42\n  starling receipts eu/0000019a3f5c2b10/42 --wait fenced --timeout 20s\n\nExit codes: 0 done, 1 failed, 2 usage, 3 timed out: the purge has not reached the requested state."
 )]
 pub struct ReceiptsOptions {
-    /// A purge, as `starling purge` named it; without it, the last ones that were sent to the node
+    /// The id that `starling purge` printed [default: the node's last purges]
     #[arg(value_name = "ID")]
     pub id: Option<EntryId>,
-    /// Answer when this has come [default: at once]
+    /// The state to wait for [default: none]
     #[arg(long, value_enum, requires = "id")]
     pub wait: Option<ReceiptWait>,
-    /// How long to wait for that, with a unit; at most 60s [default: 5s]
+    /// The longest wait, up to 60s [default: 5s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "wait")]
     pub timeout: Option<Duration>,
-    /// How to reach the node.
     #[command(flatten)]
     pub client: ClientOptions,
 }
 
-/// What of a committed purge can be waited for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum ReceiptWait {
     /// Every node has applied it
     Applied,
-    /// Every node has applied it, or does not trust what it has stored for services with freshness = "strict"
+    /// Every node has applied it, or is fenced off its cache for services with freshness = "strict"
     Fenced,
 }
 
@@ -131,9 +125,9 @@ impl From<ReceiptWait> for Wait {
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// URLs that one purge may have.
 const URLS_MAX: usize = 1000;
-/// Their bytes together.
+/// The total length of the URLs of one purge.
 const URL_BYTES_MAX: usize = 200 << 10;
-/// Of an id in a path: its slashes are the path's.
+/// The characters that are escaped in an id. Its slashes stay.
 const ID: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
 
 pub(super) async fn purge(options: PurgeOptions) -> Result<u8, ClientError> {
@@ -159,7 +153,7 @@ pub(super) async fn purge(options: PurgeOptions) -> Result<u8, ClientError> {
     };
     if let Some(host) = urls.iter().chain(&whole.prefixes).find_map(|url| lacks_port(url)) {
         complain(format_args!(
-            "starling: note: {host} without a port means port 80 or 443; what is asked for at another one is purged with it, as \
+            "starling: note: {host} without a port means port 80 or 443; to purge objects on another port, name it, as in \
              {host}:8080/"
         ));
     }
@@ -168,7 +162,7 @@ pub(super) async fn purge(options: PurgeOptions) -> Result<u8, ClientError> {
         let urls = parts.into_iter().next().unwrap_or_default();
         return one(&client, &PurgeBody { urls, ..whole }, options.client.json).await;
     }
-    // A long list is several purges. One that fails keeps nobody from the others.
+    // A long list becomes several purges, and a failure of one does not stop the others.
     let others = PurgeBody { urls: Vec::new(), idempotency_key: None, ..whole.clone() };
     let has_others =
         others.all || ![&others.tags, &others.hosts, &others.prefixes].iter().all(|all| all.is_empty());
@@ -189,27 +183,27 @@ pub(super) async fn purge(options: PurgeOptions) -> Result<u8, ClientError> {
             Ok(ended) => code = code.max(ended),
             Err(error) => {
                 let (first, last) = (first.unwrap_or_default(), last.unwrap_or_default());
-                complain(format_args!("starling: not purged, from {first} to {last}: {error}"));
+                complain(format_args!("starling: the URLs from {first} to {last} were not purged: {error}"));
                 failed = Some((failed.map_or(0, |(failures, _)| failures) + 1, error));
             }
         }
     }
     match failed {
         None => Ok(code),
-        // Only where nothing was purged is that the answer.
+        // The command fails only if nothing was purged.
         Some((failures, error)) if failures == count => Err(error),
         Some(_) => Ok(TIMED_OUT),
     }
 }
 
-/// The host of a URL that names an address or this machine, and no port: sites that are tried out are mostly at another.
+/// Returns the host if it is an IP address or `localhost` without a port. Test sites rarely use the default port.
 pub(super) fn lacks_port(url: &str) -> Option<&str> {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
     let host = rest.split(['/', '?']).next()?;
     (host == "localhost" || host.parse::<std::net::Ipv4Addr>().is_ok()).then_some(host)
 }
 
-/// A list of URLs in parts that one purge has room for.
+/// Splits a list of URLs into parts that fit one purge each.
 fn parts(urls: Vec<String>) -> Vec<Vec<String>> {
     let (mut parts, mut bytes) = (Vec::<Vec<String>>::new(), 0);
     for url in urls {
@@ -225,11 +219,11 @@ fn parts(urls: Vec<String>) -> Vec<Vec<String>> {
     parts
 }
 
-/// Sends one purge, tells what came of it, and gives the exit code.
+/// Sends one purge, prints the result, and returns the exit code.
 async fn one(client: &Client, body: &PurgeBody, json: bool) -> Result<u8, ClientError> {
     let timeout = Duration::from_millis(body.timeout_ms.unwrap_or_default());
-    let answer = match client.post("/v1/purge", &serde_json::json!(body), timeout + WAY).await {
-        Err(error) if error.leaves_open() => {
+    let answer = match client.post("/v1/purge", &serde_json::json!(body), timeout + NETWORK_TIMEOUT).await {
+        Err(error) if error.is_outcome_unknown() => {
             complain(format_args!("starling: {}", unknown(&error, body.idempotency_key.as_deref())));
             return Ok(TIMED_OUT);
         }
@@ -242,12 +236,12 @@ async fn one(client: &Client, body: &PurgeBody, json: bool) -> Result<u8, Client
 pub(super) async fn receipts(options: ReceiptsOptions) -> Result<u8, ClientError> {
     let client = Client::new(&options.client)?;
     let Some(id) = options.id else {
-        let answer = client.get("/v1/purges", WAY).await?;
+        let answer = client.get("/v1/purges", NETWORK_TIMEOUT).await?;
         show::print(&answer, options.client.json, show::receipts);
         return Ok(DONE);
     };
     let wait = options.wait.map(|wait| (Wait::from(wait), options.timeout.unwrap_or(TIMEOUT)));
-    let patience = WAY + wait.map_or(Duration::ZERO, |(_, timeout)| timeout);
+    let patience = NETWORK_TIMEOUT + wait.map_or(Duration::ZERO, |(_, timeout)| timeout);
     let answer = client.get(&receipt_path(&id, wait), patience).await?;
     show::print(&answer, options.client.json, show::receipt);
     Ok(wait.map_or(DONE, |(wait, timeout)| ended(&answer, wait, timeout)))
@@ -262,7 +256,7 @@ pub(super) fn receipt_path(id: &EntryId, wait: Option<(Wait, Duration)>) -> Stri
     }
 }
 
-/// The exit code of a purge that stands, and a word about what has not come.
+/// Returns the exit code of a committed purge, and warns if it is incomplete.
 pub(super) fn ended(answer: &Value, wait: Wait, timeout: Duration) -> u8 {
     let Ok(receipt) = serde_json::from_value::<PurgeReceipt>(answer.clone()) else { return DONE };
     match late(&receipt, wait, timeout) {
@@ -274,9 +268,9 @@ pub(super) fn ended(answer: &Value, wait: Wait, timeout: Duration) -> u8 {
     }
 }
 
-/// What is to be said of a purge for which the time ran out.
+/// The message for a purge whose wait timed out.
 pub(super) fn late(receipt: &PurgeReceipt, wait: Wait, timeout: Duration) -> Option<String> {
-    // What was only accepted is answered before it is anything else.
+    // The receipt of an accepted purge is not expected to be complete.
     if receipt.complete || wait == Wait::Accepted {
         return None;
     }
@@ -286,15 +280,15 @@ pub(super) fn late(receipt: &PurgeReceipt, wait: Wait, timeout: Duration) -> Opt
     let wait = wait.as_str();
     Some(format!(
         "timed out: the purge is committed, but not {wait} within {timeout:?}: {missing} of {nodes} nodes had not said \
-         that they have applied it. It goes on; `starling receipts {id} --wait {wait}` tells when it is complete"
+         that they have applied it. The purge continues; `starling receipts {id} --wait {wait}` waits for it"
     ))
 }
 
-/// What is to be said when nobody knows how a purge ended.
+/// The message for a purge whose outcome is unknown.
 pub(super) fn unknown(error: &ClientError, key: Option<&str>) -> String {
     let again = match key {
         Some(key) => format!("send it again with --idempotency-key {key}: it is committed once"),
-        None => "send it again: to purge twice does no harm".to_owned(),
+        None => "send it again: a repeated purge does no harm".to_owned(),
     };
     format!("timed out: it is not known whether the purge was or will be committed ({error}); {again}")
 }

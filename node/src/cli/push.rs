@@ -66,7 +66,6 @@ pub struct PushOptions {
     /// Count the copies of all blocks, and fail if any has too few
     #[arg(long, group = "action")]
     pub check: bool,
-    /// How to reach the node.
     #[command(flatten)]
     pub client: ClientOptions,
 }
@@ -100,7 +99,8 @@ pub(super) async fn run(options: PushOptions) -> Result<u8, ClientError> {
         answer
     } else if let Some(release) = options.rollback {
         let answer = client.post(&format!("{base}/rollback"), &json!({ "release": release }), TIMEOUT).await;
-        let answer = answer.map_err(|error| if error.leaves_open() { unknown(&error) } else { error })?;
+        let answer =
+            answer.map_err(|error| if error.is_outcome_unknown() { unknown(&error) } else { error })?;
         show::print(&answer, json, show::rolled_back);
         answer
     } else {
@@ -135,7 +135,7 @@ impl Remote {
                 }
             }
             let released = self.client.post(&format!("{}/releases", self.base), &manifest, TIMEOUT).await;
-            released.inspect_err(|error| may_be_released |= error.leaves_open() && !options.dry_run)
+            released.inspect_err(|error| may_be_released |= error.is_outcome_unknown() && !options.dry_run)
         });
         let mut answer = answer.await.map_err(|error| match may_be_released {
             true => unknown(&error),
@@ -155,11 +155,11 @@ impl Remote {
                 .client
                 .post(&format!("{}/missing", self.base), &json!({ "blocks": ids }), TIMEOUT)
                 .await?;
-            let garbled = |error: serde_json::Error| ClientError::Garbled {
+            let malformed = |error: serde_json::Error| ClientError::Malformed {
                 base: self.base.clone(),
                 reason: error.to_string(),
             };
-            let Missing { missing, renew_ms } = serde_json::from_value(answer).map_err(garbled)?;
+            let Missing { missing, renew_ms } = serde_json::from_value(answer).map_err(malformed)?;
             all.missing.extend(missing);
             all.renew_ms = renew_ms;
         }
@@ -203,7 +203,7 @@ async fn retrying<T>(
         |error: &ClientError| matches!(error, ClientError::Refused { code, .. } if code == "missing-blocks");
     loop {
         match attempt().await {
-            Err(error) if failures.get() < RETRIES_MAX && (error.is_passing() || lacks_blocks(&error)) => {
+            Err(error) if failures.get() < RETRIES_MAX && (error.is_transient() || lacks_blocks(&error)) => {
                 failures.update(|count| count + 1);
                 complain(format_args!("starling: {error}; trying again"));
                 tokio::time::sleep(Duration::from_millis(500) * failures.get()).await;

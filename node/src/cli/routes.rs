@@ -1,4 +1,4 @@
-//! `starling routes`, `drain` and `undrain`; and the guards that tell BIRD or ExaBGP what the node announces.
+//! `starling routes`, `drain` and `undrain`, and the health-check sidecars that pass routes to BIRD or ExaBGP.
 
 use std::{
     fs::File as StdFile,
@@ -16,9 +16,9 @@ use tokio::{fs::File, sync::watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
-    ClientOptions, DONE, FAILED, KeyOptions, TIMED_OUT, WAY, announce_to_stderr,
+    ClientOptions, DONE, FAILED, KeyOptions, NETWORK_TIMEOUT, TIMED_OUT,
     client::{Client, ClientError},
-    show,
+    log_to_stderr, show,
 };
 use crate::{
     admin::{DrainState, DrainStatus},
@@ -30,63 +30,56 @@ use crate::{
     output::complain,
 };
 
-/// Between two looks at a drain.
-const LOOK: Duration = Duration::from_millis(500);
+/// The interval at which `drain --wait` polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How to show or pass on routes.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Examples:\n  starling routes\n  starling routes --bird --config /etc/starling.toml\n  starling routes --exabgp --config /etc/starling.toml   (run by ExaBGP)"
 )]
 pub struct RoutesOptions {
-    /// Keep BIRD's include file as the node wants it, and empty when the node is silent; runs until it is stopped
+    /// Run as BIRD's sidecar: keep its include file in step with the node, and empty it when the node is silent
     #[arg(long, requires = "config", conflicts_with = "exabgp")]
     pub bird: bool,
-    /// Speak to ExaBGP over standard input and output, and withdraw all when the node is silent; run by ExaBGP
+    /// Run as an ExaBGP process: announce the node's routes, and withdraw them when the node is silent
     #[arg(long, requires = "config")]
     pub exabgp: bool,
-    /// The node's configuration. A guard reads its door, `anycast.ask`, `anycast.prefixes`, `node.admin` (unless there
-    /// is --admin) and how events are written; it looks at nothing else
+    /// The node's configuration. A sidecar reads only its announcer's table, `anycast.ask`, `anycast.prefixes`,
+    /// `node.admin` (without --admin), and the log level and format
     #[arg(long, value_name = "FILE", env = "STARLING_CONFIG")]
     pub config: Option<PathBuf>,
-    /// How to reach the node.
     #[command(flatten)]
     pub client: ClientOptions,
-    /// As the node has them.
-    #[command(flatten, next_help_heading = "Keys of a guard, as its node has them")]
+    #[command(flatten, next_help_heading = "Sidecar options")]
     pub keys: KeyOptions,
 }
 
-/// What to empty, or no longer.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Exit codes: 0 it drains (with --wait: its routes are withdrawn), 1 refused or staged, 2 usage, 3 not drained in time."
 )]
 pub struct DrainOptions {
-    /// All of the node's PoP, not the node alone
+    /// Drain the node's whole PoP
     #[arg(long)]
     pub pop: bool,
-    /// Even if the neighbours cannot carry it; the last route of all is kept nevertheless
+    /// Drain even if the neighbours lack the capacity; the mesh's last route is still kept
     #[arg(long)]
     pub force: bool,
     /// Wait until traffic is gone and the routes are withdrawn
     #[arg(long)]
     pub wait: bool,
-    /// How long to wait at most
+    /// The longest wait
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_duration)]
     pub timeout: Duration,
-    /// How to reach the node.
     #[command(flatten)]
     pub client: ClientOptions,
 }
 
-/// What to empty no longer.
 #[derive(Args, Debug)]
 pub struct UndrainOptions {
-    /// All of the node's PoP
+    /// End the drain of the whole PoP
     #[arg(long)]
     pub pop: bool,
-    /// How to reach the node.
     #[command(flatten)]
     pub client: ClientOptions,
 }
@@ -94,7 +87,7 @@ pub struct UndrainOptions {
 pub(super) async fn drain(options: DrainOptions) -> Result<u8, ClientError> {
     let client = Client::new(&options.client)?;
     let body = json!({ "pop": options.pop, "force": options.force });
-    let mut answer = client.post("/v1/drain", &body, WAY).await?;
+    let mut answer = client.post("/v1/drain", &body, NETWORK_TIMEOUT).await?;
     let begun = Instant::now();
     let field = if options.pop { "drain_pop" } else { "drain_node" };
     while options.wait && state(&answer) != DrainState::Drained {
@@ -102,13 +95,13 @@ pub(super) async fn drain(options: DrainOptions) -> Result<u8, ClientError> {
             show::print(&answer, options.client.json, |answer| show::drain(answer, options.pop));
             return Ok(TIMED_OUT);
         }
-        tokio::time::sleep(LOOK).await;
-        let routes = match client.get("/v1/routes", WAY).await {
-            Err(error) if error.is_passing() => continue,
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let routes = match client.get("/v1/routes", NETWORK_TIMEOUT).await {
+            Err(error) if error.is_transient() => continue,
             routes => routes?,
         };
         if routes["decider"].as_str().is_none_or(str::is_empty) {
-            complain("starling: this node announces no routes: nothing tells when its traffic is gone");
+            complain("starling: this node announces no routes: it cannot detect when its traffic has gone");
             return Ok(FAILED);
         }
         answer = routes[field].clone();
@@ -123,7 +116,7 @@ pub(super) async fn drain(options: DrainOptions) -> Result<u8, ClientError> {
 
 pub(super) async fn undrain(options: UndrainOptions) -> Result<u8, ClientError> {
     let body = json!({ "pop": options.pop });
-    let answer = Client::new(&options.client)?.post("/v1/undrain", &body, WAY).await?;
+    let answer = Client::new(&options.client)?.post("/v1/undrain", &body, NETWORK_TIMEOUT).await?;
     show::print(&answer, options.client.json, |answer| show::drain(answer, options.pop));
     Ok(DONE)
 }
@@ -134,21 +127,21 @@ fn state(answer: &Value) -> DrainState {
 
 pub(super) async fn run(mut options: RoutesOptions) -> Result<u8, ClientError> {
     if !options.bird && !options.exabgp {
-        return super::tell(&options.client, "/v1/routes", show::routes).await;
+        return super::get_and_print(&options.client, "/v1/routes", show::routes).await;
     }
-    let SidecarSettings { sidecar: guard, ask, log } = match guard(&mut options) {
+    let SidecarSettings { sidecar, ask, log } = match load_sidecar(&mut options) {
         Ok(settings) => settings,
         Err(error) => {
             complain(error);
             return Ok(FAILED);
         }
     };
-    announce_to_stderr(&log);
+    log_to_stderr(&log);
     let client = Arc::new(Client::new(&options.client)?);
     let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
     let (adverts, mut wanted) = watch::channel(Arc::default());
     let limit = Duration::from_millis(ask.silence_ms);
-    let question = move || {
+    let poll = move || {
         let client = Arc::clone(&client);
         async move {
             let answer = client.get("/v1/routes/adverts", limit).await.map_err(|error| match &error {
@@ -159,24 +152,24 @@ pub(super) async fn run(mut options: RoutesOptions) -> Result<u8, ClientError> {
                 .map_err(|error| NoAnswer::Missing(error.to_string()))
         }
     };
-    tasks.spawn(sidecar::watch(question, ask, adverts, stop.clone()));
+    tasks.spawn(sidecar::watch(poll, ask, adverts, stop.clone()));
     tasks.spawn(ended(stop.clone()));
     tasks.close();
-    // The first answer, or the first silence: no flap when this process is started again.
+    // The sidecar waits for the first poll's result, so that its restart does not flap the routes.
     let _ = wanted.changed().await;
-    let is_done = match guard {
+    let is_done = match sidecar {
         Sidecar::Bird(settings) => {
             let (state, _) = watch::channel(bird::BirdState::default());
             bird::run(settings, wanted, state, stop.clone()).await
         }
-        Sidecar::ExaBgp(settings) => speak(&settings, wanted, &stop).await,
+        Sidecar::ExaBgp(settings) => run_exabgp(&settings, wanted, &stop).await,
     };
     stop.cancel();
     Ok(if is_done { DONE } else { FAILED })
 }
 
-/// What the configuration says of the guard that was asked for, and of where its node is.
-fn guard(options: &mut RoutesOptions) -> Result<SidecarSettings, ConfigError> {
+/// Loads the sidecar's settings and the address of its node.
+fn load_sidecar(options: &mut RoutesOptions) -> Result<SidecarSettings, ConfigError> {
     let (file, flags) = (options.config.clone(), options.keys.flags());
     let sources = Sources { file, flags, ..Sources::default() }.with_environment();
     let settings =
@@ -187,8 +180,8 @@ fn guard(options: &mut RoutesOptions) -> Result<SidecarSettings, ConfigError> {
     Ok(settings)
 }
 
-/// Ends with ExaBGP, or when it is told to. An end by a fault is told, so that ExaBGP begins anew.
-async fn speak(
+/// Runs until ExaBGP exits or `stop` is cancelled. Returns false after a fault, so that ExaBGP restarts the sidecar.
+async fn run_exabgp(
     settings: &exabgp::Settings,
     wanted: watch::Receiver<Arc<Vec<Advert>>>,
     stop: &CancellationToken,
@@ -237,8 +230,8 @@ mod tests {
     use super::*;
     use crate::cli::{Cli, Command};
 
-    /// The guard of a configuration as the command line has it, and where it asks.
-    fn guard_of(text: &str, line: &str) -> Result<(Sidecar, String), String> {
+    /// Returns the sidecar that a configuration and a command line give, and the address that it polls.
+    fn sidecar_of(text: &str, line: &str) -> Result<(Sidecar, String), String> {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("node.toml");
         std::fs::write(&file, text).unwrap();
@@ -246,7 +239,7 @@ mod tests {
         let Command::Routes(mut options) = Cli::try_parse_from(line.split(' ')).unwrap().command else {
             panic!("routes")
         };
-        let settings = guard(&mut options).map_err(|error| error.to_string())?;
+        let settings = load_sidecar(&mut options).map_err(|error| error.to_string())?;
         Ok((settings.sidecar, options.client.admin.unwrap()))
     }
 
@@ -254,7 +247,7 @@ mod tests {
     const EXABGP: &str = "[anycast.exabgp]\nasn = 64512\n";
 
     #[test]
-    fn a_guard_without_its_table_is_refused_at_once() {
+    fn a_sidecar_without_its_table_is_refused_at_once() {
         for (text, line, key) in [
             ("", "--bird", "anycast.bird: missing"),
             ("", "--exabgp", "anycast.exabgp: missing"),
@@ -262,25 +255,25 @@ mod tests {
             (BIRD, "--exabgp", "anycast.exabgp: missing"),
             (&EXABGP.replace("64512", "23456"), "--exabgp", "anycast.exabgp.asn: "),
         ] {
-            let refused = guard_of(text, line).unwrap_err();
+            let refused = sidecar_of(text, line).unwrap_err();
             assert!(refused.contains(key) && refused.lines().count() == 1, "{refused}");
         }
     }
 
-    /// A guard that refused what is not its own stayed away when it was started anew, and the routes stayed.
+    /// A sidecar once refused to restart because of errors in other sections, and its stale routes stayed.
     #[test]
-    fn a_guard_looks_at_nothing_but_its_own() {
+    fn a_sidecar_looks_at_nothing_but_its_own() {
         let others = "[node]\ncert = \"/no/such/file\"\nticket = \"/nor/this\"\n[store]\nbytes = 1\n\
                       [log]\naccess = \"no\"\n[[services]]\nhosts = 1\n[anycast]\nprefixes = [\"192.0.2.0/24\"]\n\
                       capacity = \"much\"\n";
-        assert!(matches!(guard_of(&format!("{others}{BIRD}"), "--bird").unwrap().0, Sidecar::Bird(_)));
+        assert!(matches!(sidecar_of(&format!("{others}{BIRD}"), "--bird").unwrap().0, Sidecar::Bird(_)));
         let bird = BIRD.replace("64512", "0");
-        assert!(guard_of(&format!("{others}{bird}{EXABGP}"), "--exabgp --set store.byte=1").is_ok());
+        assert!(sidecar_of(&format!("{others}{bird}{EXABGP}"), "--exabgp --set store.byte=1").is_ok());
     }
 
     #[test]
-    fn a_guard_heeds_the_flags_of_its_node() {
-        let prefixes = |line: &str| match guard_of(EXABGP, line).unwrap().0 {
+    fn a_sidecar_heeds_the_flags_of_its_node() {
+        let prefixes = |line: &str| match sidecar_of(EXABGP, line).unwrap().0 {
             Sidecar::ExaBgp(settings) => settings.prefixes,
             Sidecar::Bird(_) => panic!("ExaBGP"),
         };
@@ -290,11 +283,11 @@ mod tests {
     }
 
     #[test]
-    fn a_guard_asks_where_its_node_listens_unless_it_is_told_otherwise() {
-        let asked = |admin: &str, line: &str| guard_of(&format!("[node]\nadmin = {admin}\n{BIRD}"), line);
+    fn a_sidecar_asks_where_its_node_listens_unless_it_is_told_otherwise() {
+        let asked = |admin: &str, line: &str| sidecar_of(&format!("[node]\nadmin = {admin}\n{BIRD}"), line);
         assert_eq!(asked("\"127.0.0.1:9100\"", "--bird").unwrap().1, "127.0.0.1:9100");
         assert_eq!(asked("[\"[::]:9100\", \"10.0.0.1:9000\"]", "--bird").unwrap().1, "[::1]:9100");
-        assert_eq!(guard_of(BIRD, "--bird").unwrap().1, "127.0.0.1:9000");
+        assert_eq!(sidecar_of(BIRD, "--bird").unwrap().1, "127.0.0.1:9000");
         assert!(asked("[]", "--bird").unwrap_err().contains("node.admin"));
         assert_eq!(asked("[]", "--bird --admin http://n:1").unwrap().1, "http://n:1");
     }

@@ -1,4 +1,4 @@
-//! `starling services`: what a node serves, and changes of it in all of the mesh.
+//! `starling services`: lists services, and changes them on all nodes.
 
 use std::path::PathBuf;
 
@@ -6,53 +6,46 @@ use clap::{Args, Subcommand};
 use serde_json::Value;
 
 use super::{
-    ClientOptions, DONE, TIMED_OUT, WAY,
+    ClientOptions, DONE, NETWORK_TIMEOUT, TIMED_OUT,
     client::{Body, Client, ClientError, escape, read_file},
-    show, tell,
+    get_and_print, show,
 };
 use crate::output::complain;
 
-/// What to do with services; without a command, they are listed.
 #[derive(Args, Debug)]
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "Examples:\n  starling services\n  starling services show shop\n  starling services set shop shop.toml\n  starling services delete shop\n\nExit codes: 0 done, 1 failed: nothing was changed, 2 usage, 3 timed out: it is not known whether the change is committed."
 )]
 pub struct ServicesOptions {
-    /// What to do.
     #[command(subcommand)]
     pub command: Option<ServicesCommand>,
-    /// How to reach the node.
     #[command(flatten)]
     pub client: ClientOptions,
 }
 
-/// Commands about services.
 #[derive(Debug, Subcommand)]
 pub enum ServicesCommand {
     /// Show one service, with its definition if it was set at run time
     Show {
-        /// Its name
+        /// The name
         name: String,
-        /// How to reach the node.
         #[command(flatten)]
         client: ClientOptions,
     },
-    /// Create a service, or change it, in all of the mesh
+    /// Create or change a service on all nodes
     Set {
-        /// Its name
+        /// The name
         name: String,
-        /// Its definition: the table of one `[[services]]` as TOML, or JSON of the same keys; `-` is standard input
+        /// The definition: one `[[services]]` table as TOML or JSON; `-` is standard input
         file: PathBuf,
-        /// How to reach the node.
         #[command(flatten)]
         client: ClientOptions,
     },
-    /// Delete a service in all of the mesh; purge it first if one of its name is to come again
+    /// Delete a service on all nodes; purge it first if its name will be reused
     Delete {
-        /// Its name
+        /// The name
         name: String,
-        /// How to reach the node.
         #[command(flatten)]
         client: ClientOptions,
     },
@@ -60,33 +53,36 @@ pub enum ServicesCommand {
 
 pub(super) async fn run(options: ServicesOptions) -> Result<u8, ClientError> {
     let Some(command) = options.command else {
-        return tell(&options.client, "/v1/services", show::services).await;
+        return get_and_print(&options.client, "/v1/services", show::services).await;
     };
     match command {
-        ServicesCommand::Show { name, client } => tell(&client, &path_of(&name), show::service).await,
+        ServicesCommand::Show { name, client } => {
+            get_and_print(&client, &path_of(&name), show::service).await
+        }
         ServicesCommand::Set { name, file, client } => {
             let definition = read_file(&file)?;
-            let answer = Client::new(&client)?.put(&path_of(&name), body_of(definition), 2 * WAY).await;
+            let answer =
+                Client::new(&client)?.put(&path_of(&name), body_of(definition), 2 * NETWORK_TIMEOUT).await;
             changed(&name, answer, &client)
         }
         ServicesCommand::Delete { name, client } => {
-            let answer = Client::new(&client)?.delete(&path_of(&name), 2 * WAY).await;
+            let answer = Client::new(&client)?.delete(&path_of(&name), 2 * NETWORK_TIMEOUT).await;
             changed(&name, answer, &client)
         }
     }
 }
 
-/// How a change ended. One whose end is not known may stand, and is no failure to be told by exit code 1.
+/// Prints the result of a change. An unknown outcome exits with 3, because the change may be committed.
 fn changed(
     name: &str,
     answer: Result<Value, ClientError>,
     client: &ClientOptions,
 ) -> Result<u8, ClientError> {
     match answer {
-        Err(error) if error.leaves_open() => {
+        Err(error) if error.is_outcome_unknown() => {
             complain(format_args!(
                 "starling: timed out: it is not known whether the change of {name:?} was or will be committed ({error}); \
-                 `starling services show` tells what holds, and to ask for the same again does no harm"
+                 `starling services show` shows the current state, and a retry does no harm"
             ));
             Ok(TIMED_OUT)
         }

@@ -1,4 +1,4 @@
-//! Answers of a node, for people.
+//! Formats a node's responses as text.
 
 mod analytics;
 mod certificates;
@@ -26,14 +26,14 @@ pub(super) use self::{
 };
 use crate::{admin::StatusReport, config::Config, output::say};
 
-/// Prints `answer` as JSON, or as `human` tells it.
+/// Prints `answer` as JSON, or formats it with `human`.
 pub(super) fn print(answer: &Value, json: bool, human: impl FnOnce(&Value) -> String) {
     if json { say(format_args!("{answer:#}")) } else { say(human(answer).trim_end()) }
 }
 
-/// An answer of another version of the node is shown as it came.
-fn read<T: serde::de::DeserializeOwned>(answer: &Value, tell: impl FnOnce(T) -> String) -> String {
-    serde_json::from_value(answer.clone()).map_or_else(|_| format!("{answer:#}"), tell)
+/// A response of another release that cannot be parsed is printed as JSON.
+fn read<T: serde::de::DeserializeOwned>(answer: &Value, render: impl FnOnce(T) -> String) -> String {
+    serde_json::from_value(answer.clone()).map_or_else(|_| format!("{answer:#}"), render)
 }
 
 pub(super) fn reloaded(answer: &Value) -> String {
@@ -102,7 +102,7 @@ pub(super) fn status(answer: &Value) -> String {
     })
 }
 
-/// What a configuration amounts to.
+/// A summary of a configuration.
 pub(super) fn config(config: &Config) -> String {
     let mut text = format!(
         "node {} ({}/{}), data in {}",
@@ -131,7 +131,7 @@ pub(super) fn config(config: &Config) -> String {
         let formed = match group.expect {
             Some(1) => "by one node".to_owned(),
             Some(nodes) => format!("by {nodes} nodes"),
-            None => "by whoever is there".to_owned(),
+            None => "by the nodes that are present".to_owned(),
         };
         let _ = write!(
             text,

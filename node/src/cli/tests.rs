@@ -62,7 +62,8 @@ fn an_unreachable_node_is_a_failure_and_a_wrong_url_a_usage_error() {
     assert!(Client::new(&options("127.0.0.1:9000/")).is_ok());
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let failed = runtime.block_on(tell(&options(&port.to_string()), "/v1/status", show::status)).unwrap_err();
+    let failed =
+        runtime.block_on(get_and_print(&options(&port.to_string()), "/v1/status", show::status)).unwrap_err();
     assert!(matches!(failed, ClientError::Unreachable { .. }), "{failed}");
     assert_eq!(failed.exit_code(), FAILED);
 }

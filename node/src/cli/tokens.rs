@@ -3,51 +3,45 @@
 use clap::{Args, Subcommand};
 
 use super::{
-    ClientOptions, DONE, TIMED_OUT, WAY,
+    ClientOptions, DONE, NETWORK_TIMEOUT, TIMED_OUT,
     client::{Client, ClientError, escape},
-    show, tell,
+    get_and_print, show,
 };
 use crate::{output::complain, tokens::Scope};
 
-/// What to do with tokens; without a command, they are listed.
 #[derive(Args, Debug)]
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "Examples:\n  starling tokens\n  starling tokens create deploy --scope purge,upload --service shop > deploy.token\n  starling tokens revoke deploy\n\nExit codes: 0 done, 1 failed, 2 usage, 3 timed out: some nodes may not have the change yet."
 )]
 pub struct TokensOptions {
-    /// What to do.
     #[command(subcommand)]
     pub command: Option<TokensCommand>,
-    /// How to reach the node.
     #[command(flatten)]
     pub client: ClientOptions,
 }
 
-/// Commands about tokens.
 #[derive(Debug, Subcommand)]
 pub enum TokensCommand {
     /// List the tokens, without their secrets
     List(ClientOptions),
     /// Create a token for all nodes, and print it; it cannot be shown again
     Create {
-        /// Its name, which is also its access key id
+        /// The token's name, which is also its access key id
         name: String,
-        /// What it allows; repeat it, or separate by commas
+        /// The token's scopes, repeated or separated by commas
         #[arg(long, required = true, value_delimiter = ',', value_parser = Scope::ALL.map(Scope::as_str))]
         scope: Vec<String>,
         /// Limit it to these services [default: all]
         #[arg(long, value_delimiter = ',')]
         service: Option<Vec<String>>,
-        /// How to reach the node.
         #[command(flatten)]
         client: ClientOptions,
     },
     /// Revoke a token, and wait until all nodes refuse it
     Revoke {
-        /// Its name
+        /// The name
         name: String,
-        /// How to reach the node.
         #[command(flatten)]
         client: ClientOptions,
     },
@@ -55,14 +49,14 @@ pub enum TokensCommand {
 
 pub(super) async fn run(options: TokensOptions) -> Result<u8, ClientError> {
     let (answer, client) = match options.command.unwrap_or(TokensCommand::List(options.client)) {
-        TokensCommand::List(client) => return tell(&client, "/v1/tokens", show::tokens).await,
+        TokensCommand::List(client) => return get_and_print(&client, "/v1/tokens", show::tokens).await,
         TokensCommand::Create { name, scope, service, client } => {
             let body = serde_json::json!({ "name": name, "scopes": scope, "services": service });
-            (Client::new(&client)?.post("/v1/tokens", &body, 2 * WAY).await?, client)
+            (Client::new(&client)?.post("/v1/tokens", &body, 2 * NETWORK_TIMEOUT).await?, client)
         }
         TokensCommand::Revoke { name, client } => {
             let name = escape(&name);
-            (Client::new(&client)?.delete(&format!("/v1/tokens/{name}"), 2 * WAY).await?, client)
+            (Client::new(&client)?.delete(&format!("/v1/tokens/{name}"), 2 * NETWORK_TIMEOUT).await?, client)
         }
     };
     show::print(&answer, client.json, show::token_change);

@@ -85,7 +85,6 @@ pub struct WarmOptions {
     /// Print the plan and the hit ratio it is expected to give, and fetch nothing
     #[arg(long)]
     dry_run: bool,
-    /// How to reach the node.
     #[command(flatten)]
     client: ClientOptions,
 }

@@ -1,4 +1,4 @@
-//! `--watch`: what a node tells, again and again.
+//! `--watch`: repeats a request and shows each response.
 
 use std::{io::IsTerminal, time::Duration};
 
@@ -6,7 +6,7 @@ use clap::Args;
 use serde_json::Value;
 
 use super::{
-    ClientOptions, DONE, WAY,
+    ClientOptions, DONE, NETWORK_TIMEOUT,
     client::{Client, ClientError},
     show,
 };
@@ -15,27 +15,24 @@ use crate::{config::parse_duration, output::is_heard};
 /// Clears a terminal and goes to its first line (ECMA-48: ED, CUP).
 const CLEAR: &str = "\x1b[H\x1b[2J";
 
-/// How to reach a node, and how often to ask it.
 #[derive(Args, Debug)]
 pub struct WatchOptions {
-    /// Ask again and again until it is stopped, every 2 seconds or as given (`--watch=500ms`)
+    /// Refresh until the command is interrupted, every 2 seconds or as given (`--watch=500ms`)
     #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "2s",
           value_parser = parse_duration)]
     pub watch: Option<Duration>,
-    /// How to reach the node.
     #[command(flatten)]
     pub client: ClientOptions,
 }
 
-/// Shows an answer, once or for as long as it is watched. A node that does not answer meanwhile is waited for. JSON comes
-/// one line for each answer.
-pub(super) async fn tell(
+/// Shows a response once, or repeatedly with `--watch`, which outlasts errors and prints JSON one line at a time.
+pub(super) async fn get_and_print(
     options: &WatchOptions,
     path: &str,
     human: fn(&Value) -> String,
 ) -> Result<u8, ClientError> {
     let client = Client::new(&options.client)?;
-    let first = client.get(path, WAY).await?;
+    let first = client.get(path, NETWORK_TIMEOUT).await?;
     let Some(every) = options.watch else {
         show::print(&first, options.client.json, human);
         return Ok(DONE);
@@ -53,6 +50,6 @@ pub(super) async fn tell(
             return Ok(DONE);
         }
         tokio::time::sleep(every.max(Duration::from_millis(100))).await;
-        answer = client.get(path, WAY).await;
+        answer = client.get(path, NETWORK_TIMEOUT).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Traffic and top lists, for people.
+//! Formats traffic and top lists.
 
 use serde_json::Value;
 

@@ -1,24 +1,23 @@
-//! Certificates, for people.
+//! Formats certificates.
 
 use serde_json::Value;
 
 use super::read;
 use crate::admin::{CertificateSet, CertificateSource, CertificateStatus};
 
-/// One line for each.
 pub(in crate::cli) fn certificates(answer: &Value) -> String {
     read(&answer["certificates"], |certificates: Vec<CertificateStatus>| match certificates.is_empty() {
-        true => "clients are shown no certificate".to_owned(),
+        true => "the node has no certificates".to_owned(),
         false => certificates.iter().map(line).collect::<Vec<_>>().join("\n"),
     })
 }
 
-/// What became of a change.
+/// The result of a change.
 pub(in crate::cli) fn certificate_set(answer: &Value) -> String {
     read(answer, |set: CertificateSet| match set.missed.is_empty() {
         true => format!("{}: all nodes know", set.name),
         false => {
-            format!("{}: these nodes will find out by themselves:\n  {}", set.name, set.missed.join("\n  "))
+            format!("{}: these nodes will catch up later:\n  {}", set.name, set.missed.join("\n  "))
         }
     })
 }

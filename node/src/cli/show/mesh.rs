@@ -1,4 +1,4 @@
-//! The mesh, for people.
+//! Formats peers, rings and the mesh's status.
 
 use serde_json::Value;
 
@@ -36,7 +36,7 @@ fn peer(peer: &PeerStatus) -> [String; 11] {
         (state, _) => state.as_str(),
     };
     let load =
-        |tell: fn(&starling_proto::members::Load) -> String| peer.load.as_ref().map_or_else(none, tell);
+        |render: fn(&starling_proto::members::Load) -> String| peer.load.as_ref().map_or_else(none, render);
     [
         format!("{}{}", peer.node, if peer.is_self { " *" } else { "" }),
         format!("{}/{}", peer.region, peer.pop),
@@ -60,7 +60,7 @@ fn ago(ms: u64) -> String {
     }
 }
 
-/// The ring of the PoP, and who owns what was asked about.
+/// The PoP's ring, and the owner of the requested object.
 pub(in crate::cli) fn ring(answer: &Value) -> String {
     read(answer, |report: RingReport| {
         let rows: Vec<_> = report
@@ -75,7 +75,7 @@ pub(in crate::cli) fn ring(answer: &Value) -> String {
             [Column::Left("NODE"), Column::Right("WEIGHT"), Column::Right("SHARE"), Column::Left("ID")];
         let mut text = format!("the ring of {}, as {} sees it", report.pop, report.node);
         if report.previous {
-            text.push_str("; it changed lately, and the ring before it is still asked");
+            text.push_str("; it changed recently, and previous owners are still asked");
         }
         text.push('\n');
         text.push_str(&table(columns, &rows));
@@ -129,7 +129,7 @@ pub(super) fn group(group: &RegionStatus) -> Vec<String> {
     lines
 }
 
-/// The line of `starling status` about what the node may do with what it has stored.
+/// The line of `starling status` that says whether the node trusts its cache.
 pub(super) fn trust(status: &StatusReport) -> String {
     if !status.caught_up {
         return "catching up: everything stored is revalidated before it is served".to_owned();

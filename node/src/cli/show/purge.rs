@@ -1,4 +1,4 @@
-//! Purges and who has applied them, for people.
+//! Formats receipts.
 
 use serde_json::Value;
 
@@ -12,7 +12,7 @@ use crate::admin::{PurgeReceipt, PurgesReport};
 pub(in crate::cli) fn receipt(answer: &Value) -> String {
     read(answer, |receipt: PurgeReceipt| {
         let Some(id) = &receipt.id else {
-            return "accepted: the node goes on with it, and it may yet fail".to_owned();
+            return "accepted: the node continues with the purge, which may still fail".to_owned();
         };
         let mut text = format!("purged {id}");
         if let Some(at) = &receipt.committed_at {

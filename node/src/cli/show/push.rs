@@ -1,4 +1,4 @@
-//! Releases and their receipts, for people.
+//! Formats releases and their receipts.
 
 use serde_json::Value;
 
@@ -8,7 +8,7 @@ use super::{
 };
 use crate::bucket::{Changes, Copies, Receipt, Released, Summary};
 
-/// A release, or with every path that would change, a dry run.
+/// A dry run also lists every path that would change.
 pub(in crate::cli) fn released(answer: &Value) -> String {
     read(answer, |Released { changes: Changes { added, changed, removed }, receipt }| {
         let bytes = size(answer["upload_bytes"].as_u64().unwrap_or_default());

@@ -1,4 +1,4 @@
-//! Routes and drains, for people.
+//! Formats routes and drains.
 
 use std::fmt::Write;
 

@@ -1,4 +1,4 @@
-//! Services, for people.
+//! Formats services.
 
 use std::fmt::Write;
 
@@ -7,14 +7,12 @@ use serde_json::Value;
 use super::read;
 use crate::admin::{ServiceSet, ServiceSource, ServiceStatus};
 
-/// One line for each.
 pub(in crate::cli) fn services(answer: &Value) -> String {
     read(&answer["services"], |services: Vec<ServiceStatus>| {
         services.iter().map(line).collect::<Vec<_>>().join("\n")
     })
 }
 
-/// One, with its definition.
 pub(in crate::cli) fn service(answer: &Value) -> String {
     read(answer, |service: ServiceStatus| {
         let mut text = line(&service);
@@ -25,7 +23,7 @@ pub(in crate::cli) fn service(answer: &Value) -> String {
     })
 }
 
-/// What became of a change.
+/// The result of a change.
 pub(in crate::cli) fn service_set(answer: &Value) -> String {
     read(answer, |set: ServiceSet| {
         let mut text = format!("{}: committed as {}", set.name, set.id);

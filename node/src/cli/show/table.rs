@@ -1,12 +1,10 @@
-//! Rows in columns, for people.
+//! Formats tables.
 
 use std::fmt::Write;
 
-/// A column: its head, and whether its cells stand at its right, as numbers do.
+/// The alignment and the heading of a column.
 pub(super) enum Column {
-    /// Text.
     Left(&'static str),
-    /// Numbers.
     Right(&'static str),
 }
 

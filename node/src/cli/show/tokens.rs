@@ -1,4 +1,4 @@
-//! Tokens, for people.
+//! Formats tokens.
 
 use serde_json::Value;
 

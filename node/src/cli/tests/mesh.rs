@@ -1,4 +1,4 @@
-//! Keys, tickets, and what is told of a mesh.
+//! Tests keys, tickets and the output about a mesh.
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 
@@ -40,7 +40,7 @@ fn who_was_admitted_is_let_in_and_keeps_its_key() {
     let renewed: Ticket = fs::read_to_string(&ticket).unwrap().parse().unwrap();
     assert_eq!(renewed.claim.node, identity.id);
 
-    // By its id the node needs not be on this machine.
+    // A node that is admitted by its id may be on another machine.
     let by_id = format!(
         "starling cluster admit --name lon-1 --region eu --pop lon --node-id {} --expires never --key {} --out {}",
         identity.id,
@@ -140,7 +140,7 @@ paris-1  eu/lon      suspect  -     127.0.0.1:7000  1.5 s  0.2 ms     -      -  
     let ring = json!({"node": "lon-1", "pop": "lon", "nodes": nodes, "previous": true, "key": "00ff",
         "owner": "lon-2", "replicas": ["lon-2", "lon-1"]});
     let expected = "\
-the ring of lon, as lon-1 sees it; it changed lately, and the ring before it is still asked
+the ring of lon, as lon-1 sees it; it changed recently, and previous owners are still asked
 NODE   WEIGHT   SHARE  ID
 lon-1     100  33.3 %  12D3
 lon-2     200  66.7 %  12D4

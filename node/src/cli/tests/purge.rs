@@ -1,4 +1,4 @@
-//! Purges and receipts at the command line: what is asked, what is told, and the exit codes.
+//! Tests the requests, output and exit codes of `purge` and `receipts`.
 
 use std::{
     io::{Read, Write},
@@ -18,7 +18,7 @@ fn receipt(complete: bool, missing: &[&str]) -> Value {
         "applied": [{"node": "lon-1", "after_ms": 0}, {"node": "nyc-1", "after_ms": 71}], "missing": missing})
 }
 
-/// A node that answers one request with these bytes and is gone; joins to what it was sent.
+/// A fake node that answers one request with these bytes. Its thread returns the request.
 fn node(answer: String) -> (String, thread::JoinHandle<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -54,7 +54,7 @@ fn refusal(status: u16, code: &str) -> String {
     response(status, &json!({"error": {"code": code, "message": "why", "field": null}}))
 }
 
-/// The exit code of a command to a node that answers so, and what the node was sent.
+/// Runs a command against a fake node, and returns the exit code and the request.
 fn ran(line: &str, answer: String) -> (u8, String) {
     let (address, asked) = node(answer);
     let command = parse(&format!("{line} --admin {address}")).unwrap().command;
@@ -86,7 +86,7 @@ fn the_exit_code_of_a_purge_tells_done_from_failed_from_late_or_unknown() {
         (refusal(503, "unknown"), TIMED_OUT),
         (refusal(504, "timeout"), TIMED_OUT),
         ("HTTP/1.1 404 -\r\ncontent-length: 0\r\n\r\n".to_owned(), FAILED),
-        // A proxy before the node lost it.
+        // A proxy in front of the node failed.
         ("HTTP/1.1 502 -\r\ncontent-length: 0\r\n\r\n".to_owned(), TIMED_OUT),
         // The node was asked and died: whether it purged is not known.
         (String::new(), TIMED_OUT),
@@ -147,7 +147,7 @@ fn a_purge_sends_what_it_waits_for_and_its_key() {
 fn a_receipt_is_asked_for_by_id_and_waited_for_or_not() {
     for (rest, answer, path, code) in [
         ("", response(200, &json!({"purges": []})), "/v1/purges".to_owned(), DONE),
-        // Nothing was waited for, so that nothing is late.
+        // The command did not wait, so it cannot time out.
         (ID, response(200, &receipt(false, &["ams-1"])), format!("/v1/purge/{ID}"), DONE),
         ("eu/a/42", refusal(404, "not-found"), format!("/v1/purge/{ID}"), FAILED),
         (
@@ -190,7 +190,7 @@ fn who_is_told_that_the_time_ran_out_is_told_whether_the_purge_stands() {
     let error = || ClientError::Lost { base: "http://n".to_owned(), reason: "gone".to_owned() };
     let text = purge::unknown(&error(), None);
     assert!(text.contains("not known whether the purge was or will be committed"), "{text}");
-    assert!(text.contains("purge twice does no harm"), "{text}");
+    assert!(text.contains("a repeated purge does no harm"), "{text}");
     let text = purge::unknown(&error(), Some("deploy-7"));
     assert!(text.contains("again with --idempotency-key deploy-7: it is committed once"), "{text}");
 }

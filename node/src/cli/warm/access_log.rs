@@ -58,8 +58,11 @@ pub(super) fn read(
         Ok(())
     })?;
     if unreadable > 0 {
-        ensure!(unreadable < lines, "{name} is no access log in Starling's format or the combined format");
-        complain(format_args!("starling: note: {name}: {unreadable} of {lines} lines are no requests"));
+        ensure!(
+            unreadable < lines,
+            "{name} is not an access log in Starling's format or the combined format"
+        );
+        complain(format_args!("starling: note: {name}: {unreadable} of {lines} lines are not requests"));
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     bucket::RULE_FILES,
-    cli::{WAY, client::Client},
+    cli::{NETWORK_TIMEOUT, client::Client},
 };
 
 /// Characters of a file name that mean something else in a URL.
@@ -40,7 +40,7 @@ pub(super) async fn read(
     let listing = format!("/v1/buckets/{}/files?prefix={}", encode(service), encode(prefix));
     let mut next = Some(String::new());
     while let Some(after) = next {
-        let answer = client.get(&format!("{listing}&after={}", encode(&after)), 6 * WAY).await;
+        let answer = client.get(&format!("{listing}&after={}", encode(&after)), 6 * NETWORK_TIMEOUT).await;
         let page = Page::deserialize(answer.with_context(|| format!("the bucket {service}"))?)?;
         for file in page
             .files

@@ -10,7 +10,7 @@ use super::{plan::Plan, report};
 use crate::{
     admin::{WARM_TIMEOUT, WarmResult},
     cli::{
-        DONE, FAILED, TIMED_OUT, WAY,
+        DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT,
         client::{Client, ClientError},
     },
     config::parse_bytes,
@@ -123,7 +123,7 @@ async fn fetch(client: &Client, url: &str, has_answered: bool) -> Result<WarmRes
     let body = serde_json::json!({ "urls": [url] });
     let mut pauses = RETRY_PAUSES_S.into_iter();
     let why = loop {
-        let error = match client.post("/v1/warm", &body, WARM_TIMEOUT + WAY).await {
+        let error = match client.post("/v1/warm", &body, WARM_TIMEOUT + NETWORK_TIMEOUT).await {
             Ok(answer) => match WarmResult::deserialize(&answer["results"][0]) {
                 Ok(result) => return Ok(result),
                 Err(error) => break format!("the node's answer cannot be read: {error}"),
@@ -132,7 +132,7 @@ async fn fetch(client: &Client, url: &str, has_answered: bool) -> Result<WarmRes
             Err(error) if error.exit_code() == TIMED_OUT => break error.to_string(),
             Err(error) => error,
         };
-        let may_pass = error.is_passing() || matches!(error, ClientError::Unreachable { .. });
+        let may_pass = error.is_transient() || matches!(error, ClientError::Unreachable { .. });
         match pauses.next().filter(|_| may_pass && has_answered) {
             Some(seconds) => sleep(Duration::from_secs(seconds)).await,
             None => return Err(error),

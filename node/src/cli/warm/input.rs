@@ -57,7 +57,7 @@ pub(super) fn read_document(input: impl Read) -> Result<String> {
     let mut bytes = Vec::new();
     input.take(DOCUMENT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
     ensure!(bytes.len() <= DOCUMENT_BYTES_MAX, "it is longer than {} MiB", DOCUMENT_BYTES_MAX >> 20);
-    text::decode(bytes).context("it is no text in UTF-8 or UTF-16")
+    text::decode(bytes).context("it is not UTF-8 or UTF-16 text")
 }
 
 /// Calls `visit` with each line that is neither empty nor a comment. Errors name the file and the line.
@@ -87,13 +87,13 @@ pub(super) fn for_each_line(file: &Path, mut visit: impl FnMut(&str) -> Result<(
 /// Reads lines of `URL [EXPECTED_REQUESTS [SIZE]]`.
 pub(super) fn read_list(file: &Path, base: Option<&Base>, candidates: &mut Candidates) -> Result<()> {
     for_each_line(file, |line| {
-        ensure!(!line.contains(char::REPLACEMENT_CHARACTER), "it is no text in UTF-8 or UTF-16");
+        ensure!(!line.contains(char::REPLACEMENT_CHARACTER), "it is not UTF-8 or UTF-16 text");
         let mut words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
         let url = absolute(words.next().unwrap_or_default().trim_matches('"'), base)?;
         let demand = match words.next() {
             None | Some("-") => Demand::Pinned,
             Some(word) => Demand::Expected(word.parse().map_err(|_| {
-                anyhow!("{word:?} is no whole number of requests (a space in a URL is written %20)")
+                anyhow!("{word:?} is not a whole number of requests (a space in a URL is written %20)")
             })?),
         };
         let bytes = match words.collect::<Vec<_>>().join(" ").as_str() {

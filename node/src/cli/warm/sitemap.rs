@@ -59,7 +59,7 @@ pub(super) async fn read(
             for child in children {
                 let child = input::absolute(child.loc.trim(), base)?;
                 // A downloaded document must not name local files.
-                ensure!(is_url(&child), "{child:?} is no http or https URL");
+                ensure!(is_url(&child), "{child:?} is not an http or https URL");
                 if seen.insert(child.clone()) {
                     queue.push_back(child);
                 }
@@ -95,7 +95,7 @@ async fn load(location: &str, client: &Client) -> Result<Sitemap> {
             text.contains("urlset") || text.contains("sitemapindex"),
             "it has no <urlset> or <sitemapindex>"
         );
-        return quick_xml::de::from_str(text).context("it is no valid XML sitemap");
+        return quick_xml::de::from_str(text).context("it is not a valid XML sitemap");
     }
     let lines = text.lines().filter(|line| !line.trim().is_empty());
     let url = lines.map(|line| Entry { loc: line.to_owned(), priority: None }).collect();
