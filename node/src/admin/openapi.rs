@@ -50,9 +50,9 @@ pub(super) struct Operation {
     pub statuses: BTreeMap<u16, &'static str>,
 }
 
-pub(super) async fn serve() -> Json<&'static Value> {
+pub(super) async fn serve() -> Json<&'static Map<String, Value>> {
     static DOCUMENT: LazyLock<Value> = LazyLock::new(document);
-    Json(&DOCUMENT)
+    Json(DOCUMENT.as_object().expect("the document is an object"))
 }
 
 pub(super) fn schema<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {

@@ -183,6 +183,7 @@ fn catalog() -> Vec<Route> {
             .status(200, "The services that the token covers."),
         route(Method::GET, "/v1/services/{name}", PerService(&[Read]), services::show)
             .named("getService", "Get a service, as this node serves it")
+            .parameter("name", "The service's name.")
             .status(200, "The service.")
             .status(404, "There is no such service."),
         // Changes need a global token, because one service could claim the hosts of another.
@@ -193,11 +194,13 @@ fn catalog() -> Vec<Route> {
             .status(409, "A service of this name exists."),
         route(Method::PUT, "/v1/services/{name}", Global(&[Admin]), services::put)
             .named("setService", "Create or change a service on all nodes")
+            .parameter("name", "The service's name.")
             .with(with_definition)
             .note("It overrides a service of the same name in a node's file.")
             .status(200, "The change is committed."),
         route(Method::DELETE, "/v1/services/{name}", Global(&[Admin]), services::delete)
             .named("deleteService", "Delete a service on all nodes, even where a file defines it")
+            .parameter("name", "The service's name.")
             .note("Its objects stay cached, and a new service of the same name finds them. Purge it first.")
             .status(200, "The deletion is committed.")
             .status(404, "There is no such service.")
@@ -218,6 +221,7 @@ fn catalog() -> Vec<Route> {
             .status(507, "There are too many certificates."),
         route(Method::DELETE, "/v1/certificates/{name}", Global(&[Admin]), certificates::delete)
             .named("deleteCertificate", "Delete an uploaded certificate on all nodes")
+            .parameter("name", "The name of the upload.")
             .statuses(CERTIFICATE_CHANGE)
             .status(404, "No certificate was uploaded under this name."),
         route(Method::GET, "/v1/tokens", Global(&[Admin]), tokens::list)

@@ -37,11 +37,13 @@ pub struct StatusReport {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RegionStatus {
-    /// `none` (not a member), `learner`, `follower`, `candidate`, `leader` or `failed`.
+    /// The role is `none` if the node is not a member.
+    #[schemars(extend("enum" = ["none", "learner", "follower", "candidate", "leader", "failed"]))]
     pub role: String,
     pub leader: Option<String>,
     pub term: u64,
     /// The epoch of the region's log, as 16 hexadecimal digits.
+    #[schemars(pattern("^[0-9a-f]{16}$"))]
     pub epoch: String,
     /// The names of the voters, which are the region's shields.
     pub voters: Vec<String>,

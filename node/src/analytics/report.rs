@@ -43,6 +43,7 @@ pub struct TrafficReport {
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "TrafficPoint")]
 pub struct Point {
+    /// The start of the step, in Unix seconds.
     pub time: u64,
     #[serde(flatten)]
     pub figures: Figures,

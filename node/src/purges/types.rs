@@ -25,7 +25,7 @@ pub struct PurgeRequest {
 pub enum Wait {
     /// The node commits the purge in the background.
     Accepted,
-    /// The purge survives a crash.
+    /// The purge survives any restart, and the loss of a minority of the region's voters.
     Committed,
     /// Every node that is not dead has applied the purge.
     #[default]
@@ -51,8 +51,10 @@ impl Wait {
 #[schemars(rename = "Receipt")]
 pub struct PurgeReceipt {
     /// The log entry as `region/epoch/index`. It is null until the purge is committed.
+    #[schemars(extend("examples" = ["eu/0000019a3f5c2b10/42"]))]
     pub id: Option<String>,
     /// The time of the commit (RFC 3339, UTC), if this node knows it.
+    #[schemars(extend("format" = "date-time"))]
     pub committed_at: Option<String>,
     /// The purge reached the requested state before the timeout.
     pub complete: bool,
