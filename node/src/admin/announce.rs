@@ -1,4 +1,4 @@
-//! The node's routes as `/v1/routes` tells them, and drains.
+//! The handlers for `/v1/routes` and for drains.
 
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
@@ -8,73 +8,66 @@ use starling_proto::traffic::{Advert, PopReport, Weights};
 use super::{Answer, Api, ApiError, extract::JsonBody};
 use crate::anycast::bgp;
 
-/// What the node announces, and why.
+/// The node's announcements and their reasons.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Routes")]
 pub struct RoutesReport {
-    /// Its name.
     pub node: String,
     /// The name of the node that decided for the PoP.
     pub decider: String,
-    /// How long ago it was decided, in milliseconds.
     pub decided_ago_ms: u64,
-    /// By prefix: the attributes, or none when it is withdrawn; and the reason.
+    /// One entry for each prefix. A withdrawn prefix has no attributes.
     pub adverts: Vec<Advert>,
     /// Pending or refused actions, with reasons.
     pub notes: Vec<String>,
-    /// The drain of this node.
     pub drain_node: DrainStatus,
-    /// The drain of its PoP.
     pub drain_pop: DrainStatus,
-    /// The PoPs it decided by, its own first.
+    /// The PoPs that the decision considered. The node's own PoP comes first.
     pub pops: Vec<PopStatus>,
-    /// What DNS answers with, with the reason of each weight.
+    /// The DNS weights, with their reasons.
     pub weights: Weights,
     /// The sessions with the PoP's routers.
     pub routers: Option<Vec<bgp::PeerState>>,
 }
 
-/// A PoP, as it counts for routes.
+/// The health, capacity and load of a PoP.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PopStatus {
-    /// Region and PoP.
+    /// `region/pop`.
     pub name: String,
-    /// How fit it is, whether it announces, what it carries and how loaded it is.
     #[serde(flatten)]
     pub report: PopReport,
 }
 
-/// What is to be emptied, and how.
+/// The scope of a drain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(rename = "Drain")]
 pub struct DrainBody {
-    /// All of the PoP, not this node alone.
+    /// The drain applies to the whole PoP, not only to this node.
     pub pop: bool,
     /// Proceed even if the neighbours lack capacity.
     pub force: bool,
 }
 
-/// How a drain stands.
+/// The progress of a drain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Draining")]
 pub struct DrainStatus {
     /// Whether traffic is being sent away.
     pub draining: bool,
-    /// How far it is.
     pub state: DrainState,
-    /// What holds it up.
+    /// The reasons for a delay.
     pub notes: Vec<String>,
 }
 
-/// How far a drain is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum DrainState {
     /// No drain is requested.
     #[default]
     Off,
-    /// It begins by itself when the neighbours have room.
+    /// The drain begins when the neighbours have spare capacity.
     Staged,
     /// Traffic is sent away.
     Draining,

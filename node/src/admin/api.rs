@@ -5,40 +5,37 @@ use serde::{Deserialize, Serialize};
 
 use crate::purges::{PurgeReceipt, Wait};
 
-/// Body of `POST /v1/purge`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 #[schemars(rename = "Purge")]
 pub struct PurgeBody {
-    /// Absent: the service whose hosts match the URLs, else the only one, else `default`.
+    /// The default is the service whose hosts match the URLs, else `default`, else the only service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service: Option<String>,
-    /// `https://host/path?query` or `host/path?query`.
+    /// `https://host/path?query` or `host/path?query`. A `*` at the end of a path makes it a prefix.
     pub urls: Vec<String>,
-    /// Tags the origin gave.
+    /// A tag has up to 1024 bytes. The tags of `Cache-Tag` match in any letter case.
     pub tags: Vec<String>,
     /// Hosts, without port.
     pub hosts: Vec<String>,
-    /// Beginnings of URLs: `host/path`.
+    /// `host/path`, without a query.
     pub prefixes: Vec<String>,
-    /// The whole service.
+    /// The purge applies to the whole service.
     pub all: bool,
-    /// Stale rather than gone.
+    /// The objects become stale instead of being removed.
     pub soft: bool,
-    /// When to answer.
     pub wait: Wait,
-    /// When to answer at the latest.
+    /// The longest wait.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = 60_000), extend("default" = 5_000))]
     pub timeout_ms: Option<u64>,
-    /// The same purge with the same key is committed once, however often it is sent. With another service, mode or
-    /// selectors it is another purge.
+    /// A repeated purge with the same key is committed once. A purge with another service, mode or set of selectors is
+    /// a new purge, even with the same key.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 255))]
     pub idempotency_key: Option<String>,
 }
 
-/// Answer of `GET /v1/purges`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Receipts")]
 pub struct PurgesReport {
@@ -46,34 +43,30 @@ pub struct PurgesReport {
     pub purges: Vec<PurgeReceipt>,
 }
 
-/// Body of `POST /v1/warm`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Warm")]
 pub struct WarmBody {
-    /// `https://host/path?query`; without a scheme, `http`.
+    /// `https://host/path?query`. The default scheme is `http`.
     #[schemars(length(min = 1, max = super::node::WARM_URLS_MAX))]
     pub urls: Vec<String>,
 }
 
-/// What became of one URL.
+/// The result for one URL.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Warmed")]
 pub struct WarmResult {
-    /// As it was asked for.
     pub url: String,
     /// The response's status; absent when there was none.
     pub status: Option<u16>,
-    /// What the cache did, as in the access log.
+    /// The cache result, as the access log shows it.
     pub cache: String,
-    /// The length of the body.
     pub body_bytes: u64,
-    /// Why it failed.
     pub error: Option<String>,
 }
 
 impl WarmResult {
-    /// Whether a whole response came that is no error.
+    /// Whether the response was complete and not an error.
     pub fn is_success(&self) -> bool {
         self.error.is_none() && self.status.is_some_and(|status| status < 400)
     }

@@ -1,9 +1,8 @@
-//! Who may ask the API.
+//! Authentication and authorisation for the API.
 //!
-//! With tokens in the node's file, a request needs one with the right scope. Without, the listener is on loopback and whoever
-//! reaches it may ask; a browser on the same machine reaches it too, on behalf of any web page. So such a
-//! request must name the listener by an IP address, `localhost` or a configured name (a page that rebinds its
-//! own name to 127.0.0.1 does not), and no request may come from a page of another origin.
+//! If the node's file has tokens, a request needs one with the right scope. Otherwise the listener is on loopback and
+//! open, and any web page in a local browser can reach it. To stop DNS rebinding, such a request must name the listener
+//! by an IP address, `localhost` or a configured name. Cross-origin requests are always refused.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -13,17 +12,16 @@ use starling_proto::Authority;
 use super::{ApiError, ServiceView, ServiceViews, Settings};
 use crate::tokens::{PREFIX, Refusal, Scope, Token, Tokens};
 
-/// Decides for each request.
 #[derive(Clone, Debug)]
 pub(super) struct Authorizer {
     pub tokens: Tokens,
     hosts: Vec<String>,
 }
 
-/// What an allowed request may touch.
+/// The rights of an authorised request.
 #[derive(Clone, Debug)]
 pub(super) struct Permit {
-    /// The name of the token; none where none is needed.
+    /// The name of the token. An open listener has none.
     pub holder: Option<String>,
     /// The services that it is limited to.
     pub services: Option<Vec<String>>,
@@ -43,7 +41,7 @@ impl Authorizer {
         self.admit(headers, scopes, |scope| self.tokens.authorise(headers, scope))
     }
 
-    /// The same for a token that came by another field than `Authorization`.
+    /// Checks a token that arrived in another header than `Authorization`.
     pub fn check_presented(
         &self,
         headers: &HeaderMap,
@@ -53,7 +51,7 @@ impl Authorizer {
         self.admit(headers, scopes, |scope| self.tokens.authorise_presented(token, scope))
     }
 
-    /// The same for a request that is signed with the token called `name`, which it does not carry.
+    /// Checks a request that is signed with the token called `name`.
     pub fn check_signed(
         &self,
         headers: &HeaderMap,
@@ -95,7 +93,7 @@ impl Authorizer {
             }
         }
         if self.is_open(headers) {
-            return self.named_well(host).then_some(Permit { holder: None, services: None }).ok_or_else(
+            return self.is_own_host(host).then_some(Permit { holder: None, services: None }).ok_or_else(
                 || {
                     let message = format!("the host {host:?} is not one of `admin.hosts`");
                     ApiError::new(StatusCode::MISDIRECTED_REQUEST, "foreign-host", message)
@@ -118,19 +116,18 @@ impl Authorizer {
         Ok(Permit { holder: Some(token.name.clone()), services: token.services.clone() })
     }
 
-    fn named_well(&self, host: &str) -> bool {
+    fn is_own_host(&self, host: &str) -> bool {
         let name = Authority::split(host).unbracketed_host().to_ascii_lowercase();
         name == "localhost" || name.parse::<std::net::IpAddr>().is_ok() || self.hosts.contains(&name)
     }
 }
 
 impl Permit {
-    /// Whether `service` may be touched.
     pub fn covers(&self, service: &str) -> bool {
         self.services.as_ref().is_none_or(|services| services.iter().any(|name| name == service))
     }
 
-    /// The services that may be touched, by name.
+    /// The services that the permit covers, sorted by name.
     pub fn covered<'a>(&self, services: &'a ServiceViews) -> Vec<&'a ServiceView> {
         match &self.services {
             None => services.sorted().collect(),
@@ -140,12 +137,11 @@ impl Permit {
         }
     }
 
-    /// The services that the token is limited to.
     pub fn services(&self) -> Option<BTreeSet<String>> {
         self.services.as_ref().map(|names| names.iter().cloned().collect())
     }
 
-    /// Fails unless `service` may be touched.
+    /// Fails unless the permit covers `service`.
     pub fn demand(&self, service: &str) -> Result<(), ApiError> {
         if self.covers(service) {
             return Ok(());

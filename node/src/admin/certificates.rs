@@ -1,4 +1,4 @@
-//! `/v1/certificates`: what clients are shown, and certificates that somebody gives to all nodes. Keys go in, and never out.
+//! `/v1/certificates`: lists certificates, and uploads them to all nodes. No response contains a private key.
 
 use axum::{
     Json,
@@ -11,51 +11,47 @@ use serde::{Deserialize, Serialize};
 
 use super::{Answer, Api, ApiError, extract::body_of};
 
-/// Who has the certificates.
+/// The node's certificate store.
 pub trait Certificates: Send + Sync {
-    /// Those that clients are shown.
     fn list(&self) -> Vec<CertificateStatus>;
 
-    /// Gives a chain with its key to all nodes under a name, or takes back what was given. Answers with the nodes that could not
-    /// be told, each with the reason.
+    /// Uploads a chain with its key to all nodes, or deletes the upload if `pem` is `None`. Returns the nodes that it
+    /// could not reach, each with the reason.
     fn set(&self, name: String, pem: Option<String>) -> BoxFuture<'static, Result<Vec<String>, ApiError>>;
 }
 
-/// Where a certificate is from.
+/// The source of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum CertificateSource {
     /// The node's own configuration names its file.
     File,
-    /// An authority signed it for the mesh.
+    /// The mesh ordered it through ACME.
     Ordered,
-    /// Somebody gave it to all nodes.
+    /// An operator uploaded it to all nodes.
     Uploaded,
 }
 
-/// A certificate that clients are shown.
+/// A certificate that the node presents to clients.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Certificate")]
 pub struct CertificateStatus {
-    /// What it was called by who gave it.
+    /// The name of an uploaded certificate.
     pub name: Option<String>,
-    /// Where it is from.
     pub source: CertificateSource,
-    /// For whom.
     pub hosts: Vec<String>,
-    /// Its end.
+    /// The expiry time.
     #[schemars(extend("format" = "date-time"))]
     pub ends_at: String,
-    /// What is wrong with its time, or soon will be.
+    /// A current or imminent problem with the validity period.
     pub problem: Option<String>,
 }
 
-/// What became of a change.
+/// The result of a change.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CertificateSet {
-    /// Which.
     pub name: String,
-    /// The nodes that could not be told, each with the reason. They find out by themselves.
+    /// The nodes that could not be reached, each with the reason. They catch up within about a minute.
     pub missed: Vec<String>,
 }
 
@@ -74,8 +70,7 @@ pub(super) async fn upload(
     request: Request,
 ) -> Answer<Json<CertificateSet>> {
     let pem = String::from_utf8(body_of(request).await?.into()).map_err(|_| {
-        let message =
-            "the body is not PEM: send the certificate, who signed it, and its key, one after the other";
+        let message = "the body is not PEM: send the certificate, its chain and its key, in this order";
         ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", message)
     })?;
     set(&api, name, Some(pem)).await

@@ -1,8 +1,7 @@
-//! Who gets a connection to the admin API, and whose request is taken on.
+//! Admission control for the connections and requests of the admin API.
 //!
-//! A load balancer that is not answered takes the node for dead, and so do Prometheus and the announcers of routes. So
-//! nothing that others do here keeps them waiting: requests that may take long have a limit of their own, and a
-//! connection that nothing is asked on gives its place to a new one.
+//! Load balancers, Prometheus and health-check sidecars treat a silent node as dead, so other clients must not delay
+//! them. Slow requests have their own limit, and a new connection evicts an idle one.
 
 use std::{
     collections::BTreeMap,
@@ -37,22 +36,22 @@ use tokio_util::sync::CancellationToken;
 use super::ApiError;
 use crate::listen::{self, ConnectionLimiter, ConnectionLimits, ConnectionPermit};
 
-/// What is answered at once, however much else is under way.
+/// These paths are exempt from the request limit.
 const ALWAYS_ANSWERED: [&str; 5] = ["/healthz", "/readyz", "/metrics", "/v1/status", "/v1/routes/adverts"];
-/// Other requests under way, over all listeners.
+/// The limit of all other requests in flight, across all listeners.
 pub(super) const REQUESTS_MAX: usize = 256;
-/// More wait for a moment, so that a burst of purges is carried out and not refused. Tests hold both ends of each.
+/// A short queue absorbs a burst of purges. It is smaller in tests, which hold both ends of each connection.
 const WAITING_MAX: usize = if cfg!(test) { 8 } else { 1_024 };
-/// For so long; then they are refused.
+/// A request that is queued for longer is refused.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Connections at a time, over all listeners. There are always some on which no such request is under way.
+/// The limit across all listeners. It leaves room for the exempt paths when the queue is full.
 pub(super) const CONNECTIONS_MAX: usize = REQUESTS_MAX + WAITING_MAX + 64;
 /// Time to a complete request head.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time given to requests under way when the node stops.
+/// The time that requests in flight get when the node stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The places of all listeners; a cheap handle.
+/// The limits that all listeners share.
 #[derive(Clone)]
 pub(super) struct Admission {
     limiter: ConnectionLimiter,
@@ -60,16 +59,16 @@ pub(super) struct Admission {
     requests: Requests,
 }
 
-/// What a listener answers with.
+/// The parts that serve a listener's connections.
 #[derive(Clone)]
 pub(super) struct Server {
     pub router: Router,
-    /// With what it answers those on other machines who speak cleartext all the same. Without it, all do.
+    /// The router here serves other machines that connect in cleartext. Without TLS, all clients get `router`.
     pub tls: Option<(TlsAcceptor, Router)>,
     pub admission: Admission,
 }
 
-/// Who may ask for what takes long.
+/// The limit and the queue of slow requests.
 #[derive(Clone)]
 struct Requests {
     in_flight: Arc<Semaphore>,
@@ -78,20 +77,20 @@ struct Requests {
 
 #[derive(Default)]
 struct Connections {
-    /// Counts what happens, so that it is known what happened first.
+    /// A logical clock that orders the uses of connections.
     clock: u64,
     open: BTreeMap<u64, Open>,
 }
 
 struct Open {
-    /// When it was opened, or its last request began or ended.
+    /// The clock at the connection's start, or at the last start or end of a request.
     used: u64,
     is_busy: bool,
     _permit: ConnectionPermit,
     evicted: CancellationToken,
 }
 
-/// A connection's place; given back when dropped.
+/// A connection's entry in [`Connections`]. Dropping it frees the permit.
 struct Tracked {
     number: u64,
     evicted: CancellationToken,
@@ -111,7 +110,7 @@ impl Default for Admission {
 }
 
 impl Requests {
-    /// A place for one more, if there is one soon.
+    /// Takes a permit, after a short wait if necessary.
     async fn acquire(&self) -> Option<SemaphorePermit<'_>> {
         if let Ok(permit) = self.in_flight.try_acquire() {
             return Some(permit);
@@ -122,8 +121,7 @@ impl Requests {
 }
 
 impl Admission {
-    /// A place for a new connection. Where there is none the one that was idle for longest gives way; none gives way
-    /// whose request is under way.
+    /// At the limit, this evicts the connection that has been idle longest. It never evicts a busy one.
     fn admit(&self, address: IpAddr) -> Option<Tracked> {
         let mut connections = self.connections.lock();
         let permit = self.limiter.admit(address).ok().or_else(|| {
@@ -178,7 +176,7 @@ impl Drop for Busy {
     }
 }
 
-/// Answers at one listener until `stop`, then finishes what is under way, within bounds.
+/// Serves one listener until `stop`, and then drains its connections.
 pub(super) async fn serve(listener: TcpListener, server: Server, stop: CancellationToken) {
     let connections = listen::accept(&listener, &stop, None, |(stream, peer)| {
         let tracked = server.admission.admit(peer.ip())?;
@@ -194,7 +192,7 @@ pub(super) async fn serve(listener: TcpListener, server: Server, stop: Cancellat
 /// The type of a TLS record that begins a handshake (RFC 8446 section 5.1); no HTTP request begins so.
 const HANDSHAKE: u8 = 22;
 
-/// Finds out whether the client speaks TLS. Load balancers, Prometheus and announcers of routes on this machine need none.
+/// Detects whether the client uses TLS. Clients on this machine do not need it.
 async fn receive(stream: TcpStream, server: Server, tracked: Tracked, stop: CancellationToken) {
     let Server { router, tls, admission } = server;
     let Some((tls, cleartext)) = tls else {
@@ -250,7 +248,7 @@ async fn serve_http(
     let mut connection = std::pin::pin!(connection);
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
-        // Nothing is under way on it.
+        // Only an idle connection is evicted.
         () = evicted.cancelled() => return,
         () = stop.cancelled() => {
             connection.as_mut().graceful_shutdown();

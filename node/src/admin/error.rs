@@ -34,7 +34,6 @@ pub struct ErrorDetail {
 }
 
 impl ApiError {
-    /// An error that names no field.
     pub fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Self {
         Self { status, code, message: message.into(), field: None }
     }
@@ -47,7 +46,7 @@ impl ApiError {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message)
     }
 
-    /// A field of the body is understood and wrong.
+    /// A field of the request has an invalid value.
     pub fn field(field: impl Into<String>, message: impl Into<String>) -> Self {
         let field = Some(field.into());
         Self { field, ..Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", message) }
@@ -60,15 +59,15 @@ impl IntoResponse for ApiError {
         let error = ErrorDetail { code: self.code.to_owned(), message, field };
         let mut response = (self.status, Json(ErrorBody { error })).into_response();
         if self.status == StatusCode::UNAUTHORIZED {
-            // RFC 9110 section 15.5.2: a 401 says what is wanted.
+            // RFC 9110 section 15.5.2: a 401 carries a challenge.
             let challenge = http::HeaderValue::from_static("Bearer realm=\"starling\"");
             response.headers_mut().insert(http::header::WWW_AUTHENTICATE, challenge);
         }
         if self.status == StatusCode::SERVICE_UNAVAILABLE {
-            // What is under way ends within seconds, and so does an election.
+            // Requests in flight and elections both end within seconds.
             response.headers_mut().insert(http::header::RETRY_AFTER, http::HeaderValue::from_static("1"));
         }
-        // For who tells it in other words.
+        // The vendors' APIs translate the error from this copy.
         response.extensions_mut().insert(self);
         response
     }

@@ -87,6 +87,6 @@ pub(super) async fn json_within<T: DeserializeOwned>(
             Category::Data => StatusCode::UNPROCESSABLE_ENTITY,
             Category::Io | Category::Syntax | Category::Eof => StatusCode::BAD_REQUEST,
         };
-        ApiError::new(status, "json", format!("the body is not what is expected: {error}"))
+        ApiError::new(status, "json", format!("the body is invalid: {error}"))
     })
 }

@@ -1,4 +1,4 @@
-//! What the API tells of the mesh: the nodes there are, and the ring of this node's PoP.
+//! The handlers for `/v1/peers` and `/v1/ring`.
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
@@ -21,18 +21,16 @@ use super::{
     target_url,
 };
 
-/// Nodes named for a key: its owner, and those that stand in for it.
+/// The number of nodes that are listed for a key, including its owner.
 const REPLICAS: usize = 3;
 
-/// Answer of `GET /v1/peers`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Peers")]
 pub struct PeersReport {
     /// The name of the node that was asked.
     pub node: String,
-    /// Its id.
     pub id: String,
-    /// Every node it knows, itself included; its own PoP and region first.
+    /// All known nodes, including this one. Its own PoP and region come first.
     pub peers: Vec<PeerStatus>,
 }
 
@@ -40,57 +38,50 @@ pub struct PeersReport {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Peer")]
 pub struct PeerStatus {
-    /// Its name.
     pub node: String,
-    /// Its id.
     pub id: String,
-    /// Its region.
     pub region: String,
-    /// Its PoP.
     pub pop: String,
-    /// How it stands.
     pub status: PeerState,
     /// Whether requests go elsewhere now.
     pub passed_over: bool,
     /// Whether it is the node that was asked.
     #[serde(rename = "self")]
     pub is_self: bool,
-    /// Where it listens for other nodes; absent when it stands alone.
+    /// The address for other nodes. A standalone node has none.
     pub address: Option<SocketAddr>,
-    /// Where it listens for nodes of other PoPs.
+    /// The address for nodes of other PoPs.
     pub link_quic: Option<SocketAddr>,
-    /// Since it, or word of it, was heard.
+    /// The time since the last direct or relayed message from the node.
     pub heard_ms_ago: u64,
-    /// There and back over the link, as measured last.
+    /// The latest round-trip time over the link.
     pub rtt_us: Option<u32>,
-    /// Its share of its ring beside its neighbours'.
+    /// The node's relative share of its ring.
     pub weight: u16,
     /// Whether it is in the ring of the PoP of the node that was asked.
     pub in_ring: bool,
-    /// How busy it is; known inside a PoP only.
+    /// The load is known only inside a PoP.
     pub load: Option<Load>,
-    /// What it says of its health; known inside a PoP only.
+    /// The node's own health report, which is known only inside a PoP.
     pub health: Option<Health>,
-    /// How far it has applied each log: `epoch/index`.
+    /// The applied position in each region's log, as `epoch/index`.
     pub versions: BTreeMap<String, String>,
 }
 
-/// How a node stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum PeerState {
     /// The node was heard from recently.
     Alive,
-    /// It is silent, or cannot be reached: passed over, still in the ring.
+    /// The node is silent or unreachable. Requests skip it, but it stays in the ring.
     Suspect,
-    /// Out of the ring.
+    /// The node is out of the ring.
     Dead,
     /// The node left gracefully.
     Left,
 }
 
 impl PeerState {
-    /// As in JSON.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Alive => "alive",
@@ -112,17 +103,14 @@ impl From<Status> for PeerState {
     }
 }
 
-/// Answer of `GET /v1/ring`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Ring")]
 pub struct RingReport {
     /// The name of the node that was asked.
     pub node: String,
-    /// Its PoP, whose ring it is.
     pub pop: String,
-    /// The nodes in the ring.
     pub nodes: Vec<RingNode>,
-    /// Whether the ring changed lately, so that owners still fill from those before them.
+    /// Whether the ring changed recently, so that new owners still fill from the previous ones.
     pub previous: bool,
     /// The key that was asked about.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -130,19 +118,15 @@ pub struct RingReport {
     /// The node that owns it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
-    /// The owner and those that stand in for it, in order.
+    /// The owner and its replicas, in order.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<Vec<String>>,
 }
 
-/// A node in the ring.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RingNode {
-    /// Its name.
     pub node: String,
-    /// Its id.
     pub id: String,
-    /// Its weight.
     pub weight: u16,
     /// The share of all keys that it owns, in thousandths.
     pub share_permille: u16,
@@ -229,7 +213,7 @@ pub(super) async fn peers(State(api): State<Api>) -> Json<PeersReport> {
     Json(PeersReport { node: view.name_of(&view.me), id: view.me.to_string(), peers })
 }
 
-/// The ring, and who comes up for `key` in it.
+/// The ring, with the owner and the replicas of `key`.
 fn ring_report(view: &View, key: Option<Key>) -> RingReport {
     let node = |(id, weight): &(NodeId, u16)| RingNode {
         node: view.name_of(id),
@@ -252,7 +236,7 @@ fn ring_report(view: &View, key: Option<Key>) -> RingReport {
     }
 }
 
-/// A key as it is written: 32 hexadecimal digits.
+/// Parses 32 hexadecimal digits.
 fn parse_key(text: &str) -> Option<Key> {
     if text.len() != 32 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return None;
@@ -264,13 +248,13 @@ fn claim_of<'a>(view: &'a View, id: &NodeId) -> Option<&'a Claim> {
     view.members.get(id).map(|member| &member.profile.ticket.claim)
 }
 
-/// A node that stands alone is reached nowhere.
+/// A standalone node has the port 0.
 fn reached(address: SocketAddr) -> Option<SocketAddr> {
     (address.port() != 0).then_some(address)
 }
 
-/// Whether a dead node of this region is known by this name or id. Fails for one that is there, or is of another region:
-/// it is the group of its own region that is to give it up.
+/// Whether a dead node of this region has this name or id. Fails for a live node, and for a node of another region,
+/// because only a node's own Raft group can remove it.
 pub(super) fn is_removable(view: &View, node: &str) -> Result<bool, ApiError> {
     let conflict = |code, message| Err(ApiError::new(StatusCode::CONFLICT, code, message));
     let is_meant = |id: &NodeId, member: &Member| member.profile.name() == node || id.to_string() == node;
@@ -279,11 +263,11 @@ pub(super) fn is_removable(view: &View, node: &str) -> Result<bool, ApiError> {
     let (near, far): (Vec<_>, Vec<_>) =
         known.partition(|member| Some(&member.profile.ticket.claim.region) == mine);
     if near.iter().any(|member| member.status.is_in_ring()) {
-        return conflict("alive", format!("{node} is there: stop it, and it leaves the mesh by itself"));
+        return conflict("alive", format!("{node} is alive: stop it, and it leaves the mesh by itself"));
     }
     if let (true, Some(member)) = (near.is_empty(), far.first()) {
         let region = &member.profile.ticket.claim.region;
-        return conflict("region", format!("{node} is of the region {region}: ask a node there"));
+        return conflict("region", format!("{node} belongs to the region {region}: ask a node there"));
     }
     Ok(!near.is_empty())
 }

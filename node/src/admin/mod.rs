@@ -65,7 +65,7 @@ pub use crate::services::{CheckService, ServiceSource, ServiceView, ServiceViews
 
 use crate::{bucket::Buckets, clock::Clock, metrics::Metrics, purges::Purger, tokens::Tokens};
 
-/// What it may take until a region's group has let go of a member.
+/// The time that a region's Raft group has to remove a member.
 pub const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The longest that a request to warm URLs may take. One of them may be a film.
@@ -73,53 +73,47 @@ pub const WARM_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The client address of the requests that warm the cache, as the access log shows it.
 pub const WARM_PEER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
-/// A URL that was checked: to fetch, or to find in the ring.
+/// A validated URL for a warm-up or a ring lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TargetUrl {
-    /// As it was asked for.
     pub url: String,
     /// `http` or `https`.
     pub scheme: String,
     /// The host, in lower case, with the port if one was given.
     pub authority: String,
-    /// Path and query.
     pub path_and_query: String,
 }
 
 /// Finds the key of a URL's object.
 pub type KeyOf = Arc<dyn Fn(&TargetUrl) -> Option<Key> + Send + Sync>;
 
-/// How the API reaches the rest of the node.
+/// The API's handles to the rest of the node.
 #[derive(Clone)]
 pub struct AdminState {
     pub purges: Arc<dyn Purger>,
     pub control: Arc<dyn Control>,
     pub operations: Operations,
-    /// The status of now; cheap, never blocks.
+    /// The call is cheap and never blocks.
     pub status: Arc<dyn Fn() -> StatusReport + Send + Sync>,
     pub services: watch::Receiver<Arc<ServiceViews>>,
-    /// Says whether a service may be set.
     pub check: CheckService,
     /// Opens a stream of the mesh's requests.
     pub follow: crate::telemetry::Follow,
     /// The alerts that fire or ended lately.
     pub alerts: Arc<dyn Fn() -> Vec<crate::telemetry::alerts::AlertReport> + Send + Sync>,
-    /// Pushed content.
     pub buckets: Buckets,
-    /// The mesh as the node sees it now; a node that stands alone sees itself.
+    /// The current view of the mesh. A standalone node sees only itself.
     pub view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
-    /// The key under which a plain GET of a URL is stored; none when no service has its host.
+    /// The result is `None` if no service has the URL's host.
     pub key_of: KeyOf,
-    /// The node's routes; none when nothing was decided lately.
+    /// The result is `None` if the node has no recent routing decision.
     pub routes: Arc<dyn Fn() -> Option<RoutesReport> + Send + Sync>,
-    /// What it announces, likewise.
+    /// The adverts of `routes` alone.
     pub adverts: Arc<dyn Fn() -> Option<Vec<Advert>> + Send + Sync>,
-    /// The traffic of the mesh, and the way to its other nodes.
+    /// It also relays calls to other nodes.
     pub analytics: Option<crate::analytics::Analytics>,
     pub clock: Clock,
-    /// What `/metrics` tells.
     pub metrics: Arc<Metrics>,
-    /// The certificates that clients are shown.
     pub certificates: Arc<dyn Certificates>,
 }
 
@@ -127,7 +121,7 @@ pub struct AdminState {
 #[derive(Clone)]
 struct Api {
     state: AdminState,
-    guard: Arc<auth::Authorizer>,
+    authorizer: Arc<auth::Authorizer>,
 }
 
 /// The result of a handler.
@@ -150,7 +144,7 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// Opens all listeners; called within a runtime.
+    /// Opens all listeners. It must be called within a runtime.
     pub fn bind(settings: Settings) -> Result<Self, BindError> {
         let bind = |address: &SocketAddr| {
             let listener = StdListener::bind(address)?;
@@ -170,19 +164,19 @@ impl Admin {
         self.tokens = tokens;
     }
 
-    /// Speaks TLS with whoever begins it, and with all that are not on this machine.
+    /// Offers TLS to all clients, and requires it of those on other machines.
     pub fn speak_tls(&mut self, acceptor: TlsAcceptor) {
         self.tls = Some(acceptor);
     }
 
-    /// Where it listens, with the ports that the system chose.
+    /// The bound addresses, with the ports that the system chose.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         self.listeners.iter().filter_map(|listener| listener.local_addr().ok()).collect()
     }
 
-    /// Answers until `stop`, then finishes what is under way, within bounds.
+    /// Serves until `stop`, and then drains its connections.
     pub async fn run(self, state: AdminState, stop: CancellationToken) {
-        let api = Api { state, guard: Arc::new(auth::Authorizer::new(&self.settings, self.tokens)) };
+        let api = Api { state, authorizer: Arc::new(auth::Authorizer::new(&self.settings, self.tokens)) };
         let (cleartext, router) = (router::health_only(api.clone()), router::router(api));
         let admission = Admission::default();
         let mut listeners = JoinSet::new();

@@ -138,7 +138,7 @@ fn find(view: &View, node: &str) -> Result<NodeId, ApiError> {
 }
 
 impl AdminState {
-    /// Answers the [`Call::Admin`] of a peer. The error is for people.
+    /// Answers the [`Call::Admin`] of a peer. The error is a message for the operator.
     pub async fn answer(&self, from: NodeId, request: &[u8]) -> Result<Vec<u8>, String> {
         let request = serde_json::from_slice(request).map_err(|_| "it does not know this request")?;
         if let Relayed::Drain { draining, body } = request {

@@ -1,5 +1,5 @@
-//! From the body of a purge to the selectors it means: URLs are brought into the form of cache keys, so that
-//! a purge names exactly what a request with the same URL would be answered from.
+//! The handlers for purges and receipts. URLs are normalised like cache keys, so that a purge matches exactly the
+//! objects that would serve a request for the same URL.
 
 pub(super) mod names;
 
@@ -32,7 +32,6 @@ const SELECTORS_MAX: usize = 1000;
 const PURGE_BYTES_MAX: usize = 256 << 10;
 /// The field that carries an idempotency key (draft-ietf-httpapi-idempotency-key-header).
 pub(super) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-/// The longest idempotency key, in bytes.
 const KEY_BYTES_MAX: usize = 255;
 const TIMEOUT: Duration = Duration::from_secs(5);
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
@@ -65,8 +64,7 @@ pub(super) async fn receipts(State(api): State<Api>) -> Answer<Json<PurgesReport
     Ok(Json(PurgesReport { purges: api.state.purges.receipts() }))
 }
 
-/// Checks a purge against the services there are, and against those of them that its sender may touch: others are
-/// not named to it.
+/// Validates a purge and turns it into selectors. Errors name only the services that the permit covers.
 pub(super) fn request(
     body: &PurgeBody,
     services: &ServiceViews,
@@ -74,7 +72,7 @@ pub(super) fn request(
 ) -> Result<PurgeRequest, ApiError> {
     let count = body.urls.len() + body.tags.len() + body.hosts.len() + body.prefixes.len();
     if count == 0 && !body.all {
-        let message = "nothing is named: give urls, tags, hosts, prefixes or all";
+        let message = "the purge has no selector: give urls, tags, hosts, prefixes or all";
         return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "empty", message));
     }
     if count > SELECTORS_MAX {
@@ -135,18 +133,18 @@ pub(super) fn request(
 fn timeout(ms: Option<u64>) -> Result<Duration, ApiError> {
     let timeout = ms.map_or(TIMEOUT, Duration::from_millis);
     if timeout > TIMEOUT_MAX {
-        return Err(ApiError::field("timeout_ms", format!("at most {}", TIMEOUT_MAX.as_millis())));
+        return Err(ApiError::field("timeout_ms", format!("the limit is {}", TIMEOUT_MAX.as_millis())));
     }
     Ok(timeout)
 }
 
-/// Takes the idempotency key of the header into the body.
+/// Copies the idempotency key from the header into the body.
 fn take_key(body: &mut PurgeBody, headers: &HeaderMap) -> Result<(), ApiError> {
     let wrong = |why: &str| ApiError::field(IDEMPOTENCY_KEY.as_str(), why);
     let mut values = headers.get_all(IDEMPOTENCY_KEY).iter();
     let Some(value) = values.next() else { return Ok(()) };
     if values.next().is_some() {
-        return Err(wrong("the header is there more than once"));
+        return Err(wrong("the header appears more than once"));
     }
     let key = header_key(value).ok_or_else(|| wrong("write it as text in quotes, such as \"8e03978e\""))?;
     match &body.idempotency_key {
@@ -158,7 +156,7 @@ fn take_key(body: &mut PurgeBody, headers: &HeaderMap) -> Result<(), ApiError> {
     }
 }
 
-/// The draft makes it a string of RFC 8941 section 3.3.3; many clients leave out the quotes, which is understood.
+/// The draft demands a string of RFC 8941 section 3.3.3. Many clients omit the quotes, so they are optional.
 fn header_key(value: &HeaderValue) -> Option<String> {
     let text = value.to_str().ok()?.trim();
     let Some(rest) = text.strip_prefix('"') else {
@@ -177,9 +175,8 @@ fn header_key(value: &HeaderValue) -> Option<String> {
     Some(key)
 }
 
-/// What a key is remembered by: a hash of it and of what it came with, whatever the order, so that a key that is used
-/// again for another purge never makes that one nothing. What is waited for is no part of it. The length of each text
-/// stands before it: no two purges are hashed from the same bytes.
+/// Hashes the key with the service, the mode and the sorted selectors, so that a reused key never suppresses a
+/// different purge. Each text is prefixed with its length, which keeps the input unambiguous.
 fn idempotency(key: &str, purge: &Purge) -> Result<u128, ApiError> {
     if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
         let message = format!("found {} bytes, but a key has 1 to {KEY_BYTES_MAX}", key.len());
@@ -211,7 +208,6 @@ fn idempotency(key: &str, purge: &Purge) -> Result<u128, ApiError> {
     Ok(u128::from_be_bytes(*half).max(1))
 }
 
-/// How a receipt may be asked for.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReceiptQuery {
@@ -224,16 +220,17 @@ pub(super) struct ReceiptQuery {
 }
 
 impl ReceiptQuery {
-    /// What is waited for, and for how long; without a word, for nothing.
+    /// The state to wait for, and the timeout.
     pub fn wait(&self) -> Result<(Wait, Duration), ApiError> {
         match self.wait {
             Some(wait @ (Wait::Applied | Wait::Fenced)) => Ok((wait, timeout(self.timeout_ms)?)),
             Some(Wait::Accepted | Wait::Committed) => {
-                let message = "what has an id is committed: wait for `applied` or `fenced`, or for nothing";
+                let message =
+                    "a purge with an id is already committed: wait for `applied` or `fenced`, or for nothing";
                 Err(ApiError::field("wait", message))
             }
             None if self.timeout_ms.is_some() => {
-                Err(ApiError::field("timeout_ms", "nothing is waited for: give `wait` too"))
+                Err(ApiError::field("timeout_ms", "a timeout needs a state to wait for: give `wait` too"))
             }
             None => Ok((Wait::Committed, Duration::ZERO)),
         }
@@ -252,15 +249,15 @@ pub(super) fn id(text: &str) -> Result<EntryId, ApiError> {
     .map_err(|message| ApiError::new(StatusCode::BAD_REQUEST, "id", message))
 }
 
-/// The service that is meant: the named one, else the one of all hosts in the body, else the only one that may be
-/// touched, else `default`.
+/// Picks the named service, else the service of all hosts in the body, else `default`, else the only one that the
+/// permit covers.
 fn service_of<'a>(
     body: &PurgeBody,
     services: &'a ServiceViews,
     permit: &Permit,
 ) -> Result<&'a ServiceView, ApiError> {
     if let Some(name) = &body.service {
-        // Before it is looked up: whether there is such a service is told to those it is for.
+        // This check comes first, so that a token cannot learn which other services exist.
         permit.demand(name)?;
         return services.get(name).ok_or_else(|| {
             ApiError::field(
@@ -276,7 +273,7 @@ fn service_of<'a>(
     for (list, (number, url)) in named {
         let (authority, _) = split(url).map_err(|why| ApiError::field(format!("{list}[{number}]"), why))?;
         let host = host_name(&authority);
-        // Among all: a request for this host is served by the best of all, and not by the best of these.
+        // The lookup ignores the permit, because a client's request for this host would ignore it too.
         let Some(service) = services.for_host(&host) else {
             return Err(ApiError::field(
                 "service",

@@ -131,7 +131,7 @@ pub(super) fn health_only(api: Api) -> Router {
 /// Checks the token before the handler reads the query or the body.
 async fn authorise(State((api, access)): State<(Api, Access)>, mut request: Request, next: Next) -> Answer {
     if let Access::Global(scopes) | Access::PerService(scopes) = access {
-        let permit = api.guard.check_any(request.headers(), scopes)?;
+        let permit = api.authorizer.check_any(request.headers(), scopes)?;
         if matches!(access, Access::Global(_)) {
             permit.demand_all()?;
         }

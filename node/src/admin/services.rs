@@ -1,7 +1,7 @@
-//! `/v1/services`: what is served, and changes of it in all of the mesh.
+//! `/v1/services`: lists services, and changes them on all nodes.
 //!
-//! A definition is the table of one `[[services]]`, as TOML or as JSON of the same keys; it is kept as TOML. What it
-//! may say is known elsewhere, and asked for by [`super::CheckService`].
+//! A definition is one `[[services]]` table, as TOML or JSON. It is stored as TOML, and [`super::CheckService`]
+//! validates it.
 
 use std::sync::Arc;
 
@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Answer, Api, ApiError, ServiceSource, ServiceView,
+    auth::Permit,
     extract::{body_of, demand_type, json},
 };
 use crate::tokens::Scope;
@@ -23,34 +24,29 @@ use crate::tokens::Scope;
 #[cfg(test)]
 mod tests;
 
-/// A service.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Service")]
 pub struct ServiceStatus {
-    /// Its name.
     pub name: String,
-    /// The hosts it answers for here; none when it is not served.
+    /// The list is empty if this node does not serve the service.
     pub hosts: Vec<String>,
-    /// Its origins.
     pub origins: Vec<String>,
-    /// Who said so.
     #[serde(default)]
     pub source: ServiceSource,
-    /// It as TOML, if it is of the mesh; told to who may set it.
+    /// The TOML of a service that was set at run time. Only an unrestricted `admin` token sees it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<String>,
-    /// Why it is not served here, or not as it was set last.
+    /// The reason why this node does not serve the latest definition.
     pub problem: Option<String>,
 }
 
-/// What became of a change of a service.
+/// The result of a change of a service.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ServiceSet {
-    /// The service.
     pub name: String,
-    /// The entry that says so: `region/epoch/index`.
+    /// The log entry, as `region/epoch/index`.
     pub id: String,
-    /// Why it is not served by the node that was asked, or not as it was set.
+    /// The reason why this node does not serve the new definition.
     pub problem: Option<String>,
 }
 
@@ -109,7 +105,7 @@ pub(super) async fn delete(State(api): State<Api>, Path(name): Path<String>) -> 
 }
 
 fn may_set(api: &Api, headers: &HeaderMap) -> bool {
-    api.guard.check(headers, Scope::Admin).is_ok_and(|permit| permit.services.is_none())
+    api.authorizer.check(headers, Scope::Admin).is_ok_and(|permit| permit.services.is_none())
 }
 
 async fn set(api: &Api, name: String, definition: String, done: StatusCode) -> Answer<Changed> {
@@ -132,7 +128,7 @@ fn none(name: &str) -> ApiError {
     ApiError::new(StatusCode::NOT_FOUND, "no-service", format!("there is no service {name:?}"))
 }
 
-/// Definitions may hold secrets, such as a field that an origin knows its callers by.
+/// Definitions may hold secrets, such as a header that authenticates the node to an origin.
 fn status(service: &ServiceView, with_definition: bool) -> ServiceStatus {
     ServiceStatus {
         name: service.name.clone(),
@@ -144,12 +140,12 @@ fn status(service: &ServiceView, with_definition: bool) -> ServiceStatus {
     }
 }
 
-/// The body as TOML, whatever it came as.
+/// Reads the body, and converts JSON to TOML.
 async fn definition(request: Request<Body>) -> Result<String, ApiError> {
     if demand_type(request.headers(), "application/toml").is_ok() {
         let body = body_of(request).await?;
         return String::from_utf8(body.into()).map_err(|_| {
-            ApiError::new(StatusCode::BAD_REQUEST, "toml", "the body is not UTF-8, as TOML is")
+            ApiError::new(StatusCode::BAD_REQUEST, "toml", "the body is not UTF-8, which TOML requires")
         });
     }
     demand_type(request.headers(), "application/json").map_err(|error| ApiError {
@@ -158,7 +154,7 @@ async fn definition(request: Request<Body>) -> Result<String, ApiError> {
     })?;
     let body: serde_json::Map<String, serde_json::Value> = json(request).await?;
     toml::to_string(&body).map_err(|error| {
-        let message = format!("the body cannot be told as TOML: {error}");
+        let message = format!("the body cannot be converted to TOML: {error}");
         ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "json", message)
     })
 }
@@ -169,5 +165,5 @@ fn name_of(definition: &str) -> Result<String, ApiError> {
         ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", message)
     })?;
     let name = table.get("name").and_then(toml::Value::as_str).map(str::to_owned);
-    name.ok_or_else(|| ApiError::field("name", "missing: what the service is called"))
+    name.ok_or_else(|| ApiError::field("name", "the service's name is missing"))
 }

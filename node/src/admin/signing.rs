@@ -1,11 +1,11 @@
-//! What signed requests have in common: HMAC with SHA-256, and a time that must be near.
+//! The common parts of request signatures: HMAC-SHA256 and a check of the timestamp.
 
 use aws_lc_rs::{constant_time, hmac};
 use http::{HeaderMap, StatusCode};
 
 use crate::admin::ApiError;
 
-/// A signature is worth nothing this long before or after its time.
+/// The largest difference between a signature's timestamp and the node's clock.
 pub(super) const SKEW_MS_MAX: u64 = 5 * 60 * 1000;
 
 pub(super) fn hmac(key: &[u8], text: &[u8]) -> hmac::Tag {
@@ -20,12 +20,12 @@ pub(super) fn hex(bytes: &[u8]) -> String {
         .collect()
 }
 
-/// In constant time: who tries signatures learns nothing of how near they come.
+/// Compares in constant time, so that the timing reveals nothing about the signature.
 pub(super) fn is_same(ours: &str, theirs: &str) -> bool {
     constant_time::verify_slices_are_equal(ours.as_bytes(), theirs.as_bytes()).is_ok()
 }
 
-/// Why a signature cannot be checked.
+/// The error for a signature that cannot be checked.
 pub(super) fn unsigned(message: impl Into<String>) -> ApiError {
     ApiError::new(StatusCode::UNAUTHORIZED, "unsigned", message)
 }
@@ -37,13 +37,14 @@ pub(super) fn field<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     Some(value)
 }
 
-/// Fails unless the time, as in `20261218T213538Z` or `20261218T21:35:38+0000`, is near.
+/// Fails unless a timestamp such as `20261218T213538Z` or `20261218T21:35:38+0000` is within the allowed skew.
 pub(super) fn demand_near(time: &str, now_ms: u64) -> Result<(), ApiError> {
-    let at_ms = unix_s(time).ok_or_else(|| unsigned(format!("{time:?} is no time of a signature")))? * 1000;
+    let at_ms =
+        unix_s(time).ok_or_else(|| unsigned(format!("{time:?} is not a valid signature timestamp")))? * 1000;
     if at_ms.abs_diff(now_ms) <= SKEW_MS_MAX {
         return Ok(());
     }
-    let message = format!("the signature is of {time}, more than five minutes from the time of this node");
+    let message = format!("the signature is dated {time}, more than five minutes from the time of this node");
     Err(ApiError::new(StatusCode::UNAUTHORIZED, "signature", message))
 }
 

@@ -1,4 +1,4 @@
-//! Who signed a request by AWS Signature Version 4. The access key's id is the name of a token, its secret the token.
+//! Verifies AWS Signature Version 4. The access key id is the name of a token, and the secret is the token.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use http::{HeaderMap, request::Parts};
@@ -11,21 +11,21 @@ use crate::{
 };
 
 pub(super) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
-/// What stays as it is in a query.
+/// The characters that a canonical query escapes.
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 pub(super) const PATH: &AsciiSet = &QUERY.remove(b'/');
 
-/// A signature, and what it must be the signature of.
+/// A signature and the text that it must sign.
 #[derive(Debug)]
 pub(super) struct Signed {
     pub id: String,
-    /// What the key is derived for: date, region, service, and a constant.
+    /// The credential scope: date, region, service and a constant.
     pub scope: [String; 4],
     text: String,
     signature: String,
 }
 
-/// What a request says about its signature, in `Authorization` or in its query.
+/// The signature's parameters, from `Authorization` or from the query.
 pub(super) struct Claim<'a> {
     pub credential: &'a str,
     /// The signed fields, separated by semicolons.
@@ -34,14 +34,14 @@ pub(super) struct Claim<'a> {
     pub time: &'a str,
 }
 
-/// What the signer of a CloudFront request may purge.
+/// Authorises a CloudFront request.
 pub(super) fn permit(api: &Api, head: &Parts, body: &[u8]) -> Result<Permit, ApiError> {
-    if api.guard.is_open(&head.headers) {
-        return api.guard.check(&head.headers, Scope::Purge);
+    if api.authorizer.is_open(&head.headers) {
+        return api.authorizer.check(&head.headers, Scope::Purge);
     }
     let signed = Signed::read(head, body, api.state.clock.now_ms())?;
     let is_signed_with = |secret: &[u8]| signed.is_signed_with(secret);
-    api.guard.check_signed(&head.headers, Scope::Purge, &signed.id, is_signed_with)
+    api.authorizer.check_signed(&head.headers, Scope::Purge, &signed.id, is_signed_with)
 }
 
 impl<'a> Claim<'a> {
@@ -87,7 +87,7 @@ impl<'a> Claim<'a> {
 }
 
 impl Signed {
-    /// Reads a CloudFront request. The body's hash is taken of what came, whatever a field says.
+    /// Reads a CloudFront request. It hashes the received body and ignores any hash in a header.
     fn read(head: &Parts, body: &[u8], now_ms: u64) -> Result<Self, ApiError> {
         let claim = Claim::of_fields(&head.headers)?;
         demand_near(claim.time, now_ms)?;
@@ -149,7 +149,7 @@ mod tests {
     const NOW_MS: u64 = 1_797_629_738_000;
     const BODY: &[u8] = b"<InvalidationBatch xmlns=\"http://cloudfront.amazonaws.com/doc/2020-05-31/\"><Paths><Quantity>1</Quantity><Items><Path>/a*</Path></Items></Paths><CallerReference>r1</CallerReference></InvalidationBatch>";
 
-    /// As botocore 1.45.3 signs it with the key `deploy` and its secret `a-long-secret-of-deploy`.
+    /// botocore 1.45.3 signed this with the key `deploy` and the secret `a-long-secret-of-deploy`.
     fn request(method: &str, target: &str, signature: &str) -> Parts {
         let authorization = format!(
             "{ALGORITHM} Credential=deploy/20261218/us-east-1/cloudfront/aws4_request, SignedHeaders=host;x-amz-date, Signature={signature}"
@@ -178,7 +178,7 @@ mod tests {
         assert!(is_valid(&request("GET", target, signature), b"", "a-long-secret-of-deploy"));
     }
 
-    /// Clients choose which fields they sign, and may write them with more spaces than count.
+    /// Clients choose which headers they sign, and may pad them with spaces.
     #[test]
     fn other_fields_may_be_signed_too() {
         let signature = "30f2c7bf24b6bf6bef9e0fc666d0db55e567c8562346d115b25c90b895452f48";

@@ -35,7 +35,7 @@ pub(super) async fn logs(
     })?;
     // The stream ends when its token is revoked or changed.
     let is_allowed =
-        move || api.guard.check(&headers, Scope::Read).is_ok_and(|permit| permit.services() == services);
+        move || api.authorizer.check(&headers, Scope::Read).is_ok_and(|permit| permit.services() == services);
     let lines = lines.take_while(move |_| ready(is_allowed())).filter(|text| ready(!text.is_empty()));
     let fields = [(header::CONTENT_TYPE, "application/x-ndjson"), (header::CACHE_CONTROL, "no-store")];
     Ok((fields, Body::from_stream(lines.map(Ok::<_, Infallible>))).into_response())

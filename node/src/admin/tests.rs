@@ -1,4 +1,4 @@
-//! The API over a real socket, with a node behind it that notes what it is asked.
+//! Tests the API over a real socket, with a fake node that records its commands.
 
 mod connections;
 pub(super) mod fake;
@@ -35,7 +35,7 @@ struct Node {
     stop: CancellationToken,
     tasks: JoinSet<()>,
     purges: Arc<Mutex<Vec<PurgeRequest>>>,
-    /// What it was asked to wait for with a receipt.
+    /// The waits that requests for receipts asked for.
     waits: Arc<Mutex<Vec<(String, Wait, Duration)>>>,
 }
 
@@ -102,7 +102,7 @@ fn a_namesake_in_another_region_keeps_nobody() {
     assert_eq!(super::mesh::is_removable(&view, &id).unwrap_err().code, "region");
 }
 
-/// Two nodes in London, this one and a suspect, and a node elsewhere that said good-bye.
+/// The view has this node and a suspect in London, and a node elsewhere that has left.
 fn view() -> View {
     let id = |number| NodeId::from_bytes([number; 32]);
     let member = |number, name: &str, (region, pop): (&str, &str), status| {
@@ -289,7 +289,7 @@ async fn tokens_open_what_their_scopes_and_services_say() {
     node.stop().await;
 }
 
-/// With the node go the services of others.
+/// A drain affects all services of the node.
 #[tokio::test]
 async fn a_token_that_is_limited_to_some_services_drains_no_node() {
     let node =
@@ -326,7 +326,7 @@ async fn a_draining_node_is_alive_and_not_ready() {
     node.stop().await;
 }
 
-/// A node that has none, and takes none.
+/// An empty certificate store that refuses uploads.
 pub(super) struct NoCertificates;
 
 impl super::Certificates for NoCertificates {

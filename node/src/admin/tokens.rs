@@ -27,23 +27,20 @@ const SERVICES_MAX: usize = 1_000;
 pub struct TokenStatus {
     /// Its name, which is also its access key id.
     pub name: String,
-    /// What it allows.
     #[schemars(extend("items" = { "type": "string", "enum": Scope::ALL.map(Scope::as_str) }))]
     pub scopes: Vec<String>,
     /// The services that it is limited to; all if absent.
     pub services: Option<Vec<String>>,
-    /// Where it is set.
     pub source: ServiceSource,
-    /// When it was issued (RFC 3339); absent for a token of the file.
+    /// The time of issue (RFC 3339). A token of the file has none.
     pub created_at: Option<String>,
-    /// Whether this node can check signatures that are made with it.
+    /// Whether the token works with SigV4 and EdgeGrid at this node.
     pub can_sign: bool,
 }
 
 /// The result of issuing or revoking a token.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct TokenChange {
-    /// The token's name.
     pub name: String,
     /// A new token. No other answer contains it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -51,11 +48,11 @@ pub struct TokenChange {
     /// Whether a new token can sign.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub can_sign: Option<bool>,
-    /// The log entry: `region/epoch/index`.
+    /// The log entry, as `region/epoch/index`. `/v1/purge/{id}` has its receipt.
     pub id: String,
     /// Whether every node that is not dead has applied it.
     pub complete: bool,
-    /// The nodes that have not.
+    /// The nodes that have not applied it.
     pub missing: Vec<String>,
 }
 
@@ -77,7 +74,8 @@ pub(super) struct TokenList {
 
 pub(super) async fn list(State(api): State<Api>) -> Answer<Json<TokenList>> {
     let issued = issued(&api)?;
-    let mut all: Vec<_> = api.guard.tokens.configured().iter().map(|token| status(token, None)).collect();
+    let mut all: Vec<_> =
+        api.authorizer.tokens.configured().iter().map(|token| status(token, None)).collect();
     all.extend(issued.list().iter().map(|(token, at_ms)| status(token, Some(*at_ms))));
     all.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(Json(TokenList { tokens: all }))
@@ -89,7 +87,7 @@ pub(super) async fn create(
     JsonBody(new): JsonBody<NewToken>,
 ) -> Answer<(StatusCode, ([(HeaderName, &'static str); 1], Json<TokenChange>))> {
     // The token is checked again: a caller who was revoked while the body arrived must not get a successor.
-    let permit = api.guard.check(&headers, Scope::Admin)?;
+    let permit = api.authorizer.check(&headers, Scope::Admin)?;
     permit.demand_all()?;
     let issued = issued(&api)?;
     let scopes = new.check()?;
@@ -151,11 +149,11 @@ impl NewToken {
 }
 
 fn issued(api: &Api) -> Answer<&IssuedTokens> {
-    api.guard.tokens.issued().ok_or_else(|| ApiError::unavailable("this node issues no tokens"))
+    api.authorizer.tokens.issued().ok_or_else(|| ApiError::unavailable("this node issues no tokens"))
 }
 
 fn refuse_configured(api: &Api, name: &str) -> Result<(), ApiError> {
-    if api.guard.tokens.configured().iter().all(|token| token.name != name) {
+    if api.authorizer.tokens.configured().iter().all(|token| token.name != name) {
         return Ok(());
     }
     let message =

@@ -1,8 +1,7 @@
-//! URLs and hosts as people write them, in the form in which requests of browsers arrive.
+//! Normalises URLs and hosts as a browser does before it sends a request.
 //!
-//! A name that is taken as it is written, but that no request can have, would purge nothing and say "purged". So what
-//! a browser does to an address before it asks is done here, too: letters beyond ASCII are percent-encoded in paths
-//! and put into the alphabet of DNS in hosts.
+//! A name that no request can have would purge nothing and still report success. So characters beyond ASCII are
+//! percent-encoded in paths, and converted to Punycode in hosts.
 
 use std::borrow::Cow;
 
@@ -10,7 +9,6 @@ use starling_proto::{Authority, cache::key};
 
 use super::super::TargetUrl;
 
-/// The longest URL, in bytes.
 const URL_BYTES_MAX: usize = 8 << 10;
 
 /// A URL to warm, or to find in the ring.
@@ -44,7 +42,7 @@ pub(super) fn split(url: &str) -> Result<(String, String), String> {
         return Err(format!("{url:?} names no host: write https://host/path or host/path"));
     }
     if authority.contains('*') {
-        return Err(format!("{authority:?} is no single host: name each, or all of the service"));
+        return Err(format!("{authority:?} is not a single host: name each, or all of the service"));
     }
     let in_dns = match authority.is_ascii() {
         true => Some(Cow::Borrowed(authority)),
@@ -57,12 +55,12 @@ pub(super) fn split(url: &str) -> Result<(String, String), String> {
     Ok((authority.to_ascii_lowercase(), key::encode(&path).into_owned()))
 }
 
-/// The host of an authority, as it stands in keys.
+/// The host of an authority, in the form that cache keys use.
 pub(super) fn host_name(authority: &str) -> String {
     Authority::split(authority).host().trim_end_matches('.').to_ascii_lowercase()
 }
 
-/// A host with letters beyond ASCII as DNS knows it (UTS #46), with its port.
+/// Converts an internationalised host to ASCII (UTS #46), and keeps its port.
 fn in_dns(authority: &str) -> Option<String> {
     let authority = Authority::split(authority);
     Some(idna::domain_to_ascii(authority.host()).ok()? + authority.port_suffix())
@@ -97,7 +95,7 @@ mod tests {
             ("", "empty"),
             ("/a", "names no host"),
             ("ftp://example.org/", "not http or https"),
-            ("*.example.org", "no single host"),
+            ("*.example.org", "not a single host"),
             ("user@example.org/", "not a URL"),
             ("exam ple.org/", "not a URL"),
         ] {

@@ -62,8 +62,8 @@ pub(super) fn authorise(
         let missing = || S3Error::bad_request("InvalidRequest", format!("{CONTENT_SHA256} is missing"));
         (claim, field(&head.headers, CONTENT_SHA256).ok_or_else(missing)?)
     };
-    if api.guard.is_open(&head.headers) {
-        return Ok((api.guard.check(&head.headers, Scope::Upload)?, None));
+    if api.authorizer.is_open(&head.headers) {
+        return Ok((api.authorizer.check(&head.headers, Scope::Upload)?, None));
     }
     // Otherwise the holder of a presigned upload could turn it into a copy of any object.
     let is_unsigned =
@@ -83,7 +83,7 @@ pub(super) fn authorise(
         }
         is_signer
     };
-    let permit = api.guard.check_signed(&head.headers, Scope::Upload, &signed.id, is_signed_with)?;
+    let permit = api.authorizer.check_signed(&head.headers, Scope::Upload, &signed.id, is_signed_with)?;
     let context = format!("{}\n{}", claim.time, signed.scope.join("/"));
     Ok((permit, Some(ChunkSigner { key: key.take(), context, previous: claim.signature.to_owned() })))
 }

@@ -1,4 +1,4 @@
-//! Services over the API, with a mesh behind it that does what it is told.
+//! Tests `/v1/services`.
 
 use std::net::SocketAddr;
 
@@ -26,7 +26,7 @@ struct Node {
 }
 
 impl Node {
-    /// With the service `shop` of the file, and `blog` of the mesh.
+    /// The node has `shop` in its file and `blog` from the mesh.
     async fn start(tokens: Vec<Token>) -> Self {
         let listen = vec![SocketAddr::from(([127, 0, 0, 1], 0))];
         let admin = Admin::bind(Settings { listen, hosts: vec![], tokens }).unwrap();
@@ -118,7 +118,7 @@ async fn a_service_is_created_changed_and_deleted() {
     node.stop().await;
 }
 
-/// JSON has no order: tables may come before values, which TOML cannot say so.
+/// JSON may list tables before values, which TOML does not allow.
 #[tokio::test]
 async fn a_definition_in_json_is_kept_as_toml() {
     let node = Node::start(vec![]).await;
@@ -161,7 +161,7 @@ async fn what_cannot_be_committed_is_told_and_what_is_not_served_too() {
     assert_eq!((status, code(&answer).as_deref()), (503, Some("unavailable")));
     let (status, answer) = node.toml("PUT", "/v1/services/full", "").await;
     assert_eq!((status, code(&answer).as_deref()), (500, Some("failed")));
-    // The node had taken it on: that it said no more does not mean that nothing was set.
+    // The node had accepted the change, so it may be committed.
     let (status, answer) = node.toml("PUT", "/v1/services/gone", "").await;
     assert_eq!((status, code(&answer).as_deref()), (503, Some("unknown")));
     let (status, answer) = node.send("DELETE", "/v1/services/gone", &[], "").await;
@@ -171,7 +171,7 @@ async fn what_cannot_be_committed_is_told_and_what_is_not_served_too() {
     node.stop().await;
 }
 
-/// A limited token could else claim the hosts of others, or read what their origins know them by.
+/// A limited token could otherwise claim the hosts of other services, or read their origins' secrets.
 #[tokio::test]
 async fn only_who_may_do_all_sets_services_and_reads_definitions() {
     let tokens = vec![

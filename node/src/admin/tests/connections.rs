@@ -1,4 +1,4 @@
-//! Who is answered while others wait.
+//! Tests admission control.
 
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -12,7 +12,7 @@ use crate::admin::connections::{CONNECTIONS_MAX, REQUESTS_MAX};
 const PATIENCE: Duration = Duration::from_secs(60);
 const SLOW: &str = r#"{"urls": ["shop.example/slow"]}"#;
 
-/// Asks for what takes as long as the test, and goes on when it is asked.
+/// Sends a request that stays in flight until the test ends.
 async fn wait(node: &Node) -> TcpStream {
     let mut stream = TcpStream::connect(node.address).await.unwrap();
     let head = format!(
@@ -31,8 +31,8 @@ fn who_is_refused_for_now_is_told_when_to_try_again() {
     assert!(refused(StatusCode::BAD_REQUEST).headers().get(http::header::RETRY_AFTER).is_none());
 }
 
-/// Each connection had one of 256 places until it ended, and others waited for one: a CMS that purged while a node was
-/// frozen had all others taken out of their load balancer.
+/// All connections once shared a limit of 256. A CMS that purged while one node was frozen blocked the health checks of
+/// all other nodes.
 #[tokio::test]
 async fn health_and_metrics_are_told_however_many_wait() {
     let node = Node::start(vec![]).await;
@@ -46,7 +46,7 @@ async fn health_and_metrics_are_told_however_many_wait() {
         }
     };
     timeout(PATIENCE, all_wait).await.expect("all are taken");
-    // Idle ones give way to each other, and to whoever asks something.
+    // New connections evict idle ones.
     let mut idle = Vec::new();
     for _ in REQUESTS_MAX..CONNECTIONS_MAX + 10 {
         idle.push(TcpStream::connect(node.address).await.unwrap());
@@ -55,11 +55,11 @@ async fn health_and_metrics_are_told_however_many_wait() {
         for path in ["/healthz", "/readyz", "/metrics", "/v1/status"] {
             assert_eq!(node.get(path, &[]).await, StatusCode::OK, "{path}");
         }
-        // Whoever asks for more than that waits for a moment, and is told that it is too much.
+        // A request above the limit is queued and then refused.
         assert_eq!(node.get("/v1/peers", &[]).await, StatusCode::SERVICE_UNAVAILABLE);
     };
     timeout(PATIENCE, told).await.expect("nobody waits for those that wait");
-    // Nobody who waits for an answer gave way.
+    // No busy connection was evicted.
     let mut byte = [0];
     for stream in &mut waiting {
         assert!(stream.try_read(&mut byte).is_err(), "it goes on waiting");
@@ -71,6 +71,6 @@ async fn health_and_metrics_are_told_however_many_wait() {
     timeout(PATIENCE, async { while node.get("/v1/peers", &[]).await != StatusCode::OK {} })
         .await
         .expect("a place that is given back is taken again");
-    // What waits would be waited for.
+    // A graceful stop would wait for the slow requests.
     drop(node);
 }

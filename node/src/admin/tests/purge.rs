@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::*;
 
-/// What the node behind the API says to a purge: it goes by its first tag.
+/// The first tag of a purge selects the fake node's reply.
 pub(super) fn answer(request: &PurgeRequest) -> Option<Result<PurgeReceipt, CommitError>> {
     let Some(Selector::Tag(tag)) = request.selectors.first() else {
         return Some(Ok(receipt(Some(KNOWN))));
@@ -51,7 +51,7 @@ async fn a_purge_that_was_not_committed_says_whose_fault_it_is_and_whether_that_
         ("no-quorum", 503, "no-quorum", "region eu"),
         ("not-durable", 503, "not-durable", "lon-1"),
         ("unknown", 503, "unknown", "not known"),
-        // The node had taken it on: that it said no more does not mean that nothing was purged.
+        // The node had accepted the purge, so it may be committed.
         ("gone", 503, "unknown", "not known"),
         ("failed", 500, "failed", "another name"),
         ("unavailable", 503, "unavailable", "starting"),
@@ -140,9 +140,9 @@ async fn a_limited_token_is_told_of_no_service_but_its_own() {
     for (body, status) in [
         (json!({"service": "blog", "all": true}), 403),
         (json!({"service": "none", "all": true}), 403),
-        // A host of another service: it is not taken for one of its own.
+        // The host belongs to another service.
         (json!({"urls": ["https://else.example/"]}), 403),
-        // Its only service is meant.
+        // The token's only service is the default.
         (json!({"tags": ["x"]}), 200),
         (json!({"urls": ["https://shop.example/"]}), 200),
     ] {
@@ -303,7 +303,7 @@ async fn a_purge_names_what_requests_ask_for_however_it_is_written() {
     }
     for (body, field, hint) in [
         (json!({"prefixes": ["shop.example/search?q="]}), "prefixes[0]", "before the query"),
-        (json!({"hosts": ["*.shop.example"]}), "hosts[0]", "no single host"),
+        (json!({"hosts": ["*.shop.example"]}), "hosts[0]", "not a single host"),
         (json!({"tags": ["t".repeat(1025)], "service": "shop"}), "tags[0]", "1024"),
         (json!({"tags": [" "], "service": "shop"}), "tags[0]", "empty"),
     ] {

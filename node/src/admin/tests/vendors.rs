@@ -5,7 +5,7 @@ use super::*;
 const ZONE: &str = "/client/v4/zones/shop/purge_cache";
 
 impl Node {
-    /// The purge that the node was asked for last, and nothing before it.
+    /// Takes the only purge since the last call.
     fn purged(&self) -> Option<(String, Vec<Selector>, Mode)> {
         let mut purges = self.purges.lock();
         assert!(purges.len() <= 1, "{purges:?}");
@@ -237,7 +237,7 @@ async fn akamai_invalidates_softly_and_deletes_hard() {
     node.stop().await;
 }
 
-/// Its requests carry where they come from.
+/// A browser's requests carry `Origin`.
 #[tokio::test]
 async fn a_web_page_purges_through_no_door() {
     let node = Node::start(vec![]).await;

@@ -78,7 +78,7 @@ fn named([action, kind, network]: [&str; 3], body: &[u8]) -> Result<PurgeBody, A
         }
     };
     if network != "production" {
-        return Err(wrong(format!("there is no network {network:?} here: the one there is is `production`")));
+        return Err(wrong(format!("there is no network {network:?} here: the only network is `production`")));
     }
     if !matches!(kind, "url" | "tag") {
         return Err(wrong(format!("objects are named by `url` or `tag` here, not by {kind:?}")));

@@ -59,7 +59,7 @@ pub(in crate::admin) async fn zones(
     Query(query): Query<ZonesQuery>,
     headers: HeaderMap,
 ) -> Answer {
-    // Who may purge a zone has to find it first.
+    // A client looks a zone up before it purges.
     let permit = permit(&api, &headers, &[Scope::Purge, Scope::Read])?;
     let services = Arc::clone(&api.state.services.borrow());
     let zones: Vec<Value> = match &query.name {
@@ -83,7 +83,7 @@ pub(in crate::admin) async fn verify(State(api): State<Api>, headers: HeaderMap)
     Ok(result(json!({ "id": id_of(&holder), "status": "active" })))
 }
 
-/// The service with the host `name`. A zone has all hosts below it, too: so it may be the only service that has some.
+/// Finds the service with the host `name`, or else the only service with hosts below that name.
 fn zone_called(name: &str, services: &ServiceViews, permit: &Permit) -> Option<Value> {
     let name = name.to_ascii_lowercase();
     let below = format!(".{name}");
@@ -104,10 +104,10 @@ fn zone(service: &ServiceView, name: &str) -> Value {
     json!({ "id": id_of(&service.name), "name": name, "status": "active", "paused": false, "type": "full" })
 }
 
-/// Who asks: by token, or as old clients do by an address, which is not looked at, and a key.
+/// Older clients send the token as `X-Auth-Key`, with an email address that is ignored.
 fn permit(api: &Api, headers: &HeaderMap, scopes: &[Scope]) -> Result<Permit, ApiError> {
     let key = headers.get("x-auth-key").map(|key| key.as_bytes());
-    api.guard.check_presented(headers, scopes, bearer(headers).or(key))
+    api.authorizer.check_presented(headers, scopes, bearer(headers).or(key))
 }
 
 /// The body that [`named`] reads. It has no Rust type, because each mistake in it has its own error code.
@@ -121,14 +121,14 @@ pub(in crate::admin) fn body_schema(_: &mut SchemaGenerator) -> Schema {
     } })
 }
 
-/// What the body of a purge names.
+/// Parses the selectors of a purge.
 fn named(body: &[u8]) -> Result<PurgeBody, ApiError> {
     let wrong = |code, message: String| ApiError::new(StatusCode::BAD_REQUEST, code, message);
     let body: Value = match body {
         // Some proxies and clients lose the body of a DELETE.
         [] => Value::Null,
         body => serde_json::from_slice(body)
-            .map_err(|error| wrong("json", format!("the body is no JSON: {error}")))?,
+            .map_err(|error| wrong("json", format!("the body is not JSON: {error}")))?,
     };
     let list = |field: &str| -> Result<Vec<String>, ApiError> {
         let items = match &body[field] {
@@ -139,7 +139,7 @@ fn named(body: &[u8]) -> Result<PurgeBody, ApiError> {
         // An object names one variant of a URL; all of them are purged.
         let text = |item: &Value| item.as_str().or_else(|| item["url"].as_str()).map(str::to_owned);
         let texts: Option<_> = items.iter().map(text).collect();
-        texts.ok_or_else(|| wrong("invalid", format!("{field:?} holds what is no text")))
+        texts.ok_or_else(|| wrong("invalid", format!("{field:?} must hold strings")))
     };
     let named = PurgeBody {
         urls: list("files")?,

@@ -24,11 +24,10 @@ use crate::{
 };
 
 const NAMESPACE: &str = "http://cloudfront.amazonaws.com/doc/2020-05-31/";
-/// Who asks for an invalidation looks again after 20 seconds: the last nodes have a moment before it is told.
+/// Clients poll only every 20 seconds, so a short wait for the last nodes saves them a round.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 const LIST_MAX: usize = 100;
 
-/// What is to be invalidated.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Batch {
@@ -202,7 +201,7 @@ pub(in crate::admin) async fn list(
     Ok(xml("InvalidationList", &list).into_response())
 }
 
-/// With what its receipt says now.
+/// Updates the status from the current receipt.
 async fn with_status(
     api: &Api,
     kept: &Invalidations,
@@ -220,7 +219,8 @@ async fn with_status(
     let receipt = match receipt {
         Some(receipt) => receipt,
         None if invalidation.created.is_empty() => return Err(unknown()),
-        // It was taken here. What is older than all that a log still has is revalidated wherever it is stored.
+        // This node accepted it, and the log has dropped it since. All nodes revalidate objects that are older than
+        // the log.
         None => return Ok(Invalidation { is_complete: true, ..invalidation }),
     };
     let is_complete = is_complete(&receipt);
@@ -268,7 +268,6 @@ impl Batch {
         Self { paths: Paths { quantity: path.len(), items: Items { path } }, caller_reference }
     }
 
-    /// How much text it has.
     pub fn text_bytes(&self) -> usize {
         self.caller_reference.len() + self.paths.items.path.iter().map(String::len).sum::<usize>()
     }
@@ -276,12 +275,12 @@ impl Batch {
     fn read(body: &[u8]) -> Result<Self, ApiError> {
         let wrong = |code, message: String| ApiError::new(StatusCode::BAD_REQUEST, code, message);
         let text =
-            std::str::from_utf8(body).map_err(|_| wrong("invalid", "the body is no UTF-8".to_owned()))?;
+            std::str::from_utf8(body).map_err(|_| wrong("invalid", "the body is not UTF-8".to_owned()))?;
         if text.trim().is_empty() {
             return Err(wrong("no-body", "there is no InvalidationBatch".to_owned()));
         }
         let batch: Self = quick_xml::de::from_str(text)
-            .map_err(|error| wrong("invalid", format!("this is no InvalidationBatch: {error}")))?;
+            .map_err(|error| wrong("invalid", format!("the body is not an InvalidationBatch: {error}")))?;
         let found = batch.paths.items.path.len();
         if batch.paths.quantity != found {
             let message = format!("Quantity is {}, and there are {found} paths", batch.paths.quantity);
@@ -290,7 +289,7 @@ impl Batch {
         Ok(batch)
     }
 
-    /// The purge that it means. A path is one of every host of the service.
+    /// Translates the batch into a purge. A path applies to every host of the service.
     fn named(&self, service: &ServiceView) -> Result<PurgeBody, ApiError> {
         let wrong = |message| ApiError::new(StatusCode::BAD_REQUEST, "invalid", message);
         let mut body =

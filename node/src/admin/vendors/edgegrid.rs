@@ -1,5 +1,5 @@
-//! Who signed a request by Akamai's EdgeGrid. The client token is the name of one of our tokens, the client secret the
-//! token; the access token is signed, and not looked at.
+//! Verifies Akamai's EdgeGrid signatures. The client token is the name of a token, and the client secret is the token.
+//! The access token is signed but otherwise ignored.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -15,19 +15,19 @@ use crate::{
 };
 
 const ALGORITHM: &str = "EG1-HMAC-SHA256 ";
-/// So much of a body is signed.
+/// The signature covers only this much of a body.
 const SIGNED_BYTES_MAX: usize = 131_072;
-/// Nonces that are remembered: more than come within ten minutes at 100 a second.
+/// The limit covers more than ten minutes at 100 requests a second.
 const NONCES_MAX: usize = 65_536;
 
-/// The nonces of the last minutes: no signed request is taken twice. Each leaves when the time of its signature is far.
+/// The recent nonces, which prevent replays. A nonce is dropped when its signature has expired.
 #[derive(Default)]
 pub(in crate::admin) struct Nonces(Mutex<Seen>);
 
 #[derive(Default)]
 struct Seen {
     nonces: HashSet<u128>,
-    /// With the time until which each is remembered.
+    /// Each entry has its expiry time.
     in_order: VecDeque<(u64, u128)>,
 }
 
@@ -36,23 +36,23 @@ struct Signed {
     id: String,
     time: String,
     nonce: String,
-    /// Before a proxy that ends TLS the client saw `https`, and signed that.
+    /// A client behind a proxy that terminates TLS has signed `https`.
     texts: [String; 2],
     signature: String,
 }
 
-/// What the signer of a request may purge.
+/// Authorises an Akamai request.
 pub(super) fn permit(api: &Api, nonces: &Nonces, head: &Parts, body: &[u8]) -> Result<Permit, ApiError> {
-    if api.guard.is_open(&head.headers) {
-        return api.guard.check(&head.headers, Scope::Purge);
+    if api.authorizer.is_open(&head.headers) {
+        return api.authorizer.check(&head.headers, Scope::Purge);
     }
     let now_ms = api.state.clock.now_ms();
     let signed = Signed::read(head, body, now_ms)?;
     let is_signed_with = |secret: &[u8]| signed.is_signed_with(secret);
-    let permit = api.guard.check_signed(&head.headers, Scope::Purge, &signed.id, is_signed_with)?;
-    // Only now: nobody else fills the memory.
+    let permit = api.authorizer.check_signed(&head.headers, Scope::Purge, &signed.id, is_signed_with)?;
+    // The signature is checked first, so that strangers cannot fill the table.
     if !nonces.is_new(&signed.id, &signed.nonce, now_ms) {
-        return Err(unsigned("a request with this nonce was here before"));
+        return Err(unsigned("this nonce was already used"));
     }
     Ok(permit)
 }
@@ -103,7 +103,7 @@ impl Nonces {
         }
         let is_new = seen.nonces.insert(hash);
         if is_new {
-            // The time of a signature may be that much ahead, and is near for as long again.
+            // A timestamp may be ahead by the allowed skew, and stays valid for as long again.
             seen.in_order.push_back((now_ms + 2 * SKEW_MS_MAX, hash));
         }
         is_new
@@ -121,7 +121,7 @@ mod tests {
     const OVER_HTTP: &str = "BaxPn+D37jzw1UF25ROQsxLvxKwXSS3dFJeBc/4G7e4=";
     const OVER_HTTPS: &str = "xqDLDGyY7WOQTU4qum69C1fxGwZ54nXVxzevpiTDoLo=";
 
-    /// As edgegrid-python 2.0.9 signs it with the client token `deploy` and its secret `a-long-secret-of-deploy`.
+    /// edgegrid-python 2.0.9 signed this with the client token `deploy` and the secret `a-long-secret-of-deploy`.
     fn request(signature: &str) -> Parts {
         let start = "client_token=deploy;access_token=any;timestamp=20261218T21:35:38+0000;nonce=9fdd58c2-a1f5-4b7e-9d05-2f1a2f1e4b11;";
         let request = Request::post("/ccu/v3/invalidate/url/production").header("host", "127.0.0.1:9000");

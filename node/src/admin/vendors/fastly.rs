@@ -50,7 +50,7 @@ pub(in crate::admin) async fn purge_keys(
     request: Request<Body>,
 ) -> Answer {
     let headers = request.headers().clone();
-    // Before the body is read.
+    // The token is checked before the body is read.
     permit(&api, &headers, &[Scope::Purge])?;
     let body = body_of(request).await?;
     let Keys { mut surrogate_keys } = match &body[..] {
@@ -60,7 +60,7 @@ pub(in crate::admin) async fn purge_keys(
         }
     };
     for field in headers.get_all("surrogate-key") {
-        let field = field.to_str().map_err(|_| wrong("Surrogate-Key is no text"))?;
+        let field = field.to_str().map_err(|_| wrong("Surrogate-Key is not valid text"))?;
         surrogate_keys.extend(field.split_ascii_whitespace().map(str::to_owned));
     }
     let receipt = purge_tags(&api, &headers, &id, surrogate_keys.clone()).await?;
@@ -74,13 +74,13 @@ pub(in crate::admin) async fn purge_all(
     Path(id): Path<String>,
     headers: HeaderMap,
 ) -> Answer {
-    // It knows no soft mode; a field that asks for it is ignored.
+    // Fastly's call has no soft mode, so that header is ignored.
     let body = PurgeBody { all: true, ..PurgeBody::default() };
     purge_service(&api, &headers, &id, body).await?;
     Ok(Json(json!({ "status": "ok" })).into_response())
 }
 
-/// The URL stands in the path as it is, with a scheme or without, and with its query.
+/// The path contains the URL verbatim, with its query and an optional scheme.
 pub(in crate::admin) async fn purge_url(State(api): State<Api>, uri: Uri, headers: HeaderMap) -> Answer {
     let permit = permit(&api, &headers, &[Scope::Purge])?;
     let target = uri.path_and_query().map_or("", |target| target.as_str());
@@ -96,7 +96,7 @@ pub(in crate::admin) async fn purge_url(State(api): State<Api>, uri: Uri, header
     Ok(Json(json!({ "status": "ok", "id": receipt.id })).into_response())
 }
 
-/// All on one page: without a `Link` field, clients ask for no other.
+/// The list has one page, because clients ask for more only if they see a `Link` header.
 pub(in crate::admin) async fn list(State(api): State<Api>, headers: HeaderMap) -> Answer {
     let permit = permit(&api, &headers, &[Scope::Purge, Scope::Read])?;
     let services = Arc::clone(&api.state.services.borrow());
@@ -145,9 +145,9 @@ async fn purge_service(
 
 fn permit(api: &Api, headers: &HeaderMap, scopes: &[Scope]) -> Result<Permit, ApiError> {
     let key = headers.get("fastly-key").map(|key| key.as_bytes());
-    let permit = api.guard.check_presented(headers, scopes, key.or_else(|| bearer(headers)))?;
+    let permit = api.authorizer.check_presented(headers, scopes, key.or_else(|| bearer(headers)))?;
     match headers.get("fastly-purge-environment") {
-        Some(other) if other != "production" => Err(wrong("there is no other environment than production")),
+        Some(other) if other != "production" => Err(wrong("the only environment is production")),
         _ => Ok(permit),
     }
 }

@@ -1,6 +1,6 @@
-//! What a node remembers of the invalidations that it took: the latest ones, and not more than fits.
+//! A bounded list of the latest invalidations that this node accepted.
 //!
-//! Whether a purge is complete is no part of it: that is its receipt, which every node can tell.
+//! The status of an invalidation comes from its receipt, which every node can provide.
 
 use std::collections::VecDeque;
 
@@ -31,14 +31,13 @@ impl Invalidations {
         self.0.lock().iter().find(|kept| is_meant(kept)).cloned()
     }
 
-    /// Those of a service.
     pub(super) fn of(&self, service: &str) -> Vec<Invalidation> {
         self.0.lock().iter().filter(|kept| kept.service == service).cloned().collect()
     }
 
     pub(super) fn add(&self, invalidation: Invalidation) {
         let mut kept = self.0.lock();
-        // One that was asked for twice at once is one.
+        // Two concurrent requests for the same invalidation leave one entry.
         kept.retain(|other| other.id != invalidation.id);
         kept.push_front(invalidation);
         while kept.len() > KEPT_MAX

@@ -1,7 +1,7 @@
-//! The purge APIs of other CDNs: who moves here changes a base URL, and keeps scripts and SDKs.
+//! The purge APIs of other CDNs. A customer who migrates changes a base URL and keeps their scripts and SDKs.
 //!
-//! Each vendor has a file that translates: its requests into a [`PurgeBody`], receipts into its answers, and errors
-//! into its own. What a purge means, who may send it and what became of it is decided as for `/v1/purge`.
+//! Each vendor's file translates requests into a [`PurgeBody`], and receipts and errors into the vendor's format.
+//! Validation, authorisation and the commit are the same as for `/v1/purge`.
 //!
 //! | paths | vendor | a token comes as |
 //! | --- | --- | --- |
@@ -33,10 +33,10 @@ use super::{
 };
 use crate::services::id_of;
 
-/// Tells an error as one vendor does.
+/// Renders an error in a vendor's format.
 type Refusal = fn(&ApiError) -> Response;
 
-/// Where each vendor's calls begin.
+/// The path prefixes of the vendors.
 const REFUSALS: [(&str, Refusal); 5] = [
     ("/client/v4/", cloudflare::refusal),
     ("/service", fastly::refusal),
@@ -53,7 +53,7 @@ pub(super) fn layers(router: Router<Api>) -> Router<Api> {
         .layer(middleware::from_fn(translate_errors))
 }
 
-/// Tells errors as the clients of each vendor know them, also where there is no such call.
+/// Rewrites errors into the vendor's format, including those for unknown paths.
 async fn translate_errors(request: Request<Body>, next: Next) -> Response {
     let path = request.uri().path();
     let refusal = REFUSALS.iter().find(|(start, _)| path.starts_with(start)).map(|(_, refusal)| refusal);
@@ -73,21 +73,21 @@ async fn translate_errors(request: Request<Body>, next: Next) -> Response {
     told
 }
 
-/// A request that is checked as a whole, because its body is signed.
+/// Reads a whole request, because its signature covers the body.
 async fn received(request: Request<Body>) -> Result<(Parts, Bytes), ApiError> {
     let (head, body) = request.into_parts();
     let body = body_of(Request::new(body)).await?;
     Ok((head, body))
 }
 
-/// The service that an id stands for: that of its name, its name, one of its `purge_ids`, or a host.
+/// Finds a service by its id, its name, one of its `purge_ids`, or a host.
 fn service(api: &Api, permit: &Permit, id: &str) -> Result<ServiceView, ApiError> {
     let services = Arc::clone(&api.state.services.borrow());
-    // Names have no dots as a rule: else each mistake would be a host of the service that answers for all hosts.
+    // A host must have a dot. Otherwise every typo would match the catch-all service.
     let by_host = || services.for_host(id).filter(|_| id.contains('.'));
     match services.for_id(id).or_else(by_host) {
         Some(service) if permit.covers(&service.name) => Ok(service.clone()),
-        // Whether there is such a service is told to those it is for.
+        // A limited token must not learn which other services exist.
         _ => {
             permit.demand_all()?;
             let message = format!(
@@ -98,7 +98,7 @@ fn service(api: &Api, permit: &Permit, id: &str) -> Result<ServiceView, ApiError
     }
 }
 
-/// Purges what `body` names of a service. URLs of another one are refused: nothing would be purged.
+/// Purges within one service. It refuses the URLs of another service, because they would purge nothing.
 async fn purge_of(
     api: &Api,
     permit: &Permit,
@@ -110,7 +110,8 @@ async fn purge_of(
     let services = Arc::clone(&api.state.services.borrow());
     let request = purge::request(&body, &services, permit)?;
     if request.service != service.name {
-        let message = format!("this is of the service {:?}, not of {:?}", request.service, service.name);
+        let message =
+            format!("the selectors belong to the service {:?}, not to {:?}", request.service, service.name);
         return Err(ApiError::new(StatusCode::BAD_REQUEST, "invalid", message));
     }
     api.purge(request).await
