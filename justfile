@@ -7,7 +7,7 @@ _list:
 build:
     cargo build --release -p starling
 
-# Run a node before an origin: `just node http://127.0.0.1:3000`.
+# Run a node in front of an origin: `just node http://127.0.0.1:3000`.
 node origin:
     cargo run --release -p starling -- node --origin {{origin}}
 
@@ -28,7 +28,7 @@ only binary *filter:
 suite-test id:
     TEST_ID={{id}} tests/run -- --test cache_suite --no-capture the_public
 
-# A minute of requests, purges and faults by a seed, judged: `just chaos --seed 7 --topology three-regions`.
+# Check a minute of seeded requests, purges and faults: `just chaos --seed 7 --topology three-regions`.
 chaos *options:
     testbed/chaos {{options}}
 

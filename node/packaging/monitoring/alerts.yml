@@ -1,5 +1,5 @@
-# Alerts for Starling, as Prometheus loads them: see docs/monitoring.md. They expect the job `starling`, scraped with
-# `honor_labels: true`. Critical ones are worth waking somebody. `promtool test rules alerts_test.yml` tries them.
+# Prometheus alert rules for Starling: see docs/monitoring.md. They expect the job `starling`, scraped with
+# `honor_labels: true`. Critical alerts should page. `promtool test rules alerts_test.yml` tests them.
 groups:
   - name: starling-recorded
     rules:
@@ -145,7 +145,7 @@ groups:
   - name: starling-dates
     rules:
       - alert: StarlingCertificateEndsSoon
-        # Of one for some days, the last quarter counts.
+        # A short-lived certificate alerts only in the last quarter of its lifetime.
         expr: >-
           starling_certificate_end_time_seconds - time() < 14 * 86400
           and starling_certificate_end_time_seconds - time()

@@ -1,4 +1,4 @@
-# What `promtool test rules alerts_test.yml` tries: each alert once, and beside it a series that gives no reason for one.
+# Each alert has one series that fires it and one that does not. Run `promtool test rules alerts_test.yml`.
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 
@@ -42,7 +42,7 @@ tests:
       - {series: 'starling_region_leader{job="starling", instance="a"}', values: '1x20'}
       - {series: 'starling_region_leader{job="starling", instance="b"}', values: '0x20'}
       - {series: 'starling_region_leader{job="starling", instance="c"}', values: '0x20'}
-      # Everybody learns of a purge a minute; `a` is behind for a moment, `b` for good.
+      # One purge arrives each minute. Node `a` lags briefly, and `b` permanently.
       - {series: 'starling_purge_log_index{job="starling", instance="a", region="us"}', values: '0 1 1 3+1x17'}
       - {series: 'starling_purge_log_index{job="starling", instance="b", region="us"}', values: '0 1 2 2x17'}
       - {series: 'starling_purge_log_index{job="starling", instance="c", region="us"}', values: '0+1x20'}

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   hosts of services ─▶ orderer ─▶ authority ─▶ record ─▶ disk, front
-//!                           │           │ asks whether the name leads here
+//!                           │           │ validates the challenge
 //!                           └─ answer ─▶ front (TLS), clients' listeners (HTTP)
 //! ```
 //!

@@ -4,7 +4,7 @@
 //! ```text
 //!   view of the mesh ─┐             ┌─▶ adverts ─▶ bgp; bird and exabgp by way of /v1/routes
 //!   own clients ──────┼─▶ decide ───┼─▶ weights ─▶ dns
-//!   the operator ─────┘             └─▶ news ────▶ the next heartbeat; /v1/routes
+//!   the operator ─────┘             └─▶ status ──▶ the next heartbeat; /v1/routes
 //! ```
 //!
 //! It decides when the view changes and at least once a second. Each decision has a timestamp, so readers can detect a

@@ -1,15 +1,11 @@
 //! A fill: fetches from upstream and stores the response if it is shareable.
 //!
 //! ```text
-//!            ask the next way
-//!                  |
-//!    failed -------+------- answered
-//!      |                       |
-//!  may a stale one        304 / 5xx / 206 / other
-//!   stand in?              |     |     |      |
-//!   |      |           freshen stale  admit_partial / admit
-//! Stale  Failed            |     |     |      |        |
-//!                        Object Stale Object Object  through, to who asked
+//! ask the next candidate
+//!    ├── error ──────► failed ─────► Stale if allowed, else Failed
+//!    ├── 304 ────────► validated ──► Object
+//!    ├── 5xx ────────► Stale if allowed, else as below
+//!    └── 206, other ─► admit ──────► Object, or Uncacheable (for the leader only)
 //! ```
 //!
 //! Invariant (promise P1): the stamp is taken before the origin request is sent, and the stored object is checked

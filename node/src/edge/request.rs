@@ -1,13 +1,13 @@
 //! The request state machine.
 //!
 //! ```text
-//! Receive ──► Lookup ──► Judge ──► Deliver           a stored response is served
+//! receive ──► Lookup ──► Evaluate ──► Deliver           serve a stored response
 //!    │           ▲         │
-//!    │           │         ├────► Fetch ──► Deliver   one flight per object brings it
-//!    │           └── look again ──┤   └───► Through   the answer is for this client only
-//!    │                     │      └───────► Alone ──► Deliver | Through
-//!    ├──► Pass ──► Through └────► Pass
-//!    └──► Answer                  Answer              the node speaks for itself
+//!    │           │         ├────► Fetch ──► Deliver      equivalent requests share one fetch
+//!    │           └─ retry ─│────────┼─────► Uncacheable  the response is for this client only
+//!    │                     ▼        └─────► FetchAlone ──► Deliver | Uncacheable
+//!    ├──────────────────► Pass ──► Uncacheable           bypass the cache
+//!    └──► Synthetic                                      the node generates the response
 //! ```
 //!
 //! Each arrow is one step. `look again` happens, at most [`LOOKS_MAX`] times, when a collapsed fetch returns an object

@@ -4,9 +4,9 @@
 //! answered concurrently.
 //!
 //! ```text
-//!   store (applied) ─┐                          ┌─▶ push: what follows, to a node and those it tells
+//!   store (applied) ─┐                          ┌─▶ push: send new entries to a node, which relays them
 //!   view, leadership ┼─▶ Replica ─▶ decisions ──┤
-//!   what nodes said ─┘                          └─▶ compare: ask for what is missing here
+//!   peers' reports ──┘                          └─▶ anti-entropy: pull missing entries
 //! ```
 //!
 //! Invariants:

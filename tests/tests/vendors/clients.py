@@ -12,7 +12,7 @@ import sys
 
 HOST = "www.example.org"
 TOKEN = os.environ["TOKEN"]
-# What the service was called at the vendor.
+# The service's id at the vendor.
 OLD_ID = "OLD-ID"
 
 connect = socket.socket.connect
@@ -118,7 +118,7 @@ def akamai(url, step):
         return session.post(f"{url}/ccu/v3/{path}", json={"objects": objects, **more})
 
     if step != "named":
-        # This vendor has no such call; a URL that ends with `*` is all that begins so.
+        # This vendor has no prefix call. A URL that ends with `*` matches a prefix.
         purge("delete/url/production", [f"https://{HOST}/*"]).raise_for_status()
         return
     answer = purge("delete/url/production", ["/url"], hostname=HOST)

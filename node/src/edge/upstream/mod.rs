@@ -1,10 +1,10 @@
 //! All fetches of objects from peers and origins go through this module.
 //!
 //! ```text
-//!   plan(key, hop) ─►  owner ──► next owner ──► shield ──► next shield ──► origin     at the hop of a client
+//!   plan(key, hop) ─►  owner ──► next owner ──► shield ──► next shield ──► origin     client hop
 //!                        ╎ slow: hedge, stored only ╎
-//!                      previous owner, stored only ──► shield ──► next ──► origin   at the hop of the owner
-//!                      origin                                                       at the hop of the shield
+//!                      previous owner, stored only ──► shield ──► next ──► origin     owner hop
+//!                      origin                                                         shield hop
 //! ```
 //!
 //! A candidate is skipped if it fails, refuses, times out, or returns an object older than a known purge or change. The
