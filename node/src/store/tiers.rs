@@ -1,17 +1,17 @@
 //! Memory and disk together: how a key's variants change, and where a slice comes from.
 //!
-//! A key's variants change under its stripe's lock. Each stripe counts changes, so that an index read from before a
-//! change is not cached after it.
+//! A key's variants change under the lock of its stripe. The stripe tells running lookups of that key, so that a record read
+//! before a change does not enter memory after it.
 
 use std::{
     collections::{HashMap, VecDeque},
     sync::{
         Arc, Weak,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use starling_proto::{
     Key,
     purge::{Stamp, Versions},
@@ -58,12 +58,31 @@ pub(super) struct Tiers {
     pub counters: Counters,
     /// Slices one body may be cut into: bounds what tiny ranges can cost.
     pub slices_max: usize,
-    stripes: Vec<Mutex<u64>>,
+    stripes: Vec<Mutex<Stripe>>,
     next_id: AtomicU64,
     /// Names and stamps that objects from disk share.
     shared: Mutex<Interned>,
     /// Bodies whose records await deletion and are hidden from lookups. The key is set if no job could be queued.
     pub removed: Mutex<HashMap<u64, Option<Key>>>,
+}
+
+/// The running lookups of some keys, each with a flag that a change of its key sets.
+#[derive(Default)]
+struct Stripe(Vec<(Key, Weak<AtomicBool>)>);
+
+impl Stripe {
+    fn watch(&mut self, key: Key) -> Arc<AtomicBool> {
+        let has_changed = Arc::default();
+        self.0.retain(|(_, flag)| flag.strong_count() > 0);
+        self.0.push((key, Arc::downgrade(&has_changed)));
+        has_changed
+    }
+
+    fn changed(&self, key: &Key) {
+        let flags =
+            self.0.iter().filter(|(watched, _)| watched == key).filter_map(|(_, flag)| flag.upgrade());
+        flags.for_each(|flag| flag.store(true, Relaxed));
+    }
 }
 
 #[derive(Default)]
@@ -87,7 +106,7 @@ impl Tiers {
             index,
             counters: Counters::default(),
             slices_max: (2 * slices).clamp(1 << 10, 1 << 17) as usize,
-            stripes: (0..STRIPES).map(|_| Mutex::new(0)).collect(),
+            stripes: (0..STRIPES).map(|_| Mutex::default()).collect(),
             next_id: AtomicU64::new(first_id),
             shared: Mutex::default(),
             removed: Mutex::default(),
@@ -118,7 +137,7 @@ impl Tiers {
     }
 
     /// Returns the variants of `key` in memory, unpacking them in place. `_stripe` must be the key's stripe lock.
-    fn ready(self: &Arc<Self>, key: &Key, _stripe: &MutexGuard<'_, u64>) -> Option<Arc<Variants>> {
+    fn ready(self: &Arc<Self>, key: &Key, _stripe: &Stripe) -> Option<Arc<Variants>> {
         let packed = match self.memory.peek_head(key)? {
             CachedHead::Ready(variants) => return Some(variants),
             CachedHead::Packed(packed) => packed,
@@ -132,7 +151,7 @@ impl Tiers {
     pub async fn lookup_disk(self: &Arc<Self>, key: &Key) -> Option<Arc<Variants>> {
         let disk = self.disk.as_ref()?;
         for _ in 0..LOOKUP_TRIES {
-            let before = *self.stripe(key).lock();
+            let has_changed = self.stripe(key).lock().watch(*key);
             let (tiers, wanted) = (self.clone(), *key);
             let loaded = disk.look_up(move || tiers.load(&wanted)).await?;
             let loaded = loaded.inspect_err(|error| match error {
@@ -145,7 +164,7 @@ impl Tiers {
             if let Some(variants) = self.ready(key, &stripe) {
                 return Some(variants);
             }
-            if *stripe == before {
+            if !has_changed.load(Relaxed) {
                 let variants = (!loaded.is_empty()).then(|| Arc::new(Variants::from_disk(loaded)))?;
                 self.memory.put_head(*key, CachedHead::Ready(variants.clone()));
                 return Some(variants);
@@ -233,8 +252,8 @@ impl Tiers {
     /// Puts an object among its key's variants, in the place of those it supersedes. `beside`: the variants
     /// known to be there when memory has none.
     pub fn put(self: &Arc<Self>, object: &Arc<Object>, beside: Option<Arc<Variants>>) {
-        let mut stripe = self.stripe(&object.key).lock();
-        *stripe += 1;
+        let stripe = self.stripe(&object.key).lock();
+        stripe.changed(&object.key);
         let others = self.ready(&object.key, &stripe).or(beside);
         let mut objects = vec![object.clone()];
         for other in others.iter().flat_map(|variants| &variants.objects) {
@@ -268,10 +287,10 @@ impl Tiers {
     /// Reweighs a key's variants after a body became final, and packs them if possible.
     pub fn settle(&self, object: &Arc<Object>) {
         object.body.settle();
-        let mut stripe = self.stripe(&object.key).lock();
+        let stripe = self.stripe(&object.key).lock();
         let Some(CachedHead::Ready(variants)) = self.memory.peek_head(&object.key) else { return };
         if variants.objects.iter().any(|other| Arc::ptr_eq(other, object)) {
-            *stripe += 1;
+            stripe.changed(&object.key);
             let packed = if variants.objects.len() == 1 { Packed::of(object) } else { None };
             let weighed = || CachedHead::Ready(Arc::new(Variants::new(variants.objects.clone())));
             let held = packed.map_or_else(weighed, |packed| CachedHead::Packed(Arc::new(packed)));
@@ -305,8 +324,8 @@ impl Tiers {
     /// Takes an object out of memory, as if it had never been committed.
     pub fn drop_from_memory(self: &Arc<Self>, object: &Object) {
         object.set_dropped();
-        let mut stripe = self.stripe(&object.key).lock();
-        *stripe += 1;
+        let stripe = self.stripe(&object.key).lock();
+        stripe.changed(&object.key);
         let Some(variants) = self.ready(&object.key, &stripe) else { return };
         let (gone, kept): (Vec<_>, Vec<_>) =
             variants.objects.iter().cloned().partition(|other| other.body.id() == object.body.id());
@@ -333,7 +352,7 @@ impl Tiers {
             self.remove_later(key, body);
         }
         // A lookup that read the record before it was deleted must not put it into memory after.
-        *self.stripe(&key).lock() += 1;
+        self.stripe(&key).lock().changed(&key);
     }
 
     /// Queues a record for deletion without waiting.
@@ -431,7 +450,7 @@ impl Tiers {
         (bytes / u64::from(self.settings.slice_bytes.max(1))).max(2) as usize
     }
 
-    fn stripe(&self, key: &Key) -> &Mutex<u64> {
+    fn stripe(&self, key: &Key) -> &Mutex<Stripe> {
         &self.stripes[usize::from(key.as_bytes()[15]) % STRIPES]
     }
 }

@@ -320,3 +320,21 @@ async fn the_cache_gives_back_what_purges_need_of_the_disk() {
     assert_eq!(read_all(&find(&store, "later").await.expect("is on disk")).await, Ok(content(8, 9_000)));
     assert!(find(&store, "3").await.is_none(), "its record went with its bytes");
 }
+
+/// A change of any key of the same stripe restarted a lookup, and after three tries a stored object was a miss.
+#[tokio::test]
+async fn changes_of_other_keys_do_not_hide_an_object_on_disk() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (store, body) = (open(dir.path()).await, content(1, 100));
+    let mut neighbour = *put(&store, "/stored", &body).await.key.as_bytes();
+    neighbour[0] ^= 1;
+    let store = reopen(store, dir.path()).await;
+    let neighbour = NewObject { key: Key::from_bytes(neighbour), ..new("/busy", &store, Some(100)) };
+    let neighbour = put_new(&store, neighbour, &body).await;
+    let mut lookup = std::pin::pin!(find(&store, "/stored"));
+    let found = std::future::poll_fn(|cx| {
+        store.0.tiers.put(&neighbour, None);
+        lookup.as_mut().poll(cx)
+    });
+    assert!(found.await.is_some());
+}
