@@ -19,6 +19,11 @@ pub struct Peer {
 }
 
 impl Peer {
+    /// Reaches a node of any PoP over TCP. Bulk transfers cost half the CPU of QUIC, and do not mind a handshake.
+    pub fn over_tcp(view: &View, id: NodeId) -> Option<Self> {
+        Some(Self { id, address: view.members.get(&id)?.profile.addresses.mesh, carrier: Carrier::Tcp })
+    }
+
     /// How a node of the view is reached: over TCP inside the PoP, over QUIC elsewhere. None when it is not known.
     pub fn of(view: &View, id: NodeId) -> Option<Self> {
         Some(Self::at(view, id, view.members.get(&id)?.profile.addresses))
