@@ -137,7 +137,7 @@ fn mib(bytes: f64) -> f64 {
 /// Which of two values is the better.
 type Best = fn(f64, f64) -> f64;
 
-/// The values of the servers, with so many decimals, and the ratio of the first to the best of the others.
+/// The values of the servers, with this many decimals, and the ratio of the first to the best of the others.
 fn row(values: [Option<f64>; Kind::ALL.len()], (decimals, best): (usize, Best)) -> String {
     let cell = |value: Option<f64>, decimals: usize| {
         value.map_or_else(|| "–".to_owned(), |value| format!("{value:.decimals$}"))

@@ -31,7 +31,7 @@ use crate::{client, servers::Identity};
 /// Connections from one address; a server may allow only so many.
 const PER_ADDRESS: usize = 100;
 
-/// What a server may send over one stream of HTTP/2 before it is read, in bytes.
+/// The HTTP/2 stream window, in bytes.
 const WINDOW: u32 = 6 << 20;
 
 /// The protocol, always over TLS 1.3.

@@ -1,4 +1,4 @@
-//! What all listeners share: sockets, the accept loop, and limits on connections and rates.
+//! Shared code of all listeners: sockets, the accept loop, and limits on connections and rates.
 
 mod accept;
 mod connection_limiter;

@@ -15,7 +15,7 @@ use crate::clock::Clock;
 /// Commits a change, and returns when this node has applied it.
 pub type Commit = Arc<dyn Fn(Change) -> BoxFuture<'static, Result<EntryId, CommitError>> + Send + Sync>;
 
-/// Why a change is not known to be committed. The texts are for people.
+/// Why a change is not known to be committed. The texts are messages for the operator.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CommitError {
     /// It exceeds a limit. Nothing was written, and a retry does not help.

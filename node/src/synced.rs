@@ -22,7 +22,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// RocksDB leaves files alone whose names are not its own.
 const NAME: &str = "SYNCED";
 
-/// RocksDB writes its logs in blocks of so many bytes; no record goes beyond the end of one.
+/// RocksDB writes its logs in blocks of this many bytes; no record goes beyond the end of one.
 const BLOCK_BYTES: usize = 32 << 10;
 
 /// A number and its checksum.

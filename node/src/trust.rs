@@ -36,7 +36,7 @@ impl Trust {
         self.0.caught_up.store(caught_up, Relaxed);
     }
 
-    /// Whether the node knows every region's head at `up_ms`, by [`crate::clock::Clock::up_ms`] (promise P5).
+    /// Whether the node knows every region's head at `up_ms`, by [`crate::clock::Clock::up_ms`] (guarantee P5).
     pub fn is_fenced(&self, up_ms: u64) -> bool {
         up_ms < self.0.fenced_until_ms.load(Acquire)
     }

@@ -58,7 +58,7 @@ impl Kind {
     }
 }
 
-/// What every server is started with.
+/// The settings that all servers share.
 #[derive(Debug)]
 pub struct Setup {
     pub programs: Programs,
@@ -174,7 +174,7 @@ impl Server {
             .with_context(|| format!("the node has no listener `{kind}`"))
     }
 
-    /// What its files take on disk, and so in the page cache, in bytes.
+    /// The size of the server's files on disk, and thus in the page cache, in bytes.
     pub fn disk_bytes(&self) -> u64 {
         tree_bytes(self.dir.path())
     }

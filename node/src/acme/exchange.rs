@@ -60,7 +60,7 @@ pub struct Exchange {
     pub peers: Arc<dyn Peers>,
 }
 
-/// What one node tells another; also the answer.
+/// The request and the response of a sync between nodes.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct SyncMessage {

@@ -38,7 +38,7 @@ const COMPARE_EVERY: Duration = Duration::from_secs(60);
 /// Bounds on the CA's polling interval for renewal info (RFC 9773 section 4.3.2).
 const ASK_WINDOW_MS: Range<u64> = 3_600_000..24 * 3_600_000;
 
-/// What the orderer hears.
+/// The orderer's inputs.
 pub struct Channels {
     /// The hosts of all services.
     pub hosts: watch::Receiver<Arc<BTreeSet<String>>>,

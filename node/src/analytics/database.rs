@@ -74,7 +74,7 @@ pub(super) struct Database {
     state: Mutex<State>,
     /// Held for each read-modify-write.
     writing: Mutex<()>,
-    /// Counts the writes to each table of the own history.
+    /// Counts the writes to each table of this node's history.
     revisions: [AtomicU64; TABLES.len()],
 }
 

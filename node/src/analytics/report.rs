@@ -60,7 +60,7 @@ pub struct Group {
     pub figures: Figures,
 }
 
-/// What is known of some requests.
+/// Statistics for a set of requests.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Figures {
     /// Finished requests of clients.

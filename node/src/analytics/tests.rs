@@ -26,7 +26,7 @@ fn database() -> (TempDir, Database) {
     (dir, database)
 }
 
-/// One request for each of so many services.
+/// One request for each of this many services.
 fn block(services: usize) -> ByService {
     let (mut block, mut counts) = (ByService::default(), Counts::default());
     counts.add(column::STATUS + 2, 1);

@@ -140,7 +140,7 @@ pub async fn run(
     state: watch::Sender<BirdState>,
     stop: CancellationToken,
 ) -> bool {
-    // What BIRD is known to have read.
+    // The last configuration that BIRD is known to have read.
     let mut taken: Option<String> = None;
     let (mut wait, mut retry_at) = (RETRY_MIN, None);
     loop {

@@ -173,7 +173,7 @@ fn announce(settings: &Settings, prefix: &Prefix, attributes: &Attributes) -> St
     if settings.is_internal {
         let _ = write!(command, " local-preference {}", attributes.local_preference);
     } else if attributes.prepends > 0 {
-        // A path that is given is sent as it is, so the own AS is in it once more than it is prepended.
+        // ExaBGP sends an explicit path unchanged, so it needs the local AS once plus the prepends.
         let path = vec![settings.asn.to_string(); 1 + usize::from(attributes.prepends)].join(" ");
         let _ = write!(command, " as-path [ {path} ]");
     }

@@ -81,7 +81,7 @@ impl LocalAddresses {
         }
     }
 
-    /// What to do with a prefix that the node would announce.
+    /// Decides whether to withhold a prefix that the node would announce.
     pub fn evaluate(&self, prefix: &Prefix, settings: &Settings) -> PrefixAction {
         if !self.absent.contains(prefix) || settings.without_address == WithoutAddress::Announce {
             return PrefixAction::Announce;

@@ -1,4 +1,4 @@
-//! What a mistake in a configuration says, and which source wins.
+//! Tests of configuration errors and of the precedence of sources.
 
 mod anycast;
 mod first_release;

@@ -8,7 +8,7 @@
 //!    └── 206, other ─► admit ──────► Object, or Uncacheable (for the leader only)
 //! ```
 //!
-//! Invariant (promise P1): the stamp is taken before the origin request is sent, and the stored object is checked
+//! Invariant (guarantee P1): the stamp is taken before the origin request is sent, and the stored object is checked
 //! against the purge table *after* that. So an object purged during the fetch has a stamp below that purge. A stored
 //! body adopts the stamp of a 304 only if this node has applied every entry that the stamp covers.
 

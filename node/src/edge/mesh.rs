@@ -71,7 +71,6 @@ pub struct Mesh {
     /// Request frequencies of this node's clients.
     popularity: Popularity,
     aged_ms: AtomicU64,
-    /// How the ways upward went.
     pub counters: UpstreamCounters,
     /// When an unsafe request through this node last changed each key. Older copies at peers are unusable.
     changed: Cache<Key, UnixMs>,

@@ -32,7 +32,7 @@ pub struct ServiceCounters {
     unreported: OnceLock<Box<Unreported>>,
 }
 
-/// What the analytics have yet to take.
+/// The data that analytics has not collected yet.
 #[derive(Debug)]
 struct Unreported {
     latency: [AtomicU64; latency::BUCKETS],

@@ -152,7 +152,7 @@ impl ServiceSettings {
         }
     }
 
-    /// What a client over this scheme is told of later visits; nothing over cleartext (RFC 6797 section 7.2).
+    /// The HSTS header, which is never sent over cleartext (RFC 6797 section 7.2).
     pub(super) fn hsts_for(&self, scheme: Scheme) -> Option<&HeaderValue> {
         self.hsts.as_ref().filter(|_| scheme == Scheme::Https)
     }

@@ -7,7 +7,7 @@
 //! | has a valid fence | as far as it has caught up | as far as it has caught up |
 //! | has none | the same, and hits are marked `unfenced` | revalidates, with no stale fallback |
 //!
-//! **Why upstream responses can be trusted (promise P5).** A node without a fence goes upstream as for a miss. An
+//! **Why upstream responses can be trusted (guarantee P5).** A node without a fence goes upstream as for a miss. An
 //! upstream node that holds a fence has applied every purge completed before its lookup. One that holds none goes
 //! further upstream, finally to the origin. By induction, each response was either fetched from the origin after the
 //! client's request arrived, or checked by a node that knew all purges complete by then. Three rules preserve this:

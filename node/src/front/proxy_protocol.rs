@@ -43,7 +43,7 @@ enum Read {
     More,
     /// No header.
     Other,
-    /// A header of so many bytes.
+    /// A header of this many bytes.
     Header(usize, ProxiedClient),
     /// A malformed header.
     Broken,

@@ -21,7 +21,7 @@ impl SlowReaderGuard {
         self.bytes += bytes as u64;
     }
 
-    /// The client kept us waiting for so long.
+    /// Records time spent waiting for the client.
     pub(crate) fn waited(&mut self, time: Duration) {
         self.waited += time;
     }

@@ -116,7 +116,7 @@ pub struct LinkUpdate {
 pub struct Channels {
     /// Greetings that came in.
     pub greetings: mpsc::Receiver<VerifiedHello>,
-    /// What the link learns about peers.
+    /// The link's observations of peers.
     pub link_news: mpsc::Receiver<LinkUpdate>,
     /// Requests to the link.
     pub probes: mpsc::Sender<Probe>,

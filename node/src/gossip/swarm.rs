@@ -36,7 +36,7 @@ const HANDSHAKES_MAX: u32 = 1_024;
 /// A handshake that takes longer is given up.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a gossipsub message has around its data: author, signature, topic, sequence number.
+/// The overhead of a gossipsub message: author, signature, topic and sequence number.
 const ENVELOPE_BYTES_MAX: usize = 4 << 10;
 
 /// The most message ids in one IHAVE; other peers get the rest. A peer closes the stream on an oversized control
@@ -53,7 +53,7 @@ const TOPICS_PER_PEER_MAX: usize = 16;
 /// Tracks subscriptions only to this node's own topics.
 type OwnTopics = MaxCountSubscriptionFilter<WhitelistSubscriptionFilter>;
 
-/// What runs on every connection.
+/// The protocols of every connection.
 #[derive(NetworkBehaviour)]
 pub(super) struct Behaviour {
     /// Comes first: what it refuses, the others never see.

@@ -1,4 +1,4 @@
-//! Connections that peers make: listeners, greetings, requests, and the end.
+//! Inbound connections: listeners, greetings, requests and shutdown.
 
 use std::{
     net::SocketAddr,
@@ -31,15 +31,14 @@ use super::{
 };
 use crate::listen::{self, ConnectionLimiter, ConnectionPermit, log_panic};
 
-/// How often idle connections and forgotten peers are looked for.
+/// The interval for pruning idle connections and inactive peers.
 const PRUNE_EVERY: Duration = Duration::from_secs(1);
-/// What is read from the socket of the answering side in one go: requests.
+/// The server's read buffer, which only holds requests.
 const READ_BYTES: usize = 4 << 10;
-/// The accepting side closes an idle connection so much later than the dialling side, which thereby seldom finds
-/// one closed that it is about to use.
+/// The server keeps idle connections this much longer than the client, so that the client rarely picks a closed one.
 const IDLE_GRACE: Duration = Duration::from_secs(5);
 
-/// A peer that was let in, over one connection.
+/// An authenticated peer on one connection.
 struct Admitted {
     peer: Arc<PeerEntry>,
     address: SocketAddr,
@@ -47,8 +46,7 @@ struct Admitted {
 }
 
 impl Inner {
-    /// Accepts until `stop`; then ends all connections, once what is being asked on them has been answered, or has
-    /// taken too long.
+    /// Accepts until `stop`, then closes each connection when its requests finish or time out.
     pub(super) async fn accept(self: &Arc<Self>, listener: TcpListener, stop: CancellationToken) {
         let tcp = listen::accept(&listener, &stop, None, |(stream, address)| {
             let handshake = self.permit(&self.handshakes, address)?;
@@ -64,7 +62,7 @@ impl Inner {
         tokio::join!(tcp.drain(self.settings.silence_timeout), quic.drain(self.settings.silence_timeout));
         self.peers.close();
         self.endpoint.close(0u8.into(), b"");
-        // Peers that do not hear of it find out by themselves.
+        // Peers that miss the close will time out.
         let _ = timeout(self.settings.ack_timeout, self.endpoint.wait_idle()).await;
     }
 
@@ -127,7 +125,7 @@ impl Inner {
         let admitted = self.admit(Greeting { from: id, address, hello: *hello }, expires_ms);
         framed.belongs_to(&admitted.peer);
         self.auth.put_hello(&mut framed);
-        // Where the first request came with the greeting, both are answered together.
+        // If the first request came with the greeting, both responses leave together.
         if framed.is_clean()
             && let Err(error) = framed.flush(within).await
         {
@@ -203,7 +201,7 @@ impl Inner {
                         let (link, admitted) = (self.clone(), admitted.clone());
                         requests.spawn(link.serve_stream(connection.clone(), framed, admitted));
                     }
-                    // Its requests end with it.
+                    // The connection's requests end with it.
                     Err(_) => break,
                 },
                 () = self.stopping.cancelled() => {
@@ -229,17 +227,17 @@ impl Inner {
         let request = timeout(self.settings.ack_timeout, framed.next(Expect::Request)).await;
         let answered = match request {
             Ok(Ok(Some(request))) => self.answer(&mut framed, &admitted, request).await,
-            // It was given up before it was asked.
+            // The peer abandoned the stream before sending a request.
             Ok(Ok(None)) | Err(_) => Ok(()),
             Ok(Err(error)) => Err(Cut::Frame(error)),
         };
         match answered {
             Ok(()) => {
                 framed.finish();
-                // At the end of the link, the connection is closed behind its last request.
+                // At shutdown the connection closes after its last request, so wait for delivery.
                 let _ = timeout(self.limits.stall_timeout, framed.delivered()).await;
             }
-            // The request is given up, the connection goes on.
+            // Only the request fails. The connection stays open.
             Err(Cut::Frame(FrameError::Broken(_) | FrameError::Stalled)) => framed.abort(),
             Err(cut) => {
                 framed.abort();
@@ -249,7 +247,7 @@ impl Inner {
         }
     }
 
-    /// Takes a peer in whose ticket was checked, and tells of it if it was not heard of lately.
+    /// Registers a verified peer, and reports it unless it was seen recently.
     fn admit(&self, greeting: Greeting, expires_ms: UnixMs) -> Admitted {
         let is_new = self.peers.get(greeting.from).is_none();
         let peer = self.peers.of(greeting.from);
@@ -261,7 +259,7 @@ impl Inner {
         Admitted { _counted: ConnectionIn::new(&peer), peer, address }
     }
 
-    /// Answers one request. Fails when its connection is to be closed.
+    /// Answers one request. An error closes the connection.
     async fn answer(&self, framed: &mut Framed, admitted: &Admitted, request: Frame) -> Result<(), Cut> {
         let Admitted { peer, address, .. } = admitted;
         if self.auth.is_expired(peer.admitted_ms.load(Relaxed)) {
@@ -290,7 +288,7 @@ impl Inner {
     fn cut(&self, admitted: &Admitted, why: &Cut) {
         let Admitted { peer, address, .. } = admitted;
         match why {
-            // It has gone, or gave up its request: that is no offence.
+            // A disconnect or a cancelled request is not a protocol violation.
             Cut::Frame(FrameError::Broken(_)) => {
                 debug!(node = %peer.id, %address, %why, "a peer disconnected")
             }
@@ -306,7 +304,7 @@ impl Inner {
     }
 }
 
-/// Why a connection is closed by the side that answers.
+/// Why the server closes a connection.
 #[derive(Debug, thiserror::Error)]
 enum Cut {
     #[error(transparent)]

@@ -1,11 +1,11 @@
-//! How long a peer usually takes to take a request on.
+//! Estimates a peer's acknowledgement latency.
 
 use std::time::Duration;
 
-/// Mean and deviation of the times, as TCP keeps them of round trips (RFC 6298 section 2).
+/// The smoothed mean and deviation, as for TCP's round-trip time (RFC 6298 section 2).
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct AckTimes {
-    /// None before the first.
+    /// `None` before the first sample.
     times: Option<(f64, f64)>,
 }
 
@@ -21,7 +21,7 @@ impl AckTimes {
         });
     }
 
-    /// The time within which nearly all of the last ones were.
+    /// An upper estimate that covers nearly all recent samples.
     pub(super) fn usual(&self) -> Option<Duration> {
         self.times.map(|(mean, deviation)| Duration::from_secs_f64(mean + 4.0 * deviation))
     }

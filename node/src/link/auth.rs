@@ -1,4 +1,4 @@
-//! Who is let in, and what is said to them first.
+//! Admission and greetings.
 
 use std::{
     net::SocketAddr,
@@ -15,17 +15,16 @@ use tracing::{debug, warn};
 use super::frame::{Frame, FrameError, Framed, Kind};
 use crate::{clock::Clock, identity::Identity, metrics::Counter};
 
-/// Checks tickets and says hello.
+/// Verifies tickets and sends greetings.
 pub(super) struct Authenticator {
     pub(super) identity: Arc<Identity>,
     hello: watch::Receiver<Arc<wire::Hello>>,
     clock: Clock,
-    /// When strangers were last told of in the log, which they must not fill; 0 never.
+    /// When a rejection was last logged, or 0. It throttles the log.
     warned_ms: AtomicU64,
     pub(super) strangers: Counter,
 }
 
-/// Why a greeting is not taken.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HandshakeError {
     #[error(transparent)]
@@ -53,7 +52,7 @@ impl Authenticator {
         }
     }
 
-    /// What a connection begins with: without the roster, the versions and the hot keys, which are for a `Greet`.
+    /// Queues a connection's first frame. It omits the roster, the versions and the hot keys.
     pub(super) fn put_hello(&self, framed: &mut Framed) {
         let mut state = self.hello.borrow().state.clone();
         state.hot.clear();
@@ -64,7 +63,7 @@ impl Authenticator {
             .expect("a state without hot keys and versions is far below the limit");
     }
 
-    /// All that is to be said of this node and those it knows.
+    /// Queues the full greeting, with the roster.
     pub(super) fn put_greet(&self, framed: &mut Framed) {
         let hello = self.hello.borrow().clone();
         if framed.put(Kind::Greet, &*hello).is_err() {
@@ -76,7 +75,7 @@ impl Authenticator {
         }
     }
 
-    /// Whether this greeting lets in who is behind the connection; until when.
+    /// Verifies the greeting against the connection's key, and returns the admission's expiry.
     pub(super) fn check(
         &self,
         hello: &wire::Hello,
@@ -88,7 +87,7 @@ impl Authenticator {
         Ok(ticket.claim.expires_ms)
     }
 
-    /// Takes what came instead of, or as, the first frame.
+    /// Checks the result of reading the first frame.
     pub(super) fn authenticate(
         &self,
         first: Result<Option<Frame>, FrameError>,
@@ -112,7 +111,7 @@ impl Authenticator {
         self.clock.now_ms() >= expires_ms
     }
 
-    /// Somebody was turned away. The log names one in a second; all are counted.
+    /// Counts a rejection, and logs at most one per second.
     pub(super) fn log_rejection(&self, address: SocketAddr, id: Option<NodeId>, why: &HandshakeError) {
         self.strangers.add(1);
         let id = id.map_or_else(|| "unknown".to_owned(), |id| id.to_string());

@@ -1,4 +1,4 @@
-//! What carries frames: one TLS connection, or one stream of a QUIC connection.
+//! The transport of frames: a TLS connection or a QUIC stream.
 
 use std::{
     io,
@@ -15,27 +15,27 @@ use tokio::{
 use tokio_rustls::TlsStream;
 use tokio_util::io::poll_read_buf;
 
-/// A TLS connection. rustls asks the socket for 4 KiB at a time; the buffer makes few system calls of many.
+/// rustls reads 4 KiB at a time, so the buffer saves system calls.
 pub(super) type Tls = TlsStream<BufReader<TcpStream>>;
 
-/// Either of the carriers. Dropped, it ends at once: the TCP connection is closed, the QUIC stream stopped.
+/// Dropping this closes the TCP connection or stops the QUIC stream at once.
 pub(super) enum Carried {
     Tcp(Box<Tls>),
     Quic {
         send: quinn::SendStream,
         recv: quinn::RecvStream,
-        /// Its place among the streams of its connection, at the side that asks.
+        /// The client's permit for one stream of the connection.
         _place: Option<OwnedSemaphorePermit>,
     },
 }
 
 impl Carried {
-    /// A stream without a place: one that a peer opened, or the first of a connection.
+    /// A stream without a permit: an inbound one, or the first of a connection.
     pub(super) fn quic((send, recv): (quinn::SendStream, quinn::RecvStream)) -> Self {
         Self::Quic { send, recv, _place: None }
     }
 
-    /// Reads what there is, up to `spare` bytes; waits only when there is nothing. Ready with 0 at the end.
+    /// Reads up to `spare` available bytes, and waits only if there are none. Returns 0 at the end.
     pub(super) fn poll_read(
         &mut self,
         cx: &mut Context<'_>,
@@ -50,7 +50,7 @@ impl Carried {
                 Self::Quic { recv, .. } => poll_read_buf(Pin::new(recv), cx, buffer),
             };
             match polled {
-                // What was read comes first; the end or the error is met again at the next read.
+                // Return the data first. The next read meets the end or the error again.
                 Poll::Ready(Ok(0) | Err(_)) | Poll::Pending if read > 0 => break,
                 polled => {
                     read += match ready!(polled)? {
@@ -82,15 +82,15 @@ impl Carried {
         }
     }
 
-    /// Returns when all that was sent on a stream has arrived, or will not. A closed connection forgets what has
-    /// not; TCP goes on by itself.
+    /// Waits until a stream's data is delivered or cannot be. Closing a QUIC connection discards undelivered data,
+    /// whereas TCP keeps sending it.
     pub(super) async fn delivered(&mut self) {
         if let Self::Quic { send, .. } = self {
             let _ = send.stopped().await;
         }
     }
 
-    /// Breaks it off, so that the other side does not take what was sent for all there is.
+    /// Resets the stream, so that the peer does not take truncated data as complete.
     pub(super) fn abort(&mut self) {
         if let Self::Quic { send, recv, .. } = self {
             let _ = send.reset(0u8.into());
@@ -98,13 +98,13 @@ impl Carried {
         }
     }
 
-    /// Returns when the requester has gone, or said something where nothing is to be said. A QUIC stream of a
-    /// request ends when the request is complete; there, the requester that goes stops the answer.
+    /// Returns when the requester leaves or sends unexpected data. On QUIC the request's side has already ended, so a
+    /// requester cancels by stopping the response.
     pub(super) async fn gone(&mut self, buffer: &mut BytesMut) {
         match self {
             Self::Tcp(tls) => {
                 let mut tls = Pin::new(tls.as_mut());
-                // Whatever comes, even an error: it is over.
+                // Any data, end of stream or error ends the request.
                 let _ = std::future::poll_fn(|cx| poll_read_buf(tls.as_mut(), cx, buffer)).await;
             }
             Self::Quic { send, .. } => {
@@ -113,7 +113,7 @@ impl Carried {
         }
     }
 
-    /// Whether an idle connection can be used again: nothing was said on it, not even that it ends.
+    /// An idle connection is reusable if it has received neither data nor a close.
     pub(super) fn is_quiet(&mut self) -> bool {
         let mut cx = Context::from_waker(std::task::Waker::noop());
         let mut byte = [0; 1];

@@ -1,8 +1,8 @@
-//! The side that asks.
+//! The client side of a request.
 //!
-//! A request holds its place and its connection until its answer has ended, and reads the connection itself:
-//! nothing is buffered beyond what its caller takes. Dropped before that, it closes the connection, or stops the
-//! stream, which tells the peer; unless the end is here already.
+//! A request holds its permit and its connection until the response ends. It reads on demand, so it buffers nothing
+//! ahead of its caller. Dropping it early closes the connection or stops the stream, unless the response's end has
+//! already arrived.
 
 use std::{
     net::SocketAddr,
@@ -30,24 +30,22 @@ use super::{
     settings::{Carrier, Peer},
 };
 
-/// A request that a peer has taken on: it is there, and works on it.
+/// A request that the peer has acknowledged.
 pub struct PendingResponse {
     request: InFlight,
     head: Option<Box<wire::Answer>>,
 }
 
-/// An answer.
 pub struct Answered {
     pub head: wire::Answer,
-    /// Its body.
     pub body: Body,
 }
 
-/// A body as it arrives. Dropped before its end, the peer is told to stop.
+/// A streaming body. Dropping it early cancels the request.
 pub struct Body(InFlight);
 
 impl PendingResponse {
-    /// Waits for the head, as long as the peer says that it works on it.
+    /// Waits for the head while the peer sends keep-alives.
     pub async fn answer(self) -> Result<Answered, AskError> {
         let Self { mut request, mut head } = self;
         loop {
@@ -64,7 +62,7 @@ impl PendingResponse {
 }
 
 impl Body {
-    /// The next bytes; `None` once it is whole. After an error, `None` too. May be given up and called again.
+    /// Returns the next bytes, or `None` after the end or an error. It is cancel safe.
     pub async fn next(&mut self) -> Option<Result<Bytes, AskError>> {
         let request = &mut self.0;
         request.framed.as_ref()?;
@@ -83,12 +81,11 @@ impl Body {
     }
 }
 
-/// A request under way.
 struct InFlight {
     link: Arc<Inner>,
     peer: Arc<PeerEntry>,
     address: SocketAddr,
-    /// Until its answer has ended, or failed.
+    /// `None` once the response has ended or failed.
     framed: Option<Framed>,
     _place: OwnedSemaphorePermit,
 }
@@ -105,7 +102,7 @@ impl InFlight {
         Err(self.failed(kind))
     }
 
-    /// A frame came that ends it, or that does not belong there.
+    /// Converts a terminal or unexpected frame to an error.
     fn no_answer(&mut self, frame: Frame) -> AskError {
         let kind = match frame {
             Frame::Refusal(why) => AskErrorKind::Refused(why),
@@ -122,7 +119,7 @@ impl InFlight {
         self.link.failed(&self.peer, kind)
     }
 
-    /// It has ended in order: the connection can carry another.
+    /// Releases the connection for reuse after a clean end.
     fn over(&mut self) {
         if let Some(framed) = self.framed.take()
             && framed.is_connection()
@@ -190,11 +187,11 @@ impl Inner {
         let needed = protocol_of(call);
         if needed > 1 {
             if peer.protocol.load(Relaxed) < needed {
-                // What it speaks is known once it was asked anything, and may be more than it was.
+                // A ping reveals the peer's protocol version, which an upgrade may have raised.
                 Box::pin(self.call(to, &wire::Call::Ping, within)).await?;
             }
             if (1..needed).contains(&peer.protocol.load(Relaxed)) {
-                // It would take that for an offence, and close the connection.
+                // An older peer would treat the call as a protocol error and close the connection.
                 return Err(AskErrorKind::Refused(wire::Refusal::NotServed).of(to.id));
             }
         }
@@ -232,7 +229,7 @@ impl Inner {
             self.auth.put_hello(&mut framed);
             framed.flush(within).await?;
             self.read_hello(&mut framed, id, address).await?;
-            // Only now is it known that what this node knows goes to one of its own.
+            // The member list is sent only after the peer is authenticated.
             self.auth.put_greet(&mut framed);
             framed.flush(within).await?;
             match framed.next(Expect::Answer).await? {
@@ -256,14 +253,14 @@ impl Inner {
     fn place(&self, peer: &PeerEntry, places: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, AskError> {
         peer.counters.asked.add(1);
         places.clone().try_acquire_owned().map_err(|_| {
-            // It says nothing of the peer, so nobody is told.
+            // A local limit proves nothing about the peer's health, so it is not reported.
             peer.counters.failed(&AskErrorKind::Full);
             AskErrorKind::Full.of(peer.id)
         })
     }
 
-    /// Sends a request and waits for the first frame that comes back. A connection that had been used before and
-    /// breaks before a frame came was closed meanwhile: then the request is sent once more, on a fresh one.
+    /// Sends a request and waits for the first frame. If a reused connection breaks before that, it retries once on a
+    /// new one.
     async fn put(&self, outbound: OutboundRequest<'_>) -> Result<(Framed, Frame), AskError> {
         let peer = outbound.peer;
         let mut may_be_stale = true;
@@ -308,7 +305,7 @@ impl Inner {
                 }
                 let (mut framed, _) = self.dial_tcp(to.address, Some(to.id)).await?;
                 peer.counters.connects.add(1);
-                // The request follows at once: a round trip less.
+                // Pipelining the request saves a round trip.
                 self.auth.put_hello(&mut framed);
                 Ok((framed, true))
             }
@@ -341,7 +338,7 @@ impl Inner {
         checked.map(drop).map_err(|why| AskErrorKind::NotAdmitted(why.to_string()))
     }
 
-    /// Counts a failure and tells of it.
+    /// Counts and reports a failure.
     pub(super) fn failed(&self, peer: &PeerEntry, kind: AskErrorKind) -> AskError {
         peer.counters.failed(&kind);
         if let AskErrorKind::NotAdmitted(why) = &kind {

@@ -1,14 +1,14 @@
 //! The QUIC connections to a peer, opened as they are needed.
 //!
-//! | connection | carries | a stream may have unread |
+//! | connection | carries | stream window |
 //! | --- | --- | --- |
 //! | `calls` | calls | the longest reply |
-//! | `fetches` | the first fetches | much, so that it is fast over a long way |
-//! | `overflow` | the fetches beyond them | little |
+//! | `fetches` | the first fetches | large, for high-latency paths |
+//! | `overflow` | further fetches | small |
 //!
-//! A body is read at its client's pace, and what it leaves unread counts against its connection, too (RFC 9000 section
-//! 4.1). So a connection's window holds all that its streams may have unread: whoever does not read holds up nobody
-//! else, and what all of them hold is bounded.
+//! A body is read at its client's pace, and unread data also counts against the connection (RFC 9000 section 4.1). A
+//! connection's window therefore covers all of its streams' windows. A stalled reader blocks no other stream, and
+//! memory stays bounded.
 
 use std::{
     net::SocketAddr,
@@ -34,19 +34,19 @@ use super::{
     tls,
 };
 
-/// Of a reply: it is read as it comes.
+/// The window of a reply, which is read as it arrives.
 const CALL_BYTES: u32 = (wire::Reply::BYTES_MAX + HEADER_BYTES) as u32;
-/// Of a body: 100 ms at 20 MB/s.
+/// The window of a body: 100 ms at 20 MB/s.
 const FETCH_BYTES: u32 = 2 << 20;
-/// Of a body while many are under way: 100 ms at 2.5 MB/s.
+/// The window of an overflow body: 100 ms at 2.5 MB/s.
 const OVERFLOW_BYTES: u32 = 256 << 10;
 
-/// What a peer may send before it is read.
+/// The flow-control limits of a connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Window {
-    /// Of one answer.
+    /// The window of one response.
     pub(super) stream_bytes: u32,
-    /// Answers at a time.
+    /// The limit of concurrent responses.
     streams_max: usize,
 }
 
@@ -56,7 +56,6 @@ impl Window {
     }
 }
 
-/// What a stream is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Use {
     Call,
@@ -71,7 +70,7 @@ pub(super) struct Connections {
 }
 
 impl Connections {
-    /// `fetches_max` fetches are asked at a time, the first `wide_max` of them with wide windows.
+    /// Allows `fetches_max` concurrent fetches, of which the first `wide_max` get large windows.
     pub(super) fn new(fetches_max: usize, wide_max: usize) -> Self {
         Self {
             calls: Shared::new(CALL_BYTES, CALLS_MAX),
@@ -80,7 +79,7 @@ impl Connections {
         }
     }
 
-    /// The connection for one more stream, and its place there.
+    /// Picks the connection for a new stream, and takes a permit.
     fn place(&self, of: Use) -> Option<(&Shared, OwnedSemaphorePermit)> {
         let order: &[&Shared] = match of {
             Use::Call => &[&self.calls],
@@ -106,7 +105,7 @@ struct Shared {
     /// One for each stream.
     places: Arc<Semaphore>,
     open: Mutex<Option<Open>>,
-    /// Held by the one who dials; holds how the last attempt failed, for those who waited meanwhile.
+    /// Held while dialling. It stores the last failure for the tasks that waited.
     dialling: tokio::sync::Mutex<Option<(Instant, AskErrorKind)>>,
 }
 
@@ -146,7 +145,7 @@ impl Shared {
 
     fn close_if_idle(&self, idle_timeout: Duration) {
         let mut open = self.open.lock();
-        // Whoever takes a place after this gets the connection from under the lock, or none.
+        // A task that takes a permit later must take the lock to get the connection.
         let is_idle = self.places.available_permits() == self.window.streams_max;
         let is_old =
             |open: &mut Open| open.used.elapsed() >= idle_timeout || open.connection.close_reason().is_some();
@@ -157,7 +156,7 @@ impl Shared {
 }
 
 impl Inner {
-    /// A stream for one request to this peer; whether its connection was made for it.
+    /// Opens a stream for one request. Also returns whether the connection is new.
     pub(super) async fn quic_stream(
         &self,
         peer: &Arc<PeerEntry>,
@@ -170,7 +169,7 @@ impl Inner {
             let (connection, is_fresh) = self.quic_connection(peer, shared, address).await?;
             match connection.open_bi().await {
                 Ok(streams) => Ok((streams, is_fresh)),
-                // It ended just now; it is replaced once.
+                // The connection has just closed, so redial once.
                 Err(_) if !is_fresh => {
                     let (connection, _) = self.quic_connection(peer, shared, address).await?;
                     let streams = connection.open_bi().await.map_err(|_| AskErrorKind::Broken)?;
@@ -215,7 +214,7 @@ impl Inner {
         }
     }
 
-    /// Connects and greets. What is not admitted is closed.
+    /// Connects and greets. A failed admission closes the connection.
     async fn dial_quic(
         &self,
         peer: &Arc<PeerEntry>,

@@ -16,9 +16,9 @@ use super::{
     tls,
 };
 
-/// What is read from the socket of the asking side in one go.
+/// The client's read buffer.
 const READ_BYTES: usize = 64 << 10;
-/// The kernel asks for more to send when less than half of this is unsent: it bounds what a slow reader holds.
+/// Bounds the kernel memory for a slow reader. The socket becomes writable when less than half of this is unsent.
 const UNSENT_BYTES_MAX: u32 = 512 << 10;
 
 /// Small frames leave at once, and little waits in the kernel.
@@ -28,14 +28,14 @@ pub(super) fn prepare(stream: &TcpStream) {
     let _ = SockRef::from(stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
 }
 
-/// Who is behind a connection.
+/// The peer's id from its certificate.
 pub(super) fn peer_of(tls: &Tls) -> Result<NodeId, String> {
     let (_, session) = tls.get_ref();
     tls::shown_by(session.peer_certificates(), session.alpn_protocol())
 }
 
 impl Inner {
-    /// Connects to whoever is at the address, or fails if it is somebody else than expected. Nothing is said yet.
+    /// Connects and checks the peer's id against the expected one. It sends no frame.
     pub(super) async fn dial_tcp(
         &self,
         address: SocketAddr,
@@ -57,7 +57,7 @@ impl Inner {
         dialled.await.unwrap_or(Err(AskErrorKind::Connect))
     }
 
-    /// Fails if `shown` is somebody else than expected, or this node itself.
+    /// Fails if `shown` is not the expected peer, or is this node.
     pub(super) fn must_be(&self, shown: NodeId, expected: Option<NodeId>) -> Result<(), AskErrorKind> {
         if shown == self.auth.identity.id {
             return Err(AskErrorKind::NotAdmitted("it is this node itself".to_owned()));
@@ -71,7 +71,7 @@ impl Inner {
     }
 }
 
-/// A handshake that the other side broke off is no admission; a connection that ended is none.
+/// Distinguishes a rejected handshake from a failed connection.
 fn why_no_tls(error: &io::Error) -> AskErrorKind {
     match of_tls(error) {
         Some(error) => AskErrorKind::NotAdmitted(tls::why_failed(error)),
@@ -79,7 +79,7 @@ fn why_no_tls(error: &io::Error) -> AskErrorKind {
     }
 }
 
-/// What TLS says, if the error is one of TLS.
+/// Extracts the TLS error, if there is one.
 pub(super) fn of_tls(error: &io::Error) -> Option<&rustls::Error> {
     error.get_ref()?.downcast_ref()
 }

@@ -7,38 +7,35 @@ use starling_proto::{NodeId, wire::Refusal};
 #[error("the peer that asked has gone")]
 pub struct Gone;
 
-/// Why a peer gave no answer, or not all of it. Requests are idempotent: another may be asked after any of them.
+/// Why a response is missing or incomplete. Requests are idempotent, so any error allows a retry with another peer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{kind}")]
 pub struct AskError {
-    /// Who was asked; unknown when nobody was expected at an address, and nobody showed.
+    /// `None` if no particular peer was expected and none identified itself.
     pub peer: Option<NodeId>,
-    /// What happened.
     pub kind: AskErrorKind,
 }
 
-/// What happened to a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AskErrorKind {
     /// No connection: refused, no route, or not in time.
     #[error("this node could not connect")]
     Connect,
-    /// It is not who it should be, or does not let this node in.
+    /// The peer has the wrong identity, or does not admit this node.
     #[error("the connection was not admitted: {0}")]
     NotAdmitted(String),
-    /// It did not take the request on in time, or stopped saying that it works on it.
+    /// The acknowledgement or a keep-alive timed out.
     #[error("the peer was silent too long")]
     Silent,
     /// The connection broke.
     #[error("the connection broke")]
     Broken,
-    /// It says no.
     #[error("the peer refused: {0}")]
     Refused(Refusal),
-    /// It broke the protocol.
+    /// The peer violated the protocol.
     #[error("the peer violated the protocol: {0}")]
     Protocol(String),
-    /// Too many requests to this peer are under way here.
+    /// The local limit of requests to this peer is reached.
     #[error("too many requests are under way")]
     Full,
 }
@@ -48,7 +45,6 @@ impl AskErrorKind {
     pub const NAMES: [&'static str; 7] =
         ["connect", "not_admitted", "silent", "broken", "refused", "protocol", "full"];
 
-    /// The name of this kind.
     pub fn as_str(&self) -> &'static str {
         Self::NAMES[self.index()]
     }

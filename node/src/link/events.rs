@@ -1,4 +1,4 @@
-//! What the link hands over to the rest of the node, and where.
+//! The link's queues to the rest of the node.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -19,56 +19,50 @@ const REPORTS_MAX: usize = 1024;
 
 /// A fetch that a peer asks of this node.
 pub struct Incoming {
-    /// Who asks.
     pub from: NodeId,
-    /// What.
     pub fetch: wire::Fetch,
-    /// How it is answered. Dropped, the fetch is refused.
+    /// Dropping this refuses the fetch.
     pub answering: Answering,
 }
 
-/// What the link learnt about a peer, for who watches its health.
+/// An observation of a peer for failure detection.
 #[derive(Clone, Debug)]
 pub struct Report {
     pub peer: NodeId,
-    /// How it went: the time until it took the request on, or what went wrong. A refusal is a sign of life and
-    /// reported as the former.
+    /// The acknowledgement latency, or the error. A refusal proves liveness and counts as an acknowledgement.
     pub outcome: Result<Duration, AskErrorKind>,
 }
 
-/// A small request that a peer asks of this node.
+/// A small request from a peer.
 pub struct IncomingCall {
-    /// Who asks.
     pub from: NodeId,
-    /// What.
     pub call: wire::Call,
-    /// Where the answer goes. Dropped, the call is refused.
+    /// Dropping this refuses the call.
     pub reply: oneshot::Sender<wire::Reply>,
 }
 
-/// A greeting that was checked: somebody with a valid ticket stands behind it.
+/// A greeting with a verified ticket.
 #[derive(Clone, Debug)]
 pub struct Greeting {
-    /// Who it is: the key behind the connection, and the ticket's.
+    /// The key of both the connection and the ticket.
     pub from: NodeId,
-    /// Where the connection came from or went to.
+    /// The remote address.
     pub address: SocketAddr,
     pub hello: wire::Hello,
 }
 
-/// Where the link hands over what comes in; bounded, all of them.
+/// The bounded queues of inbound events.
 pub struct Events {
-    /// Fetches; when nobody takes them, peers are refused as busy.
+    /// When this is full, peers are refused as busy.
     pub fetches: mpsc::Receiver<Incoming>,
-    /// Calls.
     pub calls: mpsc::Receiver<IncomingCall>,
     /// Greetings of peers that connected.
     pub greetings: mpsc::Receiver<Greeting>,
-    /// What was learnt about peers; lossy.
+    /// Reports are dropped when this is full.
     pub reports: mpsc::Receiver<Report>,
 }
 
-/// The other ends of [`Events`]. None of them ever waits: what finds no place is refused or dropped.
+/// The senders for [`Events`]. They never wait: a full queue refuses or drops the event.
 pub(super) struct EventSenders {
     pub(super) fetches: mpsc::Sender<Incoming>,
     pub(super) calls: mpsc::Sender<IncomingCall>,

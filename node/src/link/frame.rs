@@ -1,21 +1,21 @@
 //! The framing, the same on both carriers: `[kind: u8][length: u32, big-endian][payload]`.
 //!
-//! | kind | from | payload | what it says |
+//! | kind | from | payload | meaning |
 //! | --- | --- | --- | --- |
-//! | `Hello` | both | [`wire::Hello`], no roster | the first frame of a connection: who I am |
-//! | `Greet` | both | [`wire::Hello`] | a request and its answer: who I am, and whom I know |
+//! | `Hello` | both | [`wire::Hello`], no roster | the sender's identity; the first frame of a connection |
+//! | `Greet` | both | [`wire::Hello`] | the sender's identity and known members, as request and response |
 //! | `Fetch` | requester | [`wire::Fetch`] | a request |
 //! | `Call` | requester | [`wire::Call`] | a small request |
-//! | `Working` | asked | – | it was taken on, and is worked on |
-//! | `Answer` | asked | [`wire::Answer`] | the head; `Data`, then `End` or `Fail`, follow |
-//! | `Data` | asked | bytes | a piece of the body |
-//! | `End` | asked | – | the body is whole |
-//! | `Fail` | asked | – | the body broke off |
-//! | `Refusal` | asked | [`wire::Refusal`] | no |
-//! | `Reply` | asked | [`wire::Reply`] | the answer to a `Call` |
+//! | `Working` | responder | – | an acknowledgement or keep-alive |
+//! | `Answer` | responder | [`wire::Answer`] | the head; `Data`, then `End` or `Fail`, follow |
+//! | `Data` | responder | bytes | a chunk of the body |
+//! | `End` | responder | – | the body is complete |
+//! | `Fail` | responder | – | the body is truncated |
+//! | `Refusal` | responder | [`wire::Refusal`] | the request is refused |
+//! | `Reply` | responder | [`wire::Reply`] | the response to a `Call` |
 //!
-//! A frame's length is held against its kind's limit, and its kind against what may be said at that point, before
-//! a byte of its payload is buffered.
+//! Before any payload is buffered, the frame's kind must be valid in the current state, and its length within that
+//! kind's limit.
 
 use std::{future::poll_fn, io, sync::Arc, task::Context, time::Duration};
 
@@ -31,9 +31,9 @@ pub(super) const HEADER_BYTES: usize = 5;
 pub(super) const DATA_BYTES_MAX: usize = 256 << 10;
 /// Data up to this is copied behind its header, so that small answers leave in one piece.
 const COPY_BYTES_MAX: usize = 8 << 10;
-/// Room for what is neither data nor a long frame.
+/// The buffer size for short frames other than data.
 const BUFFER_BYTES: usize = 4 << 10;
-/// Room for data: pieces of a body are at most this long.
+/// The buffer size for data, which bounds a body's chunks.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,14 +85,13 @@ impl Kind {
     }
 }
 
-/// What may come next.
+/// The frames that are valid next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Expect {
-    /// The first frame of a connection; a short one, for its sender is not known yet.
+    /// The first frame of a connection. It must be short, because its sender is not authenticated yet.
     Hello,
-    /// A request.
     Request,
-    /// Anything that answers one.
+    /// Any frame of a response.
     Answer,
 }
 
@@ -108,7 +107,6 @@ impl Expect {
     }
 }
 
-/// A frame that came in.
 #[derive(Debug)]
 pub(super) enum Frame {
     Hello(Box<wire::Hello>),
@@ -131,7 +129,7 @@ pub(super) enum FrameError {
     /// The connection ended or broke.
     #[error("the connection broke: {0}")]
     Broken(#[from] io::Error),
-    /// What came is no frame, or not one for here.
+    /// The frame is malformed or unexpected.
     #[error("{0}")]
     Protocol(String),
     /// Nothing could be sent for too long.
@@ -148,7 +146,7 @@ impl From<FrameError> for AskErrorKind {
     }
 }
 
-/// Frames over a carrier. Reading may be given up at any await, and taken up again.
+/// Frames over a carrier. Reading is cancel safe.
 pub(super) struct Framed {
     carried: Carried,
     buffer: BytesMut,
@@ -156,7 +154,7 @@ pub(super) struct Framed {
     data_left: usize,
     /// Frames to be sent with the next flush.
     out: BytesMut,
-    /// Whose traffic it is; unknown before the greeting.
+    /// The peer whose counters get this traffic. It is unknown before the greeting.
     peer: Option<Arc<PeerEntry>>,
 }
 
@@ -231,24 +229,24 @@ impl Framed {
         }
     }
 
-    /// Puts a frame behind those that leave with the next flush. Fails when it is too long; then nothing is put.
+    /// Queues a frame for the next flush. An oversized one fails and queues nothing.
     pub(super) fn put<M: Message>(&mut self, kind: Kind, message: &M) -> Result<(), WireError> {
         let payload = wire::encode(message)?;
         self.put_bytes(kind, &payload);
         Ok(())
     }
 
-    /// Puts a frame that says all by its kind.
+    /// Queues a frame without a payload.
     pub(super) fn put_bare(&mut self, kind: Kind) {
         self.put_bytes(kind, &[]);
     }
 
-    /// Puts a frame that was made by [`frame`].
+    /// Queues a frame that [`frame`] encoded.
     pub(super) fn put_made(&mut self, frame: &[u8]) {
         self.out.put_slice(frame);
     }
 
-    /// Sends data; what is small waits for the flush.
+    /// Sends data. Small chunks wait for the flush.
     pub(super) async fn send_data(&mut self, mut bytes: Bytes, within: Duration) -> Result<(), FrameError> {
         while !bytes.is_empty() {
             let piece = bytes.split_to(bytes.len().min(DATA_BYTES_MAX));
@@ -265,7 +263,7 @@ impl Framed {
         }
     }
 
-    /// Sends what was put.
+    /// Sends the queued frames.
     pub(super) async fn flush(&mut self, within: Duration) -> Result<(), FrameError> {
         match self.out.is_empty() {
             true => Ok(()),
@@ -278,7 +276,7 @@ impl Framed {
         !self.out.is_empty()
     }
 
-    /// Whether nothing was said since the last frame.
+    /// Whether no input has arrived since the last frame.
     pub(super) fn is_clean(&self) -> bool {
         self.buffer.is_empty() && self.data_left == 0
     }
@@ -290,10 +288,10 @@ impl Framed {
         }
     }
 
-    /// Whether the answer's last frame is here already, so that the rest is cheaper read than cut off.
+    /// Whether the response's last frame has arrived, so that draining is cheaper than closing.
     pub(super) fn ends_here(&mut self) -> bool {
         let mut cx = Context::from_waker(std::task::Waker::noop());
-        // What is not there, or broken, ends nothing.
+        // A pending or failed read only means that the end is not buffered.
         let _ = self.carried.poll_read(&mut cx, &mut self.buffer, BUFFER_BYTES_MAX);
         loop {
             match self.next_buffered(Expect::Answer) {
@@ -326,12 +324,12 @@ impl Framed {
         self.is_clean() && self.carried.is_quiet()
     }
 
-    /// Whether it is a connection, and no stream of one.
+    /// Whether this is a TCP connection and not a QUIC stream.
     pub(super) fn is_connection(&self) -> bool {
         matches!(self.carried, Carried::Tcp(_))
     }
 
-    /// An idle connection holds no buffers, and belongs to nobody until it is used again.
+    /// Releases an idle connection's buffers and its reference to the peer.
     pub(super) fn rest(&mut self) {
         self.buffer = BytesMut::new();
         self.out = BytesMut::new();
@@ -359,7 +357,7 @@ impl Framed {
     }
 }
 
-/// A frame, made once to be sent more than once.
+/// Encodes a frame once for repeated sending.
 pub(super) fn frame<M: Message>(kind: Kind, message: &M) -> Result<Bytes, WireError> {
     let payload = wire::encode(message)?;
     let mut bytes = BytesMut::with_capacity(HEADER_BYTES + payload.len());

@@ -1,25 +1,25 @@
 //! The data plane between nodes: object fetches and small calls, streamed, authenticated, bounded.
 //!
-//! Two carriers behind one door, with one framing: pooled TCP with TLS 1.3, one request at a time on a
-//! connection, and QUIC, one stream for each request. Both sides prove by TLS which
-//! node they are, and show a ticket before anything else is said; to a stranger nothing is said at all.
+//! Two transports share one interface and one framing. Pooled TCP with TLS 1.3 carries one request at a time per
+//! connection, and QUIC uses one stream per request. Both sides prove their node id by TLS and present a ticket first.
+//! The server sends nothing to an unauthenticated peer.
 //!
-//! The edges of the room: it knows nothing of objects, rings or caches. What peers ask leaves it as [`Events`];
-//! whom to ask, and where they are, comes with each request.
+//! The link knows nothing of objects, rings or caches. It delivers inbound requests as [`Events`], and each outbound
+//! request names its peer and address.
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | [`settings`] | whom to ask, how to behave |
-//! | [`client`] | the side that asks: requests, answers, bodies |
-//! | [`server`] | the side that answers: tells that work goes on, carries the answer back |
-//! | [`accept`] | connections that peers make, and their end |
+//! | [`settings`] | peer addresses, settings and limits |
+//! | [`client`] | sends requests and reads responses |
+//! | [`server`] | sends keep-alives and responses |
+//! | [`accept`] | inbound connections and their shutdown |
 //! | [`dial`] | connections to peers over TCP |
 //! | [`quic`], [`connections`] | the socket of QUIC; connections to peers over it |
-//! | [`auth`] | greetings: who is let in |
-//! | [`tls`] | who is behind a connection |
-//! | [`frame`], [`carried`] | frames, and what carries them |
-//! | [`peers`], [`ack`], [`metrics`] | what is remembered and counted of each peer |
-//! | [`events`], [`error`] | what comes in; what can go wrong |
+//! | [`auth`] | greetings and admission |
+//! | [`tls`] | peer identity and protocol versions |
+//! | [`frame`], [`carried`] | frames and their transport |
+//! | [`peers`], [`ack`], [`metrics`] | per-peer state and counters |
+//! | [`events`], [`error`] | inbound queues; errors |
 
 mod accept;
 mod ack;
@@ -79,7 +79,7 @@ struct Inner {
     tls: tls::Configs,
     endpoint: quinn::Endpoint,
     dialler: quic::Dialler,
-    /// Until it runs.
+    /// `run` takes this.
     listener: Mutex<Option<TcpListener>>,
     addresses: (SocketAddr, SocketAddr),
     /// Connections whose greeting is not checked yet. They have their own limit, so that strangers cannot crowd out peers.
@@ -92,7 +92,7 @@ struct Inner {
 }
 
 impl Link {
-    /// Binds the listeners. `hello` is what this node says when it greets; its ticket must be the identity's.
+    /// Binds the listeners. `hello` is this node's greeting, and must carry the identity's ticket.
     pub async fn bind(
         settings: Settings,
         identity: Arc<Identity>,
@@ -141,13 +141,13 @@ impl Link {
         Ok((Self(Arc::new(inner)), events))
     }
 
-    /// Where it listens: TCP, and QUIC.
+    /// The TCP and the QUIC address.
     pub fn addresses(&self) -> (SocketAddr, SocketAddr) {
         self.0.addresses
     }
 
-    /// Accepts peers until `stop`, then ends all connections: those on which a request is being answered have
-    /// `silence_timeout` to finish. To be called once, and awaited at drain.
+    /// Accepts peers until `stop`, then closes all connections. Requests in progress get `silence_timeout` to finish.
+    /// Call it once, and await it at shutdown.
     pub async fn run(&self, stop: CancellationToken) {
         let listener = self.0.listener.lock().take();
         if let Some(listener) = listener {
@@ -155,26 +155,25 @@ impl Link {
         }
     }
 
-    /// Asks a peer for an object: returns when the peer has taken the request on, within `ack_timeout` after it
-    /// was connected to. A refusal is an error. Dropped, the request is given up.
+    /// Requests an object, and waits up to `ack_timeout` after connecting for the acknowledgement. A refusal is an
+    /// error. Dropping the future cancels the request.
     pub async fn ask(&self, to: Peer, fetch: &wire::Fetch) -> Result<PendingResponse, AskError> {
         self.0.ask(to, fetch).await
     }
 
-    /// The time within which this peer usually takes a request on (a high percentile of the last ones), if it
-    /// was asked before.
+    /// A high percentile of the peer's recent acknowledgement latencies, if there are any.
     pub fn usual_ack(&self, peer: NodeId) -> Option<Duration> {
         let entry = self.0.peers.get(peer)?;
         entry.acks.lock().usual()
     }
 
-    /// Asks a small request; answered within `timeout`, connecting included.
+    /// Makes a call. `timeout` includes connecting.
     pub async fn call(&self, to: Peer, call: wire::Call, timeout: Duration) -> Result<wire::Reply, AskError> {
         self.0.call(to, &call, timeout).await
     }
 
-    /// Greets whoever is at this address over TCP: learns who it is, and what it knows. A node that is expected
-    /// there can be named. What this node knows is told only to who has shown a valid ticket.
+    /// Exchanges identities and member lists over TCP with the node at this address, which must match `expected` if
+    /// given. Only a peer with a valid ticket gets this node's list.
     pub async fn greet(&self, address: SocketAddr, expected: Option<NodeId>) -> Result<Greeting, AskError> {
         self.0.greet(address, expected).await
     }

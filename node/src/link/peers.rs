@@ -1,4 +1,4 @@
-//! What is remembered of each peer: idle connections, counters, how fast it answers. Bounded by forgetting.
+//! Per-peer state: idle connections, counters and latency. Evicting inactive peers bounds it.
 
 use std::{
     collections::HashMap,
@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use super::{ack::AckTimes, connections::Connections, frame::Framed, metrics::Counters, settings::Limits};
 use crate::listen::{Rate, RateLimiter};
 
-/// Calls under way to one peer.
+/// The limit of concurrent calls to one peer.
 pub(super) const CALLS_MAX: usize = 64;
 
 /// An idle connection to a peer.
@@ -27,33 +27,32 @@ struct Idle {
     since: Instant,
 }
 
-/// One peer.
 pub(super) struct PeerEntry {
     pub(super) id: NodeId,
-    /// Places for fetches to it.
+    /// Permits for outbound fetches.
     pub(super) asking: Arc<Semaphore>,
-    /// Places for calls to it: who is asked much is still asked whether it is there.
+    /// Permits for outbound calls. They are separate, so that fetches cannot starve pings.
     pub(super) calling: Arc<Semaphore>,
-    /// Places for fetches from it.
+    /// Permits for inbound fetches.
     pub(super) answering: Arc<Semaphore>,
     pub(super) counters: Counters,
     pub(super) acks: Mutex<AckTimes>,
     rate: Mutex<RateLimiter>,
-    /// The number of the protocol that was agreed on when it was dialled last; 0 before.
+    /// The protocol version of the latest outbound connection, or 0 before the first.
     pub(super) protocol: AtomicU8,
-    /// Until when it is let in: by the best ticket that it has shown, over whatever connection.
+    /// The latest expiry among the tickets that the peer presented on any connection.
     pub(super) admitted_ms: AtomicU64,
     /// QUIC connections to it.
     pub(super) quic: Connections,
-    /// TCP connections to it; the one used last is used first, so that the others grow old and are closed.
+    /// A stack of idle TCP connections, so that surplus ones age and are closed.
     idle: Mutex<Vec<Idle>>,
     idle_max: usize,
-    /// Milliseconds of the link's life.
+    /// Milliseconds since the link started.
     seen_ms: AtomicU64,
 }
 
 impl PeerEntry {
-    /// A connection that can be used at once; those that grew too old or were closed are dropped on the way.
+    /// Takes a usable idle connection, and discards expired or closed ones.
     pub(super) fn take_idle(&self, address: SocketAddr, idle_timeout: Duration) -> Option<Framed> {
         loop {
             let mut idle = self.idle.lock().pop()?;
@@ -74,7 +73,7 @@ impl PeerEntry {
         }
     }
 
-    /// The peer has gone, and its connections with it.
+    /// Discards the idle connections of a peer that has gone.
     pub(super) fn drop_idle(&self) {
         let dropped = std::mem::take(&mut *self.idle.lock());
         drop(dropped);
@@ -85,14 +84,14 @@ impl PeerEntry {
         let mut idle = self.idle.lock();
         let young = idle.iter().position(|idle| idle.since.elapsed() < idle_timeout).unwrap_or(idle.len());
         old.extend(idle.drain(..young));
-        // Closing is a system call each: not under the lock.
+        // Each close is a system call, so it happens outside the lock.
         drop(idle);
         drop(old);
         self.quic.close_idle(idle_timeout);
     }
 }
 
-/// All peers that were heard of lately.
+/// The recently active peers.
 pub(super) struct Peers {
     entries: Mutex<HashMap<NodeId, Arc<PeerEntry>>>,
     limits: Limits,
@@ -105,7 +104,7 @@ impl Peers {
         Self { entries: Mutex::default(), limits, requests_max, started: Instant::now() }
     }
 
-    /// What is remembered of this peer, from now on if nothing is.
+    /// Gets or creates the peer's entry.
     pub(super) fn of(&self, id: NodeId) -> Arc<PeerEntry> {
         let now_ms = self.now_ms();
         let mut entries = self.entries.lock();
@@ -135,7 +134,6 @@ impl Peers {
         entry
     }
 
-    /// What is remembered of this peer.
     pub(super) fn get(&self, id: NodeId) -> Option<Arc<PeerEntry>> {
         self.entries.lock().get(&id).cloned()
     }
@@ -145,13 +143,13 @@ impl Peers {
         peer.rate.lock().allows(Rate::per_second(self.limits.requests_per_s_max), self.now_ms())
     }
 
-    /// Closes what idled too long, and forgets who was not heard of for long.
+    /// Closes expired idle connections, and evicts inactive peers.
     pub(super) fn prune(&self, idle_timeout: Duration) {
         for entry in self.all() {
             entry.close_old(idle_timeout);
         }
         let oldest_ms = self.now_ms().saturating_sub(millis(self.limits.forget_after));
-        // Who has a connection or a request holds the entry.
+        // Connections and requests hold a reference to the entry.
         self.entries
             .lock()
             .retain(|_, entry| Arc::strong_count(entry) > 1 || entry.seen_ms.load(Relaxed) >= oldest_ms);
@@ -179,7 +177,7 @@ impl Peers {
     }
 }
 
-/// Makes a place among those who have nothing under way; if all have, there is one more.
+/// Evicts the oldest unused entry. If all are in use, the table grows by one.
 fn forget_oldest(entries: &mut HashMap<NodeId, Arc<PeerEntry>>) {
     let unused = entries.values().filter(|entry| Arc::strong_count(entry) == 1);
     if let Some(oldest) = unused.min_by_key(|entry| entry.seen_ms.load(Relaxed)).map(|entry| entry.id) {

@@ -21,22 +21,22 @@ use super::{
 };
 use crate::listen;
 
-/// What one request may have on its way: the longest call.
+/// The window of one request fits the longest call.
 const REQUEST_WINDOW: u32 = (wire::Call::BYTES_MAX + HEADER_BYTES) as u32;
-/// What all requests of a peer together may have on their way. They are read as they come.
+/// The window of all requests of a peer, which are read as they arrive.
 const REQUESTS_WINDOW: u32 = 4 * REQUEST_WINDOW;
-/// What a peer may send before it was let in: a greeting.
+/// The window before admission fits a greeting.
 const STRANGER_WINDOW: u32 = 64 << 10;
-/// What may be sent to a peer and not be acknowledged yet.
+/// The limit of unacknowledged bytes to a peer.
 const SEND_WINDOW: u64 = 32 << 20;
 
-/// The socket, with what it accepts; and who dials from it.
+/// Binds the socket, and returns its endpoint and dialler.
 pub(super) fn bind(settings: &Settings, configs: &tls::Configs) -> Result<(Endpoint, Dialler), LinkError> {
     let text = |error: &dyn std::fmt::Display| LinkError::Tls(error.to_string());
     let client = QuicClientConfig::try_from(configs.client.clone()).map_err(|error| text(&error))?;
     let server = QuicServerConfig::try_from(configs.server.clone()).map_err(|error| text(&error))?;
 
-    // A peer that is frozen or cut off is noticed by its silence long before; this only frees what it held.
+    // Request timeouts detect a frozen or partitioned peer much earlier. This only frees its resources.
     let dead_after = (settings.silence_timeout * 4).min(Duration::from_secs(60));
     let idle = IdleTimeout::try_from(dead_after).expect("at most a minute");
     let mut answering = TransportConfig::default();
@@ -70,7 +70,7 @@ pub(super) struct Dialler {
 }
 
 impl Dialler {
-    /// Connects to whoever is at the address, who may send as much as `window` says before it is read.
+    /// Connects to any node at the address, with `window` as the receive limits.
     pub(super) fn connect(
         &self,
         address: SocketAddr,
@@ -92,19 +92,19 @@ impl Dialler {
     }
 }
 
-/// Lets a peer that was admitted ask: so many requests at a time, and a fetch's bytes for each.
+/// Raises the stream limit and the receive window for an admitted peer.
 pub(super) fn open_up(connection: &Connection, requests_max: usize) {
     let requests_max = u32::try_from(requests_max.saturating_add(CALLS_MAX)).unwrap_or(u32::MAX);
     connection.set_max_concurrent_bi_streams(VarInt::from_u32(requests_max));
     connection.set_receive_window(VarInt::from_u32(REQUESTS_WINDOW));
 }
 
-/// What was agreed on.
+/// The negotiated ALPN protocol.
 pub(super) fn protocol_of(connection: &Connection) -> Option<Vec<u8>> {
     connection.handshake_data()?.downcast::<HandshakeData>().ok()?.protocol
 }
 
-/// Who is behind a connection.
+/// The peer's id from its certificate.
 pub(super) fn peer_of(connection: &Connection) -> Result<NodeId, String> {
     let shown = connection.peer_identity();
     let shown = shown.and_then(|shown| shown.downcast::<Vec<CertificateDer<'static>>>().ok());
@@ -112,7 +112,7 @@ pub(super) fn peer_of(connection: &Connection) -> Result<NodeId, String> {
     tls::shown_by(shown, protocol_of(connection).as_deref())
 }
 
-/// Says nothing, not even why.
+/// Closes without giving a reason.
 pub(super) fn close(connection: &Connection) {
     connection.close(VarInt::from_u32(0), b"");
 }

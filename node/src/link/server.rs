@@ -1,10 +1,10 @@
-//! The side that answers.
+//! The server side of a request.
 //!
-//! The task of the connection (or stream) speaks for the one who works on the answer: it tells the requester that work
-//! goes on, however busy that one is, sends what comes through a short queue, and notices when the requester goes.
+//! The task of the connection or stream sends keep-alives however busy the handler is. It also forwards the handler's
+//! output from a short queue, and detects cancellation.
 //!
-//! So who works on an answer waits for nothing without an end, be it the origin, a peer or the disk, and drops its way
-//! back when nothing more will come: the requester then goes on elsewhere.
+//! A handler must therefore bound every wait for an origin, a peer or the disk. It must drop its sender when it gives
+//! up, so that the requester fails over.
 
 use std::{io, time::Duration};
 
@@ -23,12 +23,11 @@ use super::{
     peers::PeerEntry,
 };
 
-/// Pieces of an answer between who makes it and the connection's task.
+/// The capacity of the queue between the handler and the connection's task.
 const QUEUE_MAX: usize = 2;
-/// An answer that comes within this acknowledges its request by itself.
+/// A response within this time needs no separate acknowledgement.
 const AT_ONCE: Duration = Duration::from_millis(1);
 
-/// What is said on the way back.
 enum ResponsePart {
     Head(Box<wire::Answer>),
     Data(Bytes),
@@ -36,7 +35,7 @@ enum ResponsePart {
     Refusal(Refusal),
 }
 
-/// The way back to who asked. While it is held the peer is told, again and again, that work goes on.
+/// Sends the response. The peer gets keep-alives while this is held.
 pub struct Answering {
     sender: mpsc::Sender<ResponsePart>,
 }
@@ -48,9 +47,8 @@ impl Answering {
         Ok(BodySender { sender: self.sender })
     }
 
-    /// Says no.
     pub async fn refuse(self, why: Refusal) {
-        // Who has gone needs no refusal.
+        // The requester may have left.
         let _ = self.sender.send(ResponsePart::Refusal(why)).await;
     }
 
@@ -60,19 +58,19 @@ impl Answering {
     }
 }
 
-/// Sends a body. Dropped before [`finish`](Self::finish), the body ends in an error at the requester. While it is
-/// held and silent, the peer is told that work goes on.
+/// Sends a body, with keep-alives during pauses. Dropping it before [`finish`](Self::finish) fails the body at the
+/// requester.
 pub struct BodySender {
     sender: mpsc::Sender<ResponsePart>,
 }
 
 impl BodySender {
-    /// Sends the next bytes; waits while the requester reads slower.
+    /// Sends the next bytes, with back-pressure from the requester.
     pub async fn send(&mut self, bytes: Bytes) -> Result<(), Gone> {
         self.sender.send(ResponsePart::Data(bytes)).await.map_err(|_| Gone)
     }
 
-    /// Says that the body is whole.
+    /// Marks the body as complete.
     pub async fn finish(self) -> Result<(), Gone> {
         self.sender.send(ResponsePart::End).await.map_err(|_| Gone)
     }
@@ -83,16 +81,15 @@ impl BodySender {
     }
 }
 
-/// One answer on its way.
 struct ResponseWriter<'a> {
     framed: &'a mut Framed,
-    /// Longest wait for the requester to read on.
+    /// The longest wait for the requester to read.
     stall: Duration,
     is_headed: bool,
 }
 
 impl ResponseWriter<'_> {
-    /// Sends or keeps what was said; whether that was the last of it.
+    /// Sends or buffers a part, and returns whether it was the last.
     async fn write(&mut self, part: Option<ResponsePart>) -> Result<bool, FrameError> {
         match part {
             Some(ResponsePart::Head(head)) => {
@@ -124,7 +121,7 @@ impl ResponseWriter<'_> {
 }
 
 impl Inner {
-    /// Hands a fetch over and carries its answer back. Fails when the connection is of no more use.
+    /// Dispatches a fetch and sends its response. An error means that the connection is unusable.
     pub(super) async fn answer_fetch(
         &self,
         framed: &mut Framed,
@@ -164,7 +161,7 @@ impl Inner {
                 }
             };
             let mut is_over = writer.write(next).await?;
-            // A small body leaves with its head, if it is as good as there.
+            // A small body that is nearly ready shares a write with its head.
             while !is_over && writer.framed.has_unsent() {
                 match parts.try_recv() {
                     Ok(next) => is_over = writer.write(Some(next)).await?,
@@ -185,7 +182,7 @@ impl Inner {
         }
     }
 
-    /// Hands a call over and carries its reply back.
+    /// Dispatches a call and sends its reply.
     pub(super) async fn answer_call(
         &self,
         framed: &mut Framed,

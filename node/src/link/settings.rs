@@ -1,4 +1,4 @@
-//! Whom to ask, and how the link behaves.
+//! Peer addresses, settings and limits.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -7,14 +7,12 @@ use starling_proto::{
     members::{Addresses, View},
 };
 
-/// A node that is to be asked.
+/// The target of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Peer {
-    /// Who it is; a connection to anybody else fails.
+    /// A connection to any other id fails.
     pub id: NodeId,
-    /// Where it is.
     pub address: SocketAddr,
-    /// How it is reached.
     pub carrier: Carrier,
 }
 
@@ -24,12 +22,12 @@ impl Peer {
         Some(Self { id, address: view.members.get(&id)?.profile.addresses.mesh, carrier: Carrier::Tcp })
     }
 
-    /// How a node of the view is reached: over TCP inside the PoP, over QUIC elsewhere. None when it is not known.
+    /// Uses TCP inside the PoP and QUIC elsewhere. Returns `None` if the view lacks the node.
     pub fn of(view: &View, id: NodeId) -> Option<Self> {
         Some(Self::at(view, id, view.members.get(&id)?.profile.addresses))
     }
 
-    /// The same for a node that is said to be at `addresses`; one that is not known yet is taken for a neighbour.
+    /// The same with explicit addresses. An unknown node is assumed to be in this PoP.
     pub fn at(view: &View, id: NodeId, addresses: Addresses) -> Self {
         let claim = |id: &NodeId| Some(&view.members.get(id)?.profile.ticket.claim);
         let is_far =
@@ -41,7 +39,6 @@ impl Peer {
     }
 }
 
-/// What carries the bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Carrier {
     /// Pooled TCP with TLS 1.3: inside a PoP.
@@ -74,17 +71,16 @@ starling_proto::settings! {
     }
 }
 
-/// Limits that are no operator's business; tests tighten them.
+/// Internal limits, which tests tighten.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// Requests that one peer may ask in a second; above that it is cut off. A node's cores are busy long
-    /// before.
+    /// A peer that exceeds this rate is disconnected. A node's CPUs saturate long before.
     pub(super) requests_per_s_max: u32,
-    /// Fetches over QUIC to one peer at a time that may have much unread; those beyond them have narrower windows.
+    /// This many concurrent QUIC fetches per peer get large windows.
     pub(super) wide_fetches_max: usize,
-    /// An answer of which nothing can be sent for this long is cut: the requester is there, and does not read.
+    /// A response is aborted if the requester reads nothing for this long.
     pub(super) stall_timeout: Duration,
-    /// A peer unheard of for this long is forgotten, with what was counted of it.
+    /// A peer and its counters are evicted after this long without contact.
     pub(super) forget_after: Duration,
     /// Peers remembered at most.
     pub(super) peers_max: usize,
@@ -105,13 +101,8 @@ impl Default for Limits {
 /// Why the link cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
-    /// A listener cannot be had.
     #[error("cannot listen for peers on {address}: {source}")]
-    Listen {
-        address: SocketAddr,
-        /// Why.
-        source: std::io::Error,
-    },
+    Listen { address: SocketAddr, source: std::io::Error },
     /// The TLS configuration cannot be made from the node's key.
     #[error("no TLS configuration can be made from the node's key: {0}")]
     Tls(String),

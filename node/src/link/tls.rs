@@ -1,9 +1,8 @@
-//! TLS with the node's own key: what either side shows is a libp2p certificate, from which its node id is read.
+//! Mutual TLS with libp2p certificates, which carry the node ids.
 //!
-//! The configurations are made here, around libp2p-tls's certificates, instead of with its
-//! `make_client_config`: those prefer ChaCha20-Poly1305, which costs more than AES with the instructions that
-//! servers have, and want a configuration of their own for each peer. Here every valid certificate passes the
-//! handshake, and the one who dials compares the id before it says anything.
+//! libp2p-tls's `make_client_config` is not used: it needs one configuration per peer, and prefers ChaCha20-Poly1305,
+//! which is slower than hardware AES. Here any valid certificate passes the handshake, and the dialler checks the id
+//! before it sends anything.
 
 use std::sync::Arc;
 
@@ -26,16 +25,16 @@ use rustls::{
 };
 use starling_proto::NodeId;
 
-/// What is spoken here, as TLS names it, the best first: a connection takes the first that both sides have, and whoever
-/// has none of them is a stranger. On all of them the messages of [`VERSION`](starling_proto::wire::VERSION) are said.
+/// The ALPN protocols in order of preference. A peer without a common one is refused. All of them carry messages of
+/// [`VERSION`](starling_proto::wire::VERSION).
 ///
 /// | protocol | what is special about it |
 /// | --- | --- |
 /// | `starling-link/3` | a node knows the calls that follow `Call::Certificates` |
-/// | `starling-link/2` | whoever reads a message skips what follows it, and knows [`Call::Certificates`](starling_proto::wire::Call::Certificates) |
+/// | `starling-link/2` | a node skips a message's trailing bytes, and knows [`Call::Certificates`](starling_proto::wire::Call::Certificates) |
 /// | `starling-link/1` | nothing may follow a message: the first release speaks this alone |
 ///
-/// A release that changes what is said adds a protocol, and goes on speaking the one before it.
+/// A release that changes the messages adds a protocol and keeps the previous one.
 pub(super) const PROTOCOLS: [&[u8]; 3] = [b"starling-link/3", b"starling-link/2", b"starling-link/1"];
 
 /// The number of a protocol that was agreed on.
@@ -64,8 +63,7 @@ impl Configs {
             ..aws_lc_rs::default_provider()
         });
         let key = provider.key_provider.load_private_key(key).map_err(|error| error.to_string())?;
-        // Unlike the builders' ways that take the two, this does not read the certificate as a web server's,
-        // which its libp2p extension would make invalid.
+        // The builders' usual methods would parse this as a web certificate, and reject its libp2p extension.
         let shown = Arc::new(SingleCertAndKey::from(CertifiedKey::new(vec![certificate], key)));
         let verifier = Arc::new(NodeCertificates);
         let text = |error: Error| error.to_string();
@@ -76,7 +74,7 @@ impl Configs {
             .with_custom_certificate_verifier(verifier.clone())
             .with_client_cert_resolver(shown.clone());
         client.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
-        // Connections live long; a ticket would only be one more thing to steal.
+        // Connections are long-lived, so session tickets would only add risk.
         client.resumption = Resumption::disabled();
         let mut server = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])
@@ -91,7 +89,7 @@ impl Configs {
     }
 }
 
-/// Who showed these certificates, in a handshake that succeeded and agreed on `protocol`.
+/// The peer's id after a successful handshake that negotiated `protocol`.
 pub(super) fn shown_by(
     certificates: Option<&[CertificateDer<'_>]>,
     protocol: Option<&[u8]>,
@@ -106,7 +104,7 @@ pub(super) fn shown_by(
     NodeId::of_peer(&parsed.peer_id()).map_err(|error| error.to_string())
 }
 
-/// What a handshake failed for, in words for who runs the mesh.
+/// Explains a failed handshake to the operator.
 pub(super) fn why_failed(error: &Error) -> String {
     match error {
         Error::NoApplicationProtocol | Error::AlertReceived(AlertDescription::NoApplicationProtocol) => {
@@ -124,7 +122,7 @@ pub(super) fn any_node() -> Arc<dyn ServerCertVerifier> {
     Arc::new(NodeCertificates)
 }
 
-/// Takes every well-formed libp2p certificate; whose it is, is looked at after the handshake.
+/// Accepts any well-formed libp2p certificate. The id is checked after the handshake.
 #[derive(Debug)]
 struct NodeCertificates;
 

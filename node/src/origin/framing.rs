@@ -17,7 +17,7 @@ const KEEP_ALIVE_MARGIN: (Duration, Duration) = (Duration::from_millis(500), Dur
 pub(super) enum Framing {
     /// No body, by method or status.
     None,
-    /// After so many bytes.
+    /// After this many bytes.
     Length(u64),
     /// With the last chunk, or with the stream in HTTP/2.
     Marked,

@@ -64,7 +64,7 @@ pub trait Log: Send + Sync + 'static {
     fn apply(&self, batch: Batch) -> BoxFuture<'static, Result<(), String>>;
     /// The applied position of the local region's log, from any source.
     fn applied(&self) -> Option<Version>;
-    /// The entry of the own region that carries this key, if it is remembered.
+    /// The local region's entry with this key, if it is still retained.
     fn find(&self, key: u128) -> Option<(Version, UnixMs)>;
     fn catalog(&self) -> Arc<Catalog>;
     /// Tries briefly to fetch the local region's entries up to `to` from peers.

@@ -106,7 +106,7 @@ pub struct ServiceView {
     pub problem: Option<String>,
 }
 
-/// Who said last what a service is.
+/// The source of a service's current definition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ServiceSource {

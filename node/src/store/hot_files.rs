@@ -26,9 +26,9 @@ const BODY_BYTES: RangeInclusive<u64> = (48 << 10)..=(4 << 20);
 const FILES_MAX: usize = 64;
 /// All copies together take at most the memory budget divided by this.
 const BUDGET_DIVISOR: u64 = 8;
-/// A body gets a chance to be copied after every so many requests.
+/// A body is considered for a copy once per this many requests.
 pub(super) const REQUESTS_PER_TRY: u32 = 32;
-/// A copy that was not used for so long is dropped.
+/// A copy that is unused for this long is dropped.
 const IDLE: Duration = Duration::from_secs(10);
 
 pub(super) struct HotFiles {

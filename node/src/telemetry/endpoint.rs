@@ -122,7 +122,7 @@ impl PostError {
         self.status.is_some_and(|status| matches!(status.as_u16(), 400 | 413 | 415 | 422))
     }
 
-    /// The pause after so many earlier failures in a row: exponential with jitter, or what the receiver asked for.
+    /// The pause after this many earlier failures in a row: exponential with jitter, or what the receiver asked for.
     pub fn pause(&self, failures: u32) -> Duration {
         let longest = (PAUSE_MIN * (1 << failures.min(10))).min(PAUSE_MAX);
         longest.mul_f64(rand::random_range(0.5..1.0)).max(self.retry_after)

@@ -26,8 +26,8 @@ const OWN_PORTS: [u16; 4] = [80, 80, 9000, 7000];
 const LOGS_SHOWN: usize = 2;
 
 impl Cluster {
-    /// Starts the origin and all nodes, and waits until each is ready, sees all others, and each region has a
-    /// leader. What was started is ended again when that fails.
+    /// Starts the origin and all nodes. Waits until each is ready and sees all others, and each region has a leader. A
+    /// failure stops everything that was started.
     pub async fn up(settings: &Settings, tell: Progress<'_>) -> anyhow::Result<Self> {
         Self::up_unless(settings, tell, &CancellationToken::new()).await
     }

@@ -15,7 +15,7 @@ use super::{ip, record};
 
 const PATIENCE: Duration = Duration::from_secs(10);
 const STEP: Duration = Duration::from_millis(5);
-/// New processes can appear while the others are put into the group; after so many rounds something is wrong.
+/// New processes can appear while the others are put into the group; after this many rounds something is wrong.
 const ROUNDS_MAX: usize = 100;
 
 /// Freezes or thaws a namespace, and waits for the change.

@@ -135,7 +135,7 @@ impl Mesh {
         .await;
     }
 
-    /// What `starling peers` shows at this node.
+    /// The output of `starling peers` on this node.
     pub async fn peers_at(&self, name: &str) -> Peers {
         self.ask(name, "/v1/peers").await
     }

@@ -47,7 +47,7 @@ async fn data_before_pong(peer: &mut Peer, mark: &[u8; 8]) -> usize {
     }
 }
 
-/// Reads `DATA` until so many bytes have come, exactly.
+/// Reads `DATA` until this many bytes have come, exactly.
 async fn data_of(peer: &mut Peer, count: usize) {
     let mut bytes = 0;
     while bytes < count {

@@ -30,7 +30,7 @@ use super::{
     settings::{PeerSettings, Settings},
 };
 
-/// The router is not read while so many bytes wait to be sent to it.
+/// The router is not read while this many bytes wait to be sent to it.
 const UNSENT_BYTES_MAX: usize = 256 * 1024;
 
 /// Time to flush the last messages, and for the router to close its side.

@@ -207,7 +207,7 @@ async fn follow(
     }
 }
 
-/// What all loops share.
+/// The state that all loops share.
 struct Answerer {
     responder: Responder,
     tcp: TcpSettings,

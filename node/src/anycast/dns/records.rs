@@ -15,7 +15,7 @@ use super::{
     zone::{Node, Nodes, RecordData, SettingsError, TTL_MAX_S, bad_name, relative},
 };
 
-/// Records of a zone at most: they are kept in memory, and read anew with the configuration.
+/// The limit of records per zone. They stay in memory, and each reload reads them again.
 const RECORDS_MAX: usize = 10_000;
 /// Octets of the records of one type at one name, as they are written: an answer of them fits into a message over TCP.
 const SET_BYTES_MAX: usize = 32 << 10;

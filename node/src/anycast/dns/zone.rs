@@ -215,7 +215,7 @@ impl Zone {
         Some((cut, servers, glue))
     }
 
-    /// What is at a name of this zone, by a wildcard too (RFC 4592 section 3.3.1); none if there is no such name.
+    /// Looks up a name in this zone, including wildcards (RFC 4592 section 3.3.1).
     pub(super) fn node(&self, name: &Name) -> Option<&Node> {
         if let Some(node) = self.names.nodes.get(name) {
             return Some(node);

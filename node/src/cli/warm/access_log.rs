@@ -86,7 +86,7 @@ impl Record {
         })
     }
 
-    /// What the request says of its object's popularity and size, if a cache could have answered it.
+    /// The demand and the object size that a cacheable request implies.
     fn demand(&self, service: Option<&str>) -> Option<(Demand, Option<u64>)> {
         let is_cacheable = !matches!(self.cache.as_deref(), Some("uncacheable" | "pass" | "answered"));
         // Otherwise each plan would vote for itself in the next one.

@@ -39,7 +39,7 @@ pub(super) struct Limits {
     pub deadline: Option<Instant>,
 }
 
-/// What has become of a plan so far.
+/// The progress of a plan.
 #[derive(Default, Serialize)]
 pub(super) struct Totals {
     pub planned: usize,

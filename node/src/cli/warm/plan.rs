@@ -48,7 +48,7 @@ struct Candidate {
     bytes: Option<u64>,
 }
 
-/// What to fetch, in order.
+/// The objects to fetch, in order.
 #[derive(Default, Serialize)]
 pub(super) struct Plan {
     pub objects: Vec<Planned>,

@@ -1,4 +1,4 @@
-//! What a mistake about the mesh says.
+//! Tests of errors in the mesh's configuration.
 
 use std::path::PathBuf;
 

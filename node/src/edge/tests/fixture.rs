@@ -50,7 +50,7 @@ pub enum Fault {
     Slow(Arc<Semaphore>),
     /// The node accepts the request, then dies.
     DiesBeforeHead,
-    /// Its bodies break after so many bytes.
+    /// Its bodies break after this many bytes.
     DiesAfter(usize),
 }
 

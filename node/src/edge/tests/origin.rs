@@ -18,7 +18,7 @@ pub struct Page {
     pub body: Bytes,
     /// A permit is taken before the head is sent.
     pub before_head: Option<Arc<Semaphore>>,
-    /// A permit is taken after so many bytes of the body.
+    /// A permit is taken after this many bytes of the body.
     pub within_body: Option<(usize, Arc<Semaphore>)>,
 }
 

@@ -12,7 +12,7 @@
 //! path, so only a shield contacts the origin while one is reachable.
 //!
 //! An origin response is stamped just before the request is sent. A peer response carries its own stamp. The caller
-//! checks the purge table afterwards, so promise P1 holds for every candidate.
+//! checks the purge table afterwards, so guarantee P1 holds for every candidate.
 
 mod kind;
 mod peers;

@@ -137,7 +137,7 @@ impl<T: Transport> Responder<'_, T> {
         Ok(())
     }
 
-    /// Writes all of a body that is a file of so many bytes.
+    /// Writes all of a body that is a file of this many bytes.
     pub(super) async fn file(&mut self, file: &File, bytes: u64, body: &mut ClientBody) -> Result<(), Abort> {
         let mut rest = 0..bytes;
         let sent = self.drive(|wire, cx, taken| wire.poll_send_file(cx, file, &mut rest, taken)).await;

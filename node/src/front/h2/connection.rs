@@ -87,7 +87,7 @@ struct Connection<T> {
     has_failed: bool,
 }
 
-/// What a stream needs a task for.
+/// The reason why a stream needs a task.
 enum Work {
     /// The head is `None` if it is too large.
     Serve(Option<RequestHead>),

@@ -31,7 +31,7 @@ use crate::{
     },
 };
 
-/// What the task of a connection shares with the tasks of its streams.
+/// The state that a connection's task shares with its streams' tasks.
 pub(super) struct SharedSession {
     pub session: Mutex<Session>,
     /// Wakes the task of the connection.

@@ -39,7 +39,7 @@ const STREAM_WINDOW: u32 = 256 << 10;
 const CONNECTION_WINDOW: u32 = 1 << 20;
 /// Limit on a client's concurrent unidirectional streams. HTTP/3 needs three.
 const CONTROL_STREAMS_MAX: u32 = 8;
-/// A client that is silent for so long, while there is something to answer, is gone.
+/// A client that owes a reply and stays silent for this long counts as gone.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The buffer for handshakes that await acceptance, which is normally immediate.
 const INCOMING_BYTES_MAX: u64 = 1 << 20;

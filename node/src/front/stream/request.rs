@@ -1,8 +1,8 @@
 //! Checks a request head that came by HTTP/2 or HTTP/3 (RFC 9113 section 8.3, RFC 9114 section 4.3), and brings it into
 //! the same form as one that came by HTTP/1.1.
 //!
-//! What reads the bytes has refused upper-case names, unknown or misplaced pseudo-fields, fields of a connection, and `TE`
-//! other than `trailers`.
+//! The decoder has already refused upper-case names, unknown or misplaced pseudo-fields, connection-specific fields,
+//! and `TE` other than `trailers`.
 
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method,

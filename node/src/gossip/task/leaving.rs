@@ -19,7 +19,7 @@ impl Task {
         let started = Instant::now();
         self.good_bye();
         self.greet_with_good_bye();
-        // What comes in meanwhile is of no use any more. The swarm does not tell when a message is out.
+        // Inbound events no longer matter. The swarm does not report when a message has been sent.
         let _ = timeout_at(started + GOOD_BYE, self.until_flushed()).await;
         let peers: Vec<_> = self.swarm.connected_peers().copied().collect();
         for peer in peers {

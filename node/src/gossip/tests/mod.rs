@@ -265,7 +265,7 @@ impl Node {
         assert!(came.is_ok(), "{what}: {:?}", self.stats());
     }
 
-    /// Waits until so many greetings of the cluster's nodes found nobody.
+    /// Waits until this many greetings of the cluster's nodes found nobody.
     fn waits_until_missed(&self, count: u64) {
         let missed = self.cluster.link.missed.clone();
         self.waits_until_counted("greetings in vain", |_| missed.load(Relaxed) >= count);

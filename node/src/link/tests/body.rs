@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// What may be on its way at most while nobody reads: windows, kernel buffers, queues.
+/// The most that windows, kernel buffers and queues may hold for a stalled reader.
 const ON_ITS_WAY_MAX: usize = 24 << 20;
 
 async fn ask_and_take(client: &Node, server: &mut Node, carrier: Carrier) -> (PendingResponse, Answering) {
@@ -106,7 +106,7 @@ async fn a_body_dropped_at_its_end_costs_no_connection() {
         sender.finish().await.expect("it waits");
         let mut body = soon(held.answer()).await.expect("answered").body;
         assert_eq!(soon(body.next()).await.expect("a piece").expect("bytes"), pattern(1_000));
-        // The end is on its way, or here; that it is not read is no reason to connect anew.
+        // An unread end frame must not force a new connection.
         eventually(|| server.in_flight(&client).1 == 0).await;
         drop(body);
     }
@@ -122,7 +122,7 @@ async fn who_works_long_is_waited_for_before_the_head_and_in_the_body() {
         let (held, answering) = ask_and_take(&client, &mut server, carrier).await;
         let long = impatient.silence_timeout * 3;
         let answer = async {
-            // What is timed is the point here.
+            // This test needs real time to pass.
             tokio::time::sleep(long).await;
             let mut sender = answering.answer(head(200)).await?;
             sender.send(pattern(10)).await?;

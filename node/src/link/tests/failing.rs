@@ -1,4 +1,4 @@
-//! Peers that die, freeze, or are somebody else.
+//! Tests of peers that die, freeze or have the wrong identity.
 
 use super::{raw::Acted, *};
 use crate::link::frame::Kind;
@@ -23,7 +23,7 @@ async fn a_peer_that_dies_in_a_body_breaks_it() {
         sender.send(pattern(1_000)).await.expect("it waits");
         let mut body = soon(held.expect("taken on").answer()).await.expect("answered").body;
         soon(body.next()).await.expect("a piece").expect("bytes");
-        // Its tasks end where they stand.
+        // This simulates a crash.
         server.running.abort();
         let error = read(&mut body).await.expect_err("it is not whole");
         assert_eq!(error.kind, AskErrorKind::Broken, "{carrier:?}");
@@ -43,7 +43,7 @@ async fn a_frozen_peer_is_given_up_before_it_takes_the_request_on() {
 async fn a_peer_that_freezes_later_is_given_up_too() {
     let (client, frozen) = (client(impatient()).await, Acted::new().await);
     let request = fetch("/");
-    // After it took the request on.
+    // The peer fails after its acknowledgement.
     let play = async {
         let mut framed = frozen.accept_request().await;
         framed.put_bare(Kind::Working);

@@ -10,7 +10,7 @@ async fn a_greeting_tells_both_sides_who_the_other_is_and_whom_it_knows() {
     let greeting = soon(one.link.greet(address, None)).await.expect("greeted");
     assert_eq!((greeting.from, greeting.address), (other.identity.id, address));
     assert_eq!(greeting.hello, **other.hello.borrow());
-    // The connection alone says that a peer is there; the greeting, whom it knows.
+    // The first event reports the connection, and the second carries the roster.
     let first = soon(other.events.greetings.recv()).await.expect("the link runs");
     assert_eq!((first.from, first.hello.roster.len()), (one.identity.id, 0));
     let second = soon(other.events.greetings.recv()).await.expect("the link runs");

@@ -1,4 +1,4 @@
-//! What one peer may cost.
+//! Tests of per-peer limits.
 
 use tokio::io::AsyncReadExt as _;
 
@@ -54,7 +54,7 @@ async fn more_connections_than_places_are_closed() {
     let mut first = dial(tcp, configs(&keypair).client).await.expect("there is room");
     send(&mut first, &greeting(&keypair)).await;
     eventually(|| server.link.0.peers.all().len() == 1).await;
-    // A permit is for who was let in, so a peer without one hears nothing after its greeting.
+    // The permit is taken after admission, so a peer without one gets no reply to its greeting.
     let mut second = dial(tcp, configs(&keypair).client).await.expect("a handshake permit is free");
     send(&mut second, &greeting(&keypair)).await;
     assert!(all_of(&mut second).await.is_empty());

@@ -1,4 +1,4 @@
-//! Links in one process, on loopback, and raw peers that do what no link does.
+//! Tests with links on loopback, and with raw peers that violate the protocol.
 
 mod body;
 mod failing;
@@ -44,7 +44,7 @@ fn settings() -> Settings {
     }
 }
 
-/// The key of the cluster that all nodes of these tests are of.
+/// The cluster key of all test nodes.
 fn cluster() -> Keypair {
     Keypair::ed25519_from_bytes([9; 32]).expect("any 32 bytes will do")
 }
@@ -197,7 +197,7 @@ impl Node {
     }
 }
 
-/// Bytes that tell where they belong.
+/// Bytes that depend on their offset.
 fn pattern(bytes: usize) -> Bytes {
     (0..bytes).map(|at| (at % 251) as u8 ^ (at >> 12) as u8).collect()
 }

@@ -1,4 +1,4 @@
-//! Peers that are played byte by byte.
+//! Scripted peers that send raw bytes.
 
 use rustls_pki_types::ServerName;
 use tokio::{
@@ -15,7 +15,7 @@ use crate::link::{
     tls::Configs,
 };
 
-/// A node's own TLS configurations, for who speaks as it without its link.
+/// A node's TLS configurations, for use without its link.
 pub(super) fn configs(keypair: &Keypair) -> Configs {
     Configs::new(keypair).expect("an ed25519 key")
 }
@@ -27,7 +27,7 @@ pub(super) async fn dial(address: SocketAddr, client: Arc<rustls::ClientConfig>)
     Ok(TlsStream::Client(TlsConnector::from(client).connect(name, stream).await?))
 }
 
-/// What comes until the connection ends, however it ends.
+/// Reads until the connection closes or fails.
 pub(super) async fn all_of(tls: &mut Tls) -> Vec<u8> {
     let mut bytes = Vec::new();
     let _ = soon(tls.read_to_end(&mut bytes)).await;

@@ -1,4 +1,4 @@
-//! Nodes of other releases, played by the test: those next to this one are understood, others are told why not.
+//! Tests with scripted peers of other releases. Adjacent releases work, and others are refused with a reason.
 
 use rustls::ClientConfig;
 
@@ -15,14 +15,14 @@ use crate::link::{
 const FORMER: &[&str] = &["starling-link/1"];
 const NEXT: &[&str] = &["starling-link/4", "starling-link/3"];
 
-/// How a node of a release connects that speaks these protocols.
+/// A client configuration that offers these protocols.
 fn speaking(protocols: &[&str], keypair: &Keypair) -> Arc<ClientConfig> {
     let mut client = (*configs(keypair).client).clone();
     client.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
     Arc::new(client)
 }
 
-/// A frame as a later release writes it, which has more to say.
+/// A frame with trailing fields, as a later release would write it.
 fn with_more(frame: &[u8]) -> Vec<u8> {
     const MORE: &[u8] = b"what nobody here knows";
     let (head, payload) = frame.split_at(5);

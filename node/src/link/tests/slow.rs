@@ -1,12 +1,12 @@
-//! Askers that read slower than they are answered, or not at all.
+//! Tests of slow and stalled readers.
 
 use super::*;
 
 /// More than any window has room for.
 const LONG_BYTES: usize = 40 << 20;
 
-/// Bodies that nobody reads once filled the one connection to a peer: no call and no other fetch got through, so that the
-/// peer was taken for dead.
+/// Regression: unread bodies filled the only connection to a peer and blocked all requests, so the peer was declared
+/// dead.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_does_not_read_holds_up_neither_calls_nor_other_fetches() {
     for carrier in BOTH {

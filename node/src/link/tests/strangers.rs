@@ -1,4 +1,4 @@
-//! Those who are not let in: nothing is said to them.
+//! Tests that unauthenticated peers get no response.
 
 use super::{
     raw::{all_of, configs, dial, endpoint, send},
@@ -10,7 +10,7 @@ use crate::link::{
     tls::Configs,
 };
 
-/// Greetings, with a request behind them, that let nobody in who holds `keypair`.
+/// Greetings that are invalid for `keypair`, each followed by a request.
 fn bad_greetings(keypair: &Keypair) -> Vec<(&'static str, Vec<u8>)> {
     let id = NodeId::of(&keypair.public()).expect("ed25519");
     let other = NodeId::of(&Keypair::generate_ed25519().public()).expect("ed25519");

@@ -299,7 +299,7 @@ impl Extents {
         self.changed.notify_waiters();
     }
 
-    /// Ends a fill that failed. What it had sealed stays; `open`, its unsealed rest, becomes a slice.
+    /// Ends a failed fill. Its sealed slices stay, and its unsealed rest, `open`, becomes a slice.
     pub fn abort_fill(&mut self, id: u64, why: &'static str) {
         if let Some((_, rest)) = self.open_part(id) {
             self.seal(id, &rest, true);

@@ -8,7 +8,7 @@ use std::sync::atomic::{
 /// Counters; a power of two.
 const WIDTH: usize = 1 << 16;
 
-/// After so many reads every counter is halved.
+/// After this many reads every counter is halved.
 const READS_PER_AGE: u32 = 1 << 17;
 
 /// Counts reads of slices in 64 KiB, however many slices there are; may count too high, seldom too low.

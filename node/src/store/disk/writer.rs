@@ -288,7 +288,7 @@ impl DiskWriter {
         }
     }
 
-    /// Begins a new segment unless the active one has room for so many bytes.
+    /// Begins a new segment unless the active one has room for this many bytes.
     fn make_room(&mut self, bytes: u64) -> io::Result<()> {
         if self.has_room(bytes) { Ok(()) } else { self.begin_segment() }
     }

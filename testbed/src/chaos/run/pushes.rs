@@ -57,7 +57,7 @@ impl<'a> Publisher<'a> {
         Some(Self { mesh, client, every, acknowledged: Mutex::default() })
     }
 
-    /// Pushes and reads for so long. Pushes in flight are finished.
+    /// Pushes and reads for `time`, then finishes the pushes in flight.
     pub async fn run(&self, time: Duration) {
         let end = Instant::now() + time;
         let readers =

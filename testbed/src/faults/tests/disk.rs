@@ -160,7 +160,7 @@ fn a_power_cut_takes_what_was_not_synced_and_nothing_else() {
     let left = left.map(|(name, bytes)| (name.to_owned(), bytes));
     assert_eq!(place.lengths(), left);
     assert_eq!(lost, Lost { cut: 1, removed: 2, bytes: 23 + 50 + 400 });
-    // What is left is safe, and what comes after it is not.
+    // The remaining data is synced, but later writes are not.
     place.append("later", 5, false);
     assert_eq!(disk::cut_power(place.path()).unwrap(), Lost { cut: 1, removed: 0, bytes: 5 });
     assert_eq!(place.lengths(), left);

@@ -28,7 +28,7 @@ fn v4(text: &str) -> Vec<Prefix> {
     vec![text.parse().unwrap()]
 }
 
-/// What `take` makes of `bytes`, which hold one message.
+/// Parses one message with `take`.
 fn taken(bytes: &[u8]) -> Result<Option<PeerMessage>, Fault> {
     take(&mut BytesMut::from(bytes))
 }

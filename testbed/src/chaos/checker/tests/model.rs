@@ -49,7 +49,7 @@ struct Node {
     kept: Option<Disk>,
 }
 
-/// What a node has applied, and what of each object is covered by that.
+/// A node's applied log positions, and the object versions that they cover.
 #[derive(Clone, Default)]
 struct Disk {
     applied: [usize; 2],
