@@ -129,11 +129,11 @@ pub fn load_admin(sources: &Sources) -> Result<SocketAddr, ConfigError> {
 
 fn parse(name: &str, text: &str, sources: &Sources) -> Result<Config, ConfigError> {
     let mut document = Document::parse(name, text, "")?;
-    overrides::apply(&mut document.root, sources);
+    let notes = overrides::apply(&mut document.root, sources);
     document.problems.extend(overrides::unknown_flags(sources));
     let catch_all = services::catch_all(&sources.origins, &mut document);
     let mut config = document.read(|root| Config::read(root).complete(root, catch_all))?;
-    config.notes.extend(overrides::unknown_variables(sources));
+    config.notes.extend(notes.into_iter().chain(overrides::unknown_variables(sources)));
     Ok(config)
 }
 

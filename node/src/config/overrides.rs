@@ -12,7 +12,15 @@ use super::{
 const OTHER_VARIABLES: [&str; 4] =
     ["STARLING_CA_FILE", "STARLING_CONFIG", "STARLING_ORIGIN", "STARLING_TOKEN"];
 
-pub(super) fn apply(root: &mut Value, sources: &Sources) {
+/// Each of these tables turns a feature on. A variable does not create them, because nodes with and without the feature may
+/// share one environment.
+const OPT_IN_TABLES: [&str; 5] = ["anycast", "anycast.bgp", "anycast.bird", "anycast.exabgp", "dns"];
+
+/// Returns a warning for each variable whose table is absent.
+pub(super) fn apply(root: &mut Value, sources: &Sources) -> Vec<String> {
+    let absent: Vec<&str> =
+        OPT_IN_TABLES.into_iter().filter(|table| !has_table(root, sources, table)).collect();
+    let mut notes = Vec::new();
     for key in settable_keys() {
         let flag = spellings(key).find_map(|path| sources.flags.get(&path));
         let given = flag.map(|given| (&given.flag, &given.values[..])).or_else(|| {
@@ -21,6 +29,10 @@ pub(super) fn apply(root: &mut Value, sources: &Sources) {
             Some((name, std::slice::from_ref(value)))
         });
         let Some((name, texts)) = given else { continue };
+        if let Some(table) = absent.iter().find(|table| is_below(&key.path, table)) {
+            notes.push(format!("the variable {name} sets nothing, because there is no [{table}]"));
+            continue;
+        }
         let value = |content| Value { content, source: Source::Named(name.clone()) };
         let content = if key.shape == Shape::List {
             let items =
@@ -33,6 +45,7 @@ pub(super) fn apply(root: &mut Value, sources: &Sources) {
             *slot = value(content);
         }
     }
+    notes
 }
 
 pub(super) fn unknown_flags(sources: &Sources) -> Vec<Problem> {
@@ -64,6 +77,15 @@ pub(super) fn unknown_variables(sources: &Sources) -> Vec<String> {
         None => format!("the variable {name} sets nothing"),
     });
     notes.collect()
+}
+
+fn has_table(root: &Value, sources: &Sources, table: &str) -> bool {
+    steps(table).try_fold(root, |value, (name, _)| value.entry(name).map(|entry| &entry.value)).is_some()
+        || sources.flags.keys().any(|path| is_below(path, table))
+}
+
+fn is_below(path: &str, table: &str) -> bool {
+    path.strip_prefix(table).is_some_and(|rest| rest.starts_with('.'))
 }
 
 /// The path of a key, and then its aliases.

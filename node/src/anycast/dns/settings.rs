@@ -56,9 +56,9 @@ starling_proto::settings! {
         /// apex, the answer has the addresses of the PoPs regardless.
         fallback: Option<String> = text().optional(),
         /// An answer names at most this many PoPs.
-        pops_max: usize = number(1..).default(1),
+        pops_max: usize = number(1..=32).default(1),
         /// An answer has at most this many addresses.
-        addresses_max: usize = number(1..).default(4),
+        addresses_max: usize = number(1..=32).default(4),
         /// HTTPS records (RFC 9460) advertise these protocols, such as `["h3", "h2"]`. Without the key there are no
         /// such records.
         alpn: Vec<String> = text().list(),

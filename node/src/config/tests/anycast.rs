@@ -253,3 +253,13 @@ fn announcers_and_dns_take_units_flags_and_variables() {
     assert_eq!((bgp.peers[0].hold_s, bgp.router_id.octets()), (60, [10, 0, 0, 3]));
     assert_eq!((dns.udp_bytes_max, dns.tcp.idle_timeout_ms), (1024, 5_000));
 }
+
+#[test]
+fn a_variable_does_not_turn_routing_on() {
+    let variables = [("STARLING_ANYCAST_CAPACITY", "7"), ("STARLING_DNS_NSID", "true")];
+    let config = parse("site.toml", SHOP, &sources("", &variables)).unwrap();
+    assert!(config.anycast.is_none() && config.dns.is_none());
+    assert_eq!(config.notes.concat().matches("sets nothing").count(), 2);
+    let config = parse("site.toml", SHOP, &sources("--set anycast.med=1", &variables)).unwrap();
+    assert_eq!(config.capacity.units, 7);
+}
