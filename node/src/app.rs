@@ -120,7 +120,7 @@ impl Running {
         let analytics = core.start_analytics(&config, &view);
         let (acme, shared_certificates) = (certificates.acme.clone(), certificates.shared());
         let reload = Arc::new(Reload::new(sources, &core, &listeners, &reconciler, &routing, &acme));
-        let rooms = admin::Rooms {
+        let deps = admin::Deps {
             config: &config,
             core: &core,
             listeners: &listeners,
@@ -130,7 +130,7 @@ impl Running {
             acme: &acme,
             reload: &reload,
         };
-        let admin_state = rooms.admin_state(view, certificates);
+        let admin_state = deps.admin_state(view, certificates);
         core.start_services(reconciler, lifetime_max_ms);
         if let Some((mesh, unstarted)) = core.mesh.as_ref().zip(unstarted) {
             let calls = Calls::new(&core, mesh, shared_certificates, analytics.clone(), admin_state.clone());

@@ -26,7 +26,7 @@ use crate::{
     telemetry,
 };
 
-pub struct Rooms<'a> {
+pub struct Deps<'a> {
     pub config: &'a Config,
     pub core: &'a Core,
     pub listeners: &'a Listeners,
@@ -37,7 +37,7 @@ pub struct Rooms<'a> {
     pub reload: &'a Arc<Reload>,
 }
 
-impl Rooms<'_> {
+impl Deps<'_> {
     /// Also starts the alerts and the certificate manager, whose handles the API needs.
     pub fn admin_state(&self, view: ReadView, certificates: CertificateManager) -> AdminState {
         let Self { config, core, listeners, reconciler, routing, .. } = *self;
