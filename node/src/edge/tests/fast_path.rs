@@ -1,13 +1,19 @@
 //! Compares the fast path with the slow path.
 
 use bytes::Bytes;
-use http::{HeaderMap, Version};
+use http::{HeaderMap, HeaderName, Version};
 
 use super::{
     fixture::{TestMesh, ask, content},
     origin::Page,
 };
-use crate::edge::types::{Handler, PlainGet, Scheme};
+use crate::edge::types::{FieldSink, Handler, PlainGet, Scheme};
+
+impl FieldSink for HeaderMap {
+    fn put_joined(&mut self, name: &[u8], value: [&[u8]; 2]) {
+        self.append(HeaderName::from_bytes(name).unwrap(), value.concat().try_into().unwrap());
+    }
+}
 
 /// Fields and body from the fast path, unless it declines.
 fn short(world: &TestMesh, path: &str, codings: Option<&str>) -> Option<(HeaderMap, Bytes)> {
