@@ -15,7 +15,7 @@ use super::{
 use crate::records::CommitError;
 
 /// The limit of concurrent operations, including those whose client has gone.
-const OPERATIONS_MAX: usize = 2_048;
+const OPERATIONS_MAX: usize = 1_024;
 /// The time that the node has for a reply, on top of the operation's own timeout.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time until a drain has begun or is staged.
