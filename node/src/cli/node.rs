@@ -8,8 +8,8 @@ use starling_proto::settings::{Flag, Key, Shape};
 use crate::config::{Override, Sources, settable_keys};
 
 const AFTER_HELP: &str = "\
-You can set every key of the file with --set SECTION.KEY=VALUE or with the variable STARLING_SECTION_KEY.
-Variables of [node] omit the section: STARLING_HTTP. Flags override variables, and variables override the
+You can set every key of the file with --set SECTION.KEY=VALUE or with the variable STARLING_SECTION_KEY. \
+Variables of [node] omit the section: STARLING_HTTP. Flags override variables, and variables override the \
 file. Only the file can set tables in double brackets, such as [[services]].
 
 Examples:
