@@ -29,6 +29,7 @@ pub struct StatusReport {
     pub origins: Vec<OriginStatus>,
     /// A standalone node has none.
     pub mesh: Option<MeshStatus>,
+    /// The faults that need an operator, such as a failing disk or an invalid service.
     #[serde(default)]
     pub problems: Vec<String>,
     /// The region's Raft group as this node sees it. A standalone node has none.
@@ -50,6 +51,7 @@ pub struct RegionStatus {
     pub learners: Vec<String>,
     /// The last entry known to be committed, as `epoch/index`.
     pub committed: Option<String>,
+    /// The fault that keeps the group from working on this node.
     pub problem: Option<String>,
 }
 

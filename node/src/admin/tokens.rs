@@ -41,6 +41,7 @@ pub struct TokenStatus {
 /// The result of issuing or revoking a token.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct TokenChange {
+    /// The name is also the access key id.
     pub name: String,
     /// A new token. No other answer contains it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
