@@ -336,7 +336,7 @@ impl Fill {
             // Another fill was faster. Add the piece to its object, or use it for this fetch only.
             let gap = known.body.writer(part.clone(), reply.fed_by);
             if let Some(writer) = gap.filter(|writer| writer.range() == part) {
-                self.shared.spawn(pump(reply.body, writer, is_cut));
+                self.shared.spawn(pump(reply.body, writer, is_cut, upstream.request_id()));
                 answered.stored = !inflight.is_outdated();
                 return FetchOutcome::Object(known, answered);
             }
@@ -352,7 +352,7 @@ impl Fill {
             answered.stored = !self.forget_if_outdated(&object, inflight).await;
         }
         let outcome = self.completed(object, &reply, answered);
-        self.shared.spawn(pump(reply.body, writer, is_cut));
+        self.shared.spawn(pump(reply.body, writer, is_cut, upstream.request_id()));
         outcome
     }
 
@@ -476,7 +476,7 @@ type Admitted = (StoredHead, Range<u64>, Option<u64>);
 
 /// Copies a body into the store with back-pressure. Bytes beyond the writer's range are left unread if `is_cut`, and
 /// are an error otherwise. Stops early if another fill takes over the rest.
-pub async fn pump(mut body: ReplyBody, mut writer: BodyWriter, is_cut: bool) {
+pub async fn pump(mut body: ReplyBody, mut writer: BodyWriter, is_cut: bool, request_id: u64) {
     let end = writer.range().end;
     while !(is_cut && writer.position() == end || writer.is_relieved())
         && let Some(chunk) = body.next().await
@@ -489,18 +489,18 @@ pub async fn pump(mut body: ReplyBody, mut writer: BodyWriter, is_cut: bool) {
                 writer.push(chunk).await
             }
             Err(error) => {
-                tracing::debug!(%error, "a fill ended early");
+                tracing::debug!(%error, request_id, "a fill ended early");
                 writer.abort(error.why);
                 return;
             }
         };
         if let Err(error) = pushed {
-            tracing::debug!(%error, "a fill was aborted");
+            tracing::debug!(%error, request_id, "a fill was aborted");
             return;
         }
     }
     if let Err(error) = writer.finish().await {
-        tracing::debug!(%error, "a fill could not be completed");
+        tracing::debug!(%error, request_id, "a fill could not be completed");
     }
 }
 

@@ -99,7 +99,7 @@ pub async fn pass(
             transient: false,
         });
         ctx.shared.store.commit(&object).await;
-        ctx.shared.spawn(fill::pump(reply.body, writer, false));
+        ctx.shared.spawn(fill::pump(reply.body, writer, false, ctx.requester.request_id));
         result.stored = true;
         return PassOutcome::Stored(object, result, own);
     }

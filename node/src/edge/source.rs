@@ -60,7 +60,8 @@ impl Shared {
                     }
                     Ok(Lookup::Absent(looked_up)) => tags = Some(looked_up),
                     Err(error) => {
-                        tracing::debug!(service = &*service.name, %error, "a bucket cannot be read");
+                        let request_id = requester.request_id;
+                        tracing::debug!(service = &*service.name, %error, request_id, "a bucket cannot be read");
                         let (kind, origin) = (FetchErrorKind::NoHealthyOrigin, Arc::from(BUCKET));
                         return Err(FetchError { kind, origin, source: Some(error.into()) });
                     }

@@ -52,7 +52,7 @@ impl Refill {
         let Ok(reply) = self.ask(&mut upstream, object, &range).await else { return false };
         match object.body.take_over(range.clone(), reply.fed_by) {
             Some(writer) => {
-                self.shared.spawn(fill::pump(reply.body, writer, false));
+                self.shared.spawn(fill::pump(reply.body, writer, false, upstream.request_id()));
                 true
             }
             // The fill was faster, or another request skipped ahead.
@@ -191,7 +191,7 @@ impl FillingReader {
         let asking = refill.ask(&mut upstream, &self.object, &asked);
         match asking.await {
             Ok(reply) => {
-                refill.shared.spawn(fill::pump(reply.body, writer, false));
+                refill.shared.spawn(fill::pump(reply.body, writer, false, upstream.request_id()));
                 Ok(())
             }
             Err(why) => Err(give_up(writer, failed(why))),
