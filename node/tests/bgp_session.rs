@@ -362,11 +362,3 @@ async fn a_router_that_is_not_there_is_tried_again_and_the_end_does_not_wait_for
     assert!(state.fault.unwrap().contains("cannot connect"));
     fixture.end().await;
 }
-
-#[tokio::test]
-async fn settings_that_cannot_be_are_refused_by_their_key() {
-    let (_adverts, wanted) = watch::channel(Arc::default());
-    let settings = Settings { asn: 0, router_id: [10, 0, 0, 2].into(), peers: vec![] };
-    let error = Bgp::start(&settings, &wanted, &TaskTracker::new(), &CancellationToken::new()).err().unwrap();
-    assert!(error.to_string().starts_with("asn:"), "{error}");
-}

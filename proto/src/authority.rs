@@ -1,6 +1,6 @@
 //! A host with an optional port (RFC 3986 section 3.2), as in `Host`, `:authority`, URLs and peer addresses.
 
-use std::net::{IpAddr, Ipv6Addr};
+use core::net::{IpAddr, Ipv6Addr};
 
 /// The longest name that DNS can carry.
 const HOST_BYTES_MAX: usize = 255;

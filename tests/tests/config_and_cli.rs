@@ -332,7 +332,7 @@ async fn a_reload_takes_over_services_or_nothing() {
 
     let taken = reload(toml("two", "two.test", "[limits]\nheaders_max = 50\n")).await;
     assert_eq!(taken.code, Some(0), "{}", taken.stderr);
-    assert!(taken.stdout.contains("[limits] has changed, which a restart takes over"), "{}", taken.stdout);
+    assert!(taken.stdout.contains("[limits] has changed, which needs a restart"), "{}", taken.stdout);
     until("the new service is served", async || match status("two.test").await {
         200 => Ok(()),
         other => Err(other.to_string()),

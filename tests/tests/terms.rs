@@ -79,7 +79,7 @@ fn assert_no_findings(files: Vec<PathBuf>, find: fn(&str) -> Option<&'static str
 
 fn retired_declaration(line: &str) -> Option<&'static str> {
     let mut tokens =
-        line.split_whitespace().skip_while(|token| token.starts_with("pub") || token.ends_with(')'));
+        line.split_whitespace().skip_while(|token| token.starts_with("pub") || token.starts_with("crate::"));
     tokens.next().filter(|keyword| ["struct", "enum", "trait", "type", "mod"].contains(keyword))?;
     let name = tokens.next()?.split(['<', '(', ':', ';']).next()?;
     let whole = snake_case(name);

@@ -181,7 +181,7 @@ fn who_is_told_that_the_time_ran_out_is_told_whether_the_purge_stands() {
         purge::late(&receipt, wait, Duration::from_secs(5))
     };
     let expected = "timed out: the purge is committed, but not applied within 5s: 1 of 3 nodes had not said that they have \
-                    applied it. It goes on; `starling receipts eu/000000000000000a/42 --wait applied` tells when it is complete";
+                    applied it. The purge continues; `starling receipts eu/000000000000000a/42 --wait applied` waits for it";
     assert_eq!(late(false, Wait::Applied).as_deref(), Some(expected));
     assert_eq!(late(true, Wait::Applied), None);
     assert_eq!(late(true, Wait::Fenced), None, "a missing node that is fenced is no longer waited for");

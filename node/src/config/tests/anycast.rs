@@ -195,8 +195,6 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     ),
     ("10.1.0.0/16", "10.1.0.0/25", "anycast.pops"),
     ("low_percent = 60", "settle_ms = 0", "anycast.load.settle_ms"),
-    ("prepends_max = 3", "prepends_max = 0\nmed_step = 0", "anycast.med_step"),
-    ("[\"64512:71\"]\nlevel_attributes = true", "[]\nlevel_attributes = false", "anycast.med_step"),
     ("\"10.0.0.1\"", "'ff02::1'", "anycast.bgp.peers[0].address"),
     ("hold_s = 9", "local = '2001:db8::9'", "anycast.bgp.peers[0].local"),
     ("hold_s = 9", "retry_min_ms = '20s'", "anycast.bgp.peers[0].retry_min_ms"),
@@ -207,6 +205,19 @@ const MISTAKES: &[(&str, &str, &str)] = &[
     ("udp_bytes_max = 1232", "udp_bytes_max = 1453", "dns.udp_bytes_max"),
     ("idle_timeout_ms = 10000", "connections_max = 0", "dns.tcp.connections_max"),
 ];
+
+#[test]
+fn without_providers_a_pop_needs_levels_to_shed_with() {
+    let provider = "[[anycast.providers]]\nname = \"transit-a\"\nlevels = [\"64500:101\"]\n";
+    let good = GOOD.replace(provider, "").replace("provider = \"transit-a\"", "");
+    parsed(&good).unwrap();
+    for (from, to) in [
+        ("prepends_max = 3", "prepends_max = 0\nmed_step = 0"),
+        ("[\"64512:71\"]\nlevel_attributes = true", "[]\nlevel_attributes = false"),
+    ] {
+        assert_eq!(parsed(&good.replace(from, to)).expect_err(to).problems[0].key, "anycast.med_step");
+    }
+}
 
 #[test]
 fn each_mistake_is_refused_by_its_key() {

@@ -155,7 +155,7 @@ fn a_ticket_and_a_cluster_key_belong_together_and_are_files() {
 
     std::fs::write(cluster.file("ticket"), "a train ticket").unwrap();
     let found = problems(&node(&all));
-    assert!(found[0].contains("node.ticket: this is no ticket"), "{found:?}");
+    assert!(found[0].contains("node.ticket: this is not a ticket"), "{found:?}");
     std::fs::remove_file(cluster.file("ticket")).unwrap();
     assert!(problems(&node(&all))[0].contains("cannot be read"));
     std::fs::write(cluster.file("pub"), "nothing").unwrap();
