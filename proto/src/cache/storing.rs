@@ -1,6 +1,6 @@
 //! May an answer be stored, and as what (RFC 9111 section 3)?
 //!
-//! [`judge`] runs the checks in order and reports the first failure. An admitted response becomes a [`StoredHead`] with
+//! [`evaluate`] runs the checks in order and reports the first failure. An admitted response becomes a [`StoredHead`] with
 //! its reuse rules precomputed.
 
 use http::{
@@ -121,7 +121,7 @@ pub fn admit(fetched: &Fetched<'_>, policy: &Policy) -> Result<StoredHead, NoSto
     if fetched.status == StatusCode::PARTIAL_CONTENT {
         return Err(NoStoreReason::Partial);
     }
-    judge(fetched, end_to_end(fetched), None, policy)
+    evaluate(fetched, end_to_end(fetched), None, policy)
 }
 
 /// Whether a 206 may be stored as a piece of the 200 it is part of, and which piece it is.
@@ -145,7 +145,7 @@ pub fn admit_partial(
     let mut headers = end_to_end(fetched);
     headers.remove(CONTENT_RANGE);
     headers.remove(CONTENT_LENGTH);
-    let head = judge(&Fetched { status: StatusCode::OK, ..*fetched }, headers, None, policy)?;
+    let head = evaluate(&Fetched { status: StatusCode::OK, ..*fetched }, headers, None, policy)?;
     if head.strong_etag().is_none() {
         return Err(NoStoreReason::PartialUnusable);
     }
@@ -167,7 +167,7 @@ pub fn post_stores_for_get(
     if fetched.method != Method::POST || fetched.status != StatusCode::OK || !is_of_get {
         return Err(NoStoreReason::PostUnsaid);
     }
-    let head = judge(fetched, end_to_end(fetched), None, policy)?;
+    let head = evaluate(fetched, end_to_end(fetched), None, policy)?;
     if head.lifetime.source.is_of_origin() { Ok(head) } else { Err(NoStoreReason::PostUnsaid) }
 }
 
@@ -181,7 +181,7 @@ pub(super) fn end_to_end(fetched: &Fetched<'_>) -> HeaderMap {
 
 /// Runs the checks of RFC 9111 section 3, except the method's, on `headers` instead of the fetched ones. `validated` is
 /// the stored response whose body they describe, if any.
-pub(super) fn judge(
+pub(super) fn evaluate(
     fetched: &Fetched<'_>,
     mut headers: HeaderMap,
     validated: Option<&StoredHead>,

@@ -96,7 +96,7 @@ pub fn freshen(
         headers.append(name, value.clone());
     }
     let status = StatusCode::from_u16(stored.status).map_err(|_| NoStoreReason::Status)?;
-    storing::judge(&Fetched { status, ..*fetched_304 }, headers, Some(stored), policy)
+    storing::evaluate(&Fetched { status, ..*fetched_304 }, headers, Some(stored), policy)
 }
 
 /// Strips the `W/` prefix.
