@@ -71,7 +71,7 @@ async fn round_trip(client: &str, program: &str) {
     script(program, &node, &["round_trip.py", client, largest]).await;
     let peak_mib = node.rss_peak_bytes() >> 20;
     println!("the node took {peak_mib} MiB at most, and {:?} of CPU", node.cpu_time());
-    assert!(peak_mib < 768);
+    assert!(peak_mib < 384);
 }
 
 #[tokio::test]
