@@ -96,10 +96,10 @@ fn cpu_us(nodes: &[Server], work: impl FnOnce() -> Result<()>) -> Result<f64> {
     Ok(now()? - before)
 }
 
-/// Objects enter at the first node, and are then asked for once at the second, which owns about half of them.
+/// The first node is the shield. The second owns about half of the objects, and gets the others from their owner each time.
 fn through_the_owner(setup: &mut Setup, objects: u64, behind: &Behind) -> Result<()> {
     let nodes = pop(setup, 2, false)?;
-    fill(nodes[0].http, 1024, 0..objects)?;
+    fill(nodes[1].http, 1024, 0..objects)?;
     let fetches = || metric(&nodes, "starling_peer_fetches_total");
     let (asked, fetched) = (behind.requests(), fetches()?);
     let mixed_us = cpu_us(&nodes, || fill(nodes[1].http, 1024, 0..objects))?;
