@@ -62,6 +62,4 @@ fields! { request, response, end;
     "hop" hop: Option<&'static str>, on_request(request.hop) => hop.map_or(Absent, Word);
     /// The id of the [trace](tracing.md). The field is omitted if the request is not traced.
     "trace_id" span: Option<SpanContext>, on_request(request.span) => span.as_ref().map_or(Absent, |span| Hex(&span.trace_id));
-    /// The `Accept-Language` header.
-    "accept_language" accept_language: Text, header("accept-language") => accept_language.value();
 }

@@ -73,13 +73,3 @@ pub(super) async fn warm(
 pub(super) async fn reload(State(api): State<Api>, _: JsonBody<Empty>) -> Answer<Json<Reloaded>> {
     Ok(Json(Reloaded { notes: api.reload().await? }))
 }
-
-#[derive(Serialize, JsonSchema)]
-pub(super) struct Uptime {
-    /// The time since the node started.
-    uptime_ms: u64,
-}
-
-pub(super) async fn uptime(State(api): State<Api>) -> Json<Uptime> {
-    Json(Uptime { uptime_ms: api.state.clock.up_ms() })
-}

@@ -74,9 +74,6 @@ fn this_node() -> Vec<Route> {
         route(Method::GET, "/v1/status", PerService(&[Read]), node::status)
             .named("getStatus", "Get the node's status")
             .status(200, "The current status."),
-        route(Method::GET, "/v1/uptime", Global(&[Read]), node::uptime)
-            .named("getUptime", "Get the node's uptime")
-            .status(200, "The uptime."),
         route(Method::POST, "/v1/reload", Global(&[Admin]), node::reload)
             .named("reload", "Reload the configuration and the certificates")
             .status(200, "The node uses the new services, certificates, routes, routers and DNS zones.")

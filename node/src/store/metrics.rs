@@ -74,8 +74,6 @@ impl Collector for Store {
             counter starling_purge_log_entries_dropped_total = stats.purge_log_entries_dropped;
             /// Index of the last entry of a region's log that this node has applied.
             gauge starling_purge_log_index = By("region", applied);
-            /// Entries that this node keeps of all regions' logs.
-            gauge starling_purge_log_entries = stats.purge_log_entries;
         }
     }
 }

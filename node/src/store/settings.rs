@@ -32,7 +32,7 @@ starling_proto::settings! {
         /// The region whose purge log this node writes.
         region: String = internal(|| "local".to_owned()),
         /// The node keeps this many entries of each region's log. A peer that lacks an older one revalidates its cache.
-        purge_log_entries_max: u64 = number(1000..).default(200_000),
+        purge_log_entries_max: u64 = internal(|| 200_000),
         /// Beyond this number, the oldest selectors become purges of their whole service.
         purge_selectors_max: usize = internal(|| 2_000_000),
     }
