@@ -28,7 +28,7 @@ struct Arguments {
     #[arg(long, default_value_t = 12_800)]
     purges: usize,
     /// Sizes of idle PoPs. Their bytes are all bytes on loopback, so nothing else should use it
-    #[arg(long, value_delimiter = ',', num_args = 0.., default_value = "10,50")]
+    #[arg(long, value_delimiter = ',', num_args = 0.., default_value = "10,20")]
     gossip: Vec<usize>,
 }
 
