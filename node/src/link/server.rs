@@ -23,8 +23,8 @@ use super::{
     peers::PeerEntry,
 };
 
-/// The capacity of the queue between the handler and the connection's task: head, body and end of a small response.
-const QUEUE_MAX: usize = 3;
+/// The capacity of the queue between the handler and the connection's task.
+const QUEUE_MAX: usize = 2;
 /// A response within this time needs no separate acknowledgement.
 const AT_ONCE: Duration = Duration::from_millis(1);
 
@@ -154,11 +154,6 @@ impl Inner {
                 next = parts.recv() => next,
                 () = writer.framed.gone() => return Err(gone(writer.framed)),
                 () = sleep_until(keepalive_at) => {
-                    // On a busy node the handler may only lack its turn, and a write costs more than it does.
-                    tokio::task::yield_now().await;
-                    if !parts.is_empty() {
-                        continue;
-                    }
                     writer.framed.put_bare(Kind::Working);
                     writer.framed.flush(stall).await?;
                     keepalive_at = Instant::now() + every;
