@@ -4,6 +4,8 @@
 //! `%` that encodes nothing, as in `?q=20%`) and scripts do (`"`), and less than a lenient parser takes: no fragment,
 //! nothing outside visible ASCII, and no backslash in the path, which some servers take for a slash.
 
+use std::borrow::Cow;
+
 use starling_proto::Authority;
 
 use super::refusal::Refusal;
@@ -27,14 +29,10 @@ pub(crate) fn check(target: &[u8]) -> Result<(), Refusal> {
 }
 
 /// Validates the authority of a request, and returns it in lower case.
-pub(crate) fn authority(bytes: &[u8]) -> Result<String, Refusal> {
-    str::from_utf8(bytes).ok().and_then(Authority::parse).map(Authority::to_lowercase).ok_or(Refusal::Host)
-}
-
-/// The same without an allocation, for an authority that is in lower case already.
-pub(crate) fn plain_authority(bytes: &[u8]) -> Option<&str> {
-    let text = str::from_utf8(bytes).ok().filter(|_| !bytes.iter().any(u8::is_ascii_uppercase))?;
-    Authority::parse(text).map(Authority::as_str)
+pub(crate) fn authority(bytes: &[u8]) -> Result<Cow<'_, str>, Refusal> {
+    let authority = str::from_utf8(bytes).ok().and_then(Authority::parse).ok_or(Refusal::Host)?;
+    let has_uppercase = bytes.iter().any(u8::is_ascii_uppercase);
+    Ok(if has_uppercase { authority.to_lowercase().into() } else { authority.as_str().into() })
 }
 
 #[cfg(test)]

@@ -88,7 +88,7 @@ pub(super) fn parse(head: &Bytes, client: &Client) -> Result<Head, Refusal> {
     let mut headers = fields(head, line_end + 2)?;
 
     let authority = match single(&headers, HOST, Refusal::Host)? {
-        Some(host) => target::authority(host.as_bytes())?,
+        Some(host) => target::authority(host.as_bytes())?.into_owned(),
         // RFC 9112 section 3.2 demands it of HTTP/1.1.
         None if !is_http11 => client.default_authority(),
         None => return Err(Refusal::Host),

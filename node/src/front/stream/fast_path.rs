@@ -23,7 +23,7 @@ pub(crate) fn find<'a, H: Handler>(
         return None;
     }
     let fields = plain::Fields::of(headers, limits.headers_max)?;
-    let authority = target::plain_authority(pseudo.authority?)?;
+    let authority = &*target::authority(pseudo.authority?).ok()?;
     client.check_directed(authority).ok()?;
     target::check(pseudo.path).ok().filter(|()| pseudo.path.len() <= limits.request_line_bytes_max)?;
     let plain = PlainGet {

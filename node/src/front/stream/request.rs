@@ -113,7 +113,7 @@ fn authority_of(pseudo: Option<&[u8]>, headers: &HeaderMap) -> Result<String, Re
     let pseudo = pseudo.map(target::authority).transpose()?;
     match (pseudo, host) {
         (Some(pseudo), Some(host)) if pseudo != host => Err(Refusal::Host),
-        (Some(authority), _) | (None, Some(authority)) => Ok(authority),
+        (Some(authority), _) | (None, Some(authority)) => Ok(authority.into_owned()),
         (None, None) => Err(Refusal::Host),
     }
 }

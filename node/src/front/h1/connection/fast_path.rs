@@ -19,7 +19,7 @@ impl<T: Transport> Connection<T> {
             return None;
         }
         let (target, fields) = plain::read(&self.wire.input[..head_bytes])?;
-        let authority = target::plain_authority(fields.host?)?;
+        let authority = &*target::authority(fields.host?).ok()?;
         target::check(target.as_bytes()).ok()?;
         client.check_directed(authority).ok()?;
         let request = PlainGet {
