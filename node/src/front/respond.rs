@@ -5,6 +5,7 @@ use http::{
     header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING, UPGRADE},
 };
 
+use super::metrics::Counters;
 use crate::edge::types::ClientResponse;
 
 /// Whether a field is connection-specific (RFC 9110 section 7.6.1). These are never forwarded, and HTTP/2 forbids them
@@ -42,4 +43,15 @@ pub(crate) enum Abort {
     WriteRate,
     /// The body ended early, or was longer than it said.
     Source,
+}
+
+impl Abort {
+    pub(crate) fn count(&self, counters: &Counters) {
+        match self {
+            Self::ClientGone => counters.client_aborts.increment(),
+            Self::WriteIdle => counters.timeout_write.increment(),
+            Self::WriteRate => counters.timeout_write_rate.increment(),
+            Self::Source => counters.response_resets.increment(),
+        }
+    }
 }

@@ -44,7 +44,6 @@ use crate::{
         client::{Client, Shared},
         forwarded,
         refusal::Refusal,
-        respond::Abort,
         slow_reader::SlowReaderGuard,
         timer::Timer,
         transport::Transport,
@@ -220,16 +219,6 @@ impl<T: Transport> Connection<T> {
         head::parse(&head, &self.client).map(|head| Some(Next::Head(head)))
     }
 
-    fn count(&self, cut: Abort) {
-        let counters = &self.client.shared.counters;
-        match cut {
-            Abort::ClientGone => counters.client_aborts.increment(),
-            Abort::WriteIdle => counters.timeout_write.increment(),
-            Abort::WriteRate => counters.timeout_write_rate.increment(),
-            Abort::Source => counters.response_resets.increment(),
-        }
-    }
-
     /// Reads once. The first connection's head must arrive in `head_timeout`; a connection that served a
     /// request may be silent for `idle_timeout` before that time begins.
     async fn read_head(&mut self) -> Result<(), Next> {
@@ -374,7 +363,7 @@ impl<T: Transport> Connection<T> {
                 if goes_on { After::GoOn } else { After::Linger }
             }
             Err(cut) => {
-                self.count(cut);
+                cut.count(&self.shared().counters);
                 After::Reset
             }
         }

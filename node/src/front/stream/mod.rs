@@ -109,18 +109,10 @@ pub(super) fn pairs(headers: &HeaderMap) -> impl Iterator<Item = (&[u8], &[u8])>
 }
 
 pub(super) fn ended(sent: Result<(), Abort>, shared: &Shared) -> End {
-    let counters = &shared.counters;
-    match sent {
-        Ok(()) => {}
-        Err(Abort::ClientGone) => {
-            counters.client_aborts.increment();
-            return End::Cancelled;
-        }
-        Err(Abort::WriteIdle) => counters.timeout_write.increment(),
-        Err(Abort::WriteRate) => counters.timeout_write_rate.increment(),
-        Err(Abort::Source) => counters.response_resets.increment(),
+    match sent.inspect_err(|abort| abort.count(&shared.counters)) {
+        Err(Abort::ClientGone) => End::Cancelled,
+        _ => End::Answered,
     }
-    End::Answered
 }
 
 /// Runs the handler. Returns `Err(None)` if the client cancelled.

@@ -65,7 +65,7 @@ impl<T: Transport> Connection<T> {
                 After::GoOn
             }
             Err(cut) => {
-                self.count(cut);
+                cut.count(&self.shared().counters);
                 After::Reset
             }
         }
