@@ -288,6 +288,11 @@ impl Driver {
             let is_other = adverts.len() != decision.adverts.len()
                 || !adverts.iter().zip(&decision.adverts).all(|(told, advert)| is_same(told, advert));
             if is_other {
+                for Advert { prefix, reason, .. } in
+                    decision.adverts.iter().filter(|new| !adverts.iter().any(|old| is_same(old, new)))
+                {
+                    tracing::info!(%prefix, %reason, "a route changed");
+                }
                 *adverts = Arc::new(decision.adverts.clone());
             }
             is_other

@@ -16,9 +16,10 @@ pub(super) struct FlapDamping {
 impl FlapDamping {
     /// Records a flap.
     pub fn flap(&mut self, settings: &Damping, now: u64) {
+        let was_suppressed = self.is_suppressed(settings, now);
         self.penalty = self.penalty(settings, now).saturating_add(FLAP).min(settings.ceiling);
         self.at_ms = now;
-        self.is_suppressed |= self.penalty >= settings.suppress;
+        self.is_suppressed = was_suppressed || self.penalty >= settings.suppress;
     }
 
     /// Whether restoring is suppressed.
@@ -53,6 +54,13 @@ mod tests {
             [0, 500, 1_000, 2_000, 200_000].map(|ms| halved(4_000, ms, 1_000)),
             [4_000, 3_000, 2_000, 1_000, 0]
         );
+    }
+
+    #[test]
+    fn a_suppression_that_ran_out_unobserved_does_not_return_with_one_flap() {
+        let (settings, mut damping, day) = (Damping::default(), FlapDamping::default(), 86_400_000);
+        [0, 0, day].into_iter().for_each(|now| damping.flap(&settings, now));
+        assert!(!damping.is_suppressed(&settings, day));
     }
 
     #[test]

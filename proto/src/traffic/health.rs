@@ -25,6 +25,8 @@ pub(super) struct NodeHealth {
     pub reason: String,
     unhealthy: Since,
     healthy: Since,
+    /// Since when it has been unhealthy while a healthier node announced.
+    outranked: Since,
     /// Since when those that took over its traffic have been overloaded.
     strained: Since,
     /// When it last re-announced for that reason.
@@ -61,6 +63,7 @@ impl NodeHealth {
             && relief_permille(inputs).is_some_and(|load| load >= settings.load.high_permille);
         self.healthy.note(is_healthy, now);
         self.unhealthy.note(!is_healthy, now);
+        self.outranked.note(!is_healthy && fitter(inputs, pop, fitness).is_ok(), now);
         self.strained.note(is_strained, now);
         let is_needed = self.strained.has_lasted(settings.load.shed_after_ms, now);
         match self.state {
@@ -80,6 +83,7 @@ impl NodeHealth {
                 let health_problem = health_problem(fitness);
                 let may_go = fitter(inputs, pop, fitness)
                     .map_err(str::to_owned)
+                    .and_then(|who| self.is_left_behind(fitness, now).map(|()| who))
                     .and_then(|who| self.is_spared(fitness, settings, now).map(|()| who))
                     .and_then(|who| carried(inputs, me, room).map(|()| who));
                 match may_go {
@@ -111,6 +115,13 @@ impl NodeHealth {
                 }
             }
         }
+    }
+
+    /// Nodes recover from a shared fault, such as a region without a leader, one after another. The later ones must not
+    /// withdraw and earn a flap for it.
+    fn is_left_behind(&self, fitness: Fitness, now: u64) -> Result<(), String> {
+        let is_left_behind = fitness == Fitness::Failed || self.outranked.has_lasted(TOLD_MS, now);
+        if is_left_behind { Ok(()) } else { Err("the others have only just recovered".to_owned()) }
     }
 
     /// Whether a node that re-announced to relieve others may withdraw again. A delay and flap damping apply, unless it

@@ -421,3 +421,19 @@ fn a_lone_pop_drains_into_another_cdn_where_dns_alone_sends_clients() {
         assert_eq!(mesh.drains(0), [stage], "{prefixes} prefixes, {has_fallback}");
     }
 }
+
+#[test]
+fn the_last_pop_to_recover_from_a_shared_fault_keeps_its_routes_unless_it_stays_degraded() {
+    let mut mesh = Mesh::new(vec![pop(100, &[1]), pop(100, &[0])], &settings(1));
+    mesh.run(20);
+    for (later_s, stays) in [(2, true), (2, true), (2, true), (5, false)] {
+        mesh.reports.iter_mut().for_each(|report| report.fitness = Fitness::Degraded);
+        mesh.run(10);
+        mesh.reports[0].fitness = Fitness::Healthy;
+        mesh.run(later_s);
+        assert_eq!(mesh.is_announced(1), stays, "after {later_s} s");
+        mesh.reports[1].fitness = Fitness::Healthy;
+        mesh.run(20);
+        assert!(mesh.is_announced(1));
+    }
+}
