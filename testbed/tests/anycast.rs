@@ -45,6 +45,13 @@ async fn clients_land_elsewhere_a_drain_loses_nothing_and_nothing_is_left() {
     let home = tempfile::tempdir().unwrap();
     let mut topology = Topology::load("anycast").unwrap();
     topology.anycast.as_mut().unwrap().bfd_ms = BFD_MS;
+    // A node whose leases expire during an election or a slow sync is degraded, and may withdraw.
+    topology.node["region"]["fence_ms"] = "10s".into();
+    if !scenarios.contains(&Scenario::PopOverload) {
+        // Three stalls of the machine would otherwise keep a healthy node withdrawn for seven minutes or more.
+        let anycast = topology.node["anycast"].as_table_mut().unwrap();
+        anycast.insert("damping".to_owned(), toml::toml! { half_life_ms = "5s" }.into());
+    }
     let settings = Settings {
         topology,
         dir: home.path().join("bed"),

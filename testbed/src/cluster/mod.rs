@@ -311,7 +311,15 @@ impl Cluster {
             .filter(|node| node.is_alive())
             .map(|node| (node.pop.clone(), node.http.ip()))
             .collect();
-        anycast.announced(&nodes, time_limit).await.context("anycast")
+        let Err(error) = anycast.announced(&nodes, time_limit).await else { return Ok(()) };
+        let mut reasons = Vec::new();
+        for name in self.running() {
+            reasons.push(match self.admin(&name)?.get::<serde_json::Value>("/v1/routes").await {
+                Ok(routes) => format!("{name} says {}", routes["adverts"][0]["reason"]),
+                Err(error) => format!("{name}: {error:#}"),
+            });
+        }
+        Err(error.context(format!("anycast ({})", reasons.join(", "))))
     }
 
     /// Starts the origin again where it was, or ends it with SIGKILL.
