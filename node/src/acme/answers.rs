@@ -96,6 +96,14 @@ impl<H: Handler> Handler for ChallengeResponder<H> {
             false => self.inner.fast_path(request, fields),
         }
     }
+
+    async fn tiered_path(&self, request: &PlainGet<'_>, fields: &mut impl FieldSink) -> Option<ClientBody> {
+        if request.target.starts_with(CHALLENGES) {
+            None
+        } else {
+            self.inner.tiered_path(request, fields).await
+        }
+    }
 }
 
 fn told(authorization: String) -> ClientResponse {

@@ -14,6 +14,7 @@ use crate::{
     admin::AdminState,
     analytics::Analytics,
     certificates::Certificates,
+    edge::Edge,
     link::IncomingCall,
     mesh::{Mesh, Prober},
     purges::Replication,
@@ -37,11 +38,13 @@ fn class(call: &Call) -> (&'static str, usize) {
         Call::Certificates(_) => ("certificates", 32),
         Call::Telemetry(_) => ("telemetry", 128),
         Call::Analytics(_) | Call::Admin(_) => ("operator", OPERATOR_CALLS_MAX + 256),
+        Call::Lookups(_) => ("lookups", 256),
         Call::Ping | Call::Leases => ("immediate", 0),
     }
 }
 
 pub struct Calls {
+    edge: Edge,
     prober: Prober,
     replication: Replication,
     certificates: Option<Certificates>,
@@ -62,6 +65,7 @@ impl Calls {
         admin: AdminState,
     ) -> Self {
         Self {
+            edge: core.edge.clone(),
             prober: mesh.prober.clone(),
             replication: mesh.replication.clone(),
             certificates,
@@ -101,6 +105,7 @@ impl Calls {
     async fn answer(&self, from: NodeId, call: Call) -> Reply {
         let Replication { group, replicator, acks, .. } = &self.replication;
         match call {
+            Call::Lookups(lookups) => self.edge.look_up(&lookups),
             Call::Ping | Call::Leases => self.answer_now(&call),
             Call::PingFor(node) => self.prober.answer(node).await,
             Call::Group(_) | Call::Propose(_) | Call::Head => group.answer(from, call).await,

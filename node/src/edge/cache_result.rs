@@ -87,6 +87,11 @@ impl CacheResult {
         self.upper.as_deref().is_some_and(|members| members.contains("; hit"))
     }
 
+    /// A node's member of `Cache-Status` up to the TTL value, which must be its last parameter.
+    pub fn before_ttl(&self, node: &str) -> String {
+        format!("{}; ttl=", String::from_utf8_lossy(self.hop(node, None).render().as_bytes()))
+    }
+
     /// This node's member of `Cache-Status`.
     pub fn hop<'a>(&self, node: &'a str, ttl_s: Option<i64>) -> HopStatus<'a> {
         HopStatus {

@@ -13,14 +13,14 @@ use std::{
 
 use quick_cache::sync::Cache;
 use starling_proto::{
-    Key, UnixMs,
+    Key, NodeId, UnixMs,
     members::View,
     popularity::Popularity,
     ring::{self, Candidate, Hop, Plan, ShieldRings, shard_key},
 };
 use tokio::sync::watch;
 
-use super::{metrics::UpstreamCounters, service::Service, upstream::Peers};
+use super::{lookup::Batches, metrics::UpstreamCounters, service::Service, upstream::Peers};
 
 const CHANGED_KEYS_MAX: usize = 65_536;
 
@@ -72,6 +72,7 @@ pub struct Mesh {
     popularity: Popularity,
     aged_ms: AtomicU64,
     pub counters: UpstreamCounters,
+    pub lookups: Batches,
     /// When an unsafe request through this node last changed each key. Older copies at peers are unusable.
     changed: Cache<Key, UnixMs>,
 }
@@ -88,6 +89,7 @@ impl Mesh {
             popularity: Popularity::default(),
             aged_ms: AtomicU64::new(0),
             counters: UpstreamCounters::default(),
+            lookups: Batches::default(),
             changed,
         }
     }
@@ -103,6 +105,13 @@ impl Mesh {
     /// The upstream candidates for a key, according to `view`.
     pub fn plan(&self, view: &View, service: &Service, key: Key, hop: Hop) -> Plan {
         ring::plan(view, &self.shields(), service.settings.shield_region.as_ref(), key, hop)
+    }
+
+    /// How long a request waits for a peer to accept it. This allows for the round trip to a distant one.
+    pub fn hedge_delay(&self, view: &View, node: NodeId) -> Duration {
+        let rtt_us = view.members.get(&node).and_then(|member| member.rtt_us);
+        let longest = self.settings.hedge_max + Duration::from_micros(rtt_us.unwrap_or_default().into());
+        self.peers.usual_ack(node).map_or(longest, |usual| usual * 3).clamp(self.settings.hedge_min, longest)
     }
 
     /// Counts a client's request.
@@ -128,6 +137,11 @@ impl Mesh {
     /// Whether the key is popular enough for non-owners to keep a copy.
     pub fn is_hot(&self, key: &Key) -> bool {
         self.popularity.estimate(key) >= KEPT_FROM_REQUESTS || self.view.borrow().hot.contains(key)
+    }
+
+    /// Whether the key is hot once one more request is counted.
+    pub fn turns_hot(&self, key: &Key) -> bool {
+        self.popularity.estimate(key) >= KEPT_FROM_REQUESTS - 1 || self.view.borrow().hot.contains(key)
     }
 
     /// Whether this node owns or shields any shard of an object of this length, and so must store it for peers.

@@ -5,7 +5,8 @@
 //! | `types` | the interface to the front |
 //! | `settings`, `service` | service settings, and service lookup by host |
 //! | `request` | the request state machine |
-//! | `fast_path` | synchronous hits from memory |
+//! | `fast_path` | plain hits from memory or disk |
+//! | `lookup` | plain hits through the owner, in batches |
 //! | `collapse`, `fill` | request collapsing, and fetching into the store |
 //! | `pass` | requests that bypass the cache, and invalidation by unsafe methods |
 //! | `forward` | the request as the origin sees it |
@@ -31,6 +32,7 @@ mod fast_path;
 mod fill;
 mod forward;
 pub mod latency;
+mod lookup;
 mod mesh;
 mod metrics;
 mod pass;
@@ -63,10 +65,19 @@ use std::{
 };
 
 use parking_lot::RwLock;
-use starling_proto::{Key, NodeId, cache::status::HopStatus, wire};
+use starling_proto::{Key, NodeId, wire};
 use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+use self::{
+    cache_result::CacheResult,
+    collapse::InFlightFetches,
+    forward::Vias,
+    mesh::Mesh,
+    recorder::Recorder,
+    request_log::RequestLog,
+    types::{ClientBody, ClientHead, ClientRequest, ClientResponse, FieldSink, Handler, PlainGet},
+};
 pub use self::{
     cache_result::Outcome,
     mesh::{MeshParts, MeshSettings},
@@ -80,14 +91,6 @@ pub use self::{
     settings::{BypassRule, CompressionSettings, Freshness, HeaderEdit, ServiceSettings},
     types::Scheme,
     upstream::{Accepted, PeerAnswer, PeerBody, Peers},
-};
-use self::{
-    collapse::InFlightFetches,
-    forward::Vias,
-    mesh::Mesh,
-    recorder::Recorder,
-    request_log::RequestLog,
-    types::{ClientBody, ClientHead, ClientRequest, ClientResponse, FieldSink, Handler, PlainGet},
 };
 use crate::{
     access_log::AccessLog, bucket::Buckets, clock::Clock, link, purges::Purges, store::Store, tracer::Tracer,
@@ -125,6 +128,8 @@ struct Shared {
     node: String,
     /// This node's `Cache-Status` member for a hit, up to the TTL value.
     hit: String,
+    /// The same for a hit at the owner.
+    owners_hit: String,
     /// This node's member of `Via` in responses, by the version the client spoke.
     via: Vias,
     /// This process's `CDN-Loop` token (RFC 8586). Unlike the node name, it is unique.
@@ -171,10 +176,10 @@ impl Edge {
     pub fn new(parts: EdgeParts) -> Self {
         let peer_requests_max = parts.mesh.as_ref().map_or(0, |mesh| mesh.settings.peer_requests_max);
         let loop_mark = format!("{:016x}.starling", rand::random::<u64>());
-        let hit = HopStatus { cache: &parts.node, hit: true, ..HopStatus::default() };
         let recorder = Arc::new(Recorder { log: parts.access_log, tracer: parts.tracer });
         Self(Arc::new(Shared {
-            hit: format!("{}; ttl=", String::from_utf8_lossy(hit.render().as_bytes())),
+            hit: CacheResult::new(Outcome::Hit).before_ttl(&parts.node),
+            owners_hit: lookup::result().before_ttl(&parts.node),
             via: Vias::of(&parts.node),
             node: parts.node,
             loop_mark,
@@ -236,6 +241,11 @@ impl Edge {
         peer::serve(&self.0, from, fetch).await
     }
 
+    /// Answers a peer's lookups from memory.
+    pub fn look_up(&self, lookups: &wire::Lookups) -> wire::Reply {
+        lookup::answer(&self.0, lookups)
+    }
+
     /// Refuses new peer requests. Accepted ones still complete.
     pub fn refuse_peers(&self) {
         self.0.leaving.store(true, Relaxed);
@@ -266,5 +276,13 @@ impl Handler for Edge {
 
     fn fast_path(&self, request: &PlainGet<'_>, fields: &mut impl FieldSink) -> Option<ClientBody> {
         self.0.fast_path(request, fields)
+    }
+
+    fn tiered_path(
+        &self,
+        request: &PlainGet<'_>,
+        fields: &mut impl FieldSink,
+    ) -> impl Future<Output = Option<ClientBody>> + Send {
+        self.0.tiered_path(request, fields)
     }
 }

@@ -110,13 +110,13 @@ pub struct RequestContext {
 }
 
 pub async fn handle(shared: Arc<Shared>, request: ClientRequest) -> ClientResponse {
-    let ClientRequest { head: mut request, body } = request;
+    let ClientRequest { head: mut request, body, arrived } = request;
     let mut body = Some(body);
     let is_loop = forward::is_loop(&shared, &request.headers);
     // Hop-by-hop fields must not affect the key or the variant.
     fields::strip_hop_by_hop(&mut request.headers);
     let requester = shared.recorder.identify(&request);
-    let entry = shared.request_log.open(&request, &requester);
+    let entry = shared.request_log.open(&request, &requester, arrived);
     let (service, mut step) = match receive(&shared, &request, is_loop).await {
         Received::Known(service, step) => (service, step),
         Received::Answered(service, answer) => {

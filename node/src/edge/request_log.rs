@@ -44,19 +44,19 @@ impl RequestLog {
         Self { shared: Arc::new(Shared { recorder, ..Shared::default() }) }
     }
 
-    /// Opens the entry of a request whose head has just arrived.
-    pub fn open(&self, request: &ClientHead, requester: &Requester) -> LogEntry {
-        self.begin(self.shared.recorder.begin(request, requester))
+    /// Opens the entry of a request whose head was complete at `arrived`.
+    pub fn open(&self, request: &ClientHead, requester: &Requester, arrived: Instant) -> LogEntry {
+        self.begin(self.shared.recorder.begin(request, requester), arrived)
     }
 
     /// Opens the entry of a fast-path request.
     pub fn open_plain(&self, request: &PlainGet<'_>) -> LogEntry {
-        self.begin(self.shared.recorder.begin_plain(request))
+        self.begin(self.shared.recorder.begin_plain(request), Instant::now())
     }
 
-    fn begin(&self, seen: Option<Box<Record>>) -> LogEntry {
+    fn begin(&self, seen: Option<Box<Record>>, arrived: Instant) -> LogEntry {
         self.shared.counters.in_flight.increment();
-        LogEntry(Some(Opened { shared: Arc::clone(&self.shared), arrived: Instant::now(), seen }))
+        LogEntry(Some(Opened { shared: Arc::clone(&self.shared), arrived, seen }))
     }
 
     pub(super) fn sampler(&self) -> &Sampler {
@@ -73,6 +73,13 @@ impl RequestLog {
 }
 
 impl LogEntry {
+    /// Records nothing, because another entry is opened for the same request.
+    pub fn discard(mut self) {
+        let Some(opened) = self.0.take() else { return };
+        opened.shared.counters.in_flight.decrement();
+        opened.seen.into_iter().for_each(Record::recycle);
+    }
+
     /// Records the cache result. The front closes the entry when the response ends.
     pub fn decided(
         mut self,

@@ -1,11 +1,11 @@
 //! The edge's interface: client requests, and responses with streaming bodies.
 
-use std::{fs::File, future::Future, net::SocketAddr, sync::Arc};
+use std::{fs::File, future::Future, net::SocketAddr, sync::Arc, time::Instant};
 
 use crate::access_log;
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream::BoxStream};
-use http::{HeaderMap, HeaderValue, Method, StatusCode, Version, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header};
 use starling_proto::cache::fields;
 use tokio::sync::{mpsc, oneshot};
 
@@ -24,10 +24,19 @@ pub trait Handler: Clone + Send + Sync + 'static {
     fn fast_path(&self, _request: &PlainGet<'_>, _fields: &mut impl FieldSink) -> Option<ClientBody> {
         None
     }
+
+    /// A second try after [`fast_path`](Self::fast_path), which may wait briefly for the disk or the owner.
+    fn tiered_path(
+        &self,
+        _request: &PlainGet<'_>,
+        _fields: &mut impl FieldSink,
+    ) -> impl Future<Output = Option<ClientBody>> + Send {
+        async { None }
+    }
 }
 
 /// Receives response fields one at a time.
-pub trait FieldSink {
+pub trait FieldSink: Send {
     /// Writes a field. The name must be lower case and the value valid.
     #[inline(always)]
     fn put(&mut self, name: &[u8], value: &[u8]) {
@@ -47,6 +56,13 @@ impl FieldSink for BytesMut {
         self.extend_from_slice(value);
         self.extend_from_slice(rest);
         self.extend_from_slice(b"\r\n");
+    }
+}
+
+impl FieldSink for HeaderMap {
+    fn put_joined(&mut self, name: &[u8], value: [&[u8]; 2]) {
+        let value = HeaderValue::from_maybe_shared(Bytes::from(value.concat())).expect("the value is valid");
+        self.append(HeaderName::from_bytes(name).expect("the name is valid"), value);
     }
 }
 
@@ -70,6 +86,8 @@ pub struct PlainGet<'a> {
 pub struct ClientRequest {
     pub head: ClientHead,
     pub body: RequestBody,
+    /// When the head was complete.
+    pub arrived: Instant,
 }
 
 pub struct ClientHead {

@@ -32,6 +32,12 @@ impl<H> WithAltSvc<H> {
         Self { handler, client, offer }
     }
 
+    fn put(&self, request: &PlainGet<'_>, fields: &mut impl FieldSink) {
+        if let Some(value) = self.value(Authority::split(request.authority).port()) {
+            fields.put(ALT_SVC.as_str().as_bytes(), value.as_bytes());
+        }
+    }
+
     /// Uses the port that the client connected to, which port mapping may make different from this node's.
     fn value(&self, port: Option<u16>) -> Option<HeaderValue> {
         match (self.offer, port) {
@@ -56,11 +62,10 @@ impl<H: Handler> Handler for WithAltSvc<H> {
     }
 
     fn fast_path(&self, request: &PlainGet<'_>, fields: &mut impl FieldSink) -> Option<ClientBody> {
-        let value = self.value(Authority::split(request.authority).port());
-        let body = self.handler.fast_path(request, fields)?;
-        if let Some(value) = value {
-            fields.put(ALT_SVC.as_str().as_bytes(), value.as_bytes());
-        }
-        Some(body)
+        self.handler.fast_path(request, fields).inspect(|_| self.put(request, fields))
+    }
+
+    async fn tiered_path(&self, request: &PlainGet<'_>, fields: &mut impl FieldSink) -> Option<ClientBody> {
+        self.handler.tiered_path(request, fields).await.inspect(|_| self.put(request, fields))
     }
 }

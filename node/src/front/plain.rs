@@ -3,9 +3,11 @@
 //! This accepts a subset of what the HTTP/1.1 and HTTP/2 parsers accept, with the same meaning, and leaves the rest to
 //! them.
 
+use http::Version;
 use starling_proto::cache::fields::trim;
 
-use crate::access_log;
+use super::client::Client;
+use crate::{access_log, edge::types::PlainGet};
 
 /// The fields of a plain request that the edge uses.
 #[derive(Default)]
@@ -28,6 +30,27 @@ impl<'a> Fields<'a> {
             fields.take(name, value)?;
         }
         (fields.host.is_none() && fields.connection.is_none()).then_some(fields)
+    }
+
+    /// The request with these fields. The authority and the target must be checked.
+    #[inline]
+    pub(crate) fn request(
+        &self,
+        client: &Client,
+        version: Version,
+        authority: &'a str,
+        target: &'a str,
+    ) -> PlainGet<'a> {
+        PlainGet {
+            scheme: client.scheme,
+            version,
+            authority,
+            target,
+            accept_encoding: self.accept_encoding,
+            logged_headers: self.logged,
+            peer: client.peer,
+            takes_file: false,
+        }
     }
 
     /// Adds a field. Returns `None` if it is not plain or repeats a singleton field.

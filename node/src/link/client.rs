@@ -148,6 +148,8 @@ struct OutboundRequest<'a> {
     within: Duration,
     /// Whether the time to the first frame measures the path, and not the work of the peer.
     measures_rtt: bool,
+    /// The first protocol that has this request.
+    protocol: u8,
 }
 
 impl Inner {
@@ -166,6 +168,7 @@ impl Inner {
             request,
             within: self.settings.ack_timeout,
             measures_rtt: true,
+            protocol: 1,
         };
         let (framed, first) = self.put(outbound).await?;
         let (link, address) = (self.clone(), to.address);
@@ -197,9 +200,22 @@ impl Inner {
         }
         let place = self.place(&peer, &peer.calling)?;
         let request = make(Kind::Call, call).map_err(|kind| kind.of(to.id))?;
-        let measures_rtt =
-            !matches!(call, wire::Call::Analytics(_) | wire::Call::Admin(_) | wire::Call::Telemetry(_));
-        let outbound = OutboundRequest { to, of: Use::Call, peer: &peer, request, within, measures_rtt };
+        let measures_rtt = !matches!(
+            call,
+            wire::Call::Analytics(_)
+                | wire::Call::Admin(_)
+                | wire::Call::Telemetry(_)
+                | wire::Call::Lookups(_)
+        );
+        let outbound = OutboundRequest {
+            to,
+            of: Use::Call,
+            peer: &peer,
+            request,
+            within,
+            measures_rtt,
+            protocol: needed,
+        };
         let (framed, first) = timeout(within, self.put(outbound))
             .await
             .unwrap_or_else(|_| Err(self.failed(&peer, AskErrorKind::Silent)))?;
@@ -267,6 +283,10 @@ impl Inner {
         loop {
             let connected = self.connection(&outbound, may_be_stale).await;
             let (mut framed, is_fresh) = connected.map_err(|kind| self.failed(peer, kind))?;
+            // The peer may have been rolled back since the last connection.
+            if (1..outbound.protocol).contains(&peer.protocol.load(Relaxed)) {
+                return Err(AskErrorKind::Refused(wire::Refusal::NotServed).of(peer.id));
+            }
             framed.belongs_to(peer);
             if !is_fresh {
                 peer.counters.reuses.add(1);
@@ -367,6 +387,7 @@ fn protocol_of(call: &wire::Call) -> u8 {
         | Leases
         | Receipt { .. } => 1,
         Certificates(_) => 2,
-        _ => 3,
+        wire::Call::Telemetry(_) | wire::Call::Analytics(_) | wire::Call::Admin(_) => 3,
+        wire::Call::Lookups(_) => 4,
     }
 }

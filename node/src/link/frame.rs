@@ -175,7 +175,8 @@ impl Framed {
                 return Ok(Some(frame));
             }
             let spare = match self.data_left {
-                0 => BUFFER_BYTES,
+                // The buffer grows with what has arrived of a long frame, never with its declared length.
+                0 => (4 * self.buffer.len()).clamp(BUFFER_BYTES, BUFFER_BYTES_MAX),
                 left => (left + HEADER_BYTES).clamp(BUFFER_BYTES, BUFFER_BYTES_MAX),
             };
             let Self { carried, buffer, .. } = self;

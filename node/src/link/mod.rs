@@ -161,6 +161,11 @@ impl Link {
         self.0.ask(to, fetch).await
     }
 
+    /// The time that a peer has to accept a connection and a request on it.
+    pub fn accept_timeout(&self) -> Duration {
+        self.0.settings.connect_timeout + self.0.settings.ack_timeout
+    }
+
     /// A high percentile of the peer's recent acknowledgement latencies, if there are any.
     pub fn usual_ack(&self, peer: NodeId) -> Option<Duration> {
         let entry = self.0.peers.get(peer)?;

@@ -39,12 +39,17 @@ mod recent_entries;
 mod record;
 mod settings;
 mod stall;
+mod stripe;
 mod sweeper;
 #[cfg(test)]
 mod tests;
 mod tiers;
 
-use std::{fs::File, sync::Arc, time::Duration};
+use std::{
+    fs::File,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use starling_proto::{
     Key, UnixMs,
@@ -131,14 +136,45 @@ impl Store {
 
     /// The variants of `key`, if memory has them. No IO, no waiting; hard-purged ones are left out.
     pub fn lookup_memory(&self, key: &Key) -> Option<Arc<Variants>> {
-        let counters = &self.0.tiers.counters;
         let found = self.0.tiers.variants(key).and_then(|variants| self.unpurged(variants));
-        if found.is_some() {
-            counters.memory_hits.add(1)
-        } else {
-            counters.memory_misses.add(1)
+        match &found {
+            Some(variants) if self.count_load(variants) => {}
+            Some(_) => self.0.tiers.counters.memory_hits.add(1),
+            None => self.0.tiers.counters.memory_misses.add(1),
         }
         found
+    }
+
+    /// Whether memory has anything under `key`. This does not count as a use.
+    pub fn is_in_memory(&self, key: &Key) -> bool {
+        self.0.tiers.memory.peek_head(key).is_some()
+    }
+
+    /// Like [`held`](Self::held), from disk. The next hit or lookup of the result counts as the disk hit.
+    pub async fn load(&self, key: &Key) -> Option<CachedHead> {
+        let variants = self.0.tiers.lookup_disk(key).await?;
+        // The miss that follows need not read these bodies again.
+        let purged = variants.objects.iter().filter(|object| self.purged(object) == Purged::Hard);
+        purged.for_each(|object| self.0.tiers.remove_later(*key, object.body.id()));
+        let variants = self.unpurged(variants)?;
+        variants.is_uncounted.store(true, Relaxed);
+        Some(CachedHead::Ready(variants))
+    }
+
+    /// Counts a disk hit if this is the first use of what [`load`](Self::load) returned.
+    fn count_load(&self, variants: &Variants) -> bool {
+        let is_first = variants.is_uncounted.load(Relaxed) && variants.is_uncounted.swap(false, Relaxed);
+        if is_first {
+            self.0.tiers.counters.memory_misses.add(1);
+            self.0.tiers.counters.disk_hits.add(1);
+        }
+        is_first
+    }
+
+    /// Counts a request that neither [`held`](Self::held) nor [`load`](Self::load) could serve.
+    pub fn count_miss(&self) {
+        self.0.tiers.counters.memory_misses.add(1);
+        self.0.tiers.counters.disk_misses.add(self.0.tiers.disk.is_some().into());
     }
 
     /// A repeated memory lookup, which does not count as a use.
@@ -159,6 +195,9 @@ impl Store {
 
     /// Counts a plain hit. An object from disk that gets plain hits is packed, like one from the origin.
     pub fn count_hit(&self, held: &CachedHead) {
+        if matches!(held, CachedHead::Ready(variants) if self.count_load(variants)) {
+            return;
+        }
         self.0.tiers.counters.memory_hits.add(1);
         if let CachedHead::Ready(variants) = held
             && variants.is_from_disk

@@ -175,6 +175,8 @@ pub struct Variants {
     weight: u64,
     /// They were read from disk and have not been packed since.
     pub(super) is_from_disk: bool,
+    /// The request that read them from disk has not been counted as a disk hit yet.
+    pub(super) is_uncounted: AtomicBool,
 }
 
 impl Variants {
@@ -183,7 +185,7 @@ impl Variants {
         objects.shrink_to_fit();
         let weight = objects.iter().map(|object| object.weight()).sum::<u64>()
             + (size_of::<Self>() + 2 * ALLOCATION) as u64;
-        Self { objects, weight, is_from_disk: false }
+        Self { objects, weight, is_from_disk: false, is_uncounted: AtomicBool::new(false) }
     }
 
     pub(super) fn from_disk(objects: Vec<Arc<Object>>) -> Self {

@@ -130,6 +130,11 @@ impl Packed {
         Bytes::from_owner(BodyOf(Arc::clone(self)))
     }
 
+    /// The stamp and the tags, by which another node checks it against its purges.
+    pub fn stamp_and_tags(&self) -> (&Stamp, Vec<String>) {
+        (&self.stamp, self.decode().1.tags.into_owned())
+    }
+
     pub(super) fn body_id(&self) -> u64 {
         self.body_id
     }

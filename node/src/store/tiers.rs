@@ -7,7 +7,7 @@ use std::{
     collections::{HashMap, VecDeque},
     sync::{
         Arc, Weak,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
 
@@ -29,6 +29,7 @@ use super::{
     packed::Packed,
     record::{Record, SliceLocation},
     settings::Settings,
+    stripe::Stripe,
 };
 
 const STRIPES: usize = 64;
@@ -66,25 +67,6 @@ pub(super) struct Tiers {
     pub removed: Mutex<HashMap<u64, Option<Key>>>,
 }
 
-/// The running lookups of some keys, each with a flag that a change of its key sets.
-#[derive(Default)]
-struct Stripe(Vec<(Key, Weak<AtomicBool>)>);
-
-impl Stripe {
-    fn watch(&mut self, key: Key) -> Arc<AtomicBool> {
-        let has_changed = Arc::default();
-        self.0.retain(|(_, flag)| flag.strong_count() > 0);
-        self.0.push((key, Arc::downgrade(&has_changed)));
-        has_changed
-    }
-
-    fn changed(&self, key: &Key) {
-        let flags =
-            self.0.iter().filter(|(watched, _)| watched == key).filter_map(|(_, flag)| flag.upgrade());
-        flags.for_each(|flag| flag.store(true, Relaxed));
-    }
-}
-
 #[derive(Default)]
 struct Interned {
     services: VecDeque<Arc<str>>,
@@ -119,9 +101,12 @@ impl Tiers {
         self.next_id.fetch_add(1, Relaxed)
     }
 
-    /// The variants of `key` in memory; counts as a use.
+    /// The variants of `key` in memory; counts as a use, unless they were just loaded for this request.
     pub fn variants(self: &Arc<Self>, key: &Key) -> Option<Arc<Variants>> {
-        self.unpacked(key, self.memory.head(key)?)
+        match self.memory.peek_head(key)? {
+            CachedHead::Ready(variants) if variants.is_uncounted.load(Relaxed) => Some(variants),
+            _ => self.unpacked(key, self.memory.head(key)?),
+        }
     }
 
     /// Does not count as a use.
@@ -151,7 +136,7 @@ impl Tiers {
     pub async fn lookup_disk(self: &Arc<Self>, key: &Key) -> Option<Arc<Variants>> {
         let disk = self.disk.as_ref()?;
         for _ in 0..LOOKUP_TRIES {
-            let has_changed = self.stripe(key).lock().watch(*key);
+            let has_changed = self.stripe(key).lock().watch(*key)?;
             let (tiers, wanted) = (self.clone(), *key);
             let loaded = disk.look_up(move || tiers.load(&wanted)).await?;
             let loaded = loaded.inspect_err(|error| match error {
@@ -160,12 +145,16 @@ impl Tiers {
                 _ => tracing::warn!(%error, %key, "an index lookup failed"),
             });
             let loaded = loaded.ok()?;
-            let stripe = self.stripe(key).lock();
+            let mut stripe = self.stripe(key).lock();
             if let Some(variants) = self.ready(key, &stripe) {
                 return Some(variants);
             }
             if !has_changed.load(Relaxed) {
-                let variants = (!loaded.is_empty()).then(|| Arc::new(Variants::from_disk(loaded)))?;
+                if loaded.is_empty() {
+                    stripe.set_absent(*key);
+                    return None;
+                }
+                let variants = Arc::new(Variants::from_disk(loaded));
                 self.memory.put_head(*key, CachedHead::Ready(variants.clone()));
                 return Some(variants);
             }
@@ -252,7 +241,7 @@ impl Tiers {
     /// Puts an object among its key's variants, in the place of those it supersedes. `beside`: the variants
     /// known to be there when memory has none.
     pub fn put(self: &Arc<Self>, object: &Arc<Object>, beside: Option<Arc<Variants>>) {
-        let stripe = self.stripe(&object.key).lock();
+        let mut stripe = self.stripe(&object.key).lock();
         stripe.changed(&object.key);
         let others = self.ready(&object.key, &stripe).or(beside);
         let mut objects = vec![object.clone()];
@@ -287,10 +276,10 @@ impl Tiers {
     /// Reweighs a key's variants after a body became final, and packs them if possible.
     pub fn settle(&self, object: &Arc<Object>) {
         object.body.settle();
-        let stripe = self.stripe(&object.key).lock();
+        let mut stripe = self.stripe(&object.key).lock();
+        stripe.changed(&object.key);
         let Some(CachedHead::Ready(variants)) = self.memory.peek_head(&object.key) else { return };
         if variants.objects.iter().any(|other| Arc::ptr_eq(other, object)) {
-            stripe.changed(&object.key);
             let packed = if variants.objects.len() == 1 { Packed::of(object) } else { None };
             let weighed = || CachedHead::Ready(Arc::new(Variants::new(variants.objects.clone())));
             let held = packed.map_or_else(weighed, |packed| CachedHead::Packed(Arc::new(packed)));
@@ -324,7 +313,7 @@ impl Tiers {
     /// Takes an object out of memory, as if it had never been committed.
     pub fn drop_from_memory(self: &Arc<Self>, object: &Object) {
         object.set_dropped();
-        let stripe = self.stripe(&object.key).lock();
+        let mut stripe = self.stripe(&object.key).lock();
         stripe.changed(&object.key);
         let Some(variants) = self.ready(&object.key, &stripe) else { return };
         let (gone, kept): (Vec<_>, Vec<_>) =

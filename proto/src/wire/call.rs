@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Refusal, WireError, bounded, codec::message};
+use super::{Found, LOOKUPS_MAX, Lookups, Refusal, WireError, bounded, codec::message, lookup};
 use crate::{
     NodeId, UnixMs,
     purge::{Batch, Change, EntryId, Purge, Region, Shields, Version, Versions},
@@ -58,6 +58,8 @@ pub enum Call {
     Analytics(Bytes),
     /// An operator's request that another node relays, in the encoding of `admin`.
     Admin(Bytes),
+    /// Asks an owner for objects in its memory. It needs `starling-link/4`.
+    Lookups(Lookups),
 }
 
 /// The reply to a [`Call`].
@@ -89,6 +91,8 @@ pub enum Reply {
     Analytics(Bytes),
     /// The answer to [`Call::Admin`].
     Admin(Bytes),
+    /// The answer to [`Call::Lookups`].
+    Found(#[serde(deserialize_with = "bounded::list::<_, _, LOOKUPS_MAX>")] Vec<Option<Found>>),
 }
 
 /// A node's self-reported position in a log; `None` if it does not know the log.
@@ -172,12 +176,14 @@ message!(Call, BYTES_MAX, |call| match call {
         bounded::check("nodes", relay.len(), NODES_MAX)?;
         check(std::slice::from_ref(batch))
     }
+    Call::Lookups(lookups) => lookup::check_lookups(lookups),
     Call::Missing(versions) => bounded::check_versions(versions),
     Call::Propose(proposal) => check_change(&proposal.change),
     _ => Ok(()),
 });
 message!(Reply, BYTES_MAX, |reply| match reply {
     Reply::Batches(batches) => check(batches),
+    Reply::Found(found) => lookup::check_found(found),
     Reply::Reached(nodes) => bounded::check("nodes", nodes.len(), NODES_MAX),
     Reply::Leases(leases) => bounded::check("leases", leases.len(), BATCHES_MAX),
     Reply::Receipt(Some(receipt)) =>

@@ -162,3 +162,35 @@ async fn an_answer_that_says_no_is_passed_on_as_it_is() {
         assert!((500..600).contains(&response.status), "{name}: {}", response.status);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn small_objects_come_through_their_owner_over_both_protocols_until_they_are_purged() {
+    let _turn = beside_another().await;
+    let page =
+        |version: u8| move |request: &Received| Reply::cacheable(format!("{version} {}", request.target));
+    let origin = TestOrigin::start(page(1)).await;
+    let mesh = Mesh::builder().pop("eu", "lon", 3).patient().args(&["--region-expect", "3"]);
+    let mesh = mesh.origin(origin.url()).start().await;
+    mesh.led("eu", 3).await;
+    mesh.converged().await;
+    let h2 = starling_tests::H2Client::connect(mesh.http_address("lon-3")).await;
+    for version in [1, 2] {
+        let mut through_owner = [0, 0];
+        for target in (0..60).map(|number| format!("/small/{number}")) {
+            get(&mesh, "lon-1", &target).await.expect_status(200);
+            let responses = [
+                get(&mesh, "lon-2", &target).await,
+                h2.send(&Site::get(&target)).await.expect("is answered"),
+            ];
+            for (response, count) in responses.iter().zip(&mut through_owner) {
+                assert_eq!(response.body, format!("{version} {target}").as_bytes());
+                *count += usize::from(
+                    hops(response).len() == 2 && response.joined("cache-status").contains("; hit"),
+                );
+            }
+        }
+        assert!(!through_owner.contains(&0));
+        origin.answer(page(2));
+        mesh.node("lon-1").purge(serde_json::json!({ "hosts": [Site::HOST], "wait": "applied" })).await;
+    }
+}

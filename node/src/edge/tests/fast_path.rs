@@ -1,23 +1,16 @@
 //! Compares the fast path with the slow path.
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, Version};
+use http::{HeaderMap, Version};
 
 use super::{
     fixture::{TestMesh, ask, content},
     origin::Page,
 };
-use crate::edge::types::{FieldSink, Handler, PlainGet, Scheme};
+use crate::edge::types::{Handler, PlainGet, Scheme};
 
-impl FieldSink for HeaderMap {
-    fn put_joined(&mut self, name: &[u8], value: [&[u8]; 2]) {
-        self.append(HeaderName::from_bytes(name).unwrap(), value.concat().try_into().unwrap());
-    }
-}
-
-/// Fields and body from the fast path, unless it declines.
-fn short(world: &TestMesh, path: &str, codings: Option<&str>) -> Option<(HeaderMap, Bytes)> {
-    let request = PlainGet {
+pub fn plain<'a>(path: &'a str, codings: Option<&'a str>) -> PlainGet<'a> {
+    PlainGet {
         scheme: Scheme::Http,
         version: Version::HTTP_11,
         authority: "shop.test",
@@ -26,9 +19,13 @@ fn short(world: &TestMesh, path: &str, codings: Option<&str>) -> Option<(HeaderM
         logged_headers: Default::default(),
         takes_file: false,
         peer: "192.0.2.1:5000".parse().unwrap(),
-    };
+    }
+}
+
+/// Fields and body from the fast path, unless it declines.
+fn short(world: &TestMesh, path: &str, codings: Option<&str>) -> Option<(HeaderMap, Bytes)> {
     let mut fields = HeaderMap::new();
-    let mut body = world.edges[0].fast_path(&request, &mut fields)?;
+    let mut body = world.edges[0].fast_path(&plain(path, codings), &mut fields)?;
     let whole = body.take_full().expect("what is at hand is there");
     body.finish();
     Some((fields, whole))
@@ -41,11 +38,10 @@ async fn long(world: &TestMesh, path: &str, codings: Option<&str>) -> (HeaderMap
     (got.headers.clone(), got.whole().clone())
 }
 
-#[tokio::test]
-async fn both_paths_answer_alike() {
-    let world = TestMesh::new(1).await;
+/// Named pages, and whether the fast path serves them.
+pub fn pages() -> Vec<(&'static str, Page, bool)> {
     let text = |page: Page| page.with("content-type", "text/html; charset=utf-8");
-    let pages = [
+    vec![
         ("plain", Page::new(content(900)), true),
         ("empty", Page::new(""), true),
         ("text", text(Page::new("a".repeat(2_000))), true),
@@ -59,7 +55,12 @@ async fn both_paths_answer_alike() {
         ("private", Page::new("a").with("cache-control", "private"), false),
         ("undated", Page::new("a").with("cache-control", "max-age=60, no-cache=\"date\""), false),
         ("gone", Page { status: "404 Not Found", ..Page::new("a") }, false),
-    ];
+    ]
+}
+
+#[tokio::test]
+async fn both_paths_answer_alike() {
+    let (world, pages) = (TestMesh::new(1).await, pages());
     for (name, page, _) in &pages {
         world.origin.put(&format!("/{name}"), page.clone());
     }

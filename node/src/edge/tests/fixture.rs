@@ -22,7 +22,7 @@ use starling_proto::{
     purge::{Catalog, Change, Entry, Mode, Purge, Region, Selector, Shield, Shields},
     ring::{Hop, Ring, ShieldRings},
     ticket::{Claim, Ticket},
-    wire::{Fetch, HttpRequest, Refusal},
+    wire::{Fetch, HttpRequest, Lookups, Refusal, Reply},
 };
 use tokio::sync::{Semaphore, mpsc, watch};
 
@@ -68,6 +68,8 @@ pub struct Net {
     edges: Mutex<Vec<Edge>>,
     faults: Mutex<HashMap<usize, Fault>>,
     peer_requests: Mutex<Vec<PeerRequest>>,
+    /// The size of each batch of lookups.
+    pub batches: Mutex<Vec<usize>>,
 }
 
 impl Net {
@@ -127,6 +129,21 @@ impl Peers for TestPeers {
                 Ok(PeerAnswer { head: reply.head, body: body.boxed() })
             };
             Ok(answer.boxed())
+        }
+        .boxed()
+    }
+
+    fn look_up(&self, to: Peer, lookups: Lookups) -> BoxFuture<'_, Result<Reply, AskError>> {
+        self.0.batches.lock().push(lookups.requests.len());
+        let reply = self.0.edges.lock()[number(to.id)].look_up(&lookups);
+        let fault = self.0.faults.lock().get(&number(to.id)).cloned();
+        async move {
+            match fault {
+                None => {}
+                Some(Fault::Slow(latch)) => latch.acquire().await.expect("open").forget(),
+                Some(_) => return Err(AskError { peer: Some(to.id), kind: AskErrorKind::Broken }),
+            }
+            Ok(reply)
         }
         .boxed()
     }
@@ -405,7 +422,7 @@ pub async fn begin(edge: Edge, method: Method, path: String, fields: &[(&str, &s
         options: ConnectionOptions::default(),
     };
     let body = Empty::<Bytes>::new().map_err(|never| match never {}).boxed_unsync();
-    edge.handle(ClientRequest { head, body }).await
+    edge.handle(ClientRequest { head, body, arrived: std::time::Instant::now() }).await
 }
 
 pub async fn read(response: ClientResponse) -> Fetched {

@@ -6,6 +6,7 @@ mod caching;
 mod failing;
 mod fast_path;
 mod fixture;
+mod lookups;
 mod origin;
 mod personal;
 mod purges;

@@ -351,12 +351,8 @@ impl Upstream {
         answered
     }
 
-    /// The hedge delay for a peer. It allows for the round trip to a distant one.
     fn patience(&self, mesh: &Mesh, node: NodeId) -> Duration {
-        let settings = &mesh.settings;
-        let rtt_us = self.view.as_ref().and_then(|view| view.members.get(&node)?.rtt_us);
-        let longest = settings.hedge_max + Duration::from_micros(rtt_us.unwrap_or_default().into());
-        mesh.peers.usual_ack(node).map_or(longest, |usual| usual * 3).clamp(settings.hedge_min, longest)
+        self.view.as_ref().map_or(mesh.settings.hedge_max, |view| mesh.hedge_delay(view, node))
     }
 
     fn peer(&self, node: NodeId) -> Result<Peer, UpstreamError> {

@@ -16,6 +16,9 @@ pub trait Peers: Send + Sync + 'static {
     /// Resolves when the peer accepts the request. Dropping the future cancels the request.
     fn ask(&self, to: Peer, fetch: wire::Fetch) -> BoxFuture<'static, Result<Accepted, AskError>>;
 
+    /// Sends lookups to their owner. It resolves within the time that a peer has to accept a request.
+    fn look_up(&self, to: Peer, lookups: wire::Lookups) -> BoxFuture<'_, Result<wire::Reply, AskError>>;
+
     /// The peer's usual time to accept a request; `None` before the first one.
     fn usual_ack(&self, peer: NodeId) -> Option<Duration>;
 }
@@ -46,6 +49,10 @@ impl Peers for Link {
             Ok(answer.boxed())
         }
         .boxed()
+    }
+
+    fn look_up(&self, to: Peer, lookups: wire::Lookups) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
+        self.call(to, wire::Call::Lookups(lookups), self.accept_timeout()).boxed()
     }
 
     fn usual_ack(&self, peer: NodeId) -> Option<Duration> {

@@ -18,7 +18,7 @@ use std::{
     pin::{Pin, pin},
     sync::Arc,
     task::Poll,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bytes::{Buf, Bytes};
@@ -80,27 +80,43 @@ pub(crate) async fn serve<T: Transport, H: Handler>(io: T, client: Arc<Client>, 
         drain,
         is_drain_watched: false,
         served: 0,
+        is_last: false,
     };
     loop {
-        let head = match connection.head(handler).await {
-            Next::Head(head) => head,
+        let (mut next, mut arrived) = (connection.head(handler).await, None);
+        if let Next::Plain(bytes) = next {
+            arrived = Some(Instant::now());
+            next = Box::pin(connection.tiered_path(bytes, handler)).await.unwrap_or(Next::Head(bytes));
+        }
+        let head = match next {
+            Next::Head(bytes) | Next::Plain(bytes) => {
+                head::parse(&connection.wire.input.split_to(bytes).freeze(), &connection.client)
+            }
             Next::FastPath(body) => match connection.hand_over(body).await {
                 After::Reset => {
                     connection.wire.io.reset_on_drop();
+                    return Ended::Closed;
+                }
+                After::Linger => {
+                    connection.linger().await;
                     return Ended::Closed;
                 }
                 _ => continue,
             },
             Next::Closed => return Ended::Closed,
             Next::Http2 => return Ended::Http2(connection.wire.io, connection.wire.input.freeze()),
-            Next::Refused(refusal) => {
+            Next::Refused(refusal) => Err(refusal),
+        };
+        let head = match head {
+            Ok(head) => head,
+            Err(refusal) => {
                 connection.refuse(refusal, false).await;
                 connection.linger().await;
                 return Ended::Closed;
             }
         };
         // On the heap, so that a connection that waits for a request does not pay for its size.
-        match Box::pin(connection.exchange(head, handler)).await {
+        match Box::pin(connection.exchange(head, arrived.unwrap_or_else(Instant::now), handler)).await {
             After::GoOn => {}
             After::Switch(tunnel, body) => {
                 let shared = connection.client.shared.clone();
@@ -129,10 +145,15 @@ struct Connection<T> {
     drain: Pin<Box<WaitForCancellationFutureOwned>>,
     is_drain_watched: bool,
     served: u64,
+    /// The head of a hit says `Connection: close`.
+    is_last: bool,
 }
 
 enum Next {
-    Head(Head),
+    /// The input starts with a head of this length.
+    Head(usize),
+    /// The same for a plain GET that the fast path declined.
+    Plain(usize),
     /// The response head is already written.
     FastPath(ClientBody),
     Http2,
@@ -210,13 +231,7 @@ impl<T: Transport> Connection<T> {
             });
         }
         let Some(bytes) = scanner.scan(input, &self.client.shared.limits)? else { return Ok(None) };
-        if let Some(body) = self.fast_path(bytes, handler) {
-            self.wire.input.advance(bytes);
-            self.served += 1;
-            return Ok(Some(Next::FastPath(body)));
-        }
-        let head = self.wire.input.split_to(bytes).freeze();
-        head::parse(&head, &self.client).map(|head| Some(Next::Head(head)))
+        Ok(Some(self.fast_path(bytes, handler).unwrap_or(Next::Head(bytes))))
     }
 
     /// Reads once. The first connection's head must arrive in `head_timeout`; a connection that served a
@@ -279,7 +294,7 @@ impl<T: Transport> Connection<T> {
     }
 
     /// Answers one request.
-    async fn exchange<H: Handler>(&mut self, head: Head, handler: &H) -> After {
+    async fn exchange<H: Handler>(&mut self, head: Head, arrived: Instant, handler: &H) -> After {
         self.served += 1;
         // The head is complete. The edge enforces response timeouts.
         self.timer.clear();
@@ -329,7 +344,7 @@ impl<T: Transport> Connection<T> {
             interim: interim_sender.clone(),
             options,
         };
-        let request = ClientRequest { head, body };
+        let request = ClientRequest { head, body, arrived };
         let answer = self.answer(handler.handle(request), &mut pump, &mut interim, &asked).await;
         let mut response = match answer {
             Answer::Response(response) => response,

@@ -1,10 +1,13 @@
 //! Serves requests through the edge's fast path.
 
-use http::{Method, Version};
+use http::{HeaderMap, Method, StatusCode, Version};
 
-use super::request::Pseudo;
+use super::{
+    pairs,
+    request::{Head, Pseudo},
+};
 use crate::{
-    edge::types::{ClientBody, FieldSink, Handler, PlainGet},
+    edge::types::{ClientBody, ClientResponse, FieldSink, Handler},
     front::{client::Client, plain, target},
 };
 
@@ -26,15 +29,25 @@ pub(crate) fn find<'a, H: Handler>(
     let authority = &*target::authority(pseudo.authority?).ok()?;
     client.check_directed(authority).ok()?;
     target::check(pseudo.path).ok().filter(|()| pseudo.path.len() <= limits.request_line_bytes_max)?;
-    let plain = PlainGet {
-        scheme: client.scheme,
-        version,
-        authority,
-        target: std::str::from_utf8(pseudo.path).ok()?,
-        accept_encoding: fields.accept_encoding,
-        logged_headers: fields.logged,
-        peer: client.peer,
-        takes_file: false,
-    };
-    handler.fast_path(&plain, answer)
+    handler.fast_path(
+        &fields.request(client, version, authority, std::str::from_utf8(pseudo.path).ok()?),
+        answer,
+    )
+}
+
+/// Tries the edge's tiered path for a request without a body.
+pub(super) async fn tiered(
+    head: &Head,
+    version: Version,
+    client: &Client,
+    handler: &impl Handler,
+) -> Option<ClientResponse> {
+    if head.method != Method::GET {
+        return None;
+    }
+    let fields = plain::Fields::of(pairs(&head.headers), client.shared.limits.headers_max)?;
+    let (request, mut headers) =
+        (fields.request(client, version, &head.authority, &head.path_and_query), HeaderMap::new());
+    let body = handler.tiered_path(&request, &mut headers).await?;
+    Some(ClientResponse { status: StatusCode::OK, headers, body })
 }

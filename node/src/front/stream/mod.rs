@@ -18,6 +18,7 @@ use std::{
     pin::pin,
     sync::Arc,
     task::{Context, Poll},
+    time::Instant,
 };
 
 use bytes::Bytes;
@@ -123,6 +124,15 @@ async fn answer<W: Wire, P: ChunkSource, H: Handler>(
     client: &Client,
     handler: &H,
 ) -> Result<ClientResponse, Option<Refusal>> {
+    let arrived = Instant::now();
+    client.shared.counters.count_request(version);
+    if pieces.is_none() {
+        tokio::select! {
+            biased;
+            hit = fast_path::tiered(&head, version, client, handler) => if let Some(hit) = hit { return Ok(hit) },
+            () = poll_fn(|cx| wire.poll_gone(cx)) => return Err(None),
+        }
+    }
     let news = Arc::new(BodySignals::default());
     let body = match pieces {
         Some(pieces) => {
@@ -131,7 +141,6 @@ async fn answer<W: Wire, P: ChunkSource, H: Handler>(
         None => Empty::new().map_err(|never| match never {}).boxed_unsync(),
     };
     let (interim_sender, mut interim) = mpsc::channel(INTERIM_QUEUE);
-    client.shared.counters.count_request(version);
     let mut owes_continue = head.expects_continue;
     let mut headers = head.headers;
     let (peer, scheme) =
@@ -149,7 +158,7 @@ async fn answer<W: Wire, P: ChunkSource, H: Handler>(
         interim: interim_sender,
         options,
     };
-    let mut handling = pin!(handler.handle(ClientRequest { head, body }));
+    let mut handling = pin!(handler.handle(ClientRequest { head, body, arrived }));
     let response = loop {
         tokio::select! {
             biased;

@@ -70,7 +70,7 @@ fn pieces(pieces: Vec<Result<&'static str, &'static str>>, bytes: Option<u64>) -
 
 impl Handler for TestHandler {
     async fn handle(&self, request: ClientRequest) -> ClientResponse {
-        let ClientRequest { head: request, body } = request;
+        let ClientRequest { head: request, body, .. } = request;
         self.0.requests.fetch_add(1, Ordering::SeqCst);
         let mut pending = Pending(self.0.clone(), false);
         let mut status = StatusCode::OK;

@@ -13,7 +13,7 @@ use crate::link::{
 };
 
 const FORMER: &[&str] = &["starling-link/1"];
-const NEXT: &[&str] = &["starling-link/4", "starling-link/3"];
+const NEXT: &[&str] = &["starling-link/5", "starling-link/4"];
 
 /// A client configuration that offers these protocols.
 fn speaking(protocols: &[&str], keypair: &Keypair) -> Arc<ClientConfig> {
@@ -35,9 +35,12 @@ async fn nodes_of_the_releases_before_and_after_are_answered() {
     let mut server = Node::start().await;
     server.serve();
     let (address, _) = server.link.addresses();
-    for (protocols, agreed) in
-        [(FORMER, "starling-link/1"), (&["starling-link/2"], "starling-link/2"), (NEXT, "starling-link/3")]
-    {
+    for (protocols, agreed) in [
+        (FORMER, "starling-link/1"),
+        (&["starling-link/2"], "starling-link/2"),
+        (&["starling-link/3"], "starling-link/3"),
+        (NEXT, "starling-link/4"),
+    ] {
         let keypair = Keypair::generate_ed25519();
         let hello = frame(Kind::Hello, &hello(identity(keypair.clone()).ticket, 0)).expect("short");
         let request = frame(Kind::Fetch, &fetch("/3")).expect("short");
@@ -87,7 +90,7 @@ async fn what_a_later_release_says_more_is_skipped() {
 async fn a_release_too_far_away_is_told_so() {
     let server = Node::start().await;
     let (address, _) = server.link.addresses();
-    let far = speaking(&["starling-link/5", "starling-link/4"], &Keypair::generate_ed25519());
+    let far = speaking(&["starling-link/6", "starling-link/5"], &Keypair::generate_ed25519());
     let error = dial(address, far).await.map(drop).expect_err("nothing in common");
     let why = crate::link::dial::of_tls(&error).map(tls::why_failed).expect("TLS says it");
     assert!(why.contains("no protocol in common"), "{why}");

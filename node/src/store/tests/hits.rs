@@ -54,3 +54,18 @@ async fn popular_bodies_become_files_as_far_as_there_is_room() {
     idle();
     assert!(hammer(&second).is_some());
 }
+
+#[tokio::test]
+async fn a_key_that_was_absent_is_loaded_once_it_is_stored_and_counts_as_one_disk_hit() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (store, key) = (open(dir.path()).await, Key::of("a"));
+    assert!(store.load(&key).await.is_none());
+    put(&store, "a", &content(1, 1_000)).await;
+    store.0.tiers.memory.remove_head(&key);
+    store.load(&key).await.expect("is on disk");
+    let counted = || (store.counters().disk_hits.get(), store.counters().memory_hits.get());
+    store.lookup(&key).await.expect("is in memory");
+    assert_eq!(counted(), (1, 0));
+    store.count_hit(&store.held(&key).expect("is in memory"));
+    assert_eq!(counted(), (1, 1));
+}

@@ -1,0 +1,47 @@
+//! What the lookups of some keys know about the index, until a key changes.
+
+use std::{
+    collections::VecDeque,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
+
+use starling_proto::Key;
+
+/// A stripe remembers this many absent keys, which covers the misses in flight on a busy node.
+const ABSENT_MAX: usize = 16;
+
+#[derive(Default)]
+pub(super) struct Stripe {
+    /// The running lookups, each with a flag that a change of its key sets.
+    running: Vec<(Key, Weak<AtomicBool>)>,
+    /// The latest keys that had no record. A miss looks for its key several times, and reads the index once.
+    absent: VecDeque<Key>,
+}
+
+impl Stripe {
+    /// Registers a lookup; `None` if the key is known to have no record.
+    pub fn watch(&mut self, key: Key) -> Option<Arc<AtomicBool>> {
+        if self.absent.contains(&key) {
+            return None;
+        }
+        let has_changed = Arc::default();
+        self.running.retain(|(_, flag)| flag.strong_count() > 0);
+        self.running.push((key, Arc::downgrade(&has_changed)));
+        Some(has_changed)
+    }
+
+    pub fn set_absent(&mut self, key: Key) {
+        self.absent.truncate(ABSENT_MAX - 1);
+        self.absent.push_front(key);
+    }
+
+    pub fn changed(&mut self, key: &Key) {
+        self.absent.retain(|absent| absent != key);
+        let flags =
+            self.running.iter().filter(|(watched, _)| watched == key).filter_map(|(_, flag)| flag.upgrade());
+        flags.for_each(|flag| flag.store(true, Relaxed));
+    }
+}
