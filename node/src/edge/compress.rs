@@ -145,7 +145,8 @@ async fn make(ctx: &RequestContext, object: &Arc<Object>, coding: Coding) -> Arc
         transient: false,
     });
     ctx.shared.store.commit(&sibling).await;
-    let source = FillingReader::new(Arc::clone(object), 0..u64::MAX, Some(Refill::of(ctx))).into_stream(None);
+    let source =
+        FillingReader::new(Arc::clone(object), 0..u64::MAX, Some(Refill::of(ctx))).into_stream(Vec::new());
     ctx.shared.spawn(fill(encode(source, coding), writer));
     sibling
 }

@@ -167,7 +167,7 @@ fn read_parts(ctx: &RequestContext, object: &Arc<Object>, multipart: &Multipart)
         .pieces()
         .map(|piece| match piece {
             Piece::Frame(bytes) => stream::once(async move { Ok(bytes) }).boxed(),
-            Piece::Body(part) => filling(ctx, object, part).into_stream(None),
+            Piece::Body(part) => filling(ctx, object, part).into_stream(Vec::new()),
         })
         .collect();
     ClientBody::stream(stream::iter(pieces).flatten().boxed(), Some(multipart.content_length()))
@@ -216,12 +216,8 @@ async fn read(
             return Ok(ClientBody::full(inline.slice(start..end)));
         }
     }
-    let mut reader = filling(ctx, object, range);
-    if object.body.is_arriving() {
-        return Ok(ClientBody::stream(reader.into_stream(None), bytes));
-    }
-    match reader.next().await {
-        Ok(first) => Ok(ClientBody::stream(reader.into_stream(first), bytes)),
+    match filling(ctx, object, range).start(object.body.is_arriving()).await {
+        Ok(stream) => Ok(ClientBody::stream(stream, bytes)),
         Err(error) => {
             tracing::debug!(%error, url = %object.url, request_id = ctx.requester.request_id, "a stored object cannot be read");
             Err(Unreadable(Arc::clone(object)))

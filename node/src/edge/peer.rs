@@ -314,12 +314,9 @@ async fn read(
     part: Range<u64>,
     refills: bool,
 ) -> Result<Stream, deliver::Unreadable> {
-    let mut reader = FillingReader::new(Arc::clone(object), part, refills.then(|| Refill::of(ctx)));
-    if refills && object.body.is_arriving_at(ctx.requester.hop) {
-        return Ok(reader.into_stream(None));
-    }
-    match reader.next().await {
-        Ok(first) => Ok(reader.into_stream(first)),
+    let reader = FillingReader::new(Arc::clone(object), part, refills.then(|| Refill::of(ctx)));
+    match reader.start(refills && object.body.is_arriving_at(ctx.requester.hop)).await {
+        Ok(stream) => Ok(stream),
         Err(error) => {
             tracing::debug!(%error, url = %object.url, request_id = ctx.requester.request_id, "a stored object cannot be read");
             Err(deliver::Unreadable(Arc::clone(object)))

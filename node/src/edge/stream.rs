@@ -19,10 +19,15 @@ use super::{
     types::{BodyError, ClientHead},
     upstream::{Reply, Requester, Target, Upstream, UpstreamRequest},
 };
-use crate::store::{BodyReader, BodyWriter, Object, ReadError};
+use crate::store::{BodyReader, Object, ReadError};
 
 /// How many refills of one response may bring less than a slice.
 const REFILLS_MAX: u32 = 16;
+
+/// A range up to this length has its gaps filled before the response head is sent.
+const PREFILLED_BYTES_MAX: u64 = 256 << 10;
+
+const CHANGED: &str = "the origin has another representation now";
 
 /// The context needed to fetch missing bytes.
 pub struct Refill {
@@ -104,7 +109,10 @@ impl Refill {
                 true => return Ok(reply),
                 // The peer may have another version.
                 false if reply.is_of_peer() => upstream.skip(),
-                false => return Err("the origin has another representation now"),
+                false if reply.status.is_success() && reply.headers.get(header::ETAG) != Some(&etag) => {
+                    return Err(CHANGED);
+                }
+                false => return Err("the origin did not send the missing range"),
             }
         }
     }
@@ -142,8 +150,27 @@ impl FillingReader {
         }
     }
 
+    /// Returns the stream once it is safe to send a head. After an error here, the request can still become a miss.
+    ///
+    /// That takes all of a short range with gaps, and otherwise the first bytes, unless the body `is_arriving`.
+    pub async fn start(
+        mut self,
+        is_arriving: bool,
+    ) -> Result<BoxStream<'static, Result<Bytes, BodyError>>, BodyError> {
+        let range = self.reader.position()..self.end;
+        let mut first = Vec::new();
+        if range.end - range.start <= PREFILLED_BYTES_MAX && self.object.body.gaps(range) > 0 {
+            while let Some(chunk) = self.next().await? {
+                first.push(chunk);
+            }
+        } else if !is_arriving {
+            first.extend(self.next().await?);
+        }
+        Ok(self.into_stream(first))
+    }
+
     /// The rest as a stream, with `first` before it.
-    pub fn into_stream(self, first: Option<Bytes>) -> BoxStream<'static, Result<Bytes, BodyError>> {
+    pub fn into_stream(self, first: Vec<Bytes>) -> BoxStream<'static, Result<Bytes, BodyError>> {
         let rest = stream::unfold(Some(self), |reader| async move {
             let mut reader = reader?;
             match reader.next().await {
@@ -152,7 +179,7 @@ impl FillingReader {
                 Err(error) => Some((Err(error), None)),
             }
         });
-        stream::iter(first.map(Ok)).chain(rest).boxed()
+        stream::iter(first).map(Ok).chain(rest).boxed()
     }
 
     /// Starts a fetch of the gap at the reader's position.
@@ -194,12 +221,14 @@ impl FillingReader {
                 refill.shared.spawn(fill::pump(reply.body, writer, false, upstream.request_id()));
                 Ok(())
             }
-            Err(why) => Err(give_up(writer, failed(why))),
+            Err(why) => {
+                writer.abort("refill-failed");
+                if why == CHANGED {
+                    // The gap can never be filled, so every retry would break at the same byte.
+                    refill.shared.store.remove(&self.object).await;
+                }
+                Err(failed(why))
+            }
         }
     }
-}
-
-fn give_up(writer: BodyWriter, error: BodyError) -> BodyError {
-    writer.abort("refill-failed");
-    error
 }

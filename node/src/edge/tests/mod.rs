@@ -6,6 +6,7 @@ mod caching;
 mod failing;
 mod fast_path;
 mod fixture;
+mod gaps;
 mod lookups;
 mod origin;
 mod personal;
