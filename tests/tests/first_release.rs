@@ -114,7 +114,7 @@ async fn what_the_first_release_left_is_taken_up() {
     }
 }
 
-/// The latest options file of each RocksDB in a data directory.
+/// The latest options file of each RocksDB that the first release opens.
 fn rocksdb_options(data: &Path) -> Vec<PathBuf> {
     let files = |dir: &Path| {
         let entries = fs::read_dir(dir).into_iter().flatten().flatten();
@@ -126,7 +126,8 @@ fn rocksdb_options(data: &Path) -> Vec<PathBuf> {
         };
         files(&dir).into_iter().filter(is_options).max()
     };
-    let found: Vec<PathBuf> = files(data).into_iter().filter_map(of).collect();
+    let found: Vec<PathBuf> =
+        ["index", "region"].into_iter().filter_map(|name| of(data.join(name))).collect();
     assert_eq!(found.len(), 2, "the index and the region's log: {found:?}");
     found
 }
