@@ -1,6 +1,6 @@
 //! One queue of lookups for each owner. One call is in flight, and the lookups that arrive meanwhile share the next.
 //!
-//! A request thus waits for two calls at most, and for each no longer than a fetch waits before it is hedged.
+//! A request thus waits for two calls at most, and the hedge delay bounds each wait.
 
 use std::{
     collections::HashMap,
