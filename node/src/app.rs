@@ -14,7 +14,7 @@ mod listeners;
 mod process;
 mod reload;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 mod tokens;
 
 use std::{sync::Arc, time::Duration};

@@ -1,1 +1,6 @@
-//! Nothing to call: who depends on this crate finds RocksDB's static library ready to be linked; see `build.rs`.
+//! What all users of RocksDB share. A crate that depends on this one finds the static library ready; see `build.rs`.
+
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+pub mod formats;
+pub mod synced;

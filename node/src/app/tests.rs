@@ -1,5 +1,8 @@
 //! Tests of standalone nodes in this process.
 
+mod replication;
+mod services;
+
 use std::{
     io::{Read, Write},
     net::SocketAddr,
@@ -8,7 +11,7 @@ use std::{
 use super::*;
 use crate::config::{self, Override, Sources};
 
-pub(crate) fn config(data: &std::path::Path, more: &[(&str, &str)]) -> Config {
+fn config(data: &std::path::Path, more: &[(&str, &str)]) -> Config {
     let flags = [
         ("node.name", "alone-1"),
         ("node.http", "127.0.0.1:0"),

@@ -16,7 +16,7 @@ async fn a_hit_takes_the_instructions_that_it_took() {
     let origin = TestOrigin::start(|_: &Received| Reply::cacheable(content(1, 1_024))).await;
     let profile = tempfile::NamedTempFile::new().expect("a file");
     let out = format!("--callgrind-out-file={}", profile.path().display());
-    let toggle = "--toggle-collect=starling::front::h1::connection::serve::{{closure}}";
+    let toggle = "--toggle-collect=starling_front::h1::connection::serve::{{closure}}";
     let builder = Node::builder().origin(origin.url()).toml("[store]\ndisk_bytes_max = 0");
     let mut node = builder.under(&["valgrind", "--tool=callgrind", toggle, &out]).start().await;
     let mut client = node.connect().await;

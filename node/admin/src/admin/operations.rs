@@ -1,0 +1,213 @@
+//! Calls into the node that must finish even if the client disconnects.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::BoxFuture;
+use http::StatusCode;
+use starling_base::records::CommitError;
+use starling_proto::purge::EntryId;
+use tokio::sync::Semaphore;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use super::{
+    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, PurgeReceipt, PurgeRequest, REMOVE_TIMEOUT,
+    TargetUrl, WARM_TIMEOUT, Wait, WarmResult,
+};
+
+/// The limit of concurrent operations, including those whose client has gone.
+const OPERATIONS_MAX: usize = 1_024;
+/// The time that the node has for a reply, on top of the operation's own timeout.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time until a drain has begun or is staged.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// A reload may read the files of many services and certificates.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time to commit a change of a service.
+const SET_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The operations on a node other than purges.
+pub trait Control: Send + Sync {
+    /// Commits a validated definition in TOML. `None` deletes the service.
+    fn set_service(&self, name: String, definition: Option<String>) -> Operation<EntryId, CommitError>;
+    /// Removes a dead node, given by name or id, from the Raft group. Returns whether it was a member.
+    fn remove_peer(&self, node: String) -> Operation<bool>;
+    fn warm(&self, urls: Vec<TargetUrl>) -> Operation<Vec<WarmResult>>;
+    fn set_draining(&self, draining: bool, body: DrainBody) -> Operation<DrainStatus>;
+    /// Returns notes on the changes that need a restart.
+    fn reload(&self) -> Operation<Vec<String>>;
+}
+
+/// An operation has no effect until it is polled.
+pub type Operation<T, E = ControlError> = BoxFuture<'static, Result<T, E>>;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ControlError {
+    #[error("{0}")]
+    Failed(String),
+    /// The node is busy or stopping, so a retry may help.
+    #[error("the node cannot take it now: {0}")]
+    Unavailable(String),
+}
+
+impl Api {
+    pub async fn purge(&self, request: PurgeRequest) -> Answer<PurgeReceipt> {
+        let (purges, timeout) = (Arc::clone(&self.state.purges), request.timeout);
+        self.state.operations.commit(timeout, async move { purges.purge(request).await }).await
+    }
+
+    pub async fn receipt(&self, id: EntryId, wait: Wait, timeout: Duration) -> Answer<Option<PurgeReceipt>> {
+        let purges = Arc::clone(&self.state.purges);
+        self.state
+            .operations
+            .run(timeout, async move { purges.receipt(id, wait, timeout).await.map_err(after_validation) })
+            .await
+    }
+
+    pub async fn set_service(&self, name: String, definition: Option<String>) -> Answer<EntryId> {
+        self.state.operations.commit(SET_TIMEOUT, self.state.control.set_service(name, definition)).await
+    }
+
+    pub async fn remove_peer(&self, node: String) -> Answer<bool> {
+        self.state.operations.run(REMOVE_TIMEOUT, self.state.control.remove_peer(node)).await
+    }
+
+    pub async fn warm(&self, urls: Vec<TargetUrl>) -> Answer<Vec<WarmResult>> {
+        self.state.operations.run(WARM_TIMEOUT, self.state.control.warm(urls)).await
+    }
+
+    pub async fn reload(&self) -> Answer<Vec<String>> {
+        self.state.operations.run(RELOAD_TIMEOUT, self.state.control.reload()).await
+    }
+}
+
+impl AdminState {
+    pub(super) async fn set_draining(&self, draining: bool, body: DrainBody) -> Answer<DrainStatus> {
+        self.operations.run(DRAIN_TIMEOUT, self.control.set_draining(draining, body)).await
+    }
+}
+
+/// Runs each operation in a task of its own, because the server drops a handler when its client disconnects.
+#[derive(Clone)]
+pub struct Operations {
+    tasks: TaskTracker,
+    stop: CancellationToken,
+    permits: Arc<Semaphore>,
+}
+
+impl Operations {
+    /// `stop` cancels the operations in progress and refuses new ones.
+    pub fn new(tasks: TaskTracker, stop: CancellationToken) -> Self {
+        Self { tasks, stop, permits: Arc::new(Semaphore::new(OPERATIONS_MAX)) }
+    }
+
+    /// Runs an operation that is safe to repeat.
+    async fn run<T: Send + 'static, E: Into<ApiError> + Send + 'static>(
+        &self,
+        timeout: Duration,
+        operation: impl Future<Output = Result<T, E>> + Send + 'static,
+    ) -> Answer<T> {
+        self.spawn(timeout, operation, |error| error).await?.map_err(Into::into)
+    }
+
+    /// Runs a change of a region's log. A change that has begun and has no result may still be committed.
+    async fn commit<T: Send + 'static>(
+        &self,
+        timeout: Duration,
+        change: impl Future<Output = Result<T, CommitError>> + Send + 'static,
+    ) -> Answer<T> {
+        let unknown = |error: ApiError| {
+            CommitError::Unknown(format!("it is not known whether it was committed: {}", error.message))
+                .into()
+        };
+        self.spawn(timeout, change, unknown).await?.map_err(after_validation)
+    }
+
+    async fn spawn<T: Send + 'static>(
+        &self,
+        timeout: Duration,
+        operation: impl Future<Output = T> + Send + 'static,
+        unfinished: fn(ApiError) -> ApiError,
+    ) -> Answer<T> {
+        let permit = Arc::clone(&self.permits).try_acquire_owned().ok().filter(|_| !self.stop.is_cancelled());
+        let permit =
+            permit.ok_or_else(|| ApiError::unavailable("the node is busy or going away; try again"))?;
+        let task = self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(async move {
+            let _permit = permit;
+            operation.await
+        }));
+        let error = match tokio::time::timeout(timeout + REPLY_TIMEOUT, task).await {
+            Ok(Ok(Some(result))) => return Ok(result),
+            Ok(_) => ApiError::unavailable("the node is going away"),
+            Err(_) => {
+                ApiError::new(StatusCode::GATEWAY_TIMEOUT, "timeout", "the node did not answer in time")
+            }
+        };
+        Err(unfinished(error))
+    }
+}
+
+/// The handler has validated the request, so a refusal is not the client's fault.
+fn after_validation(error: CommitError) -> ApiError {
+    match error {
+        CommitError::Refused(why) => ControlError::Failed(why).into(),
+        other => other.into(),
+    }
+}
+
+impl From<ControlError> for ApiError {
+    fn from(error: ControlError) -> Self {
+        match error {
+            ControlError::Failed(why) => Self::new(StatusCode::INTERNAL_SERVER_ERROR, "failed", why),
+            ControlError::Unavailable(_) => Self::unavailable(error.to_string()),
+        }
+    }
+}
+
+impl From<CommitError> for ApiError {
+    fn from(error: CommitError) -> Self {
+        match error {
+            CommitError::Refused(why) => Self::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", why),
+            CommitError::NoQuorum(why) => Self::new(StatusCode::SERVICE_UNAVAILABLE, "no-quorum", why),
+            CommitError::NotDurable(why) => Self::new(StatusCode::SERVICE_UNAVAILABLE, "not-durable", why),
+            CommitError::Unknown(why) => Self::new(StatusCode::SERVICE_UNAVAILABLE, "unknown", why),
+            CommitError::Unavailable(why) => ControlError::Unavailable(why).into(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use futures_util::FutureExt;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_change_finishes_after_its_client_has_gone() {
+        let operations = Operations::new(TaskTracker::new(), CancellationToken::new());
+        let (finish, finished) = oneshot::channel();
+        let change = async {
+            tokio::task::yield_now().await;
+            Ok(finish.send(()))
+        };
+        assert!(operations.commit(SET_TIMEOUT, change).now_or_never().is_none());
+        finished.await.expect("the change ran to its end");
+    }
+
+    #[tokio::test]
+    async fn abandoned_changes_count_against_the_limit_and_end_at_shutdown() {
+        let operations = Operations::new(TaskTracker::new(), CancellationToken::new());
+        let endless = || operations.commit::<()>(SET_TIMEOUT, pending()).boxed();
+        let mut waiting = endless();
+        assert!((&mut waiting).now_or_never().is_none());
+        assert!((1..OPERATIONS_MAX).all(|_| endless().now_or_never().is_none()));
+        assert_eq!(endless().await.unwrap_err().code, "unavailable");
+        operations.stop.cancel();
+        assert_eq!(waiting.await.unwrap_err().code, "unknown");
+        operations.tasks.close();
+        operations.tasks.wait().await;
+        assert_eq!(operations.commit(SET_TIMEOUT, ready(Ok(()))).await.unwrap_err().code, "unavailable");
+    }
+}

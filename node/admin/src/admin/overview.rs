@@ -1,0 +1,188 @@
+//! `/v1/mesh`: the state of every node, and the drain of any node, through one node.
+//!
+//! The node that is asked checks the token, and relays the request over the link, whose peers hold tickets. The messages
+//! are JSON, so that neighbouring releases can add fields.
+
+use std::time::Duration;
+
+use axum::{
+    Json,
+    extract::{Path, State},
+};
+use http::StatusCode;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use starling_base::access_log::timestamp;
+use starling_proto::{
+    NodeId,
+    members::{Load, Status, View},
+    wire::{Call, Reply},
+};
+
+use super::{
+    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, PeerState, StatusReport,
+    announce::WithAliases, extract::JsonBody,
+};
+use crate::analytics::{Peers, RecentPurge};
+
+/// Time for a call, beyond the work that it asks for.
+const CALL_TIMEOUT: Duration = Duration::from_secs(4);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The failing origins, and the problems, that one node reports.
+const ROWS_MAX: usize = 100;
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Relayed {
+    Report,
+    Drain { draining: bool, body: DrainBody },
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct MeshNodes {
+    nodes: Vec<MeshNode>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct MeshNode {
+    node: String,
+    id: String,
+    region: String,
+    pop: String,
+    state: PeerState,
+    #[serde(rename = "self")]
+    is_self: bool,
+    ticket_ends_at: Option<String>,
+    // The report is not parsed, because the node may run another release.
+    #[schemars(with = "Option<NodeReport>")]
+    report: Option<Value>,
+    /// The reason why there is no report.
+    error: Option<String>,
+}
+
+/// The status lists only failing origins, and the routes list only the node's own PoP.
+#[derive(Serialize, JsonSchema)]
+struct NodeReport {
+    status: StatusReport,
+    routes: Option<WithAliases>,
+    load: Option<Load>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct RecentPurges {
+    purges: Vec<RecentPurge>,
+}
+
+pub(super) async fn nodes(State(api): State<Api>) -> Json<MeshNodes> {
+    let view = (api.state.view)();
+    let ids = view.members.keys().copied().collect();
+    let mut nodes = Peers::each(ids, |id| describe(&api.state, &view, id)).await;
+    nodes.sort_by(|a, b| (&a.region, &a.pop, &a.node).cmp(&(&b.region, &b.pop, &b.node)));
+    Json(MeshNodes { nodes })
+}
+
+async fn describe(state: &AdminState, view: &View, id: NodeId) -> MeshNode {
+    let member = &view.members[&id];
+    let (claim, liveness) = (&member.profile.ticket.claim, PeerState::from(member.status));
+    let mut report = match member.status {
+        Status::Alive => state.relay(view, id, Relayed::Report, CALL_TIMEOUT).await,
+        _ => Err("it is not alive".to_owned()),
+    };
+    if let Some(routes) = report.as_mut().ok().and_then(|report| report.get_mut("routes")) {
+        super::add_route_aliases(routes);
+    }
+    MeshNode {
+        node: claim.name.clone(),
+        id: id.to_string(),
+        region: claim.region.clone(),
+        pop: claim.pop.clone(),
+        state: liveness,
+        is_self: id == view.me,
+        ticket_ends_at: (claim.expires_ms != u64::MAX).then(|| timestamp(claim.expires_ms)),
+        error: report.as_ref().err().cloned(),
+        report: report.ok(),
+    }
+}
+
+pub(super) async fn purges(State(api): State<Api>) -> Answer<Json<RecentPurges>> {
+    let purges = api.state.analytics()?.recent_purges().await;
+    let purges =
+        purges.map_err(|error| ApiError::unavailable(format!("this node cannot read the logs: {error}")))?;
+    Ok(Json(RecentPurges { purges }))
+}
+
+pub(super) async fn set_draining<const DRAINING: bool>(
+    State(api): State<Api>,
+    Path(node): Path<String>,
+    JsonBody(body): JsonBody<DrainBody>,
+) -> Answer<Json<DrainStatus>> {
+    let (view, drain) = ((api.state.view)(), Relayed::Drain { draining: DRAINING, body });
+    let status = api.state.relay(&view, find(&view, &node)?, drain, DRAIN_TIMEOUT + CALL_TIMEOUT).await;
+    let status = status.and_then(|status| serde_json::from_value(status).map_err(|error| error.to_string()));
+    status.map(Json).map_err(|why| ApiError::unavailable(format!("{node}: {why}")))
+}
+
+/// The live node with this name or id.
+fn find(view: &View, node: &str) -> Result<NodeId, ApiError> {
+    let live = view.members.iter().filter(|(_, member)| member.status.is_in_ring());
+    let mut found = live.filter(|(id, member)| member.profile.name() == node || id.to_string() == node);
+    let (status, code, message) = match (found.next(), found.next()) {
+        (Some((id, _)), None) => return Ok(*id),
+        (None, _) => (StatusCode::NOT_FOUND, "not-found", format!("no live node is called {node:?}")),
+        _ => (StatusCode::CONFLICT, "ambiguous", format!("several nodes are called {node:?}: use the id")),
+    };
+    Err(ApiError::new(status, code, message))
+}
+
+impl AdminState {
+    /// Answers the [`Call::Admin`] of a peer. The error is a message for the operator.
+    pub async fn answer(&self, from: NodeId, request: &[u8]) -> Result<Vec<u8>, String> {
+        let request = serde_json::from_slice(request).map_err(|_| "it does not know this request")?;
+        if let Relayed::Drain { draining, body } = request {
+            let via = (self.view)().name_of(&from);
+            tracing::info!(via, draining, pop = body.pop, "an operator sets a drain through another node");
+        }
+        Ok(self.execute(request).await?.to_string().into_bytes())
+    }
+
+    async fn relay(
+        &self,
+        view: &View,
+        node: NodeId,
+        request: Relayed,
+        limit: Duration,
+    ) -> Result<Value, String> {
+        if node == view.me {
+            return self.execute(request).await;
+        }
+        let peers = self.analytics().map_err(|error| error.message)?.peers();
+        let call = Call::Admin(json!(request).to_string().into());
+        match peers.call(node, call, limit).await.map_err(|error| error.to_string())? {
+            Reply::Admin(answer) => serde_json::from_slice(&answer).map_err(|error| error.to_string()),
+            _ => Err("its reply is of another kind".to_owned()),
+        }
+    }
+
+    async fn execute(&self, request: Relayed) -> Result<Value, String> {
+        let Relayed::Drain { draining, body } = request else { return Ok(self.report()) };
+        Ok(json!(self.set_draining(draining, body).await.map_err(|error| error.message)?))
+    }
+
+    /// The size of a report depends neither on the number of services nor on that of PoPs.
+    fn report(&self) -> Value {
+        let (view, mut status, mut routes) = ((self.view)(), (self.status)(), (self.routes)());
+        status.origins.retain(|origin| !origin.healthy || origin.problem.is_some());
+        status.origins.truncate(ROWS_MAX);
+        status.problems.truncate(ROWS_MAX);
+        if let Some(routes) = &mut routes {
+            routes.pops.truncate(1);
+            routes.weights.pops.retain(|pop| routes.pops.iter().any(|own| own.name == pop.name.to_string()));
+        }
+        json!(NodeReport {
+            status,
+            routes: routes.map(WithAliases),
+            load: view.members.get(&view.me).map(|me| me.load)
+        })
+    }
+}

@@ -1,0 +1,141 @@
+//! A row of the table of routes, and the router that is built from the table.
+
+use axum::{
+    Router,
+    extract::{Request, State},
+    handler::Handler,
+    middleware::{self, Next},
+    routing::{self, MethodFilter, MethodRouter},
+};
+use http::{Method, StatusCode};
+use starling_base::tokens::Scope;
+
+use super::{
+    Answer, Api, ApiError, node,
+    openapi::{Operation, SchemaFn, Signature},
+    routes, s3, vendors,
+};
+
+pub(super) struct Route {
+    pub method: Method,
+    pub path: &'static str,
+    pub access: Access,
+    pub operation: Operation,
+    handler: MethodRouter<Api>,
+}
+
+/// The callers of a route. A token needs any one of the scopes.
+#[derive(Clone, Copy)]
+pub(super) enum Access {
+    Public,
+    /// The token must not be limited to some services.
+    Global(&'static [Scope]),
+    /// The token may be limited to some services. The handler gets its `Permit` and applies the limit.
+    PerService(&'static [Scope]),
+    /// The handler checks the token itself, because the vendor's clients send it in their own way.
+    Vendor(&'static VendorApi, &'static [Scope]),
+}
+
+pub(super) struct VendorApi {
+    /// The names of its security schemes in the OpenAPI document.
+    pub schemes: &'static [&'static str],
+    /// The description of its error responses.
+    pub errors: &'static str,
+}
+
+/// Begins a row. The handler's signature gives the query parameters and the JSON bodies.
+pub(super) fn route<H, T, Arguments>(method: Method, path: &'static str, access: Access, handler: H) -> Route
+where
+    H: Handler<T, Api> + Signature<Arguments>,
+    T: 'static,
+{
+    let filter = MethodFilter::try_from(method.clone()).expect("routes use standard methods");
+    Route { method, path, access, operation: H::operation(), handler: routing::on(filter, handler) }
+}
+
+impl Route {
+    pub fn named(mut self, id: &'static str, summary: &'static str) -> Self {
+        (self.operation.id, self.operation.summary) = (id, summary);
+        self
+    }
+
+    /// Appends to the description.
+    pub fn note(mut self, text: &'static str) -> Self {
+        self.operation.notes.push(text);
+        self
+    }
+
+    /// Describes the parameter of this name in the path.
+    pub fn parameter(mut self, name: &'static str, text: &'static str) -> Self {
+        self.operation.path_parameters.insert(name, text);
+        self
+    }
+
+    /// Describes an optional request header.
+    pub fn header(mut self, name: &'static str, text: &'static str) -> Self {
+        self.operation.headers.push((name, text));
+        self
+    }
+
+    /// Describes a request body that the handler reads itself.
+    pub fn accepts(mut self, media_type: &'static str, schema: SchemaFn) -> Self {
+        self.operation.request.push((media_type, schema));
+        self
+    }
+
+    /// Describes a response body that the handler writes itself.
+    pub fn produces(mut self, media_type: &'static str, schema: SchemaFn) -> Self {
+        self.operation.response.push((media_type, schema));
+        self
+    }
+
+    /// Adds documentation that several routes share.
+    pub fn with(self, shared: fn(Self) -> Self) -> Self {
+        shared(self)
+    }
+
+    pub fn status(self, code: u16, meaning: &'static str) -> Self {
+        self.statuses(&[(code, meaning)])
+    }
+
+    pub fn statuses(mut self, statuses: &[(u16, &'static str)]) -> Self {
+        self.operation.statuses.extend(statuses.iter().copied());
+        self
+    }
+}
+
+pub(super) fn router(api: Api) -> Router {
+    let mut router = Router::new();
+    for Route { path, access, handler, .. } in routes::all() {
+        let check = middleware::from_fn_with_state((api.clone(), access), authorise);
+        router = router.route(path, handler.route_layer(check));
+    }
+    let not_found = async || ApiError::not_found("see /v1/openapi.json");
+    let not_allowed =
+        async || ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", "see /v1/openapi.json");
+    vendors::layers(router.fallback(not_found).method_not_allowed_fallback(not_allowed))
+        .layer(middleware::from_fn_with_state(api.clone(), s3::intercept))
+        .with_state(api)
+}
+
+/// The routes that load balancers on other machines may call in cleartext when the listener has TLS.
+pub(super) fn health_only(api: Api) -> Router {
+    let message = "this API requires TLS from other machines: use https://";
+    Router::new()
+        .route("/healthz", routing::get(node::healthz))
+        .route("/readyz", routing::get(node::readyz))
+        .fallback(ApiError::new(StatusCode::BAD_REQUEST, "tls", message))
+        .with_state(api)
+}
+
+/// Checks the token before the handler reads the query or the body.
+async fn authorise(State((api, access)): State<(Api, Access)>, mut request: Request, next: Next) -> Answer {
+    if let Access::Global(scopes) | Access::PerService(scopes) = access {
+        let permit = api.authorizer.check_any(request.headers(), scopes)?;
+        if matches!(access, Access::Global(_)) {
+            permit.demand_all()?;
+        }
+        request.extensions_mut().insert(permit);
+    }
+    Ok(next.run(request).await)
+}

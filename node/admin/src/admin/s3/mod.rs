@@ -1,0 +1,179 @@
+//! The S3 API: a translation of path-style S3 requests into calls of [`Bucket`]. A bucket is a service.
+//!
+//! S3 clients want the root of an endpoint for themselves. They share the admin listener all the same, because a
+//! request is recognised by its signature, not by its path.
+
+mod auth;
+mod checksum;
+mod error;
+mod list;
+mod multipart;
+mod payload;
+mod read;
+mod write;
+mod xml;
+
+use std::collections::BTreeMap;
+
+use axum::{
+    extract::{Query, Request, State},
+    middleware::Next,
+    response::{IntoResponse, Response},
+};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use percent_encoding::percent_decode_str;
+use starling_bucket::{Bucket, Buckets};
+
+use self::{
+    error::{Result, S3Error},
+    payload::{Incoming, Payload},
+    xml::Xml,
+};
+use super::{Api, auth::Permit, signing};
+
+/// Query parameters that modify an operation. Any other selects one, so `PUT /b/k?acl` is never taken for an upload.
+const PARAMETERS: [&str; 14] = [
+    "continuation-token",
+    "delimiter",
+    "encoding-type",
+    "fetch-owner",
+    "key-marker",
+    "list-type",
+    "marker",
+    "max-keys",
+    "max-parts",
+    "max-uploads",
+    "part-number-marker",
+    "prefix",
+    "start-after",
+    "upload-id-marker",
+];
+
+/// Request fields that ask for a guarantee which buckets do not give.
+const UNSUPPORTED_FIELDS: [&str; 3] =
+    ["x-amz-server-side-encryption", "x-amz-object-lock", "x-amz-write-offset"];
+
+/// An authorised request for a bucket or one of its objects.
+struct Call {
+    buckets: Buckets,
+    permit: Permit,
+    bucket: Bucket,
+    name: String,
+    key: String,
+    query: BTreeMap<String, String>,
+    headers: HeaderMap,
+    now_ms: u64,
+}
+
+/// Answers S3 requests, and passes all others on.
+pub(super) async fn intercept(State(api): State<Api>, request: Request, next: Next) -> Response {
+    if !auth::is_for_s3(&request) {
+        return next.run(request).await;
+    }
+    let (head, body) = request.into_parts();
+    let mut incoming = Incoming::new(body, &head.headers);
+    let mut response = answer(&api, head, &mut incoming).await.into_response();
+    if !incoming.finish().await {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
+}
+
+async fn answer(api: &Api, mut head: http::request::Parts, incoming: &mut Incoming) -> Result<Response> {
+    let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(&head.uri)
+        .map_err(|error| S3Error::invalid(error.body_text()))?;
+    let query = BTreeMap::from_iter(pairs);
+    let (permit, signer) = auth::authorise(api, &head, &query)?;
+    // Presigners move fields into the query. Checksums stay there, since they are made before the body is known.
+    for (name, value) in &query {
+        let name = name.to_ascii_lowercase();
+        if name.starts_with("x-amz-") && !name.starts_with("x-amz-checksum-") {
+            set_field(&mut head.headers, &name, value);
+        }
+    }
+    let buckets = api.state.buckets.clone();
+    let (name, key) = bucket_and_key(head.uri.path())?;
+    let method = head.method.as_str();
+    if name.is_empty() && method == "GET" {
+        return Ok(list::buckets(&buckets, &permit));
+    }
+    permit.demand(&name)?;
+    let bucket = buckets.open(&name)?;
+    let is_unsupported = |name: &&str| UNSUPPORTED_FIELDS.iter().any(|start| name.starts_with(start));
+    if let Some(name) = head.headers.keys().map(|name| name.as_str()).find(is_unsupported) {
+        return Err(S3Error::not_implemented(name));
+    }
+    let payload = Payload::new(incoming, &head.headers, signer)?;
+    let now_ms = api.state.clock.now_ms();
+    let call = Call { buckets, permit, bucket, name, key, query, headers: head.headers, now_ms };
+    let operation = call.operation();
+    let is_copy = call.headers.contains_key("x-amz-copy-source");
+    match (method, call.key.as_str(), operation.as_str()) {
+        // Clients create a bucket to make sure that it exists.
+        ("HEAD" | "PUT", "", "") => Ok(StatusCode::OK.into_response()),
+        ("GET", "", "") => list::objects(&call).await,
+        ("GET", "", "location") => Ok(Xml::new("LocationConstraint").into_response()),
+        ("GET", "", "versioning") => Ok(Xml::new("VersioningConfiguration").into_response()),
+        ("GET", "", "uploads") => multipart::list_uploads(&call).await,
+        ("POST", "", "delete") => write::delete_many(&call, payload).await,
+        (_, "", _) => Err(S3Error::not_implemented(&format!("{method} /BUCKET?{operation}"))),
+        ("GET" | "HEAD", _, "") => read::get(&call, &head.method).await,
+        ("GET", _, "tagging") => read::tags(&call).await,
+        ("PUT", _, "") if is_copy => Ok(xml::keep_alive(write::copy(call)).await),
+        ("PUT", _, "") => write::put(&call, payload).await,
+        ("DELETE", _, "") => write::delete(&call).await,
+        ("POST", _, "uploads") => multipart::create(&call).await,
+        ("PUT", _, "partNumber&uploadId") if is_copy => Ok(xml::keep_alive(multipart::copy_part(call)).await),
+        ("PUT", _, "partNumber&uploadId") => multipart::upload_part(&call, payload).await,
+        ("GET", _, "uploadId") => multipart::list_parts(&call).await,
+        ("POST", _, "uploadId") => multipart::complete(call, payload).await,
+        ("DELETE", _, "uploadId") => multipart::abort(&call).await,
+        _ => Err(S3Error::not_implemented(&format!("{method} /BUCKET/KEY?{operation}"))),
+    }
+}
+
+fn bucket_and_key(path: &str) -> Result<(String, String)> {
+    let path =
+        percent_decode_str(path).decode_utf8().map_err(|_| S3Error::invalid("the key is not UTF-8"))?;
+    let path = path.strip_prefix('/').unwrap_or(&path);
+    let (name, key) = path.split_once('/').unwrap_or((path, ""));
+    Ok((name.to_owned(), key.to_owned()))
+}
+
+impl Call {
+    /// The names of the query parameters that select the operation, sorted and joined by `&`.
+    fn operation(&self) -> String {
+        let selects = |name: &&str| {
+            !PARAMETERS.contains(name)
+                && !["x-", "X-", "response-"].iter().any(|start| name.starts_with(start))
+        };
+        self.query.keys().map(String::as_str).filter(selects).collect::<Vec<_>>().join("&")
+    }
+
+    fn field(&self, name: &str) -> Option<&str> {
+        signing::field(&self.headers, name)
+    }
+
+    /// An absent parameter is empty.
+    fn parameter(&self, name: &str) -> &str {
+        self.query.get(name).map_or("", String::as_str)
+    }
+
+    fn number(&self, name: &str, default: usize) -> Result<usize> {
+        match self.parameter(name) {
+            "" => Ok(default),
+            text => text.parse().map_err(|_| S3Error::invalid(format!("{name} is not a whole number"))),
+        }
+    }
+
+    fn page_size(&self, name: &str) -> Result<usize> {
+        Ok(self.number(name, list::PAGE_MAX)?.min(list::PAGE_MAX))
+    }
+}
+
+/// Sets a response field, unless its name or value cannot be sent.
+fn set_field(fields: &mut HeaderMap, name: &str, value: &str) {
+    if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value)) {
+        fields.insert(name, value);
+    }
+}

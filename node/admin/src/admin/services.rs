@@ -1,0 +1,169 @@
+//! `/v1/services`: lists services, and changes them on all nodes.
+//!
+//! A definition is one `[[services]]` table, as TOML or JSON. It is stored as TOML, and [`super::CheckService`]
+//! validates it.
+
+use std::sync::Arc;
+
+use axum::{
+    Extension, Json,
+    body::Body,
+    extract::{Path, State},
+};
+use http::{HeaderMap, Request, StatusCode};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_base::tokens::Scope;
+
+use super::{
+    Answer, Api, ApiError, ServiceSource, ServiceView,
+    auth::Permit,
+    extract::{body_of, demand_type, json},
+};
+
+#[cfg(test)]
+mod tests;
+
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Service")]
+pub struct ServiceStatus {
+    pub name: String,
+    /// The list is empty if this node does not serve the service.
+    pub hosts: Vec<String>,
+    pub origins: Vec<String>,
+    #[serde(default)]
+    pub source: ServiceSource,
+    /// The TOML of a service that was set at run time. Only an unrestricted `admin` token sees it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub definition: Option<String>,
+    /// The reason why this node does not serve the latest definition.
+    pub problem: Option<String>,
+}
+
+/// The result of a change of a service.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ServiceSet {
+    pub name: String,
+    /// The log entry, as `region/epoch/index`.
+    pub id: String,
+    /// The reason why this node does not serve the new definition.
+    pub problem: Option<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ServiceList {
+    services: Vec<ServiceStatus>,
+}
+
+type Changed = (StatusCode, Json<ServiceSet>);
+
+pub(super) async fn list(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+    headers: HeaderMap,
+) -> Json<ServiceList> {
+    let with_definition = may_set(&api, &headers);
+    let services = Arc::clone(&api.state.services.borrow());
+    let covered = permit.covered(&services).into_iter();
+    Json(ServiceList { services: covered.map(|service| status(service, with_definition)).collect() })
+}
+
+pub(super) async fn show(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+) -> Answer<Json<ServiceStatus>> {
+    permit.demand(&name)?;
+    let service = find(&api, &name).ok_or_else(|| none(&name))?;
+    Ok(Json(status(&service, may_set(&api, &headers))))
+}
+
+pub(super) async fn create(State(api): State<Api>, request: Request<Body>) -> Answer<Changed> {
+    let definition = definition(request).await?;
+    let name = name_of(&definition)?;
+    if find(&api, &name).is_some() {
+        let message = format!("there is a service {name:?} already; PUT /v1/services/{name} changes it");
+        return Err(ApiError::new(StatusCode::CONFLICT, "exists", message));
+    }
+    set(&api, name, definition, StatusCode::CREATED).await
+}
+
+pub(super) async fn put(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    request: Request<Body>,
+) -> Answer<Changed> {
+    let definition = definition(request).await?;
+    let is_new = find(&api, &name).is_none();
+    set(&api, name, definition, if is_new { StatusCode::CREATED } else { StatusCode::OK }).await
+}
+
+pub(super) async fn delete(State(api): State<Api>, Path(name): Path<String>) -> Answer<Changed> {
+    find(&api, &name).ok_or_else(|| none(&name))?;
+    change(&api, name, None, StatusCode::OK).await
+}
+
+fn may_set(api: &Api, headers: &HeaderMap) -> bool {
+    api.authorizer.check(headers, Scope::Admin).is_ok_and(|permit| permit.services.is_none())
+}
+
+async fn set(api: &Api, name: String, definition: String, done: StatusCode) -> Answer<Changed> {
+    (api.state.check)(&name, &definition)
+        .map_err(|why| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", why))?;
+    change(api, name, Some(definition), done).await
+}
+
+async fn change(api: &Api, name: String, definition: Option<String>, done: StatusCode) -> Answer<Changed> {
+    let id = api.set_service(name.clone(), definition).await?;
+    let problem = find(api, &name).and_then(|service| service.problem);
+    Ok((done, Json(ServiceSet { name, id: id.to_string(), problem })))
+}
+
+fn find(api: &Api, name: &str) -> Option<ServiceView> {
+    api.state.services.borrow().get(name).cloned()
+}
+
+fn none(name: &str) -> ApiError {
+    ApiError::new(StatusCode::NOT_FOUND, "no-service", format!("there is no service {name:?}"))
+}
+
+/// Definitions may hold secrets, such as a header that authenticates the node to an origin.
+fn status(service: &ServiceView, with_definition: bool) -> ServiceStatus {
+    ServiceStatus {
+        name: service.name.clone(),
+        hosts: service.hosts.clone(),
+        origins: service.origins.clone(),
+        source: service.source,
+        definition: service.definition.clone().filter(|_| with_definition),
+        problem: service.problem.clone(),
+    }
+}
+
+/// Reads the body, and converts JSON to TOML.
+async fn definition(request: Request<Body>) -> Result<String, ApiError> {
+    if demand_type(request.headers(), "application/toml").is_ok() {
+        let body = body_of(request).await?;
+        return String::from_utf8(body.into()).map_err(|_| {
+            ApiError::new(StatusCode::BAD_REQUEST, "toml", "the body is not UTF-8, which TOML requires")
+        });
+    }
+    demand_type(request.headers(), "application/json").map_err(|error| ApiError {
+        message: "send Content-Type: application/toml or application/json".to_owned(),
+        ..error
+    })?;
+    let body: serde_json::Map<String, serde_json::Value> = json(request).await?;
+    toml::to_string(&body).map_err(|error| {
+        let message = format!("the body cannot be converted to TOML: {error}");
+        ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "json", message)
+    })
+}
+
+fn name_of(definition: &str) -> Result<String, ApiError> {
+    let table: toml::Table = definition.parse().map_err(|error: toml::de::Error| {
+        let message = format!("the body is not TOML: {}", error.message());
+        ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", message)
+    })?;
+    let name = table.get("name").and_then(toml::Value::as_str).map(str::to_owned);
+    name.ok_or_else(|| ApiError::field("name", "the service's name is missing"))
+}

@@ -1,0 +1,49 @@
+//! `/v1/logs`, the requests of the whole mesh as they end, and `/v1/alerts`.
+
+use std::{convert::Infallible, future::ready};
+
+use axum::{Extension, Json, body::Body, extract::State, response::IntoResponse};
+use futures_util::StreamExt as _;
+use http::{HeaderMap, header};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_base::tokens::Scope;
+use starling_telemetry::{FollowError, alerts::AlertReport};
+
+use super::{Answer, Api, ApiError, auth::Permit, extract::Params};
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct LogsQuery {
+    /// A filter such as `status>=500 and service=shop`.
+    #[serde(default, rename = "where")]
+    filter: String,
+}
+
+pub(super) async fn logs(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+    headers: HeaderMap,
+    Params(query): Params<LogsQuery>,
+) -> Answer {
+    let services = permit.services();
+    let lines = (api.state.follow)(query.filter, services.clone()).map_err(|error| match error {
+        FollowError::Filter(why) => ApiError::field("where", why),
+        FollowError::Busy => ApiError::unavailable(error.to_string()),
+    })?;
+    // The stream ends when its token is revoked or changed.
+    let is_allowed =
+        move || api.authorizer.check(&headers, Scope::Read).is_ok_and(|permit| permit.services() == services);
+    let lines = lines.take_while(move |_| ready(is_allowed())).filter(|text| ready(!text.is_empty()));
+    let fields = [(header::CONTENT_TYPE, "application/x-ndjson"), (header::CACHE_CONTROL, "no-store")];
+    Ok((fields, Body::from_stream(lines.map(Ok::<_, Infallible>))).into_response())
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct AlertList {
+    alerts: Vec<AlertReport>,
+}
+
+pub(super) async fn alerts(State(api): State<Api>) -> Json<AlertList> {
+    Json(AlertList { alerts: (api.state.alerts)() })
+}

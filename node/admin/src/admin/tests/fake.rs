@@ -1,0 +1,170 @@
+//! A node that records what the API asks of it. Magic tags, names and URLs select its failures.
+
+use starling_base::trust::Trust;
+use starling_bucket as bucket;
+use starling_proto::purge::{Change, EntryId};
+use tokio::time::Instant;
+
+use super::*;
+
+#[derive(Default)]
+pub(in crate::admin) struct FakeNode {
+    pub purges: Arc<Mutex<Vec<PurgeRequest>>>,
+    pub waits: Arc<Mutex<Vec<(String, Wait, Duration)>>>,
+    pub service_changes: Mutex<Vec<(String, Option<String>)>>,
+    services: watch::Sender<Arc<ServiceViews>>,
+    draining: Mutex<bool>,
+}
+
+impl FakeNode {
+    pub fn start(
+        services: impl IntoIterator<Item = ServiceView>,
+        stop: &CancellationToken,
+    ) -> (Arc<Self>, AdminState) {
+        let node = Arc::new(Self::default());
+        node.services.send_replace(Arc::new(services.into_iter().collect()));
+        let (shown, view) = (Arc::clone(&node), Arc::new(view()));
+        let status = move || StatusReport {
+            node: "n1".to_owned(),
+            region: "eu".to_owned(),
+            ready: true,
+            draining: *shown.draining.lock(),
+            ..StatusReport::default()
+        };
+        let state = AdminState {
+            buckets: no_buckets(),
+            purges: node.clone(),
+            control: node.clone(),
+            operations: Operations::new(Default::default(), stop.clone()),
+            status: Arc::new(status),
+            services: node.services.subscribe(),
+            check: Arc::new(|_, _| Ok(())),
+            view: Arc::new(move || Arc::clone(&view)),
+            key_of: Arc::new(|url| (url.authority == "shop.example").then(|| Key::of(&url.path_and_query))),
+            follow: Arc::new(|_, _| Err(starling_telemetry::FollowError::Busy)),
+            alerts: Arc::new(Vec::new),
+            routes: Arc::new(|| None),
+            adverts: Arc::new(|| None),
+            analytics: None,
+            clock: Clock::start(),
+            metrics: Arc::default(),
+            certificates: Arc::new(NoCertificates),
+        };
+        (node, state)
+    }
+}
+
+impl Purger for FakeNode {
+    fn purge(&self, request: PurgeRequest) -> BoxFuture<'_, Result<PurgeReceipt, CommitError>> {
+        let answer = purge::answer(&request);
+        self.purges.lock().push(request);
+        answer.map_or_else(lost, |answer| ready(answer).boxed())
+    }
+
+    fn receipt(
+        &self,
+        id: EntryId,
+        wait: Wait,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Option<PurgeReceipt>, CommitError>> {
+        self.waits.lock().push((id.to_string(), wait, timeout));
+        ready(Ok((id.to_string() == KNOWN).then(|| receipt(Some(KNOWN))))).boxed()
+    }
+
+    fn receipts(&self) -> Vec<PurgeReceipt> {
+        vec![receipt(Some(KNOWN))]
+    }
+}
+
+impl Control for FakeNode {
+    fn set_service(&self, name: String, definition: Option<String>) -> Operation<EntryId, CommitError> {
+        self.services.send_modify(|views| {
+            let views = Arc::make_mut(views);
+            views.remove(&name);
+            if definition.is_some() {
+                let problem = name.starts_with("late").then(|| "it lost".to_owned());
+                views.insert(ServiceView { name: name.clone(), problem, ..ServiceView::default() });
+            }
+        });
+        self.service_changes.lock().push((name.clone(), definition));
+        Box::pin(ready(match name.as_str() {
+            "gone" => return lost(),
+            "busy" => Err(CommitError::Unavailable("no quorum".to_owned())),
+            "full" => Err(CommitError::Refused("the disk is full".to_owned())),
+            _ => Ok(EntryId { region: Region::new("eu"), version: Version { epoch: 0x19a, index: 7 } }),
+        }))
+    }
+
+    fn remove_peer(&self, node: String) -> Operation<bool> {
+        ready(Ok(node == "old-1")).boxed()
+    }
+
+    fn warm(&self, urls: Vec<TargetUrl>) -> Operation<Vec<WarmResult>> {
+        if urls[0].path_and_query != "/slow" {
+            return lost();
+        }
+        self.waits.lock().push(("/slow".to_owned(), Wait::Applied, Duration::MAX));
+        std::future::pending().boxed()
+    }
+
+    fn set_draining(&self, draining: bool, body: DrainBody) -> Operation<DrainStatus> {
+        *self.draining.lock() = draining && !body.pop;
+        let state = if body.pop { DrainState::Staged } else { DrainState::Draining };
+        let status = DrainStatus { draining: !body.pop, state, notes: Vec::new() };
+        ready(Ok(if draining { status } else { DrainStatus::default() })).boxed()
+    }
+
+    fn reload(&self) -> Operation<Vec<String>> {
+        ready(Ok(vec!["[limits] has changed".to_owned()])).boxed()
+    }
+}
+
+/// An operation whose task ends without a result.
+fn lost<T: 'static>() -> BoxFuture<'static, T> {
+    async { std::panic::resume_unwind(Box::new(())) }.boxed()
+}
+
+/// The buckets of a node none of whose services has one.
+fn no_buckets() -> bucket::Buckets {
+    struct NoBuckets;
+
+    impl bucket::Host for NoBuckets {
+        fn names(&self) -> Vec<String> {
+            Vec::new()
+        }
+
+        fn settings(&self, _: &str) -> Option<bucket::BucketSettings> {
+            None
+        }
+
+        fn leader(&self) -> Option<NodeId> {
+            None
+        }
+
+        fn commit(&self, _: Change, _: Instant) -> BoxFuture<'_, Result<EntryId, bucket::BucketError>> {
+            unreachable!("there is no bucket to write to")
+        }
+
+        fn progress(&self, _: EntryId) -> BoxFuture<'_, bucket::Progress> {
+            unreachable!("nothing was committed")
+        }
+    }
+
+    let [name, region, pop] = ["lon-0", "eu", "lon"].map(str::to_owned);
+    bucket::Buckets::new(bucket::Parts {
+        settings: bucket::Settings {
+            dir: "/dev/null/buckets".into(),
+            disk_bytes_max: 0,
+            gc_grace: Duration::ZERO,
+        },
+        me: bucket::Member { id: NodeId::default(), name, region, pop },
+        clock: Clock::start(),
+        trust: Trust::alone(),
+        catalog: watch::channel(Arc::default()).1,
+        stamps: watch::channel(Arc::default()).1,
+        mesh: None,
+        host: Arc::new(NoBuckets),
+        tasks: Default::default(),
+        stop: Default::default(),
+    })
+}

@@ -1,0 +1,181 @@
+//! `/v1/tokens`: lists tokens, and issues and revokes them for the whole mesh.
+
+use std::time::Duration;
+
+use axum::{
+    Extension, Json,
+    extract::{Path, State},
+};
+use http::{HeaderMap, HeaderName, StatusCode, header};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_base::{
+    access_log::timestamp,
+    tokens::{IssueError, IssuedTokens, Scope, Token},
+};
+use starling_proto::{UnixMs, purge::EntryId, ticket::is_name};
+
+use super::{Answer, Api, ApiError, ServiceSource, Wait, auth::Permit, extract::JsonBody};
+
+/// How long an answer waits for all nodes to apply a change.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
+const SERVICES_MAX: usize = 1_000;
+
+/// A token, without its secret.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Token")]
+pub struct TokenStatus {
+    /// Its name, which is also its access key id.
+    pub name: String,
+    #[schemars(extend("items" = { "type": "string", "enum": Scope::ALL.map(Scope::as_str) }))]
+    pub scopes: Vec<String>,
+    /// The services that it is limited to; all if absent.
+    pub services: Option<Vec<String>>,
+    pub source: ServiceSource,
+    /// The time of issue (RFC 3339). A token of the file has none.
+    pub created_at: Option<String>,
+    /// Whether the token works with SigV4 and EdgeGrid at this node.
+    pub can_sign: bool,
+}
+
+/// The result of issuing or revoking a token.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub struct TokenChange {
+    /// The name is also the access key id.
+    pub name: String,
+    /// A new token. No other answer contains it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+    /// Whether a new token can sign.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub can_sign: Option<bool>,
+    /// The log entry, as `region/epoch/index`. `/v1/purge/{id}` has its receipt.
+    pub id: String,
+    /// Whether every node that is not dead has applied it.
+    pub complete: bool,
+    /// The nodes that have not applied it.
+    pub missing: Vec<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NewToken {
+    /// The name is also the access key id.
+    name: String,
+    #[schemars(extend("items" = { "type": "string", "enum": Scope::ALL.map(Scope::as_str) }))]
+    scopes: Vec<String>,
+    /// The services that the token is limited to. The default is all.
+    services: Option<Vec<String>>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct TokenList {
+    tokens: Vec<TokenStatus>,
+}
+
+pub(super) async fn list(State(api): State<Api>) -> Answer<Json<TokenList>> {
+    let issued = issued(&api)?;
+    let mut all: Vec<_> =
+        api.authorizer.tokens.configured().iter().map(|token| status(token, None)).collect();
+    all.extend(issued.list().iter().map(|(token, at_ms)| status(token, Some(*at_ms))));
+    all.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(Json(TokenList { tokens: all }))
+}
+
+pub(super) async fn create(
+    State(api): State<Api>,
+    headers: HeaderMap,
+    JsonBody(new): JsonBody<NewToken>,
+) -> Answer<(StatusCode, ([(HeaderName, &'static str); 1], Json<TokenChange>))> {
+    // The token is checked again: a caller who was revoked while the body arrived must not get a successor.
+    let permit = api.authorizer.check(&headers, Scope::Admin)?;
+    permit.demand_all()?;
+    let issued = issued(&api)?;
+    let scopes = new.check()?;
+    refuse_configured(&api, &new.name)?;
+    let (token, id) = issued.issue(&new.name, &scopes, new.services).await.map_err(|error| match error {
+        IssueError::Exists => ApiError::new(StatusCode::CONFLICT, "exists", error.to_string()),
+        IssueError::Record(error) => error.into(),
+    })?;
+    tracing::info!(token = new.name, by = permit.holder, ?scopes, "a token was issued");
+    let change = applied(&api, new.name, id).await;
+    let hash = blake3::hash(token.as_bytes());
+    let Some(valid) = issued.get(&change.name).filter(|valid| valid.hash == hash) else {
+        let message = "another request created or revoked a token of this name at the same time";
+        return Err(ApiError::new(StatusCode::CONFLICT, "exists", message));
+    };
+    let change = TokenChange { token: Some(token), can_sign: Some(valid.secret.is_some()), ..change };
+    Ok((StatusCode::CREATED, ([(header::CACHE_CONTROL, "no-store")], Json(change))))
+}
+
+pub(super) async fn revoke(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+    Path(name): Path<String>,
+) -> Answer<Json<TokenChange>> {
+    let issued = issued(&api)?;
+    if issued.get(&name).is_none() {
+        refuse_configured(&api, &name)?;
+    }
+    if !issued.was_issued(&name) {
+        return Err(ApiError::not_found(format!("there is no token {name:?}")));
+    }
+    let id = issued.revoke(&name).await?;
+    tracing::info!(token = name, by = permit.holder, "a token was revoked");
+    Ok(Json(applied(&api, name, id).await))
+}
+
+impl NewToken {
+    /// Returns its scopes if it is valid.
+    fn check(&self) -> Result<Vec<Scope>, ApiError> {
+        if !is_name(&self.name) {
+            return Err(ApiError::field("name", "a name has 1 to 64 letters, digits, `-`, `_` and `.`"));
+        }
+        let named: Option<Vec<_>> = self.scopes.iter().map(|scope| Scope::parse(scope)).collect();
+        let Some(named) = named.filter(|named| !named.is_empty()) else {
+            let all = Scope::ALL.map(Scope::as_str).join(", ");
+            return Err(ApiError::field("scopes", format!("give one or more of {all}")));
+        };
+        if let Some(services) = &self.services {
+            if !(1..=SERVICES_MAX).contains(&services.len()) || !services.iter().all(|name| is_name(name)) {
+                let message = format!("give 1 to {SERVICES_MAX} names of services, or leave it out for all");
+                return Err(ApiError::field("services", message));
+            }
+            if named.contains(&Scope::Admin) {
+                return Err(ApiError::field("services", "the scope admin cannot be limited to services"));
+            }
+        }
+        Ok(Scope::ALL.into_iter().filter(|scope| named.contains(scope)).collect())
+    }
+}
+
+fn issued(api: &Api) -> Answer<&IssuedTokens> {
+    api.authorizer.tokens.issued().ok_or_else(|| ApiError::unavailable("this node issues no tokens"))
+}
+
+fn refuse_configured(api: &Api, name: &str) -> Result<(), ApiError> {
+    if api.authorizer.tokens.configured().iter().all(|token| token.name != name) {
+        return Ok(());
+    }
+    let message =
+        format!("the token {name:?} is in this node's [[admin.tokens]], and can only be changed there");
+    Err(ApiError::new(StatusCode::CONFLICT, "exists", message))
+}
+
+/// Waits until all nodes have applied a change. It is committed, so a missing receipt is not an error.
+async fn applied(api: &Api, name: String, id: EntryId) -> TokenChange {
+    let receipt = api.receipt(id.clone(), Wait::Applied, APPLY_TIMEOUT).await.ok().flatten();
+    let (complete, missing) = receipt.map(|receipt| (receipt.complete, receipt.missing)).unwrap_or_default();
+    TokenChange { name, token: None, can_sign: None, id: id.to_string(), complete, missing }
+}
+
+fn status(token: &Token, issued_ms: Option<UnixMs>) -> TokenStatus {
+    TokenStatus {
+        name: token.name.clone(),
+        scopes: token.scopes.iter().map(|scope| scope.as_str().to_owned()).collect(),
+        services: token.services.clone(),
+        source: if issued_ms.is_some() { ServiceSource::Mesh } else { ServiceSource::File },
+        created_at: issued_ms.map(timestamp),
+        can_sign: token.secret.is_some(),
+    }
+}

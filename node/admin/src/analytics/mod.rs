@@ -1,0 +1,195 @@
+//! Time series and top lists of the whole mesh.
+//!
+//! ```text
+//! edge counters ─▶ collector ─▶ database ─▶ replication ─▶ databases of two other nodes
+//!                                  └─▶ query: each live node answers for itself, and from its copies for the others
+//! ```
+//!
+//! | file | what it holds |
+//! | --- | --- |
+//! | `counts`, `top` | the values, and how two of them merge |
+//! | `table`, `database`, `codec` | resolutions and retention; the RocksDB; the encoding on disk and on the wire |
+//! | `collector`, `replication` | the two background tasks |
+//! | `query`, `report` | the answer for the mesh, and its JSON |
+//! | `peers` | calls to other nodes |
+//! | `purges` | the last purges of all regions |
+//!
+//! A node's history has one writer, the node itself. A query uses exactly one copy of each history, so nothing counts twice.
+
+mod codec;
+mod collector;
+mod counts;
+mod database;
+mod peers;
+mod purges;
+mod query;
+mod replication;
+mod report;
+mod table;
+#[cfg(test)]
+mod tests;
+mod top;
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use starling_base::clock::Clock;
+use starling_edge::Edge;
+use starling_proto::{
+    NodeId,
+    wire::{Call, Reply},
+};
+use starling_store::Store;
+use tokio::{
+    sync::{Mutex, Notify, Semaphore},
+    time::timeout,
+};
+
+use self::{
+    collector::Collector,
+    database::{Batch, Database},
+    query::Scan,
+    replication::Replicas,
+};
+pub use self::{
+    peers::Peers,
+    purges::RecentPurge,
+    query::Filter,
+    report::{Coverage, Figures, Group, TopReport, TopUrl, TrafficReport},
+    table::Window,
+};
+
+/// Time for one use of the database, with the wait for its turn.
+const DATABASE_TIMEOUT: Duration = Duration::from_secs(4);
+/// A peer answers within [`DATABASE_TIMEOUT`], so a slow disk does not make it a suspect.
+const CALL_TIMEOUT: Duration = Duration::from_secs(6);
+/// Time for each of the steps at the end: the last write, the last copies, closing.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Threads that queries may occupy; replication may occupy as many.
+const THREADS_MAX: usize = 2;
+
+pub struct Parts {
+    /// The directory of the database.
+    pub dir: PathBuf,
+    /// The edge, which counts.
+    pub edge: Edge,
+    /// The store, which has the regions' logs.
+    pub store: Store,
+    pub peers: Peers,
+    pub clock: Clock,
+}
+
+/// The analytics of a node; a cheap handle.
+#[derive(Clone)]
+pub struct Analytics(Arc<Inner>);
+
+struct Inner {
+    store: Store,
+    peers: Peers,
+    clock: Clock,
+    database: Database,
+    collector: Arc<Mutex<Collector>>,
+    replicas: Mutex<Replicas>,
+    /// Wakes the replication after a write.
+    written: Notify,
+    query_threads: Arc<Semaphore>,
+    copy_threads: Arc<Semaphore>,
+}
+
+/// Why a node's analytics are unavailable.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("its analytics database failed: {0}")]
+    Database(#[from] rocksdb::Error),
+    /// Bytes on disk or from a peer have another format.
+    #[error("its analytics cannot be read: {0}")]
+    Format(String),
+    /// The disk is slow, or the query is too large.
+    #[error("its analytics database did not answer in time")]
+    Timeout,
+    /// The database is closed, or the node cannot be asked.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+/// Requests between nodes. New variants go at the end.
+#[derive(Serialize, Deserialize)]
+enum Request {
+    Replicate(Batch),
+    Traffic(Scan),
+    Top(Scan),
+}
+
+impl Analytics {
+    /// The database is opened at its first use.
+    pub fn new(Parts { dir, edge, store, peers, clock }: Parts) -> Self {
+        Self(Arc::new(Inner {
+            store,
+            peers,
+            clock,
+            database: Database::new(dir),
+            collector: Arc::new(Mutex::new(Collector::new(edge))),
+            replicas: Mutex::default(),
+            written: Notify::new(),
+            query_threads: Arc::new(Semaphore::new(THREADS_MAX)),
+            copy_threads: Arc::new(Semaphore::new(THREADS_MAX)),
+        }))
+    }
+
+    /// Collects and replicates until it is dropped.
+    pub async fn run(self) {
+        tokio::join!(self.keep_collecting(), self.keep_replicating());
+    }
+
+    /// Writes and replicates the last counts. The link must still be open.
+    pub async fn close(self) {
+        let _ = timeout(CLOSE_TIMEOUT, self.flush()).await;
+        let _ = timeout(CLOSE_TIMEOUT, self.replicate()).await;
+        let _ = timeout(CLOSE_TIMEOUT, tokio::task::spawn_blocking(move || self.0.database.close())).await;
+    }
+
+    pub fn peers(&self) -> &Peers {
+        &self.0.peers
+    }
+
+    /// Answers the [`Call::Analytics`] of a peer.
+    pub async fn answer(&self, from: NodeId, request: &[u8]) -> Result<Vec<u8>, Error> {
+        let this = self.clone();
+        match codec::decode(request)? {
+            Request::Replicate(batch) => {
+                let accept = move || codec::encode(&this.0.database.accept(from, batch)?);
+                blocking(&self.0.copy_threads, accept).await
+            }
+            Request::Traffic(scan) => self.scan::<query::Traffic>(scan).await,
+            Request::Top(scan) => self.scan::<top::Top>(scan).await,
+        }
+    }
+
+    /// Asks a node, which may be this one.
+    async fn ask<T: DeserializeOwned>(&self, node: NodeId, request: &Request) -> Result<T, Error> {
+        let request = codec::encode(request)?;
+        if node == self.0.peers.me {
+            return codec::decode(&self.answer(node, &request).await?);
+        }
+        match self.0.peers.call(node, Call::Analytics(request.into()), CALL_TIMEOUT).await? {
+            Reply::Analytics(answer) => codec::decode(&answer),
+            _ => Err(Error::Format("the reply is of another kind".to_owned())),
+        }
+    }
+}
+
+/// Runs `work` on one of `threads`. Work that hangs keeps its permit, so a stalled disk occupies no more than these.
+async fn blocking<T: Send + 'static>(
+    threads: &Arc<Semaphore>,
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    let done = async {
+        let permit = Arc::clone(threads).acquire_owned().await;
+        let task = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            work()
+        });
+        task.await.map_err(|error| Error::Unavailable(error.to_string()))?
+    };
+    timeout(DATABASE_TIMEOUT, done).await.unwrap_or(Err(Error::Timeout))
+}

@@ -1,0 +1,71 @@
+//! The last purges of the whole mesh. Every node has all regions' logs, so no other node is asked.
+
+use schemars::JsonSchema;
+use serde::Serialize;
+use starling_base::access_log::timestamp;
+use starling_proto::purge::{EntryId, Mode, Selector, Version};
+
+use super::{Analytics, DATABASE_TIMEOUT, Error};
+
+/// The entries that are read from the end of each log, and the purges that are returned.
+const ENTRIES_MAX: usize = 50;
+const SELECTORS_SHOWN: usize = 5;
+
+/// A purge in a region's log.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct RecentPurge {
+    id: String,
+    committed_at: String,
+    service: String,
+    soft: bool,
+    /// The first ones, such as `tag news`.
+    selectors: Vec<String>,
+    selector_count: usize,
+}
+
+impl Analytics {
+    /// The last purges, the latest first.
+    pub async fn recent_purges(&self) -> Result<Vec<RecentPurge>, Error> {
+        let reading = tokio::time::timeout(DATABASE_TIMEOUT, self.read_purges());
+        let mut purges =
+            reading.await.map_err(|_| Error::Unavailable("its disk does not answer".to_owned()))??;
+        purges.sort_by(|one, other| other.committed_at.cmp(&one.committed_at));
+        purges.truncate(ENTRIES_MAX);
+        Ok(purges)
+    }
+
+    async fn read_purges(&self) -> Result<Vec<RecentPurge>, Error> {
+        let stamp = self.0.store.stamp();
+        let heads: Vec<_> =
+            stamp.iter().map(|(region, head)| (region.clone(), head.epoch, head.index)).collect();
+        let mut purges = Vec::new();
+        for (region, epoch, last) in heads {
+            for index in (1..=last).rev().take(ENTRIES_MAX) {
+                let id = EntryId { region: region.clone(), version: Version { epoch, index } };
+                let entry =
+                    self.0.store.entry(&id).await.map_err(|error| Error::Unavailable(error.to_string()))?;
+                let Some(entry) = entry else { break };
+                let Some(purge) = entry.purge() else { continue };
+                purges.push(RecentPurge {
+                    id: id.to_string(),
+                    committed_at: timestamp(entry.at_ms),
+                    service: purge.service.clone(),
+                    soft: purge.mode == Mode::Soft,
+                    selectors: purge.selectors.iter().take(SELECTORS_SHOWN).map(describe).collect(),
+                    selector_count: purge.selectors.len(),
+                });
+            }
+        }
+        Ok(purges)
+    }
+}
+
+fn describe(selector: &Selector) -> String {
+    match selector {
+        Selector::Url(url) => format!("url {url}"),
+        Selector::Tag(tag) => format!("tag {tag}"),
+        Selector::Host(host) => format!("host {host}"),
+        Selector::Prefix(prefix) => format!("prefix {prefix}"),
+        Selector::Service => "everything".to_owned(),
+    }
+}

@@ -1,0 +1,63 @@
+//! Limits that fill up over time: warnings before they are reached, and the task that makes room in the catalog.
+
+use std::time::Duration;
+
+use starling_base::{clock::Clock, trust::Trust};
+use starling_proto::purge::{Catalog, Usage};
+use starling_store::Store;
+
+use super::FileServices;
+
+const WARN_PERCENT: usize = 80;
+const DAY_MS: u64 = 24 * 3_600_000;
+const FORGET_EVERY: Duration = Duration::from_secs(60);
+
+/// Lines for `problems` in the status.
+pub fn warnings(store: &Store) -> Vec<String> {
+    let catalog = store.catalog().borrow().clone();
+    let mut warnings: Vec<_> =
+        catalog.usage().filter(|usage| usage.percent() >= WARN_PERCENT).map(of_catalog).collect();
+    let stats = store.stats();
+    let (percent, merged) = (stats.purge_table_percent, stats.purge_selectors_merged);
+    if percent >= WARN_PERCENT || merged > 0 {
+        warnings.push(format!(
+            "the purge table is {percent} % full; at 100 % old purges become purges of their whole service, as {merged} have \
+             since the start: raise `store.memory_bytes_max`, or lower `store.object_lifetime_max_ms`"
+        ));
+    }
+    warnings
+}
+
+/// Drops tombstones from the catalog that are older than every log entry and than 31 days.
+pub async fn forget_deletions(
+    store: Store,
+    file: FileServices,
+    trust: Trust,
+    clock: Clock,
+    lifetime_max_ms: u64,
+) {
+    let kept_ms = lifetime_max_ms.max(30 * DAY_MS).saturating_add(DAY_MS);
+    loop {
+        let is_crowded = store.catalog().borrow().usage().any(|usage| usage.is_crowded());
+        // A node that lacks old changes of some region would take them for deleted.
+        if is_crowded && trust.is_caught_up() && trust.is_fenced(clock.up_ms()) {
+            // Without its deletion, a service of the file would be served again.
+            let kept = file.names();
+            let before_ms = clock.now_ms().saturating_sub(kept_ms);
+            if let Err(error) = store.forget_deletions(before_ms, move |name| kept.contains(name)).await {
+                tracing::warn!(%error, "old deletions stay in the catalog for now");
+            }
+        }
+        tokio::time::sleep(FORGET_EVERY).await;
+    }
+}
+
+fn of_catalog(usage: Usage<'_>) -> String {
+    let Usage { kind, names, text_bytes, text_bytes_max } = usage;
+    format!(
+        "the catalog of {kind}s is {} % full: {names} of {} names, recently deleted ones included, and {text_bytes} of \
+         {text_bytes_max} bytes; at 100 % new {kind}s are refused",
+        usage.percent(),
+        Catalog::NAMES_MAX
+    )
+}

@@ -1,0 +1,294 @@
+//! Adds, changes and removes services at run time.
+//!
+//! ```text
+//!   admin ──check──▶ registry           file ──▶ registry ──▶ edge (table, health checks), admin (what is served)
+//!   admin ──set────▶ setter ──▶ region log ──▶ store's catalog ──▶ ▲
+//! ```
+//!
+//! [`begin`] builds the initial services from the file and the stored catalog. [`Reconciler::run`] then follows the
+//! catalog, and a [`Setter`] proposes changes.
+
+pub mod limits;
+mod registry;
+#[cfg(test)]
+mod tests;
+mod views;
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use starling_base::{
+    channels::seen,
+    clock::Clock,
+    records::{Commit, CommitError},
+};
+use starling_edge::{Edge, Service, ServiceSettings, Services, ServicesError};
+use starling_origin::Pool;
+use starling_proto::{
+    NodeId, UnixMs,
+    purge::{Catalog, Change, EntryId, Hlc, ServiceChange},
+};
+use tokio::sync::{Notify, watch};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use self::registry::{Listed, Parse, Registry};
+pub(crate) use self::views::id_of;
+pub use self::views::{ServiceSource, ServiceView, ServiceViews};
+
+/// The longest wait for a committed change to reach the local edge before the caller gets its response.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Validates a service's name and TOML. The error is a message for the operator.
+pub type CheckService = Arc<dyn Fn(&str, &str) -> Result<(), String> + Send + Sync>;
+
+/// Keeps the edge's services in step with the catalog.
+pub struct Reconciler {
+    registry: Arc<Mutex<Registry>>,
+    catalog: watch::Receiver<Arc<Catalog>>,
+    views: watch::Sender<Arc<ServiceViews>>,
+    /// The catalog that the edge currently reflects.
+    settled: watch::Sender<Arc<Catalog>>,
+    /// Notified after a reload.
+    file_changed: Arc<Notify>,
+}
+
+/// The services of the node's own file, which may be read again.
+#[derive(Clone)]
+pub struct FileServices {
+    registry: Arc<Mutex<Registry>>,
+    changed: Arc<Notify>,
+}
+
+impl FileServices {
+    pub fn names(&self) -> HashSet<String> {
+        self.registry.lock().file().keys().cloned().collect()
+    }
+
+    /// Replaces the file's services. They are served as soon as they are built.
+    pub fn replace(&self, services: Vec<ServiceSettings>) {
+        self.registry.lock().replace_file(services);
+        self.changed.notify_one();
+    }
+}
+
+/// Sets services for the whole mesh.
+pub struct Setter {
+    catalog: watch::Receiver<Arc<Catalog>>,
+    settled: watch::Receiver<Arc<Catalog>>,
+    me: NodeId,
+    clock: Clock,
+    /// The time of this node's last change. The next one is later, even if this one is not applied yet.
+    last: Mutex<Hlc>,
+    propose: Commit,
+}
+
+/// Returns the initial services and their reconciler.
+///
+/// Fails if a service of the file cannot be built. A service set at run time never prevents startup.
+pub fn begin(
+    file: Vec<ServiceSettings>,
+    parse: Parse,
+    catalog: watch::Receiver<Arc<Catalog>>,
+) -> Result<(Services, Reconciler), ServicesError> {
+    let registry = Arc::new(Mutex::new(Registry::new(file, parse)));
+    // By name, so that the same services have counters of their own on all nodes and after each start.
+    let mut of_file: Vec<_> = registry.lock().file().values().cloned().collect();
+    of_file.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+    let Update { services, views, catalog: known, .. } =
+        update(&registry, &catalog, &Services::build(of_file)?, ServiceViews::default());
+    let (views, settled) = (watch::Sender::new(Arc::new(views)), watch::Sender::new(known));
+    Ok((services, Reconciler { registry, catalog, views, settled, file_changed: Arc::default() }))
+}
+
+impl Reconciler {
+    pub fn views(&self) -> watch::Receiver<Arc<ServiceViews>> {
+        self.views.subscribe()
+    }
+
+    pub fn of_file(&self) -> FileServices {
+        FileServices { registry: Arc::clone(&self.registry), changed: Arc::clone(&self.file_changed) }
+    }
+
+    /// Returns the admin API's check of a definition, which includes the catalog's limits.
+    pub fn check(&self) -> CheckService {
+        let (registry, catalog) = (Arc::clone(&self.registry), self.catalog.clone());
+        Arc::new(move |name, definition| {
+            let mut registry = registry.lock();
+            let latest = Arc::clone(&catalog.borrow());
+            latest.room_for(name, Some(definition))?;
+            registry.apply(&latest);
+            let settings = registry.check(name, definition)?;
+            drop(registry);
+            Service::check(settings).map_err(|error| error.to_string())
+        })
+    }
+
+    /// Returns a setter whose changes carry `me` as their author.
+    pub fn setter(&self, me: NodeId, clock: Clock, propose: Commit) -> Setter {
+        let (catalog, settled) = (self.catalog.clone(), self.settled.subscribe());
+        Setter { catalog, settled, me, clock, last: Mutex::default(), propose }
+    }
+
+    /// Follows the catalog until `stop`. Health checks run on `tracker`, for as long as their service is served.
+    pub async fn run(mut self, edge: Edge, tracker: TaskTracker, stop: CancellationToken) {
+        let mut checks = HealthChecks { running: HashMap::new(), tracker, stop: stop.clone() };
+        edge.services().iter().for_each(|service| checks.follow(&service.name, Some(service)));
+        loop {
+            let (is_followed, is_of_file) = tokio::select! {
+                () = stop.cancelled() => return,
+                () = self.file_changed.notified() => (true, true),
+                changed = self.catalog.changed() => (changed.is_ok(), false),
+            };
+            if !is_followed {
+                // The store is closed: nothing will change any more.
+                return stop.cancelled().await;
+            }
+            let catalog = Arc::clone(&self.catalog.borrow_and_update());
+            if !is_of_file && catalog.changed_services(&self.settled.borrow()).is_empty() {
+                continue;
+            }
+            let (registry, catalog, services) =
+                (Arc::clone(&self.registry), self.catalog.clone(), edge.services());
+            let views = ServiceViews::clone(&self.views.borrow());
+            // The update reads certificate files.
+            match tokio::task::spawn_blocking(move || update(&registry, &catalog, &services, views)).await {
+                Ok(Update { services, views, names, catalog }) => {
+                    names.iter().for_each(|name| checks.follow(name, services.by_name(name)));
+                    edge.set_services(services);
+                    self.views.send_replace(Arc::new(views));
+                    self.settled.send_replace(catalog);
+                }
+                Err(error) => tracing::error!(%error, "the services stay as they were"),
+            }
+        }
+    }
+}
+
+/// The services after a change.
+struct Update {
+    services: Services,
+    views: ServiceViews,
+    /// Those that may differ from before.
+    names: Vec<String>,
+    /// The catalog that they follow.
+    catalog: Arc<Catalog>,
+}
+
+/// Brings services and views up to date, at the cost of what changed.
+fn update(
+    registry: &Mutex<Registry>,
+    catalog: &watch::Receiver<Arc<Catalog>>,
+    services: &Services,
+    mut views: ServiceViews,
+) -> Update {
+    let (catalog, list, names) = {
+        let mut registry = registry.lock();
+        // Read under the lock, so that the registry never goes back to an earlier catalog.
+        let catalog = Arc::clone(&catalog.borrow());
+        registry.apply(&catalog);
+        let names = registry.take_changed();
+        (catalog, registry.list_of(&names), names)
+    };
+    let (services, errors) =
+        services.update(&names, list.iter().filter_map(|listed| listed.settings.clone()).collect());
+    let errors: HashMap<&str, String> =
+        errors.iter().map(|error| (error.service(), error.to_string())).collect();
+    errors.keys().for_each(|name| registry.lock().retry(name));
+    names.iter().for_each(|name| views.remove(name));
+    for listed in list {
+        let view = view(listed, &services, &errors);
+        if let Some(problem) = &view.problem {
+            tracing::error!(service = view.name, problem, "a service is not served as configured");
+        }
+        views.insert(view);
+    }
+    Update { services, views, names, catalog }
+}
+
+fn view(listed: Listed, services: &Services, errors: &HashMap<&str, String>) -> ServiceView {
+    let problem = errors.get(listed.name.as_str()).cloned().or(listed.problem);
+    let source = if listed.definition.is_some() { ServiceSource::Mesh } else { ServiceSource::File };
+    let served = services.by_name(&listed.name).map(|service| &*service.settings);
+    let origins = |settings: &ServiceSettings| settings.pool.origins.iter().map(|o| o.url.clone()).collect();
+    ServiceView {
+        hosts: served.map(|settings| settings.hosts.clone()).unwrap_or_default(),
+        origins: served.map(origins).unwrap_or_default(),
+        bucket: served.and_then(|settings| settings.bucket.clone()),
+        https_only: served.is_some_and(|settings| settings.https_only),
+        key: served.map(|settings| settings.key.clone()).unwrap_or_default(),
+        purge_ids: served.map(|settings| settings.purge_ids.clone()).unwrap_or_default(),
+        name: listed.name,
+        source,
+        definition: listed.definition,
+        problem,
+    }
+}
+
+struct HealthChecks {
+    /// By service.
+    running: HashMap<String, Vec<(Pool, CancellationToken)>>,
+    tracker: TaskTracker,
+    stop: CancellationToken,
+}
+
+impl HealthChecks {
+    /// Starts checks for a service's new pools, and stops those of removed pools.
+    fn follow(&mut self, name: &str, service: Option<&Arc<Service>>) {
+        let mut before = self.running.remove(name).unwrap_or_default();
+        if let Some(service) = service {
+            let running = service.with_routes().map(|route| {
+                match before.iter().position(|(pool, _)| route.pool.is(pool)) {
+                    Some(at) => before.swap_remove(at),
+                    None => {
+                        let stop = self.stop.child_token();
+                        route.pool.spawn_health_checks(&self.tracker, stop.clone());
+                        (route.pool.clone(), stop)
+                    }
+                }
+            });
+            let running = running.collect();
+            self.running.insert(name.to_owned(), running);
+        }
+        before.iter().for_each(|(_, stop)| stop.cancel());
+    }
+}
+
+impl Setter {
+    /// Sets or deletes a service, and returns the entry's id. It waits briefly for the local edge, so that the next
+    /// request sees the change.
+    pub async fn set(&self, name: String, definition: Option<String>) -> Result<EntryId, CommitError> {
+        let change = {
+            let mut last = self.last.lock();
+            let catalog = Arc::clone(&self.catalog.borrow());
+            // Deleting a service of the file also adds a name to the catalog.
+            catalog.room_for(&name, definition.as_deref()).map_err(CommitError::Refused)?;
+            let known = catalog.latest().max(*last);
+            let change = service_change(known, self.me, self.clock.now_ms(), name, definition);
+            *last = change.at;
+            change
+        };
+        let (name, at) = (change.name.clone(), change.at);
+        let id = (self.propose)(Change::Service(change)).await?;
+        let mut settled = self.settled.clone();
+        let is_served = |catalog: &Arc<Catalog>| catalog.service(&name).is_some_and(|change| change.at >= at);
+        if tokio::time::timeout(SETTLE_TIMEOUT, seen(&mut settled, is_served)).await.is_err() {
+            tracing::warn!(service = name, entry = %id, "a service that was set has not reached this node yet");
+        }
+        Ok(id)
+    }
+}
+
+/// Builds a change whose timestamp is after `known`, whatever the clock shows.
+pub fn service_change(
+    known: Hlc,
+    me: NodeId,
+    now: UnixMs,
+    name: String,
+    definition: Option<String>,
+) -> ServiceChange {
+    ServiceChange { name, at: known.next(me, now), definition }
+}

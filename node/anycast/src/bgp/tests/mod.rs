@@ -1,0 +1,4 @@
+//! Tests of BGP and BFD sessions on loopback.
+
+mod bfd;
+mod session;

@@ -1,0 +1,30 @@
+//! Turns load and health into routes, and announces them.
+//!
+//! | file | what it is for |
+//! | --- | --- |
+//! | [`driver`] | the task that owns the traffic policy |
+//! | `local_address` | whether this machine answers at a prefix |
+//! | [`bgp`] | a BGP speaker with BFD, inside the node: the safe default |
+//! | [`bird`] | an include file for BIRD |
+//! | [`exabgp`] | commands for ExaBGP |
+//! | [`sidecar`] | for the latter two: an external health check that withdraws a silent node's routes |
+//! | [`dns`] | an authoritative DNS responder, weighted by load |
+
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+pub mod bgp;
+pub mod bird;
+pub mod dns;
+pub mod driver;
+pub mod exabgp;
+mod local_address;
+mod metrics;
+mod settings;
+pub mod sidecar;
+mod wait;
+
+pub use self::{
+    driver::{Clients, DrainScope, Driver, Parts, Routes, Snapshot},
+    local_address::WithoutAddress,
+    settings::{Capacity, Settings, Sidecar},
+};

@@ -1,0 +1,20 @@
+//! What several crates of the node share: time, identity, metrics, logs, listeners and the type of a request.
+
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+pub mod access_log;
+pub mod channels;
+pub mod clock;
+pub mod handler;
+pub mod identity;
+pub mod listen;
+pub mod metrics;
+pub mod output;
+pub mod pem;
+pub mod records;
+pub mod secret;
+pub mod text;
+pub mod tokens;
+pub mod tracer;
+pub mod trust;
+mod tunnel;

@@ -1,0 +1,215 @@
+//! Buckets: content that was pushed to the mesh and needs no origin.
+//!
+//! ```text
+//!   record in the catalog (head) ─▶ root ─▶ leaves: key → file ─▶ block list ─▶ data blocks
+//!                                   └──────────── index blocks ─────────────┘
+//! ```
+//!
+//! Everything below the head is an immutable block that is named by its hash. A write stores new blocks first. Then
+//! one log entry replaces the head and purges what changed.
+//!
+//! | file | what it holds |
+//! | --- | --- |
+//! | `handle`, `releases` | [`Bucket`]: the operations on files and on releases |
+//! | `block`, `file`, `head`, `codec` | what is stored, and its encoding |
+//! | `content` | files as sequences of blocks: uploads and reads |
+//! | `tree` | the copy-on-write index |
+//! | `commit` | batches of changes, and the compare-and-swap of the head |
+//! | `placement`, `replicas` | which nodes hold a block, and how it gets there |
+//! | `rpc` | requests between nodes |
+//! | `disk` | the blocks of this node |
+//! | `backup` | the copy of the head beside them |
+//! | `repair` | re-replication and garbage collection |
+//! | `site`, `rules` | a bucket as a web site; `_redirects` and `_headers` |
+
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+mod backup;
+mod block;
+mod codec;
+mod commit;
+mod content;
+mod disk;
+mod error;
+mod file;
+mod handle;
+mod head;
+mod metrics;
+mod placement;
+mod releases;
+mod repair;
+mod replicas;
+mod rpc;
+mod rules;
+mod settings;
+mod site;
+#[cfg(test)]
+mod tests;
+mod tree;
+
+use std::{io, sync::Arc, time::Duration};
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use starling_base::{clock::Clock, trust::Trust};
+use starling_link::Link;
+use starling_proto::{
+    NodeId,
+    members::View,
+    purge::{Catalog, Change, EntryId, Stamp},
+};
+use tokio::{sync::watch, time::Instant};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+pub use self::{
+    block::{BLOCK_BYTES, BlockId},
+    content::{ByteStream, Content},
+    error::BucketError,
+    file::{Condition, File, check_key, content_type},
+    handle::{Bucket, Holder, Progress, Receipt},
+    placement::Member,
+    releases::{Changes, Manifest, ManifestFile, RELEASE_FILES_MAX, ReleaseInfo, Released, Summary},
+    repair::Copies,
+    rules::{FILES as RULE_FILES, check_rules},
+    settings::{BucketSettings, Settings},
+    site::{Lookup, SiteRequest, SiteResponse},
+};
+use self::{disk::Disk, placement::Topology};
+
+/// Requests wait this long for a node that has started, or returned, to catch up with the logs.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The buckets of all services, as this node reaches them; a cheap handle.
+#[derive(Clone)]
+pub struct Buckets(Arc<Shared>);
+
+pub struct Parts {
+    pub settings: Settings,
+    pub me: Member,
+    pub clock: Clock,
+    /// Whether the catalog is up to date.
+    pub trust: Trust,
+    /// The catalog, which has the head of each bucket.
+    pub catalog: watch::Receiver<Arc<Catalog>>,
+    /// How far the logs are applied.
+    pub stamps: watch::Receiver<Stamp>,
+    /// The other nodes, if there is a mesh.
+    pub mesh: Option<(Link, watch::Receiver<Arc<View>>)>,
+    /// The services and the region's log.
+    pub host: Arc<dyn Host>,
+    pub tasks: TaskTracker,
+    pub stop: CancellationToken,
+}
+
+/// The buckets' interface to the rest of the node.
+pub trait Host: Send + Sync {
+    /// The names of the services that have a bucket.
+    fn names(&self) -> Vec<String>;
+    /// The bucket settings of a service.
+    fn settings(&self, service: &str) -> Option<BucketSettings>;
+    /// The leader of this node's region. A node without a mesh leads itself.
+    fn leader(&self) -> Option<NodeId>;
+    /// Commits a change in this node's region, and in no other. It is applied here when this returns.
+    fn commit(&self, change: Change, deadline: Instant) -> BoxFuture<'_, Result<EntryId, BucketError>>;
+    /// Waits, for a bounded time, until all live nodes have applied an entry.
+    fn progress(&self, id: EntryId) -> BoxFuture<'_, Progress>;
+}
+
+struct Shared {
+    parts: Parts,
+    disk: Disk,
+    pages: tree::PageCache,
+    rules: site::RuleCache,
+    buffers: block::Budget,
+    /// For small uploads, which must not wait behind slow films.
+    small_buffers: block::Budget,
+    /// Held while the copy of a head is compared and written.
+    backups: tokio::sync::Mutex<()>,
+    transfers: rpc::Transfers,
+    queues: commit::Queues,
+    counters: metrics::Counters,
+    /// When a request first found this node behind the logs.
+    behind_since: Mutex<Option<Instant>>,
+}
+
+impl Buckets {
+    /// Nothing is read from the disk until it is needed.
+    pub fn new(parts: Parts) -> Self {
+        Self(Arc::new(Shared {
+            disk: Disk::new(&parts.settings),
+            pages: tree::PageCache::default(),
+            rules: site::RuleCache::default(),
+            buffers: block::Budget::of_blocks(32),
+            small_buffers: block::Budget::of_blocks(4),
+            backups: tokio::sync::Mutex::default(),
+            transfers: rpc::Transfers::default(),
+            queues: commit::Queues::default(),
+            counters: metrics::Counters::default(),
+            behind_since: Mutex::default(),
+            parts,
+        }))
+    }
+
+    /// The services that have a bucket.
+    pub fn names(&self) -> Vec<String> {
+        self.0.parts.host.names()
+    }
+
+    pub fn open(&self, service: &str) -> Result<Bucket, BucketError> {
+        let settings = self.0.parts.host.settings(service);
+        Ok(self.with(service, settings.ok_or_else(|| BucketError::NoBucket(service.to_owned()))?))
+    }
+
+    /// Also opens the content retained from a service that was deleted or no longer has a `bucket`.
+    pub fn open_retained(&self, service: &str) -> Result<Bucket, BucketError> {
+        self.open(service).or_else(|error| {
+            let head = self.with(service, BucketSettings::default()).head()?.ok_or(error)?;
+            Ok(self.with(service, BucketSettings { copies: head.copies, ..BucketSettings::default() }))
+        })
+    }
+
+    /// The bucket of a service whose settings the caller has.
+    pub fn with(&self, service: &str, settings: BucketSettings) -> Bucket {
+        Bucket { shared: Arc::clone(&self.0), name: service.into(), settings, space: head::Space::Live }
+    }
+
+    /// Whether this node has caught up with the logs. It waits if the node has only just fallen behind.
+    pub async fn caught_up(&self) -> bool {
+        self.0.caught_up().await
+    }
+}
+
+impl Shared {
+    async fn caught_up(&self) -> bool {
+        while !self.parts.trust.is_caught_up() {
+            if self.behind_since.lock().get_or_insert_with(Instant::now).elapsed() > CATCH_UP_TIMEOUT {
+                return false;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        *self.behind_since.lock() = None;
+        true
+    }
+
+    fn topology(&self) -> Topology {
+        let Some((_, view)) = &self.parts.mesh else { return Topology::alone(self.parts.me.clone()) };
+        let voters = self.parts.catalog.borrow().shields().map(|(.., shields)| shields.0.len()).sum();
+        Topology::of(&view.borrow(), voters)
+    }
+
+    fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
+        self.parts.tasks.spawn(self.parts.stop.clone().run_until_cancelled_owned(work));
+    }
+
+    /// An error of this node's disk, with the node's name.
+    fn disk_error(&self, error: &io::Error) -> BucketError {
+        let node = &self.parts.me.name;
+        match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+                BucketError::Full(format!("the disk of {node} is full: {error}"))
+            }
+            io::ErrorKind::NotFound => BucketError::Missing(format!("{node} has no copy")),
+            _ => BucketError::Unavailable(format!("the disk of {node} failed: {error}")),
+        }
+    }
+}

@@ -1,0 +1,202 @@
+//! Releases: whole trees of files that become visible at once.
+
+use std::collections::BTreeSet;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_base::access_log::timestamp;
+
+use super::{
+    BlockId, Bucket, BucketError, Content, File, Receipt,
+    block::Kind,
+    check_key,
+    commit::Operation,
+    rpc::IDS_MAX,
+    tree::{Edits, Tree},
+};
+
+/// The number of files in one manifest.
+pub const RELEASE_FILES_MAX: usize = 250_000;
+const MESSAGE_BYTES_MAX: usize = 200;
+
+/// All files of a release.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Manifest {
+    /// The files, in any order.
+    pub files: Vec<ManifestFile>,
+    /// A note for the list of releases.
+    #[serde(default)]
+    pub message: String,
+    /// Only report what would change.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// One file of a [`Manifest`].
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ManifestFile {
+    /// Its key.
+    pub path: String,
+    /// Its bytes.
+    pub blocks: Vec<BlockId>,
+}
+
+/// How a release differs from the one that was served before it.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Changes {
+    /// The paths that are new.
+    pub added: Vec<String>,
+    /// The paths whose files differ.
+    pub changed: Vec<String>,
+    /// The paths that are gone.
+    pub removed: Vec<String>,
+}
+
+/// The answer to a [`Manifest`].
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Released {
+    /// What it changes.
+    #[serde(flatten)]
+    pub changes: Changes,
+    /// A dry run has none.
+    #[serde(flatten)]
+    pub receipt: Option<Receipt>,
+}
+
+/// The releases of a bucket.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Releases")]
+pub struct Summary {
+    /// The region that orders its writes; none before the first.
+    pub home: Option<String>,
+    /// The newest first.
+    pub releases: Vec<ReleaseInfo>,
+}
+
+/// One line of a [`Summary`].
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ReleaseInfo {
+    /// Its number.
+    pub release: u64,
+    /// Whether it is served.
+    pub current: bool,
+    /// RFC 3339, UTC.
+    pub created_at: String,
+    /// The number of its files.
+    pub files: u64,
+    /// Their length.
+    pub bytes: u64,
+    /// The note that it was given.
+    pub message: String,
+}
+
+impl Bucket {
+    /// The releases that are kept.
+    pub async fn summary(&self) -> Result<Summary, BucketError> {
+        let Some(head) = self.current_head().await? else {
+            return Ok(Summary { home: None, releases: Vec::new() });
+        };
+        let releases = head.releases.into_iter().rev().map(|release| ReleaseInfo {
+            release: release.number,
+            current: release.number == head.current,
+            created_at: timestamp(release.created_ms),
+            files: release.tree.files,
+            bytes: release.tree.bytes,
+            message: release.message,
+        });
+        Ok(Summary { releases: releases.collect(), home: Some(head.home) })
+    }
+
+    /// The blocks that no live node has. The grace period of the others starts again.
+    pub async fn missing(&self, ids: &[BlockId]) -> Vec<BlockId> {
+        let mut missing = Vec::new();
+        for ids in ids.chunks(IDS_MAX) {
+            let topology = self.shared.topology();
+            let blocks =
+                self.locate(&topology, ids, Kind::Data, topology.required(self.settings.copies)).await;
+            missing.extend(blocks.iter().filter(|block| block.holders.is_empty()).map(|block| block.id));
+        }
+        missing
+    }
+
+    /// Replaces all files by those of a manifest, whose blocks have been uploaded.
+    pub async fn release(&self, manifest: Manifest) -> Result<Released, BucketError> {
+        let Manifest { files, message, dry_run } = manifest;
+        if files.len() > RELEASE_FILES_MAX {
+            return Err(BucketError::TooLarge(format!("a release may have {RELEASE_FILES_MAX} files")));
+        }
+        if message.len() > MESSAGE_BYTES_MAX || message.contains(char::is_control) {
+            return Err(BucketError::Invalid(format!(
+                "a message is one line of up to {MESSAGE_BYTES_MAX} bytes"
+            )));
+        }
+        let modified_ms = self.shared.parts.clock.now_ms();
+        let (mut new, mut data, mut lists) = (Edits::new(), Vec::new(), Vec::new());
+        for ManifestFile { path, blocks } in files {
+            check_key(&path)?;
+            if path.starts_with('/') || new.contains_key(&path) {
+                return Err(BucketError::Invalid(format!(
+                    "the path {path:?} begins with `/` or is named twice"
+                )));
+            }
+            if !dry_run {
+                self.check_rules(&path, &blocks).await?;
+            }
+            let (content, list) = Content::of(&blocks)?;
+            new.insert(path, Some(File { modified_ms, ..File::new(content) }));
+            data.extend(blocks);
+            lists.extend(list);
+            tokio::task::consume_budget().await;
+        }
+        let changes = match self.compare(self.tree().await?, &mut new).await {
+            // A release must be able to replace an index that was lost.
+            Err(_) if !dry_run => Changes { added: new.keys().cloned().collect(), ..Changes::default() },
+            compared => compared?,
+        };
+        if dry_run {
+            return Ok(Released { changes, receipt: None });
+        }
+        self.create().await?;
+        let (tree, mut index) = self.edit(Tree::default(), new).await?;
+        index.extend(self.store_index(lists).await?);
+        let operation = Operation::Release { tree, message, kept: self.settings.releases_kept };
+        Ok(Released { changes, receipt: Some(self.write(operation, data, &index).await?) })
+    }
+
+    /// Serves a kept release again: the one with this number, or else the one before the current one.
+    pub async fn rollback(&self, number: Option<u64>) -> Result<Receipt, BucketError> {
+        let number = self.current_head().await?.unwrap_or_default().rollback_target(number)?.number;
+        self.write(Operation::Rollback(number), Vec::new(), &[]).await
+    }
+
+    /// Deletes all releases and unfinished uploads.
+    pub async fn clear(&self) -> Result<Receipt, BucketError> {
+        self.write(Operation::Clear, Vec::new(), &[]).await
+    }
+
+    /// Makes this node's region the home. Writes of the old home that have not reached it are lost.
+    pub async fn move_home(&self) -> Result<Receipt, BucketError> {
+        self.write(Operation::MoveHome, Vec::new(), &[]).await
+    }
+
+    /// Compares `new` with a tree. Unchanged files keep their time, so that their leaves stay the same blocks.
+    async fn compare(&self, old: Tree, new: &mut Edits) -> Result<Changes, BucketError> {
+        let mut changes = Changes::default();
+        let mut added: BTreeSet<String> = new.keys().cloned().collect();
+        for child in self.children(old).await?.iter() {
+            for (key, before) in self.leaf(child.id).await?.iter() {
+                added.remove(key);
+                match new.get_mut(key) {
+                    Some(Some(file)) if file.serves_as(before) => file.modified_ms = before.modified_ms,
+                    Some(_) => changes.changed.push(key.clone()),
+                    None => changes.removed.push(key.clone()),
+                }
+            }
+            tokio::task::yield_now().await;
+        }
+        changes.added.extend(added);
+        Ok(changes)
+    }
+}

@@ -1,0 +1,195 @@
+//! The control plane: the libp2p swarm and membership gossip.
+//!
+//! One task owns the swarm and [`Members`](members::Members), and handles one event at a time. `proto::members`
+//! decides, and this module does the I/O. The task never blocks on a peer: it sends a [`Probe`] to the link and gets
+//! the result as an event.
+//!
+//! The link authenticates greetings before they arrive here. The swarm admits only nodes that greeted or whose ticket
+//! was verified, and reads nothing from others.
+//!
+//! | file | what it is for |
+//! | --- | --- |
+//! | `task` | the task: one event, its handling, the outputs |
+//! | `swarm` | swarm construction and listener |
+//! | `validation` | message validation |
+//! | `ticket_cache` | tickets, checked once |
+//! | `flood` | rate limits and bans |
+//! | `seeds` | the peers the operator named |
+//! | `peer_manager` | whom to greet and dial, and when |
+//! | `probes` | requests to the link |
+//! | `log_throttle` | throttling of repeated log messages |
+
+mod flood;
+mod log_throttle;
+mod metrics;
+mod peer_manager;
+mod probes;
+mod seeds;
+mod settings;
+mod swarm;
+mod task;
+#[cfg(test)]
+mod tests;
+mod ticket_cache;
+mod validation;
+
+use std::{
+    collections::BTreeSet,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use starling_base::identity::Identity;
+use starling_proto::{
+    Key, NodeId,
+    members::{Addresses, Health, Load, View},
+    purge::Versions,
+    ticket::{Ticket, TicketError},
+    traffic::{FailoverTarget, RouteStatus},
+    wire,
+};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use self::metrics::Counters;
+pub use self::{settings::Settings, task::Task};
+
+/// The most nodes probed at once on behalf of [`Gossip::seek`].
+const MISSED_MAX: usize = 64;
+
+/// The node's own state, sampled at every heartbeat.
+#[derive(Clone, Debug, Default)]
+pub struct Local {
+    pub load: Load,
+    pub health: Health,
+    /// How far it has applied each log.
+    pub versions: Versions,
+    /// Its most requested keys.
+    pub hot: Vec<Key>,
+    pub routes: RouteStatus,
+    /// Where clients of the PoP go when it sheds them.
+    pub failover_pops: Vec<FailoverTarget>,
+}
+
+/// A request from gossip to the link.
+pub enum Probe {
+    /// Greet whoever is at this address.
+    Greet {
+        address: SocketAddr,
+        /// The node expected at that address.
+        expected: Option<NodeId>,
+        /// The peer's greeting, or the error.
+        reply: oneshot::Sender<Result<VerifiedHello, String>>,
+    },
+    /// Ping a node, directly or through another.
+    Ping {
+        target: NodeId,
+        /// The intermediary; `None` for a direct ping.
+        via: Option<(NodeId, Addresses)>,
+        /// The target's addresses.
+        addresses: Addresses,
+        /// The round-trip time, or `None` on failure. Dropped if no ping was sent.
+        reply: oneshot::Sender<Option<Duration>>,
+    },
+}
+
+/// A checked greeting.
+#[derive(Clone, Debug)]
+pub struct VerifiedHello {
+    pub from: NodeId,
+    pub hello: wire::Hello,
+}
+
+/// The outcome of a link request to a peer.
+#[derive(Clone, Copy, Debug)]
+pub struct LinkUpdate {
+    pub peer: NodeId,
+    /// The time until the peer accepted the request; `None` on failure.
+    pub took: Option<Duration>,
+}
+
+/// Everything that crosses between gossip and the rest of the node.
+pub struct Channels {
+    /// Greetings that came in.
+    pub greetings: mpsc::Receiver<VerifiedHello>,
+    /// The link's observations of peers.
+    pub link_news: mpsc::Receiver<LinkUpdate>,
+    /// Requests to the link.
+    pub probes: mpsc::Sender<Probe>,
+    /// This node's greeting, which gossip keeps current.
+    pub hello: watch::Sender<Arc<wire::Hello>>,
+}
+
+/// Reads this node's load and health for a heartbeat.
+pub type ReadLocal = Arc<dyn Fn() -> Local + Send + Sync>;
+
+/// The gossip of this node; a cheap handle.
+#[derive(Clone)]
+pub struct Gossip {
+    view: watch::Receiver<Arc<View>>,
+    counts: Arc<Counters>,
+    listening: SocketAddr,
+    heartbeat_now: Arc<AtomicBool>,
+    missed: Arc<Mutex<BTreeSet<NodeId>>>,
+    renewed: Arc<Mutex<Option<Ticket>>>,
+}
+
+/// Why gossip cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum GossipError {
+    /// The swarm cannot listen.
+    #[error("the node cannot listen for the mesh on {address}: {detail}")]
+    Listen { address: SocketAddr, detail: String },
+    /// This node's own ticket is invalid.
+    #[error("this node's own ticket is invalid: {0}")]
+    Ticket(#[from] TicketError),
+    /// The swarm cannot be made.
+    #[error("the libp2p swarm cannot start: {0}")]
+    Swarm(String),
+}
+
+impl Gossip {
+    /// Binds the port, which needs a runtime. The node joins the mesh when the returned task runs.
+    pub fn bind(
+        settings: Settings,
+        identity: Arc<Identity>,
+        wires: Channels,
+    ) -> Result<(Self, Task), GossipError> {
+        let (task, view) = Task::new(settings, identity, wires)?;
+        let (counts, listening, heartbeat_now) = (task.counts(), task.listening(), task.heartbeat_now());
+        let (missed, renewed) = (task.missed(), task.renewed());
+        let gossip = Self { view, counts, listening, heartbeat_now, missed, renewed };
+        Ok((gossip, task))
+    }
+
+    /// Sends the next heartbeat immediately, for changes that other nodes act on.
+    pub fn heartbeat_now(&self) {
+        self.heartbeat_now.store(true, Relaxed);
+    }
+
+    /// Switches to a renewed ticket, which must be verified and name the same node and PoP.
+    pub fn renew_ticket(&self, ticket: Ticket) {
+        *self.renewed.lock() = Some(ticket);
+    }
+
+    /// Probes these nodes if there is no recent news of them. Call it repeatedly while waiting for them.
+    pub fn seek(&self, nodes: &[NodeId]) {
+        let mut missed = self.missed.lock();
+        let room = MISSED_MAX.saturating_sub(missed.len());
+        missed.extend(nodes.iter().take(room));
+    }
+
+    /// Subscribes to this node's view of the mesh.
+    pub fn view(&self) -> watch::Receiver<Arc<View>> {
+        self.view.clone()
+    }
+
+    /// Where the swarm listens (UDP).
+    pub fn listening(&self) -> SocketAddr {
+        self.listening
+    }
+}

@@ -1,0 +1,156 @@
+//! Periodic work: heartbeats, summaries and housekeeping.
+
+use std::sync::{Arc, atomic::Ordering::Relaxed};
+
+use libp2p::gossipsub::{IdentTopic, PublishError};
+use starling_base::identity::warning_of_ticket;
+use starling_proto::{
+    UnixMs,
+    members::{self, Input, Own},
+    wire,
+};
+use tracing::{error, info, warn};
+
+use super::{Local, ReadLocal, Task};
+
+/// Tickets and bans are looked through this often.
+const CHORES_MS: u64 = 1_000;
+
+/// The interval between warnings that the node's ticket is expiring or has expired.
+const OWN_TICKET_MS: u64 = 24 * 3_600_000;
+
+/// The next deadline of each periodic job.
+#[derive(Default)]
+pub(super) struct Schedule {
+    members_ms: UnixMs,
+    heartbeat_ms: UnixMs,
+    summary_ms: UnixMs,
+    chores_ms: UnixMs,
+    own_ticket_ms: UnixMs,
+}
+
+fn is_due(at: &mut UnixMs, every_ms: u64, now: UnixMs) -> bool {
+    let is_due = now >= *at;
+    if is_due {
+        // From the due time, so that lateness does not add up; unless it is very late.
+        *at = (*at + every_ms).max(now + every_ms / 2);
+    }
+    is_due
+}
+
+impl Task {
+    /// Runs the jobs that are due.
+    pub(super) fn beat(&mut self, now: UnixMs, local: &ReadLocal) {
+        let members::Settings { heartbeat_ms, summary_ms, .. } = self.settings.members;
+        // Twice in a heartbeat, so that silence is noticed in time.
+        if is_due(&mut self.beats.members_ms, heartbeat_ms / 2, now) {
+            self.tell(Input::Tick);
+        }
+        self.renew_ticket(now);
+        if self.heartbeat_now.swap(false, Relaxed) {
+            self.beats.heartbeat_ms = now;
+        }
+        if is_due(&mut self.beats.heartbeat_ms, heartbeat_ms, now) {
+            let own = Self::own(local());
+            let state = self.members.heartbeat(own, now);
+            self.publish(self.topics.pop.clone(), &wire::Gossip::State(Box::new(state)));
+            self.publish_hello();
+            if self.members.is_speaker() && self.members.has_turned() {
+                self.beats.summary_ms = now;
+            }
+        }
+        if self.members.is_speaker() && is_due(&mut self.beats.summary_ms, summary_ms, now) {
+            let to_newcomers = std::mem::take(&mut self.has_newcomers);
+            let summary = self.members.summary(to_newcomers);
+            self.publish(self.topics.world.clone(), &wire::Gossip::Summary(Box::new(summary)));
+        }
+        if is_due(&mut self.beats.chores_ms, CHORES_MS, now) {
+            self.housekeeping(now);
+        }
+        if is_due(&mut self.beats.own_ticket_ms, OWN_TICKET_MS, now) {
+            self.look_at_own_ticket(now);
+        }
+    }
+
+    fn own(local: Local) -> Own {
+        let Local { load, health, versions, hot, routes, failover_pops } = local;
+        Own { load, health, versions, hot, routes, failover_pops }
+    }
+
+    /// Announces this node's departure to the PoP.
+    pub(super) fn good_bye(&mut self) {
+        let state = self.members.leave();
+        self.publish(self.topics.pop.clone(), &wire::Gossip::State(Box::new(state)));
+    }
+
+    /// Updates this node's greeting.
+    pub(super) fn publish_hello(&mut self) {
+        let hello = wire::Hello { state: self.members.state().clone(), roster: self.roster.clone() };
+        self.hello.send_replace(Arc::new(hello));
+    }
+
+    fn publish(&mut self, topic: IdentTopic, message: &wire::Gossip) {
+        let bytes = match wire::encode(message) {
+            Ok(bytes) => bytes,
+            Err(error) => return error!(%error, %topic, "gossip of this node cannot be sent"),
+        };
+        let length = bytes.len() as u64;
+        match self.swarm.behaviour_mut().gossip.publish(topic.hash(), bytes) {
+            Ok(_) => {
+                self.counts.messages_out.add(1);
+                self.counts.bytes_out.add(length);
+            }
+            // Alone, or the first of a PoP: nobody to tell.
+            Err(PublishError::NoPeersSubscribedToTopic) => {}
+            Err(error) => {
+                let (text, now) = (error.to_string(), self.clock.now_ms());
+                if self.throttle.should_log("publish", topic.hash().as_str(), &text, now) {
+                    warn!(%topic, "gossip of this node was not sent: {text}");
+                }
+            }
+        }
+    }
+
+    fn housekeeping(&mut self, now: UnixMs) {
+        for (node, name) in self.tickets.expired(now) {
+            if node == self.identity.id {
+                continue;
+            }
+            warn!(node = name, id = %node, "a peer is expelled because its ticket has expired");
+            self.disallow(node);
+            self.tell(Input::Expelled(node));
+        }
+        for node in self.flood.expire_bans(now) {
+            info!(node = self.tickets.name(node), "the ban of a peer has expired");
+            if self.tickets.claim(node).is_some() {
+                self.allow(node);
+            }
+        }
+        self.counts.connections.set(self.swarm.network_info().connection_counters().num_established().into());
+    }
+
+    fn look_at_own_ticket(&mut self, now: UnixMs) {
+        let ends_ms = self.members.profile().ticket.claim.expires_ms;
+        match warning_of_ticket(ends_ms, now) {
+            Some(why) if ends_ms <= now => error!("{why}"),
+            Some(why) => warn!("{why}"),
+            None => {}
+        }
+        if ends_ms > now {
+            // Log the expiry as soon as it happens.
+            self.beats.own_ticket_ms = self.beats.own_ticket_ms.min(ends_ms);
+        }
+    }
+
+    /// Switches to the reloaded ticket, which has been verified.
+    fn renew_ticket(&mut self, now: UnixMs) {
+        let Some(ticket) = self.renewed.lock().take() else { return };
+        info!(expires_ms = ticket.claim.expires_ms, "this node has a new ticket");
+        self.members.renew_ticket(ticket);
+        if let Err(error) = self.tickets.check(self.members.profile(), self.identity.id, now) {
+            error!(%error, "the new ticket is invalid");
+        }
+        (self.beats.heartbeat_ms, self.beats.summary_ms, self.beats.own_ticket_ms) = (now, now, now);
+        self.tell(Input::Tick);
+    }
+}

@@ -1,0 +1,300 @@
+//! The one task of gossip: waits for an event, handles it, carries out the outputs.
+
+mod greetings;
+mod heartbeat;
+mod leaving;
+mod network;
+
+use std::{
+    collections::BTreeSet,
+    net::SocketAddr,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
+
+use futures_util::StreamExt;
+use libp2p::Swarm;
+use parking_lot::Mutex;
+use starling_base::{clock::Clock, identity::Identity};
+use starling_proto::{
+    NodeId, UnixMs,
+    members::{Input, Members, Notice, Output, Profile, RosterEntry, Status, View},
+    ticket::Ticket,
+    wire,
+};
+use tokio::{
+    sync::watch,
+    time::{MissedTickBehavior, interval},
+};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use super::{
+    Channels, GossipError, LinkUpdate, Local, ReadLocal, Settings, VerifiedHello,
+    flood::FloodControl,
+    log_throttle::LogThrottle,
+    metrics::Counters,
+    peer_manager::PeerManager,
+    probes::{ProbeResult, Probes},
+    seeds::Seeds,
+    swarm::{self, Behaviour, Topics},
+    ticket_cache::TicketCache,
+    validation::MessageValidator,
+};
+
+/// Roster entries per greeting.
+const ROSTER_MAX: usize = 1_000;
+
+/// Everything gossip knows; owned by the task.
+pub struct Task {
+    settings: Settings,
+    identity: Arc<Identity>,
+    clock: Clock,
+    listening: SocketAddr,
+    topics: Topics,
+    swarm: Swarm<Behaviour>,
+    members: Members,
+    validator: MessageValidator,
+    tickets: TicketCache,
+    flood: FloodControl,
+    seeds: Seeds,
+    peers: PeerManager,
+    probes: Probes,
+    throttle: LogThrottle,
+    counts: Arc<Counters>,
+    incoming: Incoming,
+    hello: watch::Sender<Arc<wire::Hello>>,
+    view: watch::Sender<Arc<View>>,
+    /// The roster for greetings, rebuilt when neighbours are chosen.
+    roster: Vec<RosterEntry>,
+    /// A peer connected since this PoP's roster was last published.
+    has_newcomers: bool,
+    /// The members or connections changed since neighbours were chosen.
+    is_changed: bool,
+    beats: heartbeat::Schedule,
+    /// Requests an immediate heartbeat.
+    heartbeat_now: Arc<AtomicBool>,
+    /// Nodes that a caller is waiting for.
+    missed: Arc<Mutex<BTreeSet<NodeId>>>,
+    /// A ticket to replace the current one.
+    renewed: Arc<Mutex<Option<Ticket>>>,
+}
+
+/// The queues that others fill.
+struct Incoming {
+    greetings: tokio::sync::mpsc::Receiver<VerifiedHello>,
+    link_news: tokio::sync::mpsc::Receiver<LinkUpdate>,
+}
+
+impl Task {
+    /// Binds the port. Also returns the watch of the view.
+    pub fn new(
+        settings: Settings,
+        identity: Arc<Identity>,
+        wires: Channels,
+    ) -> Result<(Self, watch::Receiver<Arc<View>>), GossipError> {
+        let clock = Clock::start();
+        let now = clock.now_ms();
+        let home = identity.ticket.claim.clone();
+        let topics = Topics::of(&home);
+        let mut swarm = swarm::build(&identity.keypair, &topics, &settings)?;
+        let listening = swarm::listen(&mut swarm, settings.listen)?;
+        let mut addresses = settings.addresses;
+        if addresses.mesh.port() == 0 {
+            addresses.mesh.set_port(listening.port());
+        }
+        let weight = settings.weight;
+        let profile =
+            Profile { ticket: identity.ticket.clone(), incarnation: settings.incarnation, addresses, weight };
+        let members = Members::new(profile, settings.members.clone(), now);
+        let (view, watched) = watch::channel(Arc::new(members.view(now)));
+        let Channels { greetings, link_news, probes, hello } = wires;
+        let members_max = settings.members.members_max;
+        let mut task = Self {
+            validator: MessageValidator { home, pop: topics.pop.hash(), world: topics.world.hash() },
+            tickets: TicketCache::new(identity.clone(), members_max),
+            flood: FloodControl::new(settings.messages_per_s_max, members_max),
+            seeds: Seeds::new(identity.id, &settings.peers),
+            peers: PeerManager::new(identity.id, (2 * settings.members.heartbeat_ms).clamp(100, 1_000)),
+            probes: Probes::new(probes),
+            throttle: LogThrottle::default(),
+            counts: Arc::default(),
+            incoming: Incoming { greetings, link_news },
+            roster: Vec::new(),
+            has_newcomers: false,
+            is_changed: true,
+            beats: heartbeat::Schedule::default(),
+            heartbeat_now: Arc::default(),
+            missed: Arc::default(),
+            renewed: Arc::default(),
+            settings,
+            identity,
+            clock,
+            listening,
+            topics,
+            swarm,
+            members,
+            hello,
+            view,
+        };
+        // Verify our own ticket, so that an invalid one fails at startup.
+        task.tickets.check(task.members.profile(), task.identity.id, now)?;
+        task.publish_hello();
+        Ok((task, watched))
+    }
+
+    pub fn heartbeat_now(&self) -> Arc<AtomicBool> {
+        self.heartbeat_now.clone()
+    }
+
+    pub fn missed(&self) -> Arc<Mutex<BTreeSet<NodeId>>> {
+        self.missed.clone()
+    }
+
+    pub fn renewed(&self) -> Arc<Mutex<Option<Ticket>>> {
+        self.renewed.clone()
+    }
+
+    pub(super) fn counts(&self) -> Arc<Counters> {
+        self.counts.clone()
+    }
+
+    pub fn listening(&self) -> SocketAddr {
+        self.listening
+    }
+
+    /// Runs until `stop`.
+    pub async fn run(mut self, local: ReadLocal, stop: CancellationToken) {
+        let mut ticks =
+            interval(Duration::from_millis((self.settings.members.heartbeat_ms / 5).clamp(10, 100)));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut greetings_open = true;
+        let mut news_open = true;
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => break,
+                event = self.swarm.select_next_some() => self.on_swarm(event),
+                heard = self.incoming.greetings.recv(), if greetings_open => match heard {
+                    Some(heard) => self.on_greeting(heard),
+                    None => greetings_open = false,
+                },
+                news = self.incoming.link_news.recv(), if news_open => match news {
+                    Some(news) => self.on_link_update(news),
+                    None => news_open = false,
+                },
+                done = self.probes.next() => self.on_done(done),
+                _ = ticks.tick() => self.on_tick(&local),
+            }
+        }
+        self.leave().await;
+    }
+
+    /// Feeds an input to `Members` and executes its outputs.
+    fn tell(&mut self, input: Input) {
+        let now = self.clock.now_ms();
+        let mut view = None;
+        for output in self.members.handle(input, now) {
+            match output {
+                Output::Changed => view = Some(self.members.view(now)),
+                Output::Probe { target, via } => self.probe(target, via),
+                Output::Greet { node, address } => self.greet(node, address),
+                Output::Turned { node, from, to } => self.on_turned(node, from, to),
+                Output::Forgotten(node) => self.disallow(node),
+                Output::Notice(notice) => self.on_notice(&notice, now),
+            }
+        }
+        if let Some(view) = view {
+            self.is_changed = true;
+            self.view.send_replace(Arc::new(view));
+        }
+    }
+
+    fn probe(&mut self, target: NodeId, via: Option<NodeId>) {
+        let addresses = |node| self.view.borrow().members.get(&node).map(|member| member.profile.addresses);
+        let Some(of_target) = addresses(target) else { return };
+        let through = match via.map(|via| (via, addresses(via))) {
+            None => None,
+            Some((via, Some(of_via))) => Some((via, of_via)),
+            Some((_, None)) => return,
+        };
+        if !self.probes.probe(target, of_target, through) {
+            self.counts.probes_dropped.add(1);
+        }
+    }
+
+    /// Logs a member's status change.
+    fn on_turned(&mut self, node: NodeId, from: Option<Status>, to: Status) {
+        let name = self.tickets.name(node);
+        match (from, to) {
+            (None, Status::Alive) => info!(node = name, id = %node, "a peer joined the mesh"),
+            (_, Status::Alive) => info!(node = name, "a peer is alive again"),
+            (_, Status::Suspect) => {
+                info!(node = name, "a peer is suspected: it is silent, or unreachable from this node")
+            }
+            (_, Status::Dead) => warn!(node = name, "a peer is dead: it is silent on every path"),
+            (_, Status::Left) => info!(node = name, "a peer left the mesh"),
+        }
+        if to == Status::Left && self.peers.is_connected(node) {
+            // An error says that there is no connection.
+            let _ = self.swarm.disconnect_peer_id(node.peer_id());
+        }
+    }
+
+    fn on_notice(&mut self, notice: &Notice, now: UnixMs) {
+        let text = notice.to_string();
+        if self.throttle.should_log("notice", &text, "", now) {
+            warn!("{text}");
+        }
+    }
+
+    fn on_link_update(&mut self, LinkUpdate { peer, took }: LinkUpdate) {
+        self.tell(match took {
+            Some(took) => Input::LinkOk { node: peer, took_us: micros(took) },
+            None => Input::LinkFailed { node: peer, refused: false },
+        });
+    }
+
+    fn on_done(&mut self, done: ProbeResult) {
+        match done {
+            ProbeResult::Resolved { seed, found } => self.on_resolved(seed, found),
+            ProbeResult::Greeted { reason, address, heard } => self.on_greeted(reason, address, heard),
+            ProbeResult::Probed { target, via, took } => {
+                self.tell(Input::Probed { target, via, took_us: took.map(micros) });
+            }
+            ProbeResult::Unsent => {}
+        }
+    }
+
+    fn on_tick(&mut self, local: &ReadLocal) {
+        let now = self.clock.now_ms();
+        self.beat(now, local);
+        let missed = std::mem::take(&mut *self.missed.lock());
+        missed.into_iter().for_each(|node| self.tell(Input::Missed(node)));
+        if std::mem::take(&mut self.is_changed) {
+            let connected = self.peers.all_connected();
+            let target = self.settings.connections_target;
+            self.peers.want(&self.members.greet_candidates(&connected, target, now), now);
+            self.roster = self.members.roster(ROSTER_MAX, now);
+            self.publish_hello();
+        }
+        self.greet_and_dial(now);
+    }
+
+    /// Lets `node` in from now on.
+    fn allow(&mut self, node: NodeId) {
+        let now = self.clock.now_ms();
+        if node != self.identity.id && !self.flood.is_banned(node, now) {
+            self.swarm.behaviour_mut().allowed.allow_peer(node.peer_id());
+        }
+    }
+
+    /// Ends all connections with `node`, and takes no more of it until it greets again.
+    fn disallow(&mut self, node: NodeId) {
+        self.swarm.behaviour_mut().allowed.disallow_peer(node.peer_id());
+        self.tickets.forget(node);
+    }
+}
+
+fn micros(duration: Duration) -> u32 {
+    u32::try_from(duration.as_micros()).unwrap_or(u32::MAX)
+}

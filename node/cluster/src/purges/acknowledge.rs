@@ -1,0 +1,227 @@
+//! Step 5: collects the acknowledgements of an entry from the leader of its region, or else from local knowledge.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use starling_link::{Link, Peer};
+use starling_proto::{
+    NodeId,
+    members::View,
+    purge::{EntryId, Region},
+    wire::{Call, Receipt, Reply},
+};
+use tokio::{
+    sync::{Semaphore, watch},
+    time::{Instant, sleep_until},
+};
+
+use super::{Replicator, ack_log::AckLog, metrics::Counters};
+use crate::{gossip::Gossip, region::GroupStatus};
+
+/// One request waits at most this long for all acknowledgements, and is then repeated.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+/// The extra allowance for the network.
+const CALL_TIMEOUT: Duration = Duration::from_millis(500);
+/// The minimum delay before an incomplete receipt is requested again.
+const AGAIN_AFTER: Duration = Duration::from_millis(100);
+/// The limit of concurrent requests, each of which occupies a call slot to the leader.
+const REQUESTS_MAX: usize = 16;
+/// This many nodes of another region are tried before the fallback to local knowledge.
+const ASKED_MAX: usize = 2;
+
+/// Finds the nodes that have applied an entry of any region. Clones share their state.
+#[derive(Clone)]
+pub struct AckTracker(Arc<Inner>);
+
+pub(super) struct Parts {
+    pub ack_log: AckLog,
+    pub replicator: Replicator,
+    pub link: Link,
+    /// Probes the nodes that a receipt waits for.
+    pub gossip: Gossip,
+    pub view: watch::Receiver<Arc<View>>,
+    pub status: watch::Receiver<GroupStatus>,
+    pub region: Region,
+    pub counters: Arc<Counters>,
+}
+
+struct Inner {
+    parts: Parts,
+    permits: Semaphore,
+}
+
+impl AckTracker {
+    pub(super) fn new(parts: Parts) -> Self {
+        Self(Arc::new(Inner { parts, permits: Semaphore::new(REQUESTS_MAX) }))
+    }
+
+    /// Waits until only dead nodes are missing, or until the deadline. Unrecorded times default to `at_most_ms()`.
+    pub async fn receipt(&self, id: &EntryId, deadline: Instant, at_most_ms: impl Fn() -> u64) -> Receipt {
+        loop {
+            let started = Instant::now();
+            let wait = deadline.saturating_duration_since(started).min(WAIT_MAX);
+            let mut receipt = match self.by_leader(id, wait).await {
+                Some(receipt) => receipt,
+                None => self.known(id, at_most_ms()),
+            };
+            self.add_unnamed(id, &mut receipt, at_most_ms());
+            self.add_me(id, &mut receipt, at_most_ms());
+            self.0.parts.gossip.seek(&receipt.missing);
+            if receipt.missing.is_empty() || Instant::now() >= deadline {
+                return receipt;
+            }
+            sleep_until((started + AGAIN_AFTER).min(deadline)).await;
+        }
+    }
+
+    /// Builds a receipt from local knowledge, without waiting.
+    pub fn known(&self, id: &EntryId, at_most_ms: u64) -> Receipt {
+        let Parts { ack_log, replicator, view, region, .. } = &self.0.parts;
+        if let Some(receipt) = (id.region == *region).then(|| ack_log.receipt(id.version)).flatten() {
+            return receipt;
+        }
+        let mut receipt = Receipt::default();
+        let view = Arc::clone(&view.borrow());
+        for (node, _) in view.reachable() {
+            if replicator.reached(node, &id.region).is_some_and(|at| at.reaches(id.version)) {
+                receipt.applied.push((*node, at_most_ms));
+            } else {
+                receipt.missing.push(*node);
+            }
+        }
+        receipt.missing.push(view.me);
+        self.add_me(id, &mut receipt, at_most_ms);
+        receipt
+    }
+
+    /// Answers [`Call::Receipt`]. The leader uses its record. Other nodes forward requests from other regions to the
+    /// leader, and refuse those from their own.
+    pub async fn answer(&self, from: NodeId, id: EntryId, wait_ms: u32) -> Reply {
+        self.0.parts.counters.answered.increment();
+        let Parts { ack_log, gossip, view, status, region, .. } = &self.0.parts;
+        if id.region != *region {
+            return Reply::Receipt(None);
+        }
+        let wait = Duration::from_millis(wait_ms.into()).min(WAIT_MAX);
+        let (me, leader) = (view.borrow().me, status.borrow().leader);
+        if leader == Some(me) {
+            let receipt = ack_log.when_complete(id.version, Instant::now() + wait).await;
+            // A receipt stops waiting for a node once the leader declares it dead.
+            gossip.seek(receipt.as_ref().map_or(&[], |receipt| &receipt.missing));
+            return Reply::Receipt(receipt);
+        }
+        let is_of_region = view
+            .borrow()
+            .members
+            .get(&from)
+            .is_some_and(|member| member.profile.ticket.claim.region == region.as_str());
+        match leader.filter(|_| !is_of_region) {
+            Some(leader) => Reply::Receipt(self.ask(leader, &id, wait).await),
+            None => Reply::Receipt(None),
+        }
+    }
+
+    async fn by_leader(&self, id: &EntryId, wait: Duration) -> Option<Receipt> {
+        let Parts { ack_log, view, status, region, .. } = &self.0.parts;
+        let (me, leader) = (view.borrow().me, status.borrow().leader);
+        let receipt = if id.region != *region {
+            let nodes = view.borrow().nearest(|claim| claim.region == id.region.as_str());
+            let mut receipt = None;
+            for node in nodes.into_iter().take(ASKED_MAX) {
+                receipt = self.ask(node, id, wait).await;
+                if receipt.is_some() {
+                    break;
+                }
+            }
+            receipt
+        } else if leader == Some(me) {
+            ack_log.when_complete(id.version, Instant::now() + wait).await
+        } else {
+            self.ask(leader?, id, wait).await
+        };
+        let count = if receipt.is_some() {
+            &self.0.parts.counters.from_leader
+        } else {
+            &self.0.parts.counters.from_here
+        };
+        count.increment();
+        receipt
+    }
+
+    async fn ask(&self, node: NodeId, id: &EntryId, wait: Duration) -> Option<Receipt> {
+        let peer = Peer::of(&self.0.parts.view.borrow(), node)?;
+        let call =
+            Call::Receipt { id: id.clone(), wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX) };
+        let timeout = wait + CALL_TIMEOUT;
+        let permit = tokio::time::timeout(timeout, self.0.permits.acquire()).await.ok()?;
+        let reply = self.0.parts.link.call(peer, call, timeout).await;
+        drop(permit);
+        match reply {
+            Ok(Reply::Receipt(receipt)) => receipt,
+            Ok(_) => None,
+            Err(error) => {
+                tracing::debug!(%error, %node, "a receipt request failed");
+                None
+            }
+        }
+    }
+
+    /// The leader omits nodes that it considers dead or does not know. If such a node is alive in the local view, it
+    /// counts as missing until it reports the entry.
+    fn add_unnamed(&self, id: &EntryId, receipt: &mut Receipt, at_most_ms: u64) {
+        let Parts { replicator, view, .. } = &self.0.parts;
+        let has_acked =
+            |node: &NodeId| replicator.reached(node, &id.region).is_some_and(|at| at.reaches(id.version));
+        let view = Arc::clone(&view.borrow());
+        for node in unnamed(&view, receipt) {
+            if node != view.me && has_acked(&node) {
+                receipt.applied.push((node, at_most_ms));
+            } else {
+                receipt.missing.push(node);
+            }
+        }
+    }
+
+    /// Local state overrides the leader's report about this node.
+    fn add_me(&self, id: &EntryId, receipt: &mut Receipt, at_most_ms: u64) {
+        let me = self.0.parts.view.borrow().me;
+        let has_it = self.0.parts.replicator.applied(&id.region).is_some_and(|at| at.reaches(id.version));
+        let is_missing = receipt.missing.contains(&me);
+        if has_it && is_missing {
+            receipt.missing.retain(|node| *node != me);
+            receipt.applied.push((me, at_most_ms));
+        }
+    }
+}
+
+/// The nodes that the receipt omits although they have neither died nor left.
+fn unnamed(view: &View, receipt: &Receipt) -> Vec<NodeId> {
+    let named: BTreeSet<NodeId> =
+        receipt.applied.iter().map(|(node, _)| *node).chain(receipt.missing.iter().copied()).collect();
+    let me = view.members.contains_key(&view.me).then_some(view.me);
+    let alive = view.reachable().map(|(node, _)| *node).chain(me);
+    alive.filter(|node| !named.contains(node)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::purges::tests::{node, view};
+    use starling_proto::members::Status;
+
+    #[test]
+    fn who_is_alive_here_is_waited_for_though_the_leader_holds_it_for_dead() {
+        let view = view(&[
+            (1, Status::Alive),
+            (2, Status::Alive),
+            (3, Status::Suspect),
+            (4, Status::Dead),
+            (5, Status::Left),
+            (6, Status::Alive),
+            (7, Status::Alive),
+        ]);
+        let by_leader = Receipt { applied: vec![(node(2), 3)], missing: vec![node(6)] };
+        let mut named = unnamed(&view, &by_leader);
+        named.sort();
+        assert_eq!(named, [node(1), node(3), node(7)]);
+    }
+}

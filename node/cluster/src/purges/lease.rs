@@ -1,0 +1,312 @@
+//! Step 6: renews this node's leases on every region's head (P5), using [`Fence`].
+//!
+//! The PoP's delegate renews half-expired leases with the regions. Other nodes ask the delegate, which returns the
+//! remaining times and names the regions without a lease. A node that gets too little time asks the regions itself. A
+//! lease counts from *before* its request was sent.
+//!
+//! Time is [`Clock::up_ms`], or `CLOCK_MONOTONIC`, which stops during suspend. A resumed machine therefore
+//! underestimates the age of its leases by the time it slept.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use futures_util::future::{BoxFuture, FutureExt, join_all};
+use parking_lot::Mutex;
+use starling_base::{clock::Clock, trust::Trust};
+use starling_link::Peer;
+use starling_proto::{
+    NodeId,
+    fence::{Fence, named},
+    members::{Status, View},
+    purge::{Region, Stamp, Version},
+    wire::{Call, Lease, Reply},
+};
+use tokio::{
+    sync::watch,
+    task::JoinSet,
+    time::{Instant, sleep_until},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{Replication, metrics::Counters, millis};
+
+/// Renewal rounds per lease period.
+const RENEWALS: u32 = 4;
+/// An unfenced delegate retries at least this often.
+const SEEK_EVERY: Duration = Duration::from_millis(250);
+/// The minimum and maximum timeout of a call.
+const CALL_TIMEOUT: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// The limit of nodes to try per region, in sequence.
+const ASKED_MAX: usize = 3;
+
+/// Requests heads and leases.
+pub trait Heads: Send + Sync + 'static {
+    /// The local region's head, confirmed by a quorum.
+    fn own(&self, timeout: Duration) -> BoxFuture<'static, Option<Version>>;
+    /// A lease on the head of that node's region.
+    fn of(&self, node: NodeId, timeout: Duration) -> BoxFuture<'static, Option<Lease>>;
+    /// That node's leases.
+    fn leases(&self, node: NodeId, timeout: Duration) -> BoxFuture<'static, Option<Vec<Lease>>>;
+}
+
+pub(super) struct Parts {
+    pub clock: Clock,
+    pub trust: Trust,
+    pub view: watch::Receiver<Arc<View>>,
+    pub stamps: watch::Receiver<Stamp>,
+    pub region: Region,
+    /// The longest time for which a lease is trusted.
+    pub fence: Duration,
+    pub counters: Arc<Counters>,
+}
+
+/// This node's leases on the heads of all regions. Clones share their state.
+#[derive(Clone)]
+pub struct Leases(Arc<Inner>);
+
+struct Inner {
+    parts: Parts,
+    fence: Mutex<Fence>,
+    /// The rotation of each region's candidates. Each failure advances it by one.
+    failed: Mutex<BTreeMap<Region, usize>>,
+    until_ms: AtomicU64,
+}
+
+impl Leases {
+    /// The node is unfenced until [`run`](Self::run) obtains leases.
+    pub(super) fn new(parts: Parts) -> Self {
+        Self(Arc::new(Inner {
+            parts,
+            fence: Mutex::default(),
+            failed: Mutex::default(),
+            until_ms: AtomicU64::default(),
+        }))
+    }
+
+    /// Renews the leases until `stop`, after which they expire.
+    pub(super) async fn run(self, heads: Arc<dyn Heads>, stop: CancellationToken) {
+        let Parts { view, stamps, fence, .. } = &self.0.parts;
+        let (mut view, mut stamps) = (view.clone(), stamps.clone());
+        let mut renewing = JoinSet::new();
+        let mut known = self.regions(&self.0.fence.lock());
+        let (mut next, mut began) = (Instant::now(), Instant::now());
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => return,
+                Ok(()) = stamps.changed() => {
+                    stamps.borrow_and_update();
+                    self.publish();
+                }
+                Ok(()) = view.changed() => {
+                    view.borrow_and_update();
+                    let now_known = self.regions(&self.0.fence.lock());
+                    if now_known != known {
+                        known = now_known;
+                        self.publish();
+                        next = Instant::now();
+                    }
+                }
+                Some(_) = renewing.join_next() => {
+                    // Even a slow round is followed by a pause.
+                    next = (began + self.pause()).max(Instant::now() + SEEK_EVERY.min(*fence / RENEWALS));
+                }
+                () = sleep_until(next), if renewing.is_empty() => {
+                    began = Instant::now();
+                    let (this, heads) = (self.clone(), Arc::clone(&heads));
+                    renewing.spawn(async move { this.renew(&*heads).await });
+                }
+            }
+        }
+    }
+
+    /// Answers [`Call::Leases`].
+    pub fn answer(&self) -> Reply {
+        let applied = self.0.parts.stamps.borrow().clone();
+        let fence = self.0.fence.lock();
+        let mut leases = fence.hand_on(&applied, self.0.parts.clock.up_ms());
+        let mut without = self.regions(&fence);
+        without.retain(|region| leases.iter().all(|lease| lease.region != *region));
+        // A new node may not know these regions, and must not count as fenced without them.
+        leases.extend(without.into_iter().map(named));
+        Reply::Leases(leases)
+    }
+
+    /// For how long the node may trust its cache without asking again, in milliseconds; 0 when it may not.
+    pub fn remaining_ms(&self) -> u64 {
+        self.0.until_ms.load(Relaxed).saturating_sub(self.0.parts.clock.up_ms())
+    }
+
+    /// Registers a region whose head is unknown. The node is unfenced until it has a lease on it.
+    pub(super) fn require(&self, region: &Region) {
+        if self.0.fence.lock().regions().all(|known| known != region) {
+            self.granted(self.0.parts.clock.up_ms(), vec![named(region.clone())]);
+        }
+    }
+
+    /// The interval between the starts of two rounds.
+    fn pause(&self) -> Duration {
+        let every = self.0.parts.fence / RENEWALS;
+        // Only the delegate retries an unreachable region quickly.
+        let is_delegate = self.delegate().is_none();
+        let soonest = if is_delegate { SEEK_EVERY.min(every) } else { every / 2 };
+        match Duration::from_millis(self.remaining_ms()) {
+            Duration::ZERO if is_delegate => soonest,
+            Duration::ZERO => every,
+            remaining => (remaining / 2).clamp(soonest, every),
+        }
+    }
+
+    async fn renew(&self, heads: &dyn Heads) {
+        let Parts { clock, fence, .. } = &self.0.parts;
+        // This allows two timeouts per region, and ends the round well before any other lease expires.
+        let timeout = (*fence / (2 * RENEWALS)).clamp(CALL_TIMEOUT.0, CALL_TIMEOUT.1);
+        let mut ends_within = *fence / 2;
+        let mut by_delegate = false;
+        if let Some(delegate) = self.delegate() {
+            let asked_ms = clock.up_ms();
+            if let Some(leases) = heads.leases(delegate, timeout).await {
+                self.granted(asked_ms, leases);
+                by_delegate = true;
+            }
+            // The delegate renews at half of the lease period, or one round later.
+            ends_within = *fence / RENEWALS;
+        }
+        let due = self.due(ends_within);
+        if due.is_empty() && by_delegate {
+            self.0.parts.counters.by_delegate.increment();
+        }
+        join_all(due.into_iter().map(|region| async move {
+            let asked = self.renew_one(heads, region, timeout);
+            if !tokio::time::timeout(2 * timeout, asked).await.unwrap_or(false) {
+                self.0.parts.counters.unanswered.increment();
+            }
+        }))
+        .await;
+    }
+
+    /// The regions on which there is no lease, or one that ends within this time.
+    fn due(&self, ends_within: Duration) -> Vec<Region> {
+        let Parts { clock, stamps, .. } = &self.0.parts;
+        let until_ms = clock.up_ms().saturating_add(millis(ends_within));
+        let applied = stamps.borrow().clone();
+        let fence = self.0.fence.lock();
+        let ends_in_time =
+            |region: &Region| fence.ends_ms(region, &applied).is_none_or(|ends| ends <= until_ms);
+        self.regions(&fence).into_iter().filter(ends_in_time).collect()
+    }
+
+    /// Requests one region's head, and returns whether that succeeded.
+    async fn renew_one(&self, heads: &dyn Heads, region: Region, timeout: Duration) -> bool {
+        let Parts { clock, view, region: own, fence, .. } = &self.0.parts;
+        if region == *own {
+            let asked_ms = clock.up_ms();
+            if let Some(head) = heads.own(timeout).await {
+                self.0.parts.counters.by_regions.increment();
+                self.granted(asked_ms, vec![Lease { region, head, remaining_ms: millis(*fence) }]);
+                return true;
+            }
+        }
+        let mut nodes = view.borrow().nearest(|claim| claim.region == region.as_str());
+        if nodes.is_empty() {
+            return false;
+        }
+        // The nearest nodes may all be partitioned from their region, so failed nodes go last.
+        let failed = self.0.failed.lock().get(&region).copied().unwrap_or_default();
+        let count = nodes.len();
+        nodes.rotate_left(failed % count);
+        for node in nodes.into_iter().take(ASKED_MAX) {
+            let asked_ms = clock.up_ms();
+            // A node can grant leases only for its own region.
+            if let Some(lease) = heads.of(node, timeout).await.filter(|lease| lease.region == region) {
+                self.0.parts.counters.by_regions.increment();
+                self.granted(asked_ms, vec![lease]);
+                return true;
+            }
+            let mut failed = self.0.failed.lock();
+            let failed = failed.entry(region.clone()).or_default();
+            *failed = (*failed + 1) % count;
+        }
+        false
+    }
+
+    fn granted(&self, asked_ms: u64, mut leases: Vec<Lease>) {
+        let fence_ms = millis(self.0.parts.fence);
+        for lease in &mut leases {
+            // The shorter of the granted and the configured period applies.
+            lease.remaining_ms = lease.remaining_ms.min(fence_ms);
+        }
+        self.0.fence.lock().granted(asked_ms, &leases);
+        self.publish();
+    }
+
+    /// Publishes the time until which the node may trust its cache.
+    fn publish(&self) {
+        let Parts { trust, stamps, .. } = &self.0.parts;
+        // The lock keeps an older result from overwriting a newer one.
+        let fence = self.0.fence.lock();
+        let regions = self.regions(&fence);
+        let until_ms = fence.until_ms(&stamps.borrow(), regions.iter()).unwrap_or_default();
+        self.0.until_ms.store(until_ms, Relaxed);
+        trust.fence(until_ms);
+    }
+
+    /// All regions known from any source. Each needs a lease.
+    fn regions(&self, fence: &Fence) -> BTreeSet<Region> {
+        let Parts { view, stamps, region, .. } = &self.0.parts;
+        let mut regions: BTreeSet<Region> = fence.regions().cloned().collect();
+        regions.insert(region.clone());
+        regions.extend(stamps.borrow().iter().map(|(region, _)| region.clone()));
+        for member in view.borrow().members.values() {
+            let claimed = &member.profile.ticket.claim.region;
+            if !regions.iter().any(|region| region.as_str() == claimed) {
+                regions.insert(Region::new(claimed));
+            }
+        }
+        regions
+    }
+
+    /// The PoP's live node with the lowest id, or `None` if that is this node.
+    fn delegate(&self) -> Option<NodeId> {
+        let view = self.0.parts.view.borrow();
+        let me = &view.members.get(&view.me)?.profile.ticket.claim;
+        let first = view.members.iter().find(|(id, member)| {
+            let claim = &member.profile.ticket.claim;
+            let is_near = claim.shares_pop(me);
+            is_near && (**id == view.me || (member.status == Status::Alive && !member.passed_over))
+        });
+        first.map(|(id, _)| *id).filter(|id| *id != view.me)
+    }
+}
+
+impl Replication {
+    fn ask(&self, node: NodeId, call: Call, timeout: Duration) -> BoxFuture<'static, Option<Reply>> {
+        let (link, peer) = (self.link.clone(), Peer::of(&self.view.borrow(), node));
+        async move { link.call(peer?, call, timeout).await.ok() }.boxed()
+    }
+}
+
+impl Heads for Replication {
+    fn own(&self, timeout: Duration) -> BoxFuture<'static, Option<Version>> {
+        let group = self.group.clone();
+        async move { group.head(timeout).await }.boxed()
+    }
+
+    fn of(&self, node: NodeId, timeout: Duration) -> BoxFuture<'static, Option<Lease>> {
+        let asked = self.ask(node, Call::Head, timeout);
+        async move { if let Some(Reply::Head(lease)) = asked.await { lease } else { None } }.boxed()
+    }
+
+    fn leases(&self, node: NodeId, timeout: Duration) -> BoxFuture<'static, Option<Vec<Lease>>> {
+        let asked = self.ask(node, Call::Leases, timeout);
+        async move { if let Some(Reply::Leases(leases)) = asked.await { Some(leases) } else { None } }.boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests;

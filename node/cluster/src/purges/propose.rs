@@ -1,0 +1,239 @@
+//! Step 1, in a mesh: chooses the region that commits a change.
+//!
+//! The node asks its own region first and gives it half of the time. Then it asks the other regions, nearest first. It
+//! repeats this until the deadline, because an election ends quickly. All attempts carry the same key, so a region commits
+//! the change once. Two regions may both commit it if the first does not respond, which is harmless.
+
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, FutureExt};
+use starling_link::{AskErrorKind, Peer};
+use starling_proto::{
+    NodeId, UnixMs,
+    purge::{Change, Region},
+    wire::{Call, Committed, NotCommitted, Proposal, Reply},
+};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{CommitError, Replication};
+
+/// The pause between rounds.
+const PAUSE: Duration = Duration::from_millis(100);
+/// The minimum time for an attempt.
+const SLICE_MIN: Duration = Duration::from_millis(20);
+/// The peer gives up this much earlier, so that its reply arrives in time.
+const MARGIN: Duration = Duration::from_millis(100);
+/// Nodes of other regions that are asked in one round.
+const OTHERS_MAX: usize = 6;
+
+/// Sends proposals to regions.
+pub trait Proposer: Send + Sync + 'static {
+    /// The name of this node.
+    fn name(&self) -> String;
+    /// Proposes to the local region.
+    fn local(&self, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>>;
+    /// Nodes of other regions: one of each, the nearest first, then a second of each.
+    fn others(&self) -> Vec<NodeId>;
+    /// Asks a node of another region.
+    fn remote(&self, node: NodeId, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>>;
+}
+
+/// Why a change is not known to be committed, after all attempts.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Failure {
+    /// No region has a quorum.
+    #[error("failed, nothing was committed: {0}")]
+    NoQuorum(String),
+    /// The disk of this node failed.
+    #[error("failed, nothing was acknowledged: {0}")]
+    NotDurable(String),
+    /// It may be committed, or may be later.
+    #[error("unknown whether it was committed: {0}")]
+    Unknown(String),
+    /// The change was never proposed.
+    #[error("failed, nothing was committed: too many changes are in progress on this node; try again")]
+    Busy,
+    /// It can never be committed.
+    #[error("failed: {0}")]
+    Refused(String),
+}
+
+impl From<Failure> for CommitError {
+    fn from(failure: Failure) -> Self {
+        let text = failure.to_string();
+        match failure {
+            Failure::NoQuorum(_) => Self::NoQuorum(text),
+            Failure::NotDurable(_) => Self::NotDurable(text),
+            Failure::Unknown(_) => Self::Unknown(text),
+            Failure::Busy => Self::Unavailable(text),
+            Failure::Refused(_) => Self::Refused(text),
+        }
+    }
+}
+
+/// A change on its way into a log.
+#[derive(Clone, Debug)]
+pub struct PendingChange {
+    /// The idempotency key, which is never 0.
+    pub key: u128,
+    /// The time of submission.
+    pub at_ms: UnixMs,
+    pub change: Change,
+    pub deadline: Instant,
+    pub regions: Regions,
+}
+
+/// Which regions may commit a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Regions {
+    /// The first that can.
+    Any,
+    /// Only the region of this node.
+    Own,
+}
+
+/// Commits a change in the first region that can. Also returns the remote node, or `None` for the local region.
+pub async fn commit(
+    proposer: &dyn Proposer,
+    pending: &PendingChange,
+) -> Result<(Committed, Option<NodeId>), Failure> {
+    let mut failures = Failures::default();
+    loop {
+        let others_max = if pending.regions == Regions::Any { OTHERS_MAX } else { 0 };
+        let others: Vec<NodeId> = proposer.others().into_iter().take(others_max).collect();
+        let tries = std::iter::once(None).chain(others.into_iter().map(Some));
+        let count = tries.size_hint().0;
+        for (tried, whom) in tries.enumerate() {
+            let left = pending.left();
+            // The last attempt gets all remaining time, and each earlier one gets half.
+            let slice = if tried + 1 == count { left } else { left / 2 };
+            if slice < SLICE_MIN {
+                break;
+            }
+            let proposal = pending.proposal(slice);
+            let asked = match whom {
+                None => proposer.local(proposal),
+                Some(node) => proposer.remote(node, proposal),
+            };
+            let answer = timeout(slice, asked).await.unwrap_or_else(|_| {
+                let text = whom.map_or_else(|| "the local region".to_owned(), |node| node.to_string());
+                Err(NotCommitted::Unknown(format!("{text} did not answer in {} ms", slice.as_millis())))
+            });
+            match answer {
+                Ok(committed) => return Ok((committed, whom)),
+                Err(NotCommitted::Refused(why)) => return Err(Failure::Refused(why)),
+                Err(why) => failures.add(why, |node| whom.is_none() && node == proposer.name()),
+            }
+        }
+        // A failed disk does not recover quickly, so the caller should learn of it now.
+        let is_hopeless = failures.is_disk;
+        if is_hopeless || pending.left() < PAUSE + SLICE_MIN {
+            return Err(failures.sum());
+        }
+        sleep(PAUSE).await;
+        failures.next_round();
+    }
+}
+
+impl PendingChange {
+    fn left(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
+
+    fn proposal(&self, slice: Duration) -> Proposal {
+        let slice = slice - MARGIN.min(slice / 4);
+        let deadline_ms = u32::try_from(slice.as_millis()).unwrap_or(u32::MAX);
+        Proposal { key: self.key, at_ms: self.at_ms, change: self.change.clone(), deadline_ms }
+    }
+}
+
+/// The errors of the attempts.
+#[derive(Default)]
+struct Failures {
+    /// The errors of the current round.
+    texts: Vec<String>,
+    /// Whether the disk of this node failed.
+    is_disk: bool,
+    /// An unknown outcome from any round. A later failure does not rule out that commit.
+    unknown: Option<String>,
+}
+
+impl Failures {
+    fn add(&mut self, why: NotCommitted, is_me: impl Fn(&str) -> bool) {
+        let text = why.to_string();
+        match why {
+            NotCommitted::NotDurable { node, .. } if is_me(&node) => self.is_disk = true,
+            // The disk of another node failed: it may have sent the change to others before.
+            NotCommitted::Unknown(_) | NotCommitted::NotDurable { .. } => self.unknown = Some(text.clone()),
+            NotCommitted::NoQuorum { .. } | NotCommitted::Refused(_) => {}
+        }
+        if !self.texts.contains(&text) {
+            self.texts.push(text);
+        }
+    }
+
+    fn next_round(&mut self) {
+        self.texts.clear();
+    }
+
+    fn sum(mut self) -> Failure {
+        if let Some(unknown) = &self.unknown
+            && !self.texts.contains(unknown)
+        {
+            self.texts.push(unknown.clone());
+        }
+        let text = match self.texts.is_empty() {
+            true => "no time was left to ask any region".to_owned(),
+            false => self.texts.join("; "),
+        };
+        match (&self.unknown, self.is_disk) {
+            (Some(_), _) => Failure::Unknown(text),
+            (None, true) => Failure::NotDurable(text),
+            (None, false) => Failure::NoQuorum(text),
+        }
+    }
+}
+
+impl Proposer for Replication {
+    fn name(&self) -> String {
+        let view = self.view.borrow();
+        view.name_of(&view.me)
+    }
+
+    fn local(&self, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>> {
+        self.group.propose(proposal).boxed()
+    }
+
+    fn others(&self) -> Vec<NodeId> {
+        self.view.borrow().nearest_per_region()
+    }
+
+    fn remote(&self, node: NodeId, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>> {
+        async move {
+            let (peer, name, region) = {
+                let view = self.view.borrow();
+                let claim = view.members.get(&node).map(|member| &member.profile.ticket.claim);
+                let region = claim.map_or("", |claim| claim.region.as_str());
+                (Peer::of(&view, node), view.name_of(&node), Region::new(region))
+            };
+            let unreached = |why: String| NotCommitted::NoQuorum { region: region.clone(), why };
+            let Some(peer) = peer else { return Err(unreached(format!("{name} is gone"))) };
+            let within = Duration::from_millis(proposal.deadline_ms.into()) + MARGIN;
+            match self.link.call(peer, Call::Propose(proposal), within).await {
+                Ok(Reply::Proposed(outcome)) => outcome,
+                Ok(Reply::Refused(why)) => Err(unreached(format!("{name} says: {why}"))),
+                Ok(_) => Err(NotCommitted::Unknown(format!("{name} sent an unexpected reply"))),
+                Err(error) => Err(match error.kind {
+                    AskErrorKind::Connect | AskErrorKind::NotAdmitted(_) | AskErrorKind::Full => {
+                        unreached(format!("{name} was not reached: {error}"))
+                    }
+                    _ => NotCommitted::Unknown(format!("the request to {name} of {region} failed: {error}")),
+                }),
+            }
+        }
+        .boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,177 @@
+//! Step 7: waits for the state that the caller asked for, and builds the receipt.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use starling_base::access_log::timestamp;
+use starling_proto::{
+    NodeId,
+    members::View,
+    purge::EntryId,
+    wire::{Committed, Receipt},
+};
+use tokio::time::{Instant, sleep_until};
+
+use super::{
+    Applied, CommitError, Parts, PurgeReceipt, Purges, Replication, Wait,
+    commit::{Commit, is_passed},
+    millis,
+    recent_purges::RecentPurge,
+};
+
+impl Purges {
+    /// Returns the receipt of an entry of any region, or `None` if the entry is unknown.
+    pub async fn receipt(
+        &self,
+        id: EntryId,
+        wait: Wait,
+        timeout: Duration,
+    ) -> Result<Option<PurgeReceipt>, CommitError> {
+        let store = &self.0.parts.store;
+        // The stamp comes first: an entry that is applied in between must not be taken for one that is gone.
+        let stamp = store.stamp();
+        let entry = store.entry(&id).await.map_err(|error| CommitError::Refused(error.to_string()))?;
+        if entry.is_none() && (is_passed(&stamp, &id) || self.0.parts.replication.is_none()) {
+            // The entry has expired, belongs to a past epoch, or never existed.
+            return Ok(None);
+        }
+        let purge = self.0.recent.lock().find(&id).cloned();
+        let committed =
+            Committed { id, at_ms: entry.as_ref().map_or(0, |entry| entry.at_ms), fence_ms: u64::MAX };
+        let commit = Commit {
+            // An entry that is here was applied, if in a former epoch of the log.
+            applied_after_ms: (entry.is_some() || self.is_applied(&committed.id)).then_some(0),
+            acknowledged: purge.as_ref().and_then(|purge| purge.acknowledged).unwrap_or_else(Instant::now),
+            committed,
+        };
+        let wait = if matches!(wait, Wait::Accepted) { Wait::Committed } else { wait };
+        let timeout = if wait == Wait::Committed { Duration::ZERO } else { timeout };
+        let fenced_at = purge.and_then(|purge| purge.fenced_at);
+        let receipt = self.wait_until(&commit, wait, Instant::now() + timeout, fenced_at, true).await;
+        // An entry that no node has was presumably never committed.
+        Ok((entry.is_some() || !receipt.applied.is_empty()).then_some(receipt))
+    }
+
+    /// Returns the recent purges that were submitted to this node, newest first. It asks no other node.
+    pub fn receipts(&self) -> Vec<PurgeReceipt> {
+        self.0.recent.lock().latest_first().map(|purge| self.refresh(purge)).collect()
+    }
+
+    pub(super) async fn wait(&self, commit: &Commit, wait: Wait, deadline: Instant) -> PurgeReceipt {
+        self.wait_until(commit, wait, deadline, Some(commit.fenced_at()), false).await
+    }
+
+    /// Decides when a purge counts as complete for each kind of [`Wait`].
+    async fn wait_until(
+        &self,
+        commit: &Commit,
+        wait: Wait,
+        deadline: Instant,
+        fenced_at: Option<Instant>,
+        asks_leader: bool,
+    ) -> PurgeReceipt {
+        let id = &commit.committed.id;
+        let Some(Replication { acks, view, .. }) = &self.0.parts.replication else {
+            return self.receipt_alone(commit);
+        };
+        let until = match (wait, fenced_at) {
+            (Wait::Fenced, Some(fenced_at)) => deadline.min(fenced_at),
+            _ => deadline,
+        };
+        let since = || commit.since_ms();
+        let mut receipt = match wait {
+            Wait::Accepted | Wait::Committed if !asks_leader => acks.known(id, since()),
+            _ => acks.receipt(id, until, since).await,
+        };
+        let all_have = |receipt: &Receipt| all_have(&view.borrow(), receipt);
+        if wait == Wait::Fenced && !all_have(&receipt) && Instant::now() < until {
+            // A node that counts as dead or gone may be alive and hold a lease.
+            sleep_until(until).await;
+            receipt = acks.known(id, since());
+        }
+        let is_fenced = all_have(&receipt) || fenced_at.is_some_and(|at| at <= Instant::now());
+        let is_here = commit.applied_after_ms.is_some() || self.is_applied(id);
+        let complete = is_here
+            && match wait {
+                Wait::Accepted | Wait::Committed => true,
+                Wait::Applied => receipt.missing.is_empty(),
+                Wait::Fenced => is_fenced,
+            };
+        self.with_names(commit, receipt, complete, is_fenced)
+    }
+
+    fn receipt_alone(&self, commit: &Commit) -> PurgeReceipt {
+        let me = self.0.parts.me;
+        let receipt = match commit.applied_after_ms {
+            Some(after_ms) => Receipt { applied: vec![(me, after_ms)], missing: Vec::new() },
+            None => Receipt { applied: Vec::new(), missing: vec![me] },
+        };
+        let is_here = commit.applied_after_ms.is_some();
+        self.with_names(commit, receipt, is_here, is_here)
+    }
+
+    /// Replaces node ids by names, and lists the fastest node first.
+    fn with_names(&self, commit: &Commit, receipt: Receipt, complete: bool, fenced: bool) -> PurgeReceipt {
+        let Parts { me, name, replication, .. } = &self.0.parts;
+        let view = replication.as_ref().map(|replication| Arc::clone(&replication.view.borrow()));
+        let name = |node: &NodeId| match &view {
+            _ if node == me => name.clone(),
+            Some(view) => view.name_of(node),
+            None => node.to_string(),
+        };
+        let mut applied: Vec<Applied> = receipt
+            .applied
+            .iter()
+            .map(|(node, after_ms)| {
+                // The local measurement is more exact for this node.
+                let own_ms = commit.applied_after_ms.filter(|after_ms| node == me && *after_ms > 0);
+                Applied { node: name(node), after_ms: own_ms.unwrap_or(*after_ms) }
+            })
+            .collect();
+        applied.sort_by(|a, b| (a.after_ms, &a.node).cmp(&(b.after_ms, &b.node)));
+        let mut missing: Vec<String> = receipt.missing.iter().map(name).collect();
+        missing.sort();
+        let Committed { id, at_ms, .. } = &commit.committed;
+        let committed_at = (*at_ms > 0).then(|| timestamp(*at_ms));
+        PurgeReceipt { id: Some(id.to_string()), committed_at, complete, fenced, applied, missing }
+    }
+
+    pub(super) fn remember(&self, number: u64, commit: &Commit) {
+        let receipt = self.with_names(commit, Receipt::default(), false, false);
+        self.0.recent.lock().update(number, |purge| {
+            purge.id = Some(commit.committed.id.clone());
+            purge.acknowledged = Some(commit.acknowledged);
+            purge.fenced_at = Some(commit.fenced_at());
+            purge.receipt = receipt;
+        });
+    }
+
+    /// Adds the acknowledgements that have arrived since the receipt was built.
+    fn refresh(&self, purge: &mut RecentPurge) -> PurgeReceipt {
+        if let (Some(id), Some(acknowledged), Some(replication)) =
+            (&purge.id, purge.acknowledged, &self.0.parts.replication)
+        {
+            let known = replication.acks.known(id, millis(acknowledged.elapsed()));
+            let view = replication.view.borrow();
+            let before = std::mem::take(&mut purge.receipt.applied);
+            let is_told = |name: &String| before.iter().any(|told| told.node == *name);
+            let new = known.applied.iter().map(|(node, after_ms)| (view.name_of(node), *after_ms));
+            let new: Vec<_> = new.filter(|(name, _)| !is_told(name)).collect();
+            purge.receipt.applied = before;
+            purge.receipt.applied.extend(new.into_iter().map(|(node, after_ms)| Applied { node, after_ms }));
+            let has_it = |name: &String| purge.receipt.applied.iter().any(|told| told.node == *name);
+            let missing = known.missing.iter().map(|node| view.name_of(node));
+            purge.receipt.missing = missing.filter(|name| !has_it(name)).collect();
+            purge.receipt.complete = purge.receipt.missing.is_empty();
+            purge.receipt.fenced |=
+                all_have(&view, &known) || purge.fenced_at.is_some_and(|at| at <= Instant::now());
+        }
+        purge.receipt.clone()
+    }
+}
+
+/// Whether every known node has acknowledged. Nodes that count as dead or gone are included, because they may be
+/// alive and hold a lease.
+pub(super) fn all_have(view: &View, receipt: &Receipt) -> bool {
+    let has_it: BTreeSet<&NodeId> = receipt.applied.iter().map(|(node, _)| node).collect();
+    receipt.missing.is_empty() && view.members.keys().all(|id| has_it.contains(id))
+}

@@ -1,0 +1,255 @@
+//! Step 2: replicates the logs of all regions to all nodes, by a push at commit and by anti-entropy.
+//!
+//! [`Replica`] decides where to push and pull. One task feeds it events and executes its decisions. Peers' calls are
+//! answered concurrently.
+//!
+//! ```text
+//!   store (applied) ─┐                          ┌─▶ push: send new entries to a node, which relays them
+//!   view, leadership ┼─▶ Replica ─▶ decisions ──┤
+//!   peers' reports ──┘                          └─▶ anti-entropy: pull missing entries
+//! ```
+//!
+//! Invariants:
+//! - Only the store applies entries, in log order. A push that leaves a gap changes nothing, and the sender learns
+//!   where to resume.
+//! - An unknown log is accepted only if its region has a node in the mesh.
+//! - A push is relayed once, inside the PoP, so it cannot loop.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use starling_base::{clock::Clock, trust::Trust};
+use starling_link::Link;
+use starling_proto::{
+    NodeId,
+    members::View,
+    purge::{Input, Output, Region, Replica, ReplicaSettings, Stamp, Version},
+    wire::{Call, Reach, Refusal, Reply},
+};
+use starling_store::Store;
+use tokio::{
+    sync::{mpsc, watch},
+    task::JoinSet,
+    time::{Duration, MissedTickBehavior, interval},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{Leases, ack_log::AckLog, metrics::Counters};
+use crate::region::GroupStatus;
+
+/// The tick interval of [`Replica`].
+const TICK: Duration = Duration::from_millis(100);
+/// The timeout of a push or a pull.
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The limit of messages in one push or anti-entropy round. The next one continues from there.
+pub(super) const ROUNDS_MAX: usize = 64;
+/// The limit of logs accepted from peers.
+const LOGS_MAX: usize = 2_048;
+/// The limit of queued position reports. Peers repeat dropped ones.
+const REPORTS_MAX: usize = 4_096;
+
+/// Marks an ignored log in [`Call::Missing`]. It exceeds every epoch, so the peer sends nothing. It is not an applied
+/// position.
+pub(super) const IGNORED: Version = Version { epoch: u64::MAX, index: u64::MAX };
+
+pub(super) struct Parts {
+    pub store: Store,
+    pub link: Link,
+    pub view: watch::Receiver<Arc<View>>,
+    pub clock: Clock,
+    pub ack_log: AckLog,
+    pub leases: Leases,
+    pub trust: Trust,
+    pub counters: Arc<Counters>,
+    /// A node that was configured with peers must reach one before it counts as caught up.
+    pub has_peers: bool,
+}
+
+/// Pushes and pulls log entries. Clones share their state.
+#[derive(Clone)]
+pub struct Replicator(pub(super) Arc<Inner>);
+
+pub(super) struct Inner {
+    pub parts: Parts,
+    pub me: NodeId,
+    own: Region,
+    replica: Mutex<Replica>,
+    report: mpsc::Sender<Input>,
+    reports: Mutex<Option<mpsc::Receiver<Input>>>,
+}
+
+/// The result of executing a decision.
+enum Outcome {
+    Push { to: NodeId, region: Region, reached: Option<Vec<Reach>> },
+    Compare { with: NodeId, level: bool },
+}
+
+impl Replicator {
+    pub(super) fn new(parts: Parts) -> Self {
+        let me = parts.view.borrow().me;
+        let own = Region::new(parts.store.region());
+        let (report, reports) = mpsc::channel(REPORTS_MAX);
+        let replica = Mutex::new(Replica::new(me, ReplicaSettings::default()));
+        let reports = Mutex::new(Some(reports));
+        Self(Arc::new(Inner { parts, me, own, replica, report, reports }))
+    }
+
+    /// Runs pushes and anti-entropy until `stop`. `status` shows whether this node leads its region. Call it once.
+    pub(super) async fn run(self, mut status: watch::Receiver<GroupStatus>, stop: CancellationToken) {
+        let Some(mut reports) = self.0.reports.lock().take() else { return };
+        let parts = &self.0.parts;
+        let (mut stamps, mut view) = (parts.store.stamps(), parts.view.clone());
+        let mut ticks = interval(TICK);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut under_way: JoinSet<Outcome> = JoinSet::new();
+        // These inputs give the initial state.
+        let mut inputs = vec![
+            Input::View(view.borrow_and_update().clone()),
+            Input::Applied(stamps.borrow_and_update().clone()),
+            self.leads(&status.borrow_and_update()),
+        ];
+        loop {
+            for input in inputs.drain(..) {
+                for decision in self.decide(input) {
+                    under_way.spawn(self.clone().execute(decision));
+                }
+            }
+            parts.trust.set_caught_up(self.is_caught_up());
+            tokio::select! {
+                () = stop.cancelled() => return,
+                Ok(()) = stamps.changed() => inputs.push(Input::Applied(stamps.borrow_and_update().clone())),
+                Ok(()) = view.changed() => inputs.push(Input::View(view.borrow_and_update().clone())),
+                Ok(()) = status.changed() => inputs.push(self.leads(&status.borrow_and_update())),
+                Some(Ok(outcome)) = under_way.join_next() => inputs.extend(self.inputs_after(outcome)),
+                Some(report) = reports.recv() => inputs.push(report),
+                _ = ticks.tick() => inputs.push(Input::Tick),
+            }
+        }
+    }
+
+    /// Answers [`Call::Push`] and [`Call::Missing`].
+    pub async fn answer(&self, from: NodeId, call: Call) -> Reply {
+        match call {
+            Call::Push { batch, relay } => self.on_push(from, batch, relay).await,
+            Call::Missing(there) => {
+                // The request also reports the requester's positions.
+                let has = there.iter().filter(|(_, at)| *at != IGNORED);
+                has.for_each(|(region, at)| self.report_position(from, region, Some(at)));
+                match self.0.parts.store.missing(Stamp::new(there)).await {
+                    Ok(batches) => Reply::Batches(batches),
+                    Err(error) => {
+                        tracing::error!(%error, "the entries that a peer lacks could not be read");
+                        Reply::Refused(Refusal::Failed(error.to_string()))
+                    }
+                }
+            }
+            _ => Reply::Refused(Refusal::NotServed),
+        }
+    }
+
+    /// A node's applied position in a log, from its own reports or from gossip.
+    pub fn reached(&self, node: &NodeId, region: &Region) -> Option<Version> {
+        let said = self.0.replica.lock().reached(region).and_then(|nodes| nodes.get(node).copied());
+        said.or_else(|| self.0.parts.view.borrow().members.get(node)?.versions.get(region))
+    }
+
+    /// How far a log is applied here.
+    pub fn applied(&self, region: &Region) -> Option<Version> {
+        self.0.parts.store.stamp().get(region)
+    }
+
+    fn leads(&self, status: &GroupStatus) -> Input {
+        if let Some(at) = status.committed {
+            self.0.parts.ack_log.committed(at, self.0.parts.clock.up_ms());
+        }
+        Input::Leads((status.leader == Some(self.0.me)).then(|| self.0.own.clone()))
+    }
+
+    /// Runs the state machine, and records the acknowledgements in the input.
+    fn decide(&self, input: Input) -> Vec<Output> {
+        let Parts { clock, ack_log, .. } = &self.0.parts;
+        let now_ms = clock.up_ms();
+        let news = match &input {
+            Input::Applied(stamp) => {
+                if let Some(at) = stamp.get(&self.0.own) {
+                    ack_log.applied_here(at, now_ms);
+                }
+                None
+            }
+            Input::Told { node, region, .. } if *region == self.0.own => Some(Some(*node)),
+            Input::View(_) => Some(None),
+            _ => None,
+        };
+        let mut replica = self.0.replica.lock();
+        let decisions = replica.handle(input, now_ms);
+        if let (Some(of), Some(reached)) = (news, replica.reached(&self.0.own)) {
+            match of {
+                Some(node) => ack_log.reached(reached.get(&node).map(|at| (node, *at)), now_ms),
+                None => ack_log.reached(reached.iter().map(|(node, at)| (*node, *at)), now_ms),
+            }
+        }
+        decisions
+    }
+
+    async fn execute(self, decision: Output) -> Outcome {
+        match decision {
+            Output::Push { to, region, after, relay } => {
+                let reached = self.push(to, &region, after, relay).await;
+                Outcome::Push { to, region, reached }
+            }
+            Output::Compare { with } => {
+                let level = self.anti_entropy(with).await;
+                Outcome::Compare { with, level }
+            }
+        }
+    }
+
+    fn inputs_after(&self, outcome: Outcome) -> Vec<Input> {
+        let counters = &self.0.parts.counters;
+        match outcome {
+            Outcome::Push { to, region, reached } => {
+                let count = if reached.is_some() { &counters.pushes } else { &counters.pushes_failed };
+                count.increment();
+                let answered = reached.is_some();
+                let report = |Reach { node, at }| Input::Told { node, region: region.clone(), at };
+                let mut inputs: Vec<Input> = reached.into_iter().flatten().map(report).collect();
+                inputs.push(Input::Pushed { to, region, answered });
+                inputs
+            }
+            Outcome::Compare { with, level } => {
+                let count = if level { &counters.comparisons } else { &counters.comparisons_failed };
+                count.increment();
+                vec![Input::Compared { with, level }]
+            }
+        }
+    }
+
+    /// Queues a position report. A full queue drops it, and gossip or the next push repeats it.
+    pub(super) fn report_position(&self, node: NodeId, region: &Region, at: Option<Version>) {
+        let _ = self.0.report.try_send(Input::Told { node, region: region.clone(), at });
+    }
+
+    /// Guarantee P4. A node waits for peers only if its configuration or its logs name some.
+    pub fn is_caught_up(&self) -> bool {
+        let Parts { store, view, has_peers, .. } = &self.0.parts;
+        self.0.replica.lock().is_caught_up()
+            || (!has_peers
+                && view.borrow().members.keys().all(|id| *id == self.0.me)
+                && store.stamp().iter().all(|(region, _)| *region == self.0.own)
+                && store
+                    .catalog()
+                    .borrow()
+                    .shields()
+                    .all(|(_, _, shields)| shields.0.iter().all(|shield| shield.node == self.0.me)))
+    }
+
+    /// Whether the log is known here or belongs to a region of the mesh.
+    pub(super) fn accepts(&self, region: &Region) -> bool {
+        let stamp = self.0.parts.store.stamp();
+        let is_of_mesh = || {
+            let view = self.0.parts.view.borrow();
+            view.members.values().any(|member| member.profile.ticket.claim.region == region.as_str())
+        };
+        stamp.get(region).is_some() || (stamp.len() < LOGS_MAX && is_of_mesh())
+    }
+}

@@ -1,0 +1,93 @@
+//! Builds and starts the parts of purging that exist only in a mesh.
+
+use std::sync::Arc;
+
+use starling_base::{clock::Clock, trust::Trust};
+use starling_link::Link;
+use starling_proto::members::View;
+use starling_store::Store;
+use tokio::sync::watch;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use super::{
+    AckTracker, Leases, Replicator, ack_log::AckLog, acknowledge, apply::StoreLog, lease, metrics::Counters,
+    replicate,
+};
+use crate::{
+    gossip::Gossip,
+    region::{self, Group, OpenError},
+};
+
+/// This node's part in the logs of all regions. Clones share their state.
+#[derive(Clone)]
+pub struct Replication {
+    pub group: Group,
+    pub replicator: Replicator,
+    pub acks: AckTracker,
+    pub leases: Leases,
+    /// The replicator and the leases publish here whether the cache may be used.
+    pub trust: Trust,
+    pub(super) link: Link,
+    pub(super) view: watch::Receiver<Arc<View>>,
+    pub(super) counters: Arc<Counters>,
+}
+
+impl Replication {
+    /// Opens the Raft log on disk. It sends nothing and starts no task.
+    pub async fn open(
+        settings: region::Settings,
+        store: &Store,
+        link: Link,
+        gossip: &Gossip,
+        clock: Clock,
+    ) -> Result<Self, OpenError> {
+        let (region, view) = (settings.region.clone(), gossip.view());
+        let (trust, counters) = (Trust::default(), Arc::<Counters>::default());
+        let ack_log = AckLog::new(view.clone());
+        let leases = Leases::new(lease::Parts {
+            clock,
+            trust: trust.clone(),
+            view: view.clone(),
+            stamps: store.stamps(),
+            region: region.clone(),
+            fence: settings.fence,
+            counters: Arc::clone(&counters),
+        });
+        let replicator = Replicator::new(replicate::Parts {
+            store: store.clone(),
+            link: link.clone(),
+            view: view.clone(),
+            clock,
+            ack_log: ack_log.clone(),
+            leases: leases.clone(),
+            trust: trust.clone(),
+            counters: Arc::clone(&counters),
+            has_peers: settings.has_peers,
+        });
+        let log = Arc::new(StoreLog {
+            store: store.clone(),
+            replicator: replicator.clone(),
+            view: view.clone(),
+            region: region.clone(),
+        });
+        let group =
+            Group::open(settings, region::Parts { link: link.clone(), view: view.clone(), log }).await?;
+        let acks = AckTracker::new(acknowledge::Parts {
+            ack_log,
+            replicator: replicator.clone(),
+            link: link.clone(),
+            gossip: gossip.clone(),
+            view: view.clone(),
+            status: group.status(),
+            region,
+            counters: Arc::clone(&counters),
+        });
+        Ok(Self { group, replicator, acks, leases, trust, link, view, counters })
+    }
+
+    /// Replicates and renews leases until `stop`. The caller runs the group, because the group must stop earlier.
+    pub fn start(&self, tasks: &TaskTracker, stop: &CancellationToken) {
+        tasks.spawn(self.replicator.clone().run(self.group.status(), stop.clone()));
+        tasks.spawn(self.leases.clone().run(Arc::new(self.clone()), stop.clone()));
+    }
+}

@@ -1,0 +1,293 @@
+//! Handles calls from members of the group.
+//!
+//! Invariants: group calls from outside the region are refused. Another group's messages change nothing. No candidate
+//! gets a vote if it lacks an entry known to be committed. A node that may have lost acknowledged entries does not
+//! vote.
+
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use openraft::{
+    ServerState,
+    raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest},
+};
+use starling_base::channels::seen;
+use starling_proto::{
+    NodeId,
+    purge::Version,
+    wire::{Call, Lease, NotCommitted, Refusal, Reply},
+};
+use tokio::time::{Instant, timeout};
+
+use super::{
+    codec,
+    disk::Name,
+    member::{Member, Running},
+    pieces::Incoming,
+    types::{LogId, Types, end},
+    wire::{Request, Response, State},
+};
+
+/// The timeout of a request for the head.
+const HEAD_MAX: Duration = Duration::from_secs(2);
+/// A successor has this long to win the election.
+const ELECT_MAX: Duration = Duration::from_secs(5);
+/// The refusal that a rolled-back leader gets.
+const OVERWRITTEN: &str = "the leader lacks entries that are committed here; this node resets its log";
+/// The longest interval between campaigns.
+const ELECT_EVERY: Duration = Duration::from_secs(1);
+
+impl Member {
+    pub async fn answer(self: &Arc<Self>, from: NodeId, call: Call) -> Reply {
+        let is_of_region = self.is_of_region(&from);
+        match call {
+            Call::Group(bytes) => {
+                let response = match self.running() {
+                    _ if !is_of_region => Response::No("the sender belongs to another region".to_owned()),
+                    None => Response::No("its disk is not open".to_owned()),
+                    Some(running) => match codec::decode(&bytes) {
+                        Ok(request) => self.handle(&running, from, request).await,
+                        Err(why) => Response::No(why),
+                    },
+                };
+                match codec::encode(&response) {
+                    Ok(bytes) => Reply::Group(Bytes::from(bytes)),
+                    Err(_) => Reply::Refused(Refusal::NotServed),
+                }
+            }
+            // Nodes of this region ask the leader directly, so their proposals are not forwarded again.
+            Call::Propose(proposal) => Reply::Proposed(self.propose(proposal, !is_of_region).await),
+            Call::Head => {
+                let head = self.head(HEAD_MAX, !is_of_region).await;
+                let remaining_ms = u64::try_from(self.settings.fence.as_millis()).unwrap_or(u64::MAX);
+                Reply::Head(head.map(|head| Lease {
+                    region: self.settings.region.clone(),
+                    head,
+                    remaining_ms,
+                }))
+            }
+            _ => Reply::Refused(Refusal::NotServed),
+        }
+    }
+
+    fn is_of_region(&self, node: &NodeId) -> bool {
+        let view = self.view.borrow();
+        let claim = view.members.get(node).map(|node| &node.profile.ticket.claim);
+        claim.is_some_and(|claim| claim.region == self.settings.region.as_str())
+    }
+
+    async fn handle(self: &Arc<Self>, running: &Running, from: NodeId, request: Request) -> Response {
+        let response = match request {
+            Request::State => Ok(Response::State(self.state_here(running))),
+            Request::Promise(promise) => self.promise(running, from, promise).await.map(|()| Response::Yes),
+            Request::Append(group_id, rpc) => match self.admit(running, group_id).await {
+                Ok(()) => self.append(running, group_id, rpc).await.map(Response::Append),
+                Err(response) => Ok(response),
+            },
+            Request::Snapshot(group_id, rpc) => match self.admit(running, group_id).await {
+                Ok(()) if is_overwritten(running, rpc.meta.last_log_id.as_slice()).await => {
+                    Err(OVERWRITTEN.to_owned())
+                }
+                Ok(()) => {
+                    let response = running.raft.install_snapshot(rpc).await;
+                    *running.led.lock() = Some(Instant::now());
+                    response.map(Response::Snapshot).map_err(|error| error.to_string())
+                }
+                Err(response) => Ok(response),
+            },
+            Request::Vote(group_id, epoch, rpc) => match self.admit(running, group_id).await {
+                Ok(()) => match self.may_vote(running, group_id, epoch, &rpc).await {
+                    Ok(()) => {
+                        running.raft.vote(rpc).await.map(Response::Vote).map_err(|error| error.to_string())
+                    }
+                    Err(why) => Err(why),
+                },
+                Err(response) => Ok(response),
+            },
+            Request::Piece(group_id, piece) => match self.admit(running, group_id).await {
+                Ok(()) => Ok(Response::Held(running.incoming.lock().add(&piece))),
+                Err(response) => Ok(response),
+            },
+            Request::AppendHeld(group_id, mut rpc, id) => match self.admit(running, group_id).await {
+                Ok(()) => match running.held(id) {
+                    Ok(entries) => {
+                        rpc.entries = entries;
+                        let response = self.append(running, group_id, rpc).await;
+                        response
+                            .inspect(|_| *running.incoming.lock() = Incoming::default())
+                            .map(Response::Append)
+                    }
+                    Err(held) => Ok(Response::Held(held)),
+                },
+                Err(response) => Ok(response),
+            },
+            Request::Release(group_id, node) => match self.admit(running, group_id).await {
+                Ok(()) => self.mark_released(running, node).map(|()| Response::Yes),
+                Err(response) => Ok(response),
+            },
+            Request::Elect(_) if self.is_leaving() => Err("the node is leaving too".to_owned()),
+            Request::Elect(group_id) => match self.admit(running, group_id).await {
+                Ok(()) => self.campaign(running).await.map(|()| Response::Yes),
+                Err(response) => Ok(response),
+            },
+        };
+        response.unwrap_or_else(Response::No)
+    }
+
+    fn state_here(&self, running: &Running) -> State {
+        State {
+            group_id: running.group_id(),
+            forming: *self.forming.lock(),
+            applied: self.log.applied(),
+            last: end(&running.metrics()),
+            promised: running.promised.load(Relaxed).max(running.group_id_min),
+        }
+    }
+
+    /// Whether a message of the group with this id is for this node.
+    async fn admit(&self, running: &Running, group_id: u64) -> Result<(), Response> {
+        match running.group_id() {
+            Some(mine) if mine == group_id => return Ok(()),
+            Some(mine) if mine > group_id => return Err(Response::Superseded(mine)),
+            Some(_) => {
+                self.superseded
+                    .send_if_modified(|known| std::mem::replace(known, group_id.max(*known)) < group_id);
+                return Err(Response::No("it is leaving a group that was superseded".to_owned()));
+            }
+            None if running.group_id_min > group_id => {
+                return Err(Response::Superseded(running.group_id_min));
+            }
+            None => {}
+        }
+        *self.ungrouped_since.lock() = Some(Instant::now());
+        match &*running.held_promise.lock().await {
+            Some(promise) if promise.epoch != group_id => {
+                Err(Response::No("it is promised to another".to_owned()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn append(
+        &self,
+        running: &Running,
+        group_id: u64,
+        rpc: AppendEntriesRequest<Types>,
+    ) -> Result<AppendEntriesResponse<NodeId>, String> {
+        if running.group_id().is_none() && !self.has_promised(running, group_id).await {
+            self.be_newcomer(running, true).await?;
+        }
+        let entries = rpc.entries.iter().map(|entry| entry.log_id);
+        let ids = rpc.prev_log_id.into_iter().chain(rpc.leader_commit).chain(entries);
+        if is_overwritten(running, &ids.collect::<Vec<_>>()).await {
+            return Err(OVERWRITTEN.to_owned());
+        }
+        let has = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
+        let is_whole = has >= rpc.leader_commit && rpc.leader_commit.is_some();
+        let response = running.raft.append_entries(rpc).await.map_err(|error| error.to_string())?;
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            *running.led.lock() = Some(Instant::now());
+        }
+        if is_whole && response.is_success() {
+            self.be_newcomer(running, false).await?;
+        }
+        Ok(response)
+    }
+
+    async fn be_newcomer(&self, running: &Running, is_newcomer: bool) -> Result<(), String> {
+        if running.is_newcomer.load(Relaxed) != is_newcomer {
+            let write = move |disk: &super::disk::Disk| disk.put(Name::Newcomer, &is_newcomer);
+            running.disk.run(write).await.map_err(|error| error.to_string())?;
+            running.is_newcomer.store(is_newcomer, Relaxed);
+        }
+        Ok(())
+    }
+
+    async fn has_promised(&self, running: &Running, group_id: u64) -> bool {
+        running.held_promise.lock().await.as_ref().is_some_and(|promise| promise.epoch == group_id)
+    }
+
+    async fn may_vote(
+        &self,
+        running: &Running,
+        group_id: u64,
+        epoch: u64,
+        rpc: &VoteRequest<NodeId>,
+    ) -> Result<(), String> {
+        let is_empty = running.group_id().is_none() && !self.has_promised(running, group_id).await;
+        if is_empty || running.is_newcomer.load(Relaxed) {
+            return Err("the node may have lost entries, and votes only after it has caught up".to_owned());
+        }
+        let has = Version { epoch, index: rpc.last_log_id.map_or(0, |last| last.index + 1) };
+        match self.known_head() {
+            Some(known) if known > has && !self.is_lost.load(Relaxed) => {
+                let last = running.disk.run(|disk| disk.last()).await.map_err(|error| error.to_string())?;
+                if last > rpc.last_log_id {
+                    // Raft itself refuses, and tells the candidate to leave the next election to others.
+                    return Ok(());
+                }
+                Err(format!("the candidate lacks entries up to {known}"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Campaigns until the leader changes.
+    async fn campaign(&self, running: &Running) -> Result<(), String> {
+        let (since, mut metrics) = (Instant::now(), running.raft.metrics());
+        let before = metrics.borrow().current_leader;
+        // Voters that still hear the old leader refuse: each attempt has time to depose it.
+        let patience = self.settings.election.min(ELECT_EVERY);
+        while since.elapsed() < ELECT_MAX {
+            if running.leads() {
+                return Ok(());
+            }
+            if self.has_lost(self.known_head(), running).await || running.is_newcomer.load(Relaxed) {
+                return Err("it lacks entries".to_owned());
+            }
+            running.raft.trigger().elect().await.map_err(|error| error.to_string())?;
+            let led = seen(&mut metrics, |metrics| {
+                let is_other = metrics.current_leader.is_some() && metrics.current_leader != before;
+                metrics.state == ServerState::Leader || is_other
+            });
+            match timeout(patience, led).await {
+                Ok(Ok(_)) => return Ok(()),
+                Ok(Err(_)) => return Err("the group ended".to_owned()),
+                Err(_) => {}
+            }
+        }
+        Err("it was not elected".to_owned())
+    }
+}
+
+/// Whether these entries show that the leader lacks some that are committed here. An entry of a later term follows all
+/// entries committed in earlier terms (Ongaro 2014, section 3.6.3), unless disks were rolled back. Raft assumes that
+/// committed entries match and would mix the logs, so this node must discard its own.
+async fn is_overwritten(running: &Running, ids: &[LogId]) -> bool {
+    let stands_in_place_of =
+        |last: LogId| ids.iter().any(|id| id.leader_id.term > last.leader_id.term && id.index <= last.index);
+    let (applied, end) = {
+        let metrics = running.raft.metrics();
+        let metrics = metrics.borrow();
+        (metrics.last_applied, metrics.last_log_index)
+    };
+    // The commit index lies between the two. Query Raft only if its exact value matters.
+    let (Some(applied), Some(end)) = (applied, end) else { return false };
+    if !stands_in_place_of(LogId { index: end.max(applied.index), ..applied }) {
+        return false;
+    }
+    let committed = running.raft.with_raft_state(|state| state.committed).await;
+    let is_overwritten = committed.ok().flatten().is_some_and(stands_in_place_of);
+    if is_overwritten {
+        running.overwritten.cancel();
+    }
+    is_overwritten
+}
+
+/// Whether this error proves that the responder did not write the proposal.
+pub(super) fn is_unwritten(error: &NotCommitted) -> bool {
+    matches!(error, NotCommitted::NoQuorum { .. } | NotCommitted::Refused(_))
+}

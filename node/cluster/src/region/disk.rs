@@ -1,0 +1,455 @@
+//! The group's durable state, in its own RocksDB.
+//!
+//! | column family | key | value |
+//! | --- | --- | --- |
+//! | `log` | index, big endian | an entry |
+//! | `meta` | a name | see [`Name`] |
+//!
+//! All calls block, except [`Disk::run`], which uses a blocking thread. Unreadable data is never skipped: it causes an
+//! error that names the directory.
+//!
+//! Opening checks for completeness, because a node that lost a vote or an entry could elect a leader without it. After
+//! damage or loss, everything but [`Retained`] is discarded. The node is then a newcomer, which votes only once a
+//! leader has sent it all committed entries.
+
+use std::{
+    io,
+    ops::{Bound, RangeBounds},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use parking_lot::Mutex;
+use rocksdb::{
+    ColumnFamily, ColumnFamilyDescriptor, DB, Direction, IteratorMode, Options, WriteBatch, WriteOptions,
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use starling_proto::NodeId;
+use starling_rocksdb::{
+    formats,
+    synced::{SyncedWrites, is_damage, is_manifest_cut},
+};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::{
+    codec,
+    machine::Applied,
+    syncing::Syncing,
+    types::{Entry, LogId, Vote},
+};
+
+const LOG: &str = "log";
+const META: &str = "meta";
+
+/// The keys of the `meta` column family.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Name {
+    Vote,
+    /// The last log id that is known to be committed; may lag.
+    Committed,
+    /// The last entry that was dropped from the beginning of the log.
+    Purged,
+    /// The last applied log id and membership; may lag.
+    Applied,
+    /// The last snapshot.
+    Snapshot,
+    /// The promise given to a node that forms a group.
+    Promise,
+    /// The highest epoch ever promised. New groups must exceed it.
+    Promised,
+    /// The id of the last group that this node joined or abandoned. It never joins an older one.
+    GroupId,
+    /// Whether this node was taken in with an empty disk, and may lack what it acknowledged in an earlier epoch.
+    Newcomer,
+    /// The [`Checkpoint`].
+    Checkpoint,
+}
+
+/// A summary of the writes, which reveals lost ones.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct Checkpoint {
+    /// The count of writes that are or will be synced, including this one.
+    writes: u64,
+    /// The index after the last entry.
+    end: u64,
+    /// The term of the vote. A release without checkpoints may have truncated the log in a later term.
+    term: u64,
+}
+
+enum LoadError {
+    /// Files are damaged, or something is missing.
+    Damaged(String),
+    Failed(io::Error),
+}
+
+/// The disk; shared by log, state machine and handle.
+pub(super) struct Disk {
+    db: DB,
+    path: PathBuf,
+    synced: SyncedWrites,
+    /// Held during a write.
+    checkpoint: Mutex<Checkpoint>,
+    /// Tracks the sync of the leader's entries.
+    pub syncing: Syncing,
+    /// Held while choosing the start of the log.
+    pub purging: Mutex<()>,
+    closed: CancellationToken,
+    /// Declared after the database, so that it drops once that is closed.
+    _closing: DropGuard,
+}
+
+/// The state that survives a reset: see [`Name::GroupId`] and [`Name::Promised`].
+pub(super) struct Retained {
+    pub group_id: u64,
+    pub promised: u64,
+}
+
+/// An atomic batch.
+#[derive(Default)]
+pub(super) struct Writes {
+    batch: WriteBatch,
+    /// The end of the log after this batch.
+    end: Option<u64>,
+    /// A lower bound for that end.
+    end_min: u64,
+    /// The term of a new vote.
+    term: Option<u64>,
+}
+
+impl Disk {
+    /// Opens or creates the directory, and checks its content.
+    pub fn open(path: &Path) -> io::Result<Self> {
+        std::fs::create_dir_all(path)?;
+        #[cfg(test)]
+        super::tests::faults::check(path)?;
+        let (why, kept) = match Self::open_files(path) {
+            Ok(disk) => match disk.check() {
+                Ok(()) => return Ok(disk),
+                Err(LoadError::Damaged(why)) => (why, disk.retained().ok()),
+                Err(LoadError::Failed(error)) => return Err(error),
+            },
+            Err(LoadError::Damaged(why)) => (why, None),
+            Err(LoadError::Failed(error)) => return Err(error),
+        };
+        tracing::error!(
+            path = %path.display(), %why,
+            "the region's log is damaged here: this node rejoins with an empty log, and copies it from the leader"
+        );
+        DB::destroy(&db_options(), path).map_err(|error| named(path, error))?;
+        SyncedWrites::forget(path)?;
+        let disk = Self::open_files(path).map_err(|unfit| match unfit {
+            LoadError::Damaged(why) => named(path, why),
+            LoadError::Failed(error) => error,
+        })?;
+        if let Some(kept) = kept {
+            disk.reset(kept)?;
+        }
+        Ok(disk)
+    }
+
+    fn open_files(path: &Path) -> Result<Self, LoadError> {
+        if is_manifest_cut(path) {
+            return Err(LoadError::Damaged("RocksDB's MANIFEST is damaged".to_owned()));
+        }
+        let others = formats::other_families(path, &[LOG, META]);
+        let families = [LOG, META].into_iter().chain(others.iter().map(String::as_str));
+        let families = families.map(|name| ColumnFamilyDescriptor::new(name, family_options()));
+        let db =
+            DB::open_cf_descriptors(&db_options(), path, families).map_err(|error| unfit(path, &error))?;
+        let synced = SyncedWrites::open(path).map_err(|error| LoadError::Failed(named(path, error)))?;
+        let closed = CancellationToken::new();
+        let _closing = closed.clone().drop_guard();
+        Ok(Self {
+            db,
+            path: path.to_owned(),
+            synced,
+            checkpoint: Mutex::default(),
+            syncing: Syncing::default(),
+            purging: Mutex::default(),
+            _closing,
+            closed,
+        })
+    }
+
+    /// Checks that no write was lost.
+    fn check(&self) -> Result<(), LoadError> {
+        for item in self.db.iterator_cf(self.family(META), IteratorMode::Start) {
+            item.map_err(|error| unfit(&self.path, &error))?;
+        }
+        let damaged = |why: String| Err(LoadError::Damaged(why));
+        let purged: Option<LogId> = self.get(Name::Purged).map_err(LoadError::Failed)?;
+        let mut end = purged.map_or(0, |purged| purged.index + 1);
+        for item in self.db.iterator_cf(self.family(LOG), IteratorMode::Start) {
+            let (key, value) = item.map_err(|error| unfit(&self.path, &error))?;
+            let entry = self.decode_entry(&key, &value).map_err(LoadError::Failed)?;
+            if end != entry.log_id.index {
+                return damaged(format!("entries from {end} to {} are missing", entry.log_id.index));
+            }
+            end += 1;
+        }
+        let applied: Applied = self.get(Name::Applied).map_err(LoadError::Failed)?.unwrap_or_default();
+        if purged > applied.last {
+            return damaged("entries were dropped before they were applied".to_owned());
+        }
+        let vote: Option<Vote> = self.get(Name::Vote).map_err(LoadError::Failed)?;
+        let term = vote.map_or(0, |vote| vote.leader_id().term);
+        let checkpoint: Checkpoint =
+            self.get(Name::Checkpoint).map_err(LoadError::Failed)?.unwrap_or_default();
+        if self.synced.lacks_some(checkpoint.writes) {
+            return damaged("writes that were acknowledged are missing".to_owned());
+        }
+        if term < checkpoint.term {
+            return damaged(format!("the vote of term {} is missing", checkpoint.term));
+        }
+        if checkpoint.term == term && end < checkpoint.end {
+            return damaged(format!("entries from {end} to {} are missing", checkpoint.end));
+        }
+        *self.checkpoint.lock() = Checkpoint { end, term, ..checkpoint };
+        Ok(())
+    }
+
+    /// Cancelled when the database is closed, and its directory free.
+    pub fn closed(&self) -> CancellationToken {
+        self.closed.clone()
+    }
+
+    /// Does blocking work with the disk.
+    pub async fn run<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let disk = Arc::clone(self);
+        match tokio::task::spawn_blocking(move || work(&disk)).await {
+            Ok(done) => done,
+            Err(error) => Err(io::Error::other(error)),
+        }
+    }
+
+    pub fn get<T: DeserializeOwned>(&self, name: Name) -> io::Result<Option<T>> {
+        let found = self.db.get_pinned_cf(self.family(META), name.key());
+        let found = found.map_err(|error| self.wrong(error))?;
+        let decoded = found.map(|bytes| codec::decode(&bytes)).transpose();
+        decoded.map_err(|error| self.wrong(format!("{name:?} cannot be read: {error}")))
+    }
+
+    /// Writes and syncs one value.
+    pub fn put<T: Serialize>(&self, name: Name, value: &T) -> io::Result<()> {
+        let mut writes = Writes::default();
+        self.set(&mut writes, name, value)?;
+        self.write(writes, true)
+    }
+
+    /// Adds a value to the batch.
+    pub fn set<T: Serialize>(&self, writes: &mut Writes, name: Name, value: &T) -> io::Result<()> {
+        let bytes = codec::encode(value).map_err(|error| self.wrong(error))?;
+        writes.batch.put_cf(self.family(META), name.key(), bytes);
+        Ok(())
+    }
+
+    /// Writes and syncs a vote.
+    pub fn put_vote(&self, vote: &Vote) -> io::Result<()> {
+        let mut writes = Writes { term: Some(vote.leader_id().term), ..Writes::default() };
+        self.set(&mut writes, Name::Vote, vote)?;
+        self.write(writes, true)
+    }
+
+    pub fn add(&self, writes: &mut Writes, entry: &Entry) -> io::Result<()> {
+        let bytes = codec::encode(entry).map_err(|error| self.wrong(error))?;
+        writes.batch.put_cf(self.family(LOG), entry.log_id.index.to_be_bytes(), bytes);
+        writes.end = Some(entry.log_id.index + 1);
+        Ok(())
+    }
+
+    /// Deletes the entries from `from` on.
+    pub fn truncate(&self, writes: &mut Writes, from: u64) {
+        self.drop_entries(writes, from, u64::MAX);
+        writes.end = Some(from);
+    }
+
+    /// Deletes the entries up to `upto`, which are applied and in a snapshot.
+    pub fn purge(&self, writes: &mut Writes, upto: &LogId) -> io::Result<()> {
+        self.drop_entries(writes, 0, upto.index + 1);
+        writes.end_min = upto.index + 1;
+        self.set(writes, Name::Purged, upto)
+    }
+
+    fn drop_entries(&self, writes: &mut Writes, from: u64, to: u64) {
+        writes.batch.delete_range_cf(self.family(LOG), from.to_be_bytes(), to.to_be_bytes());
+    }
+
+    /// The state that keeps this node out of superseded groups.
+    pub fn retained(&self) -> io::Result<Retained> {
+        Ok(Retained {
+            group_id: self.get(Name::GroupId)?.unwrap_or_default(),
+            promised: self.get(Name::Promised)?.unwrap_or_default(),
+        })
+    }
+
+    /// Atomically discards everything but `kept`, and marks the node as a newcomer.
+    pub fn reset(&self, kept: Retained) -> io::Result<()> {
+        let mut writes = Writes { term: Some(0), ..Writes::default() };
+        self.truncate(&mut writes, 0);
+        for name in Name::ALL {
+            writes.batch.delete_cf(self.family(META), name.key());
+        }
+        self.set(&mut writes, Name::GroupId, &kept.group_id)?;
+        self.set(&mut writes, Name::Promised, &kept.promised)?;
+        self.write(writes, true)
+    }
+
+    /// With `synced`, this batch and all earlier ones are durable on return.
+    pub fn write(&self, mut writes: Writes, synced: bool) -> io::Result<()> {
+        #[cfg(test)]
+        super::tests::faults::check(&self.path)?;
+        let mut options = WriteOptions::default();
+        options.set_sync(synced);
+        if !synced && writes.end.is_none() {
+            return self.db.write_opt(writes.batch, &options).map_err(|error| self.wrong(error));
+        }
+        let mut checkpoint = self.checkpoint.lock();
+        let next = Checkpoint {
+            writes: checkpoint.writes + 1,
+            end: writes.end.unwrap_or(checkpoint.end).max(writes.end_min),
+            term: writes.term.unwrap_or(checkpoint.term),
+        };
+        self.set(&mut writes, Name::Checkpoint, &next)?;
+        self.db.write_opt(writes.batch, &options).map_err(|error| self.wrong(error))?;
+        *checkpoint = next;
+        if synced {
+            self.synced.note(next.writes);
+        }
+        Ok(())
+    }
+
+    /// Syncs all that was written before.
+    pub fn sync(&self) -> io::Result<()> {
+        #[cfg(test)]
+        super::tests::faults::check(&self.path)?;
+        let writes = self.checkpoint.lock().writes;
+        self.db.flush_wal(true).map_err(|error| self.wrong(error))?;
+        self.synced.note(writes);
+        Ok(())
+    }
+
+    /// Whether this node writes the entry as the leader, which is unique in its term.
+    pub fn is_own(&self, entry: &LogId, me: NodeId) -> bool {
+        entry.leader_id.voted_for() == Some(me) && entry.leader_id.term == self.checkpoint.lock().term
+    }
+
+    /// Reads entries until they total `bytes_max`, but at least one.
+    pub fn entries(&self, range: impl RangeBounds<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
+        let from = match range.start_bound() {
+            Bound::Included(from) => *from,
+            Bound::Excluded(before) => before.saturating_add(1),
+            Bound::Unbounded => 0,
+        };
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mode = IteratorMode::From(&from.to_be_bytes(), Direction::Forward);
+        for item in self.db.iterator_cf(self.family(LOG), mode) {
+            let (key, value) = item.map_err(|error| self.wrong(error))?;
+            let entry = self.decode_entry(&key, &value)?;
+            bytes += value.len();
+            if !range.contains(&entry.log_id.index) || (bytes > bytes_max && !found.is_empty()) {
+                break;
+            }
+            found.push(entry);
+        }
+        Ok(found)
+    }
+
+    /// The last entry that was written, though it may have been dropped since for a snapshot.
+    pub fn last(&self) -> io::Result<Option<LogId>> {
+        let last = self.db.iterator_cf(self.family(LOG), IteratorMode::End).next();
+        match last.transpose().map_err(|error| self.wrong(error))? {
+            Some((key, value)) => Ok(Some(self.decode_entry(&key, &value)?.log_id)),
+            None => self.get(Name::Purged),
+        }
+    }
+
+    /// Copies the open database.
+    #[cfg(test)]
+    pub fn copy_to(&self, path: &Path) {
+        let checkpoint = rocksdb::checkpoint::Checkpoint::new(&self.db).expect("begun");
+        checkpoint.create_checkpoint(path).expect("copied");
+    }
+
+    fn decode_entry(&self, key: &[u8], value: &[u8]) -> io::Result<Entry> {
+        let entry: Entry = codec::decode(value)
+            .map_err(|error| self.wrong(format!("the entry {key:?} cannot be read: {error}")))?;
+        match key == entry.log_id.index.to_be_bytes() {
+            true => Ok(entry),
+            false => Err(self.wrong(format!("the entry {key:?} is {}", entry.log_id.index))),
+        }
+    }
+
+    fn wrong(&self, error: impl std::fmt::Display) -> io::Error {
+        named(&self.path, error)
+    }
+
+    fn family(&self, name: &str) -> &ColumnFamily {
+        self.db.cf_handle(name).expect("every family is opened with the database")
+    }
+}
+
+impl Name {
+    const ALL: [Self; 10] = [
+        Self::Vote,
+        Self::Committed,
+        Self::Purged,
+        Self::Applied,
+        Self::Snapshot,
+        Self::Promise,
+        Self::Promised,
+        Self::GroupId,
+        Self::Newcomer,
+        Self::Checkpoint,
+    ];
+
+    fn key(self) -> &'static [u8] {
+        match self {
+            Self::Vote => b"vote",
+            Self::Committed => b"committed",
+            Self::Purged => b"purged",
+            Self::Applied => b"applied",
+            Self::Snapshot => b"snapshot",
+            Self::Promise => b"promise",
+            Self::Promised => b"promised",
+            Self::GroupId => b"birth",
+            Self::Newcomer => b"newcomer",
+            Self::Checkpoint => b"tally",
+        }
+    }
+}
+
+fn unfit(path: &Path, error: &rocksdb::Error) -> LoadError {
+    match is_damage(error) {
+        true => LoadError::Damaged(error.to_string()),
+        false => LoadError::Failed(named(path, error)),
+    }
+}
+
+fn named(path: &Path, error: impl std::fmt::Display) -> io::Error {
+    io::Error::other(format!("{}: {error}", path.display()))
+}
+
+fn db_options() -> Options {
+    let mut options = Options::default();
+    options.create_if_missing(true);
+    options.create_missing_column_families(true);
+    options.set_db_write_buffer_size(8 << 20);
+    options.set_max_total_wal_size(16 << 20);
+    options.set_max_open_files(64);
+    options.set_max_background_jobs(2);
+    options.set_max_log_file_size(1 << 20);
+    options.set_keep_log_file_num(2);
+    options.set_skip_stats_update_on_db_open(true);
+    options
+}
+
+fn family_options() -> Options {
+    let mut options = Options::default();
+    options.set_block_based_table_factory(&formats::tables());
+    options.set_write_buffer_size(4 << 20);
+    options.set_max_write_buffer_number(2);
+    options
+}

@@ -1,0 +1,528 @@
+//! Runs this node's Raft instance, and restarts it after a disk failure or when another group supersedes it.
+
+use std::{
+    collections::{BTreeSet, HashMap},
+    io,
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use openraft::{Config, ServerState, SnapshotPolicy};
+use parking_lot::Mutex;
+use starling_base::clock::Clock;
+use starling_proto::{
+    NodeId,
+    members::{Member as Node, Status, View},
+    purge::Version,
+};
+use tokio::{
+    sync::{Semaphore, watch},
+    time::{Instant, MissedTickBehavior, interval, sleep, timeout},
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use super::{
+    GroupStatus, Log, Settings,
+    disk::{Disk, Name, Retained},
+    form::Forming,
+    heads::Reads,
+    lead::Leading,
+    machine::Machine,
+    network::Network,
+    pieces::Incoming,
+    storage::LogStore,
+    types::{Entry, MemberInfo, Metrics, Raft, end, id_and_epoch, version},
+    wire::{Promise, Wire},
+};
+
+/// The interval of periodic work.
+const TICK: Duration = Duration::from_millis(200);
+/// The first delay of the exponential backoff after a disk failure.
+const RETRY_MIN: Duration = Duration::from_secs(2);
+const RETRY_MAX: Duration = Duration::from_secs(30);
+/// The backoff resets after this long without a failure.
+const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(60);
+/// The timeout of Raft's shutdown.
+const END_MAX: Duration = Duration::from_secs(10);
+/// Proposals that wait here; more are refused.
+pub(super) const PROPOSALS_MAX: usize = 256;
+/// The limit of forwarded proposals. It is half of the link's limit per peer, to leave slots for Raft's messages.
+pub(super) const FORWARDS_MAX: usize = 32;
+
+/// Values that tests shorten.
+#[derive(Clone, Debug)]
+pub(super) struct Tuning {
+    /// Entries between two snapshots, and entries that are kept behind one.
+    pub snapshot_every: u64,
+    pub keep: u64,
+    /// A disk that failed is tried again after this.
+    pub retry: Duration,
+    /// Without `expect`, the set of nodes must be stable for this long.
+    pub stable: Duration,
+    /// A node that may form a group alone first waits this long for others of its region.
+    pub alone_after: Duration,
+    /// A group without remaining members is abandoned after this.
+    pub new_epoch_after: Duration,
+    /// Silent members are replaced after this.
+    pub replace_after: Duration,
+    /// If some voters are unreachable, entries that no reachable voter has count as lost after this.
+    pub lost_after: Duration,
+}
+
+/// The state behind a `Group`.
+pub(super) struct Member {
+    pub settings: Settings,
+    pub tuning: Tuning,
+    pub wire: Arc<dyn Wire>,
+    pub view: watch::Receiver<Arc<View>>,
+    pub log: Arc<dyn Log>,
+    pub clock: Clock,
+    pub status: watch::Sender<GroupStatus>,
+    /// The disk, opened and not yet in use.
+    pub opened: Mutex<Option<Arc<Disk>>>,
+    pub running: Mutex<Option<Running>>,
+    /// The id of a group that superseded this one.
+    pub superseded: watch::Sender<u64>,
+    /// The epoch of the group that this node asks others to form.
+    pub forming: Mutex<Option<u64>>,
+    /// Since when this node has had no group and known of none.
+    pub ungrouped_since: Mutex<Option<Instant>>,
+    /// The highest position reported since this node started. Those entries were committed, even if the reporter has
+    /// died or their holders were rolled back.
+    pub known: Mutex<Option<Version>>,
+    /// Allows votes for a candidate that lacks known entries, because no voter has them.
+    pub is_lost: AtomicBool,
+    /// The log still lacks entries that were known at the previous tick.
+    pub is_lacking: AtomicBool,
+    /// A leaving node does not campaign, or it could win back the leadership that it transferred.
+    pub leaving: AtomicU32,
+    /// A write holds the lock of its key until its outcome is known.
+    pub key_locks: Mutex<HashMap<u128, Arc<tokio::sync::Mutex<()>>>>,
+    pub proposal_permits: Semaphore,
+    /// Proposals on their way to other nodes.
+    pub forwards: Semaphore,
+    /// Members that will not come back, as an operator said.
+    pub released: Mutex<BTreeSet<NodeId>>,
+    /// The message that explains why no group has formed yet.
+    pub waiting: Mutex<Option<String>>,
+    pub tasks: TaskTracker,
+}
+
+/// Raft over an open disk.
+#[derive(Clone)]
+pub(super) struct Running {
+    pub raft: Raft,
+    pub disk: Arc<Disk>,
+    pub held_promise: Arc<tokio::sync::Mutex<Option<Promise>>>,
+    /// Groups that were formed before are not joined.
+    pub group_id_min: u64,
+    pub is_newcomer: Arc<AtomicBool>,
+    /// The greatest epoch that was promised.
+    pub promised: Arc<AtomicU64>,
+    /// When this node last accepted a leader's message. Raft keeps naming the last leader until another node campaigns.
+    pub led: Arc<Mutex<Option<Instant>>>,
+    pub reads: Arc<Reads>,
+    /// Entries that went ahead of their message.
+    pub incoming: Arc<Mutex<Incoming>>,
+    /// Cancelled when this log diverges from that of a rolled-back leader.
+    pub overwritten: CancellationToken,
+}
+
+enum Ended {
+    Stopped,
+    Failed(String),
+    /// A later group replaced this one permanently.
+    Superseded(u64),
+    /// The group's log has diverged from this node's.
+    Overwritten,
+}
+
+impl Default for Tuning {
+    fn default() -> Self {
+        Self {
+            snapshot_every: 4_000,
+            keep: 4_000,
+            retry: RETRY_MIN,
+            stable: Duration::from_secs(3),
+            alone_after: Duration::from_secs(5),
+            new_epoch_after: Duration::from_secs(30),
+            replace_after: Duration::from_secs(5),
+            lost_after: Duration::from_secs(30),
+        }
+    }
+}
+
+impl Running {
+    pub fn metrics(&self) -> Metrics {
+        self.raft.metrics().borrow().clone()
+    }
+
+    pub fn group_id(&self) -> Option<u64> {
+        id_and_epoch(self.raft.metrics().borrow().membership_config.membership())
+            .map(|(group_id, _)| group_id)
+    }
+
+    pub fn epoch(&self) -> Option<u64> {
+        id_and_epoch(self.raft.metrics().borrow().membership_config.membership()).map(|(_, epoch)| epoch)
+    }
+
+    pub fn leads(&self) -> bool {
+        self.raft.metrics().borrow().state == ServerState::Leader
+    }
+
+    /// The entries that were sent ahead under this id, or the bytes received so far.
+    pub fn held(&self, id: u64) -> Result<Vec<Entry>, u64> {
+        let incoming = self.incoming.lock();
+        incoming.entries(id).ok_or_else(|| incoming.held(id))
+    }
+
+    /// The end of the log on disk. Raft's metrics can lag by thousands of queued entries. Returns `None` if Raft has
+    /// stopped or the disk is unreadable.
+    async fn end(&self) -> Option<Version> {
+        let id_and_epoch =
+            self.raft.with_raft_state(|state| id_and_epoch(state.membership_state.effective().membership()));
+        let (_, epoch) = id_and_epoch.await.ok()??;
+        let last = self.disk.run(|disk| disk.last()).await.ok()?;
+        Some(Version { epoch, index: last.map_or(0, |last| last.index + 1) })
+    }
+}
+
+impl Member {
+    pub fn running(&self) -> Option<Running> {
+        self.running.lock().clone()
+    }
+
+    /// The region's nodes that are eligible for the group, with their states.
+    pub fn region(&self) -> Vec<(NodeId, Node)> {
+        let view = self.view.borrow();
+        let may = view.members.iter().filter(|(_, node)| {
+            let claim = &node.profile.ticket.claim;
+            claim.may_shield && claim.region == self.settings.region.as_str()
+        });
+        may.map(|(id, node)| (*id, node.clone())).collect()
+    }
+
+    /// The live ones among them, including this node.
+    pub fn live(&self) -> Vec<(NodeId, Node)> {
+        let mut region = self.region();
+        region.retain(|(id, node)| *id == self.settings.me || node.status == Status::Alive);
+        region
+    }
+
+    /// A node's membership record for this group and epoch.
+    pub fn member_info(node: &Node, (group_id, epoch): (u64, u64)) -> MemberInfo {
+        let claim = &node.profile.ticket.claim;
+        MemberInfo {
+            name: claim.name.clone(),
+            pop: claim.pop.clone(),
+            weight: node.profile.weight,
+            group_id,
+            epoch,
+        }
+    }
+
+    /// The highest position that any node is known to have applied.
+    pub fn known_head(&self) -> Option<Version> {
+        let advertised = {
+            let view = self.view.borrow();
+            view.members.values().filter_map(|node| node.versions.get(&self.settings.region)).max()
+        };
+        let mut known = self.known.lock();
+        *known = (*known).max(advertised).max(self.log.applied());
+        *known
+    }
+
+    /// Tracks the positions that peers report, even while Raft is down after a disk failure.
+    async fn listen(self: Arc<Self>) {
+        let mut view = self.view.clone();
+        while view.changed().await.is_ok() {
+            self.known_head();
+            sleep(self.settings.heartbeat).await;
+        }
+    }
+
+    /// Whether the log lacks known entries of its own or a later epoch. Lagging metrics cause false positives under
+    /// load: see [`Self::has_lost`].
+    pub fn lacks(&self, known: Option<Version>, metrics: &Metrics) -> bool {
+        known.is_some_and(|known| end(metrics).is_some_and(|end| end < known))
+    }
+
+    /// Whether the log on disk lacks entries known before this call. An unreadable log counts as lacking them.
+    pub async fn has_lost(&self, known: Option<Version>, running: &Running) -> bool {
+        self.lacks(known, &running.metrics()) && running.end().await < known
+    }
+
+    pub async fn run(self: &Arc<Self>, stop: CancellationToken) {
+        self.tasks.spawn(stop.clone().run_until_cancelled_owned(Arc::clone(self).listen()));
+        let mut pause = self.tuning.retry;
+        loop {
+            let since = Instant::now();
+            let disk = self.opened.lock().take();
+            let ended = match self.start(disk).await {
+                Ok(running) => {
+                    let closed = running.disk.closed();
+                    let raft = running.raft.clone();
+                    *self.running.lock() = Some(running.clone());
+                    let ended = self.supervise(running, &stop).await;
+                    *self.running.lock() = None;
+                    self.end(raft, closed).await;
+                    ended
+                }
+                Err(error) => Ended::Failed(error.to_string()),
+            };
+            let region = &self.settings.region;
+            let forgotten = match ended {
+                Ended::Stopped => break,
+                Ended::Superseded(group_id) => {
+                    tracing::warn!(%region, group_id, "a later Raft group has superseded this one");
+                    self.forget(group_id).await
+                }
+                Ended::Overwritten => {
+                    tracing::error!(
+                        %region,
+                        "the leader lost entries that are applied here: this node resets its Raft log"
+                    );
+                    self.forget(0).await
+                }
+                Ended::Failed(why) => Err(io::Error::other(why)),
+            };
+            match forgotten {
+                Ok(()) => continue,
+                Err(error) => self.fail(error.to_string()),
+            }
+            if since.elapsed() >= BACKOFF_RESET_AFTER {
+                pause = self.tuning.retry;
+            }
+            tokio::select! {
+                () = stop.cancelled() => break,
+                () = sleep(pause) => pause = (2 * pause).min(RETRY_MAX),
+            }
+        }
+        self.tasks.close();
+        let _ = timeout(END_MAX, self.tasks.wait()).await;
+    }
+
+    /// Sets or clears the reason why no group has formed.
+    pub fn wait_because(&self, why: Option<String>) {
+        *self.waiting.lock() = why.clone();
+        self.status.send_if_modified(|status| {
+            let is_new = status.problem != why;
+            status.problem = why;
+            is_new
+        });
+    }
+
+    fn fail(&self, why: String) {
+        tracing::error!(region = %self.settings.region, %why, "the Raft log failed on this node and will be reopened");
+        self.status.send_modify(|status| {
+            let GroupStatus { epoch, term, .. } = *status;
+            *status =
+                GroupStatus { role: "failed", epoch, term, problem: Some(why), ..GroupStatus::default() };
+        });
+    }
+
+    async fn start(&self, disk: Option<Arc<Disk>>) -> io::Result<Running> {
+        let disk = match disk {
+            Some(disk) => disk,
+            None => open(&self.settings).await?,
+        };
+        let (held_promise, promised, group_id_min, is_newcomer) = disk
+            .run(|disk| {
+                Ok((
+                    disk.get::<Option<Promise>>(Name::Promise)?.flatten(),
+                    disk.get::<u64>(Name::Promised)?.unwrap_or_default(),
+                    disk.get(Name::GroupId)?.unwrap_or_default(),
+                    disk.get(Name::Newcomer)?.unwrap_or_default(),
+                ))
+            })
+            .await?;
+        let machine = {
+            let (disk, log) = (Arc::clone(&disk), Arc::clone(&self.log));
+            let region = self.settings.region.clone();
+            let opening = tokio::task::spawn_blocking(move || Machine::open(disk, log, region));
+            opening.await.map_err(io::Error::other)??
+        };
+        machine.refill().await?;
+        self.is_lost.store(self.is_rolled_back_alone(&machine, &disk).await?, Relaxed);
+        let (wire, superseded) = (Arc::clone(&self.wire), self.superseded.clone());
+        let network = Network { wire, disk: Arc::clone(&disk), superseded };
+        let config = Arc::new(self.config().validate().map_err(io::Error::other)?);
+        let log =
+            LogStore { disk: Arc::clone(&disk), me: self.settings.me, sync_limit: self.settings.election };
+        let raft = Raft::new(self.settings.me, config, network, log, machine).await;
+        let raft = raft.map_err(|error| io::Error::other(error.to_string()))?;
+        Ok(Running {
+            raft,
+            disk,
+            held_promise: Arc::new(tokio::sync::Mutex::new(held_promise)),
+            group_id_min,
+            is_newcomer: Arc::new(AtomicBool::new(is_newcomer)),
+            promised: Arc::new(AtomicU64::new(promised)),
+            led: Arc::default(),
+            reads: Arc::default(),
+            incoming: Arc::default(),
+            overwritten: CancellationToken::new(),
+        })
+    }
+
+    /// Whether this is the only voter, and its log lacks entries that are applied: nobody else has them.
+    async fn is_rolled_back_alone(&self, machine: &Machine, disk: &Arc<Disk>) -> io::Result<bool> {
+        let membership = machine.applied.members.membership();
+        let is_alone = membership.voter_ids().eq([self.settings.me]);
+        let epoch = id_and_epoch(membership).map(|(_, epoch)| epoch);
+        let last = disk.run(|disk| disk.last()).await?.or(machine.applied.last);
+        let next = last.map_or(0, |last| last.index + 1);
+        let known = self.log.applied().filter(|known| Some(known.epoch) == epoch);
+        Ok(is_alone && known.is_some_and(|known| known.index > next))
+    }
+
+    fn config(&self) -> Config {
+        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let heartbeat_ms = millis(self.settings.heartbeat);
+        let election = election_timeout_ms(heartbeat_ms, millis(self.settings.election));
+        let Tuning { snapshot_every, keep, .. } = self.tuning;
+        Config {
+            cluster_name: self.settings.region.to_string(),
+            heartbeat_interval: heartbeat_ms,
+            election_timeout_min: election.start,
+            election_timeout_max: election.end,
+            // Installing a snapshot includes an attempt to fetch the skipped entries.
+            install_snapshot_timeout: 20_000,
+            replication_lag_threshold: snapshot_every + keep,
+            snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_every),
+            max_in_snapshot_log_to_keep: keep,
+            purge_batch_size: 64.min(keep.max(1)),
+            ..Config::default()
+        }
+    }
+
+    async fn supervise(self: &Arc<Self>, running: Running, stop: &CancellationToken) -> Ended {
+        let mut metrics = running.raft.metrics();
+        let mut superseded = self.superseded.subscribe();
+        let work = self.work(running.clone());
+        tokio::pin!(work);
+        loop {
+            self.publish(&metrics.borrow_and_update());
+            if let Err(fatal) = &metrics.borrow().running_state {
+                return Ended::Failed(fatal.to_string());
+            }
+            let by = *superseded.borrow_and_update();
+            if running.group_id().is_some_and(|group_id| group_id < by) {
+                return Ended::Superseded(by);
+            }
+            tokio::select! {
+                () = stop.cancelled() => return Ended::Stopped,
+                changed = metrics.changed() => if changed.is_err() {
+                    return Ended::Failed("Raft ended".to_owned());
+                },
+                _ = superseded.changed() => {}
+                () = running.overwritten.cancelled() => return Ended::Overwritten,
+                () = &mut work => {}
+            }
+        }
+    }
+
+    /// Runs the periodic work for ever.
+    async fn work(self: &Arc<Self>, running: Running) {
+        let (mut forming, mut leading) = (Forming::default(), Leading::default());
+        let mut known = None;
+        let mut tick = interval(TICK);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tick.tick().await;
+            let metrics = running.metrics();
+            if id_and_epoch(metrics.membership_config.membership()).is_none() {
+                self.form(&running, &mut forming).await;
+                continue;
+            }
+            forming = Forming::default();
+            *self.forming.lock() = None;
+            *self.ungrouped_since.lock() = None;
+            match metrics.state {
+                ServerState::Leader => {
+                    self.lead(&running, &mut leading).await;
+                }
+                _ => self.follow(&running, &metrics, &mut leading).await,
+            }
+            let is_lacking = self.has_lost(known, &running).await;
+            known = self.known_head();
+            if self.is_lacking.swap(is_lacking, Relaxed) != is_lacking {
+                self.publish(&running.metrics());
+            }
+        }
+    }
+
+    fn publish(&self, metrics: &Metrics) {
+        let membership = metrics.membership_config.membership();
+        let id_and_epoch = id_and_epoch(membership);
+        let epoch = id_and_epoch.map_or(0, |(_, epoch)| epoch);
+        let voters: Vec<NodeId> = membership.voter_ids().collect();
+        let role = match metrics.state {
+            _ if id_and_epoch.is_none() => "none",
+            ServerState::Leader => "leader",
+            ServerState::Candidate => "candidate",
+            ServerState::Follower => "follower",
+            ServerState::Learner | ServerState::Shutdown => "learner",
+        };
+        let problem = self
+            .is_lacking
+            .load(Relaxed)
+            .then(|| "this node's Raft log lacks entries that are known to be committed".to_owned())
+            .or_else(|| self.waiting.lock().clone().filter(|_| id_and_epoch.is_none()));
+        let status = GroupStatus {
+            role,
+            leader: metrics.current_leader,
+            term: metrics.current_term,
+            epoch,
+            voters,
+            learners: membership.learner_ids().collect(),
+            names: membership.nodes().map(|(id, member_info)| (*id, member_info.name.clone())).collect(),
+            committed: metrics.last_applied.map(|last| version(epoch, last.index)),
+            problem,
+        };
+        self.status.send_if_modified(|known| {
+            let is_new = *known != status;
+            *known = status;
+            is_new
+        });
+    }
+
+    async fn end(&self, raft: Raft, closed: CancellationToken) {
+        let _ = timeout(END_MAX, raft.shutdown()).await;
+        drop(raft);
+        // Replication may still read: the database closes when its last holder lets it go.
+        let _ = timeout(END_MAX, closed.cancelled()).await;
+    }
+
+    /// Forgets the group, and all groups that were formed before this.
+    async fn forget(&self, group_id: u64) -> io::Result<()> {
+        let disk = open(&self.settings).await?;
+        let work = move |disk: &Disk| {
+            let kept = disk.retained()?;
+            disk.reset(Retained { group_id: group_id.max(kept.group_id), ..kept })
+        };
+        disk.run(work).await?;
+        *self.opened.lock() = Some(disk);
+        Ok(())
+    }
+}
+
+/// The bounds of Raft's election timeout that make a node campaign after `silence_ms`.
+///
+/// A follower campaigns after the leader's lease (the upper bound) plus its timeout, which is 100 to 120 % of
+/// `silence_ms`. A candidate retries after the timeout alone, and its votes must arrive within the lower bound.
+pub(super) fn election_timeout_ms(heartbeat_ms: u64, silence_ms: u64) -> Range<u64> {
+    let min = (silence_ms / 5 * 2).max(heartbeat_ms + 1);
+    min..silence_ms.saturating_sub(min).max(min + 1)
+}
+
+/// Opens the disk, off the async threads.
+pub(super) async fn open(settings: &Settings) -> io::Result<Arc<Disk>> {
+    let dir = settings.dir.clone();
+    let opening = tokio::task::spawn_blocking(move || Disk::open(&dir).map(Arc::new));
+    opening.await.map_err(io::Error::other)?
+}

@@ -1,0 +1,212 @@
+//! The region's Raft group: its log of purges and service changes, and its membership.
+//!
+//! Entries are durable at a majority of voters before they are acknowledged. Committed entries go to the node's logs
+//! through [`Log`]. Those logs also receive entries from peers, which reveals a rolled-back group.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | [`member`] | runs Raft, and restarts it after a failure |
+//! | [`form`], [`lead`] | bootstrap; periodic work of leaders and followers |
+//! | [`propose`], [`heads`], [`calls`] | proposals; the read index; calls from members |
+//! | [`release`] | removal of permanently lost members |
+//! | [`types`] | the openraft types |
+//! | [`disk`], [`storage`], [`syncing`], [`machine`] | RocksDB, the log store, group commit, the state machine |
+//! | [`wire`], [`network`], [`pieces`], [`codec`] | messages, transport, chunking, encoding |
+
+mod calls;
+mod codec;
+mod disk;
+mod form;
+mod heads;
+mod lead;
+mod machine;
+mod member;
+mod metrics;
+mod network;
+mod pieces;
+mod propose;
+mod release;
+mod settings;
+mod storage;
+mod syncing;
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "a test's tasks end with its runtime")]
+mod tests;
+mod types;
+mod wire;
+
+use std::{collections::BTreeMap, path::PathBuf, sync::Arc, time::Duration};
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use starling_base::clock::Clock;
+use starling_link::Link;
+use starling_proto::{
+    NodeId, UnixMs,
+    members::View,
+    purge::{Batch, Catalog, Version},
+    wire::{Call, Committed, NotCommitted, Proposal, Reply},
+};
+use tokio::sync::{Semaphore, watch};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+pub use self::settings::Settings;
+use self::{
+    member::{FORWARDS_MAX, Member, PROPOSALS_MAX, Tuning},
+    wire::{Linked, Wire},
+};
+
+/// Another voter gets this long to take over from a leader that drains.
+pub const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The group's interface to this node's logs. Errors are messages for the operator.
+pub trait Log: Send + Sync + 'static {
+    /// Persists and applies entries of the local region, and skips known ones.
+    fn apply(&self, batch: Batch) -> BoxFuture<'static, Result<(), String>>;
+    /// The applied position of the local region's log, from any source.
+    fn applied(&self) -> Option<Version>;
+    /// The local region's entry with this key, if it is still retained.
+    fn find(&self, key: u128) -> Option<(Version, UnixMs)>;
+    fn catalog(&self) -> Arc<Catalog>;
+    /// Tries briefly to fetch the local region's entries up to `to` from peers.
+    fn catch_up(&self, to: Version) -> BoxFuture<'static, ()>;
+}
+
+/// The group's dependencies.
+pub struct Parts {
+    pub link: Link,
+    pub view: watch::Receiver<Arc<View>>,
+    /// The logs of this node.
+    pub log: Arc<dyn Log>,
+}
+
+/// This node's view of the group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GroupStatus {
+    /// `none` (not in a group), `learner`, `follower`, `candidate`, `leader`, or `failed`.
+    pub role: &'static str,
+    /// The leader, if one is known.
+    pub leader: Option<NodeId>,
+    /// Raft's term.
+    pub term: u64,
+    /// The epoch of the region's log; 0 before there is one.
+    pub epoch: u64,
+    /// The voters of the committed membership.
+    pub voters: Vec<NodeId>,
+    pub learners: Vec<NodeId>,
+    /// The members' names, including those that gossip has forgotten.
+    pub names: BTreeMap<NodeId, String>,
+    /// The last entry that is known to be committed.
+    pub committed: Option<Version>,
+    /// The message that explains why the group cannot work on this node.
+    pub problem: Option<String>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// Its directory cannot be used.
+    #[error("the region's log in {path} cannot be opened: {detail}")]
+    Storage { path: PathBuf, detail: String },
+}
+
+/// This node's handle to the region's group. Clones share their state.
+#[derive(Clone)]
+pub struct Group(Arc<Member>);
+
+impl Group {
+    /// Opens what is on disk. Nothing is sent before [`run`](Self::run).
+    pub async fn open(settings: Settings, parts: Parts) -> Result<Self, OpenError> {
+        let Parts { link, view, log } = parts;
+        let wire = Arc::new(Linked { link, view: view.clone() });
+        Self::open_tuned(settings, Tuning::default(), wire, view, log).await
+    }
+
+    async fn open_tuned(
+        settings: Settings,
+        tuning: Tuning,
+        wire: Arc<dyn Wire>,
+        view: watch::Receiver<Arc<View>>,
+        log: Arc<dyn Log>,
+    ) -> Result<Self, OpenError> {
+        let disk = member::open(&settings)
+            .await
+            .map_err(|error| OpenError::Storage { path: settings.dir.clone(), detail: error.to_string() })?;
+        Ok(Self(Arc::new(Member {
+            tuning,
+            wire,
+            view,
+            log,
+            clock: Clock::start(),
+            status: watch::Sender::new(GroupStatus { role: "none", ..GroupStatus::default() }),
+            opened: Mutex::new(Some(disk)),
+            running: Mutex::default(),
+            superseded: watch::Sender::new(0),
+            forming: Mutex::default(),
+            ungrouped_since: Mutex::default(),
+            known: Mutex::default(),
+            is_lost: false.into(),
+            is_lacking: false.into(),
+            leaving: 0.into(),
+            key_locks: Mutex::default(),
+            proposal_permits: Semaphore::new(PROPOSALS_MAX),
+            forwards: Semaphore::new(FORWARDS_MAX),
+            released: Mutex::default(),
+            waiting: Mutex::default(),
+            tasks: TaskTracker::new(),
+            settings,
+        })))
+    }
+
+    /// Forms or joins the group, and maintains its membership while leading, until `stop`. Call it once. A failed disk
+    /// is retried, and meanwhile the role is `failed`.
+    pub async fn run(&self, stop: CancellationToken) {
+        self.0.run(stop).await;
+    }
+
+    /// Subscribes to the group's status.
+    pub fn status(&self) -> watch::Receiver<GroupStatus> {
+        self.0.status.subscribe()
+    }
+
+    /// Commits a change through the region's leader. Retries across leader changes until the proposal's deadline.
+    pub async fn propose(&self, proposal: Proposal) -> Result<Committed, NotCommitted> {
+        self.0.propose(proposal, true).await
+    }
+
+    /// Gets the commit position from the leader, confirmed by a quorum (read index, Ongaro 2014 section 6.4).
+    pub async fn head(&self, timeout: Duration) -> Option<Version> {
+        self.0.head(timeout, true).await
+    }
+
+    /// Removes a dead member that will not return.
+    pub async fn release(&self, node: NodeId, timeout: Duration) -> Result<(), String> {
+        self.0.release(node, timeout).await
+    }
+
+    /// Releases the member with this name or id. Returns whether there was one.
+    pub async fn remove(&self, node: &str, timeout: Duration) -> Result<bool, String> {
+        let names = self.0.status.borrow().names.clone();
+        if names.is_empty() {
+            return Err("it does not know the members of its region's group yet".to_owned());
+        }
+        match names.iter().find(|(id, name)| *name == node || id.to_string() == node) {
+            Some((id, _)) => self.release(*id, timeout).await.map(|()| true),
+            None => Ok(false),
+        }
+    }
+
+    /// Answers [`Call::Group`], [`Call::Propose`] and [`Call::Head`].
+    pub async fn answer(&self, from: NodeId, call: Call) -> Reply {
+        self.0.answer(from, call).await
+    }
+
+    /// Hands leadership over, if this node has it, before it leaves. To be called before `run` is stopped.
+    pub async fn hand_over(&self, timeout: Duration) {
+        self.0.hand_over(timeout).await;
+    }
+
+    /// Cancels a hand-over, so that the node may campaign again.
+    pub fn stay(&self) {
+        self.0.stay();
+    }
+}

@@ -1,0 +1,321 @@
+//! Proposes changes, and transfers leadership.
+//!
+//! A key is written once per epoch. The leader looks it up after applying all entries of earlier terms, and locks it
+//! until the write's outcome is known.
+
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use openraft::error::{ClientWriteError, RaftError};
+use starling_base::channels::seen;
+use starling_proto::{
+    NodeId, UnixMs,
+    purge::{Change, EntryId, Version},
+    wire::{Call, Committed, NotCommitted, Proposal, Reply},
+};
+use tokio::{
+    sync::{OwnedMutexGuard, oneshot},
+    time::{Instant, sleep, timeout_at},
+};
+
+use super::{
+    calls::is_unwritten,
+    member::{Member, PROPOSALS_MAX, Running},
+    types::{Proposed, id_and_epoch},
+    wire::{Request, Response, ask},
+};
+
+/// A reserved key whose lock serialises catalog changes, so that together they respect the catalog's limits.
+const CATALOG: u128 = 0;
+/// The pause between attempts. It doubles while no leader is known.
+const PAUSE: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_millis(400);
+/// The bounds of the timeout for a forwarded attempt.
+const ATTEMPT_MIN: Duration = Duration::from_millis(100);
+const ATTEMPT_MAX: Duration = Duration::from_secs(3);
+
+enum Attempt {
+    Done(Committed),
+    Never(NotCommitted),
+    /// It may be tried again.
+    Not {
+        may_be_written: bool,
+        why: String,
+    },
+}
+
+impl Member {
+    pub async fn propose(
+        self: &Arc<Self>,
+        proposal: Proposal,
+        may_forward: bool,
+    ) -> Result<Committed, NotCommitted> {
+        let text_bytes = proposal.change.text_bytes();
+        if text_bytes > Change::TEXT_BYTES_MAX {
+            let why = format!("{text_bytes} bytes of text are more than {}", Change::TEXT_BYTES_MAX);
+            return Err(NotCommitted::Refused(why));
+        }
+        if proposal.key == CATALOG {
+            return Err(NotCommitted::Refused("the proposal has no key".to_owned()));
+        }
+        let Ok(_permit) = self.proposal_permits.try_acquire() else {
+            // The requester may retry elsewhere or later.
+            return Err(self.no_quorum(format!("{PROPOSALS_MAX} proposals wait here already")));
+        };
+        let deadline = Instant::now() + Duration::from_millis(proposal.deadline_ms.into());
+        let (mut may_be_written, mut attempts, mut pause) = (false, 0, PAUSE);
+        loop {
+            let why = match self.attempt(&proposal, deadline, may_forward, attempts).await {
+                Attempt::Done(committed) => return Ok(committed),
+                Attempt::Never(error) => return Err(error),
+                Attempt::Not { may_be_written: may, why } => {
+                    may_be_written |= may;
+                    why
+                }
+            };
+            attempts += 1;
+            let running = self.running();
+            let leads = running.as_ref().is_some_and(Running::leads);
+            let is_led = running.is_some_and(|running| running.metrics().current_leader.is_some());
+            let left = deadline.saturating_duration_since(Instant::now());
+            if left <= PAUSE || (!may_forward && !leads) {
+                return Err(match (self.failure(), may_be_written) {
+                    // An earlier attempt may have left it in the log, here or elsewhere.
+                    (Some(failure), true) => NotCommitted::Unknown(format!(
+                        "the disk of {} failed, in {}: {failure}; {why}",
+                        self.settings.name,
+                        self.settings.dir.display()
+                    )),
+                    (Some(why), false) => NotCommitted::NotDurable { node: self.settings.name.clone(), why },
+                    (None, true) => NotCommitted::Unknown(why),
+                    (None, false) => self.no_quorum(why),
+                });
+            }
+            pause = if is_led { PAUSE } else { pause };
+            sleep(pause.min(left / 2)).await;
+            pause = (2 * pause).min(PAUSE_MAX);
+        }
+    }
+
+    /// Why this node's disk cannot be used now.
+    fn failure(&self) -> Option<String> {
+        let status = self.status.borrow();
+        status.problem.clone().filter(|_| status.role == "failed")
+    }
+
+    async fn attempt(
+        self: &Arc<Self>,
+        proposal: &Proposal,
+        deadline: Instant,
+        may_forward: bool,
+        attempts: usize,
+    ) -> Attempt {
+        let running = self.running();
+        if let Some(running) = running.as_ref().filter(|running| running.leads()) {
+            return self.write(running, proposal, deadline).await;
+        }
+        if !may_forward {
+            return not("this node does not lead the group");
+        }
+        // The link has few call slots per peer, and Raft's messages take priority.
+        let Ok(Ok(_permit)) = timeout_at(deadline, self.forwards.acquire()).await else {
+            return not("too many proposals of this node are under way to others");
+        };
+        // The leader may have changed meanwhile.
+        let leader = self.running().and_then(|running| running.metrics().current_leader);
+        let leader = leader.filter(|leader| *leader != self.settings.me);
+        let Some(to) = leader.or_else(|| self.another(attempts, proposal.key)) else {
+            return not("no other node of the region is there, and this one does not lead it");
+        };
+        let left = deadline.saturating_duration_since(Instant::now());
+        let limit = left.min(ATTEMPT_MAX).max(ATTEMPT_MIN);
+        let mut sent = proposal.clone();
+        sent.deadline_ms = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
+        match self.wire.call(to, Call::Propose(sent), limit).await {
+            Ok(Reply::Proposed(Ok(committed))) => Attempt::Done(committed),
+            Ok(Reply::Proposed(Err(error @ NotCommitted::Refused(_)))) => Attempt::Never(error),
+            Ok(Reply::Proposed(Err(error))) => {
+                Attempt::Not { may_be_written: !is_unwritten(&error), why: error.to_string() }
+            }
+            Ok(_) => not("the peer sent an unexpected reply"),
+            Err(lost) => Attempt::Not { may_be_written: lost.may_have_arrived, why: format!("{to}: {lost}") },
+        }
+    }
+
+    /// Picks another eligible node of the region by the key, and prefers voters.
+    pub(super) fn another(&self, attempts: usize, key: u128) -> Option<NodeId> {
+        let voters = self.status.borrow().voters.clone();
+        let mut others: Vec<NodeId> = self.live().iter().map(|(id, _)| *id).collect();
+        others.retain(|id| *id != self.settings.me);
+        // Voters come first. A non-leader refuses at once, and the next attempt moves on.
+        others.sort_by_key(|id| !voters.contains(id));
+        let voting = others.iter().filter(|id| voters.contains(id)).count();
+        let first = usize::try_from(key % voting.max(1) as u128).unwrap_or_default();
+        others[..voting].rotate_left(first);
+        others.get(attempts.checked_rem(others.len())?).copied()
+    }
+
+    /// Writes the proposal as the leader, unless its key is already in the log.
+    async fn write(self: &Arc<Self>, running: &Running, proposal: &Proposal, deadline: Instant) -> Attempt {
+        let Some(held) = self.lock_key(proposal.key, deadline).await else {
+            return Attempt::Not {
+                may_be_written: true,
+                why: "a proposal with the same key is in progress".to_owned(),
+            };
+        };
+        if !self.is_current(running, deadline).await {
+            self.unlock_key(proposal.key, held);
+            return not("the leader has not yet applied what was committed before it");
+        }
+        let known = self.known_head();
+        let metrics = running.metrics();
+        let epoch = running.epoch();
+        if self.is_lost.load(Relaxed) || self.has_lost(known, running).await {
+            self.unlock_key(proposal.key, held);
+            return not(match known.map(|known| known.epoch) > epoch {
+                true => {
+                    "the region's log has a later epoch than this group, and its next epoch has not begun"
+                }
+                false => "entries of the region's log are lost, and its next epoch has not begun",
+            });
+        }
+        let patience = 2 * u64::try_from(self.settings.election.as_millis()).unwrap_or(u64::MAX);
+        if metrics.millis_since_quorum_ack.is_some_and(|silent| silent > patience) {
+            self.unlock_key(proposal.key, held);
+            return not("the leader cannot reach a majority of the voters");
+        }
+        // An entry of an earlier epoch may have been lost.
+        let found = self.log.find(proposal.key).filter(|(version, _)| Some(version.epoch) == epoch);
+        if let Some((version, at_ms)) = found {
+            self.unlock_key(proposal.key, held);
+            return Attempt::Done(self.committed(version, at_ms));
+        }
+        let Proposal { key, at_ms, ref change, .. } = *proposal;
+        // Purges expire by this time, so a proposer's slow clock must not shorten their retention.
+        let at_ms = at_ms.max(self.clock.now_ms());
+        let setting = match change {
+            Change::Service(_) | Change::Record(..) => match self.make_room(change, deadline).await {
+                Ok(setting) => Some(setting),
+                Err(attempt) => {
+                    self.unlock_key(key, held);
+                    return attempt;
+                }
+            },
+            _ => None,
+        };
+        let proposed = Proposed { change: change.clone(), key, at_ms };
+        let (member, raft) = (Arc::clone(self), running.raft.clone());
+        let (sender, response) = oneshot::channel();
+        // The task outlives the caller, so that the key stays locked until the outcome is known.
+        self.tasks.spawn(async move {
+            let written = raft.client_write(proposed).await;
+            if let Some(setting) = setting {
+                member.unlock_key(CATALOG, setting);
+            }
+            member.unlock_key(key, held);
+            let _ = sender.send(written);
+        });
+        let unknown = |why: String| Attempt::Not { may_be_written: true, why };
+        match timeout_at(deadline, response).await {
+            Ok(Ok(Ok(written))) => Attempt::Done(self.committed(written.data, at_ms)),
+            Ok(Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))))) => {
+                unknown("the leader was replaced".to_owned())
+            }
+            Ok(Ok(Err(error))) => unknown(error.to_string()),
+            Ok(Err(_)) => unknown("the group ended".to_owned()),
+            Err(_) => unknown("no majority of the voters answered in time".to_owned()),
+        }
+    }
+
+    /// Returns `None` at the deadline.
+    async fn lock_key(&self, key: u128, deadline: Instant) -> Option<OwnedMutexGuard<()>> {
+        let lock = Arc::clone(self.key_locks.lock().entry(key).or_default());
+        timeout_at(deadline, lock.lock_owned()).await.ok()
+    }
+
+    /// Serialises changes of services and records, and refuses those that exceed the catalog's limits.
+    async fn make_room(&self, change: &Change, deadline: Instant) -> Result<OwnedMutexGuard<()>, Attempt> {
+        let Some(setting) = self.lock_key(CATALOG, deadline).await else {
+            return Err(not("another change of the catalog is under way"));
+        };
+        match self.log.catalog().admits(change) {
+            Ok(()) => Ok(setting),
+            Err(why) => {
+                self.unlock_key(CATALOG, setting);
+                Err(Attempt::Never(NotCommitted::Refused(why)))
+            }
+        }
+    }
+
+    /// Releases the lock, and removes locks without waiters.
+    fn unlock_key(&self, key: u128, held: OwnedMutexGuard<()>) {
+        drop(held);
+        let mut key_locks = self.key_locks.lock();
+        if key_locks.get(&key).is_some_and(|lock| Arc::strong_count(lock) == 1) {
+            key_locks.remove(&key);
+        }
+    }
+
+    /// Waits until the leader has applied an entry of its own term, and with it all that was committed before.
+    async fn is_current(&self, running: &Running, deadline: Instant) -> bool {
+        let mut metrics = running.raft.metrics();
+        let applied = seen(&mut metrics, |metrics| {
+            let has = metrics.last_applied.map(|last| last.leader_id.term) == Some(metrics.current_term);
+            has || metrics.state != openraft::ServerState::Leader
+        });
+        let is_there = timeout_at(deadline, applied).await.is_ok_and(|applied| applied.is_ok());
+        is_there && running.leads()
+    }
+
+    fn committed(&self, version: Version, at_ms: UnixMs) -> Committed {
+        let fence_ms = u64::try_from(self.settings.fence.as_millis()).unwrap_or(u64::MAX);
+        Committed { id: EntryId { region: self.settings.region.clone(), version }, at_ms, fence_ms }
+    }
+
+    fn no_quorum(&self, why: String) -> NotCommitted {
+        NotCommitted::NoQuorum { region: self.settings.region.clone(), why }
+    }
+
+    pub fn is_leaving(&self) -> bool {
+        self.leaving.load(Relaxed) > 0
+    }
+
+    /// Takes back one [`Self::hand_over`]; another may be under way.
+    pub fn stay(&self) {
+        self.leaving.fetch_sub(1, Relaxed);
+    }
+
+    pub async fn hand_over(&self, limit: Duration) {
+        self.leaving.fetch_add(1, Relaxed);
+        let Some(running) = self.running() else { return };
+        // The successor's first campaign deposes this leader, but can win only after the followers' leader leases
+        // expire.
+        running.raft.runtime_config().elect(false);
+        if !running.leads() {
+            return;
+        }
+        let metrics = running.metrics();
+        let Some((group_id, _)) = id_and_epoch(metrics.membership_config.membership()) else { return };
+        let voters: Vec<NodeId> = metrics.membership_config.membership().voter_ids().collect();
+        let reached = metrics.replication.iter().flatten();
+        let successors = reached.filter(|(id, _)| voters.contains(id) && **id != self.settings.me);
+        let mut successors: Vec<_> =
+            successors.map(|(id, reached)| (reached.map(|reached| reached.index), *id)).collect();
+        successors.sort_unstable_by(|a, b| b.cmp(a));
+        let deadline = Instant::now() + limit;
+        for (_, successor) in successors {
+            let left = deadline.saturating_duration_since(Instant::now());
+            // A successor that is also leaving refuses.
+            let response = ask(&*self.wire, successor, &Request::Elect(group_id), left).await;
+            if matches!(response, Ok(Response::Yes)) || !running.leads() {
+                return;
+            }
+        }
+    }
+}
+
+fn not(why: &str) -> Attempt {
+    Attempt::Not { may_be_written: false, why: why.to_owned() }
+}

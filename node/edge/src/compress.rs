@@ -1,0 +1,264 @@
+//! Content coding at the edge.
+//!
+//! A stored identity response is encoded once per coding. The result is stored as a sibling with the same key, stamp
+//! and tags, so a purge hits both. Its ETag is weak because two encoders may produce different bytes, so ranges are
+//! served from the identity response only. Responses that bypass the cache are encoded as they stream.
+
+use std::sync::Arc;
+
+use async_compression::{
+    Level,
+    tokio::write::{BrotliEncoder, GzipEncoder, ZstdEncoder},
+};
+use bytes::Bytes;
+use futures_util::{
+    FutureExt,
+    stream::{self, BoxStream, StreamExt},
+};
+use http::{HeaderMap, Method, StatusCode, header};
+use starling_proto::cache::{
+    encoding::{self, Coding, CompressionRules},
+    key::PrimaryKey,
+    packed::Lines,
+};
+use starling_proto::ring::Hop;
+use starling_store::{BodyWriter, NewObject, Object, Variants};
+use tokio::io::{AsyncWrite, AsyncWriteExt};
+
+use super::{
+    Shared,
+    request::RequestContext,
+    service::Service,
+    stream::{FillingReader, Refill},
+    types::BodyError,
+};
+
+/// Codings offered, best first where the client likes them equally.
+pub const OFFERED: [Coding; 3] = [Coding::Zstd, Coding::Brotli, Coding::Gzip];
+
+type Stream = BoxStream<'static, Result<Bytes, BodyError>>;
+
+/// Whether edge compression makes this response vary by `Accept-Encoding`.
+pub fn offered(ctx: &RequestContext, object: &Object) -> bool {
+    is_compressible(&ctx.service, object.head.status, &object.head.headers, object.body.total())
+}
+
+/// Finds or creates the encoded sibling that suits the client. Compression must be [`offered`] for the object.
+pub async fn choose(ctx: &RequestContext, object: &Arc<Object>) -> Option<Arc<Object>> {
+    let coding = suited(ctx);
+    if coding == Coding::Identity {
+        return None;
+    }
+    if let Some(sibling) = find(&ctx.shared, &ctx.key, object, coding) {
+        return Some(sibling);
+    }
+    // A body that nobody reads is not encoded.
+    if ctx.request.method == Method::HEAD {
+        return None;
+    }
+    Some(make(ctx, object, coding).await)
+}
+
+/// Adapts a 304 to the encoded sibling that the client holds, whose ETag is weak. Applies if compression is
+/// [`offered`].
+pub fn validated(ctx: &RequestContext, headers: &mut HeaderMap) {
+    match suited(ctx) {
+        Coding::Identity => encoding::add_vary_accept_encoding(headers),
+        coding => {
+            *headers = encoding::encoded_headers(headers, coding);
+            headers.remove(header::CONTENT_ENCODING);
+        }
+    }
+}
+
+/// The coding that suits this client. A range is cut from identity bytes only.
+fn suited(ctx: &RequestContext) -> Coding {
+    if ctx.request.headers.contains_key(header::RANGE) {
+        return Coding::Identity;
+    }
+    wanted(&ctx.request.headers)
+}
+
+fn wanted(request_headers: &HeaderMap) -> Coding {
+    encoding::negotiate(request_headers, &OFFERED)
+}
+
+/// The coding for a response that bypasses the cache, if any.
+pub fn for_pass(
+    ctx: &RequestContext,
+    status: StatusCode,
+    headers: &HeaderMap,
+    bytes: Option<u64>,
+) -> Option<Coding> {
+    if ctx.request.method == Method::HEAD
+        || status == StatusCode::PARTIAL_CONTENT
+        || !is_compressible(&ctx.service, status.as_u16(), headers, bytes)
+    {
+        return None;
+    }
+    Some(wanted(&ctx.request.headers)).filter(|coding| *coding != Coding::Identity)
+}
+
+fn is_compressible(service: &Service, status: u16, headers: &impl Lines, bytes: Option<u64>) -> bool {
+    rules(service).is_some_and(|rules| encoding::compressible(status, headers, bytes, &rules))
+}
+
+/// Returns `None` if the service has compression off.
+pub fn rules(service: &Service) -> Option<CompressionRules<'_>> {
+    let settings = &service.settings.compression;
+    let (bytes_min, bytes_max) = (settings.bytes_min, settings.bytes_max);
+    settings.enabled.then_some(CompressionRules { bytes_min, bytes_max, types: &settings.types })
+}
+
+fn find(shared: &Shared, key: &PrimaryKey, object: &Object, coding: Coding) -> Option<Arc<Object>> {
+    sibling(&*shared.store.peek(&key.key)?, object, coding).cloned()
+}
+
+/// The sibling that was made from just this response.
+pub fn sibling<'v>(variants: &'v Variants, object: &Object, coding: Coding) -> Option<&'v Arc<Object>> {
+    variants.objects.iter().find(|sibling| {
+        sibling.coding == coding
+            && sibling.key_text == object.key_text
+            && sibling.head.vary == object.head.vary
+            && sibling.head.request_ms == object.head.request_ms
+            && sibling.head.response_ms == object.head.response_ms
+            && sibling.body.is_here_or_arriving()
+    })
+}
+
+async fn make(ctx: &RequestContext, object: &Arc<Object>, coding: Coding) -> Arc<Object> {
+    let mut head = object.head.clone();
+    head.headers = encoding::encoded_headers(&head.headers.to_map(), coding).into();
+    let (sibling, writer) = ctx.shared.store.begin(NewObject {
+        key: object.key,
+        key_text: object.key_text.clone(),
+        service: Arc::clone(&object.service),
+        url: object.url.clone(),
+        head,
+        stamp: Arc::clone(&object.stamp),
+        total: None,
+        from: 0,
+        until: None,
+        coding,
+        // The source may come from a peer. Only clients read the sibling.
+        fed_by: Hop::Owner,
+        transient: false,
+    });
+    ctx.shared.store.commit(&sibling).await;
+    let source =
+        FillingReader::new(Arc::clone(object), 0..u64::MAX, Some(Refill::of(ctx))).into_stream(Vec::new());
+    ctx.shared.spawn(fill(encode(source, coding), writer));
+    sibling
+}
+
+async fn fill(mut encoded: Stream, mut writer: BodyWriter) {
+    while let Some(chunk) = encoded.next().await {
+        match chunk {
+            Ok(chunk) => {
+                if writer.push(chunk).await.is_err() {
+                    return;
+                }
+            }
+            Err(_) => return writer.abort("source-failed"),
+        }
+    }
+    if let Err(error) = writer.finish().await {
+        tracing::debug!(%error, "an encoded body could not be completed");
+    }
+}
+
+/// Encodes a stream. Flushes whenever the source is pending, so that encoding does not delay a slow body.
+pub fn encode(source: Stream, coding: Coding) -> Stream {
+    match coding {
+        Coding::Identity => source,
+        Coding::Gzip => encode_with(source, GzipEncoder::with_quality(Vec::new(), Level::Precise(6))),
+        Coding::Brotli => encode_with(source, BrotliEncoder::with_quality(Vec::new(), Level::Precise(5))),
+        Coding::Zstd => encode_with(source, ZstdEncoder::with_quality(Vec::new(), Level::Precise(3))),
+    }
+}
+
+/// An encoder into memory.
+trait Encoder: AsyncWrite + Unpin + Send + 'static {
+    fn output(&mut self) -> &mut Vec<u8>;
+}
+
+impl Encoder for GzipEncoder<Vec<u8>> {
+    fn output(&mut self) -> &mut Vec<u8> {
+        self.get_mut()
+    }
+}
+
+impl Encoder for BrotliEncoder<Vec<u8>> {
+    fn output(&mut self) -> &mut Vec<u8> {
+        self.get_mut()
+    }
+}
+
+impl Encoder for ZstdEncoder<Vec<u8>> {
+    fn output(&mut self) -> &mut Vec<u8> {
+        self.get_mut()
+    }
+}
+
+struct Encoding<E> {
+    /// Fused: safe to poll after its end.
+    source: Stream,
+    encoder: E,
+}
+
+fn encode_with<E: Encoder>(source: Stream, encoder: E) -> Stream {
+    let encoding = Encoding { source: source.fuse().boxed(), encoder };
+    stream::unfold(Some(encoding), |encoding| async move {
+        let mut encoding = encoding?;
+        match encoding.step().await {
+            Ok(Some(bytes)) => Some((Ok(bytes), Some(encoding))),
+            Ok(None) => encoding.end().await.map(|end| (end, None)),
+            Err(error) => Some((Err(error), None)),
+        }
+    })
+    .boxed()
+}
+
+impl<E: Encoder> Encoding<E> {
+    /// The next encoded bytes; `None` when the source has ended.
+    async fn step(&mut self) -> Result<Option<Bytes>, BodyError> {
+        loop {
+            let Some(chunk) = self.source.next().await else { return Ok(None) };
+            self.write(&chunk?).await?;
+            while let Some(next) = self.source.next().now_or_never() {
+                let Some(chunk) = next else { return Ok(self.take()) };
+                self.write(&chunk?).await?;
+                if self.encoder.output().len() >= FLUSH_BYTES {
+                    return Ok(self.take());
+                }
+            }
+            self.encoder.flush().await.map_err(failed)?;
+            if let Some(bytes) = self.take() {
+                return Ok(Some(bytes));
+            }
+        }
+    }
+
+    async fn write(&mut self, chunk: &[u8]) -> Result<(), BodyError> {
+        self.encoder.write_all(chunk).await.map_err(failed)
+    }
+
+    async fn end(&mut self) -> Option<Result<Bytes, BodyError>> {
+        match self.encoder.shutdown().await {
+            Ok(()) => self.take().map(Ok),
+            Err(error) => Some(Err(failed(error))),
+        }
+    }
+
+    fn take(&mut self) -> Option<Bytes> {
+        let bytes = std::mem::take(self.encoder.output());
+        (!bytes.is_empty()).then(|| Bytes::from(bytes))
+    }
+}
+
+/// This much encoded output is sent without waiting for more.
+const FLUSH_BYTES: usize = 32 << 10;
+
+fn failed(error: std::io::Error) -> BodyError {
+    BodyError(format!("encoding failed: {error}").into())
+}

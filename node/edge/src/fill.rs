@@ -1,0 +1,534 @@
+//! A fill: fetches from upstream and stores the response if it is shareable.
+//!
+//! ```text
+//! ask the next candidate
+//!    ├── error ──────► failed ─────► Stale if allowed, else Failed
+//!    ├── 304 ────────► validated ──► Object
+//!    ├── 5xx ────────► Stale if allowed, else as below
+//!    └── 206, other ─► admit ──────► Object, or Uncacheable (for the leader only)
+//! ```
+//!
+//! Invariant (guarantee P1): the stamp is taken before the origin request is sent, and the stored object is checked
+//! against the purge table *after* that. So an object purged during the fetch has a stamp below that purge. A stored
+//! body adopts the stamp of a 304 only if this node has applied every entry that the stamp covers.
+
+use std::{ops::Range, sync::Arc};
+
+use http::{HeaderMap, Method, StatusCode, header};
+use starling_origin::{BadResponse, FetchError, FetchErrorKind};
+use starling_proto::{
+    cache::{
+        NoStoreReason, StoredHead,
+        encoding::Coding,
+        key::PrimaryKey,
+        personal,
+        reuse::{self, Decision, OriginFailure, Reuse, StaleReason, Trust},
+        storing::{self, Fetched},
+        validate,
+    },
+    purge::Purged,
+    ring::Hop,
+};
+use starling_store::{BodyWriter, NewObject, Object};
+use tokio::sync::{mpsc, oneshot};
+
+use super::{
+    Shared,
+    collapse::{FetchOutcome, InFlightFetch, Part, UpstreamStatus},
+    forward::{self, Forward},
+    service::Service,
+    types::{ClientHead, Interim},
+    upstream::{Reply, ReplyBody, Upstream, UpstreamRequest, range_cut},
+};
+
+/// A node that keeps no copy relays bodies up to this size through memory only.
+const TRANSIENT_BYTES_MAX: u64 = 4 << 20;
+
+pub struct Fill {
+    pub shared: Arc<Shared>,
+    pub service: Arc<Service>,
+    pub key: Arc<PrimaryKey>,
+    pub upstream: Upstream,
+    pub request: Arc<ClientHead>,
+    /// The request as the origin sees it, unconditional and whole.
+    pub forward: Forward,
+    /// The client's fields, used for its cache directives and for requests to peers.
+    pub client_headers: HeaderMap,
+    /// The stored object to revalidate.
+    pub stored: Option<Arc<Object>>,
+    pub part: Part,
+    /// Where 1xx responses go.
+    pub interim: Option<mpsc::Sender<Interim>>,
+}
+
+pub enum FillResult {
+    /// The outcome for all waiters, and the fields that only the leader may see.
+    Shared(FetchOutcome, HeaderMap),
+    /// A response for the leader only, and why it cannot be shared.
+    Uncacheable(Box<Reply>, NoStoreReason),
+}
+
+/// The part of a response that followers must not see.
+pub enum LeaderOnly {
+    /// Fields to add to the shared response.
+    Fields(HeaderMap),
+    /// The whole response, and why it cannot be shared.
+    Reply(Box<Reply>, NoStoreReason),
+}
+
+/// Releases the followers even if the fetch's task is lost.
+struct FetchGuard {
+    shared: Arc<Shared>,
+    key: Arc<PrimaryKey>,
+    inflight: Arc<InFlightFetch>,
+    completed: bool,
+}
+
+impl FetchGuard {
+    fn of(fill: &Fill, inflight: &Arc<InFlightFetch>) -> Self {
+        let (shared, key) = (Arc::clone(&fill.shared), Arc::clone(&fill.key));
+        Self { shared, key, inflight: Arc::clone(inflight), completed: false }
+    }
+
+    fn complete(&mut self, outcome: FetchOutcome) {
+        self.completed = true;
+        self.shared.fills.complete(self.key.key, &self.inflight, outcome);
+    }
+}
+
+impl Drop for FetchGuard {
+    fn drop(&mut self) {
+        if !self.completed {
+            self.complete(FetchOutcome::Pending);
+        }
+    }
+}
+
+impl Fill {
+    /// Runs the fetch in its own task, which outlives the client. Unshareable parts go to `leader`.
+    pub fn lead(self, inflight: Arc<InFlightFetch>, leader: oneshot::Sender<LeaderOnly>) {
+        let shared = Arc::clone(&self.shared);
+        let mut guard = FetchGuard::of(&self, &inflight);
+        shared.spawn(async move {
+            match self.run(&inflight).await {
+                FillResult::Shared(outcome, fields) => {
+                    let _ = leader.send(LeaderOnly::Fields(fields));
+                    guard.complete(outcome);
+                }
+                FillResult::Uncacheable(reply, reason) => {
+                    self.remember(reason);
+                    guard.complete(FetchOutcome::Unshareable(reason));
+                    // If the leader is gone, the reply is dropped, which cancels the transfer.
+                    let _ = leader.send(LeaderOnly::Reply(reply, reason));
+                }
+            }
+        });
+    }
+
+    /// Runs the fill for one request, without collapsing.
+    pub async fn alone(self) -> FillResult {
+        let inflight = self.shared.fills.alone(self.key.key);
+        let guard = FetchGuard::of(&self, &inflight);
+        let filled = self.run(&inflight).await;
+        drop(guard);
+        if let FillResult::Uncacheable(_, reason) = &filled {
+            self.remember(*reason);
+        }
+        filled
+    }
+
+    /// Suspends collapsing for this key if the reason also applies to other requests.
+    fn remember(&self, reason: NoStoreReason) {
+        if self.part == Part::Whole && !reason.is_of_request() {
+            self.shared.fills.remember_unshareable(self.key.key, self.shared.clock.now_ms());
+        }
+    }
+
+    /// Fetches until a response is usable.
+    async fn run(&self, inflight: &InFlightFetch) -> FillResult {
+        let mut stored = self.stored.clone();
+        let mut upstream = self.upstream.clone();
+        loop {
+            stored = stored.filter(|object| self.shared.store.purged(object) != Purged::Hard);
+            let mut forward = self.forward.clone();
+            let condition = stored.as_ref().filter(|object| {
+                self.part == Part::Whole
+                    && is_complete(object)
+                    && validate::add_validators(&object.head, &mut forward.headers)
+            });
+            let mut is_cut = false;
+            if let Part::Range(range) = &self.part {
+                let cut = range_cut(range, upstream.shard_end());
+                is_cut = cut.is_some();
+                forward.headers.insert(header::RANGE, cut.unwrap_or_else(|| range.clone()));
+            }
+            let upstream_request = UpstreamRequest {
+                request: &self.request,
+                headers: &self.client_headers,
+                forward: &forward,
+                may_be_cut: true,
+                resumes: false,
+                interim: self.interim.clone(),
+            };
+            let reply = match upstream.ask(&upstream_request).await {
+                Ok(reply) => reply,
+                Err(error) => return shared(self.failed(error, stored.as_ref())),
+            };
+            if reply.status != StatusCode::NOT_MODIFIED {
+                match self.receive(reply, stored.as_ref(), &upstream, inflight).await {
+                    // A truncated range does not satisfy the client's request.
+                    FillResult::Uncacheable(..) if is_cut => {
+                        upstream.go_whole();
+                        continue;
+                    }
+                    filled => return filled,
+                }
+            }
+            let Some(old) = condition else {
+                if reply.is_of_peer() {
+                    upstream.skip();
+                    continue;
+                }
+                return shared(FetchOutcome::Failed(Arc::new(FetchError {
+                    kind: FetchErrorKind::BadResponse(BadResponse::NotModified),
+                    origin: reply.source,
+                    source: None,
+                })));
+            };
+            if let Some(outcome) = self.validated(old, &reply, inflight).await {
+                let fields = outcome.object().map(|object| personal::fields_of(&object.head, &reply.headers));
+                return FillResult::Shared(outcome, fields.unwrap_or_default());
+            }
+            // The 304 is for another representation, or forbids storing. Retry unconditionally.
+            stored = None;
+        }
+    }
+
+    /// Falls back to the stale object if that is allowed.
+    fn failed(&self, error: FetchError, stored: Option<&Arc<Object>>) -> FetchOutcome {
+        let failure = if error.is_timeout() { OriginFailure::TimedOut } else { OriginFailure::Disconnected };
+        if !error.is_clients_fault()
+            && let Some(object) = stored
+            && let Ok(reason) = reuse::serve_stale_on(failure, &self.reuse(object))
+        {
+            tracing::debug!(%error, url = %self.key.url, request_id = self.upstream.request_id(), "a stale response is served: {}", reason.as_str());
+            return FetchOutcome::Stale(Arc::clone(object), reason, None);
+        }
+        FetchOutcome::Failed(Arc::new(error))
+    }
+
+    /// RFC 9111 section 4.3.4.
+    async fn validated(
+        &self,
+        old: &Arc<Object>,
+        reply: &Reply,
+        inflight: &InFlightFetch,
+    ) -> Option<FetchOutcome> {
+        // The old body must not adopt a stamp that covers purges this node has not applied, since they might match it.
+        // After this check, the next one sees all of them.
+        if !self.shared.has_applied(&reply.stamp) {
+            return None;
+        }
+        // A hard purge leaves nothing to validate, even if it arrived during the fetch.
+        let is_purged = self.shared.store.purged(old) == Purged::Hard;
+        if is_purged || inflight.is_outdated() || !validate::freshens(&old.head, &reply.headers) {
+            return None;
+        }
+        let head = validate::freshen(&old.head, &self.fetched(reply), &self.service.settings.policy);
+        match head {
+            Ok(head) => {
+                let object = self.shared.store.freshen(old, head, Arc::clone(&reply.stamp)).await?;
+                if self.forget_if_outdated(&object, inflight).await {
+                    return None;
+                }
+                Some(self.completed(object, reply, answered(reply, true, true)))
+            }
+            // A reason specific to this request does not affect the validated response.
+            Err(reason) if reason.is_of_request() => {
+                Some(FetchOutcome::Object(Arc::clone(old), answered(reply, true, true)))
+            }
+            Err(_) => {
+                self.shared.store.remove(old).await;
+                None
+            }
+        }
+    }
+
+    async fn receive(
+        &self,
+        reply: Reply,
+        stored: Option<&Arc<Object>>,
+        upstream: &Upstream,
+        inflight: &InFlightFetch,
+    ) -> FillResult {
+        if reply.status.is_server_error()
+            && let Some(object) = stored
+            && let Ok(reason) =
+                reuse::serve_stale_on(OriginFailure::Status(reply.status), &self.reuse(object))
+        {
+            return shared(FetchOutcome::Stale(Arc::clone(object), reason, reply.upper));
+        }
+        match self.admit(&reply, upstream) {
+            Ok((head, part, total)) => {
+                let fields = personal::fields_of(&head, &reply.headers);
+                FillResult::Shared(self.store(head, part, total, reply, upstream, inflight).await, fields)
+            }
+            Err(reason) => {
+                let now = self.shared.clock.now_ms();
+                let outlived = stored.filter(|old| {
+                    !reason.is_of_request() && !old.head.is_fresh(now) && replaces(reply.status)
+                });
+                if let Some(object) = outlived {
+                    self.shared.store.remove(object).await;
+                }
+                FillResult::Uncacheable(Box::new(reply), reason)
+            }
+        }
+    }
+
+    /// Decides whether the response may be stored.
+    fn admit(&self, reply: &Reply, upstream: &Upstream) -> Result<Admitted, NoStoreReason> {
+        let fetched = self.fetched(reply);
+        let policy = &self.service.settings.policy;
+        let (head, part, total) = if reply.status == StatusCode::PARTIAL_CONTENT && self.part != Part::Whole {
+            let (head, content) = storing::admit_partial(&fetched, policy)?;
+            (head, content.range, content.total)
+        } else {
+            let head = storing::admit(&fetched, policy)?;
+            let total = content_length(&reply.headers);
+            let part = match reply.shared() {
+                Some(shared) => shared.range.clone(),
+                // Later shards are fetched by their owners.
+                None if is_cut_at(&head, total, upstream.shard_end()) => 0..upstream.shard_end(),
+                None => 0..u64::MAX,
+            };
+            (head, part, total)
+        };
+        match () {
+            () if reply.is_private() => Err(NoStoreReason::Private),
+            () if forward::is_per_client(&head) => Err(NoStoreReason::VaryAny),
+            () if !self.shared.store.fits(total) => Err(NoStoreReason::TooLarge),
+            () => Ok((head, part, total)),
+        }
+    }
+
+    /// Starts writing the body to the store and returns its object.
+    async fn store(
+        &self,
+        head: StoredHead,
+        part: Range<u64>,
+        total: Option<u64>,
+        reply: Reply,
+        upstream: &Upstream,
+        inflight: &InFlightFetch,
+    ) -> FetchOutcome {
+        let is_kept = self.is_kept(&head, total, &reply, upstream);
+        let mut answered = answered(&reply, false, is_kept && !inflight.is_outdated());
+        let is_cut = total.is_some_and(|total| part.end < total);
+        let known = self.same_representation(&head, total, &reply).filter(|known| match self.part {
+            Part::Range(_) => true,
+            // The first shard joins a fresh object and replaces a stale one.
+            Part::Whole => is_cut && known.head.is_fresh(self.shared.clock.now_ms()),
+        });
+        if let Some(known) = known {
+            // Another fill was faster. Add the piece to its object, or use it for this fetch only.
+            let gap = known.body.writer(part.clone(), reply.fed_by);
+            if let Some(writer) = gap.filter(|writer| writer.range() == part) {
+                self.shared.spawn(pump(reply.body, writer, is_cut, upstream.request_id()));
+                answered.stored = !inflight.is_outdated();
+                return FetchOutcome::Object(known, answered);
+            }
+            answered.stored &= self.part == Part::Whole;
+        }
+        // A longer body goes through the disk, because memory cannot hold it for a slow reader.
+        let transient = !is_kept && total.is_some_and(|total| total <= TRANSIENT_BYTES_MAX);
+        let (object, writer) = self.begin(head, part, total, (&reply, transient));
+        // An object purged during its fetch must not replace one that was fetched since.
+        answered.stored &= self.shared.store.purged(&object) == Purged::No;
+        if answered.stored {
+            self.shared.store.commit(&object).await;
+            answered.stored = !self.forget_if_outdated(&object, inflight).await;
+        }
+        let outcome = self.completed(object, &reply, answered);
+        self.shared.spawn(pump(reply.body, writer, is_cut, upstream.request_id()));
+        outcome
+    }
+
+    /// A peer sends a stale object only if that is allowed or its origin failed. Waiters accept it instead of retrying
+    /// one by one.
+    fn completed(&self, object: Arc<Object>, reply: &Reply, answered: UpstreamStatus) -> FetchOutcome {
+        let is_stale = reply.shared().is_some_and(|shared| !shared.fetched)
+            && !object.head.is_fresh(self.shared.clock.now_ms());
+        if !is_stale {
+            return FetchOutcome::Object(object, answered);
+        }
+        let trusted = Reuse { trust: Trust::Full, ..self.reuse(&object) };
+        let reason = match reuse::decide(&trusted) {
+            Decision::ServeStale(reason) | Decision::ServeStaleAndRevalidate(reason) => reason,
+            _ => StaleReason::StaleIfError,
+        };
+        FetchOutcome::Stale(object, reason, answered.upper)
+    }
+
+    /// Whether this node keeps a copy. Owners and shields always do. Other nodes do if the object cost an origin
+    /// request, is popular, or could not be resumed once its start was evicted from memory.
+    fn is_kept(&self, head: &StoredHead, total: Option<u64>, reply: &Reply, upstream: &Upstream) -> bool {
+        let Some(mesh) = &self.shared.mesh else { return true };
+        let is_small = total.is_some_and(|total| total <= self.shared.store.slice_bytes());
+        let is_resumable = total.is_some() && head.strong_etag().is_some();
+        upstream.hop() >= Hop::Owner
+            || !reply.is_of_peer()
+            || mesh.is_hot(&self.key.key)
+            || total.is_some_and(|total| mesh.owns_part(&self.service, self.key.key, total))
+            || !(is_small || is_resumable)
+    }
+
+    /// Removes an object whose key was invalidated during the fetch. An invalidation marks the fetch before it checks
+    /// the store, so one of the two always sees the other.
+    async fn forget_if_outdated(&self, object: &Arc<Object>, inflight: &InFlightFetch) -> bool {
+        let outdated = inflight.is_outdated();
+        if outdated {
+            self.shared.store.remove(object).await;
+        }
+        outdated
+    }
+
+    /// Finds the stored object for the representation that this head describes.
+    fn same_representation(
+        &self,
+        head: &StoredHead,
+        total: Option<u64>,
+        reply: &Reply,
+    ) -> Option<Arc<Object>> {
+        let variants = self.shared.store.peek(&self.key.key)?;
+        let is_same = |object: &&Arc<Object>| {
+            object.key_text == self.key.text
+                && object.coding == Coding::Identity
+                && object.head.vary == head.vary
+                && object.body.total() == total
+                && object.head.strong_etag().is_some()
+                && object.head.strong_etag() == head.strong_etag()
+                && self.shared.store.purged(object) == Purged::No
+                && self.shared.may_join(object, &reply.stamp)
+        };
+        variants.objects.iter().find(is_same).cloned()
+    }
+
+    fn begin(
+        &self,
+        head: StoredHead,
+        part: Range<u64>,
+        total: Option<u64>,
+        (reply, transient): (&Reply, bool),
+    ) -> (Arc<Object>, BodyWriter) {
+        self.shared.store.begin(NewObject {
+            key: self.key.key,
+            key_text: self.key.text.clone(),
+            service: Arc::clone(&self.service.name),
+            url: self.key.url.clone(),
+            head,
+            stamp: Arc::clone(&reply.stamp),
+            total,
+            from: part.start,
+            until: (part.end != u64::MAX).then_some(part.end),
+            coding: Coding::Identity,
+            fed_by: reply.fed_by,
+            transient,
+        })
+    }
+
+    fn fetched<'a>(&'a self, reply: &'a Reply) -> Fetched<'a> {
+        Fetched {
+            method: &Method::GET,
+            request_headers: &self.forward.headers,
+            path: &self.forward.path_and_query,
+            request_ms: reply.request_ms,
+            response_ms: reply.response_ms,
+            status: reply.status,
+            headers: &reply.headers,
+            initial_age_ms: reply.shared().map(|shared| shared.initial_age_ms),
+        }
+    }
+
+    fn reuse<'a>(&'a self, object: &'a Object) -> Reuse<'a> {
+        let (trust, purged) = self.shared.look(&self.service, object);
+        Reuse {
+            method: &Method::GET,
+            request_headers: &self.client_headers,
+            stored: &object.head,
+            purged,
+            trust,
+            policy: &self.service.settings.policy,
+            now: self.shared.clock.now_ms(),
+        }
+    }
+}
+
+/// A result without leader-only fields.
+fn shared(outcome: FetchOutcome) -> FillResult {
+    FillResult::Shared(outcome, HeaderMap::new())
+}
+
+/// The head to store, the incoming byte range, and the total length.
+type Admitted = (StoredHead, Range<u64>, Option<u64>);
+
+/// Copies a body into the store with back-pressure. Bytes beyond the writer's range are left unread if `is_cut`, and
+/// are an error otherwise. Stops early if another fill takes over the rest.
+pub async fn pump(mut body: ReplyBody, mut writer: BodyWriter, is_cut: bool, request_id: u64) {
+    let end = writer.range().end;
+    while !(is_cut && writer.position() == end || writer.is_relieved())
+        && let Some(chunk) = body.next().await
+    {
+        let pushed = match chunk {
+            Ok(mut chunk) => {
+                if is_cut {
+                    chunk.truncate(usize::try_from(end - writer.position()).unwrap_or(usize::MAX));
+                }
+                writer.push(chunk).await
+            }
+            Err(error) => {
+                tracing::debug!(%error, request_id, "a fill ended early");
+                writer.abort(error.why);
+                return;
+            }
+        };
+        if let Err(error) = pushed {
+            tracing::debug!(%error, request_id, "a fill was aborted");
+            return;
+        }
+    }
+    if let Err(error) = writer.finish().await {
+        tracing::debug!(%error, request_id, "a fill could not be completed");
+    }
+}
+
+/// Whether the body is sharded at `end`: it is longer, and the rest can be fetched by range.
+pub fn is_cut_at(head: &StoredHead, total: Option<u64>, end: u64) -> bool {
+    let by_range = || head.headers.sole(&header::ACCEPT_RANGES) == Some(b"bytes");
+    total.is_some_and(|total| total > end) && head.status == 200 && by_range() && head.strong_etag().is_some()
+}
+
+pub fn content_length(headers: &HeaderMap) -> Option<u64> {
+    headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.trim().parse().ok()
+}
+
+/// Whether the whole body is available after revalidation: stored, arriving, or refillable.
+fn is_complete(object: &Object) -> bool {
+    object.body.is_here_or_arriving() || object.head.strong_etag().is_some()
+}
+
+/// Whether an unstored response invalidates the stored one. An error does so only if it says that the resource is gone.
+fn replaces(status: StatusCode) -> bool {
+    !(status.is_client_error() || status.is_server_error())
+        || matches!(status, StatusCode::NOT_FOUND | StatusCode::GONE)
+}
+
+fn answered(reply: &Reply, validated: bool, stored: bool) -> UpstreamStatus {
+    UpstreamStatus {
+        status: reply.status.as_u16(),
+        validated,
+        stored,
+        origin: Arc::clone(&reply.source),
+        upper: reply.upper.clone(),
+    }
+}

@@ -1,0 +1,292 @@
+//! Request handling: look up, decide, collapse, fill, deliver.
+//!
+//! | file | what it holds |
+//! | --- | --- |
+//! | `types` | the interface to the front |
+//! | `settings`, `service` | service settings, and service lookup by host |
+//! | `request` | the request state machine |
+//! | `fast_path` | plain hits from memory or disk |
+//! | `lookup` | plain hits through the owner, in batches |
+//! | `collapse`, `fill` | request collapsing, and fetching into the store |
+//! | `pass` | requests that bypass the cache, and invalidation by unsafe methods |
+//! | `forward` | the request as the origin sees it |
+//! | `upstream` | whom to ask next: the owner, the shield, those behind them, the origin; and how that went |
+//! | `source` | the last upstream: a bucket or an origin |
+//! | `peer` | requests from other nodes |
+//! | `mesh` | mesh members and popular keys |
+//! | `deliver`, `stream`, `compress` | a stored object as the client sees it: preconditions, ranges, codings |
+//! | `trust` | whether stored objects may be trusted, by service |
+//! | `cache_result`, `request_log`, `metrics`, `service_counters` | how it went: `Cache-Status`, the access log, counters of the node and of each service |
+//! | `recorder` | the request id, the record for the access log, spans |
+//! | `sampling`, `latency` | analytics input: sampled URLs, errors, latency buckets |
+//! | `purge` | the `PURGE` method |
+//!
+//! `proto::cache` makes the caching decisions, and the front writes to clients. `proto::ring` decides ownership, and
+//! `link` carries peer requests. Hits and standalone nodes use neither ring nor link.
+
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+mod cache_result;
+mod collapse;
+mod compress;
+mod deliver;
+mod fast_path;
+mod fill;
+mod forward;
+pub mod latency;
+mod lookup;
+mod mesh;
+mod metrics;
+mod pass;
+mod peer;
+mod purge;
+mod recorder;
+mod request;
+mod request_log;
+mod routes;
+mod sampling;
+mod service;
+mod service_counters;
+mod settings;
+mod source;
+mod stream;
+mod synthetic;
+#[cfg(test)]
+mod tests;
+mod trust;
+mod upstream;
+
+use std::{
+    future::Future,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use parking_lot::RwLock;
+use starling_base::{access_log::AccessLog, clock::Clock, tracer::Tracer, trust::Trust};
+use starling_bucket::Buckets;
+use starling_cluster::purges::Purges;
+use starling_link as link;
+use starling_proto::{Key, NodeId, wire};
+use starling_store::Store;
+use tokio::sync::Semaphore;
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use self::{
+    cache_result::CacheResult,
+    collapse::InFlightFetches,
+    forward::Vias,
+    mesh::Mesh,
+    recorder::Recorder,
+    request_log::RequestLog,
+    types::{ClientBody, ClientHead, ClientRequest, ClientResponse, FieldSink, Handler, PlainGet},
+};
+pub use starling_base::handler as types;
+
+pub use self::{
+    cache_result::Outcome,
+    mesh::{MeshParts, MeshSettings},
+    metrics::Counters,
+    peer::PeerReply,
+    purge::PurgeGuard,
+    routes::{Matcher, Pattern, Redirect, Route},
+    sampling::{Sample, Samples},
+    service::{Service, Services, ServicesError},
+    service_counters::{Increase, OTHERS, ServiceCounters},
+    settings::{BypassRule, CompressionSettings, Freshness, HeaderEdit, ServiceSettings},
+    types::Scheme,
+    upstream::{Accepted, PeerAnswer, PeerBody, Peers},
+};
+
+/// The edge of this node; a cheap handle.
+#[derive(Clone)]
+pub struct Edge(Arc<Shared>);
+
+/// Whether HTTPS for this host has to wait for its certificate.
+pub type AwaitsCertificate = Arc<dyn Fn(&str) -> bool + Send + Sync>;
+
+pub struct EdgeParts {
+    /// This node's name in `Cache-Status` and `Via`.
+    pub node: String,
+    pub store: Store,
+    /// The initial services.
+    pub services: Services,
+    pub clock: Clock,
+    pub access_log: AccessLog,
+    pub tracer: Tracer,
+    /// Authorises the `PURGE` method.
+    pub purge_guard: PurgeGuard,
+    pub purges: Purges,
+    pub awaits_certificate: AwaitsCertificate,
+    pub trust: Trust,
+    /// `None` on a standalone node.
+    pub mesh: Option<MeshParts>,
+    /// Pushed content.
+    pub buckets: Option<Buckets>,
+}
+
+struct Shared {
+    node: String,
+    /// This node's `Cache-Status` member for a hit, up to the TTL value.
+    hit: String,
+    /// The same for a hit at the owner.
+    owners_hit: String,
+    /// This node's member of `Via` in responses, by the version the client spoke.
+    via: Vias,
+    /// This process's `CDN-Loop` token (RFC 8586). Unlike the node name, it is unique.
+    loop_mark: String,
+    store: Store,
+    services: RwLock<Arc<Services>>,
+    clock: Clock,
+    fills: InFlightFetches,
+    request_log: RequestLog,
+    recorder: Arc<Recorder>,
+    purge_guard: PurgeGuard,
+    purges: Purges,
+    awaits_certificate: AwaitsCertificate,
+    trust: Trust,
+    mesh: Option<Mesh>,
+    buckets: Option<Buckets>,
+    /// Limits concurrent requests from peers.
+    peer_places: Arc<Semaphore>,
+    /// Set while draining: peer requests are refused.
+    leaving: AtomicBool,
+    tasks: TaskTracker,
+    stop: CancellationToken,
+}
+
+impl Shared {
+    /// Returns the request's service, with its route applied. The lock is held only for the lookup.
+    fn service_for(&self, request: &ClientHead) -> Option<Arc<Service>> {
+        let service = self.services.read().for_authority(&request.authority).cloned()?;
+        Some(service.for_request(request).unwrap_or(service))
+    }
+
+    /// Runs a fill, which outlives the request that caused it but not the node.
+    fn spawn(&self, fill: impl Future<Output = ()> + Send + 'static) {
+        // A fill's future is kilobytes in size, and each wrapper would copy it.
+        let (stop, fill) = (self.stop.clone(), Box::pin(fill));
+        self.tasks.spawn(async move {
+            // A fill that is dropped aborts its body and frees its followers.
+            let _ = stop.run_until_cancelled_owned(fill).await;
+        });
+    }
+}
+
+impl Edge {
+    pub fn new(parts: EdgeParts) -> Self {
+        let peer_requests_max = parts.mesh.as_ref().map_or(0, |mesh| mesh.settings.peer_requests_max);
+        let loop_mark = format!("{:016x}.starling", rand::random::<u64>());
+        let recorder = Arc::new(Recorder { log: parts.access_log, tracer: parts.tracer });
+        Self(Arc::new(Shared {
+            hit: CacheResult::new(Outcome::Hit).before_ttl(&parts.node),
+            owners_hit: lookup::result().before_ttl(&parts.node),
+            via: Vias::of(&parts.node),
+            node: parts.node,
+            loop_mark,
+            store: parts.store,
+            services: RwLock::new(Arc::new(parts.services)),
+            clock: parts.clock,
+            fills: InFlightFetches::default(),
+            request_log: RequestLog::new(Arc::clone(&recorder)),
+            recorder,
+            purge_guard: parts.purge_guard,
+            purges: parts.purges,
+            awaits_certificate: parts.awaits_certificate,
+            trust: parts.trust,
+            mesh: parts.mesh.map(Mesh::new),
+            buckets: parts.buckets,
+            peer_places: Arc::new(Semaphore::new(peer_requests_max)),
+            leaving: AtomicBool::new(false),
+            tasks: TaskTracker::new(),
+            stop: CancellationToken::new(),
+        }))
+    }
+
+    pub fn counters(&self) -> &Counters {
+        self.0.request_log.counters()
+    }
+
+    /// The URLs and errors that were sampled since the last call.
+    pub fn take_samples(&self) -> Samples {
+        self.0.request_log.sampler().take()
+    }
+
+    /// The counters of requests that belong to no service.
+    pub fn counters_without_service(&self) -> &Arc<ServiceCounters> {
+        self.0.request_log.without_service()
+    }
+
+    pub fn services(&self) -> Arc<Services> {
+        Arc::clone(&self.0.services.read())
+    }
+
+    /// Replaces the services. In-flight requests keep the service they started with.
+    pub fn set_services(&self, services: Services) {
+        let services = Arc::new(services);
+        let previous = std::mem::replace(&mut *self.0.services.write(), services);
+        // Drop outside the lock, so that no request waits for old pools to close.
+        drop(previous);
+    }
+
+    /// Answers a fetch from the link in a task of its own.
+    pub fn spawn_peer_fetch(&self, incoming: link::Incoming) {
+        match &self.0.buckets {
+            Some(buckets) if Buckets::handles(&incoming) => buckets.serve_peer(incoming),
+            _ => self.0.spawn(peer::answer(Arc::clone(&self.0), incoming)),
+        }
+    }
+
+    /// Answers one fetch of the peer `from`.
+    pub async fn serve_peer(&self, from: NodeId, fetch: wire::Fetch) -> Result<PeerReply, wire::Refusal> {
+        peer::serve(&self.0, from, fetch).await
+    }
+
+    /// Answers a peer's lookups from memory.
+    pub fn look_up(&self, lookups: &wire::Lookups) -> wire::Reply {
+        lookup::answer(&self.0, lookups)
+    }
+
+    /// Refuses new peer requests. Accepted ones still complete.
+    pub fn refuse_peers(&self) {
+        self.0.leaving.store(true, Relaxed);
+    }
+
+    /// Up to `count` of the keys most requested by this node's clients, hottest first.
+    pub fn hottest(&self, count: usize) -> Vec<Key> {
+        let now = self.0.clock.now_ms();
+        self.0.mesh.as_ref().map(|mesh| mesh.hottest(count, now)).unwrap_or_default()
+    }
+
+    /// Waits up to `limit` for running fills, then cancels the rest. Call it after the last request.
+    pub async fn drain(&self, limit: Duration) {
+        self.refuse_peers();
+        self.0.tasks.close();
+        if tokio::time::timeout(limit, self.0.tasks.wait()).await.is_err() {
+            tracing::warn!(fills = self.0.tasks.len(), "the shutdown cancelled running fills");
+            self.0.stop.cancel();
+            self.0.tasks.wait().await;
+        }
+    }
+}
+
+impl Handler for Edge {
+    fn handle(&self, request: ClientRequest) -> impl Future<Output = ClientResponse> + Send {
+        request::handle(Arc::clone(&self.0), request)
+    }
+
+    fn fast_path(&self, request: &PlainGet<'_>, fields: &mut impl FieldSink) -> Option<ClientBody> {
+        self.0.fast_path(request, fields)
+    }
+
+    fn tiered_path(
+        &self,
+        request: &PlainGet<'_>,
+        fields: &mut impl FieldSink,
+    ) -> impl Future<Output = Option<ClientBody>> + Send {
+        self.0.tiered_path(request, fields)
+    }
+}

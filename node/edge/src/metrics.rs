@@ -1,0 +1,147 @@
+//! Metrics of client requests, of services, and of fetches between nodes.
+
+use super::{Edge, cache_result::Outcome, service_counters::ServiceCounters, upstream::UpstreamKind};
+use starling_base::metrics::{By, Collector, Counter, Histogram, Scrape, counters, expose};
+
+const CLASSES: [(&str, usize); 5] = [("1xx", 1), ("2xx", 2), ("3xx", 3), ("4xx", 4), ("5xx", 5)];
+
+counters! {
+    /// The counters of the edge. Requests of other nodes count in `peers` only.
+    pub struct Counters {
+        pub peers: PeerCounters,
+        /// Requests and body bytes, side by side so that a request writes to one cache line.
+        outcomes: [[Counter; 2]; Outcome::ALL.len()],
+        /// The index is the first digit of the status.
+        pub statuses: [Counter; 10],
+        latency: Histogram = Histogram::new(&[1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 60_000]),
+    }
+
+    /// Client requests in progress.
+    gauge starling_requests_in_flight { in_flight }
+    /// Client requests that were answered by the fetch of another request.
+    counter starling_requests_collapsed_total { collapsed }
+    /// Responses that did not reach the client completely.
+    counter starling_responses_aborted_total { aborted }
+}
+
+counters! {
+    pub struct PeerCounters {}
+
+    /// Fetches that other nodes sent to this node: `hit`, `miss` or `refused`.
+    counter starling_peer_fetches_total { hits(outcome = "hit"), misses(outcome = "miss"), refused(outcome = "refused") }
+    /// Fetches of other nodes in progress.
+    gauge starling_peer_fetches_in_flight { in_flight }
+    /// Body bytes sent to other nodes.
+    counter starling_peer_fetches_body_bytes_total { body_bytes }
+}
+
+counters! {
+    pub struct UpstreamCounters {
+        requests: [UpstreamRequests; UpstreamKind::ALL.len()],
+    }
+
+    /// Upstream requests that replaced a failed one.
+    counter starling_upstream_failovers_total { failovers }
+    /// Bodies from other nodes that were buffered before delivery because they could not be resumed.
+    counter starling_upstream_buffered_total { buffered }
+    /// Responses of other nodes that were discarded because they predate a purge or a service change.
+    counter starling_upstream_stale_responses_total { stale_responses }
+}
+
+counters! {
+    pub struct UpstreamRequests {}
+
+    /// Fetches sent to the `owner`, the `previous` owner, a `hedge`, the `shield` or the `origin`.
+    /// Each counts as `asked`, and then as `answered` or `failed`.
+    counter starling_upstream_requests_total {
+        asked(result = "asked"), answered(result = "answered"), failed(result = "failed"),
+    }
+}
+
+impl Collector for Edge {
+    fn collect(&self, out: &mut Scrape) {
+        let counters = self.counters();
+        counters.expose(out);
+        let by_outcome = |column: usize| {
+            let series =
+                |outcome: Outcome| (outcome.as_str(), counters.outcomes[outcome as usize][column].get());
+            By("outcome", Outcome::ALL.map(series))
+        };
+        expose! { out;
+            /// Finished client requests: `hit`, `stale`, `revalidated`, `miss`, `uncacheable`, `pass` (the cache was
+            /// bypassed) or `answered` (the node made the response, such as an error or a redirect).
+            counter starling_requests_total = by_outcome(0);
+            /// Body bytes sent to clients.
+            counter starling_response_body_bytes_total = by_outcome(1);
+            /// Finished client requests by status class, `1xx` to `5xx`.
+            counter starling_responses_total = By("class", CLASSES.map(|(class, digit)| (class, &counters.statuses[digit])));
+            /// Time from the head of a client request to the end of its response.
+            histogram starling_request_duration_seconds = &counters.latency;
+            /// Objects whose fetch is waiting for the response head.
+            gauge starling_fills_waiting = self.0.fills.len();
+        }
+        let services = self.services();
+        for (name, counters) in services.service_counters() {
+            out.with_label("service", name, |out| expose_service(counters, out));
+        }
+        for service in services.iter().flat_map(|service| service.with_routes()) {
+            out.with_label("service", &service.name, |out| match &service.route {
+                Some(route) => out.with_label("route", route, |out| service.pool.collect(out)),
+                None => service.pool.collect(out),
+            });
+        }
+        if let Some(mesh) = &self.0.mesh {
+            counters.peers.expose(out);
+            mesh.counters.expose(out);
+            for kind in UpstreamKind::ALL {
+                out.with_label("upstream", kind.as_str(), |out| mesh.counters.to(kind).expose(out));
+            }
+        }
+    }
+}
+
+fn expose_service(counters: &ServiceCounters, out: &mut Scrape) {
+    expose! { out;
+        /// Finished client requests of a service, with the outcomes of `starling_requests_total`.
+        counter starling_service_requests_total = By("outcome", counters.outcomes());
+        /// Finished client requests of a service by status class.
+        counter starling_service_responses_total = By("class", CLASSES.map(|(class, digit)| (class, counters.class(digit))));
+        /// Body bytes that a service sent to clients.
+        counter starling_service_response_body_bytes_total = counters.body_bytes();
+    }
+}
+
+impl Counters {
+    /// Counts a finished request. `outcome` is an index into [`Outcome::ALL`].
+    #[inline]
+    pub(super) fn count(&self, outcome: usize, status: u16, took_ms: f64, body_bytes: u64, whole: bool) {
+        let [requests, bytes] = &self.outcomes[outcome];
+        requests.increment();
+        bytes.add(body_bytes);
+        self.statuses[usize::from(status / 100).min(9)].increment();
+        self.latency.observe_ms(took_ms);
+        if !whole {
+            self.aborted.increment();
+        }
+    }
+
+    /// Finished client requests.
+    pub fn requests(&self) -> u64 {
+        self.requests_with(&Outcome::ALL)
+    }
+
+    pub fn requests_with(&self, outcomes: &[Outcome]) -> u64 {
+        outcomes.iter().map(|outcome| self.outcomes[*outcome as usize][0].get()).sum()
+    }
+
+    /// Body bytes sent to clients.
+    pub fn body_bytes(&self) -> u64 {
+        self.outcomes.iter().map(|[_, bytes]| bytes.get()).sum()
+    }
+}
+
+impl UpstreamCounters {
+    pub(super) fn to(&self, kind: UpstreamKind) -> &UpstreamRequests {
+        &self.requests[kind as usize]
+    }
+}

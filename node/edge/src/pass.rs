@@ -1,0 +1,203 @@
+//! Requests that bypass the cache: other methods, bypass rules, and HEAD for a stale or unshareable object.
+//!
+//! The response may still change the cache. A successful unsafe method invalidates its target (RFC 9111 section 4.4), a
+//! HEAD updates the stored GET (section 4.3.5), and a POST response may be reusable for GET (RFC 9110 section 9.3.3).
+
+use std::sync::Arc;
+
+use http::{HeaderMap, Method, StatusCode};
+use starling_origin::FetchError;
+use starling_proto::{
+    cache::{
+        encoding::Coding,
+        invalidate, key, personal,
+        storing::{self, Fetched},
+        validate,
+    },
+    purge::{Mode, Purge, Purged, Selector, Stamp},
+    ring::Hop,
+};
+use starling_store::{NewObject, Object};
+
+use super::{
+    cache_result::{CacheResult, Outcome},
+    fill,
+    forward::{self, Forward},
+    request::{RequestContext, past_the_cache},
+    synthetic::Synthetic,
+    types::RequestBody,
+    upstream::{Reply, UpstreamRequest},
+};
+
+pub enum PassOutcome {
+    /// A response for this client only.
+    Forwarded(Box<Reply>, CacheResult),
+    /// A response stored for later GETs, and the fields for this client only.
+    Stored(Arc<Object>, CacheResult, HeaderMap),
+    Failed(Synthetic),
+}
+
+/// Forwards a request upstream, consuming its body. `stored` is the object that a HEAD may update.
+///
+/// Requests that a cache could answer go through the tiers. Others go straight to the origin.
+pub async fn pass(
+    ctx: &RequestContext,
+    body: Option<RequestBody>,
+    reason: &'static str,
+    stored: Option<Arc<Object>>,
+) -> PassOutcome {
+    let mut result = CacheResult::new(Outcome::Pass);
+    result.fwd = Some(reason);
+    let mut forward = Forward::of(&ctx.shared, &ctx.service, &ctx.request);
+    if stored.is_some() {
+        // The response updates the stored object, so request its keyed target.
+        forward.path_and_query = key::keyed_target(&forward.path_and_query, &ctx.service.settings.key);
+    }
+    let reply = match ask(ctx, body, &forward).await {
+        Ok(reply) => reply,
+        Err(error) => return PassOutcome::Failed(Synthetic::of_failure(&error)),
+    };
+    result.fwd_status = Some(reply.status.as_u16());
+    result.origin = Some(Arc::clone(&reply.source));
+    result.upper = reply.upper.clone();
+    let fetched = Fetched {
+        method: &ctx.request.method,
+        request_headers: &ctx.forwarded().headers,
+        path: &ctx.request.path_and_query,
+        request_ms: reply.request_ms,
+        response_ms: reply.response_ms,
+        status: reply.status,
+        headers: &reply.headers,
+        initial_age_ms: reply.shared().map(|shared| shared.initial_age_ms),
+    };
+    if let Some(object) = stored {
+        update_by_head(ctx, &object, &fetched, Arc::clone(&reply.stamp)).await;
+        return PassOutcome::Forwarded(Box::new(reply), result);
+    }
+    invalidate(ctx, &reply).await;
+    invalidate_groups(ctx, &reply).await;
+    if ctx.request.method == Method::POST
+        && is_keyed_whole(ctx)
+        && let Ok(head) =
+            storing::post_stores_for_get(&fetched, &ctx.request.authority, &ctx.service.settings.policy)
+    {
+        let own = personal::fields_of(&head, &reply.headers);
+        let (object, writer) = ctx.shared.store.begin(NewObject {
+            key: ctx.key.key,
+            key_text: ctx.key.text.clone(),
+            service: Arc::clone(&ctx.service.name),
+            url: ctx.key.url.clone(),
+            head,
+            stamp: reply.stamp,
+            total: fill::content_length(&reply.headers),
+            from: 0,
+            until: None,
+            coding: Coding::Identity,
+            fed_by: Hop::Origin,
+            transient: false,
+        });
+        ctx.shared.store.commit(&object).await;
+        ctx.shared.spawn(fill::pump(reply.body, writer, false, ctx.requester.request_id));
+        result.stored = true;
+        return PassOutcome::Stored(object, result, own);
+    }
+    PassOutcome::Forwarded(Box::new(reply), result)
+}
+
+async fn ask(
+    ctx: &RequestContext,
+    body: Option<RequestBody>,
+    forward: &Forward,
+) -> Result<Reply, FetchError> {
+    let interim = Some(ctx.request.interim.clone());
+    if past_the_cache(&ctx.service, &ctx.request).is_none() {
+        let upstream_request = UpstreamRequest {
+            request: &ctx.request,
+            headers: &ctx.request.headers,
+            forward,
+            may_be_cut: false,
+            resumes: false,
+            interim,
+        };
+        return ctx.upstream(ctx.offset()).ask(&upstream_request).await;
+    }
+    let request = match body {
+        Some(body) => forward.clone().request_with(body, ctx.request.body_bytes, interim),
+        None => forward.request(interim),
+    };
+    ctx.shared.ask_source(&ctx.requester, &ctx.service, forward, request, ctx.shared.store.stamp()).await
+}
+
+/// Whether the key covers the whole target sent to the origin. Otherwise the response must not be shared.
+fn is_keyed_whole(ctx: &RequestContext) -> bool {
+    let target = &ctx.request.path_and_query;
+    key::keyed_target(target, &ctx.service.settings.key) == *target
+        && !forward::overrides_method(&ctx.request.headers)
+}
+
+/// RFC 9111 section 4.3.5: a HEAD response freshens or invalidates the stored GET.
+async fn update_by_head(ctx: &RequestContext, object: &Arc<Object>, fetched: &Fetched<'_>, stamp: Stamp) {
+    if fetched.status != StatusCode::OK {
+        return;
+    }
+    if !validate::head_agrees(&object.head, fetched.headers) {
+        ctx.shared.store.remove(object).await;
+        return;
+    }
+    // A HEAD cannot validate a body that was purged, or that an unapplied purge might match.
+    if !ctx.shared.has_applied(&stamp) || ctx.shared.store.purged(object) != Purged::No {
+        return;
+    }
+    match validate::freshen(&object.head, fetched, &ctx.service.settings.policy) {
+        Ok(head) => {
+            ctx.shared.store.freshen(object, head, stamp).await;
+        }
+        Err(reason) if reason.is_of_request() => {}
+        Err(_) => ctx.shared.store.remove(object).await,
+    }
+}
+
+/// RFC 9875 section 3: a response to an unsafe method may invalidate groups. This is logged as a purge by tag.
+async fn invalidate_groups(ctx: &RequestContext, reply: &Reply) {
+    let groups = invalidate::groups(&ctx.request.method, reply.status, &reply.headers);
+    for groups in groups.chunks(Purge::SELECTORS_MAX) {
+        let order = Purge {
+            service: ctx.service.settings.name.clone(),
+            selectors: groups.iter().cloned().map(Selector::Tag).collect(),
+            mode: Mode::Hard,
+        };
+        if let Err(error) = ctx.shared.purges.purge_without_receipt(order).await {
+            tracing::error!(%error, url = %ctx.key.url, request_id = ctx.requester.request_id, "the cache groups that the origin named could not be invalidated");
+        }
+    }
+}
+
+/// RFC 9111 section 4.4. In-flight fetches of these targets are invalidated too.
+async fn invalidate(ctx: &RequestContext, reply: &Reply) {
+    let targets = invalidate::targets(
+        &ctx.request.method,
+        reply.status,
+        &ctx.request.authority,
+        &ctx.request.path_and_query,
+        &reply.headers,
+    );
+    for target in targets {
+        let key = key::primary_key(
+            &ctx.service.name,
+            ctx.request.scheme.as_str(),
+            &ctx.request.authority,
+            &target,
+            &ctx.request.headers,
+            &ctx.service.settings.key,
+        );
+        ctx.shared.fills.invalidate(&key.key);
+        if let Some(mesh) = &ctx.shared.mesh {
+            mesh.note_change(key.key, ctx.shared.clock.now_ms());
+        }
+        if let Some(variants) = ctx.shared.store.lookup(&key.key).await {
+            for object in &variants.objects {
+                ctx.shared.store.remove(object).await;
+            }
+        }
+    }
+}

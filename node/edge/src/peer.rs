@@ -1,0 +1,372 @@
+//! Serves requests from peers, with the same state machine as client requests.
+//!
+//! A peer gets the stored head as the origin sent it, without edits, compression or `Age`. It derives the age from the
+//! provenance. Conditions and ranges work as for clients. Unshareable responses are relayed to the one requesting
+//! client. If this node cannot serve a request, it refuses, and the peer tries its next candidate.
+//!
+//! Stored objects are evaluated as for a client. A node that cannot trust its cache goes upstream first, and refuses
+//! stored-only fetches.
+//!
+//! A stored-only fetch never waits, because this node may be waiting for the requester at the same time.
+
+use std::{
+    net::SocketAddr,
+    ops::Range,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use starling_link::Incoming;
+use starling_proto::{
+    NodeId,
+    cache::{
+        StoredHead, fields,
+        precondition::{self, Precondition},
+        range::{self, ContentRange, Selected},
+    },
+    ring::Hop,
+    wire::{self, AnswerParts, Fetch, HttpRequest, Provenance, Refusal, RequestParts},
+};
+use starling_store::Object;
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
+
+use super::{
+    Shared,
+    cache_result::{CacheResult, Outcome},
+    deliver, fill, forward,
+    recorder::PeerRecord,
+    request::{End, RequestContext, first_step},
+    stream::{FillingReader, Refill},
+    types::{BodyError, ClientHead, ConnectionOptions, Scheme},
+    upstream::{Reply, Requester},
+};
+
+type Stream = BoxStream<'static, Result<Bytes, BodyError>>;
+
+pub struct PeerReply {
+    pub head: wire::Answer,
+    pub body: Stream,
+}
+
+impl std::fmt::Debug for PeerReply {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PeerReply").field("head", &self.head).finish_non_exhaustive()
+    }
+}
+
+/// Counts a peer request as in flight until dropped.
+struct Work {
+    shared: Arc<Shared>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Work {
+    fn begin(shared: &Arc<Shared>) -> Result<Self, Refusal> {
+        if shared.leaving.load(Relaxed) {
+            return Err(Refusal::Draining);
+        }
+        let permit = Arc::clone(&shared.peer_places).try_acquire_owned().map_err(|_| Refusal::Busy)?;
+        shared.request_log.counters().peers.in_flight.increment();
+        Ok(Self { shared: Arc::clone(shared), _permit: permit })
+    }
+}
+
+impl Drop for Work {
+    fn drop(&mut self) {
+        self.shared.request_log.counters().peers.in_flight.decrement();
+    }
+}
+
+/// Answers a fetch that came over the link.
+pub async fn answer(shared: Arc<Shared>, incoming: Incoming) {
+    let Incoming { from, fetch, mut answering } = incoming;
+    let request_id = fetch.trace;
+    let served = tokio::select! {
+        served = serve(&shared, from, fetch) => served,
+        () = answering.cancelled() => return,
+    };
+    let PeerReply { head, mut body } = match served {
+        Ok(reply) => reply,
+        Err(refusal) => {
+            tracing::debug!(%refusal, %from, request_id, "a peer's fetch is refused");
+            return answering.refuse(refusal).await;
+        }
+    };
+    let Ok(mut sender) = answering.answer(head).await else { return };
+    loop {
+        let chunk = tokio::select! {
+            chunk = body.next() => chunk,
+            () = sender.cancelled() => return,
+        };
+        let Some(chunk) = chunk else { break };
+        match chunk {
+            // Dropping the sender fails the body at the peer too.
+            Err(error) => return tracing::debug!(%error, %from, request_id, "a body for a peer ended early"),
+            Ok(chunk) => {
+                if sender.send(chunk).await.is_err() {
+                    return;
+                }
+            }
+        }
+    }
+    // The peer has all of it, or has gone.
+    let _ = sender.finish().await;
+}
+
+/// Serves a fetch, which counts as in flight until the response body is dropped.
+pub async fn serve(shared: &Arc<Shared>, from: NodeId, fetch: Fetch) -> Result<PeerReply, Refusal> {
+    let work = Work::begin(shared);
+    let limit = Duration::from_millis(fetch.deadline_ms.into());
+    let mut record = PeerRecord::default();
+    let served = match &work {
+        Ok(_) => match tokio::time::timeout(limit, reply(shared, from, fetch, &mut record)).await {
+            Ok(served) => served,
+            Err(_) => {
+                record.answered(504, Some("head-timeout"));
+                Err(Refusal::Failed("the response head timed out".to_owned()))
+            }
+        },
+        Err(refusal) => Err(refusal.clone()),
+    };
+    let peers = &shared.request_log.counters().peers;
+    let counter = match &served {
+        Ok((_, true)) => &peers.hits,
+        Ok((_, false)) => &peers.misses,
+        Err(_) => &peers.refused,
+    };
+    counter.increment();
+    record.end_if(served.is_err());
+    if matches!(served, Err(Refusal::NotStored)) {
+        record.answered(404, Some("not-stored"));
+    }
+    let (PeerReply { head, body }, _) = served?;
+    record.answered(head.status, None);
+    let counted = stream::unfold((body, work, record), |(mut body, work, mut record)| async move {
+        let chunk = body.next().await;
+        record.end_if(chunk.is_none());
+        let chunk = chunk?;
+        if let (Ok(chunk), Ok(work)) = (&chunk, &work) {
+            work.shared.request_log.counters().peers.body_bytes.add(chunk.len() as u64);
+            record.sent_bytes += chunk.len() as u64;
+        }
+        Some((chunk, (body, work, record)))
+    });
+    Ok(PeerReply { head, body: counted.boxed() })
+}
+
+/// Returns the reply, and whether it was a hit.
+async fn reply(
+    shared: &Arc<Shared>,
+    from: NodeId,
+    fetch: Fetch,
+    record: &mut PeerRecord,
+) -> Result<(PeerReply, bool), Refusal> {
+    let Fetch { request, hop, stored_only, until, versions, trace: request_id, .. } = fetch;
+    let arrived_ms = shared.clock.now_ms();
+    let request = request_of(request).ok_or(Refusal::NotServed)?;
+    let service = shared.service_for(&request).ok_or(Refusal::NotServed)?;
+    if hop == Hop::Client {
+        // Fetches may only come from a lower hop.
+        return Err(Refusal::NotServed);
+    }
+    if forward::is_loop(shared, &request.headers) {
+        return Err(Refusal::Failed("loop".to_owned()));
+    }
+    let span = shared.recorder.tracer.follow(request_id, &request.headers);
+    let requester = Requester { hop, node: Some(from), versions: Some(Arc::new(versions)), request_id, span };
+    let mut step = first_step(&service, &request);
+    let mut ctx = RequestContext::new(Arc::clone(shared), service, request, requester);
+    ctx.until = until;
+    record.begin(&shared.recorder, &ctx.request, &ctx.requester, ctx.labels());
+    if stored_only {
+        let object = ctx.find_servable().await.ok_or(Refusal::NotStored)?;
+        record.decided(&ctx.hit(), ctx.labels());
+        let served = stored(&ctx, &object, ctx.hit(), (arrived_ms, false)).await;
+        return served.map(|reply| (reply, true)).map_err(|_| Refusal::NotStored);
+    }
+    loop {
+        step = match ctx.run(step, &mut None).await {
+            End::Object(object, result) => {
+                record.decided(&result, ctx.labels());
+                let is_hit = matches!(result.outcome, Outcome::Hit | Outcome::Stale);
+                match stored(&ctx, &object, result, (arrived_ms, true)).await {
+                    Ok(reply) => return Ok((reply, is_hit)),
+                    Err(deliver::Unreadable(damaged)) => ctx.damaged(&damaged).await,
+                }
+            }
+            End::Uncacheable(reply, result) => {
+                record.decided(&result, ctx.labels());
+                return Ok((uncacheable(&ctx, *reply, result), false));
+            }
+            End::Synthetic(answer) => {
+                record.decided(&answer.result, ctx.labels());
+                record.answered(answer.status.as_u16(), None);
+                return Err(Refusal::Failed(answer.result.detail.unwrap_or("unsaid").to_owned()));
+            }
+        }
+    }
+}
+
+/// The request behind a fetch, if it is one that peers may make.
+fn request_of(request: HttpRequest) -> Option<ClientHead> {
+    let parts =
+        request.into_parts().inspect_err(|error| tracing::debug!(%error, "a peer's request is malformed"));
+    let RequestParts { method, is_https, authority, path_and_query, version, headers, client } =
+        parts.ok()?;
+    Some(ClientHead {
+        method,
+        scheme: if is_https { Scheme::Https } else { Scheme::Http },
+        authority,
+        path_and_query,
+        version,
+        headers,
+        body_bytes: Some(0),
+        peer: SocketAddr::new(client.ip().to_canonical(), client.port()),
+        // Interim responses are not relayed to peers.
+        interim: mpsc::channel(1).0,
+        options: ConnectionOptions::default(),
+    })
+}
+
+/// Builds the peer's reply from a stored object. `refills` allows fetching missing parts.
+async fn stored(
+    ctx: &RequestContext,
+    object: &Arc<Object>,
+    result: CacheResult,
+    (arrived_ms, refills): (u64, bool),
+) -> Result<PeerReply, deliver::Unreadable> {
+    let request = &ctx.request;
+    let mut status = StatusCode::from_u16(object.head.status).unwrap_or(StatusCode::OK);
+    let mut headers = object.head.headers.to_map();
+    let part = match precondition::evaluate(&request.method, &request.headers, &object.head) {
+        Precondition::NotModified => {
+            // Send all fields, because they update the peer's copy.
+            status = StatusCode::NOT_MODIFIED;
+            None
+        }
+        Precondition::Failed => {
+            status = StatusCode::PRECONDITION_FAILED;
+            headers = precondition::failed_headers(&headers);
+            None
+        }
+        Precondition::Proceed => select(ctx, object, &mut status, &mut headers),
+    };
+    ctx.personalise(&mut headers);
+    let part = part.filter(|_| request.method != Method::HEAD && object.head.status != 204);
+    let body = match part.clone() {
+        Some(part) => read(ctx, object, part, refills).await?,
+        None => stream::empty().boxed(),
+    };
+    let now = ctx.shared.clock.now_ms();
+    let range = part.unwrap_or(0..0);
+    let head = wire::Answer::of(AnswerParts {
+        status,
+        headers,
+        stored: Some(provenance(&object.head, &object.stamp, now, arrived_ms)),
+        range: (range.start, range.end),
+        cache_status: cache_status(ctx, &result, Some(object.head.ttl_ms(now).div_euclid(1_000))),
+        source: result.origin.as_deref().unwrap_or(&ctx.shared.node).to_owned(),
+    });
+    Ok(PeerReply { head, body })
+}
+
+/// Selects the byte range to send and updates the head to match.
+fn select(
+    ctx: &RequestContext,
+    object: &Object,
+    status: &mut StatusCode,
+    headers: &mut HeaderMap,
+) -> Option<Range<u64>> {
+    let total = object.body.total();
+    match (deliver::select(ctx, object, total), total) {
+        (Selected::One(part), Some(total)) => {
+            *status = StatusCode::PARTIAL_CONTENT;
+            let content = ContentRange { range: part.clone(), total: Some(total) };
+            headers.insert(header::CONTENT_RANGE, content.render());
+            headers.insert(header::CONTENT_LENGTH, HeaderValue::from(part.end - part.start));
+            Some(part)
+        }
+        (Selected::Unsatisfiable, Some(total)) => {
+            *status = StatusCode::RANGE_NOT_SATISFIABLE;
+            headers.insert(header::CONTENT_RANGE, range::unsatisfied(total));
+            headers.insert(header::CONTENT_LENGTH, HeaderValue::from_static("0"));
+            None
+        }
+        // The requester extracts multiple ranges itself.
+        (_, Some(total)) => {
+            headers.insert(header::CONTENT_LENGTH, HeaderValue::from(total));
+            let until = ctx.until.filter(|until| fill::is_cut_at(&object.head, Some(total), *until));
+            Some(0..until.unwrap_or(total))
+        }
+        (_, None) => {
+            headers.remove(header::CONTENT_LENGTH);
+            Some(0..u64::MAX)
+        }
+    }
+}
+
+/// Reads part of the body. If it may have gaps, the first bytes are read before the head is sent.
+async fn read(
+    ctx: &RequestContext,
+    object: &Arc<Object>,
+    part: Range<u64>,
+    refills: bool,
+) -> Result<Stream, deliver::Unreadable> {
+    let reader = FillingReader::new(Arc::clone(object), part, refills.then(|| Refill::of(ctx)));
+    match reader.start(refills && object.body.is_arriving_at(ctx.requester.hop)).await {
+        Ok(stream) => Ok(stream),
+        Err(error) => {
+            tracing::debug!(%error, url = %object.url, request_id = ctx.requester.request_id, "a stored object cannot be read");
+            Err(deliver::Unreadable(Arc::clone(object)))
+        }
+    }
+}
+
+/// An answer that is for the peer's client only.
+fn uncacheable(ctx: &RequestContext, reply: Reply, mut result: CacheResult) -> PeerReply {
+    result.fwd_status = Some(reply.status.as_u16());
+    result.upper = reply.upper.clone();
+    let mut headers = reply.headers;
+    fields::strip_hop_by_hop(&mut headers);
+    let is_bodiless = ctx.request.method == Method::HEAD || matches!(reply.status.as_u16(), 204 | 304);
+    let part = headers.get(header::CONTENT_RANGE).and_then(ContentRange::parse);
+    let range = part.map_or((0, u64::MAX), |part| (part.range.start, part.range.end));
+    let head = wire::Answer::of(AnswerParts {
+        status: reply.status,
+        headers,
+        stored: None,
+        range,
+        cache_status: cache_status(ctx, &result, None),
+        source: reply.source.to_string(),
+    });
+    let body = if is_bodiless { stream::empty().boxed() } else { deliver::body_stream(reply.body).0 };
+    PeerReply { head, body }
+}
+
+/// Describes when the response was fetched. It uses durations, because the peer's clock differs.
+fn provenance(
+    head: &StoredHead,
+    stamp: &starling_proto::purge::Versions,
+    now: u64,
+    arrived_ms: u64,
+) -> Provenance {
+    Provenance {
+        stamp: stamp.clone(),
+        resident_ms: head.resident_ms(now),
+        response_delay_ms: head.response_ms.saturating_sub(head.request_ms),
+        initial_age_ms: head.initial_age_ms,
+        fetched: head.request_ms >= arrived_ms,
+    }
+}
+
+fn cache_status(ctx: &RequestContext, result: &CacheResult, ttl_s: Option<i64>) -> String {
+    let member = result.hop(&ctx.shared.node, ttl_s).render();
+    let member = member.to_str().unwrap_or_default();
+    match &result.upper {
+        Some(upper) => format!("{upper}, {member}"),
+        None => member.to_owned(),
+    }
+}

@@ -1,0 +1,309 @@
+//! The steps of a request that go upstream.
+
+use std::sync::Arc;
+
+use http::{HeaderMap, StatusCode, header};
+use starling_proto::{
+    cache::{
+        Decision, NoStoreReason,
+        reuse::{self, FetchReason, Reuse, StaleReason, Trust},
+        vary,
+    },
+    purge::Purged,
+};
+use starling_store::Object;
+use tokio::sync::oneshot;
+
+use super::{
+    super::{
+        cache_result::{CacheResult, Outcome},
+        collapse::{self, CollapseKey, FetchOutcome, Joined, Part, Selecting, UpstreamStatus},
+        fill::{Fill, FillResult, LeaderOnly},
+        synthetic::Synthetic,
+        upstream::{Target, Upstream, UpstreamCacheStatus},
+    },
+    LOOKS_MAX, RequestContext, Step,
+};
+
+impl RequestContext {
+    /// Fetches the object, collapsed with equivalent requests.
+    pub(super) async fn fetch(&mut self, stored: Option<Arc<Object>>, reason: FetchReason) -> Step {
+        let part = if stored.is_some() { Part::Whole } else { self.part() };
+        if matches!(part, Part::Range(_)) && self.request.headers.contains_key(header::IF_RANGE) {
+            // Which part the origin sends depends on a validator that others may not have.
+            return Step::Pass(FetchReason::Partial.as_fwd(), None);
+        }
+        let want = CollapseKey { part: part.clone(), selecting: self.selecting_for(stored.as_ref()) };
+        let upstream = self.upstream(self.offset_of(&part));
+        let trust = self.shared.trust(&self.service);
+        if trust == Trust::Unfenced {
+            self.since.get_or_insert_with(|| self.shared.fills.begun());
+        }
+        let inflight = match self.shared.fills.join(self.key.key, &want, self.requester.hop, upstream.hop()) {
+            Joined::Follower(inflight, number) => {
+                let outcome = collapse::completed(inflight).await;
+                return self.follow(outcome, number, stored, reason);
+            }
+            Joined::Leader(inflight) => inflight,
+        };
+        // A fetch may have completed between the lookup and the join.
+        let completed_before = self
+            .shared
+            .store
+            .peek(&self.key.key)
+            .and_then(|variants| self.choose(&variants))
+            .filter(|found| stored.as_ref().is_none_or(|known| !found.is(known)))
+            .filter(|found| {
+                self.may_share(found, trust) && (part == Part::Whole || !found.body.is_arriving())
+            })
+            // A body fed by a lower hop could be waiting for this request. Check `is_arriving` last, since the body may
+            // become whole at any moment.
+            .filter(|found| found.body.is_arriving_at(self.requester.hop) || !found.body.is_arriving());
+        if let Some(object) =
+            completed_before.filter(|_| self.looks < LOOKS_MAX && reason != FetchReason::Partial)
+        {
+            self.looks += 1;
+            self.shared.fills.complete(self.key.key, &inflight, FetchOutcome::Pending);
+            return Step::Evaluate(object);
+        }
+        let (sender, receiver) = oneshot::channel();
+        let waiting = inflight.outcome();
+        self.fill(stored, part, upstream).lead(inflight, sender);
+        let outcome = collapse::completed(waiting).await;
+        match receiver.await {
+            Ok(LeaderOnly::Reply(reply, no_store)) => {
+                return Step::Uncacheable(reply, uncacheable(reason, no_store));
+            }
+            Ok(LeaderOnly::Fields(fields)) => self.own = fields,
+            Err(_) => return lost(),
+        }
+        match outcome {
+            Some(FetchOutcome::Object(object, answered)) => self.filled(object, &answered, reason, false),
+            Some(FetchOutcome::Stale(object, stale, upper)) => {
+                self.filled_stale(object, stale_if_error(reason, stale, false, upper), reason)
+            }
+            Some(FetchOutcome::Failed(error)) => Step::Synthetic(Synthetic::of_failure(&error)),
+            Some(FetchOutcome::Unshareable(_) | FetchOutcome::Pending) | None => lost(),
+        }
+    }
+
+    /// Chooses a follower's next step. `stored` is the object it would have revalidated.
+    fn follow(
+        &mut self,
+        outcome: Option<FetchOutcome>,
+        number: u64,
+        stored: Option<Arc<Object>>,
+        reason: FetchReason,
+    ) -> Step {
+        self.looks += 1;
+        match outcome {
+            // The response may predate a purge that this node cannot know of. Requests that arrived meanwhile share a
+            // new fetch.
+            Some(FetchOutcome::Object(..) | FetchOutcome::Stale(..))
+                if self.since.is_some_and(|since| number <= since) =>
+            {
+                if self.looks < LOOKS_MAX {
+                    Step::Lookup
+                } else {
+                    Step::FetchAlone(stored, reason)
+                }
+            }
+            Some(FetchOutcome::Object(object, answered)) => {
+                if !self.selects(&object) {
+                    self.selecting = vary::selecting(&object.head.headers, &self.forwarded().headers).ok();
+                    return self.missing(FetchReason::VaryMiss);
+                }
+                if self.shared.store.purged(&object) != Purged::No {
+                    return self.missing(reason);
+                }
+                if !self.may_share(&object, Trust::Full) && !self.is_new_enough(&object) {
+                    return Step::FetchAlone(Some(object), reason);
+                }
+                self.filled(object, &answered, reason, true)
+            }
+            Some(FetchOutcome::Stale(object, stale, upper)) => {
+                if !self.selects(&object) {
+                    return self.missing(reason);
+                }
+                self.filled_stale(object, stale_if_error(reason, stale, true, upper), reason)
+            }
+            // Only the leader's request prevented sharing, so this one may lead a shared fetch.
+            Some(FetchOutcome::Unshareable(why)) if why.is_of_request() && !self.is_particular() => {
+                self.missing(reason)
+            }
+            Some(FetchOutcome::Unshareable(_)) => Step::FetchAlone(stored, reason),
+            Some(FetchOutcome::Failed(error)) => Step::Synthetic(Synthetic::of_failure(&error)),
+            // The leader found it in the store, or was lost.
+            Some(FetchOutcome::Pending) | None if self.looks < LOOKS_MAX => Step::Lookup,
+            Some(FetchOutcome::Pending) | None => Step::FetchAlone(stored, reason),
+        }
+    }
+
+    /// Whether this request's own fields may make its response unshareable.
+    fn is_particular(&self) -> bool {
+        let headers = &self.forwarded().headers;
+        [header::AUTHORIZATION, header::CACHE_CONTROL, header::COOKIE]
+            .iter()
+            .any(|name| headers.contains_key(name))
+    }
+
+    /// The selecting fields for this request's collapse key.
+    fn selecting_for(&self, stored: Option<&Arc<Object>>) -> Option<Selecting> {
+        let known = stored.map(|object| object.head.vary.clone()).filter(|vary| !vary.is_empty());
+        known.or_else(|| self.selecting.clone())
+    }
+
+    /// Handles the result of this request's own fetch.
+    fn filled(
+        &mut self,
+        object: Arc<Object>,
+        answered: &UpstreamStatus,
+        reason: FetchReason,
+        collapsed: bool,
+    ) -> Step {
+        if self.shared.store.purged(&object) != Purged::No {
+            // Promise P1: it was fetched before a purge that this node has applied since.
+            self.looks += 1;
+            return self.missing(reason);
+        }
+        let mut result =
+            CacheResult::new(if answered.validated { Outcome::Revalidated } else { Outcome::Miss });
+        result.fwd = Some(reason.as_fwd());
+        result.fwd_status = Some(answered.status);
+        result.stored = answered.stored;
+        result.collapsed = collapsed;
+        result.detail = (reason.as_str() != reason.as_fwd()).then(|| reason.as_str());
+        result.origin = Some(Arc::clone(&answered.origin));
+        result.upper = answered.upper.clone();
+        self.reach(object, result)
+    }
+
+    /// Handles a stale fallback for a failed fetch.
+    fn filled_stale(&mut self, object: Arc<Object>, result: CacheResult, reason: FetchReason) -> Step {
+        if self.shared.store.purged(&object) == Purged::Hard && self.looks < LOOKS_MAX {
+            self.looks += 1;
+            return self.missing(reason);
+        }
+        Step::Deliver(object, result)
+    }
+
+    /// Fetches the object without collapsing.
+    pub(super) async fn alone(&mut self, stored: Option<Arc<Object>>, reason: FetchReason) -> Step {
+        let part = if stored.is_some() { Part::Whole } else { self.part() };
+        let upstream = self.upstream(self.offset_of(&part));
+        let outcome = match self.fill(stored, part, upstream).alone().await {
+            FillResult::Uncacheable(reply, no_store) => {
+                return Step::Uncacheable(reply, uncacheable(reason, no_store));
+            }
+            FillResult::Shared(outcome, fields) => {
+                self.own = fields;
+                outcome
+            }
+        };
+        match outcome {
+            FetchOutcome::Object(object, answered)
+                if self.looks <= LOOKS_MAX || self.shared.store.purged(&object) == Purged::No =>
+            {
+                self.filled(object, &answered, reason, false)
+            }
+            FetchOutcome::Stale(object, stale, upper)
+                if self.shared.store.purged(&object) != Purged::Hard =>
+            {
+                Step::Deliver(object, stale_if_error(reason, stale, false, upper))
+            }
+            FetchOutcome::Failed(error) => Step::Synthetic(Synthetic::of_failure(&error)),
+            _ => {
+                let text = "the content is purged faster than it can be fetched";
+                Step::Synthetic(Synthetic::new(StatusCode::SERVICE_UNAVAILABLE, "purged", text))
+            }
+        }
+    }
+
+    /// Whether this request may use the result of another request's fill. A just-fetched object is fully trusted.
+    fn may_share(&self, object: &Object, trust: Trust) -> bool {
+        matches!(
+            reuse::decide(&self.reuse(object, Purged::No, trust)),
+            Decision::Serve | Decision::ServeStale(_) | Decision::ServeStaleAndRevalidate(_)
+        )
+    }
+
+    /// Whether an object fetched while this request waited is usable. The request's age limits are ignored, since
+    /// another fetch would return the same.
+    fn is_new_enough(&self, object: &Object) -> bool {
+        let demands = HeaderMap::new();
+        let reuse = Reuse { request_headers: &demands, ..self.reuse(object, Purged::No, Trust::Full) };
+        reuse::decide(&reuse) == Decision::Serve
+    }
+
+    /// Validates a stale object while it is served (RFC 5861 section 3).
+    pub(super) fn revalidate_behind(&self, object: &Arc<Object>) {
+        let want = CollapseKey { part: Part::Whole, selecting: self.selecting_for(Some(object)) };
+        let upstream = self.upstream(0);
+        let joined = self.shared.fills.join(self.key.key, &want, self.requester.hop, upstream.hop());
+        if let Joined::Leader(inflight) = joined {
+            let mut fill = self.fill(Some(Arc::clone(object)), Part::Whole, upstream);
+            fill.interim = None;
+            // Background revalidation is on behalf of all clients.
+            for name in [header::CACHE_CONTROL, header::AUTHORIZATION] {
+                fill.client_headers.remove(&name);
+                fill.forward.headers.remove(&name);
+            }
+            let (nobody, _) = oneshot::channel();
+            fill.lead(inflight, nobody);
+        }
+    }
+
+    /// The upstream candidates for the byte at `at`. Peers are skipped if the key is known to be unshareable.
+    pub fn upstream(&self, at: u64) -> Upstream {
+        let wanted = Target { key: self.key.key, url: &self.key.url, at };
+        let mut upstream = Upstream::new(&self.shared, &self.service, &self.requester, wanted);
+        if self.shared.fills.is_unshareable(&self.key.key, self.shared.clock.now_ms()) {
+            upstream.go_to_origin();
+        }
+        upstream
+    }
+
+    fn offset_of(&self, part: &Part) -> u64 {
+        if *part == Part::Whole { 0 } else { self.offset() }
+    }
+
+    fn fill(&self, stored: Option<Arc<Object>>, part: Part, upstream: Upstream) -> Fill {
+        Fill {
+            shared: Arc::clone(&self.shared),
+            service: Arc::clone(&self.service),
+            key: Arc::clone(&self.key),
+            upstream,
+            request: Arc::clone(&self.request),
+            forward: self.forwarded().clone(),
+            client_headers: self.request.headers.clone(),
+            stored,
+            part,
+            interim: Some(self.request.interim.clone()),
+        }
+    }
+}
+
+fn uncacheable(reason: FetchReason, no_store: NoStoreReason) -> CacheResult {
+    let mut result = CacheResult::new(Outcome::Uncacheable);
+    result.fwd = Some(reason.as_fwd());
+    result.detail = Some(no_store.as_str());
+    result
+}
+
+fn stale_if_error(
+    reason: FetchReason,
+    stale: StaleReason,
+    collapsed: bool,
+    upper: UpstreamCacheStatus,
+) -> CacheResult {
+    let mut result = CacheResult::new(Outcome::Stale);
+    result.fwd = Some(reason.as_fwd());
+    result.collapsed = collapsed;
+    result.detail = Some(stale.as_str());
+    result.upper = upper;
+    result
+}
+
+fn lost() -> Step {
+    Step::Synthetic(Synthetic::new(StatusCode::INTERNAL_SERVER_ERROR, "fill-lost", "the fill was lost"))
+}

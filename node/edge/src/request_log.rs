@@ -1,0 +1,176 @@
+//! Request counters and log entries.
+
+use std::{sync::Arc, time::Instant};
+
+use http::StatusCode;
+use starling_base::access_log::Record;
+use starling_proto::Key;
+
+use super::{
+    cache_result::{CacheResult, Outcome},
+    metrics::Counters,
+    recorder::{self, Recorder},
+    sampling::Sampler,
+    service::Service,
+    service_counters::ServiceCounters,
+    types::{ClientHead, OnResponseEnd, PlainGet},
+    upstream::Requester,
+};
+
+pub struct RequestLog {
+    shared: Arc<Shared>,
+}
+
+#[derive(Default)]
+struct Shared {
+    /// It is held here so that a request needs one reference for both.
+    recorder: Arc<Recorder>,
+    counters: Counters,
+    sampler: Sampler,
+    without_service: Arc<ServiceCounters>,
+}
+
+/// A request that awaits its cache result. Dropping it records that the client left.
+pub struct LogEntry(Option<Opened>);
+
+struct Opened {
+    shared: Arc<Shared>,
+    arrived: Instant,
+    seen: Option<Box<Record>>,
+}
+
+impl RequestLog {
+    pub fn new(recorder: Arc<Recorder>) -> Self {
+        Self { shared: Arc::new(Shared { recorder, ..Shared::default() }) }
+    }
+
+    /// Opens the entry of a request whose head was complete at `arrived`.
+    pub fn open(&self, request: &ClientHead, requester: &Requester, arrived: Instant) -> LogEntry {
+        self.begin(self.shared.recorder.begin(request, requester), arrived)
+    }
+
+    /// Opens the entry of a fast-path request.
+    pub fn open_plain(&self, request: &PlainGet<'_>) -> LogEntry {
+        self.begin(self.shared.recorder.begin_plain(request), Instant::now())
+    }
+
+    fn begin(&self, seen: Option<Box<Record>>, arrived: Instant) -> LogEntry {
+        self.shared.counters.in_flight.increment();
+        LogEntry(Some(Opened { shared: Arc::clone(&self.shared), arrived, seen }))
+    }
+
+    pub(super) fn sampler(&self) -> &Sampler {
+        &self.shared.sampler
+    }
+
+    pub(super) fn without_service(&self) -> &Arc<ServiceCounters> {
+        &self.shared.without_service
+    }
+
+    pub fn counters(&self) -> &Counters {
+        &self.shared.counters
+    }
+}
+
+impl LogEntry {
+    /// Records nothing, because another entry is opened for the same request.
+    pub fn discard(mut self) {
+        let Some(opened) = self.0.take() else { return };
+        opened.shared.counters.in_flight.decrement();
+        opened.seen.into_iter().for_each(Record::recycle);
+    }
+
+    /// Records the cache result. The front closes the entry when the response ends.
+    pub fn decided(
+        mut self,
+        status: StatusCode,
+        result: &CacheResult,
+        labels: Labels<'_>,
+    ) -> Box<dyn OnResponseEnd> {
+        let opened = self.0.take().expect("an entry is opened until it is decided, and decided once");
+        Box::new(opened.decided(status, result, labels))
+    }
+}
+
+impl Drop for LogEntry {
+    fn drop(&mut self) {
+        if let Some(opened) = self.0.take() {
+            let mut result = CacheResult::new(Outcome::Answered);
+            result.detail = Some("client-left");
+            // nginx's log status for a client that closed before the response. It is never sent.
+            let status = StatusCode::from_u16(499).expect("three digits are a status");
+            opened.decided(status, &result, Labels::default()).close(false, 0);
+        }
+    }
+}
+
+impl Opened {
+    fn decided(self, status: StatusCode, result: &CacheResult, labels: Labels<'_>) -> PendingEntry {
+        let mut seen = self.seen;
+        if let Some(record) = &mut seen {
+            recorder::decided(record, self.arrived.elapsed(), status.as_u16(), result, labels);
+        }
+        self.shared.sampler.observe(labels, status.as_u16(), result);
+        // A tunnel may last for hours, and does not count as an in-flight request.
+        let answered_ms = (status == StatusCode::SWITCHING_PROTOCOLS).then(|| {
+            self.shared.counters.in_flight.decrement();
+            millis(self.arrived)
+        });
+        PendingEntry {
+            answered_ms,
+            shared: self.shared,
+            arrived: self.arrived,
+            outcome: result.outcome as usize,
+            status: status.as_u16(),
+            collapsed: result.collapsed,
+            of_service: labels.service.map(|service| Arc::clone(&service.counted.counters)),
+            seen,
+        }
+    }
+}
+
+/// The request's service and object, as far as known.
+#[derive(Clone, Copy, Default)]
+pub struct Labels<'a> {
+    pub service: Option<&'a Service>,
+    pub key: Option<&'a Key>,
+    /// Its host and target; empty without an object.
+    pub url: &'a str,
+}
+
+struct PendingEntry {
+    /// Time to the response head, set if the time after it does not count.
+    answered_ms: Option<f64>,
+    shared: Arc<Shared>,
+    arrived: Instant,
+    outcome: usize,
+    status: u16,
+    collapsed: bool,
+    of_service: Option<Arc<ServiceCounters>>,
+    seen: Option<Box<Record>>,
+}
+
+impl OnResponseEnd for PendingEntry {
+    fn close(&mut self, whole: bool, body_bytes: u64) {
+        let took = self.arrived.elapsed();
+        let took_ms = took.as_secs_f64() * 1_000.0;
+        let shared = &self.shared;
+        if self.answered_ms.is_none() {
+            shared.counters.in_flight.decrement();
+        }
+        let counted_ms = self.answered_ms.unwrap_or(took_ms);
+        shared.counters.count(self.outcome, self.status, counted_ms, body_bytes, whole);
+        if self.collapsed {
+            shared.counters.collapsed.increment();
+        }
+        let of_service = self.of_service.as_ref().unwrap_or(&shared.without_service);
+        of_service.count(self.outcome, self.status, body_bytes, counted_ms);
+        if let Some(record) = self.seen.take() {
+            shared.recorder.finish(record, took, body_bytes, whole);
+        }
+    }
+}
+
+fn millis(since: Instant) -> f64 {
+    since.elapsed().as_secs_f64() * 1_000.0
+}

@@ -1,0 +1,388 @@
+//! Routes: overrides of a service's settings by path or scheme.
+//!
+//! A route acts as a separate service with the same hosts, name and cache key, so other code need not know of it.
+//! Objects belong to the service, so a purge finds them whichever route fetched them.
+
+use std::fmt::{self, Write};
+
+use http::{HeaderValue, Method, StatusCode, header};
+use percent_encoding::{AsciiSet, percent_decode_str, utf8_percent_encode};
+use regex::{Regex, RegexBuilder};
+use starling_origin::PoolSettings;
+use starling_proto::settings::{Format, Section, formats};
+use starling_proto::{
+    Authority,
+    cache::{key::NO_URI, policy::TtlOverride},
+};
+
+use super::{
+    settings::{BypassRule, EditKeys, HeaderEdit, ServiceSettings},
+    synthetic::Synthetic,
+    types::{CHALLENGES, ClientHead, Scheme},
+};
+
+/// Characters that must be escaped in a path.
+const NO_PATH: &AsciiSet = &NO_URI.add(b'#').add(b'%').add(b'?');
+
+/// A compiled pattern may be this large.
+const PATTERN_BYTES_MAX: usize = 1 << 20;
+
+starling_proto::settings! {
+    /// A route changes the settings of a service for some requests. The first route whose conditions all hold applies,
+    /// and the service supplies whatever that route does not set, including `origins`. Paths are compared after
+    /// decoding, without the query, and with `.` and `..` resolved.
+    ///
+    /// The cache key does not include the route, so a purge finds an object whichever origin it came from. After a
+    /// change of `origins`, objects from the former origins stay until they expire or are purged.
+    ///
+    /// ```toml
+    /// [[services.routes]]
+    /// path_prefix = "/api/v1/streaming"
+    /// origins = ["http://127.0.0.1:4000"]
+    /// bypass = true
+    ///
+    /// [[services.routes]]
+    /// path_endings = [".css", ".js", ".woff2"]
+    /// ttl_ms = "28d"
+    /// ```
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct Route {
+        matcher: Matcher = flatten(),
+        pool: Option<PoolSettings> = flatten().convert(|pool, section| PoolSettings::is_set(section).then_some(pool)),
+        /// The requests bypass the cache.
+        bypass: bool = boolean().default(false),
+        /// Cacheable responses are fresh for this long, whatever lifetime the origin gives them.
+        ttl_ms: Option<u64> = millis(..).optional(),
+        redirect: Option<Redirect> = flatten().convert(RedirectKeys::build),
+        /// These edits follow those of the service.
+        request_headers: Vec<HeaderEdit> = tables_of(EditKeys::build),
+        /// These edits follow those of the service.
+        response_headers: Vec<HeaderEdit> = tables_of(EditKeys::build),
+    }
+    then Self::check;
+
+    /// The conditions of a route. Paths are compared by [`path_of`], so that no spelling evades a route.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct Matcher {
+        /// The path is exactly this.
+        path: Option<String> = bare_path().optional(),
+        /// The path begins with this.
+        path_prefix: Option<String> = bare_path().optional(),
+        /// The path ends with one of these, in any letter case.
+        path_endings: Vec<String> = text().rule("this is an ending such as \".css\"", |text| !text.is_empty()).list(),
+        /// This regular expression matches a part of the path.
+        path_pattern: Option<Pattern> = text().try_map(compile).optional(),
+        /// The client uses this scheme.
+        scheme: Option<Scheme> = choice(&[("http", Scheme::Http), ("https", Scheme::Https)]).optional(),
+    }
+
+    /// The written form of a [`Redirect`].
+    #[derive(Debug)]
+    struct RedirectKeys {
+        /// The node redirects to this URL or path, such as `"https://{host}{uri}"`. It fills in `{host}`, `{path}`,
+        /// `{query}`, `{uri}` (path and query), and `{1}` to `{9}` (the groups of `path_pattern`).
+        redirect: Option<String> = text().optional(),
+        /// The redirect has this status: 301, 302, 303, 307 or 308.
+        redirect_status: StatusCode = parsed::<StatusCode>("a status")
+            .rule("a redirect has 301, 302, 303, 307 or 308", |status| matches!(status.as_u16(), 301..=303 | 307 | 308))
+            .default(301),
+    }
+}
+
+/// A regular expression, searched in time that is linear in the path.
+#[derive(Clone, Debug)]
+pub struct Pattern(pub Regex);
+
+impl PartialEq for Pattern {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.as_str() == other.0.as_str()
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct Redirect {
+    /// A URL in which `{host}`, `{path}`, `{query}` and `{1}` to `{9}` stand for those of the request.
+    pub to: String,
+    /// 301, 302, 303, 307 or 308.
+    pub status: StatusCode,
+    /// Supplies the capture groups `{1}` to `{9}`.
+    pub pattern: Option<Pattern>,
+}
+
+impl Matcher {
+    /// Whether this is the request's route. `path` is that of [`path_of`].
+    pub fn matches(&self, path: &str, scheme: Scheme) -> bool {
+        let ends_with = |ending: &String| {
+            let at = path.len().checked_sub(ending.len());
+            at.and_then(|at| path.get(at..)).is_some_and(|tail| tail.eq_ignore_ascii_case(ending))
+        };
+        self.scheme.is_none_or(|wanted| wanted == scheme)
+            && self.path.as_ref().is_none_or(|wanted| wanted == path)
+            && self.path_prefix.as_ref().is_none_or(|prefix| path.starts_with(prefix.as_str()))
+            && (self.path_endings.is_empty() || self.path_endings.iter().any(ends_with))
+            && self.path_pattern.as_ref().is_none_or(|pattern| pattern.0.is_match(path))
+    }
+}
+
+/// A human-readable description of the conditions.
+impl fmt::Display for Matcher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut parts: Vec<String> = Vec::new();
+        parts.extend(self.scheme.map(|scheme| format!("{}:", scheme.as_str())));
+        parts.extend(self.path.clone());
+        parts.extend(self.path_prefix.as_ref().map(|prefix| format!("{prefix}*")));
+        parts.extend((!self.path_endings.is_empty()).then(|| format!("*{}", self.path_endings.join(",*"))));
+        parts.extend(self.path_pattern.as_ref().map(|pattern| format!("~{}", pattern.0.as_str())));
+        f.write_str(&parts.join(" "))
+    }
+}
+
+/// Normalises a path as the most lenient origin would, so that a path cannot match `/static/` yet resolve elsewhere.
+pub fn path_of(path_and_query: &str) -> String {
+    let path = path_and_query.split('?').next().unwrap_or_default();
+    // IIS takes a backslash for a slash; Tomcat finds `..` in `..;`.
+    let path = percent_decode_str(path).decode_utf8_lossy().replace('\\', "/");
+    if !path.contains("/.") {
+        return path;
+    }
+    let mut kept: Vec<&str> = Vec::new();
+    for segment in path.split('/').skip(1) {
+        match segment.split(';').next().unwrap_or_default() {
+            "." => {}
+            ".." => drop(kept.pop()),
+            _ => kept.push(segment),
+        }
+    }
+    let is_directory = path.ends_with("/.") || path.ends_with("/..");
+    format!("/{}{}", kept.join("/"), if is_directory && !kept.is_empty() { "/" } else { "" })
+}
+
+fn bare_path() -> Format<String> {
+    formats::url_path().rule("a path has no query", |path| !path.contains(['?', '#']))
+}
+
+fn compile(pattern: String) -> Result<Pattern, String> {
+    let built = RegexBuilder::new(&pattern).size_limit(PATTERN_BYTES_MAX).build();
+    built.map(Pattern).map_err(|error| format!("this is not a regular expression: {error}"))
+}
+
+impl RedirectKeys {
+    fn build(self, section: &Section<'_>) -> Option<Redirect> {
+        section.needs("redirect_status", "redirect", "`redirect` is missing: it names the target");
+        Some(Redirect { to: self.redirect?, status: self.redirect_status, pattern: None })
+    }
+}
+
+impl Route {
+    fn check(&mut self, section: &Section<'_>) {
+        let conditions = ["path", "path_prefix", "path_endings", "path_pattern", "scheme"];
+        let message = format!("the route has no condition: set one of {}", conditions.join(", "));
+        section.ensure(conditions.iter().any(|key| section.is_set(key)), "path_prefix", message);
+        if let Some(pool) = &self.pool {
+            pool.require_origins(section);
+        }
+        let Some(redirect) = &mut self.redirect else { return };
+        redirect.pattern.clone_from(&self.matcher.path_pattern);
+        if let Err(why) = Redirect::check(&redirect.to, redirect.pattern.as_ref()) {
+            section.problem("redirect", format!("found {:?}, but {why}", redirect.to));
+        }
+        let message = "a redirect fetches nothing: leave out `origins`, `bypass` and `ttl_ms`";
+        section.ensure(self.pool.is_none() && !self.bypass && self.ttl_ms.is_none(), "redirect", message);
+    }
+
+    /// The service's settings, as they are for the requests of this route.
+    pub fn settings(&self, service: &ServiceSettings) -> ServiceSettings {
+        let mut settings = ServiceSettings { routes: Vec::new(), ..service.clone() };
+        if let Some(pool) = &self.pool {
+            settings.pool = pool.clone();
+            settings.bucket = None;
+        }
+        let all = || "/".to_owned();
+        if self.bypass {
+            settings.bypass = vec![BypassRule { path_prefix: Some(all()), ..BypassRule::default() }];
+        }
+        if let Some(ttl_ms) = self.ttl_ms {
+            let spares_visitors = !self.matcher.path_endings.is_empty();
+            let line = TtlOverride { path_prefix: all(), statuses: Vec::new(), ttl_ms, spares_visitors };
+            settings.policy.ttl_override.insert(0, line);
+        }
+        settings.redirect.clone_from(&self.redirect);
+        settings.request_headers.extend(self.request_headers.iter().cloned());
+        settings.response_headers.extend(self.response_headers.iter().cloned());
+        settings
+    }
+}
+
+impl Redirect {
+    /// Placeholders for parts of the request.
+    const WORDS: [&str; 4] = ["host", "path", "query", "uri"];
+
+    /// Redirects to the same URL over HTTPS. ACME challenges are exempt, because there may be no certificate yet.
+    pub fn to_https(request: &ClientHead) -> Option<Self> {
+        let is_secure = request.scheme == Scheme::Https;
+        if is_secure || path_of(&request.path_and_query).starts_with(CHALLENGES) {
+            return None;
+        }
+        let status = match request.method {
+            Method::GET | Method::HEAD => StatusCode::MOVED_PERMANENTLY,
+            // Else clients repeat it as a GET.
+            _ => StatusCode::PERMANENT_REDIRECT,
+        };
+        Some(Self { to: "https://{host}{uri}".to_owned(), status, pattern: None })
+    }
+
+    /// Validates a template.
+    pub fn check(to: &str, pattern: Option<&Pattern>) -> Result<(), String> {
+        let groups = pattern.map_or(0, |pattern| pattern.0.captures_len() - 1);
+        for word in to.split('{').skip(1) {
+            let Some((word, _)) = word.split_once('}') else { return Err("a `{` has no `}`".to_owned()) };
+            let is_group = word.parse::<usize>().is_ok_and(|group| (1..=groups.min(9)).contains(&group));
+            if !Self::WORDS.contains(&word) && !is_group {
+                return Err(format!(
+                    "`{{{word}}}` is none of `{{host}}`, `{{path}}`, `{{query}}`, `{{uri}}` and the groups of `path_pattern`"
+                ));
+            }
+        }
+        let is_somewhere =
+            ["http://", "https://", "/", "{path}", "{uri}"].iter().any(|start| to.starts_with(start));
+        let is_printable = to.bytes().all(|byte| byte.is_ascii_graphic());
+        match is_somewhere && is_printable {
+            true => Ok(()),
+            false => {
+                Err("the target must be a URL or a path that begins with `/`, without spaces".to_owned())
+            }
+        }
+    }
+
+    pub fn answer(&self, request: &ClientHead) -> Synthetic {
+        let location = self.location(request);
+        let mut answer = Synthetic::new(self.status, "redirect", format!("the resource is at {location}"));
+        if let Ok(location) = HeaderValue::from_str(&location) {
+            answer.headers.insert(header::LOCATION, location);
+        }
+        answer
+    }
+
+    fn location(&self, request: &ClientHead) -> String {
+        let (path, query) = match request.path_and_query.split_once('?') {
+            Some((path, query)) => (path, Some(query)),
+            None => (&*request.path_and_query, None),
+        };
+        let compared = self.pattern.as_ref().map(|_| path_of(path));
+        let groups = self.pattern.as_ref().zip(compared.as_ref()).and_then(|(p, path)| p.0.captures(path));
+        let mut location = String::with_capacity(self.to.len() + request.path_and_query.len());
+        let mut rest = &*self.to;
+        while let Some((before, after)) = rest.split_once('{') {
+            location.push_str(before);
+            let (word, after) = after.split_once('}').unwrap_or((after, ""));
+            rest = after;
+            match word {
+                "host" => location.push_str(Authority::split(&request.authority).host()),
+                "path" => location.push_str(path),
+                "query" => location.push_str(query.unwrap_or_default()),
+                "uri" => location.push_str(&request.path_and_query),
+                group => {
+                    let group = group.parse().ok().and_then(|group| groups.as_ref()?.get(group));
+                    // The group comes from a decoded path. Writing to a string cannot fail.
+                    let encoded = group.map(|group| utf8_percent_encode(group.as_str(), NO_PATH));
+                    let _ = encoded.map_or(Ok(()), |encoded| write!(location, "{encoded}"));
+                }
+            }
+        }
+        location.push_str(rest);
+        // A path of two slashes would name another host.
+        match location.starts_with("//") {
+            true => format!("/{}", location.trim_start_matches('/')),
+            false => location,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pattern(text: &str) -> Option<Pattern> {
+        Some(Pattern(Regex::new(text).expect("a pattern")))
+    }
+
+    fn matches(matcher: &Matcher, target: &str) -> bool {
+        matcher.matches(&path_of(target), Scheme::Https)
+    }
+
+    #[test]
+    fn a_route_matches_when_all_that_is_set_holds() {
+        let endings = vec![".css".to_owned(), ".js".to_owned()];
+        let matcher =
+            Matcher { path_prefix: Some("/a/".to_owned()), path_endings: endings, ..Matcher::default() };
+        for (target, expected) in [
+            ("/a/x.css", true),
+            ("/a/x.CSS?v=1.png", true),
+            ("/%61/x.%6As", true),
+            ("/a/x.png?y.css", false),
+            ("/b/x.css", false),
+            ("/a/é", false),
+        ] {
+            assert_eq!(matches(&matcher, target), expected, "{target}");
+        }
+        let exact = Matcher { path: Some("/a".to_owned()), ..Matcher::default() };
+        assert!(matches(&exact, "/a?b") && !matches(&exact, "/a/"));
+        let pattern = Matcher { path_pattern: pattern("^/@[a-z]+$"), ..Matcher::default() };
+        assert!(matches(&pattern, "/@ann") && matches(&pattern, "/%40ann") && !matches(&pattern, "/@ann/1"));
+        let cleartext = Matcher { scheme: Some(Scheme::Http), ..Matcher::default() };
+        assert!(cleartext.matches("/", Scheme::Http) && !cleartext.matches("/", Scheme::Https));
+    }
+
+    #[test]
+    fn a_path_is_what_a_lenient_origin_makes_of_it() {
+        for (target, path) in [
+            ("/a/../b?c/../d", "/b"),
+            ("/static%2F..%2faccount", "/account"),
+            ("/static/%2e%2e/account/.", "/account/"),
+            ("/../..", "/"),
+            ("/static/..;a=b/account", "/account"),
+            ("/static/..%5Caccount", "/account"),
+            ("/a/.b/..c//d", "/a/.b/..c//d"),
+            ("/caf%C3%A9/%ff", "/café/\u{fffd}"),
+            ("*", "*"),
+        ] {
+            assert_eq!(path_of(target), path, "{target}");
+        }
+    }
+
+    fn sent(to: &str, pattern: Option<Pattern>, target: &str) -> String {
+        assert_eq!(Redirect::check(to, pattern.as_ref()), Ok(()), "{to}");
+        let request = ClientHead {
+            method: http::Method::GET,
+            scheme: Scheme::Http,
+            authority: "www.example.org:8080".to_owned(),
+            path_and_query: target.to_owned(),
+            version: http::Version::HTTP_11,
+            headers: http::HeaderMap::new(),
+            body_bytes: Some(0),
+            peer: "127.0.0.1:9".parse().expect("an address"),
+            interim: tokio::sync::mpsc::channel(1).0,
+            options: super::super::types::ConnectionOptions::default(),
+        };
+        Redirect { to: to.to_owned(), status: StatusCode::MOVED_PERMANENTLY, pattern }.location(&request)
+    }
+
+    #[test]
+    fn a_redirect_takes_parts_of_the_request_along() {
+        assert_eq!(sent("https://{host}{uri}", None, "/a%2fb?c=d"), "https://www.example.org/a%2fb?c=d");
+        assert_eq!(sent("https://b.example{path}", None, "/a?c=d"), "https://b.example/a");
+        assert_eq!(sent("/users/{1}?{query}", pattern("^/@(\\w+)"), "/@ann/1?c=d"), "/users/ann?c=d");
+        assert_eq!(sent("{path}/", None, "//evil.example"), "/evil.example/", "not another host");
+        let below = || pattern("^/old/(.*)");
+        assert_eq!(sent("/{1}", below(), "/old/%5Cevil.example/%3Fa%01"), "/evil.example/%3Fa%01");
+        assert_eq!(sent("/{1}", below(), "/old/%2Fevil.example"), "/evil.example");
+    }
+
+    #[test]
+    fn a_template_that_cannot_be_filled_is_refused() {
+        for to in ["https://{hots}/", "/{1}", "/{path", "example.org", "/a b", ""] {
+            assert!(Redirect::check(to, None).is_err(), "{to:?}");
+        }
+        assert!(Redirect::check("/{2}", pattern("(a)").as_ref()).is_err());
+    }
+}

@@ -1,0 +1,442 @@
+//! Service lookup by host.
+//!
+//! The table is immutable. The edge swaps in a new one that shares the unchanged services. A request keeps the service
+//! it started with.
+
+use std::sync::Arc;
+
+use starling_origin::{Pool, PoolError, PoolSettings};
+use starling_proto::{Authority, CowMap};
+
+use super::{
+    routes::{Matcher, path_of},
+    service_counters::{CounterSlot, OTHERS, SERVICES_MAX, ServiceCounters},
+    settings::ServiceSettings,
+    types::ClientHead,
+};
+
+/// A running service: its settings and origin pool.
+pub struct Service {
+    pub settings: Arc<ServiceSettings>,
+    /// Its name, as objects carry it.
+    pub name: Arc<str>,
+    pub pool: Pool,
+    /// See [`super::fast_path`].
+    pub is_plain: bool,
+    /// A description of the route; `None` for the base service.
+    pub route: Option<String>,
+    /// Where its requests are counted.
+    pub(super) counted: CounterSlot,
+    /// The derived service for each route.
+    routes: Vec<(Matcher, Arc<Service>)>,
+}
+
+/// All services of the node, by host.
+#[derive(Clone)]
+pub struct Services {
+    /// By name.
+    all: CowMap<Arc<Service>>,
+    exact: CowMap<Arc<Service>>,
+    /// By the part behind `*.`, dot included.
+    wildcard: CowMap<Arc<Service>>,
+    catch_all: Option<Arc<Service>>,
+    /// Where those are counted that have no counters of their own.
+    others: CounterSlot,
+    /// The number of services with their own counters.
+    counted_alone: usize,
+}
+
+/// Why services could not be set up.
+#[derive(Debug, thiserror::Error)]
+pub enum ServicesError {
+    /// Two services claim one host.
+    #[error("host `{host}` is claimed by both `{first}` and `{second}`")]
+    HostTwice {
+        host: String,
+        /// The service that came first.
+        first: String,
+        /// The service that claims it again.
+        second: String,
+    },
+    /// The origins of a service cannot be used.
+    #[error("service `{service}`: {source}")]
+    Pool { service: String, source: PoolError },
+}
+
+impl ServicesError {
+    /// The name of the invalid service.
+    pub fn service(&self) -> &str {
+        match self {
+            Self::HostTwice { second, .. } => second,
+            Self::Pool { service, .. } => service,
+        }
+    }
+}
+
+impl Service {
+    /// Whether a service can be set up with these settings.
+    pub fn check(settings: ServiceSettings) -> Result<(), ServicesError> {
+        Self::set_up(Arc::new(settings), None, CounterSlot::default()).map(drop)
+    }
+
+    /// Creates the origin pools without connecting. Reuses matching pools from `known`.
+    fn set_up(
+        settings: Arc<ServiceSettings>,
+        known: Option<&Self>,
+        counted: CounterSlot,
+    ) -> Result<Self, ServicesError> {
+        let name: Arc<str> = settings.name.as_str().into();
+        let pool = |wanted: &PoolSettings, kept: Option<&Self>| match kept {
+            Some(kept) if kept.settings.pool == *wanted => Ok(kept.pool.clone()),
+            _ => Pool::new(wanted.clone())
+                .map_err(|source| ServicesError::Pool { service: name.to_string(), source }),
+        };
+        let own = pool(&settings.pool, known)?;
+        let mut routes = Vec::with_capacity(settings.routes.len());
+        for route in &settings.routes {
+            let kept =
+                known.and_then(|known| known.routes.iter().find(|(matcher, _)| *matcher == route.matcher));
+            let service = Self {
+                // Which route it is depends on the request.
+                is_plain: false,
+                pool: match &route.pool {
+                    Some(wanted) => pool(wanted, kept.map(|(_, service)| &**service))?,
+                    None => own.clone(),
+                },
+                settings: Arc::new(route.settings(&settings)),
+                name: Arc::clone(&name),
+                route: Some(route.matcher.to_string()),
+                counted: counted.clone(),
+                routes: Vec::new(),
+            };
+            routes.push((route.matcher.clone(), Arc::new(service)));
+        }
+        let mut service = Self { name, pool: own, is_plain: false, settings, route: None, counted, routes };
+        service.is_plain = service.has_plain_rules();
+        service.with_routes().for_each(|route| route.pool.count_in(&service.counted.counters.origin));
+        Ok(service)
+    }
+
+    /// The derived service of the route that matches the request.
+    pub fn for_request(&self, request: &ClientHead) -> Option<Arc<Self>> {
+        if self.routes.is_empty() {
+            return None;
+        }
+        let path = path_of(&request.path_and_query);
+        let route = self.routes.iter().find(|(matcher, _)| matcher.matches(&path, request.scheme));
+        route.map(|(_, service)| Arc::clone(service))
+    }
+
+    /// Itself, and its routes that have origins of their own.
+    pub fn with_routes(&self) -> impl Iterator<Item = &Self> {
+        let routes = self.routes.iter().map(|(_, service)| &**service);
+        std::iter::once(self).chain(routes.filter(|route| !route.pool.is(&self.pool)))
+    }
+}
+
+impl Services {
+    /// Sets up all services, or fails if any is invalid.
+    pub fn build(settings: Vec<impl Into<Arc<ServiceSettings>>>) -> Result<Self, ServicesError> {
+        let (services, errors) = Self::default().update(&[], settings.into_iter().map(Into::into).collect());
+        errors.into_iter().next().map_or(Ok(services), Err)
+    }
+
+    /// Returns a table with `replaced` removed and `wanted` added, and any errors. Other services cost nothing. A
+    /// service that claims a taken host is left out. One that cannot be set up stays as it was.
+    ///
+    /// An unchanged service is reused. A changed one keeps its connections and origin health if its pool settings are
+    /// the same.
+    pub fn update(
+        &self,
+        replaced: &[String],
+        wanted: Vec<Arc<ServiceSettings>>,
+    ) -> (Self, Vec<ServicesError>) {
+        let (mut services, mut errors) = (self.clone(), Vec::new());
+        let names = || wanted.iter().map(|settings| &settings.name);
+        replaced.iter().chain(names()).for_each(|name| services.remove(name));
+        let returning =
+            names().filter_map(|name| self.by_name(name)).filter(|known| !known.counted.is_shared);
+        let mut counted_alone = services.counted_alone + returning.count();
+        for settings in wanted {
+            let known = self.by_name(&settings.name);
+            let service = match known {
+                Some(known) if known.settings == settings => Ok(Arc::clone(known)),
+                known => {
+                    let counted = match known {
+                        Some(known) if !known.counted.is_shared => known.counted.clone(),
+                        _ if counted_alone < SERVICES_MAX => {
+                            counted_alone += 1;
+                            CounterSlot::default()
+                        }
+                        _ => services.others.clone(),
+                    };
+                    Service::set_up(settings, known.map(|known| &**known), counted).map(Arc::new)
+                }
+            };
+            let service = match (service, known) {
+                (Ok(service), _) => service,
+                (Err(error), known) => {
+                    errors.push(error);
+                    let Some(known) = known else { continue };
+                    Arc::clone(known)
+                }
+            };
+            errors.extend(services.place(service).err());
+        }
+        (services, errors)
+    }
+
+    fn place(&mut self, service: Arc<Service>) -> Result<(), ServicesError> {
+        if let Some((host, first)) = self.taken(&service.settings.hosts) {
+            return Err(ServicesError::HostTwice {
+                host: host.to_owned(),
+                first: first.settings.name.clone(),
+                second: service.settings.name.clone(),
+            });
+        }
+        for host in &service.settings.hosts {
+            if host == "*" {
+                self.catch_all = Some(Arc::clone(&service));
+            } else if let Some(suffix) = host.strip_prefix('*') {
+                self.wildcard.insert(suffix, Arc::clone(&service));
+            } else {
+                self.exact.insert(host, Arc::clone(&service));
+            }
+        }
+        self.counted_alone += usize::from(!service.counted.is_shared);
+        self.all.insert(&service.name, Arc::clone(&service));
+        Ok(())
+    }
+
+    fn remove(&mut self, name: &str) {
+        let Some(service) = self.all.remove(name) else { return };
+        self.counted_alone -= usize::from(!service.counted.is_shared);
+        for host in &service.settings.hosts {
+            match host.strip_prefix('*') {
+                Some("") => self.catch_all.take(),
+                Some(suffix) => self.wildcard.remove(suffix),
+                None => self.exact.remove(host),
+            };
+        }
+    }
+
+    /// The first of these hosts that is claimed, and by whom.
+    fn taken<'a>(&self, hosts: &'a [String]) -> Option<(&'a str, &Arc<Service>)> {
+        hosts.iter().find_map(|host| {
+            let claimed = match host.strip_prefix('*') {
+                Some("") => self.catch_all.as_ref(),
+                Some(suffix) => self.wildcard.get(suffix),
+                None => self.exact.get(host),
+            };
+            claimed.map(|service| (host.as_str(), service))
+        })
+    }
+
+    /// The service for an authority (`host` or `host:port`, lower case): the exact host, then the longest
+    /// wildcard, then the catch-all.
+    pub fn for_authority(&self, authority: &str) -> Option<&Arc<Service>> {
+        let host = Authority::split(authority).name();
+        self.exact.get(host).or_else(|| self.by_wildcard(host)).or(self.catch_all.as_ref())
+    }
+
+    pub fn by_name(&self, name: &str) -> Option<&Arc<Service>> {
+        self.all.get(name)
+    }
+
+    /// All services in no order.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<Service>> {
+        self.all.values()
+    }
+
+    /// Counters by service name. Services beyond [`SERVICES_MAX`] share one entry.
+    pub fn service_counters(&self) -> impl Iterator<Item = (&str, &Arc<ServiceCounters>)> {
+        let alone = self.iter().filter(|service| !service.counted.is_shared);
+        let has_others = self.all.len() > self.counted_alone;
+        alone
+            .map(|service| (&*service.name, &service.counted.counters))
+            .chain(has_others.then_some((OTHERS, &self.others.counters)))
+    }
+
+    fn by_wildcard(&self, host: &str) -> Option<&Arc<Service>> {
+        host.match_indices('.').find_map(|(at, _)| self.wildcard.get(&host[at..]))
+    }
+}
+
+impl Default for Services {
+    fn default() -> Self {
+        Self {
+            all: CowMap::default(),
+            exact: CowMap::default(),
+            wildcard: CowMap::default(),
+            counted_alone: 0,
+            catch_all: None,
+            others: CounterSlot { is_shared: true, ..CounterSlot::default() },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use starling_origin::PoolSettings;
+
+    fn service(name: &str, hosts: &[&str]) -> ServiceSettings {
+        let pool = PoolSettings {
+            origins: vec![starling_origin::OriginSettings {
+                url: "http://127.0.0.1:1".to_owned(),
+                priority: 0,
+                weight: 1,
+            }],
+            ..PoolSettings::default()
+        };
+        let mut settings = ServiceSettings::catch_all(name, pool);
+        settings.hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
+        settings
+    }
+
+    impl Services {
+        /// A table of these services alone.
+        pub fn rebuild(previous: &Self, settings: Vec<ServiceSettings>) -> (Self, Vec<ServicesError>) {
+            let all: Vec<_> = previous.iter().map(|service| service.settings.name.clone()).collect();
+            previous.update(&all, settings.into_iter().map(Arc::new).collect())
+        }
+    }
+
+    fn name_for(services: &Services, authority: &str) -> Option<String> {
+        services.for_authority(authority).map(|service| service.settings.name.clone())
+    }
+
+    #[tokio::test]
+    async fn the_most_specific_host_wins() {
+        let services = Services::build(vec![
+            service("all", &["*"]),
+            service("wild", &["*.example.org"]),
+            service("deep", &["*.img.example.org"]),
+            service("exact", &["www.example.org"]),
+        ])
+        .expect("no host is claimed twice");
+        assert_eq!(name_for(&services, "www.example.org:8080").as_deref(), Some("exact"));
+        assert_eq!(name_for(&services, "a.example.org").as_deref(), Some("wild"));
+        assert_eq!(name_for(&services, "a.img.example.org.").as_deref(), Some("deep"));
+        assert_eq!(name_for(&services, "example.org").as_deref(), Some("all"));
+        assert_eq!(name_for(&services, "[::1]:80").as_deref(), Some("all"));
+    }
+
+    #[tokio::test]
+    async fn a_host_has_one_service() {
+        let twice = Services::build(vec![service("a", &["x.org"]), service("b", &["x.org"])]);
+        assert!(matches!(twice, Err(ServicesError::HostTwice { .. })));
+    }
+
+    #[tokio::test]
+    async fn what_did_not_change_is_the_same_service_afterwards() {
+        let before = Services::build(vec![service("a", &["a.org"]), service("b", &["b.org"])]).unwrap();
+        let mut debugging = service("b", &["b.org"]);
+        debugging.debug = true;
+        let (after, left_out) = Services::rebuild(&before, vec![service("a", &["a.org"]), debugging]);
+        assert!(left_out.is_empty(), "{left_out:?}");
+        let both = |name: &str| (before.by_name(name).unwrap(), after.by_name(name).unwrap());
+        let (old, new) = both("a");
+        assert!(Arc::ptr_eq(old, new));
+        let (old, new) = both("b");
+        assert!(!Arc::ptr_eq(old, new) && new.settings.debug);
+        assert!(old.pool.is(&new.pool), "the way to its origins is as it was");
+    }
+
+    #[tokio::test]
+    async fn a_service_with_other_origins_begins_anew() {
+        let before = Services::build(vec![service("a", &["a.org"])]).unwrap();
+        let mut moved = service("a", &["a.org"]);
+        moved.pool.origins[0].url = "http://127.0.0.1:2".to_owned();
+        let (after, _) = Services::rebuild(&before, vec![moved]);
+        let pool = |services: &Services| services.by_name("a").unwrap().pool.clone();
+        assert!(!pool(&before).is(&pool(&after)));
+        assert_eq!(&*pool(&after).health()[0].url, "http://127.0.0.1:2");
+    }
+
+    #[tokio::test]
+    async fn so_many_are_counted_alone_and_the_rest_together() {
+        let many = |from: usize| (from..from + SERVICES_MAX + 2).map(|n| service(&n.to_string(), &[]));
+        let names = |services: &Services| -> Vec<String> {
+            services.service_counters().map(|(name, _)| name.to_owned()).collect()
+        };
+        let count = |services: &Services, name: &str| {
+            services.by_name(name).unwrap().counted.counters.count(0, 200, 1, 1.0);
+        };
+        let total = |services: &Services, wanted: &str| {
+            services
+                .service_counters()
+                .find(|(name, _)| *name == wanted)
+                .map(|(_, counters)| counters.body_bytes())
+        };
+        let before = Services::build(many(0).collect()).unwrap();
+        assert_eq!(names(&before).len(), SERVICES_MAX + 1);
+        assert_eq!(names(&before).last().unwrap(), OTHERS);
+        for name in ["0", "1000", "1001"] {
+            count(&before, name);
+        }
+        assert_eq!((total(&before, "0"), total(&before, "1001")), (Some(1), None));
+        assert_eq!(total(&before, OTHERS), Some(2));
+
+        // The first is gone, the second is changed, one of the others is changed and finds room.
+        let changed = many(1).take(SERVICES_MAX + 1).map(|mut settings| {
+            settings.debug = matches!(settings.name.as_str(), "1" | "1000");
+            settings
+        });
+        count(&before, "1");
+        let (after, _) = Services::rebuild(&before, changed.collect());
+        assert_eq!((total(&after, "0"), total(&after, "1")), (None, Some(1)));
+        assert_eq!(total(&after, "1000"), Some(0), "it counts by itself from now on");
+        assert_eq!(total(&after, OTHERS), Some(2), "what was counted together stays so");
+        assert_eq!(names(&after).len(), SERVICES_MAX + 1);
+
+        // Replace all services.
+        let (replaced, _) = Services::rebuild(&after, many(5_000).take(3).collect());
+        let mut names = names(&replaced);
+        names.sort();
+        assert_eq!(names, ["5000", "5001", "5002"]);
+    }
+
+    #[tokio::test]
+    async fn hosts_move_from_one_service_to_another() {
+        let before =
+            Services::build(vec![service("a", &["x.org", "*.x.org"]), service("b", &["*"])]).unwrap();
+        let moved = vec![service("a", &["x.org"]), service("b", &["*.x.org"]), service("c", &["*"])];
+        let (after, left_out) = Services::rebuild(&before, moved);
+        assert!(left_out.is_empty(), "{left_out:?}");
+        let all = ["x.org", "www.x.org", "y.org"].map(|host| name_for(&after, host).unwrap());
+        assert_eq!(all, ["a", "b", "c"]);
+        assert_eq!(
+            name_for(&before, "www.x.org").as_deref(),
+            Some("a"),
+            "who holds the old table is not disturbed"
+        );
+    }
+
+    #[tokio::test]
+    async fn a_host_that_is_claimed_already_leaves_a_service_out_as_a_whole() {
+        let twice = service("twice", &["free.org", "a.org"]);
+        let all = vec![service("a", &["a.org"]), twice, service("b", &["b.org"])];
+        let (services, errors) = Services::rebuild(&Services::default(), all);
+        assert_eq!(["a", "twice", "b"].map(|name| services.by_name(name).is_some()), [true, false, true]);
+        assert_eq!(name_for(&services, "free.org"), None, "none of its hosts is claimed");
+        assert_eq!(errors.len(), 1);
+        assert_eq!(errors[0].service(), "twice");
+        assert_eq!(errors[0].to_string(), "host `a.org` is claimed by both `a` and `twice`");
+    }
+
+    #[tokio::test]
+    async fn what_cannot_be_set_up_stays_as_it_was_and_is_told() {
+        let before = Services::build(vec![service("a", &["a.org"])]).unwrap();
+        let broken = |name: &str, hosts: &[&str]| {
+            let mut settings = service(name, hosts);
+            settings.pool.host_header = Some("not a host".to_owned());
+            settings
+        };
+        let all = vec![broken("a", &["other.org"]), broken("new", &["new.org"])];
+        let (after, errors) = Services::rebuild(&before, all);
+        assert!(Arc::ptr_eq(before.by_name("a").unwrap(), after.by_name("a").unwrap()));
+        assert_eq!((name_for(&after, "a.org").as_deref(), name_for(&after, "new.org")), (Some("a"), None));
+        assert_eq!(errors.iter().map(ServicesError::service).collect::<Vec<_>>(), ["a", "new"]);
+    }
+}

@@ -1,0 +1,154 @@
+//! Per-service counters.
+//!
+//! There may be ten thousand services, and each counter is a time series on every node. So only the first
+//! [`SERVICES_MAX`] get their own counters, and later ones share one set. That set stays monotonic when a service is
+//! removed.
+
+use std::sync::{
+    Arc, OnceLock,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use super::{cache_result::Outcome, latency};
+use starling_origin::{Usage, UsageMeter};
+
+/// How many services are counted each by itself.
+pub const SERVICES_MAX: usize = 1_000;
+/// The label of the shared counters. It is not a valid service name.
+pub const OTHERS: &str = "(other)";
+
+/// Status classes by first digit. Class 0 counts invalid statuses.
+const CLASSES: usize = 6;
+
+/// Counters of one service, or of several.
+#[derive(Debug, Default)]
+pub struct ServiceCounters {
+    /// Finished requests by outcome, then by class of status: one addition serves both.
+    requests: [[AtomicU64; CLASSES]; Outcome::ALL.len()],
+    body_bytes: AtomicU64,
+    /// The load on its origins since the analytics took it.
+    pub(super) origin: UsageMeter,
+    /// It is allocated at the first request, so that an idle service costs little.
+    unreported: OnceLock<Box<Unreported>>,
+}
+
+/// The data that analytics has not collected yet.
+#[derive(Debug)]
+struct Unreported {
+    latency: [AtomicU64; latency::BUCKETS],
+    upstream_hits: AtomicU64,
+    /// The tally's own counters only grow. These are their values when they were last taken.
+    requests_taken: [[AtomicU64; CLASSES]; Outcome::ALL.len()],
+    body_bytes_taken: AtomicU64,
+}
+
+/// The increase between two readings.
+#[derive(Debug, Default, PartialEq)]
+pub struct Increase {
+    /// Outcome, class of status, and requests.
+    pub requests: Vec<(&'static str, u8, u64)>,
+    /// Latency bucket, and requests.
+    pub latency: Vec<(u8, u64)>,
+    /// Body bytes handed to clients.
+    pub body_bytes: u64,
+    /// Requests that missed here and hit at another node.
+    pub upstream_hits: u64,
+    /// The load on the origins.
+    pub origin: Usage,
+}
+
+impl ServiceCounters {
+    /// Counts a finished request. `outcome` is an index into [`Outcome::ALL`].
+    pub(super) fn count(&self, outcome: usize, status: u16, body_bytes: u64, took_ms: f64) {
+        let class = usize::from(status / 100);
+        self.requests[outcome][if class < CLASSES { class } else { 0 }].fetch_add(1, Relaxed);
+        self.body_bytes.fetch_add(body_bytes, Relaxed);
+        self.unreported().latency[latency::bucket((took_ms * 1_000.0) as u64)].fetch_add(1, Relaxed);
+    }
+
+    pub(super) fn count_upstream_hit(&self) {
+        self.unreported().upstream_hits.fetch_add(1, Relaxed);
+    }
+
+    /// The increase since the last call, if any. Calls must not overlap.
+    pub fn take_increase(&self) -> Option<Increase> {
+        let mut increase =
+            Increase { origin: std::mem::take(&mut *self.origin.lock()), ..Increase::default() };
+        if let Some(unreported) = self.unreported.get() {
+            let growth = |counter: &AtomicU64, taken: &AtomicU64| {
+                let (now, before) = (counter.load(Relaxed), taken.load(Relaxed));
+                taken.store(now, Relaxed);
+                now - before
+            };
+            for (place, outcome) in Outcome::ALL.iter().enumerate() {
+                for class in 0..CLASSES {
+                    let more = growth(&self.requests[place][class], &unreported.requests_taken[place][class]);
+                    increase.requests.extend((more > 0).then_some((outcome.as_str(), class as u8, more)));
+                }
+            }
+            let used = (0..).zip(&unreported.latency).filter(|(_, count)| count.load(Relaxed) > 0);
+            increase.latency = used.map(|(bucket, count)| (bucket, count.swap(0, Relaxed))).collect();
+            increase.body_bytes = growth(&self.body_bytes, &unreported.body_bytes_taken);
+            increase.upstream_hits = unreported.upstream_hits.swap(0, Relaxed);
+        }
+        (increase != Increase::default()).then_some(increase)
+    }
+
+    fn unreported(&self) -> &Unreported {
+        self.unreported.get_or_init(|| {
+            Box::new(Unreported {
+                latency: std::array::from_fn(|_| AtomicU64::default()),
+                upstream_hits: AtomicU64::default(),
+                requests_taken: Default::default(),
+                body_bytes_taken: AtomicU64::default(),
+            })
+        })
+    }
+
+    /// Finished requests by outcome.
+    pub fn outcomes(&self) -> [(&'static str, u64); Outcome::ALL.len()] {
+        std::array::from_fn(|outcome| {
+            let of_outcome = &self.requests[outcome];
+            (Outcome::ALL[outcome].as_str(), of_outcome.iter().map(|count| count.load(Relaxed)).sum())
+        })
+    }
+
+    /// Finished requests whose status begins with this digit, from 1 to 5.
+    pub fn class(&self, digit: usize) -> u64 {
+        self.requests.iter().map(|of_outcome| of_outcome[digit].load(Relaxed)).sum()
+    }
+
+    /// Body bytes handed to clients.
+    pub fn body_bytes(&self) -> u64 {
+        self.body_bytes.load(Relaxed)
+    }
+}
+
+/// Where a service is counted.
+#[derive(Clone, Default)]
+pub(super) struct CounterSlot {
+    pub(super) counters: Arc<ServiceCounters>,
+    /// Whether other services share these counters.
+    pub(super) is_shared: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_counts_for_its_outcome_and_for_its_class() {
+        let counters = ServiceCounters::default();
+        let place = |outcome| Outcome::ALL.iter().position(|one| *one == outcome).unwrap();
+        counters.count(place(Outcome::Hit), 200, 10, 1.0);
+        counters.count(place(Outcome::Hit), 404, 5, 1.0);
+        counters.count(place(Outcome::Answered), 999, 0, 1.0);
+        let increase = counters.take_increase().unwrap();
+        assert_eq!(increase.requests, [("hit", 2, 1), ("hit", 4, 1), ("answered", 0, 1)]);
+        assert_eq!(counters.take_increase(), None);
+        let outcomes = counters.outcomes();
+        assert_eq!((outcomes[0], outcomes[6]), (("hit", 2), ("answered", 1)));
+        assert_eq!([1, 2, 3, 4, 5].map(|digit| counters.class(digit)), [0, 1, 0, 1, 0]);
+        assert_eq!(counters.body_bytes(), 15);
+    }
+}

@@ -1,0 +1,277 @@
+//! The keys of `[[services]]`.
+
+use http::{HeaderMap, HeaderName, HeaderValue};
+use ipnet::IpNet;
+use starling_bucket::BucketSettings;
+use starling_origin::PoolSettings;
+use starling_proto::{
+    Authority,
+    cache::{Policy, fields::SURROGATE_KEY, key::KeyRules},
+    purge::Region,
+    settings::{Format, Section, formats},
+};
+
+use super::{
+    routes::{Redirect, Route},
+    types::Scheme,
+};
+
+/// These fields belong to one connection or to the framing, which an edit could only break.
+const FRAMING: [&str; 7] =
+    ["connection", "content-length", "host", "keep-alive", "te", "transfer-encoding", "upgrade"];
+
+starling_proto::settings! {
+    /// A service maps hosts to origins and holds the rules between them. Services can also be [set at run
+    /// time](services.md).
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct ServiceSettings {
+        /// The name is unique on the node.
+        name: String = name().computed("required", String::new),
+        /// The service answers for these hosts: `"example.org"`, `"*.example.org"`, or `"*"` for all others.
+        hosts: Vec<String> = text().try_map(host_pattern).list().required(),
+        pool: PoolSettings = flatten(),
+        bucket: Option<BucketSettings> = optional_table(),
+        key: KeyRules = table(),
+        policy: Policy = table(),
+        bypass: Vec<BypassRule> = tables(),
+        /// The node applies these edits, in order, to requests to the origin. Each has exactly one of `set`, `add` and
+        /// `remove`.
+        request_headers: Vec<HeaderEdit> = tables_of(EditKeys::build),
+        /// The node applies these edits, in order, to responses to clients. Stored responses stay as the origin sent
+        /// them.
+        response_headers: Vec<HeaderEdit> = tables_of(EditKeys::build),
+        compression: CompressionSettings = table(),
+        routes: Vec<Route> = tables(),
+        /// `"redirect"` sends clients from `http://` to the same URL with `https://` and the default port. The status
+        /// is 301 for GET and HEAD, and 308 otherwise. Paths below `/.well-known/acme-challenge/` are exempt.
+        https_only as "https": bool = choice(&[("optional", false), ("redirect", true)]).default("optional"),
+        /// Responses over HTTPS carry this `Strict-Transport-Security` (RFC 6797), such as `"max-age=31536000;
+        /// includeSubDomains"`.
+        hsts: Option<HeaderValue> =
+            header_value().rule("it needs a time, as in \"max-age=31536000\"", has_max_age).optional(),
+        /// With `"strict"`, a node revalidates hits while it may have missed a purge (see `region.fence_ms`).
+        freshness: Freshness =
+            choice(&[("available", Freshness::Available), ("strict", Freshness::Strict)]).default("available"),
+        /// Only the shields of this region ask the origin, so it gets one request per object worldwide. If none of them
+        /// is reachable, each region's own shields ask.
+        shield_region: Option<Region> = name().map(|name| Region::new(&name)).optional().shown("each region's own"),
+        /// A `PURGE` request from these clients needs no token, unless a proxy forwarded it.
+        purge_from: Vec<IpNet> = network().list(),
+        /// [Purge scripts for other CDNs](vendor-purges.md) may call the service by these zone, service or distribution
+        /// ids. Its `name` and `hosts` always work as ids.
+        purge_ids: Vec<String> = text().list(),
+        /// The node answers `Starling-Debug: 1` for all clients, not only on loopback.
+        debug: bool = boolean().default(false),
+        /// The service comes from `--origin`. The mesh may then redefine it, but not delete it.
+        is_given: bool = internal(|| false),
+        /// A route sets this to redirect all its requests.
+        redirect: Option<Redirect> = internal(|| None),
+    }
+    then Self::check;
+
+    /// A request bypasses the cache if it meets all conditions of one rule.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct BypassRule {
+        /// The path begins with this.
+        path_prefix: Option<String> = url_path().optional(),
+        /// The request has this field.
+        header: Option<HeaderName> = header_name().optional(),
+        /// That field has this value.
+        header_value: Option<HeaderValue> = header_value().optional(),
+        /// The request has this cookie. A trailing `*` is a wildcard.
+        cookie: Option<String> = text().optional(),
+    }
+    then Self::check;
+
+    /// The written form of a [`HeaderEdit`].
+    #[derive(Debug)]
+    pub(super) struct EditKeys {
+        /// The edit replaces all fields of this name.
+        set: Option<HeaderName> = editable().optional(),
+        /// The edit adds a field of this name.
+        add: Option<HeaderName> = editable().optional(),
+        /// The edit removes all fields of this name.
+        remove: Option<HeaderName> = editable().optional(),
+        /// The field gets this value. `set` and `add` require it.
+        value: Option<HeaderValue> = header_value().optional(),
+    }
+
+    /// The edge compresses responses that the origin sent uncompressed.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct CompressionSettings {
+        /// `false` turns compression off.
+        enabled: bool = boolean().default(true),
+        /// The edge does not compress a smaller body.
+        bytes_min: u64 = bytes(..).default(512),
+        /// The edge does not compress a larger body.
+        bytes_max: u64 = bytes(..).default("10MiB"),
+        /// The edge compresses these media types. `text/*` matches all subtypes.
+        types: Vec<String> = media_type().list_or(&[
+            "text/*", "application/json", "application/ld+json", "application/javascript", "application/manifest+json",
+            "application/xml", "application/rss+xml", "application/atom+xml", "application/xhtml+xml",
+            "application/wasm", "image/svg+xml", "font/ttf", "font/otf",
+        ]),
+    }
+}
+
+/// Whether a node that cannot prove that it knows every purge may still serve hits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Freshness {
+    /// It may.
+    #[default]
+    Available,
+    /// It revalidates.
+    Strict,
+}
+
+/// One edit of a head, done in the order given.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HeaderEdit {
+    /// Replace all fields of this name by one.
+    Set(HeaderName, HeaderValue),
+    /// Add a field.
+    Add(HeaderName, HeaderValue),
+    /// Remove all fields of this name.
+    Remove(HeaderName),
+}
+
+impl ServiceSettings {
+    /// A service called `name` that answers for every host.
+    pub fn catch_all(name: &str, pool: PoolSettings) -> Self {
+        Self { name: name.to_owned(), hosts: vec!["*".to_owned()], pool, ..Self::default() }
+    }
+
+    fn check(&mut self, section: &Section<'_>) {
+        let has_hosts = section.at("hosts").items().next().is_some();
+        section.ensure(has_hosts, "hosts", "the list is empty, so no request would come here");
+        if self.bucket.is_none() || PoolSettings::is_set(section) {
+            self.pool.require_origins(section);
+        }
+        // A release purges by the tags in this field.
+        if self.bucket.is_some() && !self.policy.tag_headers.contains(&SURROGATE_KEY) {
+            self.policy.tag_headers.push(SURROGATE_KEY);
+        }
+    }
+
+    /// The HSTS header, which is never sent over cleartext (RFC 6797 section 7.2).
+    pub(super) fn hsts_for(&self, scheme: Scheme) -> Option<&HeaderValue> {
+        self.hsts.as_ref().filter(|_| scheme == Scheme::Https)
+    }
+}
+
+impl HeaderEdit {
+    /// The field that is edited.
+    pub fn name(&self) -> &HeaderName {
+        match self {
+            Self::Set(name, _) | Self::Add(name, _) | Self::Remove(name) => name,
+        }
+    }
+}
+
+impl EditKeys {
+    pub(super) fn build(self, section: &Section<'_>) -> Option<HeaderEdit> {
+        if ["set", "add", "remove"].into_iter().filter(|key| section.is_set(key)).count() != 1 {
+            let message = "an edit is exactly one of `set`, `add` and `remove`, with the name of a field";
+            section.problem("set", message);
+        } else if section.is_set("remove") {
+            section.ensure(self.value.is_none(), "value", "a field that is removed has no value");
+        } else {
+            section.ensure(self.value.is_some(), "value", "missing: the field needs a value");
+        }
+        match (self.set, self.add) {
+            (Some(name), _) => Some(HeaderEdit::Set(name, self.value?)),
+            (_, Some(name)) => Some(HeaderEdit::Add(name, self.value?)),
+            _ => self.remove.map(HeaderEdit::Remove),
+        }
+    }
+}
+
+impl BypassRule {
+    fn check(&mut self, section: &Section<'_>) {
+        section.needs(
+            "header_value",
+            "header",
+            "`header` is missing: it names the field that has this value",
+        );
+        let message =
+            "the rule is empty and would bypass everything: set `path_prefix`, `header` or `cookie`";
+        section.ensure(*self != Self::default(), "path_prefix", message);
+    }
+
+    /// Whether all that is set holds for a request; a rule in which nothing is set matches none.
+    pub fn matches(&self, path_and_query: &str, headers: &HeaderMap) -> bool {
+        let path = self.path_prefix.as_ref().map(|prefix| path_and_query.starts_with(prefix.as_str()));
+        let header = self.header.as_ref().map(|name| match &self.header_value {
+            Some(wanted) => headers.get_all(name).iter().any(|value| value == wanted),
+            None => headers.contains_key(name),
+        });
+        let cookie = self.cookie.as_ref().map(|pattern| has_cookie(headers, pattern));
+        let set = [path, header, cookie];
+        set.iter().any(Option::is_some) && set.iter().flatten().all(|holds| *holds)
+    }
+}
+
+/// Clients request the form that DNS has (UTS #46).
+fn host_pattern(written: String) -> Result<String, String> {
+    let in_dns = if written.is_ascii() { None } else { idna::domain_to_ascii(&written).ok() };
+    let host = in_dns.unwrap_or_else(|| written.to_ascii_lowercase());
+    let is_ipv6 = host.ends_with(']') && Authority::parse(&host).is_some();
+    if host == "*" || is_ipv6 || formats::is_dns_name(host.strip_prefix("*.").unwrap_or(&host)) {
+        return Ok(host);
+    }
+    Err(format!(
+        "found {written:?}, but a host is `example.org`, `*.example.org` or `*`, without scheme or port"
+    ))
+}
+
+/// RFC 6797 section 6.1.1 requires the directive.
+fn has_max_age(hsts: &HeaderValue) -> bool {
+    let directives = String::from_utf8_lossy(hsts.as_bytes()).to_ascii_lowercase();
+    let mut times = directives.split(';').filter_map(|directive| directive.trim().strip_prefix("max-age="));
+    times.any(|seconds| seconds.parse::<u32>().is_ok())
+}
+
+fn editable() -> Format<HeaderName> {
+    formats::header_name().rule("the node sets this field itself", |name| !FRAMING.contains(&name.as_str()))
+}
+
+fn media_type() -> Format<String> {
+    Format::new("a media type, such as \"text/*\"", |text| {
+        let (kind, subtype) = text.split_once('/')?;
+        (!kind.is_empty() && !subtype.is_empty()).then(|| text.to_ascii_lowercase())
+    })
+}
+
+fn has_cookie(headers: &HeaderMap, pattern: &str) -> bool {
+    let names = headers
+        .get_all(http::header::COOKIE)
+        .iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|value| value.split(';'))
+        .filter_map(|crumb| crumb.split('=').next())
+        .map(str::trim);
+    match pattern.strip_suffix('*') {
+        Some(prefix) => names.into_iter().any(|name| name.starts_with(prefix)),
+        None => names.into_iter().any(|name| name == pattern),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bypass_rule_matches_when_all_it_sets_holds() {
+        let mut headers = HeaderMap::new();
+        headers.insert(http::header::COOKIE, HeaderValue::from_static("theme=dark; wordpress_logged_in_7=x"));
+        let rule = BypassRule {
+            path_prefix: Some("/blog/".to_owned()),
+            cookie: Some("wordpress_logged_in_*".to_owned()),
+            ..BypassRule::default()
+        };
+        assert!(rule.matches("/blog/1", &headers));
+        assert!(!rule.matches("/shop/1", &headers));
+        assert!(!rule.matches("/blog/1", &HeaderMap::new()));
+        assert!(!BypassRule::default().matches("/", &headers), "an empty rule matches nothing");
+    }
+}

@@ -1,0 +1,120 @@
+//! The source of a service: its bucket first, if it has one, then its origins.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::FutureExt;
+use http::{HeaderValue, Method, StatusCode, header};
+use starling_base::channels::seen;
+use starling_bucket::{Bucket, BucketError, Lookup, SiteRequest, SiteResponse};
+use starling_origin::{FetchError, FetchErrorKind, Request};
+use starling_proto::{
+    cache::{fields::SURROGATE_KEY, tags::tags},
+    purge::{Purged, Stamp, Subject},
+};
+
+use super::{
+    Freshness, Shared,
+    forward::Forward,
+    service::Service,
+    upstream::{Reply, Requester},
+};
+
+/// Names a bucket where logs and errors name an origin.
+pub(super) const BUCKET: &str = "bucket";
+/// An entry that a peer has applied arrives within this time, unless this node has a problem.
+const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
+/// A lookup that a commit overtook is repeated up to this often.
+const LOOKUPS_MAX: usize = 4;
+
+impl Shared {
+    /// Asks the source. `request` is `forward` with its body, and `stamp` was taken before this call.
+    pub(super) async fn ask_source(
+        &self,
+        requester: &Requester,
+        service: &Service,
+        forward: &Forward,
+        request: Request,
+        mut stamp: Stamp,
+    ) -> Result<Reply, FetchError> {
+        let request_ms = self.clock.now_ms();
+        let mut tags = None;
+        if let Some((buckets, settings)) = self.buckets.as_ref().zip(service.settings.bucket.as_ref()) {
+            buckets.caught_up().await;
+            let has_origin = !service.settings.pool.origins.is_empty();
+            if matches!(forward.method, Method::GET | Method::HEAD) {
+                let asked = SiteRequest {
+                    method: &forward.method,
+                    target: &forward.path_and_query,
+                    headers: &forward.headers,
+                    has_origin,
+                    is_strict: service.settings.freshness == Freshness::Strict,
+                };
+                let bucket = buckets.with(&service.name, settings.clone());
+                let found;
+                (stamp, found) = self.ask_bucket(service, &bucket, asked).boxed().await;
+                match found {
+                    Ok(Lookup::Found(response)) => {
+                        return Ok(Reply::of_bucket(response, stamp, request_ms, self.clock.now_ms()));
+                    }
+                    Ok(Lookup::Absent(looked_up)) => tags = Some(looked_up),
+                    Err(error) => {
+                        let request_id = requester.request_id;
+                        tracing::debug!(service = &*service.name, %error, request_id, "a bucket cannot be read");
+                        let (kind, origin) = (FetchErrorKind::NoHealthyOrigin, Arc::from(BUCKET));
+                        return Err(FetchError { kind, origin, source: Some(error.into()) });
+                    }
+                }
+            } else if !has_origin {
+                let mut response = SiteResponse::plain(StatusCode::METHOD_NOT_ALLOWED, &forward.method);
+                response.headers.insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
+                return Ok(Reply::of_bucket(response, stamp, request_ms, request_ms));
+            }
+        }
+        let mut response = self.recorder.fetch_origin(requester, service, request).await?;
+        if let Some(tags) = tags {
+            // An update without the field keeps the stored one, which has the origin's tags as well as these.
+            let is_update = response.status == StatusCode::NOT_MODIFIED || forward.method == Method::HEAD;
+            if !is_update || response.headers.contains_key(SURROGATE_KEY) {
+                response.headers.append(SURROGATE_KEY, tags);
+            }
+        }
+        Ok(Reply::of_origin(response, stamp, request_ms, self.clock.now_ms()))
+    }
+
+    /// Whether this node has applied all that a peer's response is stamped with, after a short wait. Until it has, the
+    /// response may be a page of a new release, while the scripts in this node's cache are of the old one.
+    pub(super) async fn applies_soon(&self, stamp: &Stamp) -> bool {
+        if !self.has_applied(stamp) && self.trust.is_fenced(self.clock.up_ms()) {
+            self.wait_for_stamp(|own| own.covers(stamp)).await;
+        }
+        self.has_applied(stamp)
+    }
+
+    /// Returns the response with a stamp that is neither ahead of its release nor behind it.
+    async fn ask_bucket(
+        &self,
+        service: &Service,
+        bucket: &Bucket,
+        asked: SiteRequest<'_>,
+    ) -> (Stamp, Result<Lookup, BucketError>) {
+        let mut lookups = 0;
+        loop {
+            // The release comes from this node's catalog, so the stamp must not claim what only a peer has applied.
+            let stamp = self.store.stamp();
+            let found = bucket.serve(asked).await;
+            lookups += 1;
+            let Ok(Lookup::Found(response)) = &found else { return (stamp, found) };
+            let tags = tags(&response.headers, &[SURROGATE_KEY]).unwrap_or_default();
+            let subject = Subject { service: &service.name, url: "", tags: &tags };
+            if lookups == LOOKUPS_MAX || self.store.purged_subject(subject, &stamp) == Purged::No {
+                return (stamp, found);
+            }
+            self.wait_for_stamp(|own| *own != stamp).await;
+        }
+    }
+
+    async fn wait_for_stamp(&self, is_wanted: impl Fn(&Stamp) -> bool) {
+        // The caller looks again, whatever the outcome.
+        let _ = tokio::time::timeout(APPLY_TIMEOUT, seen(&mut self.store.stamps(), is_wanted)).await;
+    }
+}

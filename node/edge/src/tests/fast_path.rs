@@ -1,0 +1,88 @@
+//! Compares the fast path with the slow path.
+
+use bytes::Bytes;
+use http::{HeaderMap, Version};
+
+use super::{
+    fixture::{TestMesh, ask, content},
+    origin::Page,
+};
+use crate::types::{Handler, PlainGet, Scheme};
+
+pub fn plain<'a>(path: &'a str, codings: Option<&'a str>) -> PlainGet<'a> {
+    PlainGet {
+        scheme: Scheme::Http,
+        version: Version::HTTP_11,
+        authority: "shop.test",
+        target: path,
+        accept_encoding: codings.map(str::as_bytes),
+        logged_headers: Default::default(),
+        takes_file: false,
+        peer: "192.0.2.1:5000".parse().unwrap(),
+    }
+}
+
+/// Fields and body from the fast path, unless it declines.
+fn short(world: &TestMesh, path: &str, codings: Option<&str>) -> Option<(HeaderMap, Bytes)> {
+    let mut fields = HeaderMap::new();
+    let mut body = world.edges[0].fast_path(&plain(path, codings), &mut fields)?;
+    let whole = body.take_full().expect("what is at hand is there");
+    body.finish();
+    Some((fields, whole))
+}
+
+/// Fields and body from the slow path.
+async fn long(world: &TestMesh, path: &str, codings: Option<&str>) -> (HeaderMap, Bytes) {
+    let fields: Vec<_> = codings.map(|codings| ("accept-encoding", codings)).into_iter().collect();
+    let got = ask(world.edges[0].clone(), http::Method::GET, path.to_owned(), &fields).await;
+    (got.headers.clone(), got.whole().clone())
+}
+
+/// Named pages, and whether the fast path serves them.
+pub fn pages() -> Vec<(&'static str, Page, bool)> {
+    let text = |page: Page| page.with("content-type", "text/html; charset=utf-8");
+    vec![
+        ("plain", Page::new(content(900)), true),
+        ("empty", Page::new(""), true),
+        ("text", text(Page::new("a".repeat(2_000))), true),
+        ("varies", text(Page::new("a".repeat(2_000))).with("vary", "Accept-Encoding"), true),
+        ("by-language", Page::new("a").with("vary", "accept-language"), false),
+        ("tagged", Page::new("a").with("surrogate-key", "a b").with("cache-tag", "c").with("age", "7"), true),
+        ("cached-before", Page::new("a").with("cache-status", "other; hit"), false),
+        ("via", Page::new("a").with("via", "1.1 other").with("x-more", "b, c"), true),
+        ("stale", Page::new("a").with("cache-control", "max-age=0"), false),
+        ("checked", Page::new("a").with("cache-control", "no-cache"), false),
+        ("private", Page::new("a").with("cache-control", "private"), false),
+        ("undated", Page::new("a").with("cache-control", "max-age=60, no-cache=\"date\""), false),
+        ("gone", Page { status: "404 Not Found", ..Page::new("a") }, false),
+    ]
+}
+
+#[tokio::test]
+async fn both_paths_answer_alike() {
+    let (world, pages) = (TestMesh::new(1).await, pages());
+    for (name, page, _) in &pages {
+        world.origin.put(&format!("/{name}"), page.clone());
+    }
+    for (name, _, is_short) in &pages {
+        let path = format!("/{name}");
+        assert!(short(&world, &path, None).is_none(), "nothing is stored");
+        for codings in [None, Some("gzip, deflate, br, zstd"), Some("identity"), Some("gzip;q=0")] {
+            // The second request gets the object that the first created.
+            long(&world, &path, codings).await;
+            long(&world, &path, codings).await;
+            // A body is small and in one piece when its record is on disk.
+            world.stores[0].flush().await;
+            let before = short(&world, &path, codings);
+            let expected = long(&world, &path, codings).await;
+            let after = short(&world, &path, codings);
+            assert_eq!(after.is_some(), *is_short, "{name}, {codings:?}");
+            // The clock may tick over a second between the two.
+            let is_same = after.as_ref() == Some(&expected) || before.as_ref() == Some(&expected);
+            assert!(is_same || !is_short, "{name}, {codings:?}:\n{after:?}\n{expected:?}");
+        }
+    }
+    world.purge(0, "/plain").await;
+    assert!(short(&world, "/plain", None).is_none(), "it is purged");
+    world.close().await;
+}

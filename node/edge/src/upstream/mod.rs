@@ -1,0 +1,466 @@
+//! All fetches of objects from peers and origins go through this module.
+//!
+//! ```text
+//!   plan(key, hop) ─►  owner ──► next owner ──► shield ──► next shield ──► origin     client hop
+//!                        ╎ slow: hedge, stored only ╎
+//!                      previous owner, stored only ──► shield ──► next ──► origin     owner hop
+//!                      origin                                                         shield hop
+//! ```
+//!
+//! A candidate is skipped if it fails, refuses, times out, or returns an object older than a known purge or change. The
+//! origin is the last candidate, and the only one without a mesh. Misses, revalidations, ranges and HEADs all take this
+//! path, so only a shield contacts the origin while one is reachable.
+//!
+//! An origin response is stamped just before the request is sent. A peer response carries its own stamp. The caller
+//! checks the purge table afterwards, so guarantee P1 holds for every candidate.
+
+mod kind;
+mod peers;
+mod reply;
+mod request;
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use starling_link::{AskError, AskErrorKind, Peer};
+use starling_origin::FetchError;
+use starling_proto::{
+    NodeId,
+    cache::tags,
+    members::View,
+    purge::{Purged, Stamp, Subject, Versions},
+    ring::{self, Candidate, Hop},
+    wire::{self, Refusal},
+};
+
+pub(super) use self::kind::UpstreamKind;
+pub use self::{
+    peers::{Accepted, PeerAnswer, PeerBody, Peers},
+    reply::{Reply, ReplyBody, UpstreamCacheStatus},
+    request::{Requester, UpstreamRequest, range_cut},
+};
+use super::{Shared, mesh::Mesh, service::Service};
+
+/// A healthy peer answers a stored-only fetch immediately.
+const STORED_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Retry delays for a peer that has not applied a purge yet, which normally takes milliseconds. After the last one, the
+/// peer is skipped.
+const PURGE_SPREADS: [Duration; 3] =
+    [Duration::from_millis(10), Duration::from_millis(30), Duration::from_millis(100)];
+
+/// The remaining candidates for one object or shard.
+#[derive(Clone)]
+pub struct Upstream {
+    shared: Arc<Shared>,
+    service: Arc<Service>,
+    requester: Requester,
+    /// The URL that purges match against.
+    url: String,
+    key: starling_proto::Key,
+    view: Option<Arc<View>>,
+    hop: Hop,
+    /// The best first; without any, the origin is asked.
+    candidates: Vec<Candidate>,
+    /// The end of the requested shard; `u64::MAX` without sharding.
+    shard_end: u64,
+    failed: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum UpstreamError {
+    #[error(transparent)]
+    Ask(#[from] AskError),
+    #[error("the response head timed out")]
+    TooSlow,
+    #[error("the node is not known any more")]
+    Unknown,
+    #[error("the peer's response predates a purge or a service change")]
+    Outdated,
+    #[error("the peer's response may belong to a release that this node has not applied")]
+    Ahead,
+    #[error("the peer's response is invalid: {0}")]
+    Invalid(wire::HeadError),
+}
+
+impl UpstreamError {
+    /// Whether the peer worked but its origin failed.
+    fn is_of_origin(&self) -> bool {
+        matches!(self, Self::Ask(AskError { kind: AskErrorKind::Refused(Refusal::Failed(_)), .. }))
+    }
+}
+
+impl Upstream {
+    /// Plans the candidates for the byte at `at` of an object.
+    pub fn new(
+        shared: &Arc<Shared>,
+        service: &Arc<Service>,
+        requester: &Requester,
+        wanted: Target<'_>,
+    ) -> Self {
+        let Target { key, url, at } = wanted;
+        let mut upstream = Self {
+            shared: Arc::clone(shared),
+            service: Arc::clone(service),
+            requester: requester.clone(),
+            url: url.to_owned(),
+            key,
+            view: None,
+            hop: requester.hop.max(Hop::Owner),
+            candidates: Vec::new(),
+            shard_end: u64::MAX,
+            failed: false,
+        };
+        if let Some(mesh) = &shared.mesh {
+            let view = mesh.view();
+            let shard_bytes = mesh.settings.shard_bytes;
+            let shard = at.checked_div(shard_bytes).unwrap_or_default();
+            let mut plan = mesh.plan(&view, service, ring::shard_key(key, shard), requester.hop);
+            // The requester does not have the object, or it would not ask.
+            plan.candidates.retain(
+                |candidate| !matches!(candidate, Candidate::Previous(node) if requester.node == Some(*node)),
+            );
+            if shard_bytes > 0 {
+                upstream.shard_end = (shard + 1).saturating_mul(shard_bytes);
+            }
+            (upstream.hop, upstream.candidates, upstream.view) = (plan.hop, plan.candidates, Some(view));
+        }
+        upstream
+    }
+
+    pub fn request_id(&self) -> u64 {
+        self.requester.request_id
+    }
+
+    /// The hop of this fetch. Only requests at this hop or below may wait for it.
+    pub fn hop(&self) -> Hop {
+        self.hop
+    }
+
+    pub fn shard_end(&self) -> u64 {
+        self.shard_end
+    }
+
+    /// The lowest hop that may supply the bytes.
+    pub fn fed_by(&self) -> Hop {
+        self.candidates.iter().map(|candidate| hop_of(*candidate)).min().unwrap_or(Hop::Origin)
+    }
+
+    /// Skips the candidates of the lowest hop.
+    pub fn escalate(&mut self) {
+        let lowest = self.fed_by();
+        self.candidates.retain(|candidate| hop_of(*candidate) > lowest);
+    }
+
+    /// Skips all candidates but the origin.
+    pub fn go_to_origin(&mut self) {
+        self.candidates.clear();
+    }
+
+    /// Goes to the origin, and ignores shard boundaries.
+    pub fn go_whole(&mut self) {
+        self.go_to_origin();
+        self.shard_end = u64::MAX;
+    }
+
+    /// Skips the current candidate after an unusable response.
+    pub fn skip(&mut self) {
+        if !self.candidates.is_empty() {
+            self.candidates.remove(0);
+        }
+        self.failed = true;
+    }
+
+    /// Tries the candidates in order. The next call starts with the one that responded, unless it is
+    /// [skipped](Self::skip).
+    pub async fn ask(&mut self, upstream_request: &UpstreamRequest<'_>) -> Result<Reply, FetchError> {
+        let shared = Arc::clone(&self.shared);
+        if let Some(mesh) = &shared.mesh {
+            let mut pauses = PURGE_SPREADS.into_iter();
+            while let Some(candidate) =
+                self.candidates.first().copied().filter(|candidate| *candidate != Candidate::Origin)
+            {
+                self.count_failover(mesh);
+                match self.ask_peer(mesh, candidate, upstream_request).await {
+                    Ok(reply) => return Ok(reply),
+                    // Skipping this peer would cost an extra origin request.
+                    Err(UpstreamError::Outdated) if hop_of(candidate) != Hop::Origin && pauses.len() > 0 => {
+                        tokio::time::sleep(pauses.next().unwrap_or_default()).await;
+                    }
+                    Err(failure) => {
+                        tracing::debug!(%failure, ?candidate, url = %self.url, request_id = self.request_id(), "an upstream request failed");
+                        self.skip();
+                        match candidate {
+                            // The shield may be there though the owner cannot reach it.
+                            Candidate::Owner(_) if failure.is_of_origin() => {
+                                self.candidates.retain(|candidate| !matches!(candidate, Candidate::Owner(_)));
+                            }
+                            // Another one would ask the same origin.
+                            _ if failure.is_of_origin() => self.go_to_origin(),
+                            // This node stays with the release that it knows, for all paths.
+                            _ if matches!(failure, UpstreamError::Ahead) => self.go_to_origin(),
+                            _ => {}
+                        }
+                    }
+                }
+            }
+            self.count_failover(mesh);
+        }
+        self.ask_origin(upstream_request).await
+    }
+
+    fn count_failover(&mut self, mesh: &Mesh) {
+        if std::mem::take(&mut self.failed) {
+            mesh.counters.failovers.increment();
+        }
+    }
+
+    async fn ask_origin(&self, upstream_request: &UpstreamRequest<'_>) -> Result<Reply, FetchError> {
+        let counters = self.shared.mesh.as_ref().map(|mesh| mesh.counters.to(UpstreamKind::Origin));
+        if let Some(counters) = counters {
+            counters.asked.increment();
+        }
+        // Stamp before sending, so that a later purge is not mistaken for an earlier one.
+        let stamp = self.requester.stamped(self.shared.store.stamp());
+        let request = upstream_request.forward.request(upstream_request.interim.clone());
+        let fetched = self
+            .shared
+            .ask_source(&self.requester, &self.service, upstream_request.forward, request, stamp)
+            .await;
+        if let Some(counters) = counters {
+            if fetched.is_ok() { counters.answered.increment() } else { counters.failed.increment() }
+        }
+        fetched
+    }
+
+    async fn ask_peer(
+        &self,
+        mesh: &Mesh,
+        candidate: Candidate,
+        upstream_request: &UpstreamRequest<'_>,
+    ) -> Result<Reply, UpstreamError> {
+        match candidate {
+            Candidate::Owner(node) => self.ask_first(mesh, UpstreamKind::Owner, node, upstream_request).await,
+            Candidate::Shield(node) => {
+                self.ask_first(mesh, UpstreamKind::Shield, node, upstream_request).await
+            }
+            Candidate::Previous(node) => {
+                self.ask_stored(mesh, UpstreamKind::Previous, node, upstream_request).await
+            }
+            Candidate::Origin => Err(UpstreamError::Unknown),
+        }
+    }
+
+    /// Asks an owner or shield. If it is slow to accept, hedges with a stored-only fetch to the next one.
+    async fn ask_first(
+        &self,
+        mesh: &Mesh,
+        kind: UpstreamKind,
+        node: NodeId,
+        upstream_request: &UpstreamRequest<'_>,
+    ) -> Result<Reply, UpstreamError> {
+        let sent_ms = self.shared.clock.now_ms();
+        mesh.counters.to(kind).asked.increment();
+        let asked = async {
+            let fetch = self.fetch(upstream_request, kind.hop(), false);
+            let outcome = mesh.peers.ask(self.peer(node)?, fetch).await;
+            Ok::<Accepted, UpstreamError>(outcome?)
+        };
+        let mut asked = pin!(asked);
+        let taken = match self.candidates.get(1) {
+            Some(Candidate::Owner(other) | Candidate::Shield(other)) => tokio::select! {
+                biased;
+                taken = &mut asked => taken,
+                () = tokio::time::sleep(self.patience(mesh, node)) => {
+                    return self.hedge(mesh, (kind, node), *other, upstream_request, async {
+                        let taken = asked.await?;
+                        self.answer(mesh, kind, (node, sent_ms), taken, upstream_request).await
+                    }).await;
+                }
+            },
+            _ => asked.await,
+        };
+        let answered = match taken {
+            Ok(taken) => self.answer(mesh, kind, (node, sent_ms), taken, upstream_request).await,
+            Err(failure) => Err(failure),
+        };
+        self.count(mesh, kind, answered)
+    }
+
+    /// Returns the first of the two responses.
+    async fn hedge(
+        &self,
+        mesh: &Mesh,
+        (kind, node): (UpstreamKind, NodeId),
+        other: NodeId,
+        upstream_request: &UpstreamRequest<'_>,
+        first: impl Future<Output = Result<Reply, UpstreamError>>,
+    ) -> Result<Reply, UpstreamError> {
+        tracing::debug!(?node, ?other, url = %self.url, request_id = self.request_id(), "a peer is slow to accept a request");
+        let mut first = pin!(first);
+        let mut second = pin!(self.ask_stored(mesh, UpstreamKind::Hedge, other, upstream_request));
+        tokio::select! {
+            biased;
+            answered = &mut first => match self.count(mesh, kind, answered) {
+                Ok(reply) => Ok(reply),
+                Err(failure) => second.await.map_err(|_| failure),
+            },
+            answered = &mut second => match answered {
+                Ok(reply) => Ok(reply),
+                Err(_) => self.count(mesh, kind, first.await),
+            },
+        }
+    }
+
+    /// Sends a stored-only fetch, which the peer answers without fetching or waiting.
+    async fn ask_stored(
+        &self,
+        mesh: &Mesh,
+        kind: UpstreamKind,
+        node: NodeId,
+        upstream_request: &UpstreamRequest<'_>,
+    ) -> Result<Reply, UpstreamError> {
+        mesh.counters.to(kind).asked.increment();
+        let sent_ms = self.shared.clock.now_ms();
+        let patience = match kind {
+            UpstreamKind::Previous => self.patience(mesh, node),
+            _ => STORED_ANSWER_TIMEOUT,
+        };
+        let answered = async {
+            let asked = mesh.peers.ask(self.peer(node)?, self.fetch(upstream_request, kind.hop(), true));
+            let taken = tokio::time::timeout(patience, asked).await.map_err(|_| UpstreamError::TooSlow)??;
+            let answer = self.answer(mesh, kind, (node, sent_ms), taken, upstream_request);
+            tokio::time::timeout(STORED_ANSWER_TIMEOUT, answer).await.map_err(|_| UpstreamError::TooSlow)?
+        };
+        self.count(mesh, kind, answered.await)
+    }
+
+    fn count(
+        &self,
+        mesh: &Mesh,
+        kind: UpstreamKind,
+        answered: Result<Reply, UpstreamError>,
+    ) -> Result<Reply, UpstreamError> {
+        match &answered {
+            Ok(_) | Err(UpstreamError::Outdated | UpstreamError::Ahead) => {
+                mesh.counters.to(kind).answered.increment()
+            }
+            Err(_) => mesh.counters.to(kind).failed.increment(),
+        }
+        answered
+    }
+
+    fn patience(&self, mesh: &Mesh, node: NodeId) -> Duration {
+        self.view.as_ref().map_or(mesh.settings.hedge_max, |view| mesh.hedge_delay(view, node))
+    }
+
+    fn peer(&self, node: NodeId) -> Result<Peer, UpstreamError> {
+        self.view.as_ref().and_then(|view| Peer::of(view, node)).ok_or(UpstreamError::Unknown)
+    }
+
+    fn fetch(&self, upstream_request: &UpstreamRequest<'_>, hop: Hop, stored_only: bool) -> wire::Fetch {
+        let timeout = self.shared.mesh.as_ref().map_or(Duration::ZERO, |mesh| mesh.settings.answer_timeout);
+        wire::Fetch {
+            request: upstream_request.wire(&self.shared, self.requester.span),
+            hop,
+            stored_only,
+            until: (upstream_request.may_be_cut && self.shard_end != u64::MAX).then_some(self.shard_end),
+            // The upstream stamp must also cover the purges known to this node's requester.
+            versions: Versions::clone(&self.requester.stamped(self.shared.store.stamp())),
+            deadline_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
+            trace: self.request_id(),
+        }
+    }
+
+    /// Waits for the response to an accepted request, and checks that it is usable.
+    async fn answer(
+        &self,
+        mesh: &Mesh,
+        kind: UpstreamKind,
+        (node, sent_ms): (NodeId, u64),
+        taken: Accepted,
+        upstream_request: &UpstreamRequest<'_>,
+    ) -> Result<Reply, UpstreamError> {
+        let answered = tokio::time::timeout(mesh.settings.answer_timeout, taken).await;
+        let answer = answered.map_err(|_| UpstreamError::TooSlow)??;
+        let name = self.view.as_ref().map_or_else(|| "".into(), |view| view.name_of(&node).into());
+        let received_ms = self.shared.clock.now_ms();
+        let mut reply = Reply::of_peer(answer, name, kind.hop(), (sent_ms, received_ms))
+            .map_err(UpstreamError::Invalid)?;
+        let is_bodiless = upstream_request.forward.method == http::Method::HEAD;
+        if !is_bodiless && !reply.is_resumable() {
+            mesh.counters.buffered.increment();
+            let settings = &mesh.settings;
+            reply.body.hold_back(settings.held_back_bytes, settings.held_back_for).await?;
+        }
+        if self.service.settings.bucket.is_some() && !self.shared.applies_soon(&reply.stamp).await {
+            return Err(UpstreamError::Ahead);
+        }
+        // Check this last, so that there is no await between the check and the reply's use.
+        if self.is_outdated(mesh, &reply) {
+            mesh.counters.stale_responses.increment();
+            return Err(UpstreamError::Outdated);
+        }
+        Ok(reply)
+    }
+
+    /// Whether the reply predates a purge or an unsafe request known to this node.
+    fn is_outdated(&self, mesh: &Mesh, reply: &Reply) -> bool {
+        if reply.shared().is_none() {
+            return false;
+        }
+        let Ok(tags) = tags::tags(&reply.headers, &self.service.settings.policy.tag_headers) else {
+            // Purges cannot be matched against this reply. Only older releases share such replies.
+            return true;
+        };
+        let subject = Subject { service: &self.service.name, url: &self.url, tags: &tags };
+        self.shared.store.purged_subject(subject, &reply.stamp) != Purged::No
+            || mesh.is_outdated(&self.key, reply.request_ms)
+    }
+}
+
+/// The hop at which this candidate may wait for other nodes; [`Hop::Origin`] if it waits for none.
+fn hop_of(candidate: Candidate) -> Hop {
+    match candidate {
+        Candidate::Owner(_) => Hop::Owner,
+        Candidate::Shield(_) => Hop::Shield,
+        Candidate::Previous(_) | Candidate::Origin => Hop::Origin,
+    }
+}
+
+/// The object and offset to fetch.
+pub struct Target<'a> {
+    pub key: starling_proto::Key,
+    /// The URL that purges match against.
+    pub url: &'a str,
+    /// The first requested byte, which selects the shard.
+    pub at: u64,
+}
+
+impl Requester {
+    /// Merges the requesting peer's versions into the stamp. The peer applied those purges before it sent the request.
+    fn stamped(&self, own: Stamp) -> Stamp {
+        let Some(theirs) = &self.versions else { return own };
+        let mut both = Versions::clone(&own);
+        for (region, theirs) in theirs.iter() {
+            let ahead =
+                own.get(region).is_none_or(|own| own.epoch == theirs.epoch && own.index < theirs.index);
+            if ahead {
+                both.set(region.clone(), theirs);
+            }
+        }
+        if both == *own { own } else { Arc::new(both) }
+    }
+}
+
+/// A short label for a peer error.
+fn word(error: &AskErrorKind) -> &'static str {
+    match error {
+        AskErrorKind::Connect => "peer-connect",
+        AskErrorKind::NotAdmitted(_) => "peer-not-admitted",
+        AskErrorKind::Silent => "peer-silent",
+        AskErrorKind::Broken => "peer-broken",
+        AskErrorKind::Refused(_) => "peer-refused",
+        AskErrorKind::Protocol(_) => "peer-protocol",
+        AskErrorKind::Full => "peer-full",
+    }
+}

@@ -1,0 +1,60 @@
+//! The edge's interface to the link. Tests replace it with in-process edges.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{
+    future::{BoxFuture, FutureExt},
+    stream::{self, BoxStream, StreamExt},
+};
+use starling_link::{AskError, Link, Peer};
+use starling_proto::{NodeId, wire};
+
+/// Asks peers for objects.
+pub trait Peers: Send + Sync + 'static {
+    /// Resolves when the peer accepts the request. Dropping the future cancels the request.
+    fn ask(&self, to: Peer, fetch: wire::Fetch) -> BoxFuture<'static, Result<Accepted, AskError>>;
+
+    /// Sends lookups to their owner. It resolves within the time that a peer has to accept a request.
+    fn look_up(&self, to: Peer, lookups: wire::Lookups) -> BoxFuture<'_, Result<wire::Reply, AskError>>;
+
+    /// The peer's usual time to accept a request; `None` before the first one.
+    fn usual_ack(&self, peer: NodeId) -> Option<Duration>;
+}
+
+/// An accepted request. Resolves when the response head arrives.
+pub type Accepted = BoxFuture<'static, Result<PeerAnswer, AskError>>;
+
+/// A truncated body ends with an error.
+pub type PeerBody = BoxStream<'static, Result<Bytes, AskError>>;
+
+pub struct PeerAnswer {
+    pub head: wire::Answer,
+    pub body: PeerBody,
+}
+
+impl Peers for Link {
+    fn ask(&self, to: Peer, fetch: wire::Fetch) -> BoxFuture<'static, Result<Accepted, AskError>> {
+        let link = self.clone();
+        async move {
+            let asked = link.ask(to, &fetch).await?;
+            let answer = async move {
+                let answered = asked.answer().await?;
+                let body = stream::unfold(answered.body, |mut body| async move {
+                    body.next().await.map(|chunk| (chunk, body))
+                });
+                Ok(PeerAnswer { head: answered.head, body: body.boxed() })
+            };
+            Ok(answer.boxed())
+        }
+        .boxed()
+    }
+
+    fn look_up(&self, to: Peer, lookups: wire::Lookups) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
+        self.call(to, wire::Call::Lookups(lookups), self.accept_timeout()).boxed()
+    }
+
+    fn usual_ack(&self, peer: NodeId) -> Option<Duration> {
+        Self::usual_ack(self, peer)
+    }
+}

@@ -1,0 +1,255 @@
+//! One response type for origins, buckets and peers.
+
+use std::{collections::VecDeque, ops::Range, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use http::{HeaderMap, StatusCode, header};
+use parking_lot::Mutex;
+use starling_bucket::{ByteStream, SiteResponse};
+use starling_link::AskError;
+use starling_origin::{Response, ResponseBody, Tunnel};
+use starling_proto::{
+    UnixMs,
+    cache::{freshness, storing::strong_etag},
+    purge::Stamp,
+    ring::Hop,
+    wire::HeadError,
+};
+
+use super::{PeerAnswer, PeerBody, word};
+use crate::source::BUCKET;
+
+/// The `Cache-Status` members of upstream nodes, if any.
+pub type UpstreamCacheStatus = Option<Arc<str>>;
+
+/// An answer of the origin, or of a peer.
+pub struct Reply {
+    /// Never 1xx but for a 101 of the origin that was asked for.
+    pub status: StatusCode,
+    /// As the origin sent them.
+    pub headers: HeaderMap,
+    pub body: ReplyBody,
+    /// The origin's URL or the peer's name.
+    pub source: Arc<str>,
+    /// The `Cache-Status` members of upstream nodes.
+    pub upper: UpstreamCacheStatus,
+    /// The purges that were applied before the origin was asked.
+    pub stamp: Stamp,
+    /// When the origin request was sent, on this node's clock. For a peer response, this is a lower bound.
+    pub request_ms: UnixMs,
+    /// When the origin's response arrived, estimated like `request_ms`.
+    pub response_ms: UnixMs,
+    /// The hop that supplies the bytes.
+    pub fed_by: Hop,
+    given: ReplySource,
+}
+
+enum ReplySource {
+    ByOrigin,
+    /// `None` if the peer marked the response as unshareable.
+    ByPeer(Option<Shared>),
+}
+
+/// A peer's metadata for a shareable response.
+#[derive(Clone, Debug)]
+pub struct Shared {
+    /// Its age when it came from the origin.
+    pub initial_age_ms: u64,
+    /// Whether this request caused an origin fetch.
+    pub fetched: bool,
+    /// Which bytes follow.
+    pub range: Range<u64>,
+}
+
+/// Why a body ended early.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{text}")]
+pub struct Truncated {
+    /// A short label.
+    pub why: &'static str,
+    text: String,
+}
+
+/// A streaming body. Dropping it early cancels the transfer.
+pub enum ReplyBody {
+    Origin(ResponseBody),
+    /// From a bucket. The mutex only makes it `Sync`.
+    Bucket(Mutex<ByteStream>),
+    /// Buffered chunks, then the rest. The mutex only makes it `Sync`.
+    Peer(VecDeque<Bytes>, Mutex<PeerBody>),
+}
+
+impl Reply {
+    pub fn of_origin(response: Response, stamp: Stamp, request_ms: UnixMs, response_ms: UnixMs) -> Self {
+        Self {
+            status: response.status,
+            headers: response.headers,
+            body: ReplyBody::Origin(response.body),
+            source: response.origin,
+            upper: None,
+            stamp,
+            request_ms,
+            response_ms,
+            fed_by: Hop::Origin,
+            given: ReplySource::ByOrigin,
+        }
+    }
+
+    /// A bucket response counts as an origin response.
+    pub fn of_bucket(response: SiteResponse, stamp: Stamp, request_ms: UnixMs, response_ms: UnixMs) -> Self {
+        let SiteResponse { status, headers, body } = response;
+        let (body, source) = (ReplyBody::Bucket(Mutex::new(body)), BUCKET.into());
+        let (fed_by, given) = (Hop::Origin, ReplySource::ByOrigin);
+        Self { status, headers, body, source, upper: None, stamp, request_ms, response_ms, fed_by, given }
+    }
+
+    /// Converts the response of the peer `name`, given when the request was sent and answered.
+    ///
+    /// Clocks differ, so the peer sends durations. The origin's response is dated as early as possible, so its age is
+    /// never underestimated.
+    pub fn of_peer(
+        answer: PeerAnswer,
+        name: Arc<str>,
+        fed_by: Hop,
+        (sent_ms, received_ms): (UnixMs, UnixMs),
+    ) -> Result<Self, HeadError> {
+        let PeerAnswer { head, body } = answer;
+        let head = head.into_parts()?;
+        let (status, mut headers) = (head.status, head.headers);
+        let (mut stamp, mut response_ms, mut delay_ms, mut shared) = (Stamp::default(), received_ms, 0, None);
+        if let Some(provenance) = head.stored {
+            delay_ms = provenance.response_delay_ms;
+            response_ms = match provenance.fetched {
+                // The origin request followed this node's request.
+                true => sent_ms.saturating_add(delay_ms).min(received_ms),
+                false => sent_ms.saturating_sub(provenance.resident_ms),
+            };
+            if !provenance.fetched {
+                // Older versions stored cookies. This one belongs to another client.
+                headers.remove(header::SET_COOKIE);
+            }
+            stamp = Arc::new(provenance.stamp);
+            shared = Some(Shared {
+                initial_age_ms: provenance.initial_age_ms,
+                fetched: provenance.fetched,
+                range: head.range.0..head.range.1,
+            });
+        }
+        Ok(Self {
+            status,
+            headers,
+            body: ReplyBody::Peer(VecDeque::new(), Mutex::new(body)),
+            source: name,
+            upper: Some(head.cache_status.into()),
+            stamp,
+            request_ms: response_ms.saturating_sub(delay_ms),
+            response_ms,
+            fed_by,
+            given: ReplySource::ByPeer(shared),
+        })
+    }
+
+    pub fn is_of_peer(&self) -> bool {
+        matches!(self.given, ReplySource::ByPeer(_))
+    }
+
+    /// Whether a peer marked the response as being for this client only.
+    pub fn is_private(&self) -> bool {
+        matches!(self.given, ReplySource::ByPeer(None))
+    }
+
+    /// The peer's metadata, if the response is shareable.
+    pub fn shared(&self) -> Option<&Shared> {
+        match &self.given {
+            ReplySource::ByPeer(shared) => shared.as_ref(),
+            ReplySource::ByOrigin => None,
+        }
+    }
+
+    /// The age on arrival from the origin.
+    pub fn initial_age_ms(&self) -> u64 {
+        match self.shared() {
+            Some(shared) => shared.initial_age_ms,
+            None => freshness::initial_age_ms(&self.headers, self.request_ms, self.response_ms),
+        }
+    }
+
+    pub fn age_ms(&self, now: UnixMs) -> u64 {
+        self.initial_age_ms().saturating_add(now.saturating_sub(self.response_ms))
+    }
+
+    /// Whether another node can supply the rest of the body: it is shareable, with a known length and a strong
+    /// validator.
+    pub fn is_resumable(&self) -> bool {
+        let has_length = self.headers.contains_key(header::CONTENT_LENGTH);
+        !self.is_private() && has_length && strong_etag(&self.headers).is_some()
+    }
+}
+
+impl ReplyBody {
+    /// The next bytes; `None` once the body is whole. After an error, `None` too.
+    pub async fn next(&mut self) -> Option<Result<Bytes, Truncated>> {
+        match self {
+            Self::Origin(body) => {
+                let chunk = body.next().await?;
+                Some(chunk.map_err(|error| Truncated { why: error.as_str(), text: error.to_string() }))
+            }
+            Self::Bucket(body) => {
+                let chunk = body.get_mut().next().await?;
+                Some(chunk.map_err(|error| Truncated { why: "bucket-unavailable", text: error.to_string() }))
+            }
+            Self::Peer(held, rest) => {
+                if let Some(chunk) = held.pop_front() {
+                    return Some(Ok(chunk));
+                }
+                let chunk = rest.get_mut().next().await?;
+                Some(chunk.map_err(|error| Truncated { why: word(&error.kind), text: error.to_string() }))
+            }
+        }
+    }
+
+    /// Available once the body has ended. Peers send no trailers.
+    pub fn trailers(&mut self) -> Option<HeaderMap> {
+        match self {
+            Self::Origin(body) => body.trailers(),
+            Self::Peer(..) | Self::Bucket(_) => None,
+        }
+    }
+
+    /// Whether the origin's head ended the stream.
+    pub fn is_over(&self) -> bool {
+        matches!(self, Self::Origin(body) if body.is_over())
+    }
+
+    /// The tunnel after a 101.
+    pub fn take_tunnel(&mut self) -> Option<Tunnel> {
+        match self {
+            Self::Origin(body) => body.take_tunnel(),
+            Self::Peer(..) | Self::Bucket(_) => None,
+        }
+    }
+
+    /// Buffers a peer's body until it ends or reaches the size or time limit. If the peer fails meanwhile, failover is
+    /// still possible.
+    pub async fn hold_back(&mut self, bytes_max: usize, time: Duration) -> Result<(), AskError> {
+        let Self::Peer(held, rest) = self else { return Ok(()) };
+        let until = tokio::time::Instant::now() + time;
+        let mut bytes = 0;
+        while bytes < bytes_max {
+            match tokio::time::timeout_at(until, rest.get_mut().next()).await {
+                Ok(Some(chunk)) => {
+                    let chunk = chunk?;
+                    bytes += chunk.len();
+                    held.push_back(chunk);
+                }
+                Ok(None) => {
+                    *rest.get_mut() = stream::empty().boxed();
+                    break;
+                }
+                Err(_) => break,
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,119 @@
+//! An upstream request, and its forms for peers and origins.
+
+use std::sync::Arc;
+
+use http::{HeaderMap, HeaderValue, header};
+use starling_base::tracer::SpanContext;
+use starling_proto::{
+    NodeId,
+    cache::range::{ByteRange, RangeRequest, asked},
+    purge::Versions,
+    ring::Hop,
+    wire::{HttpRequest, RequestParts},
+};
+use tokio::sync::mpsc;
+
+use super::super::{
+    Shared,
+    forward::{self, Forward},
+    types::{ClientHead, Interim, Scheme},
+};
+
+/// The client or peer on whose behalf a fetch is made.
+#[derive(Clone, Debug)]
+pub struct Requester {
+    /// The request's hop at this node.
+    pub hop: Hop,
+    /// `None` for a client.
+    pub node: Option<NodeId>,
+    /// The log versions applied by the requesting peer or its own requester; `None` for a client.
+    pub versions: Option<Arc<Versions>>,
+    /// Names the client's request in the logs of all nodes it passes.
+    pub request_id: u64,
+    /// The request's span at this node, if it is traced.
+    pub span: Option<SpanContext>,
+}
+
+impl Requester {
+    /// A client of this node.
+    pub fn client(request_id: u64, span: Option<SpanContext>) -> Self {
+        Self { hop: Hop::Client, node: None, versions: None, request_id, span }
+    }
+}
+
+pub struct UpstreamRequest<'a> {
+    /// The client's request.
+    pub request: &'a ClientHead,
+    /// The fields to send to peers.
+    pub headers: &'a HeaderMap,
+    /// The request as the origin sees it, with its conditions and its range.
+    pub forward: &'a Forward,
+    /// Whether the response may end at the shard boundary.
+    pub may_be_cut: bool,
+    /// Whether the requester checks the representation itself. A peer that has another one should report that instead
+    /// of sending it.
+    pub resumes: bool,
+    /// Where 1xx responses of the origin go.
+    pub interim: Option<mpsc::Sender<Interim>>,
+}
+
+impl UpstreamRequest<'_> {
+    /// Builds the peer request: the client's request with this node's conditions.
+    pub(super) fn wire(&self, shared: &Shared, span: Option<SpanContext>) -> HttpRequest {
+        let mut headers = self.headers.clone();
+        for name in forward::CONDITIONS {
+            headers.remove(&name);
+            if let Some(value) =
+                self.forward.headers.get(&name).filter(|_| !(self.resumes && name == header::IF_RANGE))
+            {
+                headers.insert(name, value.clone());
+            }
+        }
+        if let Some(span) = span {
+            span.inject(&mut headers);
+        }
+        forward::mark(shared, self.request.version, &mut headers);
+        HttpRequest::of(RequestParts {
+            method: self.forward.method.clone(),
+            is_https: self.request.scheme == Scheme::Https,
+            authority: self.request.authority.clone(),
+            path_and_query: self.request.path_and_query.clone(),
+            version: self.request.version,
+            headers,
+            client: self.request.peer,
+        })
+    }
+}
+
+/// Truncates a `Range` that crosses `end`; `None` if it needs no change.
+pub fn range_cut(range: &HeaderValue, end: u64) -> Option<HeaderValue> {
+    let mut headers = HeaderMap::new();
+    headers.insert(header::RANGE, range.clone());
+    let (first, last) = match asked(&headers) {
+        RangeRequest::One(ByteRange::FromTo(first, last)) => (first, last),
+        RangeRequest::One(ByteRange::From(first)) => (first, u64::MAX),
+        _ => return None,
+    };
+    if end == u64::MAX || first >= end || last < end {
+        return None;
+    }
+    HeaderValue::from_str(&format!("bytes={first}-{}", end - 1)).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_is_cut_where_its_shard_ends() {
+        let cut = |range: &'static str| {
+            let cut = range_cut(&HeaderValue::from_static(range), 100)?;
+            Some(cut.to_str().expect("ASCII").to_owned())
+        };
+        assert_eq!(cut("bytes=90-110").as_deref(), Some("bytes=90-99"));
+        assert_eq!(cut("bytes=90-").as_deref(), Some("bytes=90-99"));
+        assert_eq!(cut("bytes=90-99"), None);
+        assert_eq!(cut("bytes=100-110"), None);
+        assert_eq!(cut("bytes=-20"), None);
+    }
+}

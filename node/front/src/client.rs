@@ -1,0 +1,126 @@
+//! Per-client state, and state shared by all connections.
+
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+};
+
+use ipnet::IpNet;
+use parking_lot::Mutex;
+use starling_base::handler::Scheme;
+use starling_proto::Authority;
+use tokio_util::sync::CancellationToken;
+
+use super::{metrics::Counters, refusal::Refusal, settings::Limits, tls::certificates::Certificate};
+
+/// Connections that get large write buffers.
+const LARGE_BUFFERS_MAX: u64 = 512;
+
+/// State shared by all connections.
+pub(crate) struct Shared {
+    pub(crate) limits: Limits,
+    /// See [`super::forwarded`].
+    pub(crate) trusted_proxies: Vec<IpNet>,
+    pub(crate) counters: Arc<Counters>,
+    /// Wakes connections when the drain begins.
+    pub(crate) drain: CancellationToken,
+    /// Mirrors `drain`, because checking the token takes a lock that all connections share.
+    draining: AtomicBool,
+    /// Tells the current HTTP/2 connections to close. Later connections get a new token.
+    graceful_close: Mutex<CancellationToken>,
+    /// How often connections were asked to end.
+    farewells: AtomicU64,
+}
+
+impl Shared {
+    pub(crate) fn new(limits: Limits, trusted_proxies: Vec<IpNet>, counters: Arc<Counters>) -> Self {
+        let drain = CancellationToken::new();
+        Self {
+            limits,
+            trusted_proxies,
+            counters,
+            graceful_close: Mutex::new(drain.child_token()),
+            drain,
+            draining: AtomicBool::new(false),
+            farewells: AtomicU64::new(0),
+        }
+    }
+
+    /// Asks the current clients to reconnect. New connections are served normally.
+    pub(crate) fn close_gracefully(&self) {
+        let mut graceful_close = self.graceful_close.lock();
+        self.farewells.fetch_add(1, Ordering::Release);
+        std::mem::replace(&mut *graceful_close, self.drain.child_token()).cancel();
+    }
+
+    /// How many bytes a new connection may gather for one write, in TLS and again in HTTP/2. Large writes cost less for each
+    /// byte, but a client that does not read keeps its buffers, so only a bounded number of connections get them.
+    pub(crate) fn write_buffer_bytes(&self) -> usize {
+        if self.counters.connections_open.get() <= LARGE_BUFFERS_MAX { 128 << 10 } else { 32 << 10 }
+    }
+
+    pub(crate) fn is_draining(&self) -> bool {
+        self.draining.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn start_drain(&self) {
+        self.draining.store(true, Ordering::Release);
+        self.drain.cancel();
+    }
+}
+
+pub(crate) struct Client {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) peer: SocketAddr,
+    /// The address of this node that it came to.
+    pub(crate) local: SocketAddr,
+    pub(crate) scheme: Scheme,
+    /// Whether HTTP/2 with prior knowledge is allowed, because no TLS handshake here fixed the version.
+    pub(crate) is_cleartext: bool,
+    /// Wakes an HTTP/2 connection when it is to end.
+    pub(crate) graceful_close: CancellationToken,
+    /// The number of graceful closes before the client connected.
+    farewells: u64,
+    /// The SNI name, and the certificate presented for it.
+    pub(crate) shown: Option<(String, Arc<Certificate>)>,
+}
+
+impl Client {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        (peer, local): (SocketAddr, SocketAddr),
+        (scheme, is_cleartext): (Scheme, bool),
+        shown: Option<(String, Arc<Certificate>)>,
+    ) -> Self {
+        let current = shared.graceful_close.lock();
+        let (graceful_close, farewells) = (current.clone(), shared.farewells.load(Ordering::Acquire));
+        drop(current);
+        Self { shared, peer, local, scheme, is_cleartext, graceful_close, farewells, shown }
+    }
+
+    /// Whether the connection must close after the current response.
+    pub(crate) fn is_leaving(&self) -> bool {
+        let shared = &self.shared;
+        shared.is_draining() || shared.farewells.load(Ordering::Acquire) != self.farewells
+    }
+
+    /// The authority for an HTTP/1.0 request without `Host`, as health checks send.
+    pub(crate) fn default_authority(&self) -> String {
+        match &self.shown {
+            Some((name, _)) => name.clone(),
+            None => SocketAddr::new(self.local.ip().to_canonical(), self.local.port()).to_string(),
+        }
+    }
+
+    /// Rejects a request for a host that differs from the SNI name and is not covered by the certificate (RFC 9110
+    /// section 7.4).
+    pub(crate) fn check_directed(&self, authority: &str) -> Result<(), Refusal> {
+        let Some((name, certificate)) = &self.shown else { return Ok(()) };
+        let host = Authority::split(authority).host();
+        let host = host.strip_suffix('.').unwrap_or(host);
+        if host == name || certificate.covers(host) { Ok(()) } else { Err(Refusal::Misdirected) }
+    }
+}

@@ -1,0 +1,244 @@
+//! Writes one response, while the rest of the request's body may still arrive.
+
+use std::{
+    fs::File,
+    future::Future,
+    io,
+    pin::pin,
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use starling_base::handler::{BodyError, ClientBody, ClientResponse};
+use tokio::time::Instant;
+
+use super::{
+    incoming::Pump,
+    wire::Wire,
+    write::{self, Framing, Persistence},
+};
+use crate::{
+    client::{Client, Shared},
+    respond::{Abort, body_bytes},
+    slow_reader::SlowReaderGuard,
+    timer::Timer,
+    transport::Transport,
+};
+
+/// How much of the next requests is read while one is answered. It is read only to notice a client that
+/// resets its connection; one that closes its sending side may still wait for the answer and gets it.
+const READ_AHEAD_BYTES: usize = 4 << 10;
+/// A body of a refused or early answered request is read to its end if no more than this is left, so that
+/// the connection can go on.
+pub(super) const DISCARD_BYTES_MAX: u64 = 64 << 10;
+
+/// Bodies up to here are copied behind their heads: the kernel takes one piece quicker than two.
+const COPIED_BYTES_MAX: usize = 4 << 10;
+
+/// The request properties that affect the response.
+pub(super) struct RequestInfo {
+    pub(super) is_head: bool,
+    pub(super) is_http11: bool,
+    /// Whether the client and the limits allow another request.
+    pub(super) keep_alive: bool,
+}
+
+/// Writes one response.
+pub(super) struct Responder<'a, T> {
+    pub(super) wire: &'a mut Wire<T>,
+    pub(super) timer: &'a mut Timer,
+    pub(super) pump: &'a mut Pump,
+    pub(super) client: &'a Client,
+    pub(super) rate_guard: SlowReaderGuard,
+    /// Reading the request's body failed; the connection ends after this response.
+    pub(super) is_input_broken: bool,
+}
+
+impl<T: Transport> Responder<'_, T> {
+    /// Writes the response. Returns whether the connection can be reused.
+    pub(super) async fn run(
+        mut self,
+        asked: &RequestInfo,
+        mut response: ClientResponse,
+    ) -> Result<bool, Abort> {
+        let bytes = body_bytes(&response);
+        let status = response.status;
+        let framing = Framing::of(asked.is_head, asked.is_http11, status, bytes);
+        let keep_alive = asked.keep_alive
+            && framing != Framing::UntilClose
+            && !self.client.is_leaving()
+            && self.can_discard();
+        let persistence = match keep_alive {
+            false => Persistence::Close,
+            true if asked.is_http11 => Persistence::Default,
+            true => Persistence::KeepAlive,
+        };
+        write::head(&mut self.wire.output, status, &response.headers, framing, persistence);
+        self.body(framing, &mut response.body).await?;
+        response.body.finish();
+        Ok(keep_alive && !self.is_input_broken)
+    }
+
+    /// Whether the rest of the request body can be discarded. A client that got no `100 Continue` may or may not send
+    /// it (RFC 9110 section 10.1.1), so its connection cannot be reused.
+    fn can_discard(&self) -> bool {
+        !self.pump.owes_continue() && self.pump.bytes_left().is_none_or(|left| left <= DISCARD_BYTES_MAX)
+    }
+
+    async fn body(&mut self, framing: Framing, body: &mut ClientBody) -> Result<(), Abort> {
+        if framing == Framing::Bodyless {
+            return self.send(Bytes::new(), b"").await;
+        }
+        let mut left = if let Framing::Length(bytes) = framing { Some(bytes) } else { None };
+        if let (Some(bytes), Some(whole)) = (left, body.take_full()) {
+            if whole.len() as u64 != bytes {
+                return Err(Abort::Source);
+            }
+            return self.whole(whole, body).await;
+        }
+        while let Some(piece) = self.next(body).await? {
+            let piece = piece.map_err(|_| Abort::Source)?;
+            let length = piece.len();
+            if length == 0 {
+                continue;
+            }
+            if let Some(left) = &mut left {
+                *left = left.checked_sub(length as u64).ok_or(Abort::Source)?;
+            }
+            if framing == Framing::Chunked {
+                write::chunk_size(&mut self.wire.output, length);
+                self.send(piece, b"\r\n").await?;
+            } else {
+                self.send(piece, b"").await?;
+            }
+            body.sent(length);
+        }
+        if left.is_some_and(|left| left > 0) {
+            return Err(Abort::Source);
+        }
+        if framing == Framing::Chunked {
+            write::last_chunk(&mut self.wire.output, body.take_trailers().as_ref());
+        }
+        self.send(Bytes::new(), b"").await
+    }
+
+    /// Writes an in-memory body.
+    pub(super) async fn whole(&mut self, whole: Bytes, body: &mut ClientBody) -> Result<(), Abort> {
+        let length = whole.len();
+        let mut rest = whole;
+        if length <= COPIED_BYTES_MAX {
+            self.wire.output.extend_from_slice(&rest);
+            rest.clear();
+        }
+        self.send(rest, b"").await?;
+        body.sent(length);
+        Ok(())
+    }
+
+    /// Writes all of a body that is a file of this many bytes.
+    pub(super) async fn file(&mut self, file: &File, bytes: u64, body: &mut ClientBody) -> Result<(), Abort> {
+        let mut rest = 0..bytes;
+        let sent = self.drive(|wire, cx, taken| wire.poll_send_file(cx, file, &mut rest, taken)).await;
+        body.sent(rest.start as usize);
+        sent
+    }
+
+    /// Waits for the next piece of the body, and flushes buffered output meanwhile.
+    async fn next(&mut self, body: &mut ClientBody) -> Result<Option<Result<Bytes, BodyError>>, Abort> {
+        let mut next = pin!(body.next());
+        std::future::poll_fn(|cx| {
+            if let Poll::Ready(piece) = next.as_mut().poll(cx) {
+                return Poll::Ready(Ok(piece));
+            }
+            if !self.wire.output.is_empty() {
+                let mut taken = 0;
+                match self.wire.poll_send(cx, &mut Bytes::new(), &mut &b""[..], &mut taken) {
+                    Poll::Ready(Ok(())) => self.timer.clear(),
+                    Poll::Ready(Err(_)) => return Poll::Ready(Err(Abort::ClientGone)),
+                    Poll::Pending => {
+                        self.timer.set_if_clear(self.client.shared.limits.write_idle_timeout);
+                        if self.timer.poll_expired(cx).is_ready() {
+                            return Poll::Ready(Err(Abort::WriteIdle));
+                        }
+                    }
+                }
+                self.client.shared.counters.bytes_out.add(taken as u64);
+            }
+            self.poll_input(cx)
+        })
+        .await
+    }
+
+    /// Writes the buffered output, `piece` and `tail` in full.
+    async fn send(&mut self, mut piece: Bytes, mut tail: &'static [u8]) -> Result<(), Abort> {
+        self.drive(|wire, cx, taken| wire.poll_send(cx, &mut piece, &mut tail, taken)).await
+    }
+
+    /// Polls a write to its end, within the limits for slow clients. The write adds what the client took to its counter.
+    async fn drive(
+        &mut self,
+        mut write: impl FnMut(&mut Wire<T>, &mut Context<'_>, &mut usize) -> Poll<io::Result<()>>,
+    ) -> Result<(), Abort> {
+        let mut taken = 0;
+        let mut waiting_since: Option<Instant> = None;
+        let sent = std::future::poll_fn(|cx| {
+            let before = taken;
+            let sent = write(self.wire, cx, &mut taken);
+            self.rate_guard.moved(taken - before);
+            if let Some(since) = waiting_since.take() {
+                self.rate_guard.waited(since.elapsed());
+            }
+            match sent {
+                Poll::Ready(Ok(())) => return Poll::Ready(Ok(())),
+                Poll::Ready(Err(_)) => return Poll::Ready(Err(Abort::ClientGone)),
+                Poll::Pending => waiting_since = Some(Instant::now()),
+            }
+            if self.rate_guard.reads_too_slowly(&self.client.shared.limits) {
+                return Poll::Ready(Err(Abort::WriteRate));
+            }
+            if taken > before {
+                self.timer.clear();
+            }
+            self.timer.set_if_clear(self.client.shared.limits.write_idle_timeout);
+            if self.timer.poll_expired(cx).is_ready() {
+                return Poll::Ready(Err(Abort::WriteIdle));
+            }
+            self.poll_input(cx)
+        })
+        .await;
+        self.timer.clear();
+        self.client.shared.counters.bytes_out.add(taken as u64);
+        sent
+    }
+
+    /// Moves the request's body, and notices a client that is gone. Never ready with `Ok`.
+    fn poll_input<R>(&mut self, cx: &mut Context<'_>) -> Poll<Result<R, Abort>> {
+        if let Poll::Ready(refusal) = self.pump.poll(cx, self.wire, &self.client.shared, false) {
+            self.client.shared.counters.refuse(refusal);
+            self.is_input_broken = true;
+        }
+        match poll_gone(cx, self.wire, self.pump, &self.client.shared) {
+            Poll::Ready(()) => Poll::Ready(Err(Abort::ClientGone)),
+            Poll::Pending => Poll::Pending,
+        }
+    }
+}
+
+/// Ready when the client has reset the connection.
+pub(super) fn poll_gone<T: Transport>(
+    cx: &mut Context<'_>,
+    wire: &mut Wire<T>,
+    pump: &Pump,
+    shared: &Shared,
+) -> Poll<()> {
+    // Body bytes are read only on the reader's demand.
+    let may_read = pump.bytes_left() == Some(0);
+    while may_read && !wire.is_read_closed && wire.input.len() < READ_AHEAD_BYTES {
+        match wire.poll_read(cx, shared) {
+            Poll::Ready(Ok(_)) => {}
+            Poll::Ready(Err(_)) => return Poll::Ready(()),
+            Poll::Pending => break,
+        }
+    }
+    Poll::Pending
+}

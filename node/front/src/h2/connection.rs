@@ -1,0 +1,284 @@
+//! The task of a connection. It alone uses the transport, and it never holds the session's lock while it does.
+
+use std::{
+    cell::RefCell,
+    future::poll_fn,
+    io,
+    pin::{Pin, pin},
+    sync::Arc,
+    task::{Context, Poll, ready},
+    time::Duration,
+};
+
+use bytes::{Buf, Bytes, BytesMut};
+use futures_util::task::AtomicWaker;
+use parking_lot::Mutex;
+use starling_base::handler::{ClientBody, Handler};
+use starling_proto::{
+    http2::{Code, FieldList, Limits, Output, Request, Session},
+    http3::request::{HeadError, RequestHead},
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    task::{JoinSet, coop},
+    time::{Instant, timeout},
+};
+use tokio_util::io::{poll_read_buf, poll_write_buf};
+
+use super::{
+    fast_path,
+    stream::{self, SharedSession, StreamRef},
+};
+use crate::{client::Client, timer::Timer, transport::Transport};
+
+const READ_BYTES: usize = 16 << 10;
+/// The interval of the check for idle and stalled connections.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// A client has this long to acknowledge GOAWAY.
+const GOAWAY_TIMEOUT: Duration = Duration::from_secs(5);
+/// Input to a closed socket causes a reset, which discards what the client has not read. So the socket stays open this long.
+const LINGER_TIME: Duration = Duration::from_secs(2);
+const LINGER_BYTES_MAX: u64 = 64 << 10;
+
+thread_local! {
+    static REQUEST: RefCell<FieldList> = RefCell::default();
+}
+
+/// Serves a connection to its end. The caller has already read `unread` from it.
+pub(crate) async fn serve<T: Transport, H: Handler>(io: T, unread: Bytes, client: Arc<Client>, handler: &H) {
+    let limits = &client.shared.limits;
+    let session = Session::new(Limits {
+        streams_max: limits.streams_max,
+        head_bytes_max: limits.head_bytes_max,
+        output_bytes: client.shared.write_buffer_bytes(),
+    });
+    let mut connection = Connection {
+        io,
+        input: unread.into(),
+        output: Output::default(),
+        shared: Arc::new(SharedSession { session: Mutex::new(session), writer: AtomicWaker::new(), client }),
+        tasks: JoinSet::new(),
+        idle_since: Instant::now(),
+        stalled_since: None,
+        goaway_sent: None,
+        served: 0,
+        has_failed: false,
+    };
+    if connection.run(handler).await.is_ok() {
+        // The connection ends either way.
+        let _ = timeout(LINGER_TIME, connection.close()).await;
+    }
+}
+
+struct Connection<T> {
+    io: T,
+    input: BytesMut,
+    /// The frames that are being written. The session collects the next ones meanwhile.
+    output: Output,
+    shared: Arc<SharedSession>,
+    tasks: JoinSet<()>,
+    idle_since: Instant,
+    stalled_since: Option<Instant>,
+    goaway_sent: Option<Instant>,
+    served: u64,
+    /// The client caused a connection error.
+    has_failed: bool,
+}
+
+/// The reason why a stream needs a task.
+enum Work {
+    /// The head is `None` if it is too large.
+    Serve(Option<RequestHead>),
+    /// A hit waits until this many bytes of its body are sent.
+    Finish(ClientBody, usize),
+}
+
+impl<T: Transport> Connection<T> {
+    async fn run<H: Handler>(&mut self, handler: &H) -> io::Result<()> {
+        let mut drain = pin!(self.shared.client.graceful_close.clone().cancelled_owned());
+        let mut is_drain_watched = false;
+        let mut timer = Timer::default();
+        timer.set(CHECK_INTERVAL.min(self.shared.client.shared.limits.head_timeout));
+        poll_fn(|cx| {
+            self.shared.writer.register(cx.waker());
+            // One poll makes the token wake this task. After that the flag is cheaper: all connections share the token's lock.
+            let asks_token = !std::mem::replace(&mut is_drain_watched, true);
+            if self.shared.client.is_leaving() || (asks_token && drain.as_mut().poll(cx).is_ready()) {
+                self.go_away();
+            }
+            while timer.poll_expired(cx).is_ready() {
+                if self.has_timed_out() {
+                    return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+                }
+                timer.set(CHECK_INTERVAL);
+            }
+            self.poll_io(cx, handler)
+        })
+        .await
+    }
+
+    /// Alternates between one read and one write, so neither direction starves the other.
+    fn poll_io<H: Handler>(&mut self, cx: &mut Context<'_>, handler: &H) -> Poll<io::Result<()>> {
+        loop {
+            ready!(coop::poll_proceed(cx)).made_progress();
+            self.reap_tasks();
+            if !self.input.is_empty() {
+                REQUEST.with_borrow_mut(|fields| self.dispatch(fields, handler));
+            }
+            let mut session = self.shared.session.lock();
+            let may_read = !session.is_finished() && !session.is_congested();
+            if !self.output.has_remaining() {
+                session.swap_output(&mut self.output);
+            }
+            let is_finished = session.is_finished();
+            drop(session);
+            let written = self.poll_write(cx)?;
+            if is_finished && written == Poll::Ready(0) {
+                return Poll::Ready(Ok(()));
+            }
+            let has_read = may_read && self.poll_read(cx)?.is_ready();
+            if !has_read && !matches!(written, Poll::Ready(1..)) {
+                return Poll::Pending;
+            }
+        }
+    }
+
+    /// Returns the number of bytes written, or zero once everything is flushed.
+    fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let has_output = self.output.has_remaining();
+        let written = match has_output {
+            true => poll_write_buf(Pin::new(&mut self.io), cx, &mut self.output)?,
+            false => Pin::new(&mut self.io).poll_flush(cx)?.map(|()| 0),
+        };
+        self.stalled_since = written.is_pending().then(|| self.stalled_since.unwrap_or_else(Instant::now));
+        let bytes = ready!(written);
+        self.shared.client.shared.counters.bytes_out.add(bytes as u64);
+        Poll::Ready(if has_output && bytes == 0 { Err(io::ErrorKind::WriteZero.into()) } else { Ok(bytes) })
+    }
+
+    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.input.reserve(READ_BYTES);
+        let read = poll_read_buf(Pin::new(&mut self.io), cx, &mut self.input)?;
+        if self.input.is_empty() {
+            // A waiting connection holds no read buffer.
+            self.input = BytesMut::new();
+        }
+        let bytes = ready!(read);
+        self.shared.client.shared.counters.bytes_in.add(bytes as u64);
+        Poll::Ready(if bytes == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) })
+    }
+
+    /// Handles the frames that have arrived. Tasks start afterwards, so a request that is reset at once costs none.
+    fn dispatch<H: Handler>(&mut self, fields: &mut FieldList, handler: &H) {
+        let (client, mut session) = (&self.shared.client, self.shared.session.lock());
+        let (served_before, mut pending) = (self.served, Vec::new());
+        while let Some(received) = session.receive(&mut self.input, fields).transpose() {
+            match received {
+                Ok(request) => {
+                    self.served += 1;
+                    pending.extend(
+                        accept(&mut session, request, fields, client, handler).map(|work| (request, work)),
+                    );
+                }
+                Err(code) => {
+                    tracing::debug!(?code, peer = %client.peer, "an HTTP/2 connection failed");
+                    client.shared.counters.http2_errors.increment();
+                    self.has_failed = true;
+                }
+            }
+        }
+        let accepted = pending.len();
+        pending.retain(|(request, _)| session.has_stream(request.id));
+        drop(session);
+        if pending.len() < accepted {
+            client.shared.counters.client_aborts.add((accepted - pending.len()) as u64);
+        }
+        for (Request { id, has_body }, work) in pending {
+            let stream = StreamRef { shared: Arc::clone(&self.shared), id };
+            match work {
+                Work::Serve(head) => self.tasks.spawn(stream::serve(stream, head, has_body, handler.clone())),
+                Work::Finish(body, unsent) => self.tasks.spawn(stream::finish(stream, body, unsent)),
+            };
+        }
+        if self.served > served_before {
+            self.idle_since = Instant::now();
+            if self.served >= client.shared.limits.requests_per_connection_max {
+                self.go_away();
+            }
+        }
+    }
+
+    fn reap_tasks(&mut self) {
+        while self.tasks.try_join_next().is_some() {
+            self.idle_since = Instant::now();
+        }
+    }
+
+    fn go_away(&mut self) {
+        self.goaway_sent.get_or_insert_with(Instant::now);
+        self.shared.session.lock().go_away();
+    }
+
+    fn has_timed_out(&mut self) -> bool {
+        self.reap_tasks();
+        let front = &self.shared.client.shared;
+        let (limits, counters, idle) = (&front.limits, &front.counters, self.idle_since.elapsed());
+        if self.stalled_since.is_some_and(|since| since.elapsed() >= limits.write_idle_timeout) {
+            counters.timeout_write.increment();
+            return true;
+        }
+        if !self.output.has_remaining() {
+            self.output = Output::default();
+        }
+        let mut session = self.shared.session.lock();
+        session.shrink();
+        if session.awaits_preface() && idle >= limits.head_timeout {
+            counters.timeout_idle.increment();
+            return true;
+        }
+        match self.goaway_sent {
+            Some(since) if since.elapsed() >= GOAWAY_TIMEOUT => session.stop_accepting(),
+            None if session.is_idle() && idle >= limits.idle_timeout => {
+                counters.timeout_idle.increment();
+                drop(session);
+                self.go_away();
+            }
+            _ => {}
+        }
+        false
+    }
+
+    async fn close(&mut self) -> io::Result<u64> {
+        self.io.shutdown().await?;
+        let bytes_max = if self.has_failed { 0 } else { LINGER_BYTES_MAX };
+        tokio::io::copy(&mut (&mut self.io).take(bytes_max), &mut tokio::io::sink()).await
+    }
+}
+
+impl<T> Drop for Connection<T> {
+    /// A request body may outlive the tasks. Its reader must learn that no more arrives.
+    fn drop(&mut self) {
+        self.shared.session.lock().abort(Code::Cancel);
+    }
+}
+
+fn accept(
+    session: &mut Session,
+    Request { id, has_body }: Request,
+    fields: &FieldList,
+    client: &Client,
+    handler: &impl Handler,
+) -> Option<Work> {
+    if !has_body && let Some((body, unsent)) = fast_path::answer(session, id, fields, client, handler) {
+        if unsent > 0 {
+            return Some(Work::Finish(body, unsent));
+        }
+        body.finish();
+        session.release(id);
+        return None;
+    }
+    match session.request_head(id, fields, client.shared.limits.headers_max) {
+        Err(HeadError::Malformed) => None,
+        head => Some(Work::Serve(head.ok())),
+    }
+}

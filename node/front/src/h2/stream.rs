@@ -1,0 +1,220 @@
+//! The task of one stream.
+
+use std::{
+    future::poll_fn,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use bytes::Bytes;
+use futures_util::task::AtomicWaker;
+use http::{HeaderMap, Method, StatusCode, Version};
+use parking_lot::Mutex;
+use starling_base::handler::{ClientBody, Handler};
+use starling_proto::{
+    http2::{Code, Session, StreamGone},
+    http3::request::RequestHead,
+};
+
+use crate::{
+    client::Client,
+    refusal::Refusal,
+    respond::Abort,
+    slow_reader::SlowReaderGuard,
+    stream::{
+        self, Wire,
+        body::{ChunkSource, Truncated},
+        request::{self, Pseudo},
+    },
+    timer::Timer,
+};
+
+/// The state that a connection's task shares with its streams' tasks.
+pub(super) struct SharedSession {
+    pub session: Mutex<Session>,
+    /// Wakes the task of the connection.
+    pub writer: AtomicWaker,
+    pub client: Arc<Client>,
+}
+
+/// Keeps a stream in its session. The response and the request's body share it, because either may outlive the other.
+pub(super) struct StreamRef {
+    pub shared: Arc<SharedSession>,
+    pub id: u32,
+}
+
+/// Serves one request. `head` is `None` if it is too large.
+pub(super) async fn serve<H: Handler>(
+    stream: StreamRef,
+    head: Option<RequestHead>,
+    has_body: bool,
+    handler: H,
+) {
+    let stream = Arc::new(stream);
+    let client = &stream.shared.client;
+    let has_body = has_body && !stream.with(|session, id| session.is_body_read(id));
+    let is_head = head.as_ref().is_some_and(|head| head.method == Method::HEAD);
+    let head = head.ok_or(Refusal::HeadTooLarge).and_then(|mut head| {
+        let headers = std::mem::take(&mut head.headers);
+        request::read(head.method.clone(), Pseudo::of(&head), headers, has_body, client)
+    });
+    let body = has_body.then(|| RequestBody(Arc::clone(&stream)));
+    stream::serve(
+        head,
+        is_head,
+        body,
+        (&mut ResponseSender::new(&stream), Version::HTTP_2),
+        client,
+        &handler,
+    )
+    .await;
+}
+
+/// Waits until the session has sent the last `unsent` bytes of a hit.
+pub(super) async fn finish(stream: StreamRef, mut body: ClientBody, unsent: usize) {
+    let mut sender = ResponseSender::new(&stream);
+    let sent = sender.drain(body.bytes().map_or(unsent, |bytes| bytes as usize), unsent).await;
+    if sent.is_ok() {
+        body.sent(unsent);
+        body.finish();
+    }
+    stream::ended(sent, &stream.shared.client.shared);
+}
+
+impl StreamRef {
+    /// Calls the session, and wakes the connection if that gave it something to do.
+    fn with<R>(&self, call: impl FnOnce(&mut Session, u32) -> R) -> R {
+        let mut session = self.shared.session.lock();
+        let had_output = session.has_output();
+        let result = call(&mut session, self.id);
+        let has_work = (session.has_output() && !had_output) || session.is_finished();
+        drop(session);
+        if has_work {
+            self.shared.writer.wake();
+        }
+        result
+    }
+
+    fn send_fields(
+        &self,
+        status: Option<StatusCode>,
+        headers: &HeaderMap,
+        is_last: bool,
+    ) -> Result<(), Abort> {
+        let status = status.iter().map(|status| (&b":status"[..], status.as_str().as_bytes()));
+        Ok(self.with(|session, id| session.send_fields(id, status.chain(stream::pairs(headers)), is_last))?)
+    }
+}
+
+impl Drop for StreamRef {
+    fn drop(&mut self) {
+        self.with(Session::release);
+    }
+}
+
+struct RequestBody(Arc<StreamRef>);
+
+impl Drop for RequestBody {
+    fn drop(&mut self) {
+        self.0.with(Session::discard_body);
+    }
+}
+
+impl ChunkSource for RequestBody {
+    fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Truncated>>> {
+        self.0.with(|session, id| session.poll_body(cx, id)).map_err(|StreamGone| Truncated)
+    }
+
+    fn is_over(&self) -> bool {
+        self.0.with(|session, id| session.is_body_read(id))
+    }
+}
+
+impl From<StreamGone> for Abort {
+    fn from(_: StreamGone) -> Self {
+        Self::ClientGone
+    }
+}
+
+struct ResponseSender<'a> {
+    stream: &'a StreamRef,
+    timer: Timer,
+    rate_guard: SlowReaderGuard,
+    has_continued: bool,
+}
+
+impl<'a> ResponseSender<'a> {
+    fn new(stream: &'a StreamRef) -> Self {
+        Self { stream, timer: Timer::default(), rate_guard: SlowReaderGuard::default(), has_continued: false }
+    }
+
+    /// Waits until the client has room for the last `unsent` bytes of a piece of `length` bytes.
+    async fn drain(&mut self, length: usize, mut unsent: usize) -> Result<(), Abort> {
+        let limits = &self.stream.shared.client.shared.limits;
+        self.rate_guard.moved(length - unsent);
+        while unsent > 0 {
+            if self.rate_guard.reads_too_slowly(limits) {
+                return Err(Abort::WriteRate);
+            }
+            self.timer.set(limits.write_idle_timeout);
+            self.rate_guard.waits();
+            let (had_window, before) =
+                self.stream.with(|session, id| (session.has_window(id), session.data_bytes()));
+            let left =
+                poll_fn(|cx| match self.stream.with(|session, id| session.poll_unsent(cx, id, unsent)) {
+                    Poll::Pending => self.timer.poll_expired(cx).map(|()| Ok(unsent)),
+                    left => left,
+                })
+                .await?;
+            // A stream with an open window only waited for its turn, so the progress of the whole connection counts for it.
+            let of_all =
+                if had_window { self.stream.with(|session, _| session.data_bytes()) - before } else { 0 };
+            match (unsent - left).max(of_all as usize) {
+                0 => return Err(Abort::WriteIdle),
+                bytes => self.rate_guard.came(bytes),
+            }
+            unsent = left;
+        }
+        Ok(())
+    }
+}
+
+impl Wire for ResponseSender<'_> {
+    fn inform(&mut self, status: StatusCode, headers: HeaderMap) {
+        let is_awaited = status == StatusCode::CONTINUE && !std::mem::replace(&mut self.has_continued, true);
+        // Flow control does not cover heads, so an origin could pile them up behind a client that does not read.
+        if is_awaited || !self.stream.with(|session, _| session.is_congested()) {
+            let _ = self.stream.send_fields(Some(status), &headers, false);
+        }
+    }
+
+    async fn head(&mut self, status: StatusCode, headers: HeaderMap, is_last: bool) -> Result<(), Abort> {
+        self.stream.send_fields(Some(status), &headers, is_last)
+    }
+
+    async fn piece(&mut self, piece: Bytes, is_last: bool) -> Result<(), Abort> {
+        let length = piece.len();
+        let unsent = self.stream.with(|session, id| session.send_data(id, piece, is_last))?;
+        self.drain(length, unsent).await
+    }
+
+    async fn end(&mut self, trailers: Option<HeaderMap>) -> Result<(), Abort> {
+        match trailers {
+            Some(trailers) => self.stream.send_fields(None, &trailers, true),
+            None => self.piece(Bytes::new(), true).await,
+        }
+    }
+
+    fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.stream.with(|session, id| session.poll_unsent(cx, id, 0)).map(drop)
+    }
+
+    fn reset(&mut self, abort: Abort) {
+        let code = if matches!(abort, Abort::Source) { Code::Internal } else { Code::Cancel };
+        self.stream.with(|session, id| {
+            if session.has_stream(id) {
+                session.reset(id, code);
+            }
+        });
+    }
+}

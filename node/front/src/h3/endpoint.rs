@@ -1,0 +1,213 @@
+//! The QUIC endpoint beside an HTTPS listener: admission and shutdown.
+
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+
+use futures_util::FutureExt;
+use quinn::{
+    ConnectionError, Endpoint, EndpointConfig, IdleTimeout, Incoming, RecvStream, SendStream, ServerConfig,
+    TransportConfig, VarInt,
+    crypto::rustls::{HandshakeData, QuicServerConfig},
+};
+use starling_base::{
+    handler::{Handler, Scheme},
+    listen::{self, ConnectionLimiter, Drained},
+};
+use starling_proto::http3::Code;
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::{Instant, timeout, timeout_at},
+};
+use tokio_util::sync::CancellationToken;
+
+use super::{Handshake, Link, SEND_WINDOW, connection, number};
+use crate::{
+    accept::admit,
+    alt_svc::{Offer, WithAltSvc},
+    client::{Client, Shared},
+    settings::Limits,
+    tls::{Tls, TlsError},
+};
+
+/// Limit on concurrent handshakes. Further clients are refused.
+const HANDSHAKES_MAX: usize = 512;
+/// From this many handshakes on, clients must validate their address (RFC 9000 section 8.1). That costs a round trip,
+/// and stops spoofed addresses from taking the slots.
+const TRUSTING_HANDSHAKES_MAX: usize = 64;
+/// The receive window per stream, in bytes.
+const STREAM_WINDOW: u32 = 256 << 10;
+/// The receive window per connection, in bytes, which bounds its memory.
+const CONNECTION_WINDOW: u32 = 1 << 20;
+/// Limit on a client's concurrent unidirectional streams. HTTP/3 needs three.
+const CONTROL_STREAMS_MAX: u32 = 8;
+/// A client that owes a reply and stays silent for this long counts as gone.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// The buffer for handshakes that await acceptance, which is normally immediate.
+const INCOMING_BYTES_MAX: u64 = 1 << 20;
+/// How long to wait for connection closes to be delivered.
+const END_TIME: Duration = Duration::from_secs(1);
+
+/// One bound UDP port.
+pub(crate) struct Listener {
+    endpoint: Endpoint,
+    address: SocketAddr,
+}
+
+impl Listener {
+    pub(crate) fn bind(address: SocketAddr, tls: &Tls, limits: &Limits) -> Result<Self, ListenError> {
+        let crypto = QuicServerConfig::try_from(tls.quic()?).expect("TLS 1.3 has what QUIC begins with");
+        let mut config = ServerConfig::with_crypto(Arc::new(crypto));
+        config
+            .transport_config(Arc::new(transport(limits)))
+            .max_incoming(HANDSHAKES_MAX)
+            .incoming_buffer_size(INCOMING_BYTES_MAX / 16)
+            .incoming_buffer_size_total(INCOMING_BYTES_MAX);
+        let socket = listen::quic(address)?;
+        let runtime = Arc::new(quinn::TokioRuntime);
+        let endpoint = Endpoint::new(EndpointConfig::default(), Some(config), socket, runtime)?;
+        Ok(Self { endpoint, address })
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ListenError {
+    #[error(transparent)]
+    Socket(#[from] io::Error),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+}
+
+fn transport(limits: &Limits) -> TransportConfig {
+    let silence = IdleTimeout::try_from(limits.idle_timeout.max(SILENCE_MAX)).ok();
+    let mut transport = TransportConfig::default();
+    transport
+        .max_idle_timeout(silence)
+        .max_concurrent_bidi_streams(VarInt::from_u32(limits.streams_max))
+        .max_concurrent_uni_streams(VarInt::from_u32(CONTROL_STREAMS_MAX))
+        .datagram_receive_buffer_size(None)
+        .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
+        .receive_window(VarInt::from_u32(CONNECTION_WINDOW))
+        .send_window(*SEND_WINDOW.start());
+    transport
+}
+
+/// Accepts QUIC connections and serves them.
+pub(crate) struct QuicAcceptor<H> {
+    pub(crate) handler: H,
+    pub(crate) tls: Tls,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) limiter: ConnectionLimiter,
+    /// Stops accepting.
+    pub(crate) closing: CancellationToken,
+}
+
+impl<H: Handler> QuicAcceptor<H> {
+    /// Serves until `closing`, then until the remaining clients are gone or the drain times out.
+    pub(crate) async fn run(self: Arc<Self>, listener: Listener) -> Drained {
+        let Listener { endpoint, address } = listener;
+        let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
+        let serve = |incoming| {
+            let (incoming, turn) = self.admit(incoming, &handshakes)?;
+            Some(Arc::clone(&self).serve(incoming, turn, address))
+        };
+        let mut connections = listen::accept(&endpoint, &self.closing, None, serve).await;
+        let refuse = async {
+            // A refused client connects over TCP at once, instead of waiting for an answer here.
+            while let Some(incoming) = endpoint.accept().await {
+                incoming.refuse();
+            }
+            std::future::pending().await
+        };
+        let drained = tokio::select! {
+            drained = connections.wait(self.shared.limits.drain_timeout) => drained,
+            never = refuse => never,
+        };
+        endpoint.close(number(Code::NoError), b"");
+        connections.abort().await;
+        let _ = timeout(END_TIME, endpoint.wait_idle()).await;
+        drained
+    }
+
+    /// Refuses a client at its first packet if a limit is reached.
+    fn admit(
+        &self,
+        incoming: Incoming,
+        handshakes: &Arc<Semaphore>,
+    ) -> Option<(Incoming, OwnedSemaphorePermit)> {
+        let is_crowded = handshakes.available_permits() <= HANDSHAKES_MAX - TRUSTING_HANDSHAKES_MAX;
+        if is_crowded && !incoming.remote_address_validated() && incoming.may_retry() {
+            if let Err(error) = incoming.retry() {
+                error.into_incoming().ignore();
+            }
+            return None;
+        }
+        self.shared.counters.connections_accepted.increment();
+        let Ok(turn) = Arc::clone(handshakes).try_acquire_owned() else {
+            self.shared.counters.refused_total.increment();
+            incoming.refuse();
+            return None;
+        };
+        // The permit is kept only once the address is validated.
+        if admit(&self.limiter, &self.shared.counters, incoming.remote_address()).is_none() {
+            incoming.refuse();
+            return None;
+        }
+        Some((incoming, turn))
+    }
+
+    async fn serve(self: Arc<Self>, incoming: Incoming, turn: OwnedSemaphorePermit, address: SocketAddr) {
+        let (counters, limits) = (&self.shared.counters, &self.shared.limits);
+        let deadline = Instant::now() + limits.handshake_timeout;
+        let failed = |error: ConnectionError| {
+            tracing::debug!(%error, "a QUIC handshake failed");
+            counters.handshake_failures.increment();
+        };
+        let Validated { quic, handshake, first } = match timeout_at(deadline, begin(incoming)).await {
+            Ok(Ok(begun)) => begun,
+            Ok(Err(error)) => return failed(error),
+            Err(_) => return counters.timeout_handshake.increment(),
+        };
+        // Use the address that the handshake validated. A later one could briefly be spoofed.
+        let peer = quic.remote_address();
+        let Some(_permit) = admit(&self.limiter, counters, peer) else {
+            return quic.close(number(Code::ExcessiveLoad), b"");
+        };
+        let local = SocketAddr::new(quic.local_ip().unwrap_or(address.ip()), address.port());
+        let data = quic.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok());
+        let shown = data.and_then(|data| data.server_name).and_then(|name| self.tls.shown(&name));
+        let client = Client::new(Arc::clone(&self.shared), (peer, local), (Scheme::Https, false), shown);
+        let client = Arc::new(client);
+        let handler = WithAltSvc::new(self.handler.clone(), Arc::clone(&client), Offer::Made);
+        let whole = async {
+            if timeout_at(deadline, handshake.clone()).await.is_err() {
+                counters.timeout_handshake.increment();
+                quic.close(number(Code::NoError), b"");
+            }
+            drop(turn);
+        };
+        let link = Link::new(quic.clone(), client, handshake.clone());
+        tokio::join!(whole, connection::serve(link, first, &handler));
+    }
+}
+
+/// A connection whose client address is validated.
+struct Validated {
+    quic: quinn::Connection,
+    handshake: Handshake,
+    /// A 0-RTT request, received while the handshake continues.
+    first: Option<(SendStream, RecvStream)>,
+}
+
+async fn begin(incoming: Incoming) -> Result<Validated, ConnectionError> {
+    let begun = incoming.accept()?.into_0rtt();
+    let (quic, handshake) = begun.expect("it is clients that may have nothing to begin with");
+    let handshake = handshake.boxed().shared();
+    let first = tokio::select! {
+        biased;
+        _ = handshake.clone() => None,
+        first = quic.accept_bi() => Some(first?),
+    };
+    match quic.close_reason() {
+        Some(error) => Err(error),
+        None => Ok(Validated { quic, handshake, first }),
+    }
+}

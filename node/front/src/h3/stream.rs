@@ -1,0 +1,361 @@
+//! One request stream on `quinn`.
+
+use std::{
+    future::{Future, poll_fn},
+    pin::{Pin, pin},
+    sync::Arc,
+    task::{Context, Poll, Waker, ready},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header::CONTENT_LENGTH};
+use quinn::SendStream;
+use starling_base::handler::{ClientBody, Handler};
+use starling_proto::http3::{Code, fields::Writer, priority, request::RequestHead};
+use tokio::time::{Instant, timeout};
+
+use super::{
+    Link, number,
+    request_reader::{Fault, RequestReader},
+};
+use crate::{
+    client::Client,
+    refusal::Refusal,
+    respond::Abort,
+    slow_reader::SlowReaderGuard,
+    stream::{
+        self, End, Wire, fast_path,
+        request::{self, Pseudo},
+    },
+    timer::Timer,
+};
+
+const EARLY_DATA: HeaderName = HeaderName::from_static("early-data");
+
+/// A request head, or why there is none.
+type Head = Result<RequestHead, Fault>;
+
+/// The result of trying the fast path.
+#[allow(clippy::large_enum_variant, reason = "it is taken apart at once")]
+pub(super) enum Answer {
+    /// The response was sent or cancelled.
+    Ended(End),
+    /// The response is partly sent, and the rest waits for the client.
+    Waits(ResponseSender, [Bytes; 2], ClientBody),
+    /// The fast path declined, or the request is incomplete.
+    None(ResponseSender, RequestReader, Option<Head>),
+}
+
+/// Tries the fast path, if the whole request has arrived.
+pub(super) fn answer_fast_path<H: Handler>(
+    mut sender: ResponseSender,
+    mut arriving: RequestReader,
+    handler: &H,
+) -> Answer {
+    // The task that continues the stream polls again with a real waker.
+    let mut cx = Context::from_waker(Waker::noop());
+    let head = match arriving.poll_head(&mut cx) {
+        Poll::Ready(Ok(head)) => head,
+        Poll::Ready(fault) => return Answer::None(sender, arriving, Some(fault)),
+        Poll::Pending => return Answer::None(sender, arriving, None),
+    };
+    if arriving.poll_is_over(&mut cx) != Poll::Ready(true) {
+        return Answer::None(sender, arriving, Some(Ok(head)));
+    }
+    let link = Arc::clone(&sender.link);
+    let mut writer = Writer::default();
+    writer.begin();
+    writer.field(b":status", b"200");
+    let asked = (&head.method, Version::HTTP_3);
+    let found = fast_path::find(
+        asked,
+        Pseudo::of(&head),
+        stream::pairs(&head.headers),
+        &link.client,
+        handler,
+        &mut writer,
+    );
+    let Some(mut body) = found else { return Answer::None(sender, arriving, Some(Ok(head))) };
+    writer.end();
+    let counters = &link.client.shared.counters;
+    counters.count_request(Version::HTTP_3);
+    if arriving.is_early() {
+        counters.http3_early.increment();
+    }
+    sender.prefer(&head.headers);
+    let bytes = body.take_full().unwrap_or_default();
+    if !bytes.is_empty() {
+        writer.begin_data(bytes.len());
+    }
+    let mut pieces = [writer.take(), bytes];
+    match sender.poll_write(&mut cx, &mut pieces) {
+        Poll::Ready(Ok(())) => {
+            sender.finish(body);
+            Answer::Ended(End::Answered)
+        }
+        Poll::Ready(Err(_)) => {
+            counters.client_aborts.increment();
+            Answer::Ended(End::Cancelled)
+        }
+        Poll::Pending => Answer::Waits(sender, pieces, body),
+    }
+}
+
+/// Sends the rest of a fast-path response.
+pub(super) async fn finish(mut sender: ResponseSender, mut pieces: [Bytes; 2], body: ClientBody) -> End {
+    let sent = sender.write(&mut pieces).await;
+    match sent {
+        Ok(()) => sender.finish(body),
+        Err(cut) => sender.reset(cut),
+    }
+    stream::ended(sent, &sender.link.client.shared)
+}
+
+/// Serves one stream, whose head may have been read.
+pub(super) async fn serve<H: Handler>(
+    mut sender: ResponseSender,
+    mut arriving: RequestReader,
+    head: Option<Head>,
+    handler: H,
+) -> End {
+    let link = Arc::clone(&sender.link);
+    let head_timeout = link.client.shared.limits.head_timeout;
+    let head = match head {
+        Some(head) => head,
+        None => timeout(head_timeout, poll_fn(|cx| arriving.poll_head(cx)))
+            .await
+            .unwrap_or(Err(Fault::Refused(Refusal::HeadTimeout))),
+    };
+    let version = Version::HTTP_3;
+    let (is_head, has_body, read) = match head {
+        Ok(mut head) => {
+            if arriving.is_early() && !heed_early(&mut head, &link).await {
+                return End::Cancelled;
+            }
+            sender.prefer(&head.headers);
+            let is_head = head.method == Method::HEAD;
+            match has_body(&mut arriving, &head, head_timeout).await {
+                Ok(has_body) => (is_head, has_body, check(head, has_body, &link.client)),
+                Err(refusal) => (is_head, false, Err(refusal)),
+            }
+        }
+        Err(Fault::Refused(refusal)) => (false, false, Err(refusal)),
+        Err(Fault::Stream(code)) => {
+            sender.end_with(code);
+            return End::Cancelled;
+        }
+        Err(Fault::Gone) => return End::Cancelled,
+    };
+    let pieces = has_body.then_some(arriving);
+    stream::serve(read, is_head, pieces, (&mut sender, version), &link.client, &handler).await
+}
+
+/// 0-RTT data may be a replay (RFC 8470). Safe requests proceed at once, marked with `Early-Data`. Others wait for the
+/// handshake. Returns false if that fails.
+///
+/// Origins that ignore `Early-Data` get these requests too. A ticket is valid once and at one node, so only the client
+/// can repeat them, as it may with any GET.
+async fn heed_early(head: &mut RequestHead, link: &Link) -> bool {
+    link.client.shared.counters.http3_early.increment();
+    if head.method.is_safe() {
+        head.headers.insert(EARLY_DATA, HeaderValue::from_static("1"));
+        return true;
+    }
+    link.is_proven().await
+}
+
+/// Some clients end the stream shortly after the head. That must not be mistaken for a body of unknown length.
+async fn has_body(
+    arriving: &mut RequestReader,
+    head: &RequestHead,
+    patience: Duration,
+) -> Result<bool, Refusal> {
+    let is_over = poll_fn(|cx| arriving.poll_is_over(cx));
+    if head.method.is_safe() && !head.headers.contains_key(CONTENT_LENGTH) {
+        return timeout(patience, is_over).await.map(|is_over| !is_over).map_err(|_| Refusal::HeadTimeout);
+    }
+    Ok(is_over.now_or_never() != Some(true))
+}
+
+fn check(mut head: RequestHead, has_body: bool, client: &Client) -> Result<request::Head, Refusal> {
+    let headers = std::mem::take(&mut head.headers);
+    request::read(head.method.clone(), Pseudo::of(&head), headers, has_body, client)
+}
+
+/// The sending half of a stream. Dropping it early resets the stream, so that a truncated response does not look
+/// complete.
+pub(super) struct ResponseSender {
+    stream: SendStream,
+    link: Arc<Link>,
+    /// An interim response that the client did not take at once.
+    unsent: Bytes,
+    gone: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+    timer: Timer,
+    rate_guard: SlowReaderGuard,
+    /// Bytes that the client has accepted.
+    taken: u64,
+    is_over: bool,
+}
+
+impl ResponseSender {
+    pub(super) fn new(stream: SendStream, link: Arc<Link>) -> Self {
+        let (timer, rate_guard) = (Timer::default(), SlowReaderGuard::default());
+        Self { stream, link, unsent: Bytes::new(), gone: None, timer, rate_guard, taken: 0, is_over: false }
+    }
+
+    /// Applies the client's priority (RFC 9218).
+    fn prefer(&self, headers: &HeaderMap) {
+        let urgency = priority::urgency(headers);
+        if urgency != priority::DEFAULT {
+            // This fails only if the stream has ended, which the next write reports.
+            let _ = self.stream.set_priority(i32::from(priority::DEFAULT) - i32::from(urgency));
+        }
+    }
+
+    /// Writes as much as flow control allows, and removes it from `pieces`.
+    fn poll_write(&mut self, cx: &mut Context<'_>, pieces: &mut [Bytes]) -> Poll<Result<(), Abort>> {
+        while let Some(first) = pieces.iter().position(|piece| !piece.is_empty()) {
+            match ready!(pin!(self.stream.write_chunks(&mut pieces[first..])).poll(cx)) {
+                Ok(written) => {
+                    self.rate_guard.moved(written.bytes);
+                    self.taken += written.bytes as u64;
+                    self.link.took(written.bytes);
+                }
+                Err(_) => return Poll::Ready(Err(Abort::ClientGone)),
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Writes all pieces, as fast as the client takes them.
+    async fn write(&mut self, pieces: &mut [Bytes]) -> Result<(), Abort> {
+        let link = Arc::clone(&self.link);
+        let limits = &link.client.shared.limits;
+        loop {
+            let (since, taken, taken_of_all) = (Instant::now(), self.taken, link.taken());
+            self.timer.set(limits.write_idle_timeout);
+            let is_whole = poll_fn(|cx| match self.poll_write(cx, pieces) {
+                Poll::Pending if self.taken == taken => {
+                    self.timer.poll_expired(cx).map(|()| Err(Abort::WriteIdle))
+                }
+                Poll::Pending => Poll::Ready(Ok(false)),
+                Poll::Ready(written) => Poll::Ready(written.map(|()| true)),
+            })
+            .await;
+            let waited = since.elapsed();
+            // A stream is not slow if the client reads the other streams fast enough.
+            let of_others = u128::from((link.taken() - taken_of_all).saturating_sub(self.taken - taken));
+            let is_behind =
+                of_others > 0 && of_others * 1000 >= u128::from(limits.write_rate_min) * waited.as_millis();
+            match is_whole {
+                Err(Abort::WriteIdle) if is_behind => continue,
+                Err(cut) => return Err(cut),
+                Ok(_) if !is_behind => self.rate_guard.waited(waited),
+                Ok(_) => {}
+            }
+            if self.rate_guard.reads_too_slowly(limits) {
+                return Err(Abort::WriteRate);
+            }
+            if is_whole == Ok(true) {
+                return Ok(());
+            }
+            link.fit_send_window();
+        }
+    }
+
+    /// Ends a fast-path response.
+    fn finish(&mut self, mut body: ClientBody) {
+        self.finish_stream();
+        body.sent(body.bytes().unwrap_or_default() as usize);
+        body.finish();
+    }
+
+    fn finish_stream(&mut self) {
+        self.is_over = true;
+        // This fails only if the client has cancelled.
+        let _ = self.stream.finish();
+    }
+
+    fn end_with(&mut self, code: Code) {
+        self.is_over = true;
+        let _ = self.stream.reset(number(code));
+    }
+
+    /// Encodes a HEADERS frame.
+    fn fields(status: Option<StatusCode>, headers: &HeaderMap) -> Bytes {
+        let mut writer = Writer::default();
+        writer.begin();
+        if let Some(status) = status {
+            writer.field(b":status", status.as_str().as_bytes());
+        }
+        headers.iter().for_each(|(name, value)| writer.field(name.as_str().as_bytes(), value.as_bytes()));
+        writer.end();
+        writer.take()
+    }
+}
+
+impl Wire for ResponseSender {
+    fn inform(&mut self, status: StatusCode, headers: HeaderMap) {
+        if self.unsent.is_empty() {
+            let mut pieces = [Self::fields(Some(status), &headers)];
+            let _ = self.poll_write(&mut Context::from_waker(Waker::noop()), &mut pieces);
+            [self.unsent] = pieces;
+        }
+    }
+
+    async fn head(&mut self, status: StatusCode, headers: HeaderMap, is_last: bool) -> Result<(), Abort> {
+        let mut pieces = [std::mem::take(&mut self.unsent), Self::fields(Some(status), &headers)];
+        self.write(&mut pieces).await?;
+        if is_last {
+            self.finish_stream();
+        }
+        Ok(())
+    }
+
+    async fn piece(&mut self, piece: Bytes, is_last: bool) -> Result<(), Abort> {
+        if !piece.is_empty() {
+            let mut writer = Writer::default();
+            writer.begin_data(piece.len());
+            self.write(&mut [writer.take(), piece]).await?;
+        }
+        if is_last {
+            self.finish_stream();
+        }
+        Ok(())
+    }
+
+    async fn end(&mut self, trailers: Option<HeaderMap>) -> Result<(), Abort> {
+        if let Some(trailers) = trailers {
+            self.write(&mut [Self::fields(None, &trailers)]).await?;
+        }
+        self.finish_stream();
+        Ok(())
+    }
+
+    fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let gone = self.gone.get_or_insert_with(|| {
+            let stopped = self.stream.stopped();
+            Box::pin(async move { drop(stopped.await) })
+        });
+        ready!(gone.as_mut().poll(cx));
+        self.gone = None;
+        Poll::Ready(())
+    }
+
+    fn reset(&mut self, cut: Abort) {
+        match cut {
+            Abort::ClientGone | Abort::WriteIdle | Abort::WriteRate => self.end_with(Code::RequestCancelled),
+            Abort::Source => self.end_with(Code::Internal),
+        }
+    }
+}
+
+impl Drop for ResponseSender {
+    fn drop(&mut self) {
+        if !self.is_over {
+            self.end_with(Code::RequestCancelled);
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! TLS toward clients: 1.2 and 1.3 by rustls, HTTP/2 and HTTP/1.1 by ALPN, certificates by name.
+
+pub mod certificates;
+mod managed;
+mod tickets;
+
+use std::sync::Arc;
+
+use rustls::{ServerConfig, crypto::aws_lc_rs, server::ServerSessionMemoryCache};
+use starling_base::{clock::Clock, secret::ClusterSecret};
+use tokio::{net::TcpStream, sync::Semaphore, time::timeout};
+use tokio_rustls::{TlsAcceptor, server::TlsStream};
+
+use self::certificates::{Certificate, CertificateError, CertificateResolver, Validity};
+pub use self::managed::Managed;
+use self::tickets::Tickets;
+use super::{client::Shared, settings::CertificateSettings};
+
+/// Limit on resumable QUIC sessions, of a few hundred bytes each. The oldest are evicted.
+const SESSIONS_MAX: usize = 32_768;
+/// Limit on concurrent handshakes, the costliest work an anonymous client can cause. More would only slow them all.
+const HANDSHAKES_MAX: usize = 512;
+
+/// Why TLS cannot be offered.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsError {
+    /// A certificate or key cannot be used.
+    #[error(transparent)]
+    Certificate(#[from] CertificateError),
+    /// The library refuses the configuration.
+    #[error("TLS cannot be set up: {0}")]
+    Library(#[from] rustls::Error),
+}
+
+/// The SNI name, and the certificate presented for it.
+pub(crate) type Presented = (String, Arc<Certificate>);
+
+/// Accepts TLS connections.
+#[derive(Clone)]
+pub(crate) struct Tls {
+    acceptor: TlsAcceptor,
+    chooser: Arc<CertificateResolver>,
+    handshakes: Arc<Semaphore>,
+}
+
+/// A connection after its handshake.
+pub(crate) struct Accepted {
+    pub(crate) stream: TlsStream<TcpStream>,
+    pub(crate) is_http2: bool,
+    pub(crate) shown: Option<Presented>,
+}
+
+impl Tls {
+    /// Negotiates the first of these protocols that the client supports (RFC 7301).
+    pub(crate) fn new(
+        certificates: Vec<CertificateSettings>,
+        managed: Option<Arc<Managed>>,
+        secret: Option<ClusterSecret>,
+        protocols: &[&[u8]],
+    ) -> Result<Self, TlsError> {
+        let provider = Arc::new(aws_lc_rs::default_provider());
+        let orders = managed.as_ref().is_some_and(|managed| managed.suffices());
+        let challenge = orders.then(|| managed::CHALLENGE.to_vec());
+        let chooser = Arc::new(CertificateResolver::load(certificates, managed, provider.clone())?);
+        let mut config = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .with_no_client_auth()
+            .with_cert_resolver(chooser.clone());
+        config.alpn_protocols = protocols.iter().map(|protocol| protocol.to_vec()).chain(challenge).collect();
+        config.max_fragment_size = Some(starling_base::listen::TLS_RECORD_BYTES);
+        config.ticketer = match secret {
+            Some(secret) => Arc::new(Tickets { secret, clock: Clock::start() }),
+            None => aws_lc_rs::Ticketer::new()?,
+        };
+        Ok(Self {
+            acceptor: TlsAcceptor::from(Arc::new(config)),
+            chooser,
+            handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
+        })
+    }
+
+    pub(crate) fn acceptor(&self) -> TlsAcceptor {
+        self.acceptor.clone()
+    }
+
+    /// The same certificates for QUIC, which does its handshakes itself.
+    ///
+    /// A returning client may use 0-RTT. To prevent replays, a QUIC ticket is valid once and only at this node. A full
+    /// handshake at another node costs no extra round trip.
+    pub(crate) fn quic(&self) -> Result<ServerConfig, TlsError> {
+        let provider = Arc::new(aws_lc_rs::default_provider());
+        let mut config = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&rustls::version::TLS13])?
+            .with_no_client_auth()
+            .with_cert_resolver(self.chooser.clone());
+        config.alpn_protocols = vec![b"h3".to_vec()];
+        config.session_storage = ServerSessionMemoryCache::new(SESSIONS_MAX);
+        // QUIC allows only zero or the maximum (RFC 9001 section 4.6.1).
+        config.max_early_data_size = u32::MAX;
+        Ok(config)
+    }
+
+    /// The certificate presented for this name.
+    pub(crate) fn shown(&self, name: &str) -> Option<Presented> {
+        Some((name.to_owned(), self.chooser.choose(Some(name))?))
+    }
+
+    pub(crate) fn validity(&self) -> Vec<Validity> {
+        self.chooser.validity()
+    }
+
+    pub(crate) fn is_managed(&self) -> bool {
+        self.chooser.is_managed()
+    }
+
+    pub(crate) fn lacks(&self, host: &str) -> bool {
+        self.chooser.lacks(host)
+    }
+
+    pub(crate) fn is_given(&self, host: &str) -> bool {
+        self.chooser.is_given(host)
+    }
+
+    /// See [`CertificateResolver::read`].
+    pub(crate) fn read(
+        &self,
+        named: Option<Vec<CertificateSettings>>,
+    ) -> Result<impl FnOnce() + Send + use<>, CertificateError> {
+        Arc::clone(&self.chooser).read(named)
+    }
+
+    /// Performs the handshake. Returns `None` after a failure, which is counted, or an ACME challenge.
+    pub(crate) async fn accept(&self, stream: TcpStream, shared: &Shared) -> Option<Accepted> {
+        let handshake = async {
+            let _turn = self.handshakes.acquire().await;
+            self.acceptor.accept(stream).await
+        };
+        let mut stream = match timeout(shared.limits.handshake_timeout, handshake).await {
+            Ok(Ok(stream)) => stream,
+            Ok(Err(error)) => {
+                tracing::debug!(%error, "a TLS handshake failed");
+                shared.counters.handshake_failures.increment();
+                return None;
+            }
+            Err(_) => {
+                shared.counters.timeout_handshake.increment();
+                return None;
+            }
+        };
+        let (_, session) = stream.get_mut();
+        session.set_buffer_limit(Some(shared.write_buffer_bytes()));
+        if session.alpn_protocol() == Some(managed::CHALLENGE) {
+            // The authority has seen the certificate, and closes (RFC 8737 section 3).
+            return None;
+        }
+        let is_http2 = session.alpn_protocol() == Some(b"h2");
+        let shown = session.server_name().and_then(|name| self.shown(name));
+        Some(Accepted { stream, is_http2, shown })
+    }
+}

@@ -1,0 +1,316 @@
+//! Inbound connections: listeners, greetings, requests and shutdown.
+
+use std::{
+    net::SocketAddr,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use quinn::Connection;
+use starling_base::listen::{self, ConnectionLimiter, ConnectionPermit, log_panic};
+use starling_proto::UnixMs;
+use tokio::{
+    io::BufReader,
+    net::{TcpListener, TcpStream},
+    task::JoinSet,
+    time::{MissedTickBehavior, interval, timeout},
+};
+use tokio_rustls::{TlsAcceptor, TlsStream};
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use super::{
+    Inner,
+    auth::HandshakeError,
+    carried::Carried,
+    dial,
+    events::Greeting,
+    frame::{Expect, Frame, FrameError, Framed},
+    metrics::ConnectionIn,
+    peers::PeerEntry,
+    quic, tls,
+};
+
+/// The interval for pruning idle connections and inactive peers.
+const PRUNE_EVERY: Duration = Duration::from_secs(1);
+/// The server's read buffer, which only holds requests.
+const READ_BYTES: usize = 4 << 10;
+/// The server keeps idle connections this much longer than the client, so that the client rarely picks a closed one.
+const IDLE_GRACE: Duration = Duration::from_secs(5);
+
+/// An authenticated peer on one connection.
+struct Admitted {
+    peer: Arc<PeerEntry>,
+    address: SocketAddr,
+    _counted: ConnectionIn,
+}
+
+impl Inner {
+    /// Accepts until `stop`, then closes each connection when its requests finish or time out.
+    pub(super) async fn accept(self: &Arc<Self>, listener: TcpListener, stop: CancellationToken) {
+        let tcp = listen::accept(&listener, &stop, None, |(stream, address)| {
+            let handshake = self.permit(&self.handshakes, address)?;
+            Some(self.clone().serve_tcp(stream, address, handshake))
+        });
+        let quic = listen::accept(&self.endpoint, &stop, None, |incoming| {
+            let (incoming, handshake) = self.admit_quic(incoming)?;
+            Some(self.clone().serve_quic(incoming, handshake))
+        });
+        let (tcp, quic, _) = tokio::join!(tcp, quic, stop.run_until_cancelled(self.prune()));
+        drop(listener);
+        self.stopping.cancel();
+        tokio::join!(tcp.drain(self.settings.silence_timeout), quic.drain(self.settings.silence_timeout));
+        self.peers.close();
+        self.endpoint.close(0u8.into(), b"");
+        // Peers that miss the close will time out.
+        let _ = timeout(self.settings.ack_timeout, self.endpoint.wait_idle()).await;
+    }
+
+    async fn prune(&self) {
+        let mut ticks = interval(PRUNE_EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            self.peers.prune(self.settings.idle_timeout);
+        }
+    }
+
+    fn permit(&self, limiter: &ConnectionLimiter, address: SocketAddr) -> Option<ConnectionPermit> {
+        limiter.admit(address.ip()).inspect_err(|_| self.totals.connections_refused.add(1)).ok()
+    }
+
+    fn admit_quic(&self, incoming: quinn::Incoming) -> Option<(quinn::Incoming, ConnectionPermit)> {
+        if self.handshakes.is_over_half_full() && !incoming.remote_address_validated() && incoming.may_retry()
+        {
+            // A spoofed address never answers the retry, so it takes no permit.
+            if incoming.retry().is_err() {
+                self.totals.connections_refused.add(1);
+            }
+            return None;
+        }
+        let Some(permit) = self.permit(&self.handshakes, incoming.remote_address()) else {
+            incoming.refuse();
+            return None;
+        };
+        Some((incoming, permit))
+    }
+
+    async fn serve_tcp(self: Arc<Self>, stream: TcpStream, address: SocketAddr, handshake: ConnectionPermit) {
+        dial::prepare(&stream);
+        let acceptor = TlsAcceptor::from(self.tls.server.clone());
+        let within = self.settings.connect_timeout;
+        let greeted = timeout(within, async {
+            let stream = BufReader::with_capacity(READ_BYTES, stream);
+            let tls = match acceptor.accept(stream).await {
+                Ok(tls) => TlsStream::Server(tls),
+                // Health checks and scans end here.
+                Err(error) => {
+                    let why = dial::of_tls(&error).map_or_else(|| error.to_string(), tls::why_failed);
+                    return Err((None, HandshakeError::Handshake(why)));
+                }
+            };
+            let id = dial::peer_of(&tls).map_err(|why| (None, HandshakeError::Certificate(why)))?;
+            let mut framed = Framed::new(Carried::Tcp(Box::new(tls)));
+            let first = framed.next(Expect::Hello).await;
+            let checked = self.auth.authenticate(first, id, address);
+            checked.map(|(hello, expires_ms)| (framed, id, hello, expires_ms)).map_err(|why| (Some(id), why))
+        });
+        let (mut framed, id, hello, expires_ms) =
+            match greeted.await.unwrap_or(Err((None, HandshakeError::Late))) {
+                Ok(greeted) => greeted,
+                Err((id, why)) => return self.auth.log_rejection(address, id, &why),
+            };
+        drop(handshake);
+        let Some(_permit) = self.permit(&self.connections, address) else { return };
+        let admitted = self.admit(Greeting { from: id, address, hello: *hello }, expires_ms);
+        framed.belongs_to(&admitted.peer);
+        self.auth.put_hello(&mut framed);
+        // If the first request came with the greeting, both responses leave together.
+        if framed.is_clean()
+            && let Err(error) = framed.flush(within).await
+        {
+            return debug!(%address, node = %id, %error, "a peer disconnected during the handshake");
+        }
+        let idle_timeout = self.settings.idle_timeout + IDLE_GRACE;
+        loop {
+            let request = tokio::select! {
+                biased;
+                request = timeout(idle_timeout, framed.next(Expect::Request)) => request,
+                () = self.stopping.cancelled() => return,
+            };
+            let answered = match request {
+                Ok(Ok(Some(request))) => self.answer(&mut framed, &admitted, request).await,
+                Ok(Ok(None)) | Err(_) => return,
+                Ok(Err(error)) => Err(Cut::Frame(error)),
+            };
+            if let Err(cut) = answered {
+                return self.cut(&admitted, &cut);
+            }
+            if self.stopping.is_cancelled() {
+                return;
+            }
+        }
+    }
+
+    async fn serve_quic(self: Arc<Self>, incoming: quinn::Incoming, handshake: ConnectionPermit) {
+        let address = incoming.remote_address();
+        let within = self.settings.connect_timeout;
+        let connected = timeout(within, async { incoming.accept()?.await }).await;
+        let Ok(Ok(connection)) = connected else {
+            return self.auth.log_rejection(address, None, &HandshakeError::Late);
+        };
+        let greeted = timeout(within, async {
+            let id = quic::peer_of(&connection).map_err(|why| (None, HandshakeError::Certificate(why)))?;
+            let stream = connection.accept_bi().await.map_err(|_| (Some(id), HandshakeError::Closed))?;
+            let mut framed = Framed::new(Carried::quic(stream));
+            let first = framed.next(Expect::Hello).await;
+            match self.auth.authenticate(first, id, address) {
+                Ok((hello, expires_ms)) => Ok((framed, id, hello, expires_ms)),
+                Err(why) => {
+                    framed.abort();
+                    Err((Some(id), why))
+                }
+            }
+        });
+        let (mut framed, id, hello, expires_ms) =
+            match greeted.await.unwrap_or(Err((None, HandshakeError::Late))) {
+                Ok(greeted) => greeted,
+                Err((id, why)) => {
+                    quic::close(&connection);
+                    return self.auth.log_rejection(address, id, &why);
+                }
+            };
+        drop(handshake);
+        let Some(_permit) = self.permit(&self.connections, address) else { return };
+        let admitted = Arc::new(self.admit(Greeting { from: id, address, hello: *hello }, expires_ms));
+        framed.belongs_to(&admitted.peer);
+        quic::open_up(&connection, self.settings.requests_max);
+        self.auth.put_hello(&mut framed);
+        if framed.flush(within).await.is_err() {
+            return;
+        }
+        framed.finish();
+        let mut requests = JoinSet::new();
+        loop {
+            tokio::select! {
+                biased;
+                Some(ended) = requests.join_next() => log_panic(ended),
+                stream = connection.accept_bi() => match stream {
+                    Ok(stream) => {
+                        let framed = Framed::new(Carried::quic(stream));
+                        let (link, admitted) = (self.clone(), admitted.clone());
+                        requests.spawn(link.serve_stream(connection.clone(), framed, admitted));
+                    }
+                    // The connection's requests end with it.
+                    Err(_) => break,
+                },
+                () = self.stopping.cancelled() => {
+                    while let Some(ended) = requests.join_next().await {
+                        log_panic(ended);
+                    }
+                    return quic::close(&connection);
+                }
+            }
+        }
+        while let Some(ended) = requests.join_next().await {
+            log_panic(ended);
+        }
+    }
+
+    async fn serve_stream(
+        self: Arc<Self>,
+        connection: Connection,
+        mut framed: Framed,
+        admitted: Arc<Admitted>,
+    ) {
+        framed.belongs_to(&admitted.peer);
+        let request = timeout(self.settings.ack_timeout, framed.next(Expect::Request)).await;
+        let answered = match request {
+            Ok(Ok(Some(request))) => self.answer(&mut framed, &admitted, request).await,
+            // The peer abandoned the stream before sending a request.
+            Ok(Ok(None)) | Err(_) => Ok(()),
+            Ok(Err(error)) => Err(Cut::Frame(error)),
+        };
+        match answered {
+            Ok(()) => {
+                framed.finish();
+                // At shutdown the connection closes after its last request, so wait for delivery.
+                let _ = timeout(self.limits.stall_timeout, framed.delivered()).await;
+            }
+            // Only the request fails. The connection stays open.
+            Err(Cut::Frame(FrameError::Broken(_) | FrameError::Stalled)) => framed.abort(),
+            Err(cut) => {
+                framed.abort();
+                self.cut(&admitted, &cut);
+                quic::close(&connection);
+            }
+        }
+    }
+
+    /// Registers a verified peer, and reports it unless it was seen recently.
+    fn admit(&self, greeting: Greeting, expires_ms: UnixMs) -> Admitted {
+        let is_new = self.peers.get(greeting.from).is_none();
+        let peer = self.peers.of(greeting.from);
+        let address = greeting.address;
+        if is_new {
+            self.senders.greeted(greeting);
+        }
+        peer.admitted_ms.fetch_max(expires_ms, Relaxed);
+        Admitted { _counted: ConnectionIn::new(&peer), peer, address }
+    }
+
+    /// Answers one request. An error closes the connection.
+    async fn answer(&self, framed: &mut Framed, admitted: &Admitted, request: Frame) -> Result<(), Cut> {
+        let Admitted { peer, address, .. } = admitted;
+        if self.auth.is_expired(peer.admitted_ms.load(Relaxed)) {
+            return Err(Cut::Expired);
+        }
+        if !self.peers.is_within_rate(peer) {
+            return Err(Cut::TooFast);
+        }
+        peer.counters.answered.add(1);
+        match request {
+            Frame::Fetch(fetch) => self.answer_fetch(framed, peer, *fetch).await?,
+            Frame::Call(call) => self.answer_call(framed, peer, call).await?,
+            Frame::Greet(hello) => {
+                let checked = self.auth.check(&hello, peer.id, *address);
+                let expires_ms = checked.map_err(|why| Cut::Frame(FrameError::Protocol(why.to_string())))?;
+                peer.admitted_ms.fetch_max(expires_ms, Relaxed);
+                self.senders.greeted(Greeting { from: peer.id, address: *address, hello: *hello });
+                self.auth.put_greet(framed);
+                framed.flush(self.limits.stall_timeout).await?;
+            }
+            _ => return Err(Cut::Frame(FrameError::Protocol("the frame is not a request".to_owned()))),
+        }
+        Ok(())
+    }
+
+    fn cut(&self, admitted: &Admitted, why: &Cut) {
+        let Admitted { peer, address, .. } = admitted;
+        match why {
+            // A disconnect or a cancelled request is not a protocol violation.
+            Cut::Frame(FrameError::Broken(_)) => {
+                debug!(node = %peer.id, %address, %why, "a peer disconnected")
+            }
+            Cut::Expired => {
+                self.totals.cut_off.add(1);
+                info!(node = %peer.id, %address, "a peer's ticket has expired");
+            }
+            _ => {
+                self.totals.cut_off.add(1);
+                warn!(node = %peer.id, %address, %why, "a peer was cut off");
+            }
+        }
+    }
+}
+
+/// Why the server closes a connection.
+#[derive(Debug, thiserror::Error)]
+enum Cut {
+    #[error(transparent)]
+    Frame(#[from] FrameError),
+    #[error("it exceeds the request rate limit")]
+    TooFast,
+    #[error("its ticket has expired")]
+    Expired,
+}

@@ -1,0 +1,187 @@
+//! The data plane between nodes: object fetches and small calls, streamed, authenticated, bounded.
+//!
+//! Two transports share one interface and one framing. Pooled TCP with TLS 1.3 carries one request at a time per
+//! connection, and QUIC uses one stream per request. Both sides prove their node id by TLS and present a ticket first.
+//! The server sends nothing to an unauthenticated peer.
+//!
+//! The link knows nothing of objects, rings or caches. It delivers inbound requests as [`Events`], and each outbound
+//! request names its peer and address.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | [`settings`] | peer addresses, settings and limits |
+//! | [`client`] | sends requests and reads responses |
+//! | [`server`] | sends keep-alives and responses |
+//! | [`accept`] | inbound connections and their shutdown |
+//! | [`dial`] | connections to peers over TCP |
+//! | [`quic`], [`connections`] | the socket of QUIC; connections to peers over it |
+//! | [`auth`] | greetings and admission |
+//! | [`tls`] | peer identity and protocol versions |
+//! | [`frame`], [`carried`] | frames and their transport |
+//! | [`peers`], [`ack`], [`metrics`] | per-peer state and counters |
+//! | [`events`], [`error`] | inbound queues; errors |
+
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+mod accept;
+mod ack;
+mod auth;
+mod carried;
+mod client;
+mod connections;
+mod dial;
+mod error;
+mod events;
+mod frame;
+mod metrics;
+mod peers;
+mod quic;
+mod server;
+mod settings;
+#[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "a test's tasks end with its runtime")]
+mod tests;
+mod tls;
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use starling_base::{
+    identity::Identity,
+    listen::{self, ConnectionLimiter, ConnectionLimits},
+};
+use starling_proto::{NodeId, wire};
+use tokio::{net::TcpListener, sync::watch};
+use tokio_util::sync::CancellationToken;
+
+pub use client::{Answered, Body, PendingResponse};
+pub use error::{AskError, AskErrorKind, Gone};
+pub use events::{Events, Greeting, Incoming, IncomingCall, Report};
+pub use metrics::LinkMetrics;
+pub use server::{Answering, BodySender};
+pub use settings::{Carrier, LinkError, Peer, Settings};
+
+use self::{auth::Authenticator, events::EventSenders, metrics::Totals, peers::Peers, settings::Limits};
+
+/// Connections that the system holds until they are accepted.
+const BACKLOG: i32 = 1024;
+const HANDSHAKES_MAX: usize = 1_024;
+const HANDSHAKES_PER_ADDRESS_MAX: usize = 64;
+
+/// The link; a cheap handle.
+#[derive(Clone)]
+pub struct Link(Arc<Inner>);
+
+struct Inner {
+    settings: Settings,
+    limits: Limits,
+    auth: Authenticator,
+    senders: EventSenders,
+    peers: Peers,
+    tls: tls::Configs,
+    endpoint: quinn::Endpoint,
+    dialler: quic::Dialler,
+    /// `run` takes this.
+    listener: Mutex<Option<TcpListener>>,
+    addresses: (SocketAddr, SocketAddr),
+    /// Connections whose greeting is not checked yet. They have their own limit, so that strangers cannot crowd out peers.
+    handshakes: ConnectionLimiter,
+    /// The inbound connections of authenticated peers.
+    connections: ConnectionLimiter,
+    /// No more requests are taken.
+    stopping: CancellationToken,
+    totals: Totals,
+}
+
+impl Link {
+    /// Binds the listeners. `hello` is this node's greeting, and must carry the identity's ticket.
+    pub async fn bind(
+        settings: Settings,
+        identity: Arc<Identity>,
+        hello: watch::Receiver<Arc<wire::Hello>>,
+    ) -> Result<(Self, Events), LinkError> {
+        Self::bind_limited(settings, Limits::default(), identity, hello)
+    }
+
+    fn bind_limited(
+        settings: Settings,
+        limits: Limits,
+        identity: Arc<Identity>,
+        hello: watch::Receiver<Arc<wire::Hello>>,
+    ) -> Result<(Self, Events), LinkError> {
+        let tls = tls::Configs::new(&identity.keypair).map_err(LinkError::Tls)?;
+        let refused = |source| LinkError::Listen { address: settings.listen, source };
+        let listener = listen::tcp(settings.listen, BACKLOG).map_err(refused)?;
+        let (endpoint, dialler) = quic::bind(&settings, &tls)?;
+        let quic_address = endpoint.local_addr();
+        let quic_address =
+            quic_address.map_err(|source| LinkError::Listen { address: settings.listen_quic, source })?;
+        let addresses = (listener.local_addr().map_err(refused)?, quic_address);
+        let (senders, events) = EventSenders::new();
+        let inner = Inner {
+            limits,
+            auth: Authenticator::new(identity, hello),
+            senders,
+            peers: Peers::new(limits, settings.requests_max),
+            tls,
+            endpoint,
+            dialler,
+            listener: Mutex::new(Some(listener)),
+            addresses,
+            handshakes: ConnectionLimiter::new(ConnectionLimits {
+                total: HANDSHAKES_MAX,
+                per_address: HANDSHAKES_PER_ADDRESS_MAX,
+                exempt: ["127.0.0.0/8", "::1/128"]
+                    .map(|loopback| loopback.parse().expect("it is a network"))
+                    .into(),
+            }),
+            connections: ConnectionLimiter::new(ConnectionLimits::total(settings.connections_max)),
+            stopping: CancellationToken::new(),
+            totals: Totals::default(),
+            settings,
+        };
+        Ok((Self(Arc::new(inner)), events))
+    }
+
+    /// The TCP and the QUIC address.
+    pub fn addresses(&self) -> (SocketAddr, SocketAddr) {
+        self.0.addresses
+    }
+
+    /// Accepts peers until `stop`, then closes all connections. Requests in progress get `silence_timeout` to finish.
+    /// Call it once, and await it at shutdown.
+    pub async fn run(&self, stop: CancellationToken) {
+        let listener = self.0.listener.lock().take();
+        if let Some(listener) = listener {
+            self.0.accept(listener, stop).await;
+        }
+    }
+
+    /// Requests an object, and waits up to `ack_timeout` after connecting for the acknowledgement. A refusal is an
+    /// error. Dropping the future cancels the request.
+    pub async fn ask(&self, to: Peer, fetch: &wire::Fetch) -> Result<PendingResponse, AskError> {
+        self.0.ask(to, fetch).await
+    }
+
+    /// The time that a peer has to accept a connection and a request on it.
+    pub fn accept_timeout(&self) -> Duration {
+        self.0.settings.connect_timeout + self.0.settings.ack_timeout
+    }
+
+    /// A high percentile of the peer's recent acknowledgement latencies, if there are any.
+    pub fn usual_ack(&self, peer: NodeId) -> Option<Duration> {
+        let entry = self.0.peers.get(peer)?;
+        entry.acks.lock().usual()
+    }
+
+    /// Makes a call. `timeout` includes connecting.
+    pub async fn call(&self, to: Peer, call: wire::Call, timeout: Duration) -> Result<wire::Reply, AskError> {
+        self.0.call(to, &call, timeout).await
+    }
+
+    /// Exchanges identities and member lists over TCP with the node at this address, which must match `expected` if
+    /// given. Only a peer with a valid ticket gets this node's list.
+    pub async fn greet(&self, address: SocketAddr, expected: Option<NodeId>) -> Result<Greeting, AskError> {
+        self.0.greet(address, expected).await
+    }
+}

@@ -1,0 +1,118 @@
+//! The QUIC carrier: one socket for both directions, and how connections over it behave.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use quinn::{
+    ClientConfig, Connection, Endpoint, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig, VarInt,
+    crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig},
+};
+use rustls::pki_types::CertificateDer;
+use starling_base::listen;
+use starling_proto::{
+    NodeId,
+    wire::{self, Message},
+};
+
+use super::{
+    connections::Window,
+    frame::HEADER_BYTES,
+    peers::CALLS_MAX,
+    settings::{LinkError, Settings},
+    tls,
+};
+
+/// The window of one request fits the longest call.
+const REQUEST_WINDOW: u32 = (wire::Call::BYTES_MAX + HEADER_BYTES) as u32;
+/// The window of all requests of a peer, which are read as they arrive.
+const REQUESTS_WINDOW: u32 = 4 * REQUEST_WINDOW;
+/// The window before admission fits a greeting.
+const STRANGER_WINDOW: u32 = 64 << 10;
+/// The limit of unacknowledged bytes to a peer.
+const SEND_WINDOW: u64 = 32 << 20;
+
+/// Binds the socket, and returns its endpoint and dialler.
+pub(super) fn bind(settings: &Settings, configs: &tls::Configs) -> Result<(Endpoint, Dialler), LinkError> {
+    let text = |error: &dyn std::fmt::Display| LinkError::Tls(error.to_string());
+    let client = QuicClientConfig::try_from(configs.client.clone()).map_err(|error| text(&error))?;
+    let server = QuicServerConfig::try_from(configs.server.clone()).map_err(|error| text(&error))?;
+
+    // Request timeouts detect a frozen or partitioned peer much earlier. This only frees its resources.
+    let dead_after = (settings.silence_timeout * 4).min(Duration::from_secs(60));
+    let idle = IdleTimeout::try_from(dead_after).expect("at most a minute");
+    let mut answering = TransportConfig::default();
+    answering
+        .max_idle_timeout(Some(idle))
+        .max_concurrent_bidi_streams(VarInt::from_u32(1))
+        .max_concurrent_uni_streams(VarInt::from_u32(0))
+        .datagram_receive_buffer_size(None)
+        .stream_receive_window(VarInt::from_u32(REQUEST_WINDOW))
+        .receive_window(VarInt::from_u32(STRANGER_WINDOW))
+        .send_window(SEND_WINDOW);
+    let mut server = ServerConfig::with_crypto(Arc::new(server));
+    server.transport_config(Arc::new(answering));
+
+    let socket = listen::quic(settings.listen_quic)
+        .map_err(|source| LinkError::Listen { address: settings.listen_quic, source })?;
+    let runtime = Arc::new(quinn::TokioRuntime);
+    let endpoint = Endpoint::new(EndpointConfig::default(), Some(server), socket, runtime)
+        .map_err(|source| LinkError::Listen { address: settings.listen_quic, source })?;
+    let dialler =
+        Dialler { endpoint: endpoint.clone(), config: ClientConfig::new(Arc::new(client)), idle, dead_after };
+    Ok((endpoint, dialler))
+}
+
+/// Opens connections to peers.
+pub(super) struct Dialler {
+    endpoint: Endpoint,
+    pub(super) config: ClientConfig,
+    idle: IdleTimeout,
+    dead_after: Duration,
+}
+
+impl Dialler {
+    /// Connects to any node at the address, with `window` as the receive limits.
+    pub(super) fn connect(
+        &self,
+        address: SocketAddr,
+        window: Window,
+    ) -> Result<quinn::Connecting, quinn::ConnectError> {
+        let connection_bytes = VarInt::from_u64(window.connection_bytes()).unwrap_or(VarInt::MAX);
+        let mut asking = TransportConfig::default();
+        asking
+            .max_idle_timeout(Some(self.idle))
+            .keep_alive_interval(Some(self.dead_after / 4))
+            .max_concurrent_bidi_streams(VarInt::from_u32(0))
+            .max_concurrent_uni_streams(VarInt::from_u32(0))
+            .datagram_receive_buffer_size(None)
+            .stream_receive_window(VarInt::from_u32(window.stream_bytes))
+            .receive_window(connection_bytes);
+        let mut config = self.config.clone();
+        config.transport_config(Arc::new(asking));
+        self.endpoint.connect_with(config, address, "node")
+    }
+}
+
+/// Raises the stream limit and the receive window for an admitted peer.
+pub(super) fn open_up(connection: &Connection, requests_max: usize) {
+    let requests_max = u32::try_from(requests_max.saturating_add(CALLS_MAX)).unwrap_or(u32::MAX);
+    connection.set_max_concurrent_bi_streams(VarInt::from_u32(requests_max));
+    connection.set_receive_window(VarInt::from_u32(REQUESTS_WINDOW));
+}
+
+/// The negotiated ALPN protocol.
+pub(super) fn protocol_of(connection: &Connection) -> Option<Vec<u8>> {
+    connection.handshake_data()?.downcast::<HandshakeData>().ok()?.protocol
+}
+
+/// The peer's id from its certificate.
+pub(super) fn peer_of(connection: &Connection) -> Result<NodeId, String> {
+    let shown = connection.peer_identity();
+    let shown = shown.and_then(|shown| shown.downcast::<Vec<CertificateDer<'static>>>().ok());
+    let shown = shown.as_deref().map(Vec::as_slice);
+    tls::shown_by(shown, protocol_of(connection).as_deref())
+}
+
+/// Closes without giving a reason.
+pub(super) fn close(connection: &Connection) {
+    connection.close(VarInt::from_u32(0), b"");
+}

@@ -1,0 +1,289 @@
+//! One origin's connection pool: idle HTTP/1.1 connections, shared HTTP/2 ones, and connecting.
+//!
+//! The newest idle HTTP/1.1 connection is used first, so that the others expire.
+
+use super::{
+    BoxError,
+    dial::Dialer,
+    error::FetchErrorKind,
+    exchange::Connection,
+    http1::Http1,
+    http2::Shared,
+    metrics::Counters,
+    settings::PoolSettings,
+    stream::Stream,
+    target::OriginUrl,
+    tls::{self, Tls},
+};
+use http::uri::Authority;
+use parking_lot::Mutex;
+use rustls_pki_types::ServerName;
+use std::{
+    collections::{HashMap, VecDeque},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+use tokio::{
+    net::TcpStream,
+    time::{Instant, timeout},
+};
+use tokio_rustls::client::TlsStream;
+use tokio_util::task::TaskTracker;
+
+/// Limit on idle connections per origin and HTTP version.
+const IDLE_MAX: usize = 256;
+
+/// Caps the connection age, so that `Instant` arithmetic cannot overflow.
+const AGE_LIMIT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
+/// A connection's SNI name; `None` without TLS.
+pub(super) type Name = Option<ServerName<'static>>;
+
+/// An origin's connections. Each serves only requests for its SNI name.
+pub(super) struct Connections {
+    pub(super) place: OriginUrl,
+    dialer: Dialer,
+    tls: Option<Tls>,
+    idle: Mutex<VecDeque<Http1>>,
+    shared: Mutex<Vec<Arc<Shared>>>,
+    /// Held while a connection is made to an origin that may speak HTTP/2: others for the same name will share it.
+    making: Mutex<HashMap<Name, Arc<tokio::sync::Mutex<()>>>>,
+    /// Notified when a connection is about to be made. Before the first one there is nothing to prune.
+    pub(super) connecting: tokio::sync::Notify,
+    speaks_http1: AtomicBool,
+    keep_alive: Duration,
+    age_max: Duration,
+    connect_timeout: Duration,
+    head_bytes_max: usize,
+    tasks: TaskTracker,
+    counters: Arc<Counters>,
+}
+
+pub(super) type ConnectError = (FetchErrorKind, Option<BoxError>);
+
+impl Connections {
+    pub(super) fn new(
+        place: OriginUrl,
+        tls: Option<Tls>,
+        settings: &PoolSettings,
+        tasks: TaskTracker,
+        counters: Arc<Counters>,
+    ) -> Self {
+        Self {
+            place,
+            dialer: Dialer::default(),
+            tls,
+            idle: Mutex::default(),
+            shared: Mutex::default(),
+            making: Mutex::default(),
+            connecting: tokio::sync::Notify::new(),
+            speaks_http1: AtomicBool::new(false),
+            keep_alive: settings.keep_alive,
+            age_max: settings.connection_age_max.min(AGE_LIMIT),
+            connect_timeout: settings.connect_timeout,
+            head_bytes_max: settings.head_bytes_max,
+            tasks,
+            counters,
+        }
+    }
+
+    /// Gets a connection for one request to `host`. `after` requires one opened after that time. `is_alone` requires
+    /// HTTP/1.1, for an upgrade.
+    pub(super) async fn take(
+        &self,
+        host: &Authority,
+        after: Option<Instant>,
+        is_alone: bool,
+    ) -> Result<Connection, ConnectError> {
+        let name = self.tls.as_ref().map(|tls| tls.name(host));
+        if after.is_none()
+            && let Some(connection) = self.take_idle(&name).await
+        {
+            self.counters.reuses.increment();
+            return Ok(Connection::Http1(connection));
+        }
+        if !is_alone && let Some(stream) = self.take_shared(&name, after) {
+            return Ok(stream);
+        }
+        self.connecting.notify_one();
+        match timeout(self.connect_timeout, self.make(name, after, is_alone)).await {
+            Ok(made) => made,
+            Err(_) => Err((FetchErrorKind::ConnectTimeout, None)),
+        }
+    }
+
+    /// Returns a connection to the pool. One that was opened for an upgrade to an HTTP/2 origin is dropped.
+    pub(super) fn put_back(&self, connection: Http1, idle_max: Duration) {
+        if !self.is_http1() {
+            return;
+        }
+        let until = (Instant::now() + idle_max.min(self.age_max)).min(connection.made + self.age_max);
+        let Some(connection) = connection.rest(until) else { return };
+        let mut idle = self.idle.lock();
+        idle.push_back(connection);
+        if idle.len() > IDLE_MAX {
+            idle.pop_front();
+        }
+    }
+
+    /// Drops expired and closed connections. Called periodically.
+    pub(super) fn prune(&self, now: Instant) {
+        self.idle.lock().retain(|connection| !connection.is_over(now));
+        let is_over = |since: Instant| now.saturating_duration_since(since) >= self.keep_alive;
+        self.shared
+            .lock()
+            .retain(|shared| self.takes_requests(shared, now) && !shared.idle_since().is_some_and(is_over));
+    }
+
+    /// The number of idle HTTP/1.1 connections.
+    pub(super) fn idle(&self) -> usize {
+        self.idle.lock().len()
+    }
+
+    async fn take_idle(&self, name: &Name) -> Option<Http1> {
+        loop {
+            let mut connection = {
+                let mut idle = self.idle.lock();
+                let newest = idle.iter().rposition(|connection| connection.name == *name)?;
+                idle.remove(newest)?
+            };
+            if !connection.is_over(Instant::now()) && connection.is_ready().await {
+                return Some(connection);
+            }
+        }
+    }
+
+    fn take_shared(&self, name: &Name, after: Option<Instant>) -> Option<Connection> {
+        let mut all = self.shared.lock();
+        // Streams under way hold their connection, and end on it.
+        let now = Instant::now();
+        all.retain(|shared| self.takes_requests(shared, now));
+        let fits =
+            |shared: &&Arc<Shared>| shared.name == *name && after.is_none_or(|after| shared.made > after);
+        let stream = all.iter().filter(fits).find_map(|shared| shared.stream(true))?;
+        self.counters.reuses.increment();
+        Some(Connection::Http2(stream))
+    }
+
+    fn takes_requests(&self, shared: &Shared, now: Instant) -> bool {
+        shared.is_open() && now < shared.made + self.age_max
+    }
+
+    async fn make(
+        &self,
+        name: Name,
+        after: Option<Instant>,
+        is_alone: bool,
+    ) -> Result<Connection, ConnectError> {
+        if is_alone || self.is_http1() {
+            return self.connect(name, is_alone).await;
+        }
+        let making = ConnectLock::of(self, &name);
+        let turn = making.lock.lock().await;
+        if let Some(stream) = self.take_shared(&name, after) {
+            return Ok(stream);
+        }
+        // The origin may have turned out to lack HTTP/2 during the wait.
+        if self.speaks_http1.load(Relaxed) {
+            drop(turn);
+        }
+        self.connect(name.clone(), false).await
+    }
+
+    async fn connect(&self, name: Name, is_alone: bool) -> Result<Connection, ConnectError> {
+        let made = Instant::now();
+        let stream = match (&self.tls, &name) {
+            (Some(tls), Some(name)) => Stream::tls(self.secure(tls, name, is_alone).await?),
+            _ => Stream::plain(self.dial().await?, self.place.is_h2c && !is_alone),
+        };
+        self.counters.connects.increment();
+        let is_http2 = stream.is_http2();
+        if !is_alone {
+            self.speaks_http1.store(!is_http2, Relaxed);
+        }
+        let failed = |error: BoxError| (FetchErrorKind::Connect, Some(error));
+        let new = NewConnection { io: stream, name, made, head_bytes_max: self.head_bytes_max };
+        if !is_http2 {
+            let connection = Http1::open(new, &self.tasks).await.map_err(|e| failed(e.into()))?;
+            return Ok(Connection::Http1(connection));
+        }
+        let shared = Shared::open(new, &self.tasks).await.map_err(|e| failed(e.into()))?;
+        let stream = shared.stream(false).expect("a new connection has a free stream");
+        self.keep(shared);
+        Ok(Connection::Http2(stream))
+    }
+
+    /// Whether it is known to speak no HTTP/2.
+    fn is_http1(&self) -> bool {
+        (self.tls.is_none() && !self.place.is_h2c) || self.speaks_http1.load(Relaxed)
+    }
+
+    async fn dial(&self) -> Result<TcpStream, ConnectError> {
+        let dialed = self.dialer.dial(&self.place.host, self.place.port).await;
+        dialed.map_err(|error| (FetchErrorKind::Connect, Some(error.into())))
+    }
+
+    /// Handshakes with SNI `name`. If the server rejects it, retries with the name in the origin's URL.
+    async fn secure(
+        &self,
+        tls: &Tls,
+        name: &ServerName<'static>,
+        is_alone: bool,
+    ) -> Result<TlsStream<TcpStream>, ConnectError> {
+        let connector = tls.connector(is_alone);
+        let error = match connector.connect(name.clone(), self.dial().await?).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) => (FetchErrorKind::Tls, Some(tls::explain(error))),
+        };
+        let Some(own) = tls.instead_of(name) else { return Err(error) };
+        connector.connect(own.clone(), self.dial().await?).await.map_err(|_| error)
+    }
+
+    /// Adds a shared connection. At the limit, evicts the one that has been idle longest.
+    fn keep(&self, shared: Arc<Shared>) {
+        let mut all = self.shared.lock();
+        all.push(shared);
+        let idle = all.iter().enumerate().filter_map(|(at, shared)| Some((shared.idle_since()?, at)));
+        let (count, oldest) = idle.fold((0, None), |(count, oldest), one| {
+            (count + 1, Some(oldest.map_or(one, |oldest: (Instant, usize)| oldest.min(one))))
+        });
+        if let Some((_, at)) = oldest.filter(|_| count > IDLE_MAX) {
+            all.swap_remove(at);
+        }
+    }
+}
+
+/// A newly opened connection and its parameters.
+pub(super) struct NewConnection {
+    pub(super) io: Stream,
+    pub(super) name: Name,
+    pub(super) made: Instant,
+    pub(super) head_bytes_max: usize,
+}
+
+/// Serialises connecting for one name. The last holder removes it from the table.
+struct ConnectLock<'a> {
+    connections: &'a Connections,
+    name: &'a Name,
+    lock: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl<'a> ConnectLock<'a> {
+    fn of(connections: &'a Connections, name: &'a Name) -> Self {
+        let lock = connections.making.lock().entry(name.clone()).or_default().clone();
+        Self { connections, name, lock }
+    }
+}
+
+impl Drop for ConnectLock<'_> {
+    fn drop(&mut self) {
+        let mut making = self.connections.making.lock();
+        // One is held here, and one in the table.
+        if Arc::strong_count(&self.lock) <= 2 {
+            making.remove(self.name);
+        }
+    }
+}

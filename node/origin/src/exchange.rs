@@ -1,0 +1,173 @@
+//! One request and response on a connection of either HTTP version.
+
+use super::{
+    BoxError, Interim, RequestBody,
+    error::{BadResponse, FetchErrorKind},
+    http1::Http1,
+    http2::{FailureKind, Http2},
+    request::TrackedBody,
+    target::Outgoing,
+    window::Reader,
+};
+use bytes::Bytes;
+use http::{HeaderMap, StatusCode};
+use http_body::{Body, Frame};
+use http_body_util::BodyExt;
+use hyper::ext::on_informational;
+use std::{error::Error, io};
+use tokio::sync::mpsc;
+
+/// A connection or stream for one request.
+pub(super) enum Connection {
+    Http1(Http1),
+    Http2(Http2),
+}
+
+/// How much of a failed request may have reached the origin, and what came of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SendState {
+    /// Nothing was sent, or the origin closed gracefully without processing the request.
+    Unsent,
+    /// The origin did not process the request, and closed with an error.
+    Dropped,
+    /// The origin refused the request without processing it.
+    Refused,
+    /// The origin may have processed the request. The connection ended before any response byte.
+    Unanswered,
+    /// The origin may have processed the request.
+    Sent,
+}
+
+/// A request that got no answer.
+pub(super) struct ExchangeError {
+    pub(super) kind: FetchErrorKind,
+    pub(super) source: Option<BoxError>,
+    pub(super) reach: SendState,
+    /// The whole body, where it can be sent again.
+    pub(super) body: Option<RequestBody>,
+}
+
+impl ExchangeError {
+    pub(super) fn new(
+        kind: FetchErrorKind,
+        source: impl Into<BoxError>,
+        reach: SendState,
+        body: Option<RequestBody>,
+    ) -> Self {
+        Self { kind, source: Some(source.into()), reach, body }
+    }
+}
+
+impl Connection {
+    /// Whether a request was sent on it before.
+    pub(super) fn is_reused(&self) -> bool {
+        match self {
+            Self::Http1(connection) => connection.is_reused(),
+            Self::Http2(stream) => stream.reused,
+        }
+    }
+
+    /// Sends a request and waits for the head of its answer.
+    pub(super) async fn send(
+        &mut self,
+        outgoing: &Outgoing,
+        body: TrackedBody,
+        interim: Option<mpsc::Sender<Interim>>,
+    ) -> Result<http::Response<Incoming>, ExchangeError> {
+        let inform = move |status: StatusCode, headers: HeaderMap| {
+            if let Some(interim) = &interim
+                && status != StatusCode::CONTINUE
+            {
+                // An interim response that does not fit may be dropped (RFC 9110 section 15.2).
+                drop(interim.try_send(Interim { status, headers }));
+            }
+        };
+        match self {
+            Self::Http1(connection) => {
+                let mut request = outgoing.http1(body);
+                on_informational(&mut request, move |response| {
+                    inform(response.status(), response.headers().clone());
+                });
+                connection.send(request).await.map(|response| response.map(Incoming::Http1))
+            }
+            Self::Http2(stream) => {
+                let progress = body.progress();
+                let lost = match stream.send(outgoing.http2(body, stream.is_tls()), inform).await {
+                    Ok(response) => return Ok(response.map(Incoming::Http2)),
+                    Err(lost) => lost,
+                };
+                if progress.failed() {
+                    return Err(ExchangeError::new(
+                        FetchErrorKind::RequestBody,
+                        lost.error,
+                        SendState::Sent,
+                        None,
+                    ));
+                }
+                let body = lost.body.into_whole();
+                let (kind, reach) = match lost.fate {
+                    FailureKind::Unprocessed if body.is_some() => (FetchErrorKind::Reset, SendState::Unsent),
+                    FailureKind::Dropped if body.is_some() => (FetchErrorKind::Reset, SendState::Dropped),
+                    FailureKind::Refused if body.is_some() => (FetchErrorKind::Reset, SendState::Refused),
+                    // A body too long to buffer cannot be replayed in any of these cases.
+                    FailureKind::Unprocessed | FailureKind::Dropped | FailureKind::Lost => {
+                        (FetchErrorKind::Reset, SendState::Unanswered)
+                    }
+                    FailureKind::Refused | FailureKind::Reset => (FetchErrorKind::Reset, SendState::Sent),
+                    FailureKind::Malformed => {
+                        (FetchErrorKind::BadResponse(BadResponse::Malformed), SendState::Sent)
+                    }
+                };
+                Err(ExchangeError::new(kind, lost.error, reach, body))
+            }
+        }
+    }
+}
+
+/// The body of a response.
+pub(super) enum Incoming {
+    Http1(hyper::body::Incoming),
+    Http2(Reader),
+}
+
+impl Incoming {
+    /// The next bytes or the trailers; `None` at the end. Cancel-safe.
+    pub(super) async fn frame(&mut self) -> Option<Result<Frame<Bytes>, (FetchErrorKind, BoxError)>> {
+        match self {
+            Self::Http1(body) => body.frame().await.map(|f| f.map_err(|e| (kind(&e), e.into()))),
+            Self::Http2(body) => body.frame().await.map(|f| f.map_err(|e| (kind_of_stream(&e), e.into()))),
+        }
+    }
+
+    pub(super) fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Http1(body) => body.is_end_stream(),
+            Self::Http2(body) => body.is_end_stream(),
+        }
+    }
+}
+
+/// Classifies a hyper error.
+pub(super) fn kind(error: &hyper::Error) -> FetchErrorKind {
+    if error.is_parse_too_large() {
+        return FetchErrorKind::BadResponse(BadResponse::HeadTooLarge);
+    }
+    let mut cause: Option<&(dyn Error + 'static)> = Some(error);
+    while let Some(error) = cause {
+        // Malformed chunks come as I/O errors.
+        let invalid = [io::ErrorKind::InvalidData, io::ErrorKind::InvalidInput];
+        let is_io = error.downcast_ref::<io::Error>().is_some_and(|e| invalid.contains(&e.kind()));
+        if is_io || error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_parse) {
+            return FetchErrorKind::BadResponse(BadResponse::Malformed);
+        }
+        cause = error.source();
+    }
+    FetchErrorKind::Reset
+}
+
+fn kind_of_stream(error: &h2::Error) -> FetchErrorKind {
+    match FailureKind::of(error) {
+        FailureKind::Malformed => FetchErrorKind::BadResponse(BadResponse::Malformed),
+        _ => FetchErrorKind::Reset,
+    }
+}

@@ -1,0 +1,72 @@
+//! The HTTP client for a service's origins: selection, overload protection and response validation.
+//!
+//! A request takes these steps:
+//!
+//! 1. [`Pool::fetch`] picks an origin: the lowest priority with a healthy member, by weight and load
+//!    (`selection`), among those whose circuit lets it through (`breaker`).
+//! 2. The request gets a permit for that origin (`queue`). Running and waiting requests are both bounded.
+//! 3. It is sent on a usable pooled connection or a new one (`connections`, `dial`, `tls`), as HTTP/1.1 or HTTP/2
+//!    (`exchange`, `http1`, `http2`).
+//! 4. The head is accepted only if its framing is unambiguous (`framing`). The body is streamed, and truncation is an
+//!    error ([`ResponseBody`]).
+//!
+//! # When a request is sent again
+//!
+//! An origin may close a connection at any time: at a request limit, on reload, or when idle. That is not an origin
+//! failure, and the request is retried where safe:
+//!
+//! - *Unprocessed* (no connection, no permit, circuit open, closed before the first write, or GOAWAY names an earlier
+//!   stream as the last, RFC 9113 section 6.8): any method is retried on another connection or origin. The start of the
+//!   body is buffered for this.
+//! - *Unprocessed, with a connection error* (GOAWAY with an error, as Apache sends on restart): once, on a new
+//!   connection.
+//! - *The origin refused it* (REFUSED_STREAM, RFC 9113 section 8.7): once more, while the retry budget lasts.
+//! - *A reused connection closed before any response byte*: a safe method without a body is retried once on a new
+//!   connection (RFC 9110 section 9.2.2). Others fail, without counting against the circuit.
+//! - *The same on a new connection*: that is a failure. A safe method goes on to another origin, while the retry
+//!   budget lasts.
+//! - After a timeout, or after the first byte of an answer: never.
+//!
+//! To make failures on reused connections rare, an idle connection is retired shortly before the origin's `Keep-Alive:
+//! timeout=N`, or when its close is seen.
+//!
+//! # Edges
+//!
+//! The caller strips hop-by-hop fields and adds `Via`, `CDN-Loop` and `X-Forwarded-*`. This module sets `Host` and the
+//! framing fields, and returns response fields as received. It knows nothing of caching.
+
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+mod breaker;
+mod budget;
+mod connections;
+mod dial;
+mod error;
+mod exchange;
+mod framing;
+mod health_check;
+mod http1;
+mod http2;
+mod last_error;
+mod member;
+mod metrics;
+mod pool;
+mod queue;
+mod request;
+mod response;
+mod selection;
+mod settings;
+mod stream;
+mod target;
+#[cfg(test)]
+mod tests;
+mod tls;
+mod window;
+
+pub use error::{BadResponse, FetchError, FetchErrorKind, PoolError};
+pub use metrics::{Usage, UsageMeter};
+pub use pool::{OriginHealth, Pool};
+pub use request::Request;
+pub use response::{Response, ResponseBody};
+pub use settings::{HealthSettings, OriginSettings, PoolSettings, Sni};
+pub use starling_base::handler::{BoxError, Interim, RequestBody, Tunnel};

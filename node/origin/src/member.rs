@@ -1,0 +1,309 @@
+//! One origin of a pool: its queue, circuit breaker and connections.
+
+use super::{
+    Interim, RequestBody, Tunnel,
+    breaker::{Admission, Breaker},
+    budget::Budget,
+    connections::Connections,
+    error::{BadResponse, FetchError, FetchErrorKind},
+    exchange::{Connection, ExchangeError, Incoming, SendState},
+    framing::{self, Framing},
+    health_check::HealthState,
+    http1::Http1,
+    last_error::LastError,
+    metrics::Counters,
+    queue::{FairQueue, Permit},
+    request::{Progress, TrackedBody, empty},
+    response::{Open, Response, ResponseBody},
+    target::Outgoing,
+};
+use http::{StatusCode, header};
+use parking_lot::Mutex;
+use std::{net::IpAddr, pin::pin, sync::Arc, time::Duration};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, timeout_at},
+};
+
+/// How often an unprocessed request is resent to an origin. The last try uses a new connection.
+const UNSENT_MAX: u32 = 4;
+
+pub(super) struct Member {
+    pub(super) url: Arc<str>,
+    pub(super) priority: u32,
+    pub(super) weight: u32,
+    pub(super) queue: FairQueue,
+    pub(super) breaker: Mutex<Breaker>,
+    pub(super) health_state: Mutex<HealthState>,
+    pub(super) last_error: LastError,
+    pub(super) connections: Connections,
+    pub(super) counters: Arc<Counters>,
+    pub(super) head_timeout: Duration,
+    pub(super) body_idle_timeout: Duration,
+    pub(super) keep_alive: Duration,
+}
+
+/// A request's state across retries.
+pub(super) struct Attempt<'a> {
+    pub(super) outgoing: &'a Outgoing,
+    /// Taken when the request is sent. Put back if it was unprocessed and the body can be replayed.
+    pub(super) body: Option<RequestBody>,
+    pub(super) body_bytes: Option<u64>,
+    pub(super) client: IpAddr,
+    pub(super) interim: Option<mpsc::Sender<Interim>>,
+    pub(super) budget: &'a Mutex<Budget>,
+}
+
+/// A failure at one origin.
+pub(super) struct Failed {
+    pub(super) error: FetchError,
+    /// How much of the request may have reached the origin.
+    pub(super) reach: SendState,
+}
+
+/// Holds a request's permit, and reports its result to the circuit breaker.
+pub(super) struct ActiveRequest {
+    member: Arc<Member>,
+    admission: Admission,
+    reported: bool,
+    _place: Permit,
+}
+
+impl ActiveRequest {
+    /// The origin's URL.
+    pub(super) fn origin(&self) -> &Arc<str> {
+        &self.member.url
+    }
+
+    pub(super) fn received(&self, bytes: usize) {
+        self.member.counters.received(bytes as u64);
+    }
+
+    /// Returns the connection and releases the permit after a complete response.
+    pub(super) fn put_back(self, connection: Http1, idle_max: Duration) {
+        self.member.connections.put_back(connection, idle_max);
+    }
+
+    /// The request or its response failed.
+    pub(super) fn failed(mut self, error: &FetchError) {
+        self.member.failed(error);
+        if error.kind.is_failing_origin() {
+            self.member.breaker.lock().failed(self.admission, Instant::now());
+            self.reported = true;
+        }
+    }
+
+    /// Records a failure that lost a race with a connection close. It does not count against the origin.
+    fn missed(self, error: &FetchError) {
+        self.member.failed(error);
+    }
+
+    /// Records a response head. Any status counts as a success and completes a probe.
+    fn answered(&mut self, after: Duration) {
+        self.member.counters.answered(after);
+        self.member.last_error.over();
+        self.member.breaker.lock().succeeded(self.admission);
+        self.admission = Admission::Pass;
+    }
+}
+
+impl Drop for ActiveRequest {
+    fn drop(&mut self) {
+        if !self.reported {
+            self.member.breaker.lock().abandoned(self.admission, Instant::now());
+        }
+    }
+}
+
+impl Member {
+    /// Requests here now, waiting ones included.
+    pub(super) fn load(&self) -> usize {
+        self.queue.inside() + self.queue.waiting()
+    }
+
+    /// Sends the request to this origin and waits for the response head.
+    pub(super) async fn visit(self: &Arc<Self>, attempt: &mut Attempt<'_>) -> Result<Response, Failed> {
+        let mut visit = self.enter(attempt.client).await.map_err(|kind| {
+            let error = FetchError::new(kind, &self.url);
+            self.failed(&error);
+            Failed { error, reach: SendState::Unsent }
+        })?;
+        self.counters.asked();
+        let place = &self.connections.place;
+        let outgoing = attempt.outgoing.below(&place.base).map_err(|kind| {
+            let error = FetchError::new(kind, &self.url);
+            Failed { error, reach: SendState::Sent }
+        })?;
+        let mut unsent = 0;
+        // Once set, only a connection made after that will do.
+        let mut after = None;
+        let is_alone = outgoing.upgrade.is_some();
+        loop {
+            let mut connection = match self.connections.take(&outgoing.authority, after, is_alone).await {
+                Ok(connection) => connection,
+                Err((kind, source)) => {
+                    let error = FetchError { kind, origin: self.url.clone(), source };
+                    // Refusing HTTP/1.1 does not mean that the origin is unhealthy.
+                    if is_alone && kind == FetchErrorKind::Tls {
+                        visit.missed(&error);
+                    } else {
+                        visit.failed(&error);
+                    }
+                    return Err(Failed { error, reach: SendState::Unsent });
+                }
+            };
+            let started = Instant::now();
+            let lost = match self.ask(&mut connection, &outgoing, attempt).await {
+                Ok((response, _)) if is_alone && response.status() == StatusCode::SWITCHING_PROTOCOLS => {
+                    visit.answered(started.elapsed());
+                    return self.switch(response, connection, visit).await;
+                }
+                Ok((response, progress)) => {
+                    visit.answered(started.elapsed());
+                    return self.accept(response, &outgoing, connection, progress, visit);
+                }
+                Err(lost) => lost,
+            };
+            let is_reused = connection.is_reused();
+            drop(connection);
+            attempt.body = lost.body;
+            let again = match lost.reach {
+                SendState::Unsent => unsent < UNSENT_MAX,
+                // An origin restart hits more requests at once than the budget covers.
+                SendState::Dropped => after.is_none() && (is_reused || attempt.budget.lock().spend()),
+                SendState::Refused => after.is_none() && attempt.budget.lock().spend(),
+                SendState::Unanswered => {
+                    after.is_none() && is_reused && attempt.outgoing.is_safe_and_bodyless()
+                }
+                SendState::Sent => false,
+            };
+            if !again {
+                let error = FetchError { kind: lost.kind, origin: self.url.clone(), source: lost.source };
+                // An origin may end a connection that it has served at any time (RFC 9112 section 9.3.1).
+                if lost.reach == SendState::Unsent || (lost.reach == SendState::Unanswered && is_reused) {
+                    visit.missed(&error);
+                } else {
+                    visit.failed(&error);
+                }
+                return Err(Failed { error, reach: lost.reach });
+            }
+            if lost.reach == SendState::Unsent {
+                unsent += 1;
+            } else {
+                self.counters.retries.increment();
+            }
+            if lost.reach != SendState::Unsent || unsent == UNSENT_MAX {
+                after = Some(Instant::now());
+            }
+        }
+    }
+
+    fn failed(&self, error: &FetchError) {
+        self.counters.failed(error.kind);
+        self.last_error.note(error, Instant::now());
+    }
+
+    async fn enter(self: &Arc<Self>, client: IpAddr) -> Result<ActiveRequest, FetchErrorKind> {
+        let place = self.queue.enter(client).await?;
+        match self.breaker.lock().admit(Instant::now()) {
+            Admission::Refused => Err(FetchErrorKind::CircuitOpen),
+            admission => {
+                Ok(ActiveRequest { member: self.clone(), admission, reported: false, _place: place })
+            }
+        }
+    }
+
+    /// Sends the request on one connection and waits for the head.
+    async fn ask(
+        &self,
+        connection: &mut Connection,
+        outgoing: &Outgoing,
+        attempt: &mut Attempt<'_>,
+    ) -> Result<(http::Response<Incoming>, Arc<Progress>), ExchangeError> {
+        let body = TrackedBody::new(attempt.body.take().unwrap_or_else(empty), attempt.body_bytes);
+        let progress = body.progress();
+        let sent = connection.send(outgoing, body, attempt.interim.clone());
+        match head_in_time(sent, &progress, self.head_timeout).await {
+            Ok(Ok(response)) => Ok((response, progress)),
+            Ok(Err(lost)) => Err(lost),
+            Err(kind) => Err(ExchangeError { kind, source: None, reach: SendState::Sent, body: None }),
+        }
+    }
+
+    /// Switches to the agreed protocol, which ends the request.
+    async fn switch(
+        &self,
+        mut response: http::Response<Incoming>,
+        connection: Connection,
+        visit: ActiveRequest,
+    ) -> Result<Response, Failed> {
+        let upgraded = hyper::upgrade::on(&mut response).await;
+        drop(connection);
+        let (head, incoming) = response.into_parts();
+        let protocol = head.headers.get(header::UPGRADE).cloned();
+        match (upgraded, protocol) {
+            (Ok(io), Some(protocol)) => Ok(Response {
+                status: head.status,
+                headers: head.headers,
+                body: ResponseBody::switched(incoming, self.url.clone(), Tunnel::new(protocol, io)),
+                origin: self.url.clone(),
+                complete_by_close: false,
+            }),
+            // The response does not name the new protocol (RFC 9110 section 7.8).
+            _ => {
+                let error = FetchError::new(FetchErrorKind::BadResponse(BadResponse::Upgrade), &self.url);
+                visit.failed(&error);
+                Err(Failed { error, reach: SendState::Sent })
+            }
+        }
+    }
+
+    /// Validates a response head.
+    fn accept(
+        &self,
+        response: http::Response<Incoming>,
+        outgoing: &Outgoing,
+        connection: Connection,
+        request: Arc<Progress>,
+        visit: ActiveRequest,
+    ) -> Result<Response, Failed> {
+        let (mut head, incoming) = response.into_parts();
+        let framing = match framing::check(&outgoing.method, head.status, head.version, &head.headers) {
+            Ok(framing) => framing,
+            Err(bad) => {
+                drop(connection);
+                let error = FetchError::new(FetchErrorKind::BadResponse(bad), &self.url);
+                visit.failed(&error);
+                return Err(Failed { error, reach: SendState::Sent });
+            }
+        };
+        self.connections.place.relocate(&mut head.headers);
+        let idle_max = framing::keep_alive(&head.headers, self.keep_alive);
+        let open = Open { connection, idle_max, request, visit };
+        Ok(Response {
+            status: head.status,
+            headers: head.headers,
+            body: ResponseBody::new(incoming, self.body_idle_timeout, open),
+            origin: self.url.clone(),
+            complete_by_close: framing == Framing::Close,
+        })
+    }
+}
+
+/// Waits for the response head. `head_timeout` counts from the origin's last progress.
+async fn head_in_time<T>(
+    response: impl Future<Output = T>,
+    progress: &Progress,
+    head_timeout: Duration,
+) -> Result<T, FetchErrorKind> {
+    let mut response = pin!(response);
+    loop {
+        let moved = progress.moved();
+        match timeout_at(moved + head_timeout, &mut response).await {
+            Ok(sent) => return Ok(sent),
+            Err(_) if progress.moved() > moved => {}
+            Err(_) if progress.waits_for_client() => return Err(FetchErrorKind::RequestBody),
+            Err(_) => return Err(FetchErrorKind::HeadTimeout),
+        }
+    }
+}

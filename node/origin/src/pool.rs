@@ -1,0 +1,268 @@
+//! The pool of a service's origins.
+
+use super::{
+    breaker::Breaker,
+    budget::Budget,
+    connections::Connections,
+    error::{FetchError, FetchErrorKind, PoolError},
+    exchange::SendState,
+    health_check::{self, HealthState},
+    last_error::LastError,
+    member::{Attempt, Failed, Member},
+    metrics::Counters,
+    queue::FairQueue,
+    request::{Request, empty, take_in},
+    response::Response,
+    selection::{self, Candidate},
+    settings::{HealthSettings, PoolSettings},
+    target::{self, OriginUrl, Outgoing},
+    tls::{Tls, Trust},
+};
+use http::{HeaderMap, HeaderValue, Method, header, uri::Authority};
+use parking_lot::Mutex;
+use rand::Rng;
+use starling_base::listen;
+use std::{net::Ipv4Addr, sync::Arc, time::Duration};
+use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tracing::{info, warn};
+
+/// The interval between checks for expired connections.
+const PRUNE_EVERY: Duration = Duration::from_secs(1);
+
+/// The origins of one service. Cheap to clone; the connections end with the last clone.
+#[derive(Clone)]
+pub struct Pool(Arc<Inner>);
+
+struct Inner {
+    members: Vec<Arc<Member>>,
+    budget: Mutex<Budget>,
+    host_header: Option<Authority>,
+    health: Option<HealthSettings>,
+}
+
+#[derive(Clone, Debug, serde::Serialize)]
+pub struct OriginHealth {
+    pub url: Arc<str>,
+    /// Lower is asked first.
+    pub priority: u32,
+    /// Share among its priority.
+    pub weight: u32,
+    /// The result of active checks; true without checks.
+    pub healthy: bool,
+    /// `closed`, `open` or `half-open`.
+    pub circuit: &'static str,
+    /// Why its last check or request failed; none once one was answered.
+    pub problem: Option<Arc<str>>,
+    pub in_flight: usize,
+    /// Requests waiting for a permit.
+    pub waiting: usize,
+    /// Idle HTTP/1.1 connections.
+    pub idle_connections: usize,
+}
+
+impl Pool {
+    /// Creates the pool without connecting.
+    pub fn new(settings: PoolSettings) -> Result<Pool, PoolError> {
+        let host_header = match &settings.host_header {
+            Some(text) => Some(target::host(text).ok_or_else(|| PoolError::HostHeader(text.clone()))?),
+            None => None,
+        };
+        if let Some(health) = &settings.health {
+            check_request(&health.path, "localhost")
+                .ok_or_else(|| PoolError::HealthPath(health.path.clone()))?;
+        }
+        let any_tls = settings.origins.iter().any(|o| o.url.starts_with("https:"));
+        let trust = if any_tls { Some(Trust::new(&settings)?) } else { None };
+        let tasks = TaskTracker::new();
+        let mut members = Vec::with_capacity(settings.origins.len());
+        for origin in &settings.origins {
+            let place = OriginUrl::parse(&origin.url)?;
+            let tls = match &trust {
+                Some(trust) if place.tls => Some(Tls::new(&place, host_header.as_ref(), &settings, trust)?),
+                _ => None,
+            };
+            let counters = Arc::new(Counters::default());
+            members.push(Arc::new(Member {
+                url: origin.url.as_str().into(),
+                priority: origin.priority,
+                weight: origin.weight,
+                queue: FairQueue::new(settings.concurrency_max, settings.queue_max, settings.queue_timeout),
+                breaker: Mutex::new(Breaker::new(settings.breaker_failures, settings.breaker_open)),
+                health_state: Mutex::new(HealthState::default()),
+                last_error: LastError::default(),
+                connections: Connections::new(place, tls, &settings, tasks.clone(), counters.clone()),
+                counters,
+                head_timeout: settings.head_timeout,
+                body_idle_timeout: settings.body_idle_timeout,
+                keep_alive: settings.keep_alive,
+            }));
+        }
+        let budget = Mutex::new(Budget::new(settings.retry_percent));
+        Ok(Pool(Arc::new(Inner { members, budget, host_header, health: settings.health })))
+    }
+
+    /// Sends a request, with failover where that is safe (see the module docs). Resolves at the response head. Dropping
+    /// the future cancels the request.
+    pub async fn fetch(&self, mut request: Request) -> Result<Response, FetchError> {
+        let inner = &*self.0;
+        let nobody: Arc<str> = "".into();
+        let outgoing = Outgoing::new(&mut request, inner.host_header.as_ref())
+            .map_err(|kind| FetchError::new(kind, &nobody))?;
+        let body = take_in(request.body, request.body_bytes).await.map_err(|source| {
+            let kind = FetchErrorKind::RequestBody;
+            FetchError { kind, origin: nobody.clone(), source: Some(source) }
+        })?;
+        let mut attempt = Attempt {
+            outgoing: &outgoing,
+            body: Some(body),
+            body_bytes: request.body_bytes,
+            client: listen::client(request.client),
+            interim: request.interim,
+            budget: &inner.budget,
+        };
+        inner.budget.lock().earn();
+        let mut tried = vec![false; inner.members.len()];
+        let mut failed: Option<Failed> = None;
+        while let Some(chosen) = inner.choose(&tried) {
+            if let Some(failed) = &failed {
+                if !may_go_on(failed, &attempt) {
+                    break;
+                }
+                if attempt.body.is_none() {
+                    attempt.body = Some(empty());
+                }
+                inner.members[chosen].counters.retries.increment();
+            }
+            tried[chosen] = true;
+            match inner.members[chosen].visit(&mut attempt).await {
+                Ok(response) => return Ok(response),
+                Err(lost) => failed = Some(lost),
+            }
+        }
+        Err(match failed {
+            Some(failed) => failed.error,
+            None if inner.members.is_empty() => FetchError::new(FetchErrorKind::NoHealthyOrigin, &nobody),
+            None => FetchError::new(FetchErrorKind::CircuitOpen, &inner.members[0].url),
+        })
+    }
+
+    /// Adds the load on its origins to `meter` from now on.
+    pub fn count_in(&self, meter: &super::UsageMeter) {
+        for member in &self.0.members {
+            *member.counters.meter.lock() = Some(Arc::clone(meter));
+        }
+    }
+
+    /// Whether this is the same pool: the same connections, and one view of its origins.
+    pub fn is(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
+    pub fn health(&self) -> Vec<OriginHealth> {
+        let of = |member: &Arc<Member>| {
+            let (healthy, found) = {
+                let health_state = member.health_state.lock();
+                (health_state.healthy(), health_state.problem())
+            };
+            OriginHealth {
+                url: member.url.clone(),
+                priority: member.priority,
+                weight: member.weight,
+                healthy,
+                circuit: member.breaker.lock().circuit().as_str(),
+                problem: found.or_else(|| member.last_error.cause()),
+                in_flight: member.queue.inside(),
+                waiting: member.queue.waiting(),
+                idle_connections: member.connections.idle(),
+            }
+        };
+        self.0.members.iter().map(of).collect()
+    }
+
+    /// The counters of each origin, in the order of [`Self::health`].
+    pub fn counters(&self) -> Vec<&Counters> {
+        self.0.members.iter().map(|member| &*member.counters).collect()
+    }
+
+    /// Starts the background tasks: health checks, if configured, and pruning of idle connections.
+    pub fn spawn_health_checks(&self, tracker: &TaskTracker, stop: CancellationToken) {
+        for member in &self.0.members {
+            tracker.spawn(stop.clone().run_until_cancelled_owned(prune(member.clone())));
+            if let Some(health) = self.0.health.clone() {
+                let host = self.0.host_header.as_ref().map(|h| h.as_str().to_owned());
+                tracker.spawn(stop.clone().run_until_cancelled_owned(watch(member.clone(), host, health)));
+            }
+        }
+    }
+}
+
+impl Inner {
+    fn choose(&self, tried: &[bool]) -> Option<usize> {
+        let now = Instant::now();
+        let candidate = |(member, tried): (&Arc<Member>, &bool)| Candidate {
+            priority: member.priority,
+            weight: member.weight,
+            healthy: member.health_state.lock().healthy(),
+            usable: !tried && member.breaker.lock().would_admit(now),
+            load: member.load(),
+        };
+        let candidates: Vec<_> = self.members.iter().zip(tried).map(candidate).collect();
+        selection::choose(&candidates, |below| rand::rng().random_range(0..below))
+    }
+}
+
+/// Whether a failed request may fail over to another origin.
+fn may_go_on(failed: &Failed, attempt: &Attempt<'_>) -> bool {
+    let another_time = || attempt.budget.lock().spend();
+    match failed.reach {
+        SendState::Unsent => failed.error.kind != FetchErrorKind::QueueTimeout,
+        SendState::Refused | SendState::Dropped => another_time(),
+        SendState::Unanswered => attempt.outgoing.is_safe_and_bodyless() && another_time(),
+        SendState::Sent => false,
+    }
+}
+
+async fn prune(member: Arc<Member>) {
+    member.connections.connecting.notified().await;
+    let mut ticks = interval(PRUNE_EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        member.connections.prune(ticks.tick().await);
+    }
+}
+
+async fn watch(member: Arc<Member>, host: Option<String>, settings: HealthSettings) {
+    let own = member.url.split_once("://").and_then(|(_, rest)| rest.split('/').next()).unwrap_or("");
+    let Some(outgoing) = check_request(&settings.path, host.as_deref().unwrap_or(own)) else { return };
+    let Ok(outgoing) = outgoing.below(&member.connections.place.base) else { return };
+    let mut ticks = interval(settings.interval.max(Duration::from_millis(10)));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let found = health_check::check(&member, &outgoing, &settings).await;
+        let cause = found.as_ref().err().cloned();
+        if member.health_state.lock().record(found, &settings) {
+            match cause {
+                None => info!(origin = %member.url, "origin is healthy again"),
+                Some(cause) => warn!(origin = %member.url, cause, "origin is unhealthy"),
+            }
+        }
+    }
+}
+
+fn check_request(path: &str, host: &str) -> Option<Outgoing> {
+    let agent = HeaderValue::from_static(concat!("starling/", env!("CARGO_PKG_VERSION"), " (health check)"));
+    let mut request = Request {
+        method: Method::GET,
+        path_and_query: path.to_owned(),
+        host: host.to_owned(),
+        headers: HeaderMap::from_iter([(header::USER_AGENT, agent)]),
+        body: empty(),
+        body_bytes: Some(0),
+        client: Ipv4Addr::UNSPECIFIED.into(),
+        upgrade: None,
+        interim: None,
+    };
+    Outgoing::new(&mut request, None).ok()
+}

@@ -1,0 +1,227 @@
+//! Origin requests and their streamed bodies.
+
+use super::{BoxError, Interim, RequestBody};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method};
+use http_body::{Body, Frame, SizeHint};
+use http_body_util::{BodyExt, Empty};
+use parking_lot::Mutex;
+use std::{
+    collections::VecDeque,
+    net::IpAddr,
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    task::{Context, Poll},
+};
+use tokio::{sync::mpsc, time::Instant};
+
+/// A request to the origins of a service.
+pub struct Request {
+    /// Any method but CONNECT.
+    pub method: Method,
+    /// Origin-form, sent as these bytes; `*` for OPTIONS.
+    pub path_and_query: String,
+    /// The client's Host; sent unless the pool sets `host_header`.
+    pub host: String,
+    /// End-to-end fields. `Host` and the framing fields are set here.
+    pub headers: HeaderMap,
+    pub body: RequestBody,
+    /// Its length: `Some(0)` is no content, `None` is unknown.
+    pub body_bytes: Option<u64>,
+    /// The client's address, for fair queueing.
+    pub client: IpAddr,
+    /// The protocol to upgrade to. Upgrades use HTTP/1.1.
+    pub upgrade: Option<HeaderValue>,
+    /// Where interim responses go; one that does not fit is dropped, as RFC 9110 section 15.2 allows.
+    pub interim: Option<mpsc::Sender<Interim>>,
+}
+
+pub(super) fn empty() -> RequestBody {
+    Empty::new().map_err(|never| match never {}).boxed_unsync()
+}
+
+/// How much of a fixed-length body is buffered before the origin is contacted.
+const AHEAD_BYTES_MAX: u64 = 16 << 10;
+
+/// Buffers the start of a body, so that a slow sender does not hold an origin permit. Bodies of unknown length are not
+/// buffered, because their sender may wait for a response to the first part.
+pub(super) async fn take_in(mut body: RequestBody, bytes: Option<u64>) -> Result<RequestBody, BoxError> {
+    let wanted = bytes.unwrap_or(0).min(AHEAD_BYTES_MAX);
+    let mut drawn = VecDeque::new();
+    let mut taken = 0;
+    while taken < wanted {
+        let Some(frame) = body.frame().await else { break };
+        if let Ok(data) = frame?.into_data() {
+            taken += data.len() as u64;
+            drawn.push_back(data);
+        }
+    }
+    Ok(if drawn.is_empty() { body } else { ReplayBody { drawn, rest: Some(body) }.boxed_unsync() })
+}
+
+/// Upload progress, written by the connection and read by the head timeout.
+#[derive(Debug)]
+pub(super) struct Progress {
+    moved: Mutex<Instant>,
+    waits_for_client: AtomicBool,
+    whole: AtomicBool,
+    failed: AtomicBool,
+}
+
+impl Progress {
+    /// When the origin last accepted request bytes. The head timeout counts from here.
+    pub(super) fn moved(&self) -> Instant {
+        *self.moved.lock()
+    }
+
+    /// Whether the upload is waiting for the client.
+    pub(super) fn waits_for_client(&self) -> bool {
+        self.waits_for_client.load(Relaxed)
+    }
+
+    /// Whether the whole request was sent. The connection must not be reused before that.
+    pub(super) fn whole(&self) -> bool {
+        self.whole.load(Relaxed)
+    }
+
+    /// Whether the client's side of the body failed.
+    pub(super) fn failed(&self) -> bool {
+        self.failed.load(Relaxed)
+    }
+}
+
+/// How much of a body is kept for replaying an unprocessed request.
+const KEPT_BYTES_MAX: usize = 64 << 10;
+const KEPT_PIECES_MAX: usize = 16;
+
+/// A request body that enforces its declared length and reports progress.
+pub(super) struct TrackedBody {
+    inner: RequestBody,
+    left: Option<u64>,
+    progress: Arc<Progress>,
+    /// The chunks sent so far; `None` if they are not kept or exceed the limit.
+    drawn: Option<Vec<Bytes>>,
+    pieces_max: usize,
+    is_over: bool,
+}
+
+/// The client's body had another length than announced.
+#[derive(Debug, thiserror::Error)]
+#[error("the request body is {0} than announced")]
+struct WrongLength(&'static str);
+
+impl TrackedBody {
+    pub(super) fn new(inner: RequestBody, bytes: Option<u64>) -> Self {
+        let progress = Progress {
+            moved: Mutex::new(Instant::now()),
+            waits_for_client: AtomicBool::new(false),
+            whole: AtomicBool::new(bytes == Some(0)),
+            failed: AtomicBool::new(false),
+        };
+        let progress = Arc::new(progress);
+        Self { inner, left: bytes, progress, drawn: Some(Vec::new()), pieces_max: 0, is_over: false }
+    }
+
+    pub(super) fn progress(&self) -> Arc<Progress> {
+        self.progress.clone()
+    }
+
+    /// Keeps the start of the body for [`TrackedBody::into_whole`].
+    pub(super) fn kept(self) -> Self {
+        Self { pieces_max: KEPT_PIECES_MAX, ..self }
+    }
+
+    /// Rewinds the body, if that is still possible.
+    pub(super) fn into_whole(self) -> Option<RequestBody> {
+        let drawn = self.drawn.filter(|_| !self.progress.failed())?;
+        if drawn.is_empty() && !self.is_over {
+            return Some(self.inner);
+        }
+        let rest = (!self.is_over).then_some(self.inner);
+        Some(ReplayBody { drawn: drawn.into(), rest }.boxed_unsync())
+    }
+
+    fn keep(&mut self, data: Option<&Bytes>) {
+        let Some(drawn) = &mut self.drawn else { return };
+        let kept: usize = drawn.iter().map(Bytes::len).sum();
+        match data {
+            Some(data) if drawn.len() < self.pieces_max && kept + data.len() <= KEPT_BYTES_MAX => {
+                drawn.push(data.clone());
+            }
+            _ => self.drawn = None,
+        }
+    }
+
+    fn fail(&self, error: impl Into<BoxError>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        self.progress.failed.store(true, Relaxed);
+        Poll::Ready(Some(Err(error.into())))
+    }
+}
+
+impl Body for TrackedBody {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let polled = Pin::new(&mut self.inner).poll_frame(cx);
+        self.progress.waits_for_client.store(polled.is_pending(), Relaxed);
+        let Poll::Ready(frame) = polled else { return Poll::Pending };
+        *self.progress.moved.lock() = Instant::now();
+        match frame {
+            Some(Ok(frame)) => {
+                self.keep(frame.data_ref());
+                let bytes = frame.data_ref().map_or(0, |data| data.len() as u64);
+                if let Some(left) = self.left {
+                    let Some(left) = left.checked_sub(bytes) else { return self.fail(WrongLength("longer")) };
+                    self.left = Some(left);
+                    self.progress.whole.store(left == 0, Relaxed);
+                }
+                Poll::Ready(Some(Ok(frame)))
+            }
+            Some(Err(error)) => self.fail(error),
+            None if self.left.unwrap_or(0) > 0 => self.fail(WrongLength("shorter")),
+            None => {
+                self.is_over = true;
+                self.progress.whole.store(true, Relaxed);
+                Poll::Ready(None)
+            }
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        // A body of unknown length must be polled to its end, so that the end is recorded.
+        self.left == Some(0)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.left.map_or_else(SizeHint::default, SizeHint::with_exact)
+    }
+}
+
+/// Replays the kept chunks, then the rest of the body.
+struct ReplayBody {
+    drawn: VecDeque<Bytes>,
+    rest: Option<RequestBody>,
+}
+
+impl Body for ReplayBody {
+    type Data = Bytes;
+    type Error = BoxError;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        match (self.drawn.pop_front(), &mut self.rest) {
+            (Some(bytes), _) => Poll::Ready(Some(Ok(Frame::data(bytes)))),
+            (None, Some(rest)) => Pin::new(rest).poll_frame(cx),
+            (None, None) => Poll::Ready(None),
+        }
+    }
+}

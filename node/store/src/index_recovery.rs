@@ -1,0 +1,64 @@
+//! Reopens the index after a failed write, once the disk recovers.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use starling_base::channels::seen;
+use tokio_util::sync::CancellationToken;
+
+use super::{index::Index, purges::Purges, tiers::Tiers};
+
+/// The first delay before reopening. It doubles with each attempt.
+const RETRY_MIN: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(10);
+
+/// The backoff resets after this long without a failure.
+const HEALED: Duration = Duration::from_secs(60);
+
+pub(super) struct IndexRecovery {
+    pub tiers: Arc<Tiers>,
+    pub purges: Arc<Purges>,
+}
+
+impl IndexRecovery {
+    pub async fn run(self, stop: CancellationToken) {
+        let work = async {
+            let mut failure = self.tiers.index.failure();
+            let mut pause = RETRY_MIN;
+            loop {
+                let since = Instant::now();
+                if seen(&mut failure, Option::is_some).await.is_err() {
+                    return;
+                }
+                if since.elapsed() >= HEALED {
+                    pause = RETRY_MIN;
+                }
+                tokio::time::sleep(pause).await;
+                pause = (2 * pause).min(RETRY_MAX);
+                let (tiers, purges) = (self.tiers.clone(), self.purges.clone());
+                // The result is logged and shown in the status.
+                let _ = tokio::task::spawn_blocking(move || purges.reopen(&tiers.index)).await;
+            }
+        };
+        tokio::select! {
+            () = work => {}
+            () = stop.cancelled() => {}
+        }
+    }
+}
+
+/// A human-readable explanation if the index is not writable.
+pub(super) fn problem(index: &Index) -> Option<String> {
+    let failure = index.failure().borrow().clone()?;
+    let reopening =
+        failure.reopening.map(|why| format!("; the last attempt failed: {why}")).unwrap_or_default();
+    Some(format!(
+        "the index {} cannot be written: {}; no purge is applied here until it can: strict services \
+         revalidate their objects, and other services may serve purged ones; new objects are kept in \
+         memory only; the index is reopened when the disk recovers{reopening}",
+        index.path().display(),
+        failure.error
+    ))
+}

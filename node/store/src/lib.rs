@@ -1,0 +1,506 @@
+//! The node's storage: a memory tier, a disk tier and the region logs.
+//!
+//! ```text
+//!             lookup                     begin, push, finish
+//!               │                                │
+//!        ┌──────▼──────┐  bytes, slices   ┌──────▼──────┐
+//!        │   memory    │◄─────────────────┤ body fills  │
+//!        └──────▲──────┘                  └──────┬──────┘
+//!     records,  │                                │ one queue
+//!     slices    │                         ┌──────▼──────┐
+//!        ┌──────┴──────┐   appends        │ DiskWriter  │
+//!        │ index,      │◄─────────────────┤             │
+//!        │ segments    │                  └─────────────┘
+//!        └─────────────┘
+//! ```
+//!
+//! An [`Object`] is a head, a stamp and a [`Body`]. It is found under its key from [`Store::commit`] on, also
+//! while its body still arrives; it is recorded on disk when the body is complete. Whether it may be used is
+//! not decided here: the store says whether a purge names it, `proto::cache` says the rest.
+//!
+//! The store uses no sockets or HTTP, and only the sweeper reads the clock. Any damage on disk costs a fetch, and never
+//! yields a wrong byte.
+
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+mod body;
+mod codec;
+mod disk;
+mod errors;
+pub mod eviction;
+mod hot_files;
+mod index;
+mod index_recovery;
+mod memory;
+mod metrics;
+mod object;
+mod packed;
+mod pinned;
+mod purges;
+mod recent_entries;
+mod record;
+mod settings;
+mod stall;
+mod stripe;
+mod sweeper;
+#[cfg(test)]
+mod tests;
+mod tiers;
+
+use std::{
+    fs::File,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use starling_proto::{
+    Key, UnixMs,
+    cache::storing::StoredHead,
+    purge::{Batch, Catalog, Change, Entry, EntryId, Purged, Region, Stamp, Subject, Version, Versions},
+};
+use tokio::sync::{oneshot, watch};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+pub use body::{Body, BodyReader, BodyWriter};
+pub use codec::CodecError;
+pub use errors::{IndexError, OpenError, ReadError, StoreError, WriteError};
+pub use memory::CachedHead;
+pub use metrics::Stats;
+pub use object::{NewObject, Object, Variants};
+pub use packed::Packed;
+pub use settings::Settings;
+
+use disk::{Disk, DiskWriter, Job, Segments};
+use hot_files::HotFiles;
+use index::{Index, StartupState, Tuning};
+use index_recovery::IndexRecovery;
+use purges::Purges;
+use stall::DiskHealth;
+use sweeper::Sweeper;
+use tiers::Tiers;
+
+/// The bits of a body id that count within one run.
+const IDS_PER_START_BITS: u32 = 40;
+
+/// Writes still queued after this time are abandoned.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The slice size is clamped to these bounds.
+const SLICE_BYTES: (u32, u32) = (4 << 10, 8 << 20);
+
+/// A cheap handle to the store.
+#[derive(Clone)]
+pub struct Store(Arc<Inner>);
+
+struct Inner {
+    tiers: Arc<Tiers>,
+    purges: Arc<Purges>,
+    files: Arc<HotFiles>,
+    health: Arc<DiskHealth>,
+    /// Serialises log writes without blocking a thread per waiter.
+    writing: Arc<tokio::sync::Mutex<()>>,
+    tasks: TaskTracker,
+    stop: CancellationToken,
+}
+
+impl Store {
+    /// Opens or creates the store in `settings.dir`. All persisted purges are applied on return. No body is read.
+    pub async fn open(settings: Settings, now: UnixMs) -> Result<Self, OpenError> {
+        let dir = settings.dir.clone();
+        let opened = tokio::task::spawn_blocking(move || Opened::open(settings, now)).await;
+        let Opened { settings, index, startup, purges, segments } = match opened {
+            Ok(opened) => opened?,
+            Err(error) => {
+                return Err(OpenError::Directory { path: dir, source: std::io::Error::other(error) });
+            }
+        };
+        let index = Arc::new(index);
+        let health = DiskHealth::watch(&settings.dir);
+        let (disk, queue) = segments.map(|segments| Disk::new(&settings, segments, health.clone())).unzip();
+        let disk = disk.map(Arc::new);
+        let first_id = startup.number << IDS_PER_START_BITS;
+        let tiers = Arc::new(Tiers::new(settings, index.clone(), disk.clone(), first_id));
+        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+        if let (Some(disk), Some(queue)) = (disk, queue) {
+            let disk_writer = DiskWriter::new(tiers.clone(), disk, index, startup.oldest_segment);
+            tasks.spawn(disk_writer.run(queue, stop.clone()));
+        }
+        let purges = Arc::new(purges);
+        tiers.memory.leave(purges.bytes());
+        let sweeper = Sweeper { tiers: tiers.clone(), purges: purges.clone() };
+        tasks.spawn(sweeper.run(stop.clone()));
+        let recovery = IndexRecovery { tiers: tiers.clone(), purges: purges.clone() };
+        tasks.spawn(recovery.run(stop.clone()));
+        let files = Arc::new(HotFiles::new(tiers.clone()));
+        tasks.spawn(stop.clone().run_until_cancelled_owned(files.clone().expire()));
+        Ok(Self(Arc::new(Inner { tiers, purges, files, health, writing: Arc::default(), tasks, stop })))
+    }
+
+    /// The variants of `key`, if memory has them. No IO, no waiting; hard-purged ones are left out.
+    pub fn lookup_memory(&self, key: &Key) -> Option<Arc<Variants>> {
+        let found = self.0.tiers.variants(key).and_then(|variants| self.unpurged(variants));
+        match &found {
+            Some(variants) if self.count_load(variants) => {}
+            Some(_) => self.0.tiers.counters.memory_hits.add(1),
+            None => self.0.tiers.counters.memory_misses.add(1),
+        }
+        found
+    }
+
+    /// Whether memory has anything under `key`. This does not count as a use.
+    pub fn is_in_memory(&self, key: &Key) -> bool {
+        self.0.tiers.memory.peek_head(key).is_some()
+    }
+
+    /// Like [`held`](Self::held), from disk. The next hit or lookup of the result counts as the disk hit.
+    pub async fn load(&self, key: &Key) -> Option<CachedHead> {
+        let variants = self.0.tiers.lookup_disk(key).await?;
+        // The miss that follows need not read these bodies again.
+        let purged = variants.objects.iter().filter(|object| self.purged(object) == Purged::Hard);
+        purged.for_each(|object| self.0.tiers.remove_later(*key, object.body.id()));
+        let variants = self.unpurged(variants)?;
+        variants.is_uncounted.store(true, Relaxed);
+        Some(CachedHead::Ready(variants))
+    }
+
+    /// Counts a disk hit if this is the first use of what [`load`](Self::load) returned.
+    fn count_load(&self, variants: &Variants) -> bool {
+        let is_first = variants.is_uncounted.load(Relaxed) && variants.is_uncounted.swap(false, Relaxed);
+        if is_first {
+            self.0.tiers.counters.memory_misses.add(1);
+            self.0.tiers.counters.disk_hits.add(1);
+        }
+        is_first
+    }
+
+    /// Counts a request that neither [`held`](Self::held) nor [`load`](Self::load) could serve.
+    pub fn count_miss(&self) {
+        self.0.tiers.counters.memory_misses.add(1);
+        self.0.tiers.counters.disk_misses.add(self.0.tiers.disk.is_some().into());
+    }
+
+    /// A repeated memory lookup, which does not count as a use.
+    pub fn peek(&self, key: &Key) -> Option<Arc<Variants>> {
+        self.0.tiers.peek(key).and_then(|variants| self.unpurged(variants))
+    }
+
+    /// Looks up `key` in memory without unpacking. A returned packed object is not purged, and no returned variant is
+    /// hard-purged. A caller that serves it calls [`count_hit`](Self::count_hit).
+    pub fn held(&self, key: &Key) -> Option<CachedHead> {
+        match self.0.tiers.memory.head(key)? {
+            CachedHead::Packed(packed) => {
+                packed.is_unpurged(&self.0.purges).then_some(CachedHead::Packed(packed))
+            }
+            CachedHead::Ready(variants) => self.unpurged(variants).map(CachedHead::Ready),
+        }
+    }
+
+    /// Counts a plain hit. An object from disk that gets plain hits is packed, like one from the origin.
+    pub fn count_hit(&self, held: &CachedHead) {
+        if matches!(held, CachedHead::Ready(variants) if self.count_load(variants)) {
+            return;
+        }
+        self.0.tiers.counters.memory_hits.add(1);
+        if let CachedHead::Ready(variants) = held
+            && variants.is_from_disk
+            && let [only] = &variants.objects[..]
+        {
+            self.0.tiers.settle(only);
+        }
+    }
+
+    /// A memory file with all of `body`, if the body is large and often requested as a file.
+    pub fn as_file(&self, body: &Body) -> Option<Arc<File>> {
+        self.0.files.get(body)
+    }
+
+    /// The size of a slice, which is the unit of reading, checksumming and eviction.
+    pub fn slice_bytes(&self) -> u64 {
+        u64::from(self.0.tiers.settings.slice_bytes)
+    }
+
+    /// The variants of `key`, from memory or disk. Disk hits are promoted to memory.
+    pub async fn lookup(&self, key: &Key) -> Option<Arc<Variants>> {
+        if let Some(found) = self.lookup_memory(key) {
+            return Some(found);
+        }
+        self.0.tiers.disk.as_ref()?;
+        let counters = &self.0.tiers.counters;
+        let found = self.0.tiers.lookup_disk(key).await.and_then(|variants| self.unpurged(variants));
+        if found.is_some() {
+            counters.disk_hits.add(1)
+        } else {
+            counters.disk_misses.add(1)
+        }
+        found
+    }
+
+    /// Whether a body of this length is stored at all; one of unknown length is, until it grows too large.
+    pub fn fits(&self, total: Option<u64>) -> bool {
+        total.is_none_or(|total| total <= self.0.tiers.settings.object_bytes_max)
+    }
+
+    /// The region in whose log this node writes its purges.
+    pub fn region(&self) -> &str {
+        &self.0.tiers.settings.region
+    }
+
+    /// Creates an object. Its body is readable at once, but lookups find it only after [`commit`](Self::commit).
+    pub fn begin(&self, new: NewObject) -> (Arc<Object>, BodyWriter) {
+        let tiers = &self.0.tiers;
+        let range = new.from..new.until.or(new.total).unwrap_or(u64::MAX);
+        let (body, writer) = Body::arriving(tiers.new_id(), &new, range, tiers);
+        (Arc::new(Object::new(new, body)), writer)
+    }
+
+    /// Makes an object visible to lookups, replacing the variant with the same coding and selecting fields. Its disk
+    /// record is written when the fill completes.
+    pub async fn commit(&self, object: &Arc<Object>) {
+        let beside = match self.0.tiers.peek(&object.key) {
+            Some(variants) => Some(variants),
+            None => self.0.tiers.lookup_disk(&object.key).await,
+        };
+        let arriving = object.body.commit(object);
+        object.set_unrecorded(!arriving && self.0.tiers.disk.is_some());
+        self.0.tiers.put(object, beside);
+        if !arriving {
+            self.0.tiers.record(object).await;
+        }
+    }
+
+    /// Replaces an object's head after a 304, keeping the body. Returns `None` if the object was removed or replaced
+    /// meanwhile.
+    pub async fn freshen(&self, old: &Arc<Object>, head: StoredHead, stamp: Stamp) -> Option<Arc<Object>> {
+        let is_of_this_body = |other: &Arc<Object>| other.body.id() == old.body.id() && !other.is_dropped();
+        let is_there = || {
+            let variants = self.0.tiers.peek(&old.key);
+            variants.is_some_and(|variants| variants.objects.iter().any(is_of_this_body))
+        };
+        // Another 304 may have given the same body its newer head already.
+        if old.is_dropped() && !is_there() {
+            return None;
+        }
+        let fresh = Arc::new(old.freshened(head, stamp));
+        self.commit(&fresh).await;
+        Some(fresh)
+    }
+
+    /// Removes an object from memory and disk before returning. Existing readers can continue.
+    pub async fn remove(&self, object: &Arc<Object>) {
+        self.0.tiers.drop_from_memory(object);
+        self.0.tiers.remove_record(object.key, object.body.id()).await;
+        // A lookup may have brought it back from the index between the two.
+        self.0.tiers.drop_from_memory(object);
+    }
+
+    /// The purges that are applied here, now. Take it before asking the origin.
+    pub fn stamp(&self) -> Stamp {
+        self.0.purges.stamp()
+    }
+
+    /// Watches the applied versions.
+    pub fn stamps(&self) -> watch::Receiver<Stamp> {
+        self.0.purges.stamps()
+    }
+
+    /// Watches the catalog, which is the logs' state other than purges.
+    pub fn catalog(&self) -> watch::Receiver<Arc<Catalog>> {
+        self.0.purges.catalog()
+    }
+
+    /// Makes room in the catalog, durably: see [`Catalog::forget_deletions`].
+    pub async fn forget_deletions(
+        &self,
+        before_ms: UnixMs,
+        keep: impl Fn(&str) -> bool + Send + 'static,
+    ) -> Result<(), StoreError> {
+        self.step(move |purges, index| purges.forget_deletions(index, before_ms, keep)).await
+    }
+
+    /// Appends a change to a standalone node's own log. It is durable and applied on success, and not applied on error.
+    /// A non-zero `key` makes the call idempotent: a repeat returns the original entry. A log that came from another
+    /// node is continued in a new epoch. There is no timeout, and a started write completes even if the future is
+    /// dropped.
+    pub async fn write(&self, change: Change, key: u128, at_ms: UnixMs) -> Result<Entry, StoreError> {
+        self.step(move |purges, index| purges.write(index, change, key, at_ms)).await
+    }
+
+    /// Applies a batch's new entries like [`write`](Self::write), with one sync. Returns whether any were new. A later
+    /// epoch replaces the current one, and an earlier one is ignored. If the batch has a base, the entries it omits are
+    /// skipped, and objects fetched before them must be revalidated.
+    pub async fn apply(&self, batch: Batch) -> Result<bool, StoreError> {
+        self.unless_stalled(self.apply_at_length(batch)).await
+    }
+
+    /// Like [`apply`](Self::apply), but waits for a stalled disk.
+    pub async fn apply_at_length(&self, batch: Batch) -> Result<bool, StoreError> {
+        self.step(move |purges, index| purges.apply(index, &batch)).await
+    }
+
+    /// Returns a bounded part of the entries that a node at `there` lacks. Repeat until the result is empty.
+    pub async fn missing(&self, there: Stamp) -> Result<Vec<Batch>, StoreError> {
+        self.on_log(move |purges, index| purges.missing(index, &there).map_err(StoreError::Unreadable)).await
+    }
+
+    /// The entries of one log after `there`; `None` if there are none. Recent entries come from memory.
+    pub async fn missing_of(
+        &self,
+        region: &Region,
+        there: Option<Version>,
+    ) -> Result<Option<Batch>, StoreError> {
+        if let Some(answer) = self.0.purges.missing_in_memory(region, there) {
+            return Ok(answer);
+        }
+        let region = region.clone();
+        self.on_log(move |purges, index| {
+            purges.missing_of(index, &region, there).map_err(StoreError::Unreadable)
+        })
+        .await
+    }
+
+    /// The version and proposal time of the entry with this key. Covers the last 65,536 keyed entries of the log's
+    /// current epoch.
+    pub fn find(&self, region: &Region, key: u128) -> Option<(Version, UnixMs)> {
+        self.0.purges.find(region, key)
+    }
+
+    /// Returns the entry if it is still retained.
+    pub async fn entry(&self, id: &EntryId) -> Result<Option<Entry>, StoreError> {
+        let id = id.clone();
+        self.on_log(move |purges, index| purges.entry(index, &id).map_err(StoreError::Unreadable)).await
+    }
+
+    /// Runs a log change under the write lock.
+    async fn step<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Purges, &Index) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let turn = self.0.writing.clone().lock_owned().await;
+        let tiers = self.0.tiers.clone();
+        let work = move |purges: &Purges, index: &Index| {
+            let _turn = turn;
+            let done = work(purges, index);
+            tiers.memory.leave(purges.bytes());
+            done
+        };
+        self.blocking(work).await
+    }
+
+    /// Reads the logs.
+    async fn on_log<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Purges, &Index) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        self.unless_stalled(self.blocking(work)).await
+    }
+
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Purges, &Index) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        let (tiers, purges, logs) = (self.0.tiers.clone(), self.0.purges.clone(), self.0.health.logs.clone());
+        let work = move || {
+            let _operation = logs.begin();
+            work(&purges, &tiers.index)
+        };
+        self.0.tasks.spawn_blocking(work).await.unwrap_or(Err(StoreError::Closed))
+    }
+
+    async fn unless_stalled<T>(
+        &self,
+        work: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        self.0.health.logs.unless_stalled(work).await.unwrap_or(Err(StoreError::Stalled))
+    }
+
+    /// Whether the object is purged. Costs one integer comparison if no purge arrived since its last check.
+    pub fn purged(&self, object: &Object) -> Purged {
+        self.0.purges.check(object)
+    }
+
+    /// The purge check for a response that is not an object yet.
+    pub fn purged_subject(&self, subject: Subject<'_>, stamp: &Versions) -> Purged {
+        self.0.purges.check_subject(subject, stamp)
+    }
+
+    /// Waits until all that was queued for the disk before is written.
+    pub async fn flush(&self) {
+        let Some(disk) = &self.0.tiers.disk else { return };
+        let (done, wait) = oneshot::channel();
+        if disk.send(Job::Flush(done)).await {
+            disk.done(wait).await;
+        }
+    }
+
+    /// Flushes the queue and stops the tasks. Objects still arriving are not recorded. Writes to a stalled disk are
+    /// abandoned.
+    pub async fn close(&self) {
+        let Inner { tiers, health, tasks, stop, .. } = &*self.0;
+        stop.cancel();
+        tasks.close();
+        let close = async {
+            tasks.wait().await;
+            let tiers = tiers.clone();
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || tiers.index.flush()).await {
+                tracing::warn!(%error, "the index was not flushed; its log is replayed at the next start");
+            }
+        };
+        let close = health.logs.unless_stalled(health.writes.unless_stalled(close));
+        if !matches!(tokio::time::timeout(CLOSE_TIMEOUT, close).await, Ok(Some(Some(())))) {
+            let dir = tiers.settings.dir.display();
+            tracing::error!(%dir, "the disk does not answer, so pending writes are dropped");
+            // Closing RocksDB would wait for the disk, so leak it.
+            std::mem::forget(tiers.clone());
+        }
+    }
+
+    /// Filters out hard-purged variants. Without recent purges, this is one comparison per variant.
+    fn unpurged(&self, variants: Arc<Variants>) -> Option<Arc<Variants>> {
+        let is_gone = |object: &Arc<Object>| self.purged(object) == Purged::Hard;
+        if !variants.objects.iter().any(is_gone) {
+            return Some(variants);
+        }
+        let (gone, kept): (Vec<_>, Vec<_>) = variants.objects.iter().cloned().partition(is_gone);
+        gone.iter().for_each(|object| self.0.tiers.drop_from_memory(object));
+        (!kept.is_empty()).then(|| Arc::new(Variants::new(kept)))
+    }
+}
+
+/// The parts that are opened on a blocking thread.
+struct Opened {
+    settings: Settings,
+    index: Index,
+    startup: StartupState,
+    purges: Purges,
+    /// None: bodies are kept in memory only.
+    segments: Option<Segments>,
+}
+
+impl Opened {
+    fn open(mut settings: Settings, now: UnixMs) -> Result<Self, OpenError> {
+        settings.slice_bytes = settings.slice_bytes.clamp(SLICE_BYTES.0, SLICE_BYTES.1);
+        let failed = |path: &std::path::Path| {
+            let path = path.to_owned();
+            move |source| OpenError::Directory { path, source }
+        };
+        std::fs::create_dir_all(&settings.dir).map_err(failed(&settings.dir))?;
+        let index_dir = settings.dir.join("index");
+        let oldest_ms = now.saturating_sub(settings.object_lifetime_max_ms);
+        let (index, startup, purges) =
+            Index::restore(&index_dir, Tuning::of(&settings), |index, startup| {
+                let purges = Purges::restore(&settings, index, startup)?;
+                purges.sweep(index, oldest_ms)?;
+                Ok(purges)
+            })?;
+        let segments = match disk::is_wanted(&settings) {
+            true => {
+                let dir = settings.dir.join("segments");
+                // A cost that cannot be read is missing from the cap until its segment goes.
+                let cost = |segment| index.segment_cost(segment).unwrap_or_default();
+                Some(Segments::open(&dir, startup.oldest_segment, cost).map_err(failed(&dir))?)
+            }
+            false => None,
+        };
+        Ok(Self { settings, index, startup, purges, segments })
+    }
+}

@@ -1,0 +1,236 @@
+//! Detects a stalled disk, as opposed to a failing one.
+//!
+//! A call on a hung device neither returns nor can be cancelled. So each operation on the data directory is registered
+//! while it runs, and the oldest is checked ten times a second. After fifteen checks it counts as stalled until it
+//! returns. Counting checks instead of time avoids false alarms when the process is suspended.
+//!
+//! A small write goes to the disk every second, so that an idle node notices, too.
+
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io,
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+    sync::{Arc, Weak},
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+use starling_base::channels::seen;
+use tokio::{
+    sync::watch,
+    time::{MissedTickBehavior, interval},
+};
+
+/// The interval between checks.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// An operation that outlasts this many checks is stalled.
+const LOOKS: u64 = 15;
+
+/// The number of checks between probe writes.
+const PROBE_EVERY: u64 = 10;
+
+/// The minimum interval between log messages about stalls.
+const LOG_EVERY: Duration = Duration::from_secs(60);
+
+/// One stall detector per kind of disk operation, so that one kind does not block the others.
+pub(super) struct DiskHealth {
+    dir: PathBuf,
+    /// Changes of stored bodies and their records.
+    pub writes: Arc<StallDetector>,
+    /// Lookups, and reads of bodies.
+    pub reads: Arc<StallDetector>,
+    /// The purge logs.
+    pub logs: Arc<StallDetector>,
+}
+
+/// Monitors operations of one kind.
+#[derive(Default)]
+pub(super) struct StallDetector {
+    running: Mutex<Running>,
+    stalled_since: watch::Sender<Option<Instant>>,
+    /// A test holds this to stall all operations.
+    #[cfg(test)]
+    pub hangs: Mutex<()>,
+}
+
+#[derive(Default)]
+struct Running {
+    next: u64,
+    looks: u64,
+    /// The check count at the start of each operation, oldest first.
+    begun: BTreeMap<u64, u64>,
+}
+
+/// An operation under way; it ends when this is dropped.
+pub(super) struct Operation {
+    detector: Arc<StallDetector>,
+    number: u64,
+}
+
+impl StallDetector {
+    /// Notes that an operation begins; to be called by the thread that does it.
+    pub fn begin(self: &Arc<Self>) -> Operation {
+        let mut running = self.running.lock();
+        let number = running.next;
+        running.next += 1;
+        let looks = running.looks;
+        running.begun.insert(number, looks);
+        drop(running);
+        let operation = Operation { detector: Arc::clone(self), number };
+        #[cfg(test)]
+        drop(self.hangs.lock());
+        operation
+    }
+
+    /// The time since a stall was detected; `None` if there is none.
+    pub fn stalled(&self) -> Option<Duration> {
+        self.stalled_since.borrow().map(|since| since.elapsed())
+    }
+
+    /// Awaits `work`. Returns `None` if the disk stalls, though the work may still complete later. Starts nothing
+    /// during a stall.
+    pub async fn unless_stalled<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        if self.stalled().is_some() {
+            return None;
+        }
+        let mut stalled_since = self.stalled_since.subscribe();
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            _ = seen(&mut stalled_since, Option::is_some) => None,
+        }
+    }
+
+    fn look(&self) {
+        let mut running = self.running.lock();
+        running.looks += 1;
+        self.evaluate(&running);
+    }
+
+    fn evaluate(&self, running: &Running) {
+        let oldest = running.begun.first_key_value();
+        let is_stalled = oldest.is_some_and(|(_, begun)| running.looks - begun > LOOKS);
+        let was_stalled = self.stalled_since.borrow().is_some();
+        // The lock on the running operations is held, so this cannot race.
+        if is_stalled != was_stalled {
+            self.stalled_since.send_replace(is_stalled.then(Instant::now));
+        }
+    }
+}
+
+impl Drop for Operation {
+    fn drop(&mut self) {
+        let mut running = self.detector.running.lock();
+        running.begun.remove(&self.number);
+        self.detector.evaluate(&running);
+    }
+}
+
+impl DiskHealth {
+    /// Monitors the disk of `dir` until the returned handle is dropped.
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "it ends by itself, and waits for nothing that could hold up a drain"
+    )]
+    pub fn watch(dir: &Path) -> Arc<Self> {
+        let health = Arc::new(Self {
+            dir: dir.to_owned(),
+            writes: Arc::default(),
+            reads: Arc::default(),
+            logs: Arc::default(),
+        });
+        tokio::spawn(monitor(Arc::downgrade(&health)));
+        health
+    }
+
+    /// A human-readable explanation if the disk is stalled.
+    pub fn problem(&self) -> Option<String> {
+        let seconds = self.stalled()?.as_secs() + 1;
+        let dir = self.dir.display();
+        let what = match (self.reads.stalled(), self.logs.stalled()) {
+            (None, None) => "new objects are kept in memory only",
+            (Some(_), None) => "objects on disk are fetched again and kept in memory only",
+            (None, Some(_)) => "new objects are kept in memory only, and no purge is applied here",
+            (Some(_), Some(_)) => "objects on disk are fetched again, and no purge is applied here",
+        };
+        Some(format!("the disk of {dir} has not answered for {seconds} s: until it does, {what}"))
+    }
+
+    fn stalled(&self) -> Option<Duration> {
+        [&self.writes, &self.reads, &self.logs].into_iter().filter_map(|kind| kind.stalled()).max()
+    }
+
+    fn look(&self) {
+        [&self.writes, &self.reads, &self.logs].into_iter().for_each(|kind| kind.look());
+    }
+}
+
+/// Runs checks and probe writes until `health` is dropped.
+async fn monitor(health: Weak<DiskHealth>) {
+    let mut look = interval(LOOK_EVERY);
+    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut looks, mut probe) = (0_u64, None);
+    let (mut logged_at, mut was_stalled): (Option<Instant>, bool) = (None, false);
+    loop {
+        look.tick().await;
+        let Some(health) = health.upgrade() else { return };
+        health.look();
+        looks += 1;
+        if looks.is_multiple_of(PROBE_EVERY)
+            && probe.as_ref().is_none_or(tokio::task::JoinHandle::is_finished)
+        {
+            let (writes, path) = (Arc::clone(&health.writes), health.dir.join("probe"));
+            probe = Some(tokio::task::spawn_blocking(move || {
+                let _operation = writes.begin();
+                // An error is not a stall, and real writes will report it.
+                let _ = write_probe(&path);
+            }));
+        }
+        let problem = health.problem();
+        if let Some(problem) = &problem
+            && !was_stalled
+            && logged_at.is_none_or(|at| at.elapsed() >= LOG_EVERY)
+        {
+            logged_at = Some(Instant::now());
+            tracing::error!("{problem}");
+        }
+        was_stalled = problem.is_some();
+    }
+}
+
+/// Not synced, to avoid extra wear on flash storage.
+fn write_probe(path: &Path) -> io::Result<()> {
+    File::options().write(true).create(true).truncate(false).open(path)?.write_all_at(&[0], 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn one_operation_that_does_not_end_is_told_from_many() {
+        let detector = Arc::new(StallDetector::default());
+        for _ in 0..3 * LOOKS {
+            let _operation = detector.begin();
+            detector.look();
+        }
+        assert_eq!(detector.stalled(), None, "each of them ended");
+        (0..3 * LOOKS).for_each(|_| detector.look());
+        assert_eq!(detector.unless_stalled(async { 1 }).await, Some(1), "there is nothing to do");
+
+        let (first, second) = (detector.begin(), detector.begin());
+        let looking = async {
+            (0..=LOOKS).for_each(|_| detector.look());
+            std::future::pending::<()>().await;
+        };
+        assert_eq!(detector.unless_stalled(looking).await, None);
+        assert_eq!(detector.unless_stalled(async { unreachable!("it is not begun") }).await, None::<()>);
+        drop(first);
+        assert!(detector.stalled().is_some(), "the other has been there for as long");
+        drop(second);
+        assert_eq!(detector.stalled(), None, "the disk answers again");
+    }
+}

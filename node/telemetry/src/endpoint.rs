@@ -1,0 +1,162 @@
+//! An HTTP receiver of logs, spans or alerts, and the pauses between attempts.
+
+use std::{fmt, path::Path, sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::{
+    client::legacy::{Client, connect::HttpConnector},
+    rt::{TokioExecutor, TokioTimer},
+};
+use parking_lot::Mutex;
+use rustls::{ClientConfig, RootCertStore, crypto::aws_lc_rs};
+use starling_base::{
+    metrics::Counter,
+    pem::{self, PemError},
+};
+use tokio::time::{Instant, timeout_at};
+
+/// Time for the last requests when the node stops.
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(30);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
+
+/// A receiver's URL and connection pool.
+#[derive(Clone)]
+pub struct Endpoint {
+    url: Uri,
+    headers: HeaderMap,
+    timeout: Duration,
+    client: Client<HttpsConnector<HttpConnector>, Full<Bytes>>,
+}
+
+/// Why a receiver did not take a request.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(super) struct PostError {
+    message: String,
+    status: Option<StatusCode>,
+    retry_after: Duration,
+}
+
+impl Endpoint {
+    /// Trusts the system's authorities and those in `ca_file`. Nothing is connected yet.
+    pub fn new(
+        url: Uri,
+        headers: HeaderMap,
+        ca_file: Option<&Path>,
+        timeout: Duration,
+    ) -> Result<Self, PemError> {
+        let roots =
+            if url.scheme_str() == Some("https") { pem::roots(ca_file)? } else { RootCertStore::empty() };
+        let tls = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("the provider has suites for TLS 1.2 and 1.3")
+            .with_root_certificates(roots)
+            .with_no_client_auth();
+        let connector =
+            HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http().enable_http1().build();
+        let client = Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector);
+        Ok(Self { url, headers, timeout, client })
+    }
+
+    pub(super) async fn post_json(&self, body: Bytes) -> Result<(), PostError> {
+        self.post(&[("content-type", "application/json")], body).await
+    }
+
+    /// Sends one request. The operator's fields override `fields`. Any 2xx is a success.
+    pub(super) async fn post(&self, fields: &[(&'static str, &str)], body: Bytes) -> Result<(), PostError> {
+        let mut request = Request::new(Full::new(body));
+        (*request.method_mut(), *request.uri_mut()) = (Method::POST, self.url.clone());
+        let agent = ("user-agent", concat!("starling/", env!("CARGO_PKG_VERSION")));
+        for (name, value) in fields.iter().chain([&agent]) {
+            if let Ok(value) = HeaderValue::from_str(value) {
+                request.headers_mut().insert(*name, value);
+            }
+        }
+        request.headers_mut().extend(self.headers.clone());
+        let failed = |what| PostError {
+            message: format!("{self:?} {what}"),
+            status: None,
+            retry_after: Duration::ZERO,
+        };
+        let deadline = Instant::now() + self.timeout;
+        let response = timeout_at(deadline, self.client.request(request))
+            .await
+            .map_err(|_| failed(format!("did not answer within {:?}", self.timeout)))?
+            .map_err(|error| {
+                failed(format!("cannot be reached: {}", anyhow::Error::new(error).root_cause()))
+            })?;
+        let (head, body) = response.into_parts();
+        let body = timeout_at(deadline, Limited::new(body, RESPONSE_BYTES_MAX).collect()).await;
+        if head.status.is_success() {
+            return Ok(());
+        }
+        let body = body.ok().and_then(Result::ok).unwrap_or_default().to_bytes();
+        let excerpt: String = String::from_utf8_lossy(&body).trim().chars().take(200).collect();
+        let seconds =
+            head.headers.get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+        Err(PostError {
+            status: Some(head.status),
+            retry_after: Duration::from_secs(seconds.unwrap_or(0)).min(RETRY_AFTER_MAX),
+            ..failed(format!("answers {} {excerpt:?}", head.status))
+        })
+    }
+}
+
+/// Shows host and port alone: the path and the fields often hold secrets.
+impl fmt::Debug for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.url.authority().map_or("", |authority| authority.as_str()))
+    }
+}
+
+impl PostError {
+    /// Whether the receiver objects to this body, so that sending it again cannot help.
+    pub fn is_rejection(&self) -> bool {
+        self.status.is_some_and(|status| matches!(status.as_u16(), 400 | 413 | 415 | 422))
+    }
+
+    /// The pause after this many earlier failures in a row: exponential with jitter, or what the receiver asked for.
+    pub fn pause(&self, failures: u32) -> Duration {
+        let longest = (PAUSE_MIN * (1 << failures.min(10))).min(PAUSE_MAX);
+        longest.mul_f64(rand::random_range(0.5..1.0)).max(self.retry_after)
+    }
+}
+
+/// Whether something fails now. The beginning and the end of a failure are logged once each.
+pub(super) struct Health {
+    /// The section of the configuration that is concerned.
+    subject: String,
+    problem: Mutex<Option<String>>,
+    pub failures: Counter,
+}
+
+impl Health {
+    pub fn new(subject: impl Into<String>) -> Self {
+        Self { subject: subject.into(), problem: Mutex::default(), failures: Counter::default() }
+    }
+
+    pub fn note(&self, result: &Result<(), impl fmt::Display>) {
+        let now = result.as_ref().err().map(|error| format!("{}: {error}", self.subject));
+        self.failures.add(now.is_some().into());
+        let before = std::mem::replace(&mut *self.problem.lock(), now.clone());
+        match (before, now) {
+            (None, Some(problem)) => tracing::warn!("{problem}"),
+            (Some(_), None) => tracing::info!("{} works again", self.subject),
+            _ => {}
+        }
+    }
+
+    pub fn clear(&self) {
+        *self.problem.lock() = None;
+    }
+
+    pub fn problem(&self) -> Option<String> {
+        self.problem.lock().clone()
+    }
+}

@@ -1,0 +1,165 @@
+//! Exports logs, traces and alerts to other systems.
+//!
+//! | file | what it holds |
+//! | --- | --- |
+//! | `shipping/` | `[[logs]]`: batches of lines, their spool on disk, their delivery |
+//! | `format`, `filter` | how a request becomes a line, and which requests do |
+//! | `tail`, `follow` | `starling logs`: what each node collects, and the node that merges it |
+//! | `otlp` | `[tracing]`: the export of spans |
+//! | `alerts/` | `[alerts]`: rules over the whole mesh, and the webhook |
+//! | `endpoint` | an HTTP receiver, and the pauses between attempts |
+//! | `peers` | the calls between nodes |
+
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
+pub mod alerts;
+mod endpoint;
+mod filter;
+mod follow;
+mod format;
+mod otlp;
+mod peers;
+mod settings;
+mod shipping;
+mod tail;
+
+use std::{path::PathBuf, sync::Arc};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use starling_base::{
+    access_log::AccessLog,
+    metrics::{Collector, Scrape},
+    tracer::Tracer,
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+pub use self::settings::{Settings, SinkSettings, TracingSettings};
+use self::{alerts::Alerts, otlp::Exporter, peers::Request, shipping::Shipping, tail::Tails};
+pub use self::{
+    endpoint::Endpoint,
+    filter::Filter,
+    follow::{Follow, FollowError, Following},
+    format::Format,
+    peers::Peers,
+};
+
+/// The names by which receivers tell nodes apart.
+#[derive(Clone, Debug, Default)]
+pub struct NodeLabels {
+    pub node: String,
+    pub pop: String,
+    pub region: String,
+}
+
+pub struct Parts {
+    pub labels: NodeLabels,
+    /// The node's data directory.
+    pub data: PathBuf,
+    /// The source of finished requests.
+    pub log: AccessLog,
+    /// The source of finished spans.
+    pub tracer: Tracer,
+}
+
+/// A cheap handle.
+#[derive(Clone)]
+pub struct Telemetry(Arc<Shared>);
+
+struct Shared {
+    shipping: Shipping,
+    tails: Tails,
+    exporter: Exporter,
+    alerts: Alerts,
+    /// A reload during the drain must not start anything again.
+    is_leaving: Mutex<bool>,
+    tasks: TaskTracker,
+    stop: CancellationToken,
+}
+
+impl Telemetry {
+    /// Answers other nodes from now on, and sends nothing until it is [started](Self::start).
+    pub fn new(Parts { labels, data, log, tracer }: Parts) -> Self {
+        let (labels, tasks) = (Arc::new(labels), TaskTracker::new());
+        Self(Arc::new(Shared {
+            shipping: Shipping::new(data.join("log-spool"), log.clone(), Arc::clone(&labels), tasks.clone()),
+            tails: Tails::new(log, Arc::clone(&labels)),
+            exporter: Exporter::new(tracer, labels),
+            alerts: Alerts::open(data.join("alerts.json")),
+            is_leaving: Mutex::new(false),
+            tasks,
+            stop: CancellationToken::new(),
+        }))
+    }
+
+    /// Starts its tasks. Alerts and followers end with `stop`; logs and spans are sent until [`close`](Self::close).
+    pub fn start(&self, peers: Peers, observe: alerts::Observe, stop: CancellationToken) -> Following {
+        let shared = Arc::clone(&self.0);
+        self.0.tasks.spawn(async move { shared.exporter.run(&shared.stop).await });
+        let (shared, mesh) = (Arc::clone(&self.0), peers.clone());
+        self.0.tasks.spawn(stop.clone().run_until_cancelled_owned(async move {
+            tokio::join!(shared.tails.expire(), shared.alerts.run(&mesh, observe));
+        }));
+        Following::new(self.clone(), peers, stop)
+    }
+
+    /// Applies the settings, at startup and on reload.
+    pub fn configure(&self, settings: &Settings) {
+        let is_leaving = self.0.is_leaving.lock();
+        if *is_leaving {
+            return;
+        }
+        self.0.shipping.configure(&settings.logs);
+        self.0.exporter.configure(settings.tracing.clone());
+        self.0.alerts.configure(settings.alerts.clone());
+    }
+
+    /// Answers a call of another node; none if this release does not know the request.
+    pub fn answer(&self, request: &[u8]) -> Option<Bytes> {
+        let reply = match serde_json::from_slice(request).ok()? {
+            Request::Tail(poll) => serde_json::to_vec(&self.0.tails.poll(&poll)),
+            Request::HasWebhook => serde_json::to_vec(&self.0.alerts.has_webhook()),
+            Request::Observe(survey) => serde_json::to_vec(&self.0.alerts.report(&survey)),
+            Request::Alerts(history) => {
+                self.0.alerts.merge(history);
+                serde_json::to_vec(&())
+            }
+        };
+        reply.ok().map(Bytes::from)
+    }
+
+    /// The alerts that fire or were resolved lately, as the webhook gets them.
+    pub fn alerts(&self) -> Vec<alerts::AlertReport> {
+        self.0.alerts.list()
+    }
+
+    /// The receivers that fail now, for `starling status`.
+    pub fn problems(&self) -> Vec<String> {
+        let mut problems = self.0.shipping.problems();
+        problems.extend(self.0.exporter.health.problem());
+        problems.extend(self.0.alerts.health.problem());
+        problems
+    }
+
+    /// Leaves alerts to the other nodes. A node that is leaving the mesh no longer sees it as it is.
+    pub fn step_down(&self) {
+        *self.0.is_leaving.lock() = true;
+        self.0.alerts.configure(None);
+    }
+
+    /// Spools the last lines, and gives receivers a moment to take them and the last spans.
+    pub async fn close(&self) {
+        self.0.stop.cancel();
+        self.0.shipping.configure(&[]);
+        self.0.tasks.close();
+        self.0.tasks.wait().await;
+    }
+}
+
+impl Collector for Telemetry {
+    fn collect(&self, out: &mut Scrape) {
+        self.0.shipping.expose(out);
+        self.0.exporter.expose(out);
+        self.0.alerts.expose(out);
+    }
+}
