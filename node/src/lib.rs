@@ -1,5 +1,4 @@
-//! Starling: a CDN in one binary. `starling_proto` makes the decisions, the crates beside this one do the I/O, and
-//! [`app`] connects them.
+#![doc = include_str!("../README.md")]
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 

@@ -1,24 +1,4 @@
-//! The mesh's decision logic, without I/O.
-//!
-//! No tokio, sockets, files, clocks or ambient randomness live in this crate: a decision takes its inputs
-//! and `now` as arguments and gives back what is to be done. `clippy.toml` bans the clocks, and the test
-//! `tests/tests/rooms.rs` holds the list of crates this one may use.
-//!
-//! | module | what it decides |
-//! | --- | --- |
-//! | [`cache`] | RFC 9111 and related specifications: storage, reuse and validation |
-//! | [`purge`] | entries, versions, stamps, the purge table, and whom to tell |
-//! | [`fence`] | for how long a node may trust its cache |
-//! | [`group`] | who is in a region's group, who votes in it |
-//! | [`popularity`] | what is asked for most, in fixed memory |
-//! | [`http3`] | HTTP/3 framing and QPACK |
-//! | [`members`] | who is in the mesh, who is alive, how loaded they are |
-//! | [`traffic`] | which routes a node announces, and how much DNS sends to each PoP |
-//! | [`ring`] | which node owns an object, and whom to ask next |
-//! | [`settings`](mod@settings) | how a configuration key is declared, and which values it takes |
-//! | [`sim`] | a mesh in one thread of one process: thousands of nodes, faults, a seed |
-//! | [`ticket`] | who may join a mesh |
-//! | [`wire`] | messages between nodes and their encoding |
+#![doc = include_str!("../README.md")]
 
 mod authority;
 pub mod cache;

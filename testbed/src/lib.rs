@@ -1,7 +1,4 @@
-//! Runs meshes on one machine, with a versioned origin, fault injection, a history checker, scenarios and load.
-//!
-//! The testbed shares no type or parser with the node and uses only its public interfaces, so a bug in one cannot hide
-//! in the other.
+#![doc = include_str!("../README.md")]
 
 mod aliases;
 pub mod anycast;

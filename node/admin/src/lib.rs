@@ -1,5 +1,4 @@
-//! The admin API, and the state behind it: services that change at run time, and analytics.
-
+#![doc = include_str!("../README.md")]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod admin;

@@ -1,4 +1,6 @@
-//! Turns load and health into routes, and announces them.
+#![doc = include_str!("../README.md")]
+//!
+//! ## Files
 //!
 //! | file | what it is for |
 //! | --- | --- |

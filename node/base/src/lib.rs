@@ -1,5 +1,4 @@
-//! What several crates of the node share: time, identity, metrics, logs, listeners and the type of a request.
-
+#![doc = include_str!("../README.md")]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod access_log;

@@ -1,4 +1,6 @@
-//! Buckets: content that was pushed to the mesh and needs no origin.
+#![doc = include_str!("../README.md")]
+//!
+//! ## Structure
 //!
 //! ```text
 //!   record in the catalog (head) ─▶ root ─▶ leaves: key → file ─▶ block list ─▶ data blocks

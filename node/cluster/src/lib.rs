@@ -1,5 +1,4 @@
-//! What nodes agree on: membership, the Raft group of a region, and purges.
-
+#![doc = include_str!("../README.md")]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod gossip;

@@ -1,4 +1,6 @@
-//! Request handling: look up, decide, collapse, fill, deliver.
+#![doc = include_str!("../README.md")]
+//!
+//! ## Files
 //!
 //! | file | what it holds |
 //! | --- | --- |

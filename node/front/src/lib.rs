@@ -1,18 +1,14 @@
-//! The client-facing server: listeners, TLS, HTTP/1.1, HTTP/2 and HTTP/3.
+#![doc = include_str!("../README.md")]
 //!
-//! Requests of every version reach the edge validated and in one form. Ambiguous requests are rejected. Per-client
-//! limits are enforced here: connections, head size, streams, and time without progress.
-//!
-//! This module knows nothing of services, caches or origins. It passes [`starling_base::handler::ClientRequest`]s to a
-//! [`Handler`] and writes the responses.
+//! ## Files
 //!
 //! | file | what it does |
 //! | --- | --- |
 //! | [`settings`] | configuration |
 //! | [`accept`] | listeners, connections and their end |
 //! | [`tls`] | handshakes, certificates by name |
-//! | [`h1`] | HTTP/1.1; says why it is our own |
-//! | [`h2`] | HTTP/2, on the `h2` crate |
+//! | [`h1`] | HTTP/1.1 |
+//! | [`h2`] | HTTP/2, on the codec of `starling_proto` |
 //! | [`h3`] | HTTP/3, on the streams of `quinn` |
 //! | [`stream`] | what HTTP/2 and HTTP/3 have in common |
 //! | [`alt_svc`] | advertises HTTP/3 |

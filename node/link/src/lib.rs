@@ -1,11 +1,6 @@
-//! The data plane between nodes: object fetches and small calls, streamed, authenticated, bounded.
+#![doc = include_str!("../README.md")]
 //!
-//! Two transports share one interface and one framing. Pooled TCP with TLS 1.3 carries one request at a time per
-//! connection, and QUIC uses one stream per request. Both sides prove their node id by TLS and present a ticket first.
-//! The server sends nothing to an unauthenticated peer.
-//!
-//! The link knows nothing of objects, rings or caches. It delivers inbound requests as [`Events`], and each outbound
-//! request names its peer and address.
+//! ## Files
 //!
 //! | file | what it does |
 //! | --- | --- |

@@ -1,4 +1,6 @@
-//! The HTTP client for a service's origins: selection, overload protection and response validation.
+#![doc = include_str!("../README.md")]
+//!
+//! ## A request
 //!
 //! A request takes these steps:
 //!
@@ -10,7 +12,7 @@
 //! 4. The head is accepted only if its framing is unambiguous (`framing`). The body is streamed, and truncation is an
 //!    error ([`ResponseBody`]).
 //!
-//! # When a request is sent again
+//! ## When a request is sent again
 //!
 //! An origin may close a connection at any time: at a request limit, on reload, or when idle. That is not an origin
 //! failure, and the request is retried where safe:
@@ -30,9 +32,9 @@
 //! To make failures on reused connections rare, an idle connection is retired shortly before the origin's `Keep-Alive:
 //! timeout=N`, or when its close is seen.
 //!
-//! # Edges
+//! ## Edges
 //!
-//! The caller strips hop-by-hop fields and adds `Via`, `CDN-Loop` and `X-Forwarded-*`. This module sets `Host` and the
+//! The caller strips hop-by-hop fields and adds `Via`, `CDN-Loop` and `X-Forwarded-*`. This crate sets `Host` and the
 //! framing fields, and returns response fields as received. It knows nothing of caching.
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]

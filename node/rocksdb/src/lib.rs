@@ -1,5 +1,4 @@
-//! What all users of RocksDB share. A crate that depends on this one finds the static library ready; see `build.rs`.
-
+#![doc = include_str!("../README.md")]
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
 pub mod formats;

@@ -1,4 +1,6 @@
-//! The node's storage: a memory tier, a disk tier and the region logs.
+#![doc = include_str!("../README.md")]
+//!
+//! ## Structure
 //!
 //! ```text
 //!             lookup                     begin, push, finish

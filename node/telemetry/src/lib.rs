@@ -1,4 +1,6 @@
-//! Exports logs, traces and alerts to other systems.
+#![doc = include_str!("../README.md")]
+//!
+//! ## Files
 //!
 //! | file | what it holds |
 //! | --- | --- |
