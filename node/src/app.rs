@@ -1,4 +1,4 @@
-//! Builds the rooms of a node bottom-up, and drains them top-down. The logic lives in the rooms.
+//! Builds the parts of a node bottom-up, and drains them top-down. The logic lives in those parts.
 //!
 //! ```text
 //! build:  store → listeners → mesh (open) → purges → buckets → edge → routing → admin → mesh (start) → serve

@@ -1,4 +1,4 @@
-//! Connects the admin API, the metrics and the alerts to the rooms.
+//! Connects the admin API, the metrics and the alerts to the modules.
 
 use std::sync::Arc;
 

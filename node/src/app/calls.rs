@@ -1,4 +1,4 @@
-//! Routes each call of a peer to the room that answers it.
+//! Routes each call of a peer to the module that answers it.
 
 use std::{collections::HashMap, sync::Arc};
 

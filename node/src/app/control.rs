@@ -1,4 +1,4 @@
-//! Connects the operations of the admin API to the rooms that perform them.
+//! Connects the operations of the admin API to the modules that perform them.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Builds the rooms on the path of a request, and starts the background work around them.
+//! Builds the modules on the path of a request, and starts the background work around them.
 
 use std::sync::Arc;
 

@@ -1,11 +1,11 @@
 //! Loads the configuration of a node from a TOML file, `STARLING_*` variables and flags, in rising order of precedence.
 //!
-//! Each room declares its own keys with [`starling_proto::settings!`]. [`load`] returns a valid [`Config`], or a
+//! Each module declares its own keys with [`starling_proto::settings!`]. [`load`] returns a valid [`Config`], or a
 //! [`ConfigError`] with every problem and its place.
 //!
 //! | file | what it holds |
 //! | --- | --- |
-//! | `sections`, `services` | which room reads which section, and the rules that span rooms |
+//! | `sections`, `services` | which module reads which section, and the rules that span modules |
 //! | `schema`, `aliases` | all declared keys, and their released spellings |
 //! | `document`, `overrides` | the values of the file, and those of flags and variables |
 //! | `problem` | error messages |

@@ -1,4 +1,4 @@
-//! All keys that the rooms declare.
+//! All keys that the modules declare.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
@@ -13,7 +13,7 @@ pub(super) static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     schema
 });
 
-/// The keys of each table, in the order of their declaration. Several rooms may add keys to one table.
+/// The keys of each table, in the order of their declaration. Several modules may add keys to one table.
 #[derive(Default)]
 pub(super) struct Schema(BTreeMap<String, Vec<Key>>);
 

@@ -1,4 +1,4 @@
-//! The sections of a node's file, and the rules that span several rooms.
+//! The sections of a node's file, and the rules that span several modules.
 
 use std::{collections::HashSet, path::PathBuf, time::Duration};
 
@@ -70,7 +70,7 @@ pub enum LogFormat {
 }
 
 impl Config {
-    /// Gives each room what it needs from other sections, and checks the sections against each other.
+    /// Gives each module what it needs from other sections, and checks the sections against each other.
     pub(super) fn complete(mut self, root: &Section<'_>, catch_all: Option<ServiceSettings>) -> Self {
         self.complete_storage(root);
         self.complete_services(root, catch_all);

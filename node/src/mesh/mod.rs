@@ -1,4 +1,4 @@
-//! Joins and leaves the mesh. This room owns the tasks of the link, gossip and the region's Raft group.
+//! Joins and leaves the mesh. This module owns the tasks of the link, gossip and the region's Raft group.
 //!
 //! [`Mesh::open`] binds the ports and returns the handles from which the rest of the node is built. [`Mesh::start`] then
 //! runs the tasks. Link and gossip do not import each other, so `adapters` translates between them.

@@ -1,4 +1,4 @@
-//! Tests of purges on a standalone node, and the fixtures of this room.
+//! Tests of purges on a standalone node, and the fixtures of this module.
 
 use std::net::SocketAddr;
 
