@@ -2,6 +2,7 @@
 
 mod authority;
 pub mod cache;
+pub mod codec;
 mod cow_map;
 pub mod fence;
 pub mod group;

@@ -17,7 +17,10 @@ use core::{fmt, net::IpAddr, str::FromStr};
 use libp2p_identity::Keypair;
 use serde::{Deserialize, Serialize};
 
-use crate::{NodeId, UnixMs};
+use crate::{
+    NodeId, UnixMs,
+    codec::{Trailing, decode_bare, encode_bare},
+};
 
 /// The domain separation prefix of the signed bytes.
 const SIGNED: &[u8] = b"starling ticket v1\0";
@@ -129,7 +132,7 @@ impl Claim {
 
     fn signed_bytes(&self) -> Vec<u8> {
         let mut bytes = SIGNED.to_vec();
-        bytes.extend(encode(self));
+        bytes.extend(encode_bare(self));
         bytes
     }
 }
@@ -162,7 +165,7 @@ impl Ticket {
 impl fmt::Display for Ticket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{TICKET_WORD} ")?;
-        encode(self).iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        encode_bare(self).iter().try_for_each(|byte| write!(f, "{byte:02x}"))
     }
 }
 
@@ -175,11 +178,8 @@ impl FromStr for Ticket {
         // A mail program may have broken the line.
         let hex: String = hex.split_whitespace().collect();
         let bytes = from_hex(&hex).ok_or(TicketError::Text)?;
-        let (ticket, read): (Self, usize) =
-            bincode::serde::decode_from_slice(&bytes, format()).map_err(|_| TicketError::Text)?;
-        if read != bytes.len() {
-            return Err(TicketError::Text);
-        }
+        let ticket =
+            decode_bare::<TEXT_BYTES_MAX, Self>(&bytes, Trailing::Refused).map_err(|_| TicketError::Text)?;
         ticket.claim.check_names()?;
         Ok(ticket)
     }
@@ -241,15 +241,6 @@ fn check_signature(ticket: &Ticket, cluster: NodeId) -> Result<(), TicketError> 
 pub fn is_name(text: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     (1..=NAME_BYTES_MAX).contains(&text.len()) && text.bytes().all(allowed)
-}
-
-fn format() -> impl bincode::config::Config {
-    bincode::config::standard().with_limit::<TEXT_BYTES_MAX>()
-}
-
-fn encode(value: &impl Serialize) -> Vec<u8> {
-    bincode::serde::encode_to_vec(value, bincode::config::standard())
-        .expect("numbers, byte strings and short texts can always be encoded")
 }
 
 /// Strips the required first word.

@@ -122,7 +122,7 @@ impl Packed {
     }
 
     pub fn head(&self) -> PackedHead<'_> {
-        codec::decode_start(&self.meta).expect("it was encoded here")
+        codec::CURRENT.decode_own(&self.meta).expect("it was encoded here")
     }
 
     /// The body, as a handle that keeps the object alive.
@@ -185,7 +185,7 @@ impl Packed {
     }
 
     fn decode(&self) -> (PackedHead<'_>, Details<'static>) {
-        codec::decode_start(&self.meta).expect("it was encoded here")
+        codec::CURRENT.decode_own(&self.meta).expect("it was encoded here")
     }
 }
 

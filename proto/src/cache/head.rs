@@ -178,10 +178,11 @@ mod tests {
             ("surrogate-key", "t1 t2"),
         ])
         .expect("it may be stored");
-        let bytes = bincode::serde::encode_to_vec(&head, bincode::config::standard()).expect("it encodes");
-        let (back, read): (StoredHead, usize) =
-            bincode::serde::decode_from_slice(&bytes, bincode::config::standard()).expect("it decodes");
-        assert_eq!((&back, read), (&head, bytes.len()));
+        let bytes = crate::codec::encode_bare(&head);
+        let back =
+            crate::codec::decode_bare::<{ 1 << 20 }, StoredHead>(&bytes, crate::codec::Trailing::Refused)
+                .expect("it decodes");
+        assert_eq!(back, head);
         assert_eq!(back.headers.to_map().get_all("b").iter().collect::<Vec<_>>(), ["1", "3"]);
     }
 

@@ -293,9 +293,8 @@ mod tests {
             }
             let packed = PackedFields::from(&map);
             prop_assert_eq!(&packed.to_map(), &map);
-            let bytes = bincode::serde::encode_to_vec(&packed, bincode::config::standard()).expect("it encodes");
-            let (back, _): (PackedFields, usize) =
-                bincode::serde::decode_from_slice(&bytes, bincode::config::standard()).expect("it decodes");
+            let bytes = crate::codec::encode_bare(&packed);
+            let back = crate::codec::decode_bare::<{ 1 << 20 }, PackedFields>(&bytes, crate::codec::Trailing::Refused).expect("it decodes");
             prop_assert_eq!(back, packed);
         }
     }

@@ -37,8 +37,7 @@ impl RosterEntry {
     pub(super) fn hash_of(roster: &[Self]) -> u64 {
         let mut hasher = blake3::Hasher::new();
         for entry in roster {
-            let bytes = bincode::serde::encode_to_vec(entry, bincode::config::standard())
-                .expect("numbers, byte strings and short texts can always be encoded");
+            let bytes = crate::codec::encode_bare(entry);
             hasher.update(&(bytes.len() as u64).to_le_bytes());
             hasher.update(&bytes);
         }

@@ -1,16 +1,16 @@
-//! Messages to bytes and back: [`VERSION`], then bincode (little-endian, integers of variable length).
+//! Messages to bytes and back, within the limits of each kind.
 
-use bincode::{
-    config::{self, Configuration},
-    error::DecodeError,
-};
 use serde::{Serialize, de::DeserializeOwned};
+
+use crate::codec::{Codec, CodecError, Trailing};
 
 /// The version of this protocol; a peer that speaks another is refused at its greeting.
 pub const VERSION: u8 = 3;
 
-/// How bodies of messages are written. Part of the protocol: see [`VERSION`].
-pub(super) const FORMAT: Configuration = config::standard();
+/// The format of messages. Their lengths are checked apart, so that the error can name the limit.
+pub(super) const fn codec<const LIMIT: usize>() -> Codec<LIMIT> {
+    Codec { version: VERSION, bytes_max: usize::MAX, trailing: Trailing::Skipped }
+}
 
 /// An encoding or decoding error. The sender is at fault, and retrying the same bytes cannot help.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,17 +39,15 @@ pub trait Message: Serialize + DeserializeOwned {
     /// Checks the list limits. Called before sending and after decoding.
     fn check(&self) -> Result<(), WireError>;
 
-    /// Reads the message that `body` begins with.
+    /// Reads the message that `bytes` begin with.
     #[doc(hidden)]
-    fn read(body: &[u8]) -> Result<Self, DecodeError>;
+    fn read(bytes: &[u8]) -> Result<Self, CodecError>;
 }
 
 /// Makes a type a [`Message`] of at most so many bytes, with a check of its lists.
 ///
-/// bincode's limit is a const generic, so each type needs its own code. bincode checks declared string lengths before
-/// allocating, but counts integers at full width, up to eight times their encoded size. No valid message reaches twice
-/// its size limit that way, as a property test checks. The bincode limit is therefore double, which also bounds the
-/// cost of a false length.
+/// The decoder's limit is a const generic, so each type needs its own code. It counts integers at full width, but no valid
+/// message reaches twice its size limit that way, as a property test checks.
 macro_rules! message {
     ($kind:ty, $bytes_max:expr, $check:expr) => {
         impl $crate::wire::Message for $kind {
@@ -60,21 +58,19 @@ macro_rules! message {
                 check(self)
             }
 
-            fn read(body: &[u8]) -> Result<Self, bincode::error::DecodeError> {
+            fn read(bytes: &[u8]) -> Result<Self, $crate::codec::CodecError> {
                 const LIMIT: usize = 2 * <$kind as $crate::wire::Message>::BYTES_MAX;
-                let format = $crate::wire::codec::FORMAT.with_limit::<LIMIT>();
-                bincode::serde::decode_from_slice(body, format).map(|(message, _)| message)
+                $crate::wire::codec::codec::<LIMIT>().decode(bytes)
             }
         }
     };
 }
 pub(super) use message;
 
-/// The message as bytes: [`VERSION`], then bincode. Fails when it is longer than it may be.
+/// The message as bytes, beginning with [`VERSION`]. Fails when it is longer than it may be.
 pub fn encode<M: Message>(message: &M) -> Result<Vec<u8>, WireError> {
     message.check()?;
-    let mut bytes = vec![VERSION];
-    bincode::serde::encode_into_std_write(message, &mut bytes, FORMAT).map_err(|_| WireError::Malformed)?;
+    let bytes = codec::<0>().encode(message).map_err(|_| WireError::Malformed)?;
     check_length::<M>(&bytes)?;
     Ok(bytes)
 }
@@ -82,11 +78,10 @@ pub fn encode<M: Message>(message: &M) -> Result<Vec<u8>, WireError> {
 /// The message with which these bytes begin. What follows it was written by a later release, and is skipped.
 pub fn decode<M: Message>(bytes: &[u8]) -> Result<M, WireError> {
     check_length::<M>(bytes)?;
-    let (version, body) = bytes.split_first().ok_or(WireError::Malformed)?;
-    if *version != VERSION {
-        return Err(WireError::Version { got: *version });
-    }
-    let message = M::read(body).map_err(|_| WireError::Malformed)?;
+    let message = M::read(bytes).map_err(|error| match error {
+        CodecError::Schema(Some(got)) => WireError::Version { got },
+        _ => WireError::Malformed,
+    })?;
     message.check()?;
     Ok(message)
 }

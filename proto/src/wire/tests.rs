@@ -146,7 +146,7 @@ fn more_shields_than_a_region_may_have_are_neither_sent_nor_read() {
 
 /// Encodes without checking limits.
 fn unchecked<M: Message>(message: &M) -> Vec<u8> {
-    let body = bincode::serde::encode_to_vec(message, codec::FORMAT).expect("memory takes all");
+    let body = crate::codec::encode_bare(message);
     [&[VERSION][..], &body].concat()
 }
 

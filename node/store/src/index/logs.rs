@@ -248,14 +248,16 @@ impl Index {
     /// Clears an index of the former schema. Its entries are unreadable, and no object may outlive its purges, so both
     /// are deleted atomically.
     pub(super) fn leave_former_schema(&self, db: &Opened) -> Result<(), IndexError> {
-        let Some(startup) = db.get_cf(db.family(META), STARTS)?.filter(|startup| codec::is_former(startup))
+        let Some(startup) = db
+            .get_cf(db.family(META), STARTS)?
+            .filter(|startup| startup.starts_with(&[codec::FORMER.version]))
         else {
             return Ok(());
         };
         tracing::warn!(path = %self.path().display(), "the index has an earlier format, so the cache begins empty");
-        let number: u64 = codec::decode_former(&startup)?;
+        let number: u64 = codec::FORMER.decode(&startup)?;
         let oldest = db.get_cf(db.family(META), OLDEST_SEGMENT)?;
-        let oldest: Option<u32> = oldest.map(|oldest| codec::decode_former(&oldest)).transpose()?;
+        let oldest: Option<u32> = oldest.map(|oldest| codec::FORMER.decode(&oldest)).transpose()?;
         let mut batch = WriteBatch::default();
         for family in FAMILIES {
             batch.delete_range_cf(db.family(family), &[][..], &PAST_ALL[..]);

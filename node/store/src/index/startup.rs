@@ -192,7 +192,7 @@ fn startup(db: &Opened) -> Result<StartupState, IndexError> {
 fn refused(path: &Path, error: &IndexError) -> OpenError {
     let (path, detail) = (path.to_owned(), error.to_string());
     if let IndexError::Codec(error) = error
-        && error.is_later()
+        && super::codec::CURRENT.is_later(error)
     {
         return OpenError::Later { path };
     }
