@@ -164,8 +164,7 @@ impl Ticket {
 
 impl fmt::Display for Ticket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{TICKET_WORD} ")?;
-        encode_bare(self).iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        write!(f, "{TICKET_WORD} {}", hex::encode(encode_bare(self)))
     }
 }
 
@@ -177,7 +176,7 @@ impl FromStr for Ticket {
         let hex = after_word(text, TICKET_WORD).ok_or(TicketError::Text)?;
         // A mail program may have broken the line.
         let hex: String = hex.split_whitespace().collect();
-        let bytes = from_hex(&hex).ok_or(TicketError::Text)?;
+        let bytes = hex::decode(hex).map_err(|_| TicketError::Text)?;
         let ticket =
             decode_bare::<TEXT_BYTES_MAX, Self>(&bytes, Trailing::Refused).map_err(|_| TicketError::Text)?;
         ticket.claim.check_names()?;
@@ -248,15 +247,6 @@ fn after_word<'a>(text: &'a str, word: &str) -> Option<&'a str> {
     let text = text.trim();
     let rest = text.strip_prefix(word)?;
     (text.len() <= TEXT_BYTES_MAX && rest.starts_with(char::is_whitespace)).then(|| rest.trim_start())
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    if !text.len().is_multiple_of(2) || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-        return None;
-    }
-    let digit = |byte: u8| char::from(byte).to_digit(16).expect("all were seen to be hexadecimal digits");
-    let byte = |pair: &[u8]| (digit(pair[0]) << 4 | digit(pair[1])) as u8;
-    Some(text.as_bytes().chunks_exact(2).map(byte).collect())
 }
 
 /// Formats a past time for messages.

@@ -184,7 +184,7 @@ pub fn read_key(path: &Path) -> Result<Keypair, IdentityError> {
     if mode & 0o077 != 0 {
         return Err(IdentityError::KeyExposed { path: path.to_owned(), mode });
     }
-    let seed = unhex(text.trim()).filter(|seed| seed.len() == 32);
+    let seed = hex::decode(text.trim()).ok().filter(|seed| seed.len() == 32);
     let mut seed = seed.ok_or_else(|| IdentityError::NoKey { path: path.to_owned() })?;
     Ok(Keypair::ed25519_from_bytes(&mut seed).expect("any 32 bytes are an ed25519 seed"))
 }
@@ -271,17 +271,7 @@ fn check_ticket(
 }
 
 pub fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write as _;
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("a String takes all writes");
-        text
-    })
-}
-
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digits: Vec<u8> =
-        text.chars().map(|c| c.to_digit(16).map(|digit| digit as u8)).collect::<Option<_>>()?;
-    digits.len().is_multiple_of(2).then(|| digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect())
+    hex::encode(bytes)
 }
 
 #[cfg(test)]

@@ -5,6 +5,8 @@
 //! invalid `Expires` means "already expired" and a guess would keep a response that should be gone. The
 //! weekday is not compared with the date: no recipient needs it.
 
+use chrono::{DateTime, Datelike, NaiveDate, NaiveTime};
+
 use crate::UnixMs;
 
 const MONTHS: [&[u8; 3]; 12] =
@@ -44,7 +46,7 @@ fn rfc850(text: &[u8], now: UnixMs) -> Option<UnixMs> {
         return None;
     }
     // A timestamp more than 50 years ahead is of the century before (RFC 9110 section 5.6.7).
-    let (year_now, _, _) = civil(now / DAY_MS);
+    let year_now = u32::try_from(DateTime::from_timestamp_millis(now.try_into().ok()?)?.year()).ok()?;
     let mut year = year_now / 100 * 100 + number(&rest[9..11])?;
     if year > year_now + 50 {
         year -= 100;
@@ -68,60 +70,28 @@ fn is_weekday_abbreviation(text: &[u8]) -> bool {
     WEEKDAYS.iter().any(|name| &name[..3] == text)
 }
 
-fn month(text: &[u8]) -> Option<u64> {
+fn month(text: &[u8]) -> Option<u32> {
     (1..).zip(MONTHS).find(|(_, name)| name.as_slice() == text).map(|(number, _)| number)
 }
 
-fn number(text: &[u8]) -> Option<u64> {
-    text.iter().try_fold(0_u64, |sum, byte| byte.is_ascii_digit().then(|| sum * 10 + u64::from(byte - b'0')))
+fn number(text: &[u8]) -> Option<u32> {
+    text.iter().try_fold(0, |sum, byte| byte.is_ascii_digit().then(|| sum * 10 + u32::from(byte - b'0')))
 }
 
-const DAY_MS: u64 = 86_400_000;
-
 /// The date and a time of day written `08:49:37`.
-fn unix_ms(year: u64, month: u64, day: u64, time: &[u8]) -> Option<UnixMs> {
+fn unix_ms(year: u32, month: u32, day: u32, time: &[u8]) -> Option<UnixMs> {
     if time.len() != 8 || time[2] != b':' || time[5] != b':' {
         return None;
     }
     let (hour, minute, second) = (number(&time[..2])?, number(&time[3..5])?, number(&time[6..])?);
     // 60 is a leap second.
-    if hour > 23 || minute > 59 || second > 60 || day == 0 || day > days_in(year, month) {
+    if hour > 23 || minute > 59 || second > 60 {
         return None;
     }
-    if year < 1970 {
-        return Some(0);
-    }
-    Some(days_since_epoch(year, month, day) * DAY_MS + ((hour * 60 + minute) * 60 + second) * 1000)
-}
-
-fn days_in(year: u64, month: u64) -> u64 {
-    let leap = year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
-    match month {
-        2 => 28 + u64::from(leap),
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
-}
-
-/// Days of the proleptic Gregorian calendar, counted in years that begin in March so that the leap day
-/// comes last.
-fn days_since_epoch(year: u64, month: u64, day: u64) -> u64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let month_from_march = (month + 9) % 12;
-    let day_of_year = (153 * month_from_march + 2) / 5 + day - 1;
-    year * 365 + year / 4 - year / 100 + year / 400 + day_of_year - 719_468
-}
-
-/// The inverse of [`days_since_epoch`]: year, month, day.
-fn civil(days: u64) -> (u64, u64, u64) {
-    let days = days + 719_468;
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    (era * 400 + year_of_era + u64::from(month <= 2), month, day)
+    let midnight =
+        NaiveDate::from_ymd_opt(year.try_into().ok()?, month, day)?.and_time(NaiveTime::MIN).and_utc();
+    let ms = midnight.timestamp_millis() + i64::from((hour * 60 + minute) * 60 + second) * 1000;
+    Some(ms.try_into().unwrap_or(0))
 }
 
 #[cfg(test)]
@@ -186,12 +156,6 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn every_day_survives_a_round_trip(days in 0_u64..200_000) {
-            let (year, month, day) = civil(days);
-            prop_assert_eq!(days_since_epoch(year, month, day), days);
-        }
-
         #[test]
         fn it_reads_what_httpdate_writes(seconds in 0_u64..4_000_000_000) {
             let at = std::time::UNIX_EPOCH + std::time::Duration::from_secs(seconds);

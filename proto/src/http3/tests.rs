@@ -246,7 +246,7 @@ fn the_code_is_that_of_the_standard() {
     ] {
         let mut written = BytesMut::new();
         huffman::encode(text.as_bytes(), &mut written);
-        let hex: String = written.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex::encode(&written);
         assert_eq!(hex, code, "{text}");
     }
     // Padding of a whole byte, of zeros, and the end of a string inside of one.

@@ -10,16 +10,12 @@ use crate::{
     purge::{Base, Batch, Region, Shield, Shields, Version, Versions},
 };
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// The message is written as these bytes, and they are read as the message.
 fn is_written_as<M: Message + PartialEq + Debug>(message: &M, golden: &[u8]) {
     let bytes = encode(message).expect("a small message");
     assert_eq!(
-        hex(&bytes),
-        hex(golden),
+        hex::encode(&bytes),
+        hex::encode(golden),
         "{message:?} is written otherwise than nodes of version {VERSION} do"
     );
     assert_eq!(decode::<M>(golden).as_ref(), Ok(message));

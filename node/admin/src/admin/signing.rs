@@ -1,6 +1,7 @@
 //! The common parts of request signatures: HMAC-SHA256 and a check of the timestamp.
 
 use aws_lc_rs::{constant_time, hmac};
+use chrono::NaiveDate;
 use http::{HeaderMap, StatusCode};
 
 use crate::admin::ApiError;
@@ -10,14 +11,6 @@ pub(super) const SKEW_MS_MAX: u64 = 5 * 60 * 1000;
 
 pub(super) fn hmac(key: &[u8], text: &[u8]) -> hmac::Tag {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text)
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes
-        .iter()
-        .flat_map(|byte| [byte >> 4, byte & 15])
-        .map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)]))
-        .collect()
 }
 
 /// Compares in constant time, so that the timing reveals nothing about the signature.
@@ -53,21 +46,15 @@ pub(super) fn unix_s(time: &str) -> Option<u64> {
     let of_day = of_day.strip_suffix('Z').or_else(|| of_day.strip_suffix("+0000"))?.replace(':', "");
     let number = |text: &str, from: usize, to: usize| {
         let digits = text.get(from..to)?;
-        digits.bytes().all(|digit| digit.is_ascii_digit()).then(|| digits.parse::<u64>().ok())?
+        digits.bytes().all(|digit| digit.is_ascii_digit()).then(|| digits.parse::<u32>().ok())?
     };
     if date.len() != 8 || of_day.len() != 6 {
         return None;
     }
     let (year, month, day) = (number(date, 0, 4)?, number(date, 4, 6)?, number(date, 6, 8)?);
     let (hours, minutes, seconds) = (number(&of_day, 0, 2)?, number(&of_day, 2, 4)?, number(&of_day, 4, 6)?);
-    let is_time = (1970..=9999).contains(&year) && (1..=12).contains(&month) && (1..=31).contains(&day);
-    if !is_time {
-        return None;
-    }
-    // Years that begin in March have their leap day at the end.
-    let (year, from_march) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let days = year * 365 + year / 4 - year / 100 + year / 400 + (153 * from_march + 2) / 5 + day - 1;
-    Some((days - 719_468) * 86_400 + hours * 3600 + minutes * 60 + seconds)
+    let date = NaiveDate::from_ymd_opt(year.try_into().ok()?, month, day)?;
+    date.and_hms_opt(hours, minutes, seconds)?.and_utc().timestamp().try_into().ok()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use http::{HeaderMap, request::Parts};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use starling_base::tokens::Scope;
 
-use super::signing::{demand_near, field, hex, hmac, is_same, unsigned};
+use super::signing::{demand_near, field, hmac, is_same, unsigned};
 use crate::admin::{Api, ApiError, auth::Permit};
 
 pub(super) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
@@ -104,7 +104,7 @@ impl Signed {
     }
 
     pub fn is_signed_with(&self, secret: &[u8]) -> bool {
-        is_same(&hex(hmac(&self.key(secret), self.text.as_bytes()).as_ref()), &self.signature)
+        is_same(&hex::encode(hmac(&self.key(secret), self.text.as_bytes()).as_ref()), &self.signature)
     }
 }
 
@@ -117,7 +117,7 @@ fn credential_of(text: &str, wanted: &str) -> Option<(String, [String; 4])> {
 }
 
 pub(super) fn sha256(bytes: &[u8]) -> String {
-    hex(digest(&SHA256, bytes).as_ref())
+    hex::encode(digest(&SHA256, bytes).as_ref())
 }
 
 /// Encodes and sorts the decoded names and values of a query.

@@ -102,8 +102,9 @@ fn number(value: u64, out: &mut Vec<u8>) {
 }
 
 fn hex(bytes: &[u8; 16], out: &mut Vec<u8>) {
-    let digit = |nibble: u8| nibble + if nibble < 10 { b'0' } else { b'a' - 10 };
-    out.extend_from_slice(bytes.map(|byte| [digit(byte >> 4), digit(byte & 15)]).as_flattened());
+    let mut text = [0; 32];
+    hex::encode_to_slice(bytes, &mut text).expect("a byte has two digits");
+    out.extend_from_slice(&text);
 }
 
 fn ip(address: IpAddr, out: &mut Vec<u8>) {

@@ -11,7 +11,7 @@ use super::error::{Result, S3Error};
 use crate::admin::{
     Api,
     auth::Permit,
-    signing::{SKEW_MS_MAX, demand_near, field, hex, hmac, is_same, unix_s},
+    signing::{SKEW_MS_MAX, demand_near, field, hmac, is_same, unix_s},
     sigv4::{self, ALGORITHM, Claim, sha256},
 };
 
@@ -107,7 +107,7 @@ fn presigned(query: &BTreeMap<String, String>, now_ms: u64) -> Result<Claim<'_>>
 
 impl ChunkSigner {
     pub fn verify_chunk(&mut self, digest: &[u8], signature: &str) -> Result<()> {
-        self.verify("PAYLOAD", &format!("{}\n{}", sha256(b""), hex(digest)), signature)
+        self.verify("PAYLOAD", &format!("{}\n{}", sha256(b""), hex::encode(digest)), signature)
     }
 
     pub fn verify_trailer(&mut self, trailer: &str, signature: &str) -> Result<()> {
@@ -116,7 +116,7 @@ impl ChunkSigner {
 
     fn verify(&mut self, kind: &str, hashes: &str, signature: &str) -> Result<()> {
         let text = format!("{ALGORITHM}-{kind}\n{}\n{}\n{hashes}", self.context, self.previous);
-        self.previous = hex(hmac(&self.key, text.as_bytes()).as_ref());
+        self.previous = hex::encode(hmac(&self.key, text.as_bytes()).as_ref());
         if !is_same(&self.previous, signature) {
             return Err(S3Error::forbidden(
                 "SignatureDoesNotMatch",

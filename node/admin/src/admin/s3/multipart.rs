@@ -28,7 +28,7 @@ use super::{
     write,
     xml::{self, Xml, quoted},
 };
-use crate::admin::{signing::hex, sigv4};
+use crate::admin::sigv4;
 
 const PARTS_MAX: usize = 10_000;
 const UPLOADS: &str = "uploads/";
@@ -99,7 +99,7 @@ async fn assemble(call: Call, parts: Vec<Part>) -> Result<(HeaderMap, Xml)> {
     for part in &parts {
         md5.update(u128::from_str_radix(part.etag(), 16).map_err(|_| part.invalid())?.to_be_bytes());
     }
-    let etag = format!("{}-{}", hex(&md5.finalize()), parts.len());
+    let etag = format!("{}-{}", hex::encode(md5.finalize()), parts.len());
     let result = result("CompleteMultipartUploadResult", &call).text("ETag", quoted(&etag));
     let Some(upload) = Upload::find(&call).await? else {
         // A client that lost the answer asks again.

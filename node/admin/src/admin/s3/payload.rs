@@ -23,7 +23,7 @@ use super::{
     set_field,
     xml::quoted,
 };
-use crate::admin::signing::{field, hex};
+use crate::admin::signing::field;
 
 /// It holds a list of 10,000 parts with their checksums.
 const DOCUMENT_BYTES_MAX: usize = 4 << 20;
@@ -118,14 +118,14 @@ impl<'a> Payload<'a> {
         if self.declared_bytes.is_some_and(|declared| declared != self.bytes) {
             return Err(incomplete("the body does not have its declared length"));
         }
-        if self.sha256.is_some_and(|(hash, expected)| hex(hash.finish().as_ref()) != expected) {
+        if self.sha256.is_some_and(|(hash, expected)| hex::encode(hash.finish().as_ref()) != expected) {
             return Err(mismatch("XAmzContentSHA256Mismatch", CONTENT_SHA256));
         }
         let md5 = self.md5.finalize();
         if self.content_md5.is_some_and(|expected| expected != BASE64_STANDARD.encode(md5)) {
             return Err(mismatch("BadDigest", "Content-MD5"));
         }
-        let etag = hex(&md5);
+        let etag = hex::encode(md5);
         let mut fields = HeaderMap::new();
         set_field(&mut fields, "etag", &quoted(&etag));
         let trailer = self.decoder.map(|decoder| decoder.trailer).unwrap_or_default();

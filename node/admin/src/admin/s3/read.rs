@@ -21,7 +21,6 @@ use super::{
     write::{STORED_FIELDS, is_stored},
     xml::{Xml, quoted},
 };
-use crate::admin::signing::hex;
 
 pub(super) async fn get(call: &Call, method: &Method) -> Result<Response> {
     let file = find(&call.bucket, &call.key).await?;
@@ -82,7 +81,7 @@ impl Source {
             body.inspect_ok(|bytes| md5.update(bytes)).map_err(|error| failure.insert(error).to_string());
         let content = to.upload(body, Some(length)).await;
         let content = content.map_err(|error| failure.unwrap_or(error))?;
-        Ok(File { etag: hex(&md5.finalize()), ..File::new(content) })
+        Ok(File { etag: hex::encode(md5.finalize()), ..File::new(content) })
     }
 }
 
