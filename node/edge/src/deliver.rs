@@ -134,10 +134,7 @@ async fn body(
     let headers = &mut delivery.headers;
     match (selected, total) {
         (Selected::One(part), Some(total)) => {
-            delivery.status = StatusCode::PARTIAL_CONTENT;
-            let content = ContentRange { range: part.clone(), total: Some(total) };
-            headers.insert(header::CONTENT_RANGE, content.render());
-            headers.insert(header::CONTENT_LENGTH, HeaderValue::from(part.end - part.start));
+            delivery.status = partial_head(headers, &part, total);
             delivery.body = read(ctx, object, part).await?;
         }
         (Selected::Many(parts), Some(total)) => {
@@ -148,18 +145,27 @@ async fn body(
             headers.insert(header::CONTENT_LENGTH, HeaderValue::from(multipart.content_length()));
             delivery.body = read_parts(ctx, object, &multipart);
         }
-        (Selected::Unsatisfiable, Some(total)) => {
-            delivery.status = StatusCode::RANGE_NOT_SATISFIABLE;
-            for name in [header::CONTENT_TYPE, header::CONTENT_ENCODING, header::ETAG, header::LAST_MODIFIED]
-            {
-                headers.remove(name);
-            }
-            headers.insert(header::CONTENT_RANGE, range::unsatisfied(total));
-            headers.insert(header::CONTENT_LENGTH, HeaderValue::from_static("0"));
-        }
+        (Selected::Unsatisfiable, Some(total)) => delivery.status = unsatisfiable_head(headers, total),
         _ => whole(ctx, object, total, delivery).await?,
     }
     Ok(())
+}
+
+/// Turns the fields of a whole response into those of one range, and returns its status.
+pub fn partial_head(headers: &mut HeaderMap, part: &Range<u64>, total: u64) -> StatusCode {
+    headers.insert(header::CONTENT_RANGE, ContentRange { range: part.clone(), total: Some(total) }.render());
+    headers.insert(header::CONTENT_LENGTH, HeaderValue::from(part.end - part.start));
+    StatusCode::PARTIAL_CONTENT
+}
+
+/// The same for a range that lies outside the body.
+pub fn unsatisfiable_head(headers: &mut HeaderMap, total: u64) -> StatusCode {
+    for name in [header::CONTENT_TYPE, header::CONTENT_ENCODING, header::ETAG, header::LAST_MODIFIED] {
+        headers.remove(name);
+    }
+    headers.insert(header::CONTENT_RANGE, range::unsatisfied(total));
+    headers.insert(header::CONTENT_LENGTH, HeaderValue::from_static("0"));
+    StatusCode::RANGE_NOT_SATISFIABLE
 }
 
 fn read_parts(ctx: &RequestContext, object: &Arc<Object>, multipart: &Multipart) -> ClientBody {

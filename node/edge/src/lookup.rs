@@ -14,7 +14,7 @@ use bytes::BytesMut;
 use http::Version;
 use starling_proto::{
     cache::{key::PrimaryKey, reuse::FetchReason},
-    purge::{Purged, Subject, Versions},
+    purge::{Subject, Versions},
     ring::{Candidate, Hop, shard_key},
     wire::{Found, LOOKUP_TAGS_MAX, Lookup, Lookups, Refusal, Reply},
 };
@@ -73,9 +73,7 @@ pub(super) async fn from_owner(
     if is_ahead {
         return None;
     }
-    if shared.store.purged_subject(subject, &found.stamp) != Purged::No
-        || mesh.is_outdated(&key.key, sent_ms.saturating_sub(found.asked_ago_ms))
-    {
+    if shared.is_outdated(&key.key, subject, &found.stamp, sent_ms.saturating_sub(found.asked_ago_ms)) {
         mesh.counters.stale_responses.increment();
         return None;
     }

@@ -25,7 +25,7 @@ use starling_proto::{
     cache::{
         StoredHead, fields,
         precondition::{self, Precondition},
-        range::{self, ContentRange, Selected},
+        range::{ContentRange, Selected},
     },
     ring::Hop,
     wire::{self, AnswerParts, Fetch, HttpRequest, Provenance, Refusal, RequestParts},
@@ -283,16 +283,11 @@ fn select(
     let total = object.body.total();
     match (deliver::select(ctx, object, total), total) {
         (Selected::One(part), Some(total)) => {
-            *status = StatusCode::PARTIAL_CONTENT;
-            let content = ContentRange { range: part.clone(), total: Some(total) };
-            headers.insert(header::CONTENT_RANGE, content.render());
-            headers.insert(header::CONTENT_LENGTH, HeaderValue::from(part.end - part.start));
+            *status = deliver::partial_head(headers, &part, total);
             Some(part)
         }
         (Selected::Unsatisfiable, Some(total)) => {
-            *status = StatusCode::RANGE_NOT_SATISFIABLE;
-            headers.insert(header::CONTENT_RANGE, range::unsatisfied(total));
-            headers.insert(header::CONTENT_LENGTH, HeaderValue::from_static("0"));
+            *status = deliver::unsatisfiable_head(headers, total);
             None
         }
         // The requester extracts multiple ranges itself.

@@ -27,7 +27,18 @@ const REFILLS_MAX: u32 = 16;
 /// A range up to this length has its gaps filled before the response head is sent.
 const PREFILLED_BYTES_MAX: u64 = 256 << 10;
 
-const CHANGED: &str = "the origin has another representation now";
+/// Why missing bytes were not fetched.
+#[derive(Debug, thiserror::Error)]
+enum RefillError {
+    #[error("the body cannot be resumed without a strong validator")]
+    NoValidator,
+    #[error("{0}")]
+    Upstream(&'static str),
+    #[error("the origin has another representation now")]
+    Changed,
+    #[error("the origin did not send the missing range")]
+    NoRange,
+}
 
 /// The context needed to fetch missing bytes.
 pub struct Refill {
@@ -77,9 +88,9 @@ impl Refill {
         upstream: &mut Upstream,
         object: &Object,
         range: &Range<u64>,
-    ) -> Result<Reply, &'static str> {
+    ) -> Result<Reply, RefillError> {
         let (Some(etag), total) = (object.head.strong_etag(), object.body.total()) else {
-            return Err("the body cannot be resumed without a strong validator");
+            return Err(RefillError::NoValidator);
         };
         let forward = Forward::of(&self.shared, &self.service, &self.request);
         let mut forward = forward.storable(&self.service.settings.key);
@@ -98,7 +109,10 @@ impl Refill {
             interim: None,
         };
         loop {
-            let reply = upstream.ask(&upstream_request).await.map_err(|error| error.as_str())?;
+            let reply = upstream
+                .ask(&upstream_request)
+                .await
+                .map_err(|error| RefillError::Upstream(error.as_str()))?;
             let content = reply.headers.get(header::CONTENT_RANGE).and_then(ContentRange::parse);
             let is_same = reply.status == StatusCode::PARTIAL_CONTENT
                 && reply.headers.get(header::ETAG) == Some(&etag)
@@ -110,9 +124,9 @@ impl Refill {
                 // The peer may have another version.
                 false if reply.is_of_peer() => upstream.skip(),
                 false if reply.status.is_success() && reply.headers.get(header::ETAG) != Some(&etag) => {
-                    return Err(CHANGED);
+                    return Err(RefillError::Changed);
                 }
-                false => return Err("the origin did not send the missing range"),
+                false => return Err(RefillError::NoRange),
             }
         }
     }
@@ -223,11 +237,11 @@ impl FillingReader {
             }
             Err(why) => {
                 writer.abort("refill-failed");
-                if why == CHANGED {
+                if matches!(why, RefillError::Changed) {
                     // The gap can never be filled, so every retry would break at the same byte.
                     refill.shared.store.remove(&self.object).await;
                 }
-                Err(failed(why))
+                Err(failed(&why.to_string()))
             }
         }
     }

@@ -18,8 +18,9 @@
 //! - a strict service returns an error if no upstream is reachable.
 
 use starling_proto::{
+    Key, UnixMs,
     cache::reuse::Trust,
-    purge::{Purged, Versions},
+    purge::{Purged, Subject, Versions},
 };
 use starling_store::Object;
 
@@ -48,6 +49,19 @@ impl Shared {
     /// lie between the two stamps, and this node must have applied all that the object's stamp covers.
     pub(super) fn may_join(&self, object: &Object, stamp: &Versions) -> bool {
         self.has_applied(&object.stamp) && self.store.purged_subject(object.subject(), stamp) == Purged::No
+    }
+
+    /// Whether a peer's response predates a purge (P1) or an unsafe request that this node knows of. The origin was asked
+    /// for it at `asked_ms`.
+    pub(super) fn is_outdated(
+        &self,
+        key: &Key,
+        subject: Subject<'_>,
+        stamp: &Versions,
+        asked_ms: UnixMs,
+    ) -> bool {
+        self.store.purged_subject(subject, stamp) != Purged::No
+            || self.mesh.as_ref().is_some_and(|mesh| mesh.is_outdated(key, asked_ms))
     }
 
     /// Whether this node can prove that it knows every purge. A node without a mesh need not.

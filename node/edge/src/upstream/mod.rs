@@ -27,7 +27,7 @@ use starling_proto::{
     NodeId,
     cache::tags,
     members::View,
-    purge::{Purged, Stamp, Subject, Versions},
+    purge::{Stamp, Subject, Versions},
     ring::{self, Candidate, Hop},
     wire::{self, Refusal},
 };
@@ -396,7 +396,7 @@ impl Upstream {
             return Err(UpstreamError::Ahead);
         }
         // Check this last, so that there is no await between the check and the reply's use.
-        if self.is_outdated(mesh, &reply) {
+        if self.is_outdated(&reply) {
             mesh.counters.stale_responses.increment();
             return Err(UpstreamError::Outdated);
         }
@@ -404,7 +404,7 @@ impl Upstream {
     }
 
     /// Whether the reply predates a purge or an unsafe request known to this node.
-    fn is_outdated(&self, mesh: &Mesh, reply: &Reply) -> bool {
+    fn is_outdated(&self, reply: &Reply) -> bool {
         if reply.shared().is_none() {
             return false;
         }
@@ -413,8 +413,7 @@ impl Upstream {
             return true;
         };
         let subject = Subject { service: &self.service.name, url: &self.url, tags: &tags };
-        self.shared.store.purged_subject(subject, &reply.stamp) != Purged::No
-            || mesh.is_outdated(&self.key, reply.request_ms)
+        self.shared.is_outdated(&self.key, subject, &reply.stamp, reply.request_ms)
     }
 }
 
