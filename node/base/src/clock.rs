@@ -1,13 +1,16 @@
 //! The one clock of a node: wall time for HTTP dates and ages, which never runs backwards.
 
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use starling_proto::UnixMs;
+use tokio::time::Instant;
 
 /// Wall time as it was at start, carried on by the monotonic clock.
 ///
 /// A step of the machine's clock while the node runs changes no age and no lifetime; it is seen at the
 /// next start.
+///
+/// It follows tokio's clock, so a test with `start_paused` advances it together with all timers.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     started: Instant,

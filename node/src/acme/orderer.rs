@@ -342,3 +342,6 @@ impl Name {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -130,6 +130,37 @@ fn a_drain_of_the_pop_is_heard_of_any_of_its_nodes_and_of_no_other() {
     assert_eq!(answer.try_recv().unwrap().drain_pop.wanted, None, "the last word counts");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_flapping_node_stays_withdrawn_until_its_penalty_has_decayed() {
+    let (mut driver, _routes, adverts) = driver(vec![member(1, "lon", HEALTHY), member(2, "lon", HEALTHY)]);
+    driver.decide();
+    // Returns the seconds until the route follows a change of health.
+    let mut change = async |ready: bool| {
+        let mut view = View::clone(&(driver.parts.view)());
+        view.members.insert(id(1), member(1, "lon", Health { ready, ..HEALTHY }));
+        let view = Arc::new(view);
+        driver.parts.view = Arc::new(move || Arc::clone(&view));
+        for seconds in 0..3_600 {
+            driver.decide();
+            if is_announced(&adverts) == ready {
+                return seconds;
+            }
+            tokio::time::advance(TICK).await;
+        }
+        panic!("the route did not follow within an hour");
+    };
+    let mut withdrawn_s = Vec::new();
+    for _ in 0..3 {
+        assert!(change(false).await <= 5, "damping never delays a withdrawal");
+        withdrawn_s.push(change(true).await);
+    }
+    // The third flap brings the penalty to almost 3,000, which takes two half-lives of five minutes to fall to 750.
+    assert!(matches!(withdrawn_s[..], [..=60, ..=60, 540..=600]), "{withdrawn_s:?}");
+    tokio::time::advance(Duration::from_secs(3_600)).await;
+    change(false).await;
+    assert_eq!(change(true).await, withdrawn_s[0], "the flaps are forgotten");
+}
+
 #[test]
 fn a_rate_counts_whole_seconds_and_rounds_up() {
     let mut rate = Rate::default();

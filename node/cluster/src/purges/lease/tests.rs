@@ -1,8 +1,9 @@
-//! Tests of leases against scripted responses.
+//! Tests of leases against scripted responses, in virtual time.
 
 use std::collections::HashMap;
 
 use starling_proto::purge::Versions;
+use tokio::time::sleep;
 
 use super::*;
 use crate::purges::tests::{node, view_of};
@@ -12,6 +13,8 @@ const FENCE_MS: u64 = 5_000;
 #[derive(Default)]
 struct Script {
     own: Mutex<Option<Version>>,
+    /// How long the own region takes to respond.
+    delay: Mutex<Duration>,
     heads: Mutex<HashMap<NodeId, Lease>>,
     leases: Mutex<HashMap<NodeId, Vec<Lease>>>,
     asked: Mutex<Vec<(&'static str, Option<NodeId>)>>,
@@ -20,7 +23,8 @@ struct Script {
 impl Heads for Script {
     fn own(&self, _: Duration) -> BoxFuture<'static, Option<Version>> {
         self.asked.lock().push(("own", None));
-        std::future::ready(*self.own.lock()).boxed()
+        let head = *self.own.lock();
+        sleep(*self.delay.lock()).map(move |()| head).boxed()
     }
 
     fn of(&self, node: NodeId, _: Duration) -> BoxFuture<'static, Option<Lease>> {
@@ -95,7 +99,7 @@ impl World {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_delegate_asks_every_region_and_is_fenced_once_their_heads_are_applied() {
     let world = World::new(&[(7, "us", Status::Alive), (8, "us", Status::Alive)], &[("eu", 3)]);
     *world.script.own.lock() = Some(at(3));
@@ -110,10 +114,10 @@ async fn the_delegate_asks_every_region_and_is_fenced_once_their_heads_are_appli
     assert!(!world.is_fenced(), "the head of us is not applied");
     world.apply(&[("eu", 3), ("us", 2)]);
     assert!(world.is_fenced());
-    assert!(world.fence.remaining_ms() <= FENCE_MS);
+    assert_eq!(world.fence.remaining_ms(), FENCE_MS);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn others_ask_the_delegate_alone() {
     let world = World::new(&[(1, "eu", Status::Alive)], &[("eu", 3)]);
     *world.script.own.lock() = Some(at(3));
@@ -123,7 +127,7 @@ async fn others_ask_the_delegate_alone() {
     assert!(world.is_fenced() && world.fence.remaining_ms() <= 4_000, "only what time is left is handed on");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_delegate_with_little_time_left_is_not_enough() {
     let world = World::new(&[(1, "eu", Status::Alive)], &[("eu", 3)]);
     *world.script.own.lock() = Some(at(3));
@@ -133,7 +137,7 @@ async fn a_delegate_with_little_time_left_is_not_enough() {
     assert!(world.fence.remaining_ms() > 1_000, "the region itself gave a whole lease");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_delegate_that_is_suspected_is_passed_over() {
     let world = World::new(&[(1, "eu", Status::Suspect), (2, "eu", Status::Alive)], &[("eu", 1)]);
     assert_eq!(world.fence.delegate(), Some(node(2)));
@@ -141,7 +145,7 @@ async fn a_delegate_that_is_suspected_is_passed_over() {
     assert_eq!(world.fence.delegate(), None, "this node is the first that is alive");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_lease_lasts_longer_than_this_node_allows() {
     let world = World::new(&[(1, "eu", Status::Alive)], &[("eu", 1)]);
     world.script.leases.lock().insert(node(1), vec![lease("eu", 1, 3_600_000)]);
@@ -149,7 +153,7 @@ async fn no_lease_lasts_longer_than_this_node_allows() {
     assert!(world.is_fenced() && world.fence.remaining_ms() <= FENCE_MS);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_region_that_is_only_now_heard_of_ends_the_fence() {
     let world = World::new(&[], &[("eu", 1)]);
     *world.script.own.lock() = Some(at(1));
@@ -160,7 +164,7 @@ async fn a_region_that_is_only_now_heard_of_ends_the_fence() {
     assert!(!world.is_fenced(), "the head of ap is not known");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_region_that_gives_less_is_trusted_for_less() {
     let world = World::new(&[(7, "us", Status::Alive)], &[("eu", 1), ("us", 1)]);
     *world.script.own.lock() = Some(at(1));
@@ -169,7 +173,7 @@ async fn a_region_that_gives_less_is_trusted_for_less() {
     assert!(world.is_fenced() && world.fence.remaining_ms() <= 2_000);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_regions_whose_leases_are_half_over_are_asked_again() {
     let world = World::new(&[(7, "us", Status::Alive)], &[("eu", 1), ("us", 1)]);
     *world.script.own.lock() = Some(at(1));
@@ -181,7 +185,7 @@ async fn only_regions_whose_leases_are_half_over_are_asked_again() {
 }
 
 /// The nearest nodes may all be on the minority side of a partition.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_region_is_not_given_up_because_the_same_three_do_not_answer() {
     let us = [10, 11, 12, 13, 14].map(|seed| (seed, "us", Status::Alive));
     let world = World::new(&us, &[("eu", 1), ("us", 1)]);
@@ -196,7 +200,7 @@ async fn a_region_is_not_given_up_because_the_same_three_do_not_answer() {
 }
 
 /// This node has never met the partitioned region, and would otherwise count as fenced.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_region_that_the_delegate_cannot_ask_is_named_to_a_node_that_does_not_know_it() {
     let delegate = World::new(&[(8, "us", Status::Dead)], &[("eu", 1), ("ap", 1)]);
     *delegate.script.own.lock() = Some(at(1));
@@ -213,7 +217,7 @@ async fn a_region_that_the_delegate_cannot_ask_is_named_to_a_node_that_does_not_
     assert!(names.iter().all(|name| leases.contains(name)), "it names them, too: {leases:?}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_region_whose_log_is_passed_over_ends_the_fence() {
     let world = World::new(&[], &[("eu", 1)]);
     *world.script.own.lock() = Some(at(1));
@@ -227,7 +231,7 @@ async fn a_region_whose_log_is_passed_over_ends_the_fence() {
 }
 
 /// Fast retries by every node would flood the region.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_a_fence_only_the_delegate_hurries() {
     let world = World::new(&[(1, "eu", Status::Alive)], &[("eu", 1)]);
     assert_eq!(world.fence.pause(), Duration::from_millis(FENCE_MS) / RENEWALS);
@@ -236,7 +240,7 @@ async fn without_a_fence_only_the_delegate_hurries() {
 }
 
 /// A node cannot know another region's head, so such a lease would be unsound.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_speaks_for_its_own_region_only() {
     let world = World::new(&[(7, "us", Status::Alive)], &[("eu", 1), ("us", 1)]);
     *world.script.own.lock() = Some(at(1));
@@ -244,4 +248,40 @@ async fn a_node_speaks_for_its_own_region_only() {
     world.renew().await;
     assert!(!world.is_fenced());
     assert_eq!(world.fence.0.parts.counters.unanswered.get(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_counts_from_before_its_request() {
+    let world = World::new(&[], &[("eu", 1)]);
+    *world.script.own.lock() = Some(at(1));
+    *world.script.delay.lock() = Duration::from_millis(400);
+    world.renew().await;
+    assert_eq!(world.fence.remaining_ms(), FENCE_MS - 400);
+    sleep(Duration::from_millis(FENCE_MS - 401)).await;
+    assert!(world.is_fenced());
+    sleep(Duration::from_millis(1)).await;
+    assert!(!world.is_fenced());
+}
+
+#[tokio::test(start_paused = true)]
+async fn renewals_keep_the_fence_until_a_partition_and_restore_it_afterwards() {
+    let (world, stop) = (World::new(&[], &[("eu", 1)]), CancellationToken::new());
+    *world.script.own.lock() = Some(at(1));
+    *world.script.delay.lock() = Duration::from_millis(50);
+    let story = async {
+        for _ in 0..6_000 {
+            sleep(Duration::from_millis(100)).await;
+            assert!(world.is_fenced(), "at {} ms", world.clock.up_ms());
+        }
+        let requests = world.asked().len() as u64;
+        assert!(requests <= 600_000 / (FENCE_MS / 2) + 1, "{requests} requests in ten minutes");
+        *world.script.own.lock() = None;
+        sleep(Duration::from_millis(FENCE_MS)).await;
+        assert!(!world.is_fenced());
+        *world.script.own.lock() = Some(at(1));
+        sleep(SEEK_EVERY + Duration::from_millis(101)).await;
+        assert!(world.is_fenced());
+        stop.cancel();
+    };
+    tokio::join!(world.fence.clone().run(world.script.clone(), stop.clone()), story);
 }

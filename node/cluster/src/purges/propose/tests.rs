@@ -1,4 +1,4 @@
-//! Regions that answer by script.
+//! Tests of proposals against scripted regions, in virtual time.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -101,14 +101,14 @@ async fn committed(script: &Script, timeout: Duration) -> Result<Option<NodeId>,
     commit(script, &pending).await.map(|(_, by)| by)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_own_region_commits_and_no_other_is_asked() {
     let script = Script::new(&[Response::Yes], &[(1, Response::Yes)]);
     assert_eq!(committed(&script, LONG).await, Ok(None));
     assert_eq!(script.asked(), [None]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn without_a_quorum_the_nearest_other_region_commits() {
     let script =
         Script::new(&[no_quorum("eu")], &[(1, no_quorum("us")), (2, Response::Yes), (3, Response::Yes)]);
@@ -118,13 +118,13 @@ async fn without_a_quorum_the_nearest_other_region_commits() {
     assert_eq!(keys, [7, 7, 7], "it stays the same proposal");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_region_that_says_nothing_leaves_time_for_another() {
     let script = Script::new(&[Response::Nothing], &[(1, Response::Nothing), (2, Response::Yes)]);
     assert_eq!(committed(&script, 10 * SHORT).await, Ok(Some(node(2))));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_election_is_waited_for() {
     let script = Script::new(&[no_quorum("eu"), no_quorum("eu"), Response::Yes], &[]);
     assert_eq!(committed(&script, LONG).await, Ok(None));
@@ -132,7 +132,7 @@ async fn an_election_is_waited_for() {
 }
 
 /// The silent leader may have committed the change before any other node learnt of it.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_was_unknown_once_is_not_told_as_failed() {
     let script = Script::new(&[unknown("lon-1 fell silent"), no_quorum("eu")], &[(1, no_quorum("us"))]);
     let Err(Failure::Unknown(text)) = committed(&script, SHORT).await else { panic!("it is unknown") };
@@ -141,7 +141,7 @@ async fn what_was_unknown_once_is_not_told_as_failed() {
     assert!(matches!(committed(&silent, SHORT).await, Err(Failure::Unknown(_))));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_failure_names_every_region_that_was_asked() {
     let script = Script::new(&[no_quorum("eu")], &[(1, no_quorum("us"))]);
     let Err(Failure::NoQuorum(text)) = committed(&script, SHORT).await else { panic!("nothing was written") };
@@ -150,7 +150,7 @@ async fn a_failure_names_every_region_that_was_asked() {
     assert!(error.to_string().starts_with("failed, nothing was committed"), "{error}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_full_disk_is_told_at_once_and_a_refusal_ends_it() {
     let full = NotCommitted::NotDurable { node: "lon-1".to_owned(), why: "no space left".to_owned() };
     let script = Script::new(&[Response::No(full)], &[(1, no_quorum("us"))]);
@@ -163,7 +163,7 @@ async fn a_full_disk_is_told_at_once_and_a_refusal_ends_it() {
 }
 
 /// A leader may replicate a change before its disk fails, and its successor may commit it.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_full_disk_of_another_node_leaves_it_unknown_and_is_tried_past() {
     let full = |node: &str| {
         Response::No(NotCommitted::NotDurable { node: node.to_owned(), why: "no space left".to_owned() })
@@ -179,6 +179,14 @@ async fn the_full_disk_of_another_node_leaves_it_unknown_and_is_tried_past() {
     }
     let script = Script::new(&[full("lon-2"), Response::Yes], &[(1, no_quorum("us"))]);
     assert_eq!(committed(&script, LONG).await, Ok(None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn retries_are_paced_and_end_at_the_deadline() {
+    let (script, begun) = (Script::new(&[no_quorum("eu")], &[]), Instant::now());
+    assert!(matches!(committed(&script, LONG).await, Err(Failure::NoQuorum(_))));
+    assert_eq!(begun.elapsed(), LONG - PAUSE);
+    assert_eq!(script.asked().len() as u128, LONG.as_millis() / PAUSE.as_millis());
 }
 
 #[test]

@@ -1,0 +1,82 @@
+//! Tests of when certificates are renewed, in virtual time.
+
+use tempfile::TempDir;
+use tokio::time::advance;
+
+use super::*;
+use crate::{acme::records::Record, clock::Clock, front::Managed};
+
+const NAME: &str = "www.example.org";
+const MINUTE: Duration = Duration::from_secs(60);
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// A node of this rank, with a new certificate.
+async fn node(place: usize) -> (Acme, TempDir) {
+    let (data, front) = (tempfile::tempdir().expect("a directory"), Arc::new(Managed::new(true)));
+    let acme =
+        Acme::open(Some(&Settings::default()), data.path(), Clock::start(), front, None).expect("it opens");
+    acme.expect(&BTreeSet::from([NAME.to_owned()]));
+    acme.take_place(Some(place));
+    issue(&acme).await;
+    (acme, data)
+}
+
+/// Ends an order with a certificate for 90 days, from an authority that suggests no renewal window.
+async fn issue(acme: &Acme) {
+    let now = acme.0.clock.now_ms();
+    let mut params = rcgen::CertificateParams::new([NAME.to_owned()]).expect("it is a name");
+    params.not_before = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_millis(now);
+    params.not_after = params.not_before + 90 * DAY;
+    let key = rcgen::KeyPair::generate().expect("a key");
+    let secret = key.serialize_pem() + &params.self_signed(&key).expect("a certificate").pem();
+    assert!(
+        acme.take_in(NAME, Record { directory: Settings::default().directory, at_ms: now, secret }).await
+    );
+    acme.set_window(NAME, None, UnixMs::MAX);
+    acme.end(NAME, None);
+}
+
+/// Advances time in these steps until an order begins, and returns their number.
+async fn steps_until_order(acme: &Acme, step: Duration) -> u32 {
+    for steps in 0..1_000 {
+        if acme.begin_due(ORDERS_MAX) == [NAME] {
+            return steps;
+        }
+        advance(step).await;
+    }
+    panic!("no order began");
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_certificate_of_a_year_is_renewed_once_after_two_thirds_of_its_life() {
+    let (acme, _data) = node(0).await;
+    for _ in 0..6 {
+        let days = steps_until_order(&acme, DAY).await;
+        assert!((60..=63).contains(&days), "{days}");
+        assert!(acme.has_valid(NAME) && acme.begin_due(ORDERS_MAX).is_empty());
+        issue(&acme).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_renewal_backs_off_and_keeps_the_old_certificate() {
+    let (acme, _data) = node(0).await;
+    steps_until_order(&acme, DAY).await;
+    for minutes in [1, 2, 4, 8, 16, 32, 64, 128, 256, 360, 360] {
+        let failure = Failure { why: "refused".to_owned(), is_limited: false, has_no_account: false };
+        acme.end(NAME, Some(failure));
+        let tenths = steps_until_order(&acme, minutes * MINUTE / 10).await;
+        assert!((8..=12).contains(&tenths), "{tenths} tenths of {minutes} minutes");
+        assert!(acme.has_valid(NAME) && acme.problems().len() == 1);
+    }
+    issue(&acme).await;
+    assert_eq!(acme.problems(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_second_region_renews_ten_minutes_after_the_window_of_the_authority() {
+    let (acme, _data) = node(1).await;
+    let due = acme.0.clock.now_ms() + 3_600_000;
+    acme.set_window(NAME, Some(due..due), UnixMs::MAX);
+    assert_eq!(steps_until_order(&acme, MINUTE).await, 70);
+}
