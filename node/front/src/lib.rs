@@ -23,6 +23,8 @@ mod accept;
 mod alt_svc;
 mod client;
 mod forwarded;
+#[doc(hidden)]
+pub mod fuzz;
 mod h1;
 mod h2;
 mod h3;

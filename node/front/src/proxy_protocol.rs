@@ -37,7 +37,7 @@ pub(crate) struct ProxiedClient {
 
 /// The result of parsing a connection's first bytes.
 #[derive(Debug, PartialEq, Eq)]
-enum Read {
+pub(crate) enum Read {
     /// More bytes are needed.
     More,
     /// No header.
@@ -72,7 +72,7 @@ pub(crate) async fn take(stream: &mut TcpStream, patience: Duration) -> io::Resu
     timeout(patience, reading).await.unwrap_or_else(|_| Ok(ProxiedClient::default()))
 }
 
-fn read(bytes: &[u8]) -> Read {
+pub(crate) fn read(bytes: &[u8]) -> Read {
     let begins = |with: &[u8]| bytes.iter().zip(with).all(|(a, b)| a == b);
     let (v1, v2) = (b"PROXY ", &SIGNATURE[..]);
     match bytes.len() {
@@ -229,17 +229,6 @@ mod tests {
             &header2(0x21, 0x11, &[0; V2_BYTES_MAX]),
         ] {
             assert_eq!(read(broken), Read::Broken, "{broken:?}");
-        }
-    }
-
-    proptest::proptest! {
-        #[test]
-        fn any_bytes_are_read(tail in proptest::collection::vec(0_u8.., 0..64), start in 0_usize..3) {
-            let start = [&b""[..], b"PROXY ", &SIGNATURE[..]][start];
-            let bytes = [start, &tail[..]].concat();
-            if let Read::Header(length, _) = read(&bytes) {
-                assert!(length <= bytes.len());
-            }
         }
     }
 }

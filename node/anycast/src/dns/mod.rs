@@ -27,6 +27,8 @@ mod challenges;
 mod cookie;
 mod edns;
 mod family;
+#[doc(hidden)]
+pub mod fuzz;
 mod limit;
 mod listen;
 pub mod metrics;

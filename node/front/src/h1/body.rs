@@ -16,7 +16,7 @@ const TRAILER_BYTES_MAX: usize = 8 << 10;
 const SIZE_DIGITS_MAX: usize = 16;
 
 #[derive(Debug)]
-pub(super) struct Decoder {
+pub(crate) struct Decoder {
     state: State,
     bytes_left: u64,
     trailer_bytes: usize,
@@ -38,7 +38,7 @@ enum State {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Piece {
+pub(crate) enum Piece {
     /// A part of the body, never empty.
     Data(Bytes),
     /// More input is needed.
@@ -48,7 +48,7 @@ pub(super) enum Piece {
 }
 
 impl Decoder {
-    pub(super) fn new(length: Length) -> Self {
+    pub(crate) fn new(length: Length) -> Self {
         let (state, bytes_left) = match length {
             Length::Known(bytes) => (State::Length, bytes),
             Length::Chunked => (State::Size, 0),
@@ -57,7 +57,7 @@ impl Decoder {
     }
 
     /// Bytes still to come, when that is known.
-    pub(super) fn bytes_left(&self) -> Option<u64> {
+    pub(crate) fn bytes_left(&self) -> Option<u64> {
         match self.state {
             State::Length => Some(self.bytes_left),
             State::End => Some(0),
@@ -66,7 +66,7 @@ impl Decoder {
     }
 
     /// The bytes left in the current chunk or fixed-length body.
-    pub(super) fn bytes_promised(&self) -> u64 {
+    pub(crate) fn bytes_promised(&self) -> u64 {
         match self.state {
             State::Length | State::Data => self.bytes_left,
             _ => 0,
@@ -74,7 +74,7 @@ impl Decoder {
     }
 
     /// Takes the next piece from `input`. After a refusal the decoder is of no more use.
-    pub(super) fn decode(&mut self, input: &mut BytesMut) -> Result<Piece, Refusal> {
+    pub(crate) fn decode(&mut self, input: &mut BytesMut) -> Result<Piece, Refusal> {
         loop {
             match self.state {
                 State::Length if self.bytes_left == 0 => self.state = State::End,
@@ -162,31 +162,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::fuzz::{Decoded, decode};
 
-    /// The decoded bytes and what was left of the input, or the refusal.
-    type Outcome = Result<(Vec<u8>, Vec<u8>, bool), Refusal>;
-
-    fn decode(length: Length, stream: &[u8], cuts: &[usize]) -> Outcome {
-        let mut decoder = Decoder::new(length);
-        let mut input = BytesMut::new();
-        let mut body = Vec::new();
-        let mut rest = stream;
-        let mut cuts = cuts.iter();
-        loop {
-            match decoder.decode(&mut input)? {
-                Piece::Data(bytes) => body.extend_from_slice(&bytes),
-                Piece::End => return Ok((body, [&input[..], rest].concat(), true)),
-                Piece::More if rest.is_empty() => return Ok((body, Vec::new(), false)),
-                Piece::More => {
-                    let size = cuts.next().copied().unwrap_or(usize::MAX).clamp(1, rest.len());
-                    input.extend_from_slice(&rest[..size]);
-                    rest = &rest[size..];
-                }
-            }
-        }
-    }
-
-    fn whole(stream: &str) -> Outcome {
+    fn whole(stream: &str) -> Decoded {
         decode(Length::Chunked, stream.as_bytes(), &[])
     }
 

@@ -17,7 +17,7 @@ use crate::{client::Client, refusal::Refusal, settings::Limits, target};
 
 /// Looks for the end of a head that arrives in pieces; no byte is looked at twice.
 #[derive(Default)]
-pub(super) struct Scanner {
+pub(crate) struct Scanner {
     at: usize,
     line_start: usize,
     lines: usize,
@@ -25,7 +25,7 @@ pub(super) struct Scanner {
 
 impl Scanner {
     /// The length of the head, once `input` holds all of it. `input` may only grow between calls.
-    pub(super) fn scan(&mut self, input: &[u8], limits: &Limits) -> Result<Option<usize>, Refusal> {
+    pub(crate) fn scan(&mut self, input: &[u8], limits: &Limits) -> Result<Option<usize>, Refusal> {
         while let Some(offset) = input[self.at..].iter().position(|byte| *byte == b'\n') {
             let line_feed = self.at + offset;
             if line_feed == self.line_start || input[line_feed - 1] != b'\r' {
@@ -57,30 +57,30 @@ impl Scanner {
 
 /// How long the body of a request is (RFC 9112 section 6.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Length {
+pub(crate) enum Length {
     Known(u64),
     Chunked,
 }
 
 /// A validated, unambiguous request head.
 #[derive(Debug)]
-pub(super) struct Head {
-    pub(super) method: Method,
-    pub(super) authority: String,
-    pub(super) path_and_query: String,
+pub(crate) struct Head {
+    pub(crate) method: Method,
+    pub(crate) authority: String,
+    pub(crate) path_and_query: String,
     /// False for HTTP/1.0.
-    pub(super) is_http11: bool,
+    pub(crate) is_http11: bool,
     /// Without `Host` and `Expect`.
-    pub(super) headers: HeaderMap,
-    pub(super) length: Length,
+    pub(crate) headers: HeaderMap,
+    pub(crate) length: Length,
     /// The client waits for `100 Continue` before it sends the body.
-    pub(super) expects_continue: bool,
+    pub(crate) expects_continue: bool,
     /// Whether the client is prepared to send another request.
-    pub(super) keep_alive: bool,
+    pub(crate) keep_alive: bool,
 }
 
 /// Reads a head whose end a [`Scanner`] found.
-pub(super) fn parse(head: &Bytes, client: &Client) -> Result<Head, Refusal> {
+pub(crate) fn parse(head: &Bytes, client: &Client) -> Result<Head, Refusal> {
     let line_end = line_end(head, 0)?;
     let (method, target, is_http11) = request_line(&head[..line_end])?;
     let mut headers = fields(head, line_end + 2)?;

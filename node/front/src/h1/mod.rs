@@ -15,10 +15,10 @@
 //! | [`connection`] | the loop: one request at a time |
 //! | [`respond`] | writes one response |
 
-mod body;
+pub(crate) mod body;
 mod connection;
 mod date;
-mod head;
+pub(crate) mod head;
 mod incoming;
 mod respond;
 mod tunnel;

@@ -224,18 +224,5 @@ proptest! {
 
 fn check(octets: &[u8]) {
     static RESPONDER: LazyLock<Responder> = LazyLock::new(responder);
-    for transport in [Transport::Udp, Transport::Tcp] {
-        let Some(reply) = raw(&RESPONDER, octets, transport) else {
-            assert!(octets.len() < 12 || octets[2] & 0x80 != 0, "only a short message or a reply gets none");
-            continue;
-        };
-        let message = Message::from_vec(&reply).expect("a well formed reply");
-        assert_eq!(reply[..2], octets[..2]);
-        assert!(transport == Transport::Tcp || reply.len() <= 1232);
-        if let Some(question) = message.queries.first() {
-            // Letter for letter, so that case stays (draft-vixie-dnsext-dns0x20).
-            let end = 12 + question.name().iter().map(|label| label.len() + 1).sum::<usize>() + 5;
-            assert_eq!(reply[12..end], octets[12..end]);
-        }
-    }
+    crate::dns::fuzz::check(&RESPONDER, octets);
 }

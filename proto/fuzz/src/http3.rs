@@ -1,6 +1,5 @@
-#![no_main]
+//! HTTP/3 frames and QPACK.
 
-use libfuzzer_sys::fuzz_target;
 use starling_proto::http3::{
     control::Control,
     frames::{Frame, Frames},
@@ -9,7 +8,8 @@ use starling_proto::http3::{
 
 const BYTES_MAX: usize = 32 << 10;
 
-fuzz_target!(|bytes: &[u8]| {
+/// Any bytes are read as a control stream and as a request stream.
+pub fn frames(bytes: &[u8]) {
     let _ = Control::default().take(bytes.to_vec().into());
     let mut frames = Frames::of_message(BYTES_MAX);
     for piece in bytes.chunks(100) {
@@ -23,4 +23,4 @@ fuzz_target!(|bytes: &[u8]| {
             }
         }
     }
-});
+}
