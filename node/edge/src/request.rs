@@ -28,6 +28,7 @@ use starling_proto::{
         encoding::{self, Coding},
         fields,
         key::{self, PrimaryKey},
+        path::Readings,
         purging,
         range::{self, ByteRange, RangeRequest},
         reuse::{self, FetchReason, Reuse, StaleReason, Trust},
@@ -210,11 +211,10 @@ pub fn past_the_cache(service: &Service, request: &ClientHead) -> Option<&'stati
     if request.body_bytes != Some(0) {
         return Some("request");
     }
-    // Match the normalised target, so that no spelling of a path evades a rule.
-    let target = key::origin_target(&request.path_and_query);
+    let readings = Readings::of(&request.path_and_query);
     // ACME challenge responses change with each order.
-    let bypassed = target.starts_with(CHALLENGES)
-        || service.settings.bypass.iter().any(|rule| rule.matches(&target, &request.headers));
+    let bypassed = readings.any(|path| path.starts_with(CHALLENGES))
+        || service.settings.bypass.iter().any(|rule| rule.matches_readings(&readings, &request.headers));
     bypassed.then_some(FetchReason::Bypass.as_fwd())
 }
 

@@ -6,13 +6,17 @@
 use std::fmt::{self, Write};
 
 use http::{HeaderValue, Method, StatusCode, header};
-use percent_encoding::{AsciiSet, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{AsciiSet, utf8_percent_encode};
 use regex::{Regex, RegexBuilder};
 use starling_origin::PoolSettings;
 use starling_proto::settings::{Format, Section, formats};
 use starling_proto::{
     Authority,
-    cache::{key::NO_URI, policy::TtlOverride},
+    cache::{
+        key::NO_URI,
+        path::{self, Reading, Readings},
+        policy::TtlOverride,
+    },
 };
 
 use super::{
@@ -30,7 +34,8 @@ const PATTERN_BYTES_MAX: usize = 1 << 20;
 starling_proto::settings! {
     /// A route changes the settings of a service for some requests. The first route whose conditions all hold applies,
     /// and the service supplies whatever that route does not set, including `origins`. Paths are compared after
-    /// decoding, without the query, and with `.` and `..` resolved.
+    /// decoding, without the query, and with `.` and `..` resolved. For `bypass` and `ttl_ms`, [other
+    /// readings](caching.md#how-rules-read-a-path) count too.
     ///
     /// The cache key does not include the route, so a purge finds an object whichever origin it came from. After a
     /// change of `origins`, objects from the former origins stay until they expire or are purged.
@@ -61,7 +66,7 @@ starling_proto::settings! {
     }
     then Self::check;
 
-    /// The conditions of a route. Paths are compared by [`path_of`], so that no spelling evades a route.
+    /// The conditions of a route.
     #[derive(Clone, Debug, PartialEq)]
     pub struct Matcher {
         /// The path is exactly this.
@@ -110,17 +115,17 @@ pub struct Redirect {
 }
 
 impl Matcher {
-    /// Whether this is the request's route. `path` is that of [`path_of`].
+    /// Whether the conditions hold for a [resolved](path::resolved) path.
     pub fn matches(&self, path: &str, scheme: Scheme) -> bool {
-        let ends_with = |ending: &String| {
-            let at = path.len().checked_sub(ending.len());
-            at.and_then(|at| path.get(at..)).is_some_and(|tail| tail.eq_ignore_ascii_case(ending))
-        };
+        self.matches_reading(Reading::of_resolved(path), scheme)
+    }
+
+    pub(super) fn matches_reading(&self, path: Reading<'_>, scheme: Scheme) -> bool {
         self.scheme.is_none_or(|wanted| wanted == scheme)
-            && self.path.as_ref().is_none_or(|wanted| wanted == path)
-            && self.path_prefix.as_ref().is_none_or(|prefix| path.starts_with(prefix.as_str()))
-            && (self.path_endings.is_empty() || self.path_endings.iter().any(ends_with))
-            && self.path_pattern.as_ref().is_none_or(|pattern| pattern.0.is_match(path))
+            && self.path.as_ref().is_none_or(|wanted| path.is(wanted))
+            && self.path_prefix.as_ref().is_none_or(|prefix| path.starts_with(prefix))
+            && (self.path_endings.is_empty() || self.path_endings.iter().any(|ending| path.ends_with(ending)))
+            && self.path_pattern.as_ref().is_none_or(|pattern| pattern.0.is_match(path.path()))
     }
 }
 
@@ -135,26 +140,6 @@ impl fmt::Display for Matcher {
         parts.extend(self.path_pattern.as_ref().map(|pattern| format!("~{}", pattern.0.as_str())));
         f.write_str(&parts.join(" "))
     }
-}
-
-/// Normalises a path as the most lenient origin would, so that a path cannot match `/static/` yet resolve elsewhere.
-pub fn path_of(path_and_query: &str) -> String {
-    let path = path_and_query.split('?').next().unwrap_or_default();
-    // IIS takes a backslash for a slash; Tomcat finds `..` in `..;`.
-    let path = percent_decode_str(path).decode_utf8_lossy().replace('\\', "/");
-    if !path.contains("/.") {
-        return path;
-    }
-    let mut kept: Vec<&str> = Vec::new();
-    for segment in path.split('/').skip(1) {
-        match segment.split(';').next().unwrap_or_default() {
-            "." => {}
-            ".." => drop(kept.pop()),
-            _ => kept.push(segment),
-        }
-    }
-    let is_directory = path.ends_with("/.") || path.ends_with("/..");
-    format!("/{}{}", kept.join("/"), if is_directory && !kept.is_empty() { "/" } else { "" })
 }
 
 fn bare_path() -> Format<String> {
@@ -197,13 +182,13 @@ impl Route {
             settings.pool = pool.clone();
             settings.bucket = None;
         }
-        let all = || "/".to_owned();
         if self.bypass {
-            settings.bypass = vec![BypassRule { path_prefix: Some(all()), ..BypassRule::default() }];
+            settings.bypass = vec![BypassRule::for_all()];
         }
         if let Some(ttl_ms) = self.ttl_ms {
             let spares_visitors = !self.matcher.path_endings.is_empty();
-            let line = TtlOverride { path_prefix: all(), statuses: Vec::new(), ttl_ms, spares_visitors };
+            let line =
+                TtlOverride { path_prefix: "/".to_owned(), statuses: Vec::new(), ttl_ms, spares_visitors };
             settings.policy.ttl_override.insert(0, line);
         }
         settings.redirect.clone_from(&self.redirect);
@@ -219,8 +204,8 @@ impl Redirect {
 
     /// Redirects to the same URL over HTTPS. ACME challenges are exempt, because there may be no certificate yet.
     pub fn to_https(request: &ClientHead) -> Option<Self> {
-        let is_secure = request.scheme == Scheme::Https;
-        if is_secure || path_of(&request.path_and_query).starts_with(CHALLENGES) {
+        let is_challenge = || Readings::of(&request.path_and_query).all(|path| path.starts_with(CHALLENGES));
+        if request.scheme == Scheme::Https || is_challenge() {
             return None;
         }
         let status = match request.method {
@@ -268,7 +253,7 @@ impl Redirect {
             Some((path, query)) => (path, Some(query)),
             None => (&*request.path_and_query, None),
         };
-        let compared = self.pattern.as_ref().map(|_| path_of(path));
+        let compared = self.pattern.as_ref().map(|_| path::resolved(path));
         let groups = self.pattern.as_ref().zip(compared.as_ref()).and_then(|(p, path)| p.0.captures(path));
         let mut location = String::with_capacity(self.to.len() + request.path_and_query.len());
         let mut rest = &*self.to;
@@ -307,7 +292,7 @@ mod tests {
     }
 
     fn matches(matcher: &Matcher, target: &str) -> bool {
-        matcher.matches(&path_of(target), Scheme::Https)
+        matcher.matches(&path::resolved(target), Scheme::Https)
     }
 
     #[test]
@@ -331,23 +316,6 @@ mod tests {
         assert!(matches(&pattern, "/@ann") && matches(&pattern, "/%40ann") && !matches(&pattern, "/@ann/1"));
         let cleartext = Matcher { scheme: Some(Scheme::Http), ..Matcher::default() };
         assert!(cleartext.matches("/", Scheme::Http) && !cleartext.matches("/", Scheme::Https));
-    }
-
-    #[test]
-    fn a_path_is_what_a_lenient_origin_makes_of_it() {
-        for (target, path) in [
-            ("/a/../b?c/../d", "/b"),
-            ("/static%2F..%2faccount", "/account"),
-            ("/static/%2e%2e/account/.", "/account/"),
-            ("/../..", "/"),
-            ("/static/..;a=b/account", "/account"),
-            ("/static/..%5Caccount", "/account"),
-            ("/a/.b/..c//d", "/a/.b/..c//d"),
-            ("/caf%C3%A9/%ff", "/café/\u{fffd}"),
-            ("*", "*"),
-        ] {
-            assert_eq!(path_of(target), path, "{target}");
-        }
     }
 
     fn sent(to: &str, pattern: Option<Pattern>, target: &str) -> String {

@@ -6,12 +6,15 @@
 use std::sync::Arc;
 
 use starling_origin::{Pool, PoolError, PoolSettings};
-use starling_proto::{Authority, CowMap};
+use starling_proto::{
+    Authority, CowMap,
+    cache::path::{self, Reading, Readings},
+};
 
 use super::{
-    routes::{Matcher, path_of},
+    routes::{Matcher, Route},
     service_counters::{CounterSlot, OTHERS, SERVICES_MAX, ServiceCounters},
-    settings::ServiceSettings,
+    settings::{BypassRule, ServiceSettings},
     types::ClientHead,
 };
 
@@ -118,13 +121,40 @@ impl Service {
     }
 
     /// The derived service of the route that matches the request.
+    ///
+    /// The resolved path chooses the route. If an origin may read the path as one of another route, the chosen route's
+    /// lifetime does not apply, and the other route's bypass does.
     pub fn for_request(&self, request: &ClientHead) -> Option<Arc<Self>> {
         if self.routes.is_empty() {
             return None;
         }
-        let path = path_of(&request.path_and_query);
-        let route = self.routes.iter().find(|(matcher, _)| matcher.matches(&path, request.scheme));
-        route.map(|(_, service)| Arc::clone(service))
+        let routes = &self.settings.routes;
+        let select = |path: Reading<'_>| {
+            routes.iter().position(|route| route.matcher.matches_reading(path, request.scheme))
+        };
+        let chosen = select(Reading::of_resolved(&path::resolved(&request.path_and_query)));
+        let derived = chosen.map(|index| &self.routes[index].1);
+        let readings = Readings::of(&request.path_and_query);
+        if readings.all(|path| select(path) == chosen) {
+            return derived.cloned();
+        }
+        let mut settings = match chosen {
+            Some(index) => Route { ttl_ms: None, ..routes[index].clone() }.settings(&self.settings),
+            None => ServiceSettings { routes: Vec::new(), ..ServiceSettings::clone(&self.settings) },
+        };
+        if readings.any(|path| select(path).is_some_and(|index| routes[index].bypass)) {
+            settings.bypass = vec![BypassRule::for_all()];
+        }
+        let service = derived.map_or(self, Arc::as_ref);
+        Some(Arc::new(Self {
+            settings: Arc::new(settings),
+            name: Arc::clone(&service.name),
+            pool: service.pool.clone(),
+            is_plain: false,
+            route: service.route.clone(),
+            counted: service.counted.clone(),
+            routes: Vec::new(),
+        }))
     }
 
     /// Itself, and its routes that have origins of their own.

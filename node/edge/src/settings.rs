@@ -6,7 +6,7 @@ use starling_bucket::BucketSettings;
 use starling_origin::PoolSettings;
 use starling_proto::{
     Authority,
-    cache::{Policy, fields::SURROGATE_KEY, key::KeyRules},
+    cache::{Policy, fields::SURROGATE_KEY, key::KeyRules, path::Readings},
     purge::Region,
     settings::{Format, Section, formats},
 };
@@ -72,7 +72,7 @@ starling_proto::settings! {
     /// A request bypasses the cache if it meets all conditions of one rule.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct BypassRule {
-        /// The path begins with this.
+        /// The path begins with this in [any reading](caching.md#how-rules-read-a-path).
         path_prefix: Option<String> = url_path().optional(),
         /// The request has this field.
         header: Option<HeaderName> = header_name().optional(),
@@ -187,6 +187,10 @@ impl EditKeys {
 }
 
 impl BypassRule {
+    pub(super) fn for_all() -> Self {
+        Self { path_prefix: Some("/".to_owned()), ..Self::default() }
+    }
+
     fn check(&mut self, section: &Section<'_>) {
         section.needs(
             "header_value",
@@ -200,7 +204,11 @@ impl BypassRule {
 
     /// Whether all that is set holds for a request; a rule in which nothing is set matches none.
     pub fn matches(&self, path_and_query: &str, headers: &HeaderMap) -> bool {
-        let path = self.path_prefix.as_ref().map(|prefix| path_and_query.starts_with(prefix.as_str()));
+        self.matches_readings(&Readings::of(path_and_query), headers)
+    }
+
+    pub(super) fn matches_readings(&self, readings: &Readings<'_>, headers: &HeaderMap) -> bool {
+        let path = self.path_prefix.as_ref().map(|prefix| readings.any(|path| path.starts_with(prefix)));
         let header = self.header.as_ref().map(|name| match &self.header_value {
             Some(wanted) => headers.get_all(name).iter().any(|value| value == wanted),
             None => headers.contains_key(name),
@@ -243,16 +251,16 @@ fn media_type() -> Format<String> {
 }
 
 fn has_cookie(headers: &HeaderMap, pattern: &str) -> bool {
-    let names = headers
+    // Other cookies in the same field may hold bytes that are not ASCII.
+    let mut names = headers
         .get_all(http::header::COOKIE)
         .iter()
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|value| value.split(';'))
-        .filter_map(|crumb| crumb.split('=').next())
-        .map(str::trim);
+        .flat_map(|value| value.as_bytes().split(|byte| *byte == b';'))
+        .filter_map(|crumb| crumb.split(|byte| *byte == b'=').next())
+        .map(<[u8]>::trim_ascii);
     match pattern.strip_suffix('*') {
-        Some(prefix) => names.into_iter().any(|name| name.starts_with(prefix)),
-        None => names.into_iter().any(|name| name == pattern),
+        Some(prefix) => names.any(|name| name.starts_with(prefix.as_bytes())),
+        None => names.any(|name| name == pattern.as_bytes()),
     }
 }
 
@@ -273,5 +281,8 @@ mod tests {
         assert!(!rule.matches("/shop/1", &headers));
         assert!(!rule.matches("/blog/1", &HeaderMap::new()));
         assert!(!BypassRule::default().matches("/", &headers), "an empty rule matches nothing");
+        let cookies = HeaderValue::from_bytes("city=Zürich; wordpress_logged_in_7=x".as_bytes());
+        headers.insert(http::header::COOKIE, cookies.expect("a field may hold such bytes"));
+        assert!(rule.matches("/blog/1", &headers));
     }
 }

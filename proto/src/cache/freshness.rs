@@ -10,6 +10,7 @@ use super::{
     directives::{Directives, Source, pragma_no_cache},
     fields,
     head::{Lifetime, LifetimeSource},
+    path::{Reading, Readings},
 };
 use crate::UnixMs;
 
@@ -43,13 +44,24 @@ pub fn lifetime(
 }
 
 /// Returns the operator's lifetime override. `is_visitors` means a page that was requested with a cookie.
+///
+/// Every reading of the path needs an override, and the shortest counts. A lifetime of 0 protects, so one reading is
+/// enough for it.
 pub fn overridden(status: StatusCode, path: &str, is_visitors: bool, policy: &Policy) -> Option<Lifetime> {
-    let line =
-        policy.ttl_override.iter().filter(|line| !(line.spares_visitors && is_visitors)).find(|line| {
-            let statuses = if line.statuses.is_empty() { &OVERRIDE_STATUSES[..] } else { &line.statuses };
-            statuses.contains(&status.as_u16()) && path.starts_with(&line.path_prefix)
-        })?;
-    Some(Lifetime { ms: line.ttl_ms, source: LifetimeSource::Override })
+    let lines = policy.ttl_override.iter().filter(|line| {
+        let statuses = if line.statuses.is_empty() { &OVERRIDE_STATUSES[..] } else { &line.statuses };
+        statuses.contains(&status.as_u16()) && !(line.spares_visitors && is_visitors)
+    });
+    lines.clone().next()?;
+    let readings = Readings::of(path);
+    let ttl_ms = |reading: Reading<'_>| {
+        lines.clone().find(|line| reading.starts_with(&line.path_prefix)).map(|line| line.ttl_ms)
+    };
+    let mut ms = u64::MAX;
+    if !readings.all(|reading| ttl_ms(reading).inspect(|ttl_ms| ms = ms.min(*ttl_ms)).is_some()) {
+        ms = readings.any(|reading| ttl_ms(reading) == Some(0)).then_some(0)?;
+    }
+    Some(Lifetime { ms, source: LifetimeSource::Override })
 }
 
 /// The explicit lifetime (RFC 9111 section 4.2.1). An invalid `Expires` is in the past (section 5.3).

@@ -256,7 +256,7 @@ fn decoded_name(parameter: &str) -> Cow<'_, [u8]> {
     percent_decode_str(name).into()
 }
 
-fn split_query(target: &str) -> (&str, Option<&str>) {
+pub(super) fn split_query(target: &str) -> (&str, Option<&str>) {
     match target.split_once('?') {
         Some((path, query)) => (path, Some(query)),
         None => (target, None),
@@ -296,7 +296,7 @@ fn push_normal(normal: &mut String, text: &str) {
     }
 }
 
-fn hex(digits: &[u8]) -> Option<u8> {
+pub(super) fn hex(digits: &[u8]) -> Option<u8> {
     let value = |digit: u8| char::from(digit).to_digit(16).and_then(|value| u8::try_from(value).ok());
     Some(value(*digits.first()?)? << 4 | value(*digits.get(1)?)?)
 }

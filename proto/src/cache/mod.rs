@@ -24,6 +24,7 @@ pub mod key;
 mod key_rules;
 mod locations;
 pub mod packed;
+pub mod path;
 pub mod personal;
 pub mod policy;
 pub mod precondition;

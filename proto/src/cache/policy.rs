@@ -49,7 +49,7 @@ crate::settings! {
     /// with `Set-Cookie`, and `no-cache` stays in force.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct TtlOverride {
-        /// The override applies to paths that begin with this.
+        /// The override applies to paths that begin with this in [every reading](caching.md#how-rules-read-a-path).
         path_prefix: String = url_path().default("/"),
         /// The override applies to these statuses.
         statuses: Vec<u16> = number(200..=599).list().shown("200, 203, 206, 300, 301, 308, 404, 410"),

@@ -10,6 +10,7 @@ mod paths;
 mod private;
 mod ranges;
 mod responses;
+mod spellings;
 mod unkeyed;
 mod variants;
 
