@@ -20,13 +20,13 @@ lint:
 test *options:
     tests/run {{options}}
 
-# One test binary of the tests crate, or some of its tests: `just only caching purge`.
-only binary *filter:
-    tests/run -- --test {{binary}} {{filter}}
+# The tests whose names contain one of these words: `just only caching::purge`.
+only +names:
+    tests/run -- {{names}}
 
 # One test of the public cache suite, with all it sent and received.
 suite-test id:
-    TEST_ID={{id}} tests/run -- --test cache_suite --no-capture the_public
+    TEST_ID={{id}} tests/run -- --no-capture cache_suite::the_public
 
 # Check a minute of seeded requests, purges and faults: `just chaos --seed 7 --topology three-regions`.
 chaos *options:

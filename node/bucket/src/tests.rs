@@ -1,4 +1,4 @@
-//! Buckets on a real disk, with a log in memory. Meshes are tested as processes, in `tests/tests/push`.
+//! Buckets on a real disk, with a log in memory. Meshes are tested as processes, in `tests/tests/storage/push`.
 
 mod placement;
 mod rules;

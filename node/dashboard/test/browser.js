@@ -1,4 +1,4 @@
-// Opens the dashboard in Chromium. `tests/tests/analytics` starts the nodes, and runs the scripts of this folder with
+// Opens the dashboard in Chromium. `tests/tests/operations/analytics` starts the nodes, and runs the scripts of this folder with
 // what they need to know as JSON in their first argument.
 
 import assert from 'node:assert/strict';

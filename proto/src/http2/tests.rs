@@ -1,4 +1,4 @@
-//! `tests/tests/http2_conformance` checks each clause of the RFC against a node. These tests cover bounds and bookkeeping.
+//! `tests/tests/protocols/http2_conformance` checks each clause of the RFC against a node. These tests cover bounds and bookkeeping.
 
 use std::task::{Context, Waker};
 

@@ -2,7 +2,10 @@
 //!
 //! Ports are fixed for each test, so these run one at a time.
 
+mod anycast;
 mod chaos;
+mod left;
+mod net;
 mod scenarios;
 mod upkeep;
 

@@ -1,4 +1,4 @@
-//! Storage, replication and sketches, with time as an argument. `tests/tests/analytics` runs whole meshes.
+//! Storage, replication and sketches, with time as an argument. `tests/tests/operations/analytics` runs whole meshes.
 
 use starling_edge::{Sample, Samples, latency};
 use starling_proto::NodeId;

@@ -3,7 +3,7 @@
 //! A metric is one row in its room, usually in `metrics.rs`: a doc comment, which is the help text, the type, and the
 //! full name. `counters!` declares values that the room updates as it works, and `expose!` values that are computed
 //! at each scrape. The room's handle implements [`Collector`]. The table in `docs/monitoring.md` is generated from a
-//! scrape by `UPDATE_DOCS=1 cargo test --workspace --test monitoring`.
+//! scrape by `UPDATE_DOCS=1 cargo test --workspace --test operations monitoring`.
 
 mod aliases;
 mod process;

@@ -1,0 +1,6 @@
+//! Several nodes together: the mesh, the Raft group of a region, and routing.
+
+mod mesh;
+mod mesh_harness;
+mod region;
+mod routes;

@@ -1,0 +1,6 @@
+//! One node as its users meet it, and checks of the source tree. `tests/run --quick` runs these tests.
+
+mod caching;
+mod config_and_cli;
+mod rooms;
+mod terms;

@@ -1,0 +1,8 @@
+//! What nodes keep: large objects, restarts, warming, pushed content and the S3 API.
+
+mod first_release;
+mod large_objects;
+mod prefill;
+mod push;
+mod restart;
+mod s3;

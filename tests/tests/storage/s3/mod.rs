@@ -1,0 +1,128 @@
+//! The S3 API with real clients. `tests/run` installs them; a test whose client is missing says so and is skipped.
+
+use std::{path::PathBuf, process::Stdio};
+
+use starling_tests::{Mesh, Node, long_mode, workspace};
+use tokio::process::Command;
+
+const SECRET: &str = "a-long-secret-of-deploy";
+const CONFIG: &str = r#"
+[[services]]
+name = "site"
+hosts = ["*"]
+bucket = {}
+[[services]]
+name = "media"
+hosts = ["media.test"]
+bucket = {}
+[[services]]
+name = "pulled"
+hosts = ["pulled.test"]
+origins = ["http://127.0.0.1:1"]
+[[services]]
+name = "foreign"
+hosts = ["foreign.test"]
+bucket = {}
+[[admin.tokens]]
+name = "deploy"
+token = "a-long-secret-of-deploy"
+scopes = ["upload"]
+services = ["site", "media", "pulled"]
+[[admin.tokens]]
+name = "operator"
+token = "a-long-secret-of-operator"
+scopes = ["purge", "read"]
+"#;
+const OPERATOR: &str = "a-long-secret-of-operator";
+
+async fn node() -> Node {
+    Node::builder().toml(CONFIG).start().await
+}
+
+/// Runs a Python script of this folder against a node. Returns false if `program` is not installed.
+async fn script(program: &str, node: &Node, arguments: &[&str]) -> bool {
+    let tools = workspace().join("target/tools/vendors/bin");
+    let path: [PathBuf; 3] = [tools.clone(), "/usr/local/bin".into(), "/usr/bin".into()];
+    if !tools.exists() || !path.iter().any(|dir| dir.join(program).exists()) {
+        println!("skipped: {program} is not installed");
+        return false;
+    }
+    let mut python = Command::new(tools.join("python"));
+    python.current_dir(workspace().join("tests/tests/storage/s3")).arg("-B").args(arguments);
+    // Nothing of this machine's accounts, proxies or endpoints reaches the clients.
+    python.env_clear().env("HOME", node.dir()).env("PATH", std::env::join_paths(path).unwrap()).envs([
+        ("LANG", "C.UTF-8"),
+        ("AWS_EC2_METADATA_DISABLED", "true"),
+        ("AWS_DEFAULT_REGION", "us-east-1"),
+        ("AWS_ACCESS_KEY_ID", "deploy"),
+        ("AWS_SECRET_ACCESS_KEY", SECRET),
+        ("ENDPOINT", &node.admin_url()),
+        ("SITE", &format!("http://{}", node.http())),
+    ]);
+    let status = python.stdin(Stdio::null()).kill_on_drop(true).status().await.unwrap();
+    assert!(status.success(), "{arguments:?}");
+    true
+}
+
+/// The client uploads, lists, copies, downloads and deletes files from 0 bytes to several parts.
+async fn round_trip(client: &str, program: &str) {
+    let node = node().await;
+    let largest = if long_mode() { "5000000000" } else { "17000000" };
+    script(program, &node, &["round_trip.py", client, largest]).await;
+    let peak_mib = node.rss_peak_bytes() >> 20;
+    println!("the node took {peak_mib} MiB at most, and {:?} of CPU", node.cpu_time());
+    assert!(peak_mib < 384);
+}
+
+#[tokio::test]
+async fn boto3_makes_a_round_trip() {
+    round_trip("Boto3", "python").await;
+}
+
+#[tokio::test]
+async fn the_aws_command_line_makes_a_round_trip() {
+    round_trip("Aws", "aws").await;
+}
+
+#[tokio::test]
+async fn rclone_makes_a_round_trip() {
+    round_trip("Rclone", "rclone").await;
+}
+
+#[tokio::test]
+async fn s3cmd_makes_a_round_trip() {
+    round_trip("S3cmd", "s3cmd").await;
+}
+
+#[tokio::test]
+async fn operations_behave_as_in_s3() {
+    let dir = tempfile::tempdir().unwrap();
+    let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let (cert, key) = (dir.path().join("cert.pem"), dir.path().join("key.pem"));
+    std::fs::write(&cert, identity.cert.pem()).unwrap();
+    std::fs::write(&key, identity.signing_key.serialize_pem()).unwrap();
+    let config = format!("[admin]\ncert_file = {cert:?}\nkey_file = {key:?}\n{CONFIG}");
+    let node = Node::builder().toml(config).start_in(dir).await;
+    script("python", &node, &["operations.py", "Objects", "Integrity", "Access"]).await;
+}
+
+#[tokio::test]
+async fn a_full_disk_refuses_the_upload_and_is_named() {
+    let node = Node::builder().toml(format!("buckets.disk_bytes_max = \"8MiB\"\n{CONFIG}")).start().await;
+    script("python", &node, &["operations.py", "FullDisk"]).await;
+}
+
+#[tokio::test]
+async fn another_node_completes_the_upload_of_one_that_was_killed() {
+    let mesh = Mesh::builder().args(&["--region-expect", "3"]).pop("eu", "lon", 3);
+    let mut mesh = mesh.toml(CONFIG).token(OPERATOR).start().await;
+    mesh.led("eu", 3).await;
+    if script("python", mesh.node("lon-1"), &["operations.py", "Failover.test_begin"]).await {
+        mesh.kill9("lon-1").await;
+        for name in ["lon-2", "lon-3"] {
+            mesh.sees(name, "lon-1", &["dead"]).await;
+        }
+        script("python", mesh.node("lon-2"), &["operations.py", "Failover.test_complete"]).await;
+        assert_eq!(mesh.node("lon-3").get("/film").await.expect_status(200).text(), "first,second");
+    }
+}
