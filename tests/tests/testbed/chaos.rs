@@ -14,7 +14,6 @@ async fn short_runs_by_a_seed_pass() {
 }
 
 async fn a_short_run_passes(seed: u64) {
-    let _turn = alone().await;
     let bed = Testbed::new(11_300);
     let out = bed.home.path().join("out");
     let port = bed.first_port.to_string();

@@ -18,18 +18,7 @@ use std::{
 use serde_json::Value;
 use starling_tests::{binary, long_mode, workspace};
 use tempfile::TempDir;
-use tokio::{
-    process::Command,
-    sync::{Semaphore, SemaphorePermit},
-    time::timeout,
-};
-
-/// One testbed at a time, since each saturates a small machine.
-static MACHINE: Semaphore = Semaphore::const_new(1);
-
-async fn alone() -> SemaphorePermit<'static> {
-    MACHINE.acquire().await.expect("the semaphore is never closed")
-}
+use tokio::{process::Command, time::timeout};
 
 /// Chooses the scenarios and the chaos of this run: a seed, `STARLING_SAMPLE`.
 fn sample() -> u64 {

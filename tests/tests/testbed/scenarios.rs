@@ -4,7 +4,6 @@ use super::*;
 
 #[tokio::test]
 async fn the_scenarios_hold() {
-    let _turn = alone().await;
     let bed = Testbed::new(11_500);
     let port = bed.first_port.to_string();
     let seed = sample().to_string();

@@ -4,7 +4,6 @@ use super::*;
 
 #[tokio::test]
 async fn a_testbed_comes_up_serves_and_leaves_nothing() {
-    let _turn = alone().await;
     let bed = Testbed::new(11_000);
     bed.up("three-regions").await;
     let status = bed.status().await;
@@ -38,7 +37,6 @@ async fn a_testbed_comes_up_serves_and_leaves_nothing() {
 
 #[tokio::test]
 async fn a_start_that_fails_says_why_and_leaves_nothing() {
-    let _turn = alone().await;
     let bed = Testbed::new(11_400);
     let _taken = std::net::TcpListener::bind(("127.0.0.1", 11_421)).expect("the port is free");
     let output = bed.run(&["up", "laptop", "--first-port", "11400"]).await;
@@ -54,7 +52,6 @@ async fn a_network_of_namespaces_comes_up_and_goes() {
         println!("skipped: {why:#}");
         return;
     }
-    let _turn = alone().await;
     let bed = Testbed::new(11_600);
     bed.done(&["up", "--netns", "laptop"]).await;
     let kept = std::fs::read(bed.dir().join("cluster.json")).expect("it is kept what there is");

@@ -6,15 +6,12 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use starling_tests::{Mesh, Request, TestOrigin, try_send, until};
 
-use super::alone;
-
 const PURGES: usize = 1_024;
 
 /// Regression: a third lost their connection, and others ended with an unknown outcome. Regions with one voter then
 /// started a new epoch, and receipts were wrong.
 #[tokio::test(flavor = "multi_thread")]
 async fn of_a_burst_of_purges_each_is_committed_or_refused_for_now() {
-    let _turn = alone().await;
     for nodes in 1..=3 {
         burst(nodes).await;
     }

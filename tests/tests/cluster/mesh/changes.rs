@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use starling_tests::{Load, Mesh, Site, Tally, TestOrigin, starling, until};
 
-use super::{alone, beside_another, get, hops};
+use super::{get, hops};
 
 const PER_SECOND: u64 = 50;
 const REQUESTS: usize = 80;
@@ -69,7 +69,6 @@ fn not_stormed(origin: &TestOrigin, tally: &Tally, per_target: usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_joining_owner_fills_from_the_previous_owner() {
-    let _turn = beside_another().await;
     const OBJECTS: usize = 150;
     let site = Site::new(0);
     let origin = site.origin().await;
@@ -102,7 +101,6 @@ async fn a_joining_owner_fills_from_the_previous_owner() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_owner_that_was_restarted_has_what_it_had() {
-    let _turn = beside_another().await;
     let site = Site::new(0);
     let origin = site.origin().await;
     let mut mesh = Mesh::builder().pop("eu", "lon", 2).patient().origin(origin.url()).start().await;
@@ -126,7 +124,6 @@ async fn an_owner_that_was_restarted_has_what_it_had() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn joins_leaves_and_deaths_do_not_storm_the_origin() {
-    let _turn = alone().await;
     let site = Site::new(0);
     let origin = site.origin().await;
     let mut mesh = Mesh::builder().pop("eu", "lon", 3).origin(origin.url()).start().await;
@@ -160,7 +157,6 @@ async fn joins_leaves_and_deaths_do_not_storm_the_origin() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_client_notices_a_rolling_restart() {
-    let _turn = alone().await;
     let site = Site::new(0);
     let origin = site.origin().await;
     let mut mesh = Mesh::builder().pop("eu", "lon", 3).origin(origin.url()).start().await;
@@ -182,7 +178,6 @@ async fn no_client_notices_a_rolling_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_draining_node_is_passed_over_until_it_is_ready_again() {
-    let _turn = beside_another().await;
     let site = Site::new(0);
     let origin = site.origin().await;
     let mesh = Mesh::builder().pop("eu", "lon", 2).origin(origin.url()).start().await;

@@ -4,14 +4,11 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use starling_tests::{Latch, Mesh, Reply, Site, TestOrigin, content, until};
 
-use super::alone;
-
 const NODES: usize = 4;
 const CLIENTS: usize = 100;
 
 /// Has [`CLIENTS`] clients ask each of [`NODES`] nodes for an object that comes only when all of them wait.
 async fn all_ask_at_once(what: &str, body: Bytes, reply: impl Fn(Bytes) -> Reply + Send + Sync + 'static) {
-    let _turn = alone().await;
     let latch = Latch::new();
     let (closed, sent) = (latch.clone(), body.clone());
     let origin = TestOrigin::start(move |_| reply(sent.clone()).head_waits_at(&closed)).await;

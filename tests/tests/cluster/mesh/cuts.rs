@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use starling_tests::{Cluster, Mesh, Site, TestOrigin, netns::Net};
 
-use super::{MB, alone, deaths::Fixture, rounds};
+use super::{MB, deaths::Fixture, rounds};
 
 const BIG_BYTES: usize = 200 * MB;
 const READ_BYTES: usize = 20 * MB;
@@ -29,7 +29,6 @@ async fn mesh_with_paths(test: &str) -> Option<(Arc<Net>, Site, TestOrigin, Mesh
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_client_notices_that_nothing_of_the_owner_arrives_any_more() {
-    let _turn = alone().await;
     let Some((net, site, _origin, mesh)) = mesh_with_paths("one-way cut").await else { return };
     for round in 0..rounds(2, 20) {
         let mut fixture = Fixture::begin(&mesh, &site, &format!("/big/{round}"), READ_BYTES).await;
@@ -53,7 +52,6 @@ async fn no_client_notices_that_nothing_of_the_owner_arrives_any_more() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_lossy_path_kills_nobody() {
-    let _turn = alone().await;
     let Some((net, site, _origin, mesh)) = mesh_with_paths("one lossy path").await else { return };
     let mut fixture = Fixture::begin(&mesh, &site, "/big/0", READ_BYTES).await;
     // Cut both directions between the owner and one other node. The third reaches both.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use starling_tests::{Load, Mesh, Site, TestOrigin};
 
-use super::{Download, MB, alone, rounds};
+use super::{Download, MB, rounds};
 
 /// Length of the download that is under way when the owner dies.
 const BIG_BYTES: usize = 200 * MB;
@@ -90,7 +90,6 @@ async fn mesh_of_three(origin: &TestOrigin) -> Mesh {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_client_notices_that_the_owner_was_killed() {
-    let _turn = alone().await;
     let (site, origin) = slow_site().await;
     let mut mesh = mesh_of_three(&origin).await;
     for round in 0..rounds(3, 20) {
@@ -107,7 +106,6 @@ async fn no_client_notices_that_the_owner_was_killed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_client_notices_that_the_owner_froze_and_it_is_taken_back() {
-    let _turn = alone().await;
     let (site, origin) = slow_site().await;
     let mesh = mesh_of_three(&origin).await;
     for round in 0..rounds(3, 20) {
@@ -139,7 +137,6 @@ async fn no_client_notices_that_the_owner_froze_and_it_is_taken_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_but_one_die_and_it_serves_alone() {
-    let _turn = alone().await;
     let site = Site::new(0);
     let origin = site.origin().await;
     let mut mesh = mesh_of_three(&origin).await;

@@ -5,8 +5,6 @@ use std::time::Duration;
 use starling_tests::{Load, Mesh, RawConn, Site, content};
 use tokio::{net::UdpSocket, task::JoinSet, time::timeout};
 
-use super::alone;
-
 /// The memory limit under flood: far above normal use, far below the flood's volume.
 const NODE_BYTES_MAX: u64 = 300 << 20;
 
@@ -25,7 +23,6 @@ async fn is_healthy(mesh: &Mesh, load: Load, what: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn garbage_on_the_mesh_ports_harms_nobody() {
-    let _turn = alone().await;
     let site = Site::new(0);
     let origin = site.origin().await;
     let mesh = Mesh::builder().pop("eu", "lon", 2).origin(origin.url()).start().await;
@@ -56,7 +53,6 @@ async fn garbage_on_the_mesh_ports_harms_nobody() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn strangers_that_hold_connections_keep_nobody_out() {
-    let _turn = alone().await;
     let site = Site::new(0);
     let origin = site.origin().await;
     let mut mesh = Mesh::builder().pop("eu", "lon", 2).origin(origin.url()).start().await;

@@ -2,7 +2,7 @@
 
 use starling_tests::{Mesh, Node, Site, starling, until};
 
-use super::{alone, beside_another, get};
+use super::get;
 
 const THREE: [&str; 3] = ["lon-1", "lon-2", "lon-3"];
 
@@ -17,7 +17,6 @@ async fn peers_command_shows(mesh: &Mesh, node: &str, names: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_with_one_peer_each_form_one_mesh_in_any_order() {
-    let _turn = alone().await;
     for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
         // Each node's seed is the next one, so in every order some seed is not running yet.
         let mut mesh = Mesh::builder()
@@ -40,7 +39,6 @@ async fn three_nodes_with_one_peer_each_form_one_mesh_in_any_order() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_at_once_is_an_order_too() {
-    let _turn = beside_another().await;
     let mesh = Mesh::builder().pop("eu", "lon", 5).origin("http://127.0.0.1:1").start().await;
     assert_eq!(mesh.names().len(), 5);
     for name in mesh.names() {
@@ -51,7 +49,6 @@ async fn all_at_once_is_an_order_too() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_seed_may_go_and_a_newcomer_joins_through_another() {
-    let _turn = beside_another().await;
     let site = Site::new(0);
     let origin = site.origin().await;
     let mut mesh = Mesh::builder().pop("eu", "lon", 3).origin(origin.url()).start().await;
@@ -75,7 +72,6 @@ async fn the_seed_may_go_and_a_newcomer_joins_through_another() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_says_good_bye_is_gone_at_once() {
-    let _turn = beside_another().await;
     let mut mesh = Mesh::builder().pop("eu", "lon", 3).origin("http://127.0.0.1:1").start().await;
     assert!(mesh.stop("lon-2").await.success());
     for name in ["lon-1", "lon-3"] {
@@ -94,7 +90,6 @@ async fn a_node_that_says_good_bye_is_gone_at_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_port_of_the_nodes_choosing_is_announced_and_serves_as_a_seed() {
-    let _turn = beside_another().await;
     let node = |name: &str, peer: Option<String>| {
         let node = Node::builder().name(name).origin("http://127.0.0.1:1").args(&["--mesh", "127.0.0.1:0"]);
         match peer {
@@ -116,7 +111,6 @@ async fn a_port_of_the_nodes_choosing_is_announced_and_serves_as_a_seed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_alone_in_its_mesh_owns_all_and_serves() {
-    let _turn = beside_another().await;
     let site = Site::new(0);
     let origin = site.origin().await;
     let mesh = Mesh::builder().node("lon-1", "eu", "lon").origin(origin.url()).start().await;
@@ -132,7 +126,6 @@ async fn a_node_alone_in_its_mesh_owns_all_and_serves() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_weight_is_a_share_of_the_ring() {
-    let _turn = beside_another().await;
     let mesh = Mesh::builder().pop("eu", "lon", 3).args_of("lon-1", &["--weight", "300"]);
     let mesh = mesh.origin("http://127.0.0.1:1").start().await;
     for name in mesh.names() {
@@ -145,7 +138,6 @@ async fn a_weight_is_a_share_of_the_ring() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_is_the_same_after_a_restart() {
-    let _turn = beside_another().await;
     let mut mesh = Mesh::builder().pop("eu", "lon", 2).origin("http://127.0.0.1:1").start().await;
     let id = async |mesh: &Mesh| {
         let peers = mesh.peers_at("lon-1").await;

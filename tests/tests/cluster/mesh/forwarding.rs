@@ -2,7 +2,7 @@
 
 use starling_tests::{Mesh, Received, Reply, Request, Site, TestOrigin, content};
 
-use super::{beside_another, get, hops};
+use super::{get, hops};
 
 const BODY_BYTES: usize = 300_000;
 
@@ -26,7 +26,6 @@ async fn get_with(mesh: &Mesh, name: &str, target: &str, header: (&str, &str)) -
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cache_status_has_one_member_for_each_hop() {
-    let _turn = beside_another().await;
     let (origin, mesh, target) = pair(file).await;
     let miss = get(&mesh, "lon-1", &target).await.expect_status(200);
     let status = miss.joined("cache-status");
@@ -51,7 +50,6 @@ async fn cache_status_has_one_member_for_each_hop() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_answers_differ_in_nothing_but_the_trace() {
-    let _turn = beside_another().await;
     let (_origin, mesh, target) = pair(|request| {
         file(request).header("x-thing", "one").header("x-thing", "two").header("content-type", "image/png")
     })
@@ -72,7 +70,6 @@ async fn the_answers_differ_in_nothing_but_the_trace() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn age_and_freshness_are_the_same_on_both_nodes() {
-    let _turn = beside_another().await;
     let (origin, mesh, target) = pair(|request| file(request).header("age", "1000")).await;
     let begun = std::time::Instant::now();
     for name in ["lon-1", "lon-2", "lon-1", "lon-2"] {
@@ -98,7 +95,6 @@ async fn age_and_freshness_are_the_same_on_both_nodes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_range_a_condition_and_a_head_are_answered_through_a_node_that_does_not_own_it() {
-    let _turn = beside_another().await;
     let (origin, mesh, target) = pair(file).await;
     let body = content(9, BODY_BYTES);
     // The first round finds it cold, the second at the owner.
@@ -122,7 +118,6 @@ async fn a_range_a_condition_and_a_head_are_answered_through_a_node_that_does_no
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_may_not_be_kept_reaches_the_origin_each_time_and_whole() {
-    let _turn = beside_another().await;
     let (origin, mesh, target) = pair(|request| match request.method.as_str() {
         "POST" => Reply::new(201).body([&b"you said "[..], &request.body[..]].concat()),
         _ => Reply::new(200)
@@ -149,7 +144,6 @@ async fn what_may_not_be_kept_reaches_the_origin_each_time_and_whole() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_answer_that_says_no_is_passed_on_as_it_is() {
-    let _turn = beside_another().await;
     let (origin, mesh, target) =
         pair(|_| Reply::new(404).header("cache-control", "max-age=60").body("not here")).await;
     for name in ["lon-1", "lon-2", "lon-1"] {
@@ -165,7 +159,6 @@ async fn an_answer_that_says_no_is_passed_on_as_it_is() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn small_objects_come_through_their_owner_over_both_protocols_until_they_are_purged() {
-    let _turn = beside_another().await;
     let page =
         |version: u8| move |request: &Received| Reply::cacheable(format!("{version} {}", request.target));
     let origin = TestOrigin::start(page(1)).await;

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use futures_util::future::join_all;
 use starling_tests::{Load, Mesh, Site, Tally, long_mode, until};
 
-use super::{alone, get};
+use super::get;
 
 const NODES: usize = 8;
 
@@ -29,7 +29,6 @@ async fn loaded(mesh: &Mesh, site: &Site, per_second: u64, requests: usize) -> B
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_viral_object_is_soon_served_by_every_node_itself() {
-    let _turn = alone().await;
     let site = Site::new(0);
     let origin = site.origin().await;
     let mesh = Mesh::builder().pop("eu", "lon", NODES).origin(origin.url()).args(&["--memory", "16MiB"]);

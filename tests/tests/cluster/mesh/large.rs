@@ -6,7 +6,7 @@ use futures_util::future::join_all;
 use serde_json::json;
 use starling_tests::{Mesh, Site, TestOrigin, long_mode};
 
-use super::{Download, beside_another, get};
+use super::{Download, get};
 
 const SHARD_BYTES: usize = 1 << 20;
 const SHARDS: usize = 10;
@@ -38,7 +38,6 @@ fn askers(origin: &TestOrigin, target: &str) -> BTreeMap<u64, String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn several_nodes_own_parts_and_each_byte_is_fetched_about_once() {
-    let _turn = beside_another().await;
     let (site, origin, mesh) = four().await;
     for name in mesh.names() {
         let response = get(&mesh, &name, "/big/1").await.expect_status(200);
@@ -54,7 +53,6 @@ async fn several_nodes_own_parts_and_each_byte_is_fetched_about_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_range_in_the_middle_costs_its_part_and_no_more() {
-    let _turn = beside_another().await;
     let (site, origin, mesh) = four().await;
     let whole = site.body("/big/2").expect("the site has it");
     let (first, last) = (5 * SHARD_BYTES + 1000, 6 * SHARD_BYTES + 999);
@@ -72,7 +70,6 @@ async fn a_range_in_the_middle_costs_its_part_and_no_more() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_owner_of_a_middle_part_may_die_under_a_download() {
-    let _turn = beside_another().await;
     let (site, origin, mut mesh) = four().await;
     get(&mesh, "lon-1", "/big/3").await.expect_status(200);
     let askers = askers(&origin, "/big/3");
@@ -96,7 +93,6 @@ async fn the_owner_of_a_middle_part_may_die_under_a_download() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_object_without_a_validator_stays_whole_with_one_owner() {
-    let _turn = beside_another().await;
     let site = Site::new(BYTES);
     let body = site.body("/big/4").expect("the site has it");
     let sent = body.clone();
@@ -115,7 +111,6 @@ async fn a_large_object_without_a_validator_stays_whole_with_one_owner() {
 /// before they have read it.
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_readers_at_a_node_with_little_memory_get_all_of_it() {
-    let _turn = beside_another().await;
     const OBJECTS: usize = 8;
     const LONG_BYTES: usize = 30_000_000;
     let site = Site::new(LONG_BYTES);
@@ -140,7 +135,6 @@ async fn slow_readers_at_a_node_with_little_memory_get_all_of_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cold_object_larger_than_memory_is_whole_through_every_node() {
-    let _turn = beside_another().await;
     const LONG_BYTES: usize = 200_000_000;
     let site = Site::new(LONG_BYTES);
     let origin = site.origin().await;

@@ -18,22 +18,8 @@ mod strangers;
 mod twelve;
 
 use starling_tests::{Check, Mesh, RawConn, Response, Site, long_mode};
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 const MB: usize = 1_000_000;
-
-/// A small machine fits two small meshes or one heavy one.
-static MACHINE: Semaphore = Semaphore::const_new(2);
-
-/// Reserves the whole machine, for a heavy test or a measurement.
-async fn alone() -> SemaphorePermit<'static> {
-    MACHINE.acquire_many(2).await.expect("the semaphore is never closed")
-}
-
-/// Reserves half the machine, for a test that mostly waits.
-async fn beside_another() -> SemaphorePermit<'static> {
-    MACHINE.acquire().await.expect("the semaphore is never closed")
-}
 
 /// How often a loop of deaths runs.
 fn rounds(default: usize, long: usize) -> usize {

@@ -5,13 +5,12 @@ use std::time::Duration;
 use serde_json::json;
 use starling_tests::{Mesh, Reply, Site, TestOrigin, content, until};
 
-use super::{MB, beside_another, get, hops};
+use super::{MB, get, hops};
 
 /// Regression: four such downloads filled the window shared with calls and other fetches. The shield seemed dead,
 /// misses bypassed it, and purges failed.
 #[tokio::test(flavor = "multi_thread")]
 async fn slow_private_downloads_leave_the_way_to_the_shield_free() {
-    let _turn = beside_another().await;
     let long = content(8, 20 * MB);
     let origin = TestOrigin::start(move |request| match request.target.starts_with("/private/") {
         true => Reply::new(200).header("cache-control", "private, no-store").body(long.clone()),

@@ -2,13 +2,12 @@
 
 use starling_tests::{Mesh, Site, starling};
 
-use super::{alone, get};
+use super::get;
 
 const POPS: [(&str, &str); 4] = [("eu", "lon"), ("eu", "par"), ("us", "nyc"), ("us", "sfo")];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn twelve_nodes_in_four_pops_are_one_mesh_with_four_rings() {
-    let _turn = alone().await;
     let site = Site::new(0);
     let origin = site.origin().await;
     let mesh = POPS

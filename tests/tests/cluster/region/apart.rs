@@ -36,7 +36,6 @@ async fn cuttable(test: &str) -> Option<(Arc<Net>, VersionedOrigin, MeshBuilder)
 
 #[tokio::test(flavor = "multi_thread")]
 async fn regions_that_are_cut_apart_take_purges_serve_and_converge_and_strict_services_are_not_trusted() {
-    let _turn = alone().await;
     let Some((net, versioned, builder)) = cuttable("regions cut apart").await else { return };
     let mesh = builder
         .toml(&services(&versioned.origin.url()))
@@ -107,7 +106,6 @@ async fn regions_that_are_cut_apart_take_purges_serve_and_converge_and_strict_se
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_cut_off_during_a_purge_serves_the_new_after_it_is_healed() {
-    let _turn = alone().await;
     let Some((net, versioned, builder)) = cuttable("a node cut off").await else { return };
     let mesh = builder.pop("eu", "lon", 3).origin(versioned.origin.url()).start().await;
     let leader = mesh.led("eu", 3).await;

@@ -13,7 +13,6 @@ const LOOKED: Duration = Duration::from_millis(200);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purge_survives_the_death_of_all_nodes_right_after_its_acknowledgement() {
-    let _turn = alone().await;
     let versioned = VersionedOrigin::start().await;
     let mut mesh = region_of_three(&versioned).await;
     for _ in 0..3 {
@@ -47,7 +46,6 @@ async fn a_purge_survives_the_death_of_all_nodes_right_after_its_acknowledgement
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_that_fails_acknowledges_nothing_and_serving_goes_on() {
-    let _turn = alone().await;
     let Some(shim) = shim() else { return };
     let versioned = VersionedOrigin::start().await;
     let mesh = faulty_region(1, &versioned, &shim).await;
@@ -81,7 +79,6 @@ async fn a_disk_that_fails_acknowledges_nothing_and_serving_goes_on() {
 /// problem.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_disk_failed_says_so_and_catches_up_by_itself_when_it_is_well() {
-    let _turn = alone().await;
     let Some(shim) = shim() else { return };
     let versioned = VersionedOrigin::start().await;
     let mesh = faulty_region(3, &versioned, &shim).await;

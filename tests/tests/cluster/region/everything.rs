@@ -16,7 +16,6 @@ const PER_SECOND: u64 = 60;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purge_of_everything_costs_one_request_per_object_and_region() {
-    let _turn = alone().await;
     let objects = size();
     let site = Site::new(0);
     let origin = site.origin().await;

@@ -4,7 +4,6 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_know_each_other_by_one_address_form_one_group() {
-    let _turn = alone().await;
     let versioned = VersionedOrigin::start().await;
     // No expected size is set, as when a user tries it in three terminals.
     let mut mesh = Mesh::builder().pop("eu", "lon", 3).origin(versioned.origin.url()).start().await;
@@ -21,7 +20,6 @@ async fn nodes_that_know_each_other_by_one_address_form_one_group() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_alone_is_a_region() {
-    let _turn = alone().await;
     let versioned = VersionedOrigin::start().await;
     let mesh = Mesh::builder().pop("eu", "lon", 1).origin(versioned.origin.url()).start().await;
     assert_eq!(mesh.led("eu", 1).await, "lon-1");
@@ -34,7 +32,6 @@ async fn a_node_alone_is_a_region() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_voter_is_replaced_by_a_node_that_has_caught_up() {
-    let _turn = alone().await;
     let versioned = VersionedOrigin::start().await;
     let mut mesh = Mesh::builder()
         .args(&["--region-expect", "4"])

@@ -14,7 +14,6 @@ const OBJECT_BYTES: usize = 1_000_000;
 /// Regression: a hung write blocked all fills and purges. It was not reported, and the node could not shut down.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_that_does_not_answer_holds_up_nobody() {
-    let _turn = alone().await;
     let Some(shim) = shim() else { return };
     let origin = TestOrigin::start(|request| Reply::file(request, object(request.path()), "\"1\"")).await;
     let mut mesh = Mesh::builder()

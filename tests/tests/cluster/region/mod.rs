@@ -21,14 +21,6 @@ use std::sync::{
 
 use serde_json::{Value, json};
 use starling_tests::{Mesh, Node, Received, Reply, Request, TestOrigin, starling};
-use tokio::sync::{Semaphore, SemaphorePermit};
-
-/// One mesh at a time, since each saturates a small machine.
-static MACHINE: Semaphore = Semaphore::const_new(1);
-
-async fn alone() -> SemaphorePermit<'static> {
-    MACHINE.acquire().await.expect("the semaphore is never closed")
-}
 
 /// The host that requests name, so that all nodes mean the same object.
 const HOST: &str = "www.example.org";

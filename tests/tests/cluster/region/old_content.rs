@@ -8,7 +8,6 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_fill_that_began_before_the_purge_brings_nothing_back() {
-    let _turn = alone().await;
     let versioned = VersionedOrigin::start().await;
     let mesh = region_of_three(&versioned).await;
     let latch = Latch::new();
@@ -39,7 +38,6 @@ async fn a_slow_fill_that_began_before_the_purge_brings_nothing_back() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_was_down_during_the_purge_does_not_serve_what_its_disk_has() {
-    let _turn = alone().await;
     let versioned = VersionedOrigin::start().await;
     let mut mesh = region_of_three(&versioned).await;
     for name in mesh.names() {
@@ -65,7 +63,6 @@ async fn a_node_that_was_down_during_the_purge_does_not_serve_what_its_disk_has(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_of_yesterday_brings_nothing_back_and_loses_nothing() {
-    let _turn = alone().await;
     let versioned = VersionedOrigin::start().await;
     let mut mesh = region_of_three(&versioned).await;
     all_answer(&mesh, "/a", 1).await;

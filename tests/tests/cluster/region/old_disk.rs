@@ -8,7 +8,6 @@ use super::*;
 /// ids, so the next leader's purges were acknowledged without effect.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_comes_back_with_the_disk_of_yesterday_takes_no_purge_back() {
-    let _turn = alone().await;
     let versioned = VersionedOrigin::start().await;
     let mut mesh = Mesh::builder()
         .args(&["--region-expect", "3"])

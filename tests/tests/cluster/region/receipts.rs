@@ -6,7 +6,6 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_purge_at_a_follower_reaches_nine_nodes_and_costs_one_request_per_region() {
-    let _turn = alone().await;
     let versioned = VersionedOrigin::start().await;
     let mesh = Mesh::builder()
         .args(&["--region-expect", "3"])
@@ -57,7 +56,6 @@ async fn a_purge_at_a_follower_reaches_nine_nodes_and_costs_one_request_per_regi
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_does_not_answer_is_named_as_missing_until_it_has_it() {
-    let _turn = alone().await;
     let versioned = VersionedOrigin::start().await;
     // Purges do not wait for dead nodes, so this one must stay silent without being declared dead.
     let mesh =
@@ -81,7 +79,6 @@ async fn a_node_that_does_not_answer_is_named_as_missing_until_it_has_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_same_key_is_the_same_purge_at_whatever_node_it_is_sent() {
-    let _turn = alone().await;
     let versioned = VersionedOrigin::start().await;
     let mesh = region_of_three(&versioned).await;
     let mut ids = Vec::new();
@@ -96,7 +93,6 @@ async fn the_same_key_is_the_same_purge_at_whatever_node_it_is_sent() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_purge_method_goes_to_the_log_of_the_region() {
-    let _turn = alone().await;
     let versioned = VersionedOrigin::start().await;
     let toml = "[[admin.tokens]]\nname = \"t\"\ntoken = \"a token for PURGE\"\nscopes = [\"purge\", \"read\", \"admin\"]\n";
     let builder = Mesh::builder().args(&["--region-expect", "3"]).toml(toml).pop("eu", "lon", 3);

@@ -4,7 +4,6 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_service_set_at_one_node_is_served_by_all_and_outlives_restarts() {
-    let _turn = alone().await;
     let (versioned, other) = (VersionedOrigin::start().await, VersionedOrigin::start().await);
     other.next();
     let mut mesh = Mesh::builder()

@@ -29,7 +29,6 @@ async fn assert_purges(mesh: &Mesh, token: &str, status: u16) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_token_holds_on_all_nodes_from_its_creation_to_its_revocation() {
-    let _turn = alone().await;
     let file = format!("[[admin.tokens]]\nname = 'root'\ntoken = '{ROOT}'\nscopes = ['admin']\n");
     let mesh = Mesh::builder().args(&["--region-expect", "2"]).pop("eu", "lon", 2).pop("us", "nyc", 2);
     let mut mesh = mesh.patient().toml(&file).token(ROOT).origin("http://127.0.0.1:1").start().await;

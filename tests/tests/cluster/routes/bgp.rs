@@ -13,7 +13,6 @@ async fn node_with(router: &Router, origin: &TestOrigin) -> Node {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_router_hears_the_prefixes_with_their_communities_and_a_dead_node_hangs_up() {
-    let _turn = beside_others().await;
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let router = Router::start(64500).await;
     let mut node = node_with(&router, &origin).await;
@@ -38,7 +37,6 @@ async fn a_router_hears_the_prefixes_with_their_communities_and_a_dead_node_hang
 
 #[tokio::test(flavor = "multi_thread")]
 async fn at_its_end_a_node_withdraws_serves_on_and_takes_leave_last() {
-    let _turn = beside_others().await;
     let latch = Latch::new();
     let closed = latch.clone();
     let site = Site::new(0);

@@ -81,7 +81,6 @@ async fn dig_is_sent_to_the_pop_that_should_serve_and_told_the_truth_about_all_e
     if is_missing("dig").await {
         return;
     }
-    let _turn = beside_others().await;
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let mesh = builder(&origin, 500).start().await;
     for name in ["lon-1", "ams-1"] {
@@ -139,7 +138,6 @@ async fn dig_is_sent_to_the_pop_that_should_serve_and_told_the_truth_about_all_e
 /// Regression: such a PoP was never detected as empty, so its nodes never finished draining.
 #[tokio::test(flavor = "multi_thread")]
 async fn where_dns_alone_sends_clients_drains_end_too() {
-    let _turn = beside_others().await;
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let mesh = Mesh::builder()
         .node("lon-1", "eu", "lon")
@@ -175,7 +173,6 @@ async fn a_pop_that_drains_or_dies_is_not_answered_any_more_and_without_any_anot
     if is_missing("dig").await {
         return;
     }
-    let _turn = beside_others().await;
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let mut mesh = builder(&origin, 9000).start().await;
     settled(&mesh, "lon-1").await;
@@ -237,7 +234,6 @@ async fn a_node_at_all_addresses_answers_a_load_at_each_of_them() {
     if is_missing("dig").await || is_missing("dnsperf").await {
         return;
     }
-    let _turn = beside_others().await;
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let doors = DNS_CONFIG.replace("127.0.0.1:0", "0.0.0.0:0") + "[dns.tcp]\nidle_timeout_ms = 60000\n";
     let mesh =

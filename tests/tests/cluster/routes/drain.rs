@@ -36,7 +36,6 @@ fn gone() -> Heard {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drain_says_so_first_and_withdraws_when_the_traffic_is_gone() {
-    let _turn = beside_others().await;
     let latch = Latch::new();
     let origin = origin(&latch).await;
     // A router in the node's own AS also receives the local preference.
@@ -92,7 +91,6 @@ async fn a_drain_says_so_first_and_withdraws_when_the_traffic_is_gone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drain_that_the_neighbours_cannot_carry_is_staged_with_the_reason_until_it_is_forced() {
-    let _turn = beside_others().await;
     let latch = Latch::new();
     let origin = origin(&latch).await;
     let (lon, ams) = (Router::start(64500).await, Router::start(64500).await);
@@ -146,7 +144,6 @@ async fn a_drain_that_the_neighbours_cannot_carry_is_staged_with_the_reason_unti
 /// Regression: only the deciding node knew the reason.
 #[tokio::test(flavor = "multi_thread")]
 async fn why_a_drain_of_the_pop_is_staged_is_told_by_the_node_that_does_not_decide_too() {
-    let _turn = beside_others().await;
     let latch = Latch::new();
     let origin = origin(&latch).await;
     let (one, two, ams) =
@@ -179,7 +176,6 @@ async fn why_a_drain_of_the_pop_is_staged_is_told_by_the_node_that_does_not_deci
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drain_of_the_pop_empties_all_its_nodes_and_the_last_word_counts_wherever_it_was_said() {
-    let _turn = beside_others().await;
     let latch = Latch::new();
     let origin = origin(&latch).await;
     let (one, two, ams) =
@@ -228,7 +224,6 @@ async fn a_drain_of_the_pop_empties_all_its_nodes_and_the_last_word_counts_where
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drained_leader_hands_over_and_sends_its_clients_on_and_breaks_nothing_at_its_end() {
-    let _turn = beside_others().await;
     let latch = Latch::new();
     let origin = origin(&latch).await;
     let (one, two, ams) =

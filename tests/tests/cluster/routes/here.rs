@@ -21,7 +21,6 @@ async fn a_prefix_is_announced_while_its_machine_has_some_of_it() {
         Ok(net) => net,
         Err(why) => return println!("{why}"),
     };
-    let _turn = beside_others().await;
     let place = net.place("lon");
     let at_host = SocketAddr::new(net.host(), 0);
     let origin = TestOrigin::start_at(at_host, |_| Reply::cacheable("x")).await;

@@ -21,11 +21,7 @@ use starling_tests::{
     Heard, Latch, Mesh, Node, NodeBuilder, Output, Request, Response, Router, Sidecar, TestOrigin, starling,
     try_send, until,
 };
-use tokio::{
-    process::Command,
-    sync::{Semaphore, SemaphorePermit},
-    task::JoinHandle,
-};
+use tokio::{process::Command, task::JoinHandle};
 
 const DONE: Option<i32> = Some(0);
 const FAILED: Option<i32> = Some(1);
@@ -34,13 +30,6 @@ const TIMED_OUT: Option<i32> = Some(3);
 
 const PREFIX: &str = "192.0.2.0/24";
 const PREFIX_V6: &str = "2001:db8:100::/48";
-
-/// Three tests at a time: each is several processes on a small machine.
-static MACHINE: Semaphore = Semaphore::const_new(3);
-
-async fn beside_others() -> SemaphorePermit<'static> {
-    MACHINE.acquire().await.expect("the semaphore is never closed")
-}
 
 /// `[anycast]` with two prefixes and these keys. Drains and recovery are fast, and queueing on a busy test machine does
 /// not count as load.

@@ -34,7 +34,6 @@ async fn decider(mesh: &Mesh, names: &[&str]) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_of_a_pop_announce_what_one_of_them_decides_and_another_goes_on_when_it_dies() {
-    let _turn = beside_others().await;
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let (one, two) = (Router::start(64500).await, Router::start(64500).await);
     let mut mesh = pair(&one, &two, &origin).start().await;

@@ -79,7 +79,6 @@ async fn a_real_router_has_the_routes_and_reads_why_the_node_leaves() {
     if is_missing("bird").await || is_missing("birdc").await {
         return;
     }
-    let _turn = beside_others().await;
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let port = free_port();
     let bird = Bird::start(&format!(
@@ -115,7 +114,6 @@ async fn a_real_router_that_wants_a_password_gets_it_and_nobody_else_does() {
     if is_missing("bird").await || is_missing("birdc").await {
         return;
     }
-    let _turn = beside_others().await;
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let port = free_port();
     let bird = Bird::start(&format!(
@@ -157,7 +155,6 @@ async fn a_real_bird_takes_the_file_of_its_guard_and_no_broken_one() {
     if is_missing("bird").await || is_missing("birdc").await {
         return;
     }
-    let _turn = beside_others().await;
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let bird = Bird::start("include \"DIR/routes.conf\";").await;
     let mut node = node(&origin, &super::bird(bird.dir.path())).start().await;
@@ -203,7 +200,6 @@ async fn a_real_exabgp_has_the_routes_as_long_as_the_node_answers() {
     if is_missing("exabgp").await {
         return;
     }
-    let _turn = beside_others().await;
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let router = Router::start(64500).await;
     let doors = "[anycast.exabgp]\nasn = 64512\nnext_hop_v4 = \"10.0.0.2\"\nnext_hop_v6 = \"2001:db8::2\"\n";

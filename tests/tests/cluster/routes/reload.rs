@@ -22,7 +22,6 @@ fn toml(origin: &TestOrigin, prefixes: &[&str], routers: &[&Router], names: &str
 /// Regression: a new prefix or name needed a restart, which withdrew all routes.
 #[tokio::test(flavor = "multi_thread")]
 async fn prefixes_routers_and_names_change_without_a_restart() {
-    let _turn = beside_others().await;
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let (first, second) = (Router::start(64500).await, Router::start(64500).await);
     let node = Node::builder().toml(toml(&origin, &[PREFIX], &[&first], "\"www\"")).start().await;

@@ -82,7 +82,6 @@ fn node(origin: &TestOrigin, announcer: &str) -> NodeBuilder {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bird_has_the_routes_as_long_as_the_node_answers_and_not_after_its_death() {
-    let _turn = beside_others().await;
     let latch = Latch::new();
     let closed = latch.clone();
     let origin = TestOrigin::start(move |_| Reply::cacheable("whole").head_waits_at(&closed)).await;
@@ -134,7 +133,6 @@ fn last_is(said: &[String], command: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn exabgp_is_told_to_withdraw_when_the_node_is_frozen_or_dead() {
-    let _turn = beside_others().await;
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let mut node =
         node(&origin, "[anycast.exabgp]\nasn = 64512\nnext_hop_v6 = \"2001:db8::2\"\n").start().await;

@@ -7,7 +7,6 @@ mod crowd;
 use std::sync::Arc;
 
 use starling_tests::{Latch, Node, Reply, Request, TestOrigin, content, long_mode};
-use tokio::sync::{Mutex, MutexGuard};
 
 use crowd::{Crowd, Seen};
 
@@ -15,14 +14,6 @@ const MB: usize = 1_000_000;
 
 /// Limit on the node's peak memory while it serves a crowd.
 const NODE_BYTES_MAX: u64 = 200 << 20;
-
-/// One crowd at a time, since each saturates a small machine.
-static TURN: Mutex<()> = Mutex::const_new(());
-
-async fn turn() -> MutexGuard<'static, ()> {
-    crowd::need_open_files(4096);
-    TURN.lock().await
-}
 
 const CLIENTS: usize = 1000;
 
@@ -47,7 +38,7 @@ fn assert_bounded(node: &Node) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_clients_share_one_fetch() {
-    let _turn = turn().await;
+    crowd::need_open_files(4096);
     let body = content(1, object_bytes());
     let (origin, node, latch) = paused_origin(&body).await;
     let crowd = Crowd::begin(&node, "/big", CLIENTS, body).await;
@@ -60,7 +51,7 @@ async fn a_thousand_clients_share_one_fetch() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_thousand_clients_share_one_fetch_of_unknown_length() {
-    let _turn = turn().await;
+    crowd::need_open_files(4096);
     let body = content(2, object_bytes() / 4);
     let (whole, latch) = (body.clone(), Latch::new());
     let closed = latch.clone();
@@ -77,7 +68,7 @@ async fn a_thousand_clients_share_one_fetch_of_unknown_length() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_hangs_up_takes_nobody_with_it() {
-    let _turn = turn().await;
+    crowd::need_open_files(4096);
     let body = content(3, object_bytes());
     let (origin, node, latch) = paused_origin(&body).await;
     let leader = Crowd::begin(&node, "/big", 1, body.clone()).await;
@@ -91,7 +82,7 @@ async fn a_leader_that_hangs_up_takes_nobody_with_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_that_hang_up_take_nobody_with_them() {
-    let _turn = turn().await;
+    crowd::need_open_files(4096);
     let body = content(4, object_bytes());
     let (origin, node, latch) = paused_origin(&body).await;
     let staying = Crowd::begin(&node, "/big", 100, body.clone()).await;
@@ -104,7 +95,7 @@ async fn clients_that_hang_up_take_nobody_with_them() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_does_not_read_holds_up_nobody() {
-    let _turn = turn().await;
+    crowd::need_open_files(4096);
     let body = content(9, 50 * MB);
     let whole = body.clone();
     let origin = TestOrigin::start(move |_| Reply::cacheable(whole.clone())).await;
@@ -119,7 +110,7 @@ async fn a_client_that_does_not_read_holds_up_nobody() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_origin_that_dies_midway_is_never_passed_off_as_the_end() {
-    let _turn = turn().await;
+    crowd::need_open_files(4096);
     for chunked in [false, true] {
         let body = content(5, object_bytes());
         let (whole, latch) = (body.clone(), Latch::new());
@@ -145,7 +136,7 @@ async fn an_origin_that_dies_midway_is_never_passed_off_as_the_end() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_uncacheable_answer_is_each_clients_own() {
-    let _turn = turn().await;
+    crowd::need_open_files(4096);
     // One address never gets all of an origin's permits, so use fewer clients than permits.
     let (clients, length) = if long_mode() { (100, 100 * MB) } else { (CLIENTS * 9 / 10, MB) };
     // Every client's body begins at another place of the same bytes, so that a mix-up shows.
@@ -173,7 +164,7 @@ async fn an_uncacheable_answer_is_each_clients_own() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn late_followers_and_ranges_are_served_while_a_large_object_arrives() {
-    let _turn = turn().await;
+    crowd::need_open_files(4096);
     let body = content(7, 50 * MB);
     let (whole, latch) = (body.clone(), Latch::new());
     let closed = latch.clone();
@@ -204,7 +195,7 @@ async fn late_followers_and_ranges_are_served_while_a_large_object_arrives() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_object_larger_than_memory_comes_back_from_disk() {
-    let _turn = turn().await;
+    crowd::need_open_files(4096);
     let body = content(8, 150 * MB);
     let whole = Arc::new(body.clone());
     let origin =

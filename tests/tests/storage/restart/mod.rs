@@ -7,17 +7,11 @@ use std::{sync::Arc, time::Instant};
 
 use serde_json::json;
 use starling_tests::{Node, NodeBuilder, TestOrigin, content, long_mode};
-use tokio::{
-    sync::{Mutex, watch},
-    task::JoinSet,
-};
+use tokio::{sync::watch, task::JoinSet};
 
 use dataset::{Audit, Dataset};
 
 const MB: usize = 1_000_000;
-
-/// One at a time: each writes as fast as the disk takes it.
-static TURN: Mutex<()> = Mutex::const_new(());
 
 fn node(origin: &TestOrigin, memory: &str) -> NodeBuilder {
     let store = format!("[store]\nmemory_bytes_max = \"{memory}\"\ndisk_bytes_max = \"20GiB\"\n");
@@ -28,7 +22,6 @@ fn node(origin: &TestOrigin, memory: &str) -> NodeBuilder {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_is_served_after_a_restart() {
-    let _turn = TURN.lock().await;
     let objects = if long_mode() { 1250 } else { 125 };
     let dataset = Arc::new(Dataset::new(objects, 8 * MB));
     let origin = dataset.origin().await;
@@ -54,7 +47,6 @@ async fn a_full_disk_is_served_after_a_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kill_9_during_writes_leaves_no_wrong_and_no_purged_body() {
-    let _turn = TURN.lock().await;
     const ROUNDS: usize = 15;
     const OBJECTS: usize = 48;
     let dataset = Arc::new(Dataset::new(OBJECTS, MB));
@@ -96,7 +88,6 @@ async fn kill_9_during_writes_leaves_no_wrong_and_no_purged_body() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damage_under_a_running_node_is_found_too() {
-    let _turn = TURN.lock().await;
     let objects = 40;
     let dataset = Arc::new(Dataset::new(objects, MB));
     let origin = dataset.origin().await;
@@ -114,7 +105,6 @@ async fn damage_under_a_running_node_is_found_too() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_index_that_is_gone_costs_the_objects_and_nothing_else() {
-    let _turn = TURN.lock().await;
     let dataset = Arc::new(Dataset::new(10, MB));
     let origin = dataset.origin().await;
     let mut node = node(&origin, "64MiB").start().await;

@@ -12,7 +12,7 @@ use starling_tests::{Admission, Cluster, End, Mesh, Node, NodeBuilder, RawConn, 
 use tempfile::TempDir;
 use tokio::time::sleep;
 
-use super::{beside_another, get};
+use super::get;
 
 mod credulous;
 
@@ -79,7 +79,6 @@ async fn gets_nowhere(mesh: &mut Mesh, what: &str, node: NodeBuilder, dir: TempD
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_has_no_valid_ticket_gets_nowhere_and_learns_nothing() {
-    let _turn = beside_another().await;
     let cluster = Arc::new(Cluster::init().await);
     let mut mesh = closed_mesh(&cluster).await;
 
@@ -121,7 +120,6 @@ async fn who_has_no_valid_ticket_gets_nowhere_and_learns_nothing() {
 /// A node checks its own ticket when it starts; this one is still good then, and no longer when it meets the mesh.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ticket_that_ran_out_meanwhile_opens_nothing() {
-    let _turn = beside_another().await;
     let cluster = Arc::new(Cluster::init().await);
     let mesh = Mesh::builder().cluster(&cluster).pop("eu", "lon", 2).origin("http://127.0.0.1:1");
     let mut mesh = mesh.build();
@@ -154,7 +152,6 @@ async fn a_ticket_that_ran_out_meanwhile_opens_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_of_a_closed_mesh_refuses_an_open_one() {
-    let _turn = beside_another().await;
     let cluster = Arc::new(Cluster::init().await);
     let open = Mesh::builder().pop("eu", "lon", 2).origin("http://127.0.0.1:1").start().await;
     let dir = directory();
@@ -172,7 +169,6 @@ async fn a_member_of_a_closed_mesh_refuses_an_open_one() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_does_not_speak_as_a_node_is_told_nothing() {
-    let _turn = beside_another().await;
     let cluster = Arc::new(Cluster::init().await);
     let mesh = closed_mesh(&cluster).await;
     let port = mesh.node("lon-1").mesh();
@@ -208,7 +204,6 @@ async fn who_does_not_speak_as_a_node_is_told_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_open_mesh_stays_on_loopback_and_says_that_it_is_open() {
-    let _turn = beside_another().await;
     let open = |address: &str| {
         let node = Node::builder().origin("http://127.0.0.1:1");
         node.args(&["--mesh", address]).try_start_in(directory())
