@@ -13,6 +13,7 @@
 //! | [`Router`], [`Route`] | a BGP router that records its updates |
 //! | [`Sidecar`] | a `starling` beside a node that runs until it is stopped |
 //! | [`TestCa`] | certificates and a client that trusts them |
+//! | [`require`] | fails a test that lacks a tool or privilege |
 //! | [`content`], [`Check`] | bodies that tell where they were cut or mixed up |
 //!
 //! A test waits for events (a [`Latch`], a request seen by the origin, an answer, a state that [`until`] asks for),
@@ -26,6 +27,7 @@ pub mod frames;
 mod load;
 mod mesh;
 mod metrics;
+mod needs;
 pub mod netns;
 mod node;
 mod origin;
@@ -40,6 +42,7 @@ pub use faults::fault_library;
 pub use load::{Choice, Load, Site, Tally};
 pub use mesh::{Cluster, Mesh, MeshBuilder};
 pub use metrics::Metrics;
+pub use needs::require;
 pub use node::{Node, NodeBuilder, Output, Sidecar, binary, starling, starling_within, workspace};
 pub use origin::{Latch, Received, Reply, TestOrigin};
 pub use router::{Heard, Route, Router};

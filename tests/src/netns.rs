@@ -22,13 +22,12 @@ pub struct Net {
 }
 
 impl Net {
-    /// The error says why the test must be skipped on this machine.
-    pub fn new() -> Result<Self, String> {
-        net::Net::is_possible().map_err(|error| format!("skipped: {error:#}"))?;
+    pub fn create() -> Self {
+        crate::require("namespaces");
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
         let topology = Topology::parse(TOPOLOGY).expect("the topology is valid");
         let guard = net::create(&topology, dir.path()).expect("the network can be created");
-        Ok(Self { guard, used: AtomicUsize::new(0), _dir: dir })
+        Self { guard, used: AtomicUsize::new(0), _dir: dir }
     }
 
     /// The address at which nodes reach the test's own process.

@@ -133,14 +133,12 @@ mod tests {
         Ok(texts)
     }
 
-    fn packed(tool: &str, path: &Path, bytes: &[u8]) -> bool {
+    fn pack(tool: &str, path: &Path, bytes: &[u8]) {
         let file = File::create(path).unwrap();
-        let Ok(mut child) = Command::new(tool).arg("-c").stdin(Stdio::piped()).stdout(file).spawn() else {
-            println!("skipped: needs {tool}");
-            return false;
-        };
+        let child = Command::new(tool).arg("-c").stdin(Stdio::piped()).stdout(file).spawn();
+        let mut child = child.unwrap_or_else(|error| panic!("{tool} is missing: {error}"));
         child.stdin.take().unwrap().write_all(bytes).unwrap();
-        child.wait().unwrap().success()
+        assert!(child.wait().unwrap().success());
     }
 
     #[test]
@@ -161,9 +159,7 @@ mod tests {
         for (tool, ending) in [("xz", "xz"), ("gzip", "gz")] {
             let path = dir.path().join(format!("trace.{ending}"));
             let text: String = (0..50_000).map(|number| format!("{}\n", number * 7_919 % 50_021)).collect();
-            if !packed(tool, &path, text.as_bytes()) {
-                continue;
-            }
+            pack(tool, &path, text.as_bytes());
             assert_eq!(all(&path).unwrap().len(), 50_000, "{tool}");
             // Dropping the reader midway kills the child, so this returns.
             let mut left = Lines::open(&path).unwrap();

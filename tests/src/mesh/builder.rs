@@ -186,8 +186,7 @@ impl MeshBuilder {
             node = node.token(token);
         }
         if let Some(shim) = &self.shim {
-            let fault = dir.path().join("fault").display().to_string();
-            node = node.env("LD_PRELOAD", &shim.display().to_string()).env("STARLING_FAULT", &fault);
+            node = node.faulty(shim);
         }
         let toml = format!("{}{}", self.toml, member.toml);
         if !toml.is_empty() {

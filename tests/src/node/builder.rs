@@ -1,6 +1,10 @@
 //! Configures and starts a node.
 
-use std::{fs, net::SocketAddr, path::Path};
+use std::{
+    fs,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
 
 use tempfile::TempDir;
 
@@ -23,6 +27,7 @@ pub struct NodeBuilder {
     certificates: Vec<CertFiles>,
     arguments: Vec<String>,
     pub(super) environment: Vec<(String, String)>,
+    pub(super) fault_library: Option<PathBuf>,
 }
 
 impl NodeBuilder {
@@ -39,6 +44,7 @@ impl NodeBuilder {
             certificates: Vec::new(),
             arguments: Vec::new(),
             environment: Vec::new(),
+            fault_library: None,
         }
     }
 
@@ -104,6 +110,12 @@ impl NodeBuilder {
 
     pub fn env(mut self, name: &str, value: &str) -> Self {
         self.environment.push((name.to_owned(), value.to_owned()));
+        self
+    }
+
+    /// Preloads this fault library, which reads the file `fault` in the node's directory.
+    pub fn faulty(mut self, library: &Path) -> Self {
+        self.fault_library = Some(library.to_owned());
         self
     }
 

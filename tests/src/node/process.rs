@@ -47,6 +47,9 @@ impl Running {
             (None, [program, arguments @ ..]) => command_under(program, arguments),
             (None, []) => command(),
         };
+        if let Some(library) = &builder.fault_library {
+            command.env("LD_PRELOAD", library).env("STARLING_FAULT", dir.join("fault"));
+        }
         command
             .args(builder.arguments(dir))
             .envs(builder.environment.iter().map(|(name, value)| (name, value)))

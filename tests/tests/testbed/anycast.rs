@@ -1,16 +1,15 @@
-//! Tests of anycast with real routers. They are skipped without root, namespaces, BIRD and a node binary.
-//! `STARLING_LONG=1` runs all scenarios in several rounds.
+//! Tests of anycast with real routers. `STARLING_LONG=1` runs all scenarios in several rounds.
 
-use std::{path::PathBuf, time::Duration};
+use std::time::Duration;
 
 use clap::ValueEnum as _;
 use starling_testbed::{
     anycast::{Fixture, Options, Scenario},
-    cluster::{Settings, node_binary},
+    cluster::Settings,
     faults::Faults,
-    net::anycast::Anycast,
     topology::Topology,
 };
+use starling_tests::{binary, long_mode, require};
 use tokio_util::sync::CancellationToken;
 
 use super::left::left;
@@ -22,23 +21,13 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// The BFD interval is long, so that a stalled machine does not look like a failed router.
 const BFD_MS: u32 = 2_000;
 
-/// Returns the node binary, or the reason to skip the test.
-fn possible() -> anyhow::Result<PathBuf> {
-    Anycast::is_possible()?;
-    let binary = node_binary(None)?;
-    anyhow::ensure!(binary.is_file(), "there is no {}: cargo build -p starling", binary.display());
-    Ok(binary)
-}
-
 #[tokio::test]
 async fn clients_land_elsewhere_a_drain_loses_nothing_and_nothing_is_left() {
-    let node_binary = match possible() {
-        Ok(binary) => binary,
-        Err(why) => return println!("skipped: {why:#}"),
-    };
-    let (scenarios, rounds) = match std::env::var_os("STARLING_LONG") {
-        Some(_) => (Scenario::value_variants(), 3),
-        None => (&[Scenario::NodeKilled, Scenario::PopDrain][..], 1),
+    require("namespaces");
+    require("bird");
+    let (scenarios, rounds) = match long_mode() {
+        true => (Scenario::value_variants(), 3),
+        false => (&[Scenario::NodeKilled, Scenario::PopDrain][..], 1),
     };
     let home = tempfile::tempdir().unwrap();
     let mut topology = Topology::load("anycast").unwrap();
@@ -53,7 +42,7 @@ async fn clients_land_elsewhere_a_drain_loses_nothing_and_nothing_is_left() {
     let settings = Settings {
         topology,
         dir: home.path().join("bed"),
-        node_binary,
+        node_binary: binary(),
         former_binary: None,
         netns: true,
         faulty: false,

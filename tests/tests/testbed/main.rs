@@ -16,7 +16,7 @@ use std::{
 };
 
 use serde_json::Value;
-use starling_tests::{binary, long_mode, workspace};
+use starling_tests::{binary, long_mode, require, workspace};
 use tempfile::TempDir;
 use tokio::{process::Command, time::timeout};
 

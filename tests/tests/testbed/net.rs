@@ -1,4 +1,4 @@
-//! Tests of a real namespace network. They are skipped without root and `ip`.
+//! Tests of a real namespace network.
 
 use std::{
     net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket},
@@ -11,6 +11,7 @@ use starling_testbed::{
     net::{Net, State, inside, wan::control::Counts},
     topology::{Link, OriginPlace, Pop, Quality, Topology},
 };
+use starling_tests::require;
 
 use super::left::{left, read, record};
 
@@ -42,15 +43,12 @@ struct NetGuard {
 }
 
 impl NetGuard {
-    fn new(quality: Quality) -> Option<Self> {
-        if let Err(error) = Net::is_possible() {
-            println!("skipped: {error:#}");
-            return None;
-        }
+    fn new(quality: Quality) -> Self {
+        require("namespaces");
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let dir = tempfile::tempdir().unwrap();
         let net = runtime.block_on(Net::create(&topology(quality), dir.path())).unwrap();
-        Some(Self { net, runtime, _dir: dir })
+        Self { net, runtime, _dir: dir }
     }
 
     fn state(&self) -> &State {
@@ -147,7 +145,7 @@ fn assert_dropped(from: &UdpSocket, to: &UdpSocket) {
 
 #[test]
 fn everybody_reaches_everybody_and_the_delay_is_between_pops_only() {
-    let Some(laid) = NetGuard::new(Quality { delay_ms: 60.0, ..Quality::default() }) else { return };
+    let laid = NetGuard::new(Quality { delay_ms: 60.0, ..Quality::default() });
     let names = ["lon-1", "lon-2", "nyc-1", "origin"];
     let sockets = names.map(|name| laid.udp(name));
     for (from, sender) in names.iter().zip(&sockets) {
@@ -174,7 +172,7 @@ fn everybody_reaches_everybody_and_the_delay_is_between_pops_only() {
 
 #[test]
 fn a_cut_is_one_way_and_silent_inside_a_pop_and_between_them() {
-    let Some(laid) = NetGuard::new(Quality { delay_ms: 20.0, ..Quality::default() }) else { return };
+    let laid = NetGuard::new(Quality { delay_ms: 20.0, ..Quality::default() });
     let [a, b, c, origin] = ["lon-1", "lon-2", "nyc-1", "origin"].map(|name| laid.udp(name));
     // Cuts must also apply to paths that were in use.
     one_way(&a, &b);
@@ -201,7 +199,7 @@ fn what_is_on_its_way_when_it_is_cut_does_not_arrive() {
     // The delay lets the cut arrive in time on any machine.
     const DELAY: Duration = Duration::from_secs(3);
     let quality = Quality { delay_ms: DELAY.as_millis() as f64, ..Quality::default() };
-    let Some(laid) = NetGuard::new(quality) else { return };
+    let laid = NetGuard::new(quality);
     let (a, c) = (laid.udp("lon-1"), laid.udp("nyc-1"));
     a.send_to(b"x", laid.to("nyc-1")).unwrap();
     laid.cut(&["lon-1"], &["nyc-1"]);
@@ -212,7 +210,7 @@ fn what_is_on_its_way_when_it_is_cut_does_not_arrive() {
 #[test]
 fn a_connection_hears_nothing_while_it_is_cut_and_goes_on_after() {
     use std::io::{Read, Write};
-    let Some(laid) = NetGuard::new(Quality::default()) else { return };
+    let laid = NetGuard::new(Quality::default());
     for (from, to) in [("lon-1", "lon-2"), ("lon-1", "nyc-1")] {
         let listener = laid.at(to, || TcpListener::bind(laid.to(to))).unwrap();
         let mut near = laid.at(from, || TcpStream::connect_timeout(&laid.to(to), PATIENCE)).unwrap();
@@ -234,7 +232,7 @@ fn a_connection_hears_nothing_while_it_is_cut_and_goes_on_after() {
 
 #[test]
 fn a_link_gets_worse_in_one_direction_until_it_is_healed() {
-    let Some(laid) = NetGuard::new(Quality::default()) else { return };
+    let laid = NetGuard::new(Quality::default());
     let (a, b, c) = (laid.udp("lon-1"), laid.udp("lon-2"), laid.udp("nyc-1"));
     laid.degrade("lon", "nyc", Some(Quality { delay_ms: 150.0, ..Quality::default() }));
     assert!(one_way(&a, &c) >= Duration::from_millis(150));
@@ -251,11 +249,7 @@ fn a_link_gets_worse_in_one_direction_until_it_is_healed() {
 
 #[test]
 fn loss_and_duplicates_are_those_of_the_link() {
-    let Some(laid) =
-        NetGuard::new(Quality { loss_percent: 20.0, duplicate_percent: 10.0, ..Quality::default() })
-    else {
-        return;
-    };
+    let laid = NetGuard::new(Quality { loss_percent: 20.0, duplicate_percent: 10.0, ..Quality::default() });
     let (a, c) = (laid.udp("lon-1"), laid.udp("nyc-1"));
     let numbers: Vec<u32> = (0..2_000).collect();
     let (mut times, mut sent, mut received) = (vec![0; numbers.len()], 0, 0);
@@ -288,7 +282,8 @@ impl Drop for Killed {
 
 #[test]
 fn a_frozen_namespace_stands_still_and_goes_on() {
-    let Some(laid) = NetGuard::new(Quality::default()) else { return };
+    require("cgroup2");
+    let laid = NetGuard::new(Quality::default());
     let freeze = |frozen| laid.runtime.block_on(laid.state().freeze(laid.namespace("lon-1"), frozen));
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("ticks");
@@ -311,10 +306,7 @@ fn a_frozen_namespace_stands_still_and_goes_on() {
     };
     goes_on();
     freeze(false).expect("what is not frozen goes on");
-    if let Err(error) = freeze(true) {
-        println!("skipped: {error:#}");
-        return;
-    }
+    freeze(true).unwrap();
     let before = ticks();
     thread::sleep(SILENCE);
     assert_eq!(ticks(), before, "it stands still");
@@ -327,7 +319,7 @@ fn a_frozen_namespace_stands_still_and_goes_on() {
 
 #[test]
 fn nothing_of_a_network_is_left() {
-    let Some(laid) = NetGuard::new(Quality::default()) else { return };
+    let laid = NetGuard::new(Quality::default());
     let (state, dir) = (laid.state().clone(), laid._dir.path().to_owned());
     assert_eq!(left(&state).len(), state.namespaces.len() + state.routers.len() + 1);
     assert!(dir.join("wan.sock").exists() && dir.join("wan.log").exists());
@@ -339,7 +331,7 @@ fn nothing_of_a_network_is_left() {
 
 #[test]
 fn what_a_dead_one_left_behind_is_taken_away_unless_a_testbed_names_it() {
-    let Some(laid) = NetGuard::new(Quality::default()) else { return };
+    let laid = NetGuard::new(Quality::default());
     let (state, dir) = (laid.state().clone(), laid._dir.path().to_owned());
     let cluster = dir.join("cluster.json");
     std::fs::write(&cluster, serde_json::json!({ "net": { "prefix": &state.prefix } }).to_string()).unwrap();
@@ -363,7 +355,7 @@ fn what_a_dead_one_left_behind_is_taken_away_unless_a_testbed_names_it() {
     assert_eq!(left(&state), [""; 0], "nobody names it any more");
     assert!(!state.wan.is_alive(), "the WAN emulator is ended, too");
     // The next network may reuse the names, and removing the first one again must not affect it.
-    let other = NetGuard::new(Quality::default()).unwrap();
+    let other = NetGuard::new(Quality::default());
     drop(laid);
     assert_eq!(left(other.state()).len(), other.state().namespaces.len() + other.state().routers.len() + 1);
 }

@@ -48,10 +48,7 @@ async fn a_start_that_fails_says_why_and_leaves_nothing() {
 
 #[tokio::test]
 async fn a_network_of_namespaces_comes_up_and_goes() {
-    if let Err(why) = starling_testbed::net::Net::is_possible() {
-        println!("skipped: {why:#}");
-        return;
-    }
+    require("namespaces");
     let bed = Testbed::new(11_600);
     bed.done(&["up", "--netns", "laptop"]).await;
     let kept = std::fs::read(bed.dir().join("cluster.json")).expect("it is kept what there is");

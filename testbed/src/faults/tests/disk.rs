@@ -20,16 +20,11 @@ struct Place {
 }
 
 impl Place {
-    /// `None` where there is no C compiler.
-    fn new() -> Option<Self> {
-        if Command::new("cc").arg("--version").output().is_err() {
-            println!("skipped: no C compiler");
-            return None;
-        }
+    fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let library = library(dir.path()).unwrap();
         fs::create_dir(dir.path().join("data")).unwrap();
-        Some(Self { dir, library })
+        Self { dir, library }
     }
 
     fn path(&self) -> &Path {
@@ -80,7 +75,7 @@ fn said(output: &Output) -> String {
 
 #[test]
 fn a_full_disk_takes_no_bytes_and_a_failing_one_syncs_none() {
-    let Some(place) = Place::new() else { return };
+    let place = Place::new();
     assert!(place.append("a", 10, true).status.success(), "nothing is wrong yet");
     place.goes(DiskState::Full, 0);
     let full = place.append("a", 10, false);
@@ -95,7 +90,7 @@ fn a_full_disk_takes_no_bytes_and_a_failing_one_syncs_none() {
 
 #[test]
 fn who_writes_to_a_hanging_disk_waits_until_it_is_well() {
-    let Some(place) = Place::new() else { return };
+    let place = Place::new();
     let script = "(echo x >> a; echo written) & until [ -e a ]; do :; done; \
                   for _ in 1 2 3 4 5 6 7 8 9; do cat a; done; echo well; mv ../fault.well ../fault; wait";
     place.goes(DiskState::Healthy, 0);
@@ -107,7 +102,7 @@ fn who_writes_to_a_hanging_disk_waits_until_it_is_well() {
 
 #[test]
 fn a_clock_is_off_by_as_much_as_it_is_told() {
-    let Some(place) = Place::new() else { return };
+    let place = Place::new();
     let now = || place.run(&["date", "+%s"]);
     let seconds = |output: Output| said(&output).trim().parse::<i64>().unwrap();
     for offset_ms in [3_600_000, -3_600_000, 0] {
@@ -122,7 +117,7 @@ fn a_clock_is_off_by_as_much_as_it_is_told() {
 
 #[test]
 fn a_process_that_runs_learns_of_a_fault_and_of_its_end() {
-    let Some(place) = Place::new() else { return };
+    let place = Place::new();
     // The script writes until it fails, repairs the disk, and retries until it succeeds.
     let script = "until ! echo x >> a; do :; done 2> /dev/null; mv ../fault.well ../fault; \
                   until echo x >> a; do :; done 2> /dev/null; echo well";
@@ -142,7 +137,7 @@ fn a_process_that_runs_learns_of_a_fault_and_of_its_end() {
 
 #[test]
 fn a_power_cut_takes_what_was_not_synced_and_nothing_else() {
-    let Some(place) = Place::new() else { return };
+    let place = Place::new();
     // This file predates the library, like a ticket.
     fs::write(place.data("before"), "12345").unwrap();
     place.append("synced", 100, true);
@@ -170,7 +165,7 @@ fn a_power_cut_takes_what_was_not_synced_and_nothing_else() {
 
 #[test]
 fn the_record_of_a_process_that_was_killed_at_it_is_read() {
-    let Some(place) = Place::new() else { return };
+    let place = Place::new();
     place.append("a", 10, true);
     let mut record = File::options().append(true).open(place.path().join("fault.synced")).unwrap();
     record.write_all(b"12 3").unwrap();
@@ -180,7 +175,7 @@ fn the_record_of_a_process_that_was_killed_at_it_is_read() {
 
 #[test]
 fn an_old_disk_comes_back_as_it_was_and_survives_a_power_cut() {
-    let Some(place) = Place::new() else { return };
+    let place = Place::new();
     place.append("a", 10, false);
     fs::create_dir(place.data("inner")).unwrap();
     assert!(!disk::is_kept(place.path()));

@@ -9,27 +9,21 @@ use super::{MB, deaths::Fixture, rounds};
 const BIG_BYTES: usize = 200 * MB;
 const READ_BYTES: usize = 20 * MB;
 
-/// Three nodes of a PoP, each in a namespace of its own, and the origin on the test's side; `None` without root.
-async fn mesh_with_paths(test: &str) -> Option<(Arc<Net>, Site, TestOrigin, Mesh)> {
-    let net = match Net::new() {
-        Ok(net) => Arc::new(net),
-        Err(why) => {
-            println!("{test}: {why}");
-            return None;
-        }
-    };
+/// Three nodes of a PoP, each in a namespace of its own, and the origin on the test's side.
+async fn mesh_with_paths() -> (Arc<Net>, Site, TestOrigin, Mesh) {
+    let net = Arc::new(Net::create());
     let site = Site::new(BIG_BYTES);
     let served = site.clone();
     let origin =
         TestOrigin::start_at(SocketAddr::new(net.host(), 0), move |request| served.reply(request)).await;
     let cluster = Arc::new(Cluster::init().await);
     let mesh = Mesh::builder().net(&net).cluster(&cluster).pop("eu", "lon", 3).origin(origin.url());
-    Some((net, site, origin, mesh.start().await))
+    (net, site, origin, mesh.start().await)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_client_notices_that_nothing_of_the_owner_arrives_any_more() {
-    let Some((net, site, _origin, mesh)) = mesh_with_paths("one-way cut").await else { return };
+    let (net, site, _origin, mesh) = mesh_with_paths().await;
     for round in 0..rounds(2, 20) {
         let mut fixture = Fixture::begin(&mesh, &site, &format!("/big/{round}"), READ_BYTES).await;
         // Odd rounds cut the other direction: the owner can send but not receive.
@@ -52,7 +46,7 @@ async fn no_client_notices_that_nothing_of_the_owner_arrives_any_more() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_lossy_path_kills_nobody() {
-    let Some((net, site, _origin, mesh)) = mesh_with_paths("one lossy path").await else { return };
+    let (net, site, _origin, mesh) = mesh_with_paths().await;
     let mut fixture = Fixture::begin(&mesh, &site, "/big/0", READ_BYTES).await;
     // Cut both directions between the owner and one other node. The third reaches both.
     let ip = |name: &str| mesh.http_address(name).ip();

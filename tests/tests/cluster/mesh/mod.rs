@@ -1,7 +1,7 @@
 //! Several processes that form one mesh: they find each other, share a ring, and survive each other's deaths.
 //!
 //! The default is sized for a small machine. The long mode runs the promised number of rounds, which
-//! `STARLING_MESH_ROUNDS` overrides. Partition tests need root, and print a message when skipped.
+//! `STARLING_MESH_ROUNDS` overrides. Partition tests need root.
 
 mod bursts;
 mod changes;

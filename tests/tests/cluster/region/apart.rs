@@ -19,24 +19,18 @@ async fn strict_version(node: &Node) -> u64 {
     response.text().trim_start_matches("version ").parse().expect("a version")
 }
 
-/// A versioned origin and a closed mesh in a network that can be partitioned; `None` without root.
-async fn cuttable(test: &str) -> Option<(Arc<Net>, VersionedOrigin, MeshBuilder)> {
-    let net = match Net::new() {
-        Ok(net) => Arc::new(net),
-        Err(why) => {
-            println!("{test}: {why}");
-            return None;
-        }
-    };
+/// A versioned origin and a closed mesh in a network that can be partitioned.
+async fn cuttable() -> (Arc<Net>, VersionedOrigin, MeshBuilder) {
+    let net = Arc::new(Net::create());
     let versioned = VersionedOrigin::start_at(SocketAddr::new(net.host(), 0)).await;
     let cluster = Arc::new(Cluster::init().await);
     let builder = Mesh::builder().args(&["--region-expect", "3"]).net(&net).cluster(&cluster);
-    Some((net, versioned, builder))
+    (net, versioned, builder)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn regions_that_are_cut_apart_take_purges_serve_and_converge_and_strict_services_are_not_trusted() {
-    let Some((net, versioned, builder)) = cuttable("regions cut apart").await else { return };
+    let (net, versioned, builder) = cuttable().await;
     let mesh = builder
         .toml(&services(&versioned.origin.url()))
         .pop("eu", "lon", 3)
@@ -106,7 +100,7 @@ async fn regions_that_are_cut_apart_take_purges_serve_and_converge_and_strict_se
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_is_cut_off_during_a_purge_serves_the_new_after_it_is_healed() {
-    let Some((net, versioned, builder)) = cuttable("a node cut off").await else { return };
+    let (net, versioned, builder) = cuttable().await;
     let mesh = builder.pop("eu", "lon", 3).origin(versioned.origin.url()).start().await;
     let leader = mesh.led("eu", 3).await;
     mesh.converged().await;

@@ -1,10 +1,8 @@
 //! An acknowledged purge survives the death of all nodes; a disk that fails acknowledges nothing.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{fs, path::Path, time::Duration};
+
+use starling_tests::fault_library;
 
 use super::*;
 
@@ -46,7 +44,7 @@ async fn a_purge_survives_the_death_of_all_nodes_right_after_its_acknowledgement
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_that_fails_acknowledges_nothing_and_serving_goes_on() {
-    let Some(shim) = shim() else { return };
+    let shim = fault_library();
     let versioned = VersionedOrigin::start().await;
     let mesh = faulty_region(1, &versioned, &shim).await;
     mesh.led("eu", 1).await;
@@ -79,7 +77,7 @@ async fn a_disk_that_fails_acknowledges_nothing_and_serving_goes_on() {
 /// problem.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_disk_failed_says_so_and_catches_up_by_itself_when_it_is_well() {
-    let Some(shim) = shim() else { return };
+    let shim = fault_library();
     let versioned = VersionedOrigin::start().await;
     let mesh = faulty_region(3, &versioned, &shim).await;
     let leader = mesh.led("eu", 3).await;
@@ -130,9 +128,4 @@ async fn faulty_region(nodes: usize, versioned: &VersionedOrigin, shim: &Path) -
 async fn status(node: &Node) -> Value {
     let text = node.admin_get("/v1/status").await.expect_status(200).text();
     serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
-}
-
-/// A library that injects disk faults, controlled by a file; `None` without a C compiler.
-pub(super) fn shim() -> Option<PathBuf> {
-    starling_tests::fault_library(env!("CARGO_TARGET_TMPDIR").as_ref())
 }

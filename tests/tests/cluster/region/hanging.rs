@@ -3,9 +3,9 @@
 use std::fs;
 
 use futures_util::future::join_all;
-use starling_tests::content;
+use starling_tests::{content, fault_library};
 
-use super::{durable::shim, *};
+use super::*;
 
 /// Together they exceed the disk write queue.
 const OBJECTS: usize = 24;
@@ -14,7 +14,7 @@ const OBJECT_BYTES: usize = 1_000_000;
 /// Regression: a hung write blocked all fills and purges. It was not reported, and the node could not shut down.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_that_does_not_answer_holds_up_nobody() {
-    let Some(shim) = shim() else { return };
+    let shim = fault_library();
     let origin = TestOrigin::start(|request| Reply::file(request, object(request.path()), "\"1\"")).await;
     let mut mesh = Mesh::builder()
         .args(&["--region-expect", "3"])

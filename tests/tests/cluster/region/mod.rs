@@ -1,6 +1,6 @@
 //! Region groups as processes: purges are provable and survive node failures.
 //!
-//! Partition tests need root, and print a message when skipped.
+//! Partition tests need root.
 
 mod apart;
 mod durable;

@@ -3,7 +3,7 @@
 use std::{fmt::Write, net::IpAddr};
 
 use futures_util::future::join_all;
-use starling_tests::{MeshBuilder, PATIENCE, Reply, netns::Net};
+use starling_tests::{MeshBuilder, PATIENCE, Reply, netns::Net, require};
 use tokio::time::timeout;
 
 use super::*;
@@ -78,9 +78,7 @@ async fn sends(node: &Node, subnet: &str, wanted: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dig_is_sent_to_the_pop_that_should_serve_and_told_the_truth_about_all_else() {
-    if is_missing("dig").await {
-        return;
-    }
+    require("dig");
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let mesh = builder(&origin, 500).start().await;
     for name in ["lon-1", "ams-1"] {
@@ -170,9 +168,7 @@ async fn where_dns_alone_sends_clients_drains_end_too() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pop_that_drains_or_dies_is_not_answered_any_more_and_without_any_another_cdn_is() {
-    if is_missing("dig").await {
-        return;
-    }
+    require("dig");
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let mut mesh = builder(&origin, 9000).start().await;
     settled(&mesh, "lon-1").await;
@@ -231,9 +227,9 @@ async fn endures(node: &Node, address: IpAddr, carrier: &str) {
 /// From an address that is not loopback such a load was above the rate limit, and lost half of its replies.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_at_all_addresses_answers_a_load_at_each_of_them() {
-    if is_missing("dig").await || is_missing("dnsperf").await {
-        return;
-    }
+    require("dig");
+    require("dnsperf");
+    let net = Net::create();
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let doors = DNS_CONFIG.replace("127.0.0.1:0", "0.0.0.0:0") + "[dns.tcp]\nidle_timeout_ms = 60000\n";
     let mesh =
@@ -246,12 +242,7 @@ async fn a_node_at_all_addresses_answers_a_load_at_each_of_them() {
         queries
     });
     std::fs::write(node.dir().join("queries"), queries).expect("the queries can be written");
-    let mut addresses: Vec<IpAddr> = vec![[127, 0, 0, 1].into(), [127, 0, 0, 2].into()];
-    let net = Net::new();
-    match &net {
-        Ok(net) => addresses.push(net.host()),
-        Err(why) => println!("an address that is not loopback: {why}"),
-    }
+    let addresses: [IpAddr; 3] = [[127, 0, 0, 1].into(), [127, 0, 0, 2].into(), net.host()];
     for address in &addresses {
         // Unlike `dnsperf` it takes no reply from another address.
         let from = dig(node, &["+short", &format!("@{address}"), "www.cdn.example", "A"]).await;

@@ -17,10 +17,7 @@ async fn ip(namespace: &str, words: &str) {
 /// Regression: a node announced a prefix in which it had no address, and clients timed out without a diagnostic.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_prefix_is_announced_while_its_machine_has_some_of_it() {
-    let net = match Net::new() {
-        Ok(net) => net,
-        Err(why) => return println!("{why}"),
-    };
+    let net = Net::create();
     let place = net.place("lon");
     let at_host = SocketAddr::new(net.host(), 0);
     let origin = TestOrigin::start_at(at_host, |_| Reply::cacheable("x")).await;

@@ -1,7 +1,6 @@
 //! Routing as operators, routers and resolvers see it: announcements, drains, sidecars, DNS and shutdown.
 //!
-//! Routers and BIRD's control socket are mocked. Tests that need a real BIRD, ExaBGP or `dig` print a message when
-//! skipped.
+//! Routers and BIRD's control socket are mocked. Some tests also run a real BIRD, ExaBGP or `dig`.
 
 mod bgp;
 mod dns;
@@ -70,17 +69,6 @@ fn guard_of(node: &Node, which: &str) -> [String; 6] {
 /// Starts the sidecar of a running node.
 fn guard(node: &Node, which: &str) -> Sidecar {
     Sidecar::start(&guard_of(node, which).each_ref().map(String::as_str))
-}
-
-/// Returns true, and prints a message, if the program is not installed.
-async fn is_missing(program: &str) -> bool {
-    let found =
-        Command::new("sh").args(["-c", &format!("PATH=$PATH:/usr/sbin:/sbin command -v {program}")]).output();
-    let is_missing = !found.await.is_ok_and(|found| found.status.success());
-    if is_missing {
-        println!("skipped: {program} is not here");
-    }
-    is_missing
 }
 
 /// A request for `/slow`, which waits at the latch.

@@ -1,8 +1,8 @@
-//! Real BIRD and ExaBGP on loopback. Tests are skipped with a message if these are not installed.
+//! Real BIRD and ExaBGP on loopback.
 
 use std::{fmt::Write as _, os::unix::fs::PermissionsExt, process::Stdio};
 
-use starling_tests::{Reply, binary, free_port};
+use starling_tests::{Reply, binary, free_port, require};
 use tempfile::TempDir;
 use tokio::process::Child;
 
@@ -76,9 +76,7 @@ const ATTRIBUTES: [&str; 4] =
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_real_router_has_the_routes_and_reads_why_the_node_leaves() {
-    if is_missing("bird").await || is_missing("birdc").await {
-        return;
-    }
+    require("bird");
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let port = free_port();
     let bird = Bird::start(&format!(
@@ -111,9 +109,7 @@ async fn a_real_router_has_the_routes_and_reads_why_the_node_leaves() {
 /// Vultr and others require a password, and their routers drop all packets without it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_real_router_that_wants_a_password_gets_it_and_nobody_else_does() {
-    if is_missing("bird").await || is_missing("birdc").await {
-        return;
-    }
+    require("bird");
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let port = free_port();
     let bird = Bird::start(&format!(
@@ -152,9 +148,7 @@ async fn a_real_router_that_wants_a_password_gets_it_and_nobody_else_does() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_real_bird_takes_the_file_of_its_guard_and_no_broken_one() {
-    if is_missing("bird").await || is_missing("birdc").await {
-        return;
-    }
+    require("bird");
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let bird = Bird::start("include \"DIR/routes.conf\";").await;
     let mut node = node(&origin, &super::bird(bird.dir.path())).start().await;
@@ -197,9 +191,7 @@ fn script(path: &Path, arguments: &[String]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_real_exabgp_has_the_routes_as_long_as_the_node_answers() {
-    if is_missing("exabgp").await {
-        return;
-    }
+    require("exabgp");
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let router = Router::start(64500).await;
     let doors = "[anycast.exabgp]\nasn = 64512\nnext_hop_v4 = \"10.0.0.2\"\nnext_hop_v6 = \"2001:db8::2\"\n";

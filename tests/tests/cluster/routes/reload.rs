@@ -1,6 +1,6 @@
 //! Reloading prefixes, routers and zones leaves the unchanged ones alone.
 
-use starling_tests::Reply;
+use starling_tests::{Reply, require};
 
 use super::*;
 
@@ -22,6 +22,7 @@ fn toml(origin: &TestOrigin, prefixes: &[&str], routers: &[&Router], names: &str
 /// Regression: a new prefix or name needed a restart, which withdrew all routes.
 #[tokio::test(flavor = "multi_thread")]
 async fn prefixes_routers_and_names_change_without_a_restart() {
+    require("dig");
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let (first, second) = (Router::start(64500).await, Router::start(64500).await);
     let node = Node::builder().toml(toml(&origin, &[PREFIX], &[&first], "\"www\"")).start().await;
@@ -41,13 +42,11 @@ async fn prefixes_routers_and_names_change_without_a_restart() {
         router.has(OTHER, |_| true).await;
         router.has(PREFIX, |_| true).await;
     }
-    if !is_missing("dig").await {
-        let port = node.dns().port().to_string();
-        for (name, address) in [("new", "203.0.113.1\n"), ("nope", "")] {
-            let name = format!("{name}.cdn.example");
-            let said = Command::new("dig").args(["@127.0.0.1", "-p", &port, "+short", &name]).output().await;
-            assert_eq!(String::from_utf8_lossy(&said.expect("dig runs").stdout), address, "{name}");
-        }
+    let port = node.dns().port().to_string();
+    for (name, address) in [("new", "203.0.113.1\n"), ("nope", "")] {
+        let name = format!("{name}.cdn.example");
+        let said = Command::new("dig").args(["@127.0.0.1", "-p", &port, "+short", &name]).output().await;
+        assert_eq!(String::from_utf8_lossy(&said.expect("dig runs").stdout), address, "{name}");
     }
 
     // Changes that need a restart are reported, and the rest are applied.

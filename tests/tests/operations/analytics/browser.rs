@@ -1,23 +1,21 @@
-//! Runs the scripts of `node/dashboard/test`. `tests/run` installs what they need; without it they are skipped.
+//! Runs the scripts of `node/dashboard/test`.
 
 use std::{env, path::PathBuf};
 
 use serde_json::Value;
-use starling_tests::workspace;
+use starling_tests::{require, workspace};
 use tokio::process::Command;
 
 /// The path of Chromium.
 pub struct Browser(PathBuf);
 
 impl Browser {
-    pub fn find() -> Option<Self> {
+    pub fn find() -> Self {
+        require("chromium");
+        require("dashboard_packages");
         let path = env::var_os("PATH").unwrap_or_default();
         let on_path = || env::split_paths(&path).map(|dir| dir.join("chromium")).find(|file| file.exists());
-        let found = env::var_os("CHROMIUM").map(PathBuf::from).or_else(on_path);
-        if found.is_none() {
-            println!("skipped: chromium is not on the PATH, and CHROMIUM is not set");
-        }
-        found.filter(|_| has_packages()).map(Self)
+        Self(env::var_os("CHROMIUM").map(PathBuf::from).or_else(on_path).expect("Chromium is on the path"))
     }
 
     pub async fn play(&self, script: &str, given: &Value) {
@@ -29,14 +27,6 @@ impl Browser {
     }
 }
 
-fn has_packages() -> bool {
-    let are_there = workspace().join("node/dashboard/node_modules/playwright-core").exists();
-    if !are_there {
-        println!("skipped: run `npm ci` in node/dashboard");
-    }
-    are_there
-}
-
 async fn run(command: &mut Command) {
     let status = command.current_dir(workspace().join("node/dashboard")).kill_on_drop(true).status().await;
     assert!(status.expect("Node.js can be started").success(), "its output is above");
@@ -44,7 +34,6 @@ async fn run(command: &mut Command) {
 
 #[tokio::test]
 async fn the_committed_files_are_built_from_the_formatted_sources() {
-    if has_packages() {
-        run(Command::new("npm").args(["--no-update-notifier", "run", "check"])).await;
-    }
+    require("dashboard_packages");
+    run(Command::new("npm").args(["--no-update-notifier", "run", "check"])).await;
 }

@@ -35,7 +35,7 @@ async fn visitors(mesh: &Mesh) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_finds_a_failing_origin_purges_drains_and_adds_a_service() {
-    let Some(browser) = Browser::find() else { return };
+    let browser = Browser::find();
     let (origin, ca, dir) = (origin().await, TestCa::new(), tempfile::tempdir().expect("a directory"));
     let files = ca.issue(dir.path(), "blog", &["blog.example.org"]);
     let secret = dir.path().join("cluster.secret");

@@ -76,6 +76,7 @@ async fn agrees(mesh: &Mesh, node: &str, query: &str, counted: &Value, tolerance
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nine_nodes_agree_with_their_clients_also_after_two_are_killed() {
+    let browser = Browser::find();
     let origin = origin().await;
     let pops =
         Mesh::builder().pop("eu", "lon", 2).pop("eu", "fra", 1).pop("us", "nyc", 3).pop("ap", "sin", 3);
@@ -111,16 +112,14 @@ async fn nine_nodes_agree_with_their_clients_also_after_two_are_killed() {
     let top = mesh.node("lon-1").admin_json("/v1/analytics/top").await;
     assert_eq!(top["urls"][0]["url"], "shop.example.org/popular");
     assert_eq!(top["misses"][0]["url"], "shop.example.org/broken");
-    if let Some(browser) = Browser::find() {
-        let given = json!({
-            "admin": mesh.node("sin-2").admin_url(),
-            "dead": KILLED,
-            "total": total,
-            "services": {"shop": counted("", "shop"), "images": counted("", "images")},
-            "pops": {"eu/lon": counted("lon", ""), "ap/sin": counted("sin", "")},
-        });
-        browser.play("numbers.js", &given).await;
-    }
+    let given = json!({
+        "admin": mesh.node("sin-2").admin_url(),
+        "dead": KILLED,
+        "total": total,
+        "services": {"shop": counted("", "shop"), "images": counted("", "images")},
+        "pops": {"eu/lon": counted("lon", ""), "ap/sin": counted("sin", "")},
+    });
+    browser.play("numbers.js", &given).await;
 
     // The nodes return with their own histories, which must not add to the replicas.
     mesh.restart_all().await;

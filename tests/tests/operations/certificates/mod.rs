@@ -1,7 +1,7 @@
-//! ACME issuance and renewal against Pebble on loopback, and uploaded certificates. Tests that need Pebble are skipped
-//! with a message if it is not installed.
+//! ACME issuance and renewal against Pebble on loopback, and uploaded certificates.
 
 mod pebble;
+mod uploaded;
 
 use std::{
     os::unix::fs::PermissionsExt,
@@ -44,7 +44,7 @@ async fn reload(node: &Node) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_site_needs_an_address_and_gets_its_certificate_once() {
-    let Some(mut pebble) = Pebble::new().await else { return };
+    let mut pebble = Pebble::prepare();
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let strict = service("strict", "\"c.test\"", &origin) + "https = \"redirect\"\n";
     let sites = service("site", "\"a.test\", \"*.b.test\"", &origin) + &strict;
@@ -86,7 +86,7 @@ async fn a_site_needs_an_address_and_gets_its_certificate_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_name_that_fails_keeps_no_other_from_its_certificate() {
-    let Some(mut pebble) = Pebble::new().await else { return };
+    let mut pebble = Pebble::prepare();
     pebble.start().await;
     pebble.lead("lost.test", "127.0.0.77").await;
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
@@ -118,7 +118,7 @@ fn old(directory: &str, name: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_certificate_is_renewed_while_clients_come_and_the_old_one_stays_until_then() {
-    let Some(mut pebble) = Pebble::new().await else { return };
+    let mut pebble = Pebble::prepare();
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let dir = tempfile::tempdir().expect("a temporary directory can be made");
     let toml = pebble.toml("");
@@ -163,7 +163,7 @@ async fn a_certificate_is_renewed_while_clients_come_and_the_old_one_stays_until
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_node_orders_and_the_authority_may_ask_any() {
-    let Some(mut pebble) = Pebble::new().await else { return };
+    let mut pebble = Pebble::prepare();
     pebble.start().await;
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let dir = tempfile::tempdir().expect("a temporary directory can be made");
@@ -218,7 +218,7 @@ name = "b.test."
 names = ["www"]
 nameservers = [{ name = "ns.b.test.", addresses = ["192.0.2.53"] }]
 "#;
-    let Some(mut pebble) = Pebble::new().await else { return };
+    let mut pebble = Pebble::prepare();
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let site = service("site", "\"*.b.test\", \"b.test\"", &origin);
     let toml = pebble.toml("challenges = \"dns-01\"") + ZONE + &site;
@@ -238,7 +238,7 @@ nameservers = [{ name = "ns.b.test.", addresses = ["192.0.2.53"] }]
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wildcard_that_cannot_be_had_takes_nothing_from_the_names_below_it() {
-    let Some(mut pebble) = Pebble::new().await else { return };
+    let mut pebble = Pebble::prepare();
     pebble.start().await;
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let site = service("site", "\"*.b.test\", \"www.b.test\"", &origin);
@@ -248,45 +248,4 @@ async fn a_wildcard_that_cannot_be_had_takes_nothing_from_the_names_below_it() {
     trusted(&roots, node.https(), "www.b.test").await;
     says(&node, &["HTTPS for *.b.test is refused", "refuses"]).await;
     shown(&roots, node.https(), "www.b.test").await.expect("its own certificate");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_certificate_that_one_node_is_given_is_shown_by_all() {
-    const HOST: &str = "www.shop.test";
-    let (ca, dir) = (TestCa::new(), tempfile::tempdir().expect("a temporary directory can be made"));
-    let secret = dir.path().join("cluster.secret");
-    std::fs::write(&secret, "s".repeat(40)).expect("a file can be written");
-    std::fs::set_permissions(&secret, PermissionsExt::from_mode(0o600)).expect("it can be closed");
-    let toml = format!("[node]\nhttps = \"127.0.0.1:0\"\n[mesh]\nsecret_file = {secret:?}\n");
-    let mut mesh = Mesh::builder().pop("eu", "n", 2).toml(&toml).start().await;
-    let refused = ca.connect(mesh.node("n-1").https(), HOST, &["http/1.1"]).await;
-    refused.err().expect("there is no certificate yet");
-    says(mesh.node("n-1"), &["starling certificates set"]).await;
-
-    let files = ca.issue(dir.path(), "shop", &["*.shop.test"]);
-    let [cert, key] = [&files.cert, &files.key].map(|file| file.display().to_string());
-    let admin = mesh.node("n-1").admin_url();
-    let empty = starling(&["certificates", "set", "shop", "/dev/null", "--admin", &admin]).await;
-    assert_eq!(empty.code, Some(1), "a hook that failed deletes nothing: {}", empty.stdout);
-    let wrong = starling(&["certificates", "set", "shop", &cert, "--admin", &admin]).await;
-    assert_eq!(wrong.code, Some(1), "{}", wrong.stdout);
-    assert!(wrong.stderr.contains("private key"), "{}", wrong.stderr);
-    let set = starling(&["certificates", "set", "shop", &cert, &key, "--admin", &admin]).await;
-    assert_eq!((set.code, set.stdout.trim()), (Some(0), "shop: all nodes know"), "{}", set.stderr);
-    for name in ["n-1", "n-2"] {
-        ca.connect(mesh.node(name).https(), HOST, &["http/1.1"]).await.expect(name);
-    }
-    mesh.restart("n-2").await;
-    ca.connect(mesh.node("n-2").https(), HOST, &["http/1.1"]).await.expect("it is on disk");
-    let list = mesh.node("n-2").admin_json("/v1/certificates").await;
-    assert_eq!(list["certificates"][0]["name"], "shop", "{list}");
-    assert_eq!(list["certificates"][0]["hosts"], serde_json::json!(["*.shop.test"]));
-
-    let admin = mesh.node("n-2").admin_url();
-    let delete = ["certificates", "delete", "shop", "--admin", &admin];
-    assert_eq!(starling(&delete).await.code, Some(0));
-    assert_eq!(starling(&delete).await.code, Some(1), "there is none any more");
-    for name in ["n-1", "n-2"] {
-        ca.connect(mesh.node(name).https(), HOST, &["http/1.1"]).await.err().expect(name);
-    }
 }

@@ -7,7 +7,7 @@ use rustls::{
     pki_types::{CertificateDer, pem::PemObject},
 };
 use serde_json::json;
-use starling_tests::{RawConn, Request, TestCa, connect_tls, free_port, send, until};
+use starling_tests::{RawConn, Request, TestCa, connect_tls, free_port, require, send, until};
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
@@ -28,15 +28,9 @@ pub struct Pebble {
 }
 
 impl Pebble {
-    /// Starts only the DNS server. Prints a message and returns `None` if Pebble is not installed.
-    pub async fn new() -> Option<Self> {
-        for program in ["pebble", "pebble-challtestsrv"] {
-            let found = Command::new("sh").args(["-c", &format!("command -v {program}")]).output().await;
-            if !found.is_ok_and(|found| found.status.success()) {
-                println!("skipped: {program} is not here");
-                return None;
-            }
-        }
+    /// Starts only the DNS server.
+    pub fn prepare() -> Self {
+        require("pebble");
         let [http, tls, port, management, dns, names] = std::array::from_fn(|_| free_port());
         let mut server = Command::new("pebble-challtestsrv");
         let (dns_at, names_at) = (format!("127.0.0.1:{dns}"), format!("127.0.0.1:{names}"));
@@ -58,7 +52,7 @@ impl Pebble {
         std::fs::write(dir.path().join("ca.pem"), ca.pem()).expect("a file can be written");
         let running = None;
         let _names = quiet(server);
-        Some(Self { dir, ca, http, tls, port, management, dns, names, _names, running })
+        Self { dir, ca, http, tls, port, management, dns, names, _names, running }
     }
 
     /// Makes Pebble use the DNS server at this port when it starts.

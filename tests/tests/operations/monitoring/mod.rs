@@ -7,8 +7,8 @@ use std::{collections::BTreeSet, fs, path::Path, process::Stdio, sync::Arc};
 
 use serde_json::json;
 use starling_tests::{
-    Cluster, Mesh, Metrics, Node, Reply, Request, Router, TestCa, TestOrigin, free_port, send, until,
-    workspace,
+    Cluster, Mesh, Metrics, Node, Reply, Request, Router, TestCa, TestOrigin, free_port, require, send,
+    until, workspace,
 };
 use tokio::{io::AsyncWriteExt, process::Command};
 
@@ -129,10 +129,7 @@ async fn nodes_export_what_was_released_what_queries_use_and_what_the_manual_lis
 
 #[tokio::test(flavor = "multi_thread")]
 async fn promtool_takes_the_metrics_the_alerts_and_their_tests() {
-    if promtool(&["--version"], "").await.is_none() {
-        println!("skipped: promtool is not here");
-        return;
-    }
+    require("promtool");
     let site = Site::start().await;
     let (rules, tests) = (file("alerts.yml"), file("alerts_test.yml"));
     for (arguments, input) in [
@@ -140,7 +137,7 @@ async fn promtool_takes_the_metrics_the_alerts_and_their_tests() {
         (&["check", "rules", &text(&rules)], String::new()),
         (&["test", "rules", &text(&tests)], String::new()),
     ] {
-        let (is_ok, said) = promtool(arguments, &input).await.expect("it was here before");
+        let (is_ok, said) = promtool(arguments, &input).await;
         assert!(is_ok, "promtool {arguments:?}: {said}");
     }
 }
@@ -197,20 +194,20 @@ fn text(path: &Path) -> String {
     path.display().to_string()
 }
 
-/// Returns `promtool`'s success and output; `None` if it is not installed.
-async fn promtool(arguments: &[&str], input: &str) -> Option<(bool, String)> {
+/// Returns `promtool`'s success and output.
+async fn promtool(arguments: &[&str], input: &str) -> (bool, String) {
     let path = std::env::var("PATH").unwrap_or_default();
     let mut command = Command::new("promtool");
     command.args(arguments).env("PATH", format!("{path}:{}", text(&workspace().join("target/tools/bin"))));
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-    let mut running = command.spawn().ok()?;
+    let mut running = command.spawn().expect("promtool starts");
     let mut stdin = running.stdin.take().expect("it is piped");
     // `promtool` may exit without reading its input.
     let _ = stdin.write_all(input.as_bytes()).await;
     drop(stdin);
     let output = running.wait_with_output().await.expect("it ends");
     let said = [output.stdout, output.stderr].concat();
-    Some((output.status.success(), String::from_utf8_lossy(&said).into_owned()))
+    (output.status.success(), String::from_utf8_lossy(&said).into_owned())
 }
 
 /// The names in a query that do not exist.

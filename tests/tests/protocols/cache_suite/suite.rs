@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use starling_tests::{Node, PATIENCE, workspace};
+use starling_tests::{Node, PATIENCE, require, workspace};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{Child, Command},
@@ -34,6 +34,7 @@ pub struct SuiteOrigin {
 impl Suite {
     /// Installs the pinned version, unless it is there.
     pub async fn installed() -> Self {
+        require("nodejs");
         let dir = workspace().join("target/cache-suite");
         fs::create_dir_all(&dir).expect("target/ can be written");
         // Tests run as processes side by side.

@@ -1,7 +1,7 @@
 //! The fast path of hits: what it costs, and bodies that leave by `sendfile`.
 
 use serde_json::json;
-use starling_tests::{Node, Received, Reply, Request, TestOrigin, content};
+use starling_tests::{Node, Received, Reply, Request, TestOrigin, content, require};
 
 /// Instructions that a connection spends on one hit of 1 KiB over HTTP/1.1, in the profile of the tests on x86-64. A change
 /// that is worth its cost, or saves some, sets this to the figure that the test prints.
@@ -13,6 +13,7 @@ const HITS: u32 = 2_000;
 #[tokio::test]
 #[cfg_attr(not(all(debug_assertions, target_arch = "x86_64")), ignore = "the count is that of another build")]
 async fn a_hit_takes_the_instructions_that_it_took() {
+    require("valgrind");
     let origin = TestOrigin::start(|_: &Received| Reply::cacheable(content(1, 1_024))).await;
     let profile = tempfile::NamedTempFile::new().expect("a file");
     let out = format!("--callgrind-out-file={}", profile.path().display());

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use starling_tests::{content, long_mode};
+use starling_tests::{content, fault_library, long_mode};
 
 use super::{
     atomic::{browse, site},
@@ -133,7 +133,7 @@ async fn a_damaged_copy_is_never_served_and_is_replaced() {
 
 #[tokio::test]
 async fn a_full_node_is_passed_over_and_too_many_refuse_the_upload_by_name() {
-    let Some(shim) = starling_tests::fault_library(Path::new(env!("CARGO_TARGET_TMPDIR"))) else { return };
+    let shim = fault_library();
     let mesh = three_nodes().faulty(&shim).toml_of("lon-2", "[buckets]\ndisk_bytes_max = 0\n").start().await;
     ready(&mesh).await;
     let node = mesh.node("lon-2");
@@ -183,7 +183,7 @@ async fn garbage_is_collected_and_kept_releases_are_not_whatever_the_cache_may_h
 #[tokio::test]
 async fn a_node_that_cannot_apply_a_release_serves_the_old_one_whole() {
     const PAIRS: usize = 20;
-    let Some(shim) = starling_tests::fault_library(Path::new(env!("CARGO_TARGET_TMPDIR"))) else { return };
+    let shim = fault_library();
     let mesh = three_nodes().faulty(&shim).start().await;
     ready(&mesh).await;
     let leader = mesh.node(&mesh.led("eu", 3).await);
@@ -201,38 +201,6 @@ async fn a_node_that_cannot_apply_a_release_serves_the_old_one_whole() {
 }
 
 #[tokio::test]
-async fn a_node_that_joins_after_the_log_was_compacted_serves_and_changes_the_bucket() {
-    if !long_mode() {
-        return println!("skipped: it needs STARLING_LONG=1");
-    }
-    let mut mesh = Mesh::builder().patient().toml(SITE).pop("eu", "lon", 1).start().await;
-    mesh.led("eu", 1).await;
-    let first = mesh.node("lon-1");
-    put_files(first, 5).await;
-    // It is longer than two shards of the cache.
-    let film = content(9, 130 << 20);
-    put(first, "/film", film.clone()).await.expect_status(200);
-    // A snapshot is taken every 4,000 entries, and the log keeps 4,000 before it.
-    join_all((0..20).map(async |_| {
-        for _ in 0..420 {
-            first
-                .purge(serde_json::json!({ "tags": ["other"], "wait": "committed", "timeout_ms": 30_000 }))
-                .await;
-        }
-    }))
-    .await;
-    mesh.restart("lon-1").await;
-    mesh.join("lon-2", "eu", "lon", "lon-1").await;
-    mesh.settled().await;
-    mesh.converged().await;
-    let joiner = mesh.node("lon-2");
-    has_files(joiner, 5).await;
-    assert!(visit(joiner, "/film").await.body == film);
-    assert_eq!(json_of(&put(joiner, "/film", "new").await.expect_status(200))["copies"], 2);
-    assert_eq!(visit(mesh.node("lon-1"), "/film").await.text(), "new");
-}
-
-#[tokio::test]
 async fn a_lone_node_that_lost_the_index_of_its_cache_keeps_its_bucket() {
     let mut node = lone_node("").await;
     put_files(&node, 3).await;
@@ -241,4 +209,39 @@ async fn a_lone_node_that_lost_the_index_of_its_cache_keeps_its_bucket() {
     node.restart().await;
     put(&node, "/new", "new").await.expect_status(200);
     has_files(&node, 3).await;
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_node_that_joins_after_the_log_was_compacted_serves_and_changes_the_bucket() {
+        let mut mesh = Mesh::builder().patient().toml(SITE).pop("eu", "lon", 1).start().await;
+        mesh.led("eu", 1).await;
+        let first = mesh.node("lon-1");
+        put_files(first, 5).await;
+        // It is longer than two shards of the cache.
+        let film = content(9, 130 << 20);
+        put(first, "/film", film.clone()).await.expect_status(200);
+        // A snapshot is taken every 4,000 entries, and the log keeps 4,000 before it.
+        join_all((0..20).map(async |_| {
+            for _ in 0..420 {
+                first
+                    .purge(
+                        serde_json::json!({ "tags": ["other"], "wait": "committed", "timeout_ms": 30_000 }),
+                    )
+                    .await;
+            }
+        }))
+        .await;
+        mesh.restart("lon-1").await;
+        mesh.join("lon-2", "eu", "lon", "lon-1").await;
+        mesh.settled().await;
+        mesh.converged().await;
+        let joiner = mesh.node("lon-2");
+        has_files(joiner, 5).await;
+        assert!(visit(joiner, "/film").await.body == film);
+        assert_eq!(json_of(&put(joiner, "/film", "new").await.expect_status(200))["copies"], 2);
+        assert_eq!(visit(mesh.node("lon-1"), "/film").await.text(), "new");
+    }
 }

@@ -1,8 +1,8 @@
-//! The S3 API with real clients. `tests/run` installs them; a test whose client is missing says so and is skipped.
+//! The S3 API with real clients.
 
-use std::{path::PathBuf, process::Stdio};
+use std::process::Stdio;
 
-use starling_tests::{Mesh, Node, long_mode, workspace};
+use starling_tests::{Mesh, Node, long_mode, require, workspace};
 use tokio::process::Command;
 
 const SECRET: &str = "a-long-secret-of-deploy";
@@ -39,18 +39,15 @@ async fn node() -> Node {
     Node::builder().toml(CONFIG).start().await
 }
 
-/// Runs a Python script of this folder against a node. Returns false if `program` is not installed.
-async fn script(program: &str, node: &Node, arguments: &[&str]) -> bool {
+/// Runs a Python script of this folder against a node.
+async fn script(node: &Node, arguments: &[&str]) {
+    require("python_clients");
     let tools = workspace().join("target/tools/vendors/bin");
-    let path: [PathBuf; 3] = [tools.clone(), "/usr/local/bin".into(), "/usr/bin".into()];
-    if !tools.exists() || !path.iter().any(|dir| dir.join(program).exists()) {
-        println!("skipped: {program} is not installed");
-        return false;
-    }
+    let path = format!("{}:{}", tools.display(), std::env::var("PATH").unwrap_or_default());
     let mut python = Command::new(tools.join("python"));
     python.current_dir(workspace().join("tests/tests/storage/s3")).arg("-B").args(arguments);
     // Nothing of this machine's accounts, proxies or endpoints reaches the clients.
-    python.env_clear().env("HOME", node.dir()).env("PATH", std::env::join_paths(path).unwrap()).envs([
+    python.env_clear().env("HOME", node.dir()).env("PATH", path).envs([
         ("LANG", "C.UTF-8"),
         ("AWS_EC2_METADATA_DISABLED", "true"),
         ("AWS_DEFAULT_REGION", "us-east-1"),
@@ -61,14 +58,13 @@ async fn script(program: &str, node: &Node, arguments: &[&str]) -> bool {
     ]);
     let status = python.stdin(Stdio::null()).kill_on_drop(true).status().await.unwrap();
     assert!(status.success(), "{arguments:?}");
-    true
 }
 
 /// The client uploads, lists, copies, downloads and deletes files from 0 bytes to several parts.
-async fn round_trip(client: &str, program: &str) {
+async fn round_trip(client: &str) {
     let node = node().await;
     let largest = if long_mode() { "5000000000" } else { "17000000" };
-    script(program, &node, &["round_trip.py", client, largest]).await;
+    script(&node, &["round_trip.py", client, largest]).await;
     let peak_mib = node.rss_peak_bytes() >> 20;
     println!("the node took {peak_mib} MiB at most, and {:?} of CPU", node.cpu_time());
     assert!(peak_mib < 384);
@@ -76,22 +72,23 @@ async fn round_trip(client: &str, program: &str) {
 
 #[tokio::test]
 async fn boto3_makes_a_round_trip() {
-    round_trip("Boto3", "python").await;
+    round_trip("Boto3").await;
 }
 
 #[tokio::test]
 async fn the_aws_command_line_makes_a_round_trip() {
-    round_trip("Aws", "aws").await;
+    round_trip("Aws").await;
 }
 
 #[tokio::test]
 async fn rclone_makes_a_round_trip() {
-    round_trip("Rclone", "rclone").await;
+    require("rclone");
+    round_trip("Rclone").await;
 }
 
 #[tokio::test]
 async fn s3cmd_makes_a_round_trip() {
-    round_trip("S3cmd", "s3cmd").await;
+    round_trip("S3cmd").await;
 }
 
 #[tokio::test]
@@ -103,13 +100,13 @@ async fn operations_behave_as_in_s3() {
     std::fs::write(&key, identity.signing_key.serialize_pem()).unwrap();
     let config = format!("[admin]\ncert_file = {cert:?}\nkey_file = {key:?}\n{CONFIG}");
     let node = Node::builder().toml(config).start_in(dir).await;
-    script("python", &node, &["operations.py", "Objects", "Integrity", "Access"]).await;
+    script(&node, &["operations.py", "Objects", "Integrity", "Access"]).await;
 }
 
 #[tokio::test]
 async fn a_full_disk_refuses_the_upload_and_is_named() {
     let node = Node::builder().toml(format!("buckets.disk_bytes_max = \"8MiB\"\n{CONFIG}")).start().await;
-    script("python", &node, &["operations.py", "FullDisk"]).await;
+    script(&node, &["operations.py", "FullDisk"]).await;
 }
 
 #[tokio::test]
@@ -117,12 +114,11 @@ async fn another_node_completes_the_upload_of_one_that_was_killed() {
     let mesh = Mesh::builder().args(&["--region-expect", "3"]).pop("eu", "lon", 3);
     let mut mesh = mesh.toml(CONFIG).token(OPERATOR).start().await;
     mesh.led("eu", 3).await;
-    if script("python", mesh.node("lon-1"), &["operations.py", "Failover.test_begin"]).await {
-        mesh.kill9("lon-1").await;
-        for name in ["lon-2", "lon-3"] {
-            mesh.sees(name, "lon-1", &["dead"]).await;
-        }
-        script("python", mesh.node("lon-2"), &["operations.py", "Failover.test_complete"]).await;
-        assert_eq!(mesh.node("lon-3").get("/film").await.expect_status(200).text(), "first,second");
+    script(mesh.node("lon-1"), &["operations.py", "Failover.test_begin"]).await;
+    mesh.kill9("lon-1").await;
+    for name in ["lon-2", "lon-3"] {
+        mesh.sees(name, "lon-1", &["dead"]).await;
     }
+    script(mesh.node("lon-2"), &["operations.py", "Failover.test_complete"]).await;
+    assert_eq!(mesh.node("lon-3").get("/film").await.expect_status(200).text(), "first,second");
 }

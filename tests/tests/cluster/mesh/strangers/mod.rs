@@ -1,14 +1,11 @@
 //! A closed mesh rejects nodes without a valid ticket and reveals nothing to them.
 
-use std::{
-    os::unix::fs::PermissionsExt,
-    path::Path,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{os::unix::fs::PermissionsExt, path::Path, sync::Arc, time::Duration};
 
 use credulous::connect;
-use starling_tests::{Admission, Cluster, End, Mesh, Node, NodeBuilder, RawConn, starling, until};
+use starling_tests::{
+    Admission, Cluster, End, Mesh, Node, NodeBuilder, RawConn, fault_library, starling, until,
+};
 use tempfile::TempDir;
 use tokio::time::sleep;
 
@@ -42,6 +39,11 @@ fn stranger(mesh: &Mesh) -> NodeBuilder {
 fn with_ticket(node: NodeBuilder, cluster: &Cluster, ticket: &Path) -> NodeBuilder {
     let (key, ticket) = (cluster.public_key().display().to_string(), ticket.display().to_string());
     node.args(&["--cluster-key-pub", &key, "--ticket", &ticket])
+}
+
+async fn expired_ticket(cluster: &Cluster, dir: &TempDir, ticket: &Path) {
+    cluster.admit(Admission { expires: "1s", ..FOR_A_YEAR }, &data(dir), ticket).await;
+    sleep(Duration::from_millis(1_500)).await;
 }
 
 /// Starts the outside node. It must either refuse to start or log the mesh's rejection, with one of `words` as the
@@ -88,9 +90,7 @@ async fn who_has_no_valid_ticket_gets_nowhere_and_learns_nothing() {
 
     let dir = directory();
     let ticket = dir.path().join("ticket");
-    cluster.admit(Admission { expires: "1s", ..FOR_A_YEAR }, &data(&dir), &ticket).await;
-    // Longer than the ticket is good for.
-    sleep(Duration::from_millis(1_500)).await;
+    expired_ticket(&cluster, &dir, &ticket).await;
     let node = with_ticket(stranger(&mesh), &cluster, &ticket);
     gets_nowhere(&mut mesh, "expired ticket", node, dir, &["expired"]).await;
 
@@ -125,12 +125,12 @@ async fn a_ticket_that_ran_out_meanwhile_opens_nothing() {
     let mut mesh = mesh.build();
     let dir = directory();
     let ticket = dir.path().join("ticket");
-    let (good, bad) = (Duration::from_secs(5), Duration::from_millis(5_500));
-    let begun = Instant::now();
-    cluster.admit(Admission { expires: "5s", ..FOR_A_YEAR }, &data(&dir), &ticket).await;
-    let node = with_ticket(stranger(&mesh), &cluster, &ticket).start_in(dir).await;
-    assert!(begun.elapsed() < good, "this machine is too slow for a ticket of {good:?}");
-    sleep(bad.saturating_sub(begun.elapsed())).await;
+    expired_ticket(&cluster, &dir, &ticket).await;
+    // The node starts with its clock an hour behind, so the start may take any time.
+    let fault = dir.path().join("fault");
+    std::fs::write(&fault, "clock -3600000").expect("the file can be written");
+    let node = with_ticket(stranger(&mesh), &cluster, &ticket).faulty(&fault_library()).start_in(dir).await;
+    std::fs::remove_file(fault).expect("the file is there");
     for name in MEMBERS {
         mesh.launch(name).await;
     }
