@@ -4,6 +4,7 @@
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket},
+    os::{linux::net::SocketAddrExt, unix::net as unix},
     path::{Path, PathBuf},
     process::Command,
     sync::atomic::{AtomicU16, Ordering},
@@ -113,9 +114,15 @@ pub fn free_port() -> u16 {
         (0..COUNT).map(|_| FIRST + (offset + NEXT.fetch_add(1, Ordering::Relaxed) % COUNT) % COUNT);
     let free = |port: &u16| {
         let address = (Ipv4Addr::LOCALHOST, *port);
-        TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
+        reserve(*port).is_ok() && TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
     };
     ports.find(free).expect("some port of twenty thousand is free")
+}
+
+/// Keeps other callers of [`free_port`] from this port until the process ends, also while its node is down.
+fn reserve(port: u16) -> std::io::Result<()> {
+    let name = unix::SocketAddr::from_abstract_name(format!("starling-port-{port}"))?;
+    unix::UnixDatagram::bind_addr(&name).map(std::mem::forget)
 }
 
 /// Runs a short-lived command. The error includes its standard error.
