@@ -13,6 +13,7 @@
 //! | [`Router`], [`Route`] | a BGP router that records its updates |
 //! | [`Sidecar`] | a `starling` beside a node that runs until it is stopped |
 //! | [`TestCa`] | certificates and a client that trusts them |
+//! | [`log_dir`] | where the logs of a test's nodes stay |
 //! | [`require`] | fails a test that lacks a tool or privilege |
 //! | [`content`], [`Check`] | bodies that tell where they were cut or mixed up |
 //!
@@ -25,6 +26,7 @@ mod content;
 mod faults;
 pub mod frames;
 mod load;
+mod logs;
 mod mesh;
 mod metrics;
 mod needs;
@@ -40,6 +42,7 @@ pub use client::{
 pub use content::{Check, content};
 pub use faults::fault_library;
 pub use load::{Choice, Load, Site, Tally};
+pub use logs::log_dir;
 pub use mesh::{Cluster, Mesh, MeshBuilder};
 pub use metrics::Metrics;
 pub use needs::require;

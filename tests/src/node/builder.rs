@@ -12,7 +12,7 @@ use super::{
     Node,
     process::{Running, not_ready},
 };
-use crate::CertFiles;
+use crate::{CertFiles, logs::NodeLogs};
 
 #[derive(Clone, Debug)]
 pub struct NodeBuilder {
@@ -125,15 +125,16 @@ impl NodeBuilder {
         self.start_in(dir.expect("a temporary directory can be made")).await
     }
 
-    /// Starts the node with its data, log and configuration in `dir`, and waits until it is ready.
+    /// Starts the node with its data and configuration in `dir`, and waits until it is ready.
     pub async fn start_in(self, dir: TempDir) -> Node {
         self.try_start_in(dir).await.unwrap_or_else(|log| panic!("{}", not_ready(&log)))
     }
 
     /// Starts a node that may refuse to start. The error is its standard error.
     pub async fn try_start_in(self, dir: TempDir) -> Result<Node, String> {
-        let running = Running::start(&self, dir.path()).await?;
-        Ok(Node { builder: self, dir, running: Some(running) })
+        let logs = NodeLogs::create(&self.name);
+        let running = Running::start(&self, dir.path(), &logs).await?;
+        Ok(Node { builder: self, dir, logs, running: Some(running) })
     }
 
     pub(super) fn arguments(&self, dir: &Path) -> Vec<String> {

@@ -22,12 +22,14 @@ use tempfile::TempDir;
 use tokio::time::timeout;
 
 use self::process::{Running, not_ready, tail};
-use crate::{Metrics, PATIENCE, RawConn, Request, Response, send, try_send};
+use crate::{Metrics, PATIENCE, RawConn, Request, Response, logs::NodeLogs, send, try_send};
 
 /// One node. When dropped it is killed and its data removed; when its test fails, the end of its log is shown.
+/// The whole log is in [`log_dir`](crate::log_dir).
 pub struct Node {
     builder: NodeBuilder,
     dir: TempDir,
+    logs: NodeLogs,
     running: Option<Running>,
 }
 
@@ -90,7 +92,7 @@ impl Node {
         self.dir.path().join("data")
     }
 
-    /// The directory of its log and configuration; a test may put files beside them.
+    /// The directory of its data and configuration; a test may put files beside them.
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
@@ -101,12 +103,12 @@ impl Node {
 
     /// The standard output of all runs of the node.
     pub fn stdout(&self) -> String {
-        fs::read_to_string(self.dir.path().join("stdout.log")).unwrap_or_default()
+        fs::read_to_string(&self.logs.stdout).unwrap_or_default()
     }
 
     /// The standard error of all runs of the node.
     pub fn stderr(&self) -> String {
-        fs::read_to_string(self.dir.path().join("stderr.log")).unwrap_or_default()
+        fs::read_to_string(&self.logs.stderr).unwrap_or_default()
     }
 
     /// `GET target` on a connection of its own.
@@ -220,7 +222,7 @@ impl Node {
         if self.running.is_some() {
             self.stop().await;
         }
-        let started = Running::start(&self.builder, self.dir.path()).await;
+        let started = Running::start(&self.builder, self.dir.path(), &self.logs).await;
         self.running = Some(started.unwrap_or_else(|log| panic!("{}", not_ready(&log))));
     }
 

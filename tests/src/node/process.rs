@@ -15,7 +15,7 @@ use super::{
     NodeBuilder, binary,
     command::{command, command_in, command_under},
 };
-use crate::PATIENCE;
+use crate::{PATIENCE, logs::NodeLogs};
 
 /// A running process and where it listens.
 pub(super) struct Running {
@@ -37,9 +37,9 @@ pub(super) struct Listening {
 
 impl Running {
     /// Starts the process and waits for `ready`. If it exits first, the error is its standard error.
-    pub async fn start(builder: &NodeBuilder, dir: &Path) -> Result<Self, String> {
-        let append = |name: &str| {
-            let file = fs::OpenOptions::new().create(true).append(true).open(dir.join(name));
+    pub async fn start(builder: &NodeBuilder, dir: &Path, logs: &NodeLogs) -> Result<Self, String> {
+        let append = |path: &Path| {
+            let file = fs::OpenOptions::new().create(true).append(true).open(path);
             file.expect("a log can be written")
         };
         let mut command = match (&builder.namespace, &builder.wrapper[..]) {
@@ -55,16 +55,16 @@ impl Running {
             .envs(builder.environment.iter().map(|(name, value)| (name, value)))
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            .stderr(append("stderr.log"))
+            .stderr(append(&logs.stderr))
             .kill_on_drop(true);
         let mut child = command.spawn().unwrap_or_else(|error| panic!("{}: {error}", binary().display()));
         let pid = child.id().expect("a child that was not waited for has an id");
         let stdout = child.stdout.take().expect("standard output is piped");
         let (tell, told) = oneshot::channel();
-        let stdout = tokio::spawn(read_stdout(stdout, File::from_std(append("stdout.log")), tell));
+        let stdout = tokio::spawn(read_stdout(stdout, File::from_std(append(&logs.stdout)), tell));
         match timeout(PATIENCE, told).await {
             Ok(Ok(listening)) => Ok(Self { child, pid, listening, stdout }),
-            _ => Err(fs::read_to_string(dir.join("stderr.log")).unwrap_or_default()),
+            _ => Err(fs::read_to_string(&logs.stderr).unwrap_or_default()),
         }
     }
 }

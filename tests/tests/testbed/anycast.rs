@@ -12,7 +12,7 @@ use starling_testbed::{
 use starling_tests::{binary, long_mode, require};
 use tokio_util::sync::CancellationToken;
 
-use super::left::left;
+use super::{Testbed, left::left};
 
 /// The rate is low because other tests share the machine.
 const PER_S: u32 = 200;
@@ -29,7 +29,7 @@ async fn clients_land_elsewhere_a_drain_loses_nothing_and_nothing_is_left() {
         true => (Scenario::value_variants(), 3),
         false => (&[Scenario::NodeKilled, Scenario::PopDrain][..], 1),
     };
-    let home = tempfile::tempdir().unwrap();
+    let bed = Testbed::new(0);
     let mut topology = Topology::load("anycast").unwrap();
     topology.anycast.as_mut().unwrap().bfd_ms = BFD_MS;
     // A node whose leases expire during an election or a slow sync is degraded, and may withdraw.
@@ -41,12 +41,12 @@ async fn clients_land_elsewhere_a_drain_loses_nothing_and_nothing_is_left() {
     }
     let settings = Settings {
         topology,
-        dir: home.path().join("bed"),
+        dir: bed.dir(),
         node_binary: binary(),
         former_binary: None,
         netns: true,
         faulty: false,
-        first_port: 0,
+        first_port: bed.first_port,
         log_level: "info".to_owned(),
         ready_timeout: Duration::from_secs(120),
     };
@@ -54,7 +54,7 @@ async fn clients_land_elsewhere_a_drain_loses_nothing_and_nothing_is_left() {
     let cancel = CancellationToken::new();
     let fixture = Fixture::up(&settings, (PER_S, PATIENCE), &mut tell, &cancel).await.unwrap();
     let net = fixture.net().clone();
-    let options = Options { rounds, out: home.path().join("out") };
+    let options = Options { rounds, out: bed.logs.clone() };
     let mut report = Vec::new();
     for scenario in scenarios {
         match scenario.play(&fixture, &options).await {
@@ -70,6 +70,7 @@ async fn clients_land_elsewhere_a_drain_loses_nothing_and_nothing_is_left() {
         report.extend(faults.inflict(&fault.parse().unwrap()).await.err().map(|error| format!("{error:#}")));
     }
     report.extend(fixture.wait_healthy().await.err().map(|error| format!("after `heal`: {error:#}")));
+    bed.keep_logs();
     fixture.down(&mut tell).await.unwrap();
     assert!(report.is_empty(), "{report:#?}");
     assert_eq!(left(&net), [""; 0]);

@@ -15,7 +15,7 @@ async fn short_runs_by_a_seed_pass() {
 
 async fn a_short_run_passes(seed: u64) {
     let bed = Testbed::new(11_300);
-    let out = bed.home.path().join("out");
+    let out = bed.logs.join(format!("seed-{seed}"));
     let port = bed.first_port.to_string();
     let out_text = out.display().to_string();
     let seed = seed.to_string();

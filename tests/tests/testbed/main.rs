@@ -1,6 +1,4 @@
 //! The testbed as a user runs it: startup, faults, commands, checks and cleanup.
-//!
-//! Ports are fixed for each test, so these run one at a time.
 
 mod anycast;
 mod chaos;
@@ -10,13 +8,15 @@ mod scenarios;
 mod upkeep;
 
 use std::{
+    fs,
+    os::unix::fs::symlink,
     path::{Path, PathBuf},
     process::Stdio,
     time::Duration,
 };
 
 use serde_json::Value;
-use starling_tests::{binary, long_mode, require, workspace};
+use starling_tests::{binary, log_dir, long_mode, require, workspace};
 use tempfile::TempDir;
 use tokio::{process::Command, time::timeout};
 
@@ -28,6 +28,8 @@ fn sample() -> u64 {
 /// A directory for a testbed. Dropping it stops any remaining processes.
 struct Testbed {
     home: TempDir,
+    /// The test's directory of logs. Scenarios and chaos runs leave their reports there too.
+    logs: PathBuf,
     first_port: u16,
 }
 
@@ -40,7 +42,27 @@ struct Output {
 impl Testbed {
     fn new(first_port: u16) -> Self {
         let home = tempfile::Builder::new().prefix("starling-test-bed-").tempdir();
-        Self { home: home.expect("a temporary directory can be made"), first_port }
+        let home = home.expect("a temporary directory can be made");
+        // A test that is killed leaves its directory behind. The paths of sockets are too short to put it among the logs.
+        let logs = log_dir();
+        let _ = fs::remove_file(logs.join("testbed"));
+        symlink(home.path(), logs.join("testbed")).expect("a link can be made");
+        Self { home, logs, first_port }
+    }
+
+    /// Copies the nodes' logs, which `down` removes.
+    fn keep_logs(&self) {
+        for node in fs::read_dir(self.dir().join("nodes")).into_iter().flatten().flatten() {
+            let _ = fs::copy(
+                node.path().join("node.log"),
+                self.logs.join(node.file_name()).with_extension("log"),
+            );
+        }
+    }
+
+    async fn down(&self) {
+        self.keep_logs();
+        self.done(&["down"]).await;
     }
 
     /// The directory of the testbed; `up` makes it, `down` removes it.
@@ -93,7 +115,7 @@ impl Testbed {
     /// The processes that belong to this testbed.
     fn processes(&self) -> Vec<String> {
         let home = self.home.path().display().to_string();
-        let processes = std::fs::read_dir("/proc").expect("there is a /proc").flatten();
+        let processes = fs::read_dir("/proc").expect("there is a /proc").flatten();
         processes
             .filter_map(|entry| command_line(&entry.path()))
             .filter(|line| line.contains(&home))
@@ -103,7 +125,9 @@ impl Testbed {
 
 impl Drop for Testbed {
     fn drop(&mut self) {
+        let _ = fs::remove_file(self.logs.join("testbed"));
         if self.dir().exists() {
+            self.keep_logs();
             let tool = binary().with_file_name("starling-testbed");
             let _ = std::process::Command::new(tool).arg("--dir").arg(self.dir()).arg("down").status();
         }
@@ -116,6 +140,6 @@ const PATIENCE: Duration = Duration::from_secs(3600);
 
 /// Returns `None` for a process that is exiting.
 fn command_line(process: &Path) -> Option<String> {
-    let line = std::fs::read(process.join("cmdline")).ok().filter(|line| !line.is_empty())?;
+    let line = fs::read(process.join("cmdline")).ok().filter(|line| !line.is_empty())?;
     Some(String::from_utf8_lossy(&line).replace('\0', " "))
 }

@@ -42,7 +42,7 @@ async fn run(selection: &[&str]) {
     let bed = Testbed::new(11_500);
     let port = bed.first_port.to_string();
     let seed = sample().to_string();
-    let out = bed.home.path().join("out").display().to_string();
+    let out = bed.logs.display().to_string();
     let how = ["--seed", &seed, "--first-port", &port, "--out", &out];
     let output = bed.done(&[&["scenario", "run"], selection, &how].concat()).await;
     println!("{output}");

@@ -26,7 +26,7 @@ async fn a_testbed_comes_up_serves_and_leaves_nothing() {
     assert_ne!(nonsense.code, Some(0));
     assert!(nonsense.stderr.contains("sideways"), "{}", nonsense.stderr);
 
-    bed.done(&["down"]).await;
+    bed.down().await;
     assert!(!bed.dir().exists());
     assert_eq!(bed.processes(), Vec::<String>::new());
     for port in 11_000..11_100_u16 {
@@ -58,7 +58,7 @@ async fn a_network_of_namespaces_comes_up_and_goes() {
     assert_eq!(names(&status, |node| node["ready"] == true).len(), 3, "{status:#}");
     bed.done(&["fault", "cut", "lon-1", "from", "lon-2+lon-3"]).await;
     bed.done(&["fault", "heal"]).await;
-    bed.done(&["down"]).await;
+    bed.down().await;
     assert_eq!(bed.processes(), Vec::<String>::new());
     assert_eq!(left(&net), Vec::<String>::new());
 }

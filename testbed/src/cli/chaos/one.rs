@@ -66,6 +66,7 @@ impl One<'_> {
             () = interrupted.cancelled() => None,
         };
         let Some(done) = done else {
+            self.keep_logs(&cluster);
             cluster.down(&mut |_| ()).await?;
             return Ok(INTERRUPTED);
         };
