@@ -32,7 +32,7 @@ async fn a_viral_object_is_soon_served_by_every_node_itself() {
     let site = Site::new(0);
     let origin = site.origin().await;
     let mesh = Mesh::builder().pop("eu", "lon", NODES).origin(origin.url()).args(&["--memory", "16MiB"]);
-    let mesh = mesh.args(&["--disk", "256MiB"]).start().await;
+    let mesh = mesh.patient().args(&["--disk", "256MiB"]).start().await;
     mesh.converged().await;
     let owner = mesh.owner_of("lon-1", &Site::url(HOT)).await;
     for tally in loaded(&mesh, &site, 40, 60).await.into_values() {
