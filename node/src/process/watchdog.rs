@@ -160,19 +160,14 @@ mod tests {
 
     const SOON: Duration = Duration::from_millis(5);
 
-    /// Marks the child process that should deadlock.
-    const STILL: &str = "STARLING_TEST_STANDS_STILL";
-
     fn runtime() -> tokio::runtime::Runtime {
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("it starts")
     }
 
     /// Deadlocks all threads of the child process.
     #[test]
+    #[ignore = "the body of a child process"]
     fn stands_still() {
-        if std::env::var_os(STILL).is_none() {
-            return;
-        }
         let runtime = runtime();
         let _watchdog = Watchdog::watch(runtime.handle(), SOON, end).expect("it starts");
         let never = Arc::new(Barrier::new(3));
@@ -192,8 +187,8 @@ mod tests {
     #[test]
     fn threads_that_wait_for_each_other_end_the_node() {
         let still = Command::new(std::env::current_exe().expect("is known"))
-            .args(["--exact", "process::watchdog::tests::stands_still", "--nocapture", "--test-threads=1"])
-            .env(STILL, "1")
+            .arg("process::watchdog::tests::stands_still")
+            .args(["--exact", "--ignored", "--nocapture", "--test-threads=1"])
             .output()
             .expect("it starts");
         assert_eq!(still.status.signal(), Some(libc::SIGABRT), "{still:?}");

@@ -449,7 +449,8 @@ async fn clients_over_tcp_are_told() {
 
 #[tokio::test]
 async fn a_port_that_is_taken_is_named() {
-    let taken = UdpSocket::bind("127.0.0.1:0").unwrap();
+    // No other test uses this address, so the TCP port is free.
+    let taken = UdpSocket::bind("127.0.0.77:0").unwrap();
     let directory = TempDir::new().unwrap();
     let (pair, _) = tls::certificate(directory.path(), "a", &[NAME]);
     let address = taken.local_addr().unwrap();
@@ -459,8 +460,6 @@ async fn a_port_that_is_taken_is_named() {
             let text = error.to_string();
             assert!(text.contains(&address.to_string()) && text.contains("`http3 = false`"), "{text}");
         }
-        // The TCP port is taken.
-        Err(BindError::Listen { .. }) => return,
         other => panic!("{:?}", other.map(drop)),
     }
     // By default, the node starts without HTTP/3.

@@ -11,8 +11,9 @@ const VICTIM_DIR: &str = "STARLING_TEST_VICTIM_DIR";
 
 /// Stores, replaces and purges until it is killed, and prints each acknowledged purge.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "the body of a child process"]
 async fn victim() {
-    let Ok(dir) = std::env::var(VICTIM_DIR) else { return };
+    let dir = std::env::var(VICTIM_DIR).expect("the parent sets it");
     let settings = Settings { disk_bytes_max: 4 << 20, ..settings(Path::new(&dir)) };
     let store = Store::open(settings, NOW).await.expect("opens");
     for round in 0_u64.. {
@@ -65,7 +66,7 @@ fn run_and_kill(dir: &Path) -> u64 {
     use std::io::BufRead;
     let exe = std::env::current_exe().expect("has a path");
     let mut victim = Command::new(exe)
-        .args(["store::tests::crash::victim", "--exact", "--nocapture", "--test-threads=1"])
+        .args(["tests::crash::victim", "--exact", "--ignored", "--nocapture", "--test-threads=1"])
         .env(VICTIM_DIR, dir)
         .stdout(Stdio::piped())
         .spawn()

@@ -80,8 +80,9 @@ async fn a_step_is_on_disk_as_a_whole_or_not_at_all() {
 
 /// Purges until its files may not grow any more.
 #[tokio::test]
+#[ignore = "the body of a child process"]
 async fn cramped() {
-    let Ok(dir) = std::env::var(CRAMPED_DIR) else { return };
+    let dir = std::env::var(CRAMPED_DIR).expect("the parent sets it");
     let store = open(Path::new(&dir)).await;
     put(&store, "object", &content(1, 100)).await;
     let object = find(&store, "object").await.expect("is stored");
@@ -133,7 +134,7 @@ fn run_cramped(test: &str, dir: &Path) -> String {
     let Output { status, stdout, stderr } = Command::new("sh")
         .args(["-c", "trap '' XFSZ; ulimit -S -f \"$1\"; shift; exec \"$@\"", "sh", "160"])
         .arg(exe)
-        .args([&format!("store::tests::failing::{test}"), "--exact", "--nocapture", "--test-threads=1"])
+        .args([&format!("tests::failing::{test}"), "--exact", "--ignored", "--nocapture", "--test-threads=1"])
         .env(CRAMPED_DIR, dir)
         .output()
         .expect("starts");
@@ -144,8 +145,9 @@ fn run_cramped(test: &str, dir: &Path) -> String {
 
 /// Purges until its files may not grow any more, and goes on when they may again.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "the body of a child process"]
 async fn cramped_for_a_while() {
-    let Ok(dir) = std::env::var(CRAMPED_DIR) else { return };
+    let dir = std::env::var(CRAMPED_DIR).expect("the parent sets it");
     let store = open(Path::new(&dir)).await;
     let long = "long".repeat(1 << 12);
     let batch = |number: u64| batch_of("us", 7, number, None, vec![purge_url(&format!("{long}{number}"))]);

@@ -16,16 +16,12 @@ async fn dig(address: SocketAddr, args: &[&str]) -> String {
         .args(args)
         .output()
         .await
-        .expect("dig runs");
+        .expect("dig is installed");
     String::from_utf8(output.stdout).expect("text")
 }
 
 #[tokio::test]
 async fn dig_gets_weighted_and_health_aware_answers() {
-    if Command::new("dig").arg("-v").output().await.is_err() {
-        println!("skipped: dig (bind9-dnsutils) is not here");
-        return;
-    }
     let open = Open::server(&loopback());
     let address = open.addresses[0];
     let short = async |args: &[&str]| dig(address, &[&["+short"], args].concat()).await;
