@@ -2,7 +2,7 @@
 //!
 //! No tokio, sockets, files, clocks or ambient randomness live in this crate: a decision takes its inputs
 //! and `now` as arguments and gives back what is to be done. `clippy.toml` bans the clocks, and the test
-//! `tests/tests/single_node/rooms.rs` holds the list of crates this one may use.
+//! `tests/tests/single_node/structure.rs` holds the list of crates this one may use.
 //!
 //! | module | what it decides |
 //! | --- | --- |

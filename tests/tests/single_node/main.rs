@@ -2,5 +2,5 @@
 
 mod caching;
 mod config_and_cli;
-mod rooms;
+mod structure;
 mod terms;
