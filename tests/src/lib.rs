@@ -13,6 +13,8 @@
 //! | [`Router`], [`Route`] | a BGP router that records its updates |
 //! | [`Sidecar`] | a `starling` beside a node that runs until it is stopped |
 //! | [`TestCa`] | certificates and a client that trusts them |
+//! | [`log_dir`] | where the logs of a test's nodes stay |
+//! | [`require`] | fails a test that lacks a tool or privilege |
 //! | [`content`], [`Check`] | bodies that tell where they were cut or mixed up |
 //!
 //! A test waits for events (a [`Latch`], a request seen by the origin, an answer, a state that [`until`] asks for),
@@ -24,8 +26,10 @@ mod content;
 mod faults;
 pub mod frames;
 mod load;
+mod logs;
 mod mesh;
 mod metrics;
+mod needs;
 pub mod netns;
 mod node;
 mod origin;
@@ -38,8 +42,10 @@ pub use client::{
 pub use content::{Check, content};
 pub use faults::fault_library;
 pub use load::{Choice, Load, Site, Tally};
+pub use logs::log_dir;
 pub use mesh::{Cluster, Mesh, MeshBuilder};
 pub use metrics::Metrics;
+pub use needs::require;
 pub use node::{Node, NodeBuilder, Output, Sidecar, binary, starling, starling_within, workspace};
 pub use origin::{Latch, Received, Reply, TestOrigin};
 pub use router::{Heard, Route, Router};

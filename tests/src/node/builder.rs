@@ -1,6 +1,10 @@
 //! Configures and starts a node.
 
-use std::{fs, net::SocketAddr, path::Path};
+use std::{
+    fs,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+};
 
 use tempfile::TempDir;
 
@@ -8,7 +12,7 @@ use super::{
     Node,
     process::{Running, not_ready},
 };
-use crate::CertFiles;
+use crate::{CertFiles, logs::NodeLogs};
 
 #[derive(Clone, Debug)]
 pub struct NodeBuilder {
@@ -23,6 +27,7 @@ pub struct NodeBuilder {
     certificates: Vec<CertFiles>,
     arguments: Vec<String>,
     pub(super) environment: Vec<(String, String)>,
+    pub(super) fault_library: Option<PathBuf>,
 }
 
 impl NodeBuilder {
@@ -39,6 +44,7 @@ impl NodeBuilder {
             certificates: Vec::new(),
             arguments: Vec::new(),
             environment: Vec::new(),
+            fault_library: None,
         }
     }
 
@@ -107,21 +113,28 @@ impl NodeBuilder {
         self
     }
 
+    /// Preloads this fault library, which reads the file `fault` in the node's directory.
+    pub fn faulty(mut self, library: &Path) -> Self {
+        self.fault_library = Some(library.to_owned());
+        self
+    }
+
     /// Starts the node with an empty data directory and waits until it is ready.
     pub async fn start(self) -> Node {
         let dir = tempfile::Builder::new().prefix("starling-test-").tempdir();
         self.start_in(dir.expect("a temporary directory can be made")).await
     }
 
-    /// Starts the node with its data, log and configuration in `dir`, and waits until it is ready.
+    /// Starts the node with its data and configuration in `dir`, and waits until it is ready.
     pub async fn start_in(self, dir: TempDir) -> Node {
         self.try_start_in(dir).await.unwrap_or_else(|log| panic!("{}", not_ready(&log)))
     }
 
     /// Starts a node that may refuse to start. The error is its standard error.
     pub async fn try_start_in(self, dir: TempDir) -> Result<Node, String> {
-        let running = Running::start(&self, dir.path()).await?;
-        Ok(Node { builder: self, dir, running: Some(running) })
+        let logs = NodeLogs::create(&self.name);
+        let running = Running::start(&self, dir.path(), &logs).await?;
+        Ok(Node { builder: self, dir, logs, running: Some(running) })
     }
 
     pub(super) fn arguments(&self, dir: &Path) -> Vec<String> {

@@ -4,7 +4,6 @@ use super::*;
 
 #[tokio::test]
 async fn a_testbed_comes_up_serves_and_leaves_nothing() {
-    let _turn = alone().await;
     let bed = Testbed::new(11_000);
     bed.up("three-regions").await;
     let status = bed.status().await;
@@ -27,7 +26,7 @@ async fn a_testbed_comes_up_serves_and_leaves_nothing() {
     assert_ne!(nonsense.code, Some(0));
     assert!(nonsense.stderr.contains("sideways"), "{}", nonsense.stderr);
 
-    bed.done(&["down"]).await;
+    bed.down().await;
     assert!(!bed.dir().exists());
     assert_eq!(bed.processes(), Vec::<String>::new());
     for port in 11_000..11_100_u16 {
@@ -38,7 +37,6 @@ async fn a_testbed_comes_up_serves_and_leaves_nothing() {
 
 #[tokio::test]
 async fn a_start_that_fails_says_why_and_leaves_nothing() {
-    let _turn = alone().await;
     let bed = Testbed::new(11_400);
     let _taken = std::net::TcpListener::bind(("127.0.0.1", 11_421)).expect("the port is free");
     let output = bed.run(&["up", "laptop", "--first-port", "11400"]).await;
@@ -50,11 +48,7 @@ async fn a_start_that_fails_says_why_and_leaves_nothing() {
 
 #[tokio::test]
 async fn a_network_of_namespaces_comes_up_and_goes() {
-    if let Err(why) = starling_testbed::net::Net::is_possible() {
-        println!("skipped: {why:#}");
-        return;
-    }
-    let _turn = alone().await;
+    require("namespaces");
     let bed = Testbed::new(11_600);
     bed.done(&["up", "--netns", "laptop"]).await;
     let kept = std::fs::read(bed.dir().join("cluster.json")).expect("it is kept what there is");
@@ -64,7 +58,7 @@ async fn a_network_of_namespaces_comes_up_and_goes() {
     assert_eq!(names(&status, |node| node["ready"] == true).len(), 3, "{status:#}");
     bed.done(&["fault", "cut", "lon-1", "from", "lon-2+lon-3"]).await;
     bed.done(&["fault", "heal"]).await;
-    bed.done(&["down"]).await;
+    bed.down().await;
     assert_eq!(bed.processes(), Vec::<String>::new());
     assert_eq!(left(&net), Vec::<String>::new());
 }
