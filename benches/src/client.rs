@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_on_one_connection_are_told_apart() {
+    fn responses_on_one_connection_are_delimited() {
         let mut wire: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-LENGTH: 3\r\n\r\nabcHTTP/1.1 404 Not Found\r\n\
             Content-Length: 0\r\n\r\n";
         let first = read_answer(&mut wire).expect("an answer");

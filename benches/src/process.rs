@@ -43,7 +43,7 @@ impl Process {
     }
 
     /// Returns its output so far.
-    pub fn said(&self) -> String {
+    pub fn printed(&self) -> String {
         fs::read_to_string(&self.log).unwrap_or_default()
     }
 
@@ -55,10 +55,10 @@ impl Process {
                 return Ok(found);
             }
             if let Some(status) = self.child.try_wait()? {
-                bail!("{} ended ({status}) before it was ready:\n{}", self.name, self.said());
+                bail!("{} ended ({status}) before it was ready:\n{}", self.name, self.printed());
             }
             if Instant::now() > until {
-                bail!("{} was not ready in 30 s:\n{}", self.name, self.said());
+                bail!("{} was not ready in 30 s:\n{}", self.name, self.printed());
             }
             thread::sleep(Duration::from_millis(20));
         }
@@ -67,7 +67,7 @@ impl Process {
     /// CPU time so far, in microseconds: user and system, of the process and all below it.
     pub fn cpu_us(&self) -> Result<f64> {
         let stats = self.tree();
-        anyhow::ensure!(!stats.is_empty(), "{} is gone:\n{}", self.name, self.said());
+        anyhow::ensure!(!stats.is_empty(), "{} is gone:\n{}", self.name, self.printed());
         let ticks: u64 = stats.iter().map(|stat| stat.ticks).sum();
         Ok(ticks as f64 * 1e6 / TICKS_PER_SECOND)
     }

@@ -100,15 +100,15 @@ fn micros(text: &str) -> Option<f64> {
 mod tests {
     use super::*;
 
-    const SAID: &str = "Running 1s test @ http://127.0.0.1:1/\n  1 threads and 64 connections\n  \
+    const WRK_OUTPUT: &str = "Running 1s test @ http://127.0.0.1:1/\n  1 threads and 64 connections\n  \
         Thread Stats   Avg      Stdev     Max   +/- Stdev\n    Latency     1.20ms  300.00us   9.00ms   90.00%\n    \
         Req/Sec    50.00k     1.00k   52.00k    80.00%\n  Latency Distribution\n     50%    1.10ms\n     \
         75%    1.30ms\n     90%    1.50ms\n     99%    2.50ms\n  50123 requests in 1.00s, 60.00MB read\n\
         Requests/sec:  50001.25\nTransfer/sec:     60.00MB\n";
 
     #[test]
-    fn what_wrk_says_is_read() {
-        let load = parse(SAID).expect("is read");
+    fn the_output_of_wrk_is_parsed() {
+        let load = parse(WRK_OUTPUT).expect("is read");
         assert_eq!((load.requests, load.requests_per_s, load.p99_us), (50123, 50001.25, Some(2500.0)));
         assert_eq!(micros("812.00us"), Some(812.0));
         assert_eq!(micros("2.00s"), Some(2e6));
@@ -116,8 +116,8 @@ mod tests {
 
     #[test]
     fn a_bad_answer_spoils_the_run() {
-        assert!(parse(&format!("{SAID}  Non-2xx or 3xx responses: 3\n")).is_err());
+        assert!(parse(&format!("{WRK_OUTPUT}  Non-2xx or 3xx responses: 3\n")).is_err());
         let broken = "  Socket errors: connect 0, read 3, write 0, timeout 0\n";
-        assert!(parse(&format!("{SAID}{broken}")).is_err());
+        assert!(parse(&format!("{WRK_OUTPUT}{broken}")).is_err());
     }
 }

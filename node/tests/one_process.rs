@@ -23,7 +23,7 @@ use tokio::{
 };
 
 /// How long anything may take before the test gives up.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 const POPS: [(&str, &str); 4] = [("eu", "lon"), ("eu", "fra"), ("us", "nyc"), ("us", "sfo")];
 const REGIONS: [&str; 2] = ["eu", "us"];
@@ -125,7 +125,7 @@ async fn sees(admin: SocketAddr, alive: usize) {
             seen = ask(admin, "/v1/peers").await;
         }
     };
-    let found = timeout(PATIENCE, looking).await;
+    let found = timeout(TEST_TIMEOUT, looking).await;
     assert!(found.is_ok(), "{alive} nodes should be alive in {seen}");
 }
 
@@ -140,7 +140,7 @@ async fn trusts(admin: SocketAddr) {
             status = ask(admin, "/v1/status").await;
         }
     };
-    let found = timeout(PATIENCE, looking).await;
+    let found = timeout(TEST_TIMEOUT, looking).await;
     assert!(found.is_ok(), "the node should trust its cache: {status}");
 }
 
@@ -180,6 +180,6 @@ async fn twelve_nodes_of_one_process_are_a_mesh() {
         assert!(ask(node.addresses().http[0], "/b").await.ends_with("hello"));
     }
     for node in nodes {
-        timeout(PATIENCE, node.stop()).await.expect("a node that is stopped ends");
+        timeout(TEST_TIMEOUT, node.stop()).await.expect("a node that is stopped ends");
     }
 }

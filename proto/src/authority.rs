@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_two_parsers_may_read_differently_is_no_host() {
+    fn an_ambiguous_authority_is_refused() {
         for sent in [
             "",
             ":80",

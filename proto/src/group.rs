@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn who_says_good_bye_is_replaced_at_once_and_who_lags_does_not_vote() {
+    fn a_departing_voter_is_replaced_at_once_and_a_lagging_learner_does_not_vote() {
         let mut seen = region(&[(1, "a"), (2, "a"), (3, "a"), (4, "b"), (5, "c")]);
         let (mut voters, mut learners) = (ids(&[1, 2, 3]), ids(&[4, 5]));
         seen.get_mut(&id(2)).unwrap().liveness = Liveness::Left(0);
@@ -241,7 +241,7 @@ mod tests {
 
     /// A rolling restart once left a region of three with one voter, and then with none.
     #[test]
-    fn who_said_good_bye_is_not_given_up_before_a_while() {
+    fn a_departed_member_is_removed_only_after_a_delay() {
         let mut seen = region(&[(1, "a"), (2, "a"), (3, "a")]);
         let (mut voters, mut learners) = (ids(&[1, 2, 3]), BTreeSet::new());
         seen.get_mut(&id(3)).unwrap().liveness = Liveness::Left(59_999);

@@ -147,7 +147,7 @@ fn the_dead_are_passed_over_and_dead_to_their_whole_pop_within_the_bounds() {
 }
 
 #[test]
-fn a_node_that_says_good_bye_is_out_at_once() {
+fn a_departing_node_leaves_the_ring_at_once() {
     on_every_seed(|seed| {
         let mut cluster = cluster(seed);
         cluster.stop(7);

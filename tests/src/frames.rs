@@ -19,7 +19,7 @@ use crate::RawConn;
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// The timeout for the next frame.
-pub const PATIENCE: Duration = Duration::from_secs(10);
+pub const FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Frame types (RFC 9113 section 6).
 #[expect(missing_docs, reason = "the names are those of the RFC")]
@@ -300,7 +300,7 @@ fn huffman_digits(bytes: &[u8]) -> Option<String> {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum Incoming {
     Frame(Frame),
     Closed,
     /// The read timed out.
@@ -350,7 +350,7 @@ impl Peer {
         let (mut theirs, mut acknowledged) = (false, false);
         while !(theirs && acknowledged) {
             match self.next().await {
-                Heard::Frame(frame) if frame.kind == kind::SETTINGS => {
+                Incoming::Frame(frame) if frame.kind == kind::SETTINGS => {
                     if frame.has(flag::ACK) {
                         acknowledged = true;
                     } else {
@@ -358,7 +358,7 @@ impl Peer {
                         self.send(&settings_ack()).await;
                     }
                 }
-                Heard::Frame(frame) if frame.kind == kind::WINDOW_UPDATE => {}
+                Incoming::Frame(frame) if frame.kind == kind::WINDOW_UPDATE => {}
                 other => bail!("expected SETTINGS and its acknowledgement, heard {other:?}"),
             }
         }
@@ -367,21 +367,21 @@ impl Peer {
 
     /// Sends bytes. After a failure, the next read reports a closed connection.
     pub async fn send(&mut self, bytes: &[u8]) -> bool {
-        matches!(timeout(PATIENCE, self.wire.write_all(bytes)).await, Ok(Ok(())))
-            && matches!(timeout(PATIENCE, self.wire.flush()).await, Ok(Ok(())))
+        matches!(timeout(FRAME_TIMEOUT, self.wire.write_all(bytes)).await, Ok(Ok(())))
+            && matches!(timeout(FRAME_TIMEOUT, self.wire.flush()).await, Ok(Ok(())))
     }
 
-    /// The next frame, within [`PATIENCE`].
-    pub async fn next(&mut self) -> Heard {
-        self.next_within(PATIENCE).await
+    /// The next frame, within [`FRAME_TIMEOUT`].
+    pub async fn next(&mut self) -> Incoming {
+        self.next_within(FRAME_TIMEOUT).await
     }
 
     /// The next frame, within this time.
-    pub async fn next_within(&mut self, patience: Duration) -> Heard {
+    pub async fn next_within(&mut self, patience: Duration) -> Incoming {
         match timeout(patience, self.read_frame()).await {
-            Ok(Ok(frame)) => Heard::Frame(frame),
-            Ok(Err(_)) => Heard::Closed,
-            Err(_) => Heard::Silence,
+            Ok(Ok(frame)) => Incoming::Frame(frame),
+            Ok(Err(_)) => Incoming::Closed,
+            Err(_) => Incoming::Silence,
         }
     }
 
@@ -407,15 +407,15 @@ impl Peer {
 
     /// Listens until the connection ends; the code of the last `GOAWAY`, if there was one.
     ///
-    /// `Err` when it has not ended after [`PATIENCE`] of silence.
+    /// `Err` when it has not ended after [`FRAME_TIMEOUT`] of silence.
     pub async fn until_closed(&mut self) -> Result<Option<u32>> {
         let mut goaway = None;
         loop {
             match self.next().await {
-                Heard::Frame(frame) if frame.kind == kind::GOAWAY => goaway = frame.error_code(),
-                Heard::Frame(_) => {}
-                Heard::Closed => return Ok(goaway),
-                Heard::Silence => bail!("the connection is still open (GOAWAY: {goaway:?})"),
+                Incoming::Frame(frame) if frame.kind == kind::GOAWAY => goaway = frame.error_code(),
+                Incoming::Frame(_) => {}
+                Incoming::Closed => return Ok(goaway),
+                Incoming::Silence => bail!("the connection is still open (GOAWAY: {goaway:?})"),
             }
         }
     }
@@ -425,7 +425,7 @@ impl Peer {
         let (mut status, mut body) = (None, Vec::new());
         loop {
             let frame = match self.next().await {
-                Heard::Frame(frame) => frame,
+                Incoming::Frame(frame) => frame,
                 other => bail!("waiting for the response on stream {stream}: {other:?}"),
             };
             match frame.kind {

@@ -48,14 +48,14 @@ pub use metrics::Metrics;
 pub use needs::require;
 pub use node::{Node, NodeBuilder, Output, Sidecar, binary, starling, starling_within, workspace};
 pub use origin::{Latch, Received, Reply, TestOrigin};
-pub use router::{Heard, Route, Router};
+pub use router::{Incoming, Route, Router};
 pub use starling_testbed::cluster::{Admission, Peer, Peers, Ring, RingNode, free_port};
 
 use std::time::{Duration, Instant};
 
 /// How long anything may take before a test gives up on it. It is no measure of speed: it only turns a
 /// hang into a failure.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whether tests use their full sizes (`tests/run --long`).
 pub fn long_mode() -> bool {
@@ -70,7 +70,7 @@ pub async fn until<T>(what: &str, mut ask: impl AsyncFnMut() -> Result<T, String
     loop {
         match ask().await {
             Ok(answer) => return answer,
-            Err(wrong) if begun.elapsed() > PATIENCE => panic!("not yet: {what}; at last: {wrong}"),
+            Err(wrong) if begun.elapsed() > TEST_TIMEOUT => panic!("not yet: {what}; at last: {wrong}"),
             Err(_) => tokio::time::sleep(BETWEEN).await,
         }
     }

@@ -14,7 +14,7 @@ use tokio::{
     time::{MissedTickBehavior, interval, timeout},
 };
 
-use crate::{Check, PATIENCE, RawConn, Received, Reply, Request, TestOrigin, content};
+use crate::{Check, RawConn, Received, Reply, Request, TEST_TIMEOUT, TestOrigin, content};
 
 /// Connections that each load keeps.
 const CLIENTS: u64 = 4;
@@ -149,7 +149,7 @@ impl Load {
     pub async fn goes_on(&self, requests: usize) {
         let mut changed = self.made.subscribe();
         let until = *changed.borrow_and_update() + requests;
-        let waited = timeout(2 * PATIENCE, changed.wait_for(|made| *made >= until)).await;
+        let waited = timeout(2 * TEST_TIMEOUT, changed.wait_for(|made| *made >= until)).await;
         assert!(waited.is_ok(), "the load came to a stand at {} of {until} requests", *self.made.borrow());
     }
 

@@ -17,13 +17,13 @@ use tokio::{
 };
 
 use self::message::{Message, keepalive, open};
-use crate::PATIENCE;
+use crate::TEST_TIMEOUT;
 
 /// The keepalive interval. A node's hold time is at least three seconds.
 const KEEPALIVE: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum Incoming {
     /// A session is open.
     Up,
     Route(Route),
@@ -41,7 +41,7 @@ pub enum Heard {
 pub struct Router {
     address: SocketAddr,
     asn: u16,
-    log: Arc<watch::Sender<Vec<Heard>>>,
+    log: Arc<watch::Sender<Vec<Incoming>>>,
     serving: JoinHandle<()>,
 }
 
@@ -73,7 +73,7 @@ impl Router {
         )
     }
 
-    pub fn heard(&self) -> Vec<Heard> {
+    pub fn received(&self) -> Vec<Incoming> {
         self.log.borrow().clone()
     }
 
@@ -84,22 +84,22 @@ impl Router {
 
     /// Adds a marker to the event log.
     pub fn note(&self, text: &'static str) {
-        self.log.send_modify(|log| log.push(Heard::Note(text)));
+        self.log.send_modify(|log| log.push(Incoming::Note(text)));
     }
 
     /// Waits until the event log satisfies the predicate.
-    pub async fn until(&self, what: &str, is_so: impl Fn(&[Heard]) -> bool) {
+    pub async fn until(&self, what: &str, is_so: impl Fn(&[Incoming]) -> bool) {
         self.when(what, |log| is_so(log).then_some(())).await;
     }
 
     /// Waits until the closure finds a value in the event log.
-    async fn when<T>(&self, what: &str, told: impl Fn(&[Heard]) -> Option<T>) -> T {
+    async fn when<T>(&self, what: &str, told: impl Fn(&[Incoming]) -> Option<T>) -> T {
         let mut changes = self.log.subscribe();
-        let log = timeout(PATIENCE, changes.wait_for(|log| told(log).is_some())).await;
+        let log = timeout(TEST_TIMEOUT, changes.wait_for(|log| told(log).is_some())).await;
         let log = log.ok().map(|log| log.expect("the router keeps the sender"));
         match log.and_then(|log| told(&log)) {
             Some(told) => told,
-            None => panic!("the router never heard: {what}; it heard {:#?}", self.heard()),
+            None => panic!("the router never heard: {what}; it heard {:#?}", self.received()),
         }
     }
 
@@ -121,20 +121,20 @@ impl Drop for Router {
 }
 
 /// The end of a session takes its routes along.
-fn routes(log: &[Heard]) -> BTreeMap<String, Route> {
+fn routes(log: &[Incoming]) -> BTreeMap<String, Route> {
     let mut routes = BTreeMap::new();
     for heard in log {
         match heard {
-            Heard::Route(route) => drop(routes.insert(route.prefix.clone(), route.clone())),
-            Heard::Gone(prefix) => drop(routes.remove(prefix)),
-            Heard::Down => routes.clear(),
-            Heard::Up | Heard::Notification(..) | Heard::Note(_) => {}
+            Incoming::Route(route) => drop(routes.insert(route.prefix.clone(), route.clone())),
+            Incoming::Gone(prefix) => drop(routes.remove(prefix)),
+            Incoming::Down => routes.clear(),
+            Incoming::Up | Incoming::Notification(..) | Incoming::Note(_) => {}
         }
     }
     routes
 }
 
-async fn serve(listener: TcpListener, asn: u16, log: Arc<watch::Sender<Vec<Heard>>>) {
+async fn serve(listener: TcpListener, asn: u16, log: Arc<watch::Sender<Vec<Incoming>>>) {
     let mut sessions = JoinSet::new();
     loop {
         let Ok((stream, _)) = listener.accept().await else { continue };
@@ -142,12 +142,12 @@ async fn serve(listener: TcpListener, asn: u16, log: Arc<watch::Sender<Vec<Heard
         let log = log.clone();
         sessions.spawn(async move {
             converse(stream, asn, &log).await;
-            log.send_modify(|log| log.push(Heard::Down));
+            log.send_modify(|log| log.push(Incoming::Down));
         });
     }
 }
 
-async fn converse(stream: TcpStream, asn: u16, log: &watch::Sender<Vec<Heard>>) {
+async fn converse(stream: TcpStream, asn: u16, log: &watch::Sender<Vec<Incoming>>) {
     let (mut from, to) = stream.into_split();
     let mut to = Some(to);
     // The tasks end with the session.
@@ -156,12 +156,12 @@ async fn converse(stream: TcpStream, asn: u16, log: &watch::Sender<Vec<Heard>>) 
         match message {
             Message::Open => {
                 let Some(to) = to.take() else { return };
-                log.send_modify(|log| log.push(Heard::Up));
+                log.send_modify(|log| log.push(Incoming::Up));
                 speaking.spawn(speak(to, asn));
             }
             Message::Update(news) => log.send_modify(|log| log.extend(news)),
             Message::Notification(code, subcode, words) => {
-                log.send_modify(|log| log.push(Heard::Notification(code, subcode, words)));
+                log.send_modify(|log| log.push(Incoming::Notification(code, subcode, words)));
             }
             Message::Other => {}
         }

@@ -83,7 +83,7 @@ impl Node {
         command.arg("--config").arg(dir.join("node.toml")).arg("--data").arg(dir.join("data"));
         let mut process = Process::start("starling", arguments.core, &command, dir)?;
         let said =
-            process.wait_for(|process| Some(process.said()).filter(|said| said.contains("\nready\n")))?;
+            process.wait_for(|process| Some(process.printed()).filter(|said| said.contains("\nready\n")))?;
         let address = said.lines().find_map(|line| line.strip_prefix("listening admin="));
         let admin = client::connect(address.context("the node names no admin listener")?.parse()?)?;
         Ok(Self { admin: BufReader::new(admin), process })

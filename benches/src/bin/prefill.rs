@@ -138,7 +138,7 @@ impl Node {
         command.arg(format!("--origin=http://{}", origin.addr())).arg("--data").arg(dir.path().join("data"));
         let mut process = Process::start("starling", Cores::choose()?.server, &command, dir.path())?;
         let (http, admin) = process.wait_for(|process| {
-            let said = process.said();
+            let said = process.printed();
             listening(&said, "http").zip(listening(&said, "admin"))
         })?;
         Ok(Self { http, admin, process, dir })

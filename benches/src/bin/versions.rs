@@ -130,7 +130,8 @@ fn quic_alone(dir: PathBuf, bytes: usize, cores: Cores) -> Result<(Process, std:
     let mut command = Command::new(std::env::current_exe()?);
     command.arg("--serve").arg(&dir).arg(bytes.to_string());
     let mut process = Process::start("quic", cores.server, &command, &dir)?;
-    let address = process.wait_for(|process| process.said().strip_prefix("listening ")?.trim().parse().ok());
+    let address =
+        process.wait_for(|process| process.printed().strip_prefix("listening ")?.trim().parse().ok());
     match address {
         Ok(address) => Ok((process, address)),
         Err(error) => bail!(error),

@@ -170,7 +170,7 @@ impl Server {
 
     /// The address of a node's listener of this kind, such as `admin` or `mesh`.
     pub fn listener(&self, kind: &str) -> Result<SocketAddr> {
-        starling::listening(&self.process.said(), kind)
+        starling::listening(&self.process.printed(), kind)
             .with_context(|| format!("the node has no listener `{kind}`"))
     }
 

@@ -14,7 +14,7 @@ pub(super) fn start(setup: &Setup, dir: &Path, arguments: &[&str]) -> Result<Lis
     command.arg("node").arg("--config").arg(&config).args(arguments);
     let mut process = Process::start("starling", setup.cores.server, &command, dir)?;
     let (http, https) = process.wait_for(|process| {
-        let said = process.said();
+        let said = process.printed();
         let is_ready = said.lines().any(|line| line == "ready");
         is_ready.then(|| Some((listening(&said, "http")?, listening(&said, "https")?))).flatten()
     })?;

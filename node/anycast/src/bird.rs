@@ -147,7 +147,7 @@ pub async fn run(
         let text = render(&settings, &wanted.borrow_and_update());
         if taken.as_deref() != Some(&text) {
             let routes = text.matches("\n    route ").count();
-            let tried = tell(&settings, &text).await;
+            let tried = reconfigure(&settings, &text).await;
             let fault = tried.as_ref().err().map(ToString::to_string);
             match (&fault, state.borrow().fault.as_deref()) {
                 (None, _) => info!(routes, "BIRD has the routes of this node"),
@@ -176,7 +176,7 @@ pub async fn run(
     }
     let nothing = render(&settings, &[]);
     for tries_left in (0..LAST_TRIES).rev() {
-        match tell(&settings, &nothing).await {
+        match reconfigure(&settings, &nothing).await {
             Ok(()) => {
                 info!("BIRD has no routes of this node any more");
                 return true;
@@ -248,7 +248,7 @@ fn route(text: &mut String, settings: &Settings, prefix: Prefix, attributes: &At
 
 /// Puts the file in place and has BIRD read it. When BIRD refuses, the file before is back in place if it announces
 /// nothing more.
-async fn tell(settings: &Settings, text: &str) -> Result<(), BirdError> {
+async fn reconfigure(settings: &Settings, text: &str) -> Result<(), BirdError> {
     let file = &settings.file;
     let failed = |error| BirdError::File { file: file.clone(), error };
     let before = content(file).await.map_err(failed)?;

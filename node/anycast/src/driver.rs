@@ -232,7 +232,7 @@ impl Driver {
                 reply
             }
             Command::Drain { what: DrainScope::Pop, wanted, reply } => {
-                self.drain_pop.say(wanted, self.parts.clock.now_ms());
+                self.drain_pop.set(wanted, self.parts.clock.now_ms());
                 reply
             }
             Command::Leave { reply } => {

@@ -203,7 +203,7 @@ mod tests {
 
     /// Polls a fake node every 50 ms. `answers` gives the nth response, or `None` to time out. Returns the time in
     /// milliseconds and the route count of each change.
-    fn said_over(
+    fn changes_over(
         answers: impl Fn(usize) -> Option<Result<Vec<Advert>, NoAnswer>>,
         ms: u64,
     ) -> Vec<(u64, usize)> {
@@ -246,19 +246,19 @@ mod tests {
     #[test]
     fn a_frozen_node_has_no_routes_after_the_silence() {
         // Good answers at 0, 50, 100 and 150 ms.
-        assert_eq!(said_over(|n| (n < 4).then(|| Ok(routes())), 2_000), [(0, 1), (450, 0)]);
+        assert_eq!(changes_over(|n| (n < 4).then(|| Ok(routes())), 2_000), [(0, 1), (450, 0)]);
     }
 
     #[test]
     fn a_dead_node_has_no_routes_at_once() {
-        let said = said_over(|n| Some(if n < 4 { Ok(routes()) } else { Err(gone()) }), 2_000);
+        let said = changes_over(|n| Some(if n < 4 { Ok(routes()) } else { Err(gone()) }), 2_000);
         assert_eq!(said, [(0, 1), (200, 0)]);
     }
 
     #[test]
-    fn a_node_that_never_answers_is_told_of_too() {
-        assert_eq!(said_over(|_| Some(Err(missing())), 2_000), [(300, 0)]);
-        assert_eq!(said_over(|_| Some(Err(gone())), 2_000), [(0, 0)]);
+    fn a_node_that_never_responds_is_reported_too() {
+        assert_eq!(changes_over(|_| Some(Err(missing())), 2_000), [(300, 0)]);
+        assert_eq!(changes_over(|_| Some(Err(gone())), 2_000), [(0, 0)]);
     }
 
     /// The machine pauses for twice the timeout, both while awaiting a response and between polls.
@@ -294,13 +294,13 @@ mod tests {
 
     #[test]
     fn one_answer_missing_is_no_silence() {
-        let said = said_over(|n| Some(if n % 4 == 3 { Err(missing()) } else { Ok(routes()) }), 5_000);
+        let said = changes_over(|n| Some(if n % 4 == 3 { Err(missing()) } else { Ok(routes()) }), 5_000);
         assert_eq!(said, [(0, 1)]);
     }
 
     #[test]
     fn a_node_that_answers_again_has_its_routes_again() {
-        let said = said_over(|n| (!(4..6).contains(&n)).then(|| Ok(routes())), 3_000);
+        let said = changes_over(|n| (!(4..6).contains(&n)).then(|| Ok(routes())), 3_000);
         assert_eq!(said.iter().map(|(_, routes)| *routes).collect::<Vec<_>>(), [1, 0, 1]);
     }
 }

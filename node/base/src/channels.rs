@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_was_seen_holds_up_no_sender() {
+    async fn a_seen_value_blocks_no_sender() {
         let (sender, mut channel) = watch::channel(1);
         let value = seen(&mut channel, |value| *value == 1).await;
         // A retained guard would deadlock here.

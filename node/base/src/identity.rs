@@ -284,7 +284,7 @@ mod tests {
         Identity::load_at(dir, ["lon-1", "eu", "lon"], ticket, admission, NOW)
     }
 
-    fn said(result: Result<Identity, IdentityError>) -> String {
+    fn error_text(result: Result<Identity, IdentityError>) -> String {
         result.map(|_| ()).expect_err("refused").to_string()
     }
 
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_ticket_is_told_a_month_ahead() {
+    fn a_tickets_expiry_is_reported_a_month_ahead() {
         let says = |left: u64| warning_of_ticket(NOW + left, NOW);
         assert_eq!(says(30 * DAY_MS), None);
         assert!(says(30 * DAY_MS - 1).is_some_and(|text| text.contains("in 29 days")));
@@ -323,11 +323,11 @@ mod tests {
         for bad in ["", "zz", "00", "not a key"] {
             let _ = fs::remove_file(&path);
             write_secret(&path, bad).expect("written");
-            assert!(said(load(dir.path(), None, Admission::Open)).contains("node.key holds no key"));
+            assert!(error_text(load(dir.path(), None, Admission::Open)).contains("node.key holds no key"));
             assert_eq!(fs::read_to_string(&path).expect("kept"), bad);
         }
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).expect("set");
-        let error = said(load(dir.path(), None, Admission::Open));
+        let error = error_text(load(dir.path(), None, Admission::Open));
         assert!(error.contains("node.key") && error.contains("640"), "{error}");
         assert!(write_secret(&path, "other").is_err(), "a key is never overwritten");
     }
@@ -337,7 +337,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let [cluster, other] = [Keypair::generate_ed25519(), Keypair::generate_ed25519()];
         let admission = Admission::Cluster(NodeId::of(&cluster.public()).expect("ed25519"));
-        assert!(said(load(dir.path(), None, admission)).contains("given none"));
+        assert!(error_text(load(dir.path(), None, admission)).contains("given none"));
         let me = NodeId::of(&load_key(dir.path()).expect("made").public()).expect("ed25519");
         let stranger = NodeId::of(&other.public()).expect("ed25519");
 
@@ -359,10 +359,10 @@ mod tests {
             (Ticket::open(claim(me)).expect("good names"), "sign"),
         ];
         for (ticket, word) in bad {
-            let error = said(try_with(ticket));
+            let error = error_text(try_with(ticket));
             assert!(error.contains("ticket.json") && error.contains(word), "{error}");
         }
         fs::write(&file, "{}").expect("written");
-        assert!(said(load(dir.path(), Some(&file), admission)).contains("ticket.json holds no ticket"));
+        assert!(error_text(load(dir.path(), Some(&file), admission)).contains("ticket.json holds no ticket"));
     }
 }

@@ -73,14 +73,14 @@ pub fn quic(address: SocketAddr) -> io::Result<UdpSocket> {
     // Smaller buffers work too.
     let _ = socket.set_recv_buffer_size(QUIC_BYTES);
     let _ = socket.set_send_buffer_size(QUIC_BYTES);
-    tell_if_cut("net.core.rmem_max", socket.recv_buffer_size());
-    tell_if_cut("net.core.wmem_max", socket.send_buffer_size());
+    warn_if_capped("net.core.rmem_max", socket.recv_buffer_size());
+    warn_if_capped("net.core.wmem_max", socket.send_buffer_size());
     socket.bind(&address.into())?;
     Ok(socket.into())
 }
 
 /// Linux silently caps a buffer at its sysctl limit.
-fn tell_if_cut(setting: &str, granted: io::Result<usize>) {
+fn warn_if_capped(setting: &str, granted: io::Result<usize>) {
     // Linux reports twice the size, to include its bookkeeping: socket(7).
     let granted = granted.map_or(0, |bytes| if cfg!(target_os = "linux") { bytes / 2 } else { bytes });
     if granted < QUIC_BYTES {

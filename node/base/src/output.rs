@@ -10,7 +10,7 @@ use std::{
 };
 
 /// Writes a line to standard output.
-pub fn say(line: impl Display) {
+pub fn print_line(line: impl Display) {
     match write(io::stdout().lock(), line) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
             complain(format_args!("starling: standard output cannot be written: {error}"));
@@ -19,9 +19,21 @@ pub fn say(line: impl Display) {
     }
 }
 
+#[doc(hidden)]
+#[deprecated(note = "renamed to `print_line`")]
+pub fn say(line: impl Display) {
+    print_line(line);
+}
+
 /// Writes a line to standard output; false when nobody reads it any more.
-pub fn is_heard(line: impl Display) -> bool {
+pub fn try_print_line(line: impl Display) -> bool {
     write(io::stdout().lock(), line).is_ok()
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `try_print_line`")]
+pub fn is_heard(line: impl Display) -> bool {
+    try_print_line(line)
 }
 
 /// Writes a line to standard error.
@@ -46,7 +58,7 @@ pub fn causes(error: &anyhow::Error) -> String {
 /// A hint for an error that a privileged port caused. It is empty for other errors.
 pub fn low_port(address: SocketAddr, error: &io::Error) -> &'static str {
     let is_low = (1..1_024).contains(&address.port()) && error.kind() == ErrorKind::PermissionDenied;
-    if is_low { " (ports below 1024 are for root, and for who has CAP_NET_BIND_SERVICE)" } else { "" }
+    if is_low { " (ports below 1024 need root or CAP_NET_BIND_SERVICE)" } else { "" }
 }
 
 fn write(mut to: impl Write, line: impl Display) -> io::Result<()> {
@@ -59,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_may_not_listen_is_told_what_it_takes() {
+    fn a_denied_low_port_gets_a_hint() {
         let denied = io::Error::from(ErrorKind::PermissionDenied);
         assert!(low_port(([0, 0, 0, 0], 80).into(), &denied).contains("CAP_NET_BIND_SERVICE"));
         assert_eq!(low_port(([0, 0, 0, 0], 8080).into(), &denied), "");
@@ -67,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn each_cause_is_told_once() {
+    fn each_cause_is_printed_once() {
         let taken = io::Error::new(ErrorKind::AddrInUse, "address in use");
         let error =
             anyhow::Error::new(taken).context("cannot listen on :80: address in use").context("no start");

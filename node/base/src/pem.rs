@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_said_without_a_word_of_it() {
+    fn an_unreadable_key_is_reported_without_its_content() {
         let (certificate, key_pem) = pair();
         let secret: String = key_pem.lines().nth(1).expect("a line").chars().take(12).collect();
         let encrypted = key_pem.replace("BEGIN ", "BEGIN ENCRYPTED ").replace("END ", "END ENCRYPTED ");

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sealed_opens_for_its_purpose_and_secret_alone() {
+    fn a_sealed_message_opens_only_with_its_purpose_and_secret() {
         let [one, other] = ["a", "b"].map(|letter| secret(&letter.repeat(32)).expect("long enough"));
         let sealed = one.seal("tickets", b"plain").expect("sealed");
         assert_eq!(one.open("tickets", &sealed).as_deref(), Some(&b"plain"[..]));

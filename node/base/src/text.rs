@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn marks_say_how_a_text_is_written_and_are_no_part_of_it() {
+    fn byte_order_marks_select_the_encoding_and_are_removed() {
         let wide = |mark: [u8; 2], bytes: fn(u16) -> [u8; 2]| {
             [mark.to_vec(), "a = 'é'".encode_utf16().flat_map(bytes).collect()].concat()
         };

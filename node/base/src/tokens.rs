@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn who_signs_is_known_by_name_and_secret() {
+    fn a_signer_is_identified_by_name_and_secret() {
         let tokens = tokens();
         let signed = |name: &str, with: &str| {
             let holder = tokens.authorise_signed(name, |secret| secret == with.as_bytes(), Scope::Purge);

@@ -451,7 +451,7 @@ impl Fill {
     }
 
     fn reuse<'a>(&'a self, object: &'a Object) -> Reuse<'a> {
-        let (trust, purged) = self.shared.look(&self.service, object);
+        let (trust, purged) = self.shared.validity(&self.service, object);
         Reuse {
             method: &Method::GET,
             request_headers: &self.client_headers,

@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 
 use super::{
     Shared,
-    request::past_the_cache,
+    request::bypass_reason,
     service::Service,
     settings::HeaderEdit,
     types::{ClientHead, Interim, RequestBody},
@@ -110,8 +110,8 @@ impl Forward {
         if service.settings.policy.read_surrogate_control {
             insert(&mut headers, SURROGATE_CAPABILITY, "starling=\"Surrogate/1.0\"");
         }
-        if past_the_cache(service, request).is_none() {
-            match encoding::told_to_origin(&headers) {
+        if bypass_reason(service, request).is_none() {
+            match encoding::origin_accept_encoding(&headers) {
                 Some(coding) => insert(&mut headers, header::ACCEPT_ENCODING, coding),
                 None => drop(headers.remove(header::ACCEPT_ENCODING)),
             }

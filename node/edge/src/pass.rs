@@ -23,7 +23,7 @@ use super::{
     cache_result::{CacheResult, Outcome},
     fill,
     forward::{self, Forward},
-    request::{RequestContext, past_the_cache},
+    request::{RequestContext, bypass_reason},
     synthetic::Synthetic,
     types::RequestBody,
     upstream::{Reply, UpstreamRequest},
@@ -110,7 +110,7 @@ async fn ask(
     forward: &Forward,
 ) -> Result<Reply, FetchError> {
     let interim = Some(ctx.request.interim.clone());
-    if past_the_cache(&ctx.service, &ctx.request).is_none() {
+    if bypass_reason(&ctx.service, &ctx.request).is_none() {
         let upstream_request = UpstreamRequest {
             request: &ctx.request,
             headers: &ctx.request.headers,

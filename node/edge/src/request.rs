@@ -10,7 +10,7 @@
 //!    └──► Synthetic                                      the node generates the response
 //! ```
 //!
-//! Each arrow is one step. `look again` happens, at most [`LOOKS_MAX`] times, when a collapsed fetch returns an object
+//! Each arrow is one step. `retry` happens, at most [`LOOKUPS_MAX`] times, when a collapsed fetch returns an object
 //! that this request cannot use (another variant, or purged meanwhile).
 
 mod fetch;
@@ -55,7 +55,7 @@ use super::{
 };
 
 /// After this many lookups, a request fetches without collapsing.
-const LOOKS_MAX: u32 = 8;
+const LOOKUPS_MAX: u32 = 8;
 
 /// A range with more gaps than this is fetched whole instead of gap by gap.
 const GAPS_MAX: usize = 4;
@@ -107,7 +107,7 @@ pub struct RequestContext {
     selecting: Option<Selecting>,
     /// The number of fetches started when this request first went upstream. Set if their responses are too old for it.
     since: Option<u64>,
-    looks: u32,
+    lookups: u32,
 }
 
 pub async fn handle(shared: Arc<Shared>, request: ClientRequest) -> ClientResponse {
@@ -193,14 +193,14 @@ async fn receive(shared: &Arc<Shared>, request: &ClientHead, is_loop: bool) -> R
 }
 
 pub fn first_step(service: &Service, request: &ClientHead) -> Step {
-    match past_the_cache(service, request) {
+    match bypass_reason(service, request) {
         Some(reason) => Step::Pass(reason, None),
         None => Step::Lookup,
     }
 }
 
 /// Why the request bypasses the cache, as an RFC 9211 `fwd` token.
-pub fn past_the_cache(service: &Service, request: &ClientHead) -> Option<&'static str> {
+pub fn bypass_reason(service: &Service, request: &ClientHead) -> Option<&'static str> {
     if !matches!(request.method, Method::GET | Method::HEAD) {
         return Some(FetchReason::Method.as_fwd());
     }
@@ -245,7 +245,7 @@ impl RequestContext {
             forwarded: OnceLock::new(),
             selecting: None,
             since: None,
-            looks: 0,
+            lookups: 0,
         }
     }
 
@@ -316,7 +316,7 @@ impl RequestContext {
     }
 
     fn decide(&self, object: &Object) -> Decision {
-        let (trust, purged) = self.shared.look(&self.service, object);
+        let (trust, purged) = self.shared.validity(&self.service, object);
         reuse::decide(&self.reuse(object, purged, trust))
     }
 
@@ -353,7 +353,7 @@ impl RequestContext {
             [] => true,
             // Most pages vary only by this field, so avoid building the forwarded request.
             [(name, value)] if name == "accept-encoding" && !is_edited() => {
-                value.as_deref() == encoding::told_to_origin(&self.request.headers)
+                value.as_deref() == encoding::origin_accept_encoding(&self.request.headers)
             }
             _ => vary::matches(&object.head, &self.forwarded().headers),
         }
@@ -386,14 +386,14 @@ impl RequestContext {
                 self.serve(object, Some(reason))
             }
             Decision::Revalidate(reason) if self.request.method == Method::HEAD => {
-                self.forbidden_to_ask().unwrap_or(Step::Pass(reason.as_fwd(), Some(object)))
+                self.only_if_cached().unwrap_or(Step::Pass(reason.as_fwd(), Some(object)))
             }
             // Every request must revalidate, so collapsing gains nothing.
             Decision::Revalidate(reason) if object.head.rules.no_cache || object.head.lifetime.ms == 0 => {
-                self.forbidden_to_ask().unwrap_or(Step::FetchAlone(Some(object), reason))
+                self.only_if_cached().unwrap_or(Step::FetchAlone(Some(object), reason))
             }
             Decision::Revalidate(reason) => {
-                self.forbidden_to_ask().unwrap_or(Step::Fetch(Some(object), reason))
+                self.only_if_cached().unwrap_or(Step::Fetch(Some(object), reason))
             }
             Decision::Fetch(reason) => self.missing(reason),
         }
@@ -409,11 +409,11 @@ impl RequestContext {
         let body = &object.body;
         // Order matters: an arriving body may become whole at any moment, but not the reverse.
         if body.is_arriving_at(self.requester.hop) || body.is_whole() || (is_head && body.total().is_some()) {
-            return self.reach(object, result);
+            return self.deliver_or_skip(object, result);
         }
         match self.part_of(&object) {
             // A few gaps are filled during delivery.
-            Some(part) if object.body.gaps(part.clone()) <= GAPS_MAX => match self.forbidden_to_ask() {
+            Some(part) if object.body.gaps(part.clone()) <= GAPS_MAX => match self.only_if_cached() {
                 Some(refusal) if !object.body.has(part) => refusal,
                 _ => Step::Deliver(object, result),
             },
@@ -430,13 +430,13 @@ impl RequestContext {
     /// Delivers the body, unless the client's first byte is far ahead of the fill. Then a second fill starts there and
     /// the first one ends there. A range that is short, not resumable, or not the whole remainder is fetched
     /// separately.
-    fn reach(&self, object: Arc<Object>, result: CacheResult) -> Step {
+    fn deliver_or_skip(&self, object: Arc<Object>, result: CacheResult) -> Step {
         let Some(part) = self.part_of(&object) else { return Step::Deliver(object, result) };
         let far = object.body.bytes_before(part.start);
         if far.is_none_or(|far| far <= WAIT_BYTES_MAX) {
             return Step::Deliver(object, result);
         }
-        if let Some(refusal) = self.forbidden_to_ask() {
+        if let Some(refusal) = self.only_if_cached() {
             return refusal;
         }
         // Fetch a few bytes twice rather than leave a gap after them.
@@ -467,14 +467,14 @@ impl RequestContext {
 
     /// Drops an object whose body is unreadable, and retries without it.
     pub async fn damaged(&mut self, object: &Arc<Object>) -> Step {
-        self.looks += 1;
+        self.lookups += 1;
         if object.body.is_arriving() {
             // The object is intact, but its missing bytes come from a fill that this request must not wait for.
             return Step::FetchAlone(None, FetchReason::Partial);
         }
         self.shared.store.remove(object).await;
         match object.coding {
-            _ if self.looks > LOOKS_MAX => {
+            _ if self.lookups > LOOKUPS_MAX => {
                 let text = "the content could not be read";
                 Step::Synthetic(Synthetic::new(StatusCode::BAD_GATEWAY, FetchReason::Damaged.as_str(), text))
             }
@@ -486,22 +486,22 @@ impl RequestContext {
 
     /// Chooses the next step when no stored object is usable.
     fn missing(&self, reason: FetchReason) -> Step {
-        if let Some(refusal) = self.forbidden_to_ask() {
+        if let Some(refusal) = self.only_if_cached() {
             return refusal;
         }
         let is_unshareable = self.shared.fills.is_unshareable(&self.key.key, self.shared.clock.now_ms());
         // Otherwise a HEAD fetches the whole object, since a GET usually follows.
-        if self.request.method == Method::HEAD && (is_unshareable || self.looks > 0) {
+        if self.request.method == Method::HEAD && (is_unshareable || self.lookups > 0) {
             return Step::Pass(reason.as_fwd(), None);
         }
-        if self.looks >= LOOKS_MAX || is_unshareable {
+        if self.lookups >= LOOKUPS_MAX || is_unshareable {
             return Step::FetchAlone(None, reason);
         }
         Step::Fetch(None, reason)
     }
 
     /// RFC 9111 section 5.2.1.7.
-    fn forbidden_to_ask(&self) -> Option<Step> {
+    fn only_if_cached(&self) -> Option<Step> {
         reuse::only_if_cached(&self.request.headers).then(|| {
             let text = "the client asked for a stored response only, and none can be used";
             Step::Synthetic(Synthetic::new(StatusCode::GATEWAY_TIMEOUT, "only-if-cached", text))

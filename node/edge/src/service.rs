@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_did_not_change_is_the_same_service_afterwards() {
+    async fn an_unchanged_service_is_reused() {
         let before = Services::build(vec![service("a", &["a.org"]), service("b", &["b.org"])]).unwrap();
         let mut debugging = service("b", &["b.org"]);
         debugging.debug = true;
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_cannot_be_set_up_stays_as_it_was_and_is_told() {
+    async fn a_service_that_fails_to_set_up_keeps_its_settings_and_is_reported() {
         let before = Services::build(vec![service("a", &["a.org"])]).unwrap();
         let broken = |name: &str, hosts: &[&str]| {
             let mut settings = service(name, hosts);

@@ -37,7 +37,7 @@ impl Shared {
 
     /// Reads trust first and purges second, so that a purge completed before trust was granted is seen. A strict
     /// service treats a possibly purged object as purged.
-    pub(super) fn look(&self, service: &Service, object: &Object) -> (Trust, Purged) {
+    pub(super) fn validity(&self, service: &Service, object: &Object) -> (Trust, Purged) {
         let trust = self.trust(service);
         match self.store.purged(object) {
             Purged::Unknown if service.settings.freshness == Freshness::Strict => (trust, Purged::Hard),

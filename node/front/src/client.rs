@@ -32,7 +32,7 @@ pub(crate) struct Shared {
     /// Tells the current HTTP/2 connections to close. Later connections get a new token.
     graceful_close: Mutex<CancellationToken>,
     /// How often connections were asked to end.
-    farewells: AtomicU64,
+    graceful_closes: AtomicU64,
 }
 
 impl Shared {
@@ -45,14 +45,14 @@ impl Shared {
             graceful_close: Mutex::new(drain.child_token()),
             drain,
             draining: AtomicBool::new(false),
-            farewells: AtomicU64::new(0),
+            graceful_closes: AtomicU64::new(0),
         }
     }
 
     /// Asks the current clients to reconnect. New connections are served normally.
     pub(crate) fn close_gracefully(&self) {
         let mut graceful_close = self.graceful_close.lock();
-        self.farewells.fetch_add(1, Ordering::Release);
+        self.graceful_closes.fetch_add(1, Ordering::Release);
         std::mem::replace(&mut *graceful_close, self.drain.child_token()).cancel();
     }
 
@@ -83,7 +83,7 @@ pub(crate) struct Client {
     /// Wakes an HTTP/2 connection when it is to end.
     pub(crate) graceful_close: CancellationToken,
     /// The number of graceful closes before the client connected.
-    farewells: u64,
+    graceful_closes: u64,
     /// The SNI name, and the certificate presented for it.
     pub(crate) shown: Option<(String, Arc<Certificate>)>,
 }
@@ -96,15 +96,16 @@ impl Client {
         shown: Option<(String, Arc<Certificate>)>,
     ) -> Self {
         let current = shared.graceful_close.lock();
-        let (graceful_close, farewells) = (current.clone(), shared.farewells.load(Ordering::Acquire));
+        let (graceful_close, graceful_closes) =
+            (current.clone(), shared.graceful_closes.load(Ordering::Acquire));
         drop(current);
-        Self { shared, peer, local, scheme, is_cleartext, graceful_close, farewells, shown }
+        Self { shared, peer, local, scheme, is_cleartext, graceful_close, graceful_closes, shown }
     }
 
     /// Whether the connection must close after the current response.
     pub(crate) fn is_leaving(&self) -> bool {
         let shared = &self.shared;
-        shared.is_draining() || shared.farewells.load(Ordering::Acquire) != self.farewells
+        shared.is_draining() || shared.graceful_closes.load(Ordering::Acquire) != self.graceful_closes
     }
 
     /// The authority for an HTTP/1.0 request without `Host`, as health checks send.

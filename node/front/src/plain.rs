@@ -134,7 +134,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_may_change_the_answer_is_not_plain() {
+    fn a_request_with_a_field_that_may_change_the_response_is_not_plain() {
         let plain = |more: &str| {
             let head = format!("GET /a?b HTTP/1.1\r\nHost: a.test\r\n{more}\r\n");
             read(head.as_bytes()).map(|(_, fields)| fields.accept_encoding.map(<[u8]>::to_vec))

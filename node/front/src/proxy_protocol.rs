@@ -49,7 +49,7 @@ pub(crate) enum Read {
 }
 
 /// Takes a header from the start of a connection, if there is one. An error means that the connection is of no use.
-pub(crate) async fn take(stream: &mut TcpStream, patience: Duration) -> io::Result<ProxiedClient> {
+pub(crate) async fn take(stream: &mut TcpStream, time_limit: Duration) -> io::Result<ProxiedClient> {
     let reading = async {
         let mut bytes = vec![0; 256];
         loop {
@@ -69,7 +69,7 @@ pub(crate) async fn take(stream: &mut TcpStream, patience: Duration) -> io::Resu
         }
     };
     // A silent client is left to the request head timeout.
-    timeout(patience, reading).await.unwrap_or_else(|_| Ok(ProxiedClient::default()))
+    timeout(time_limit, reading).await.unwrap_or_else(|_| Ok(ProxiedClient::default()))
 }
 
 pub(crate) fn read(bytes: &[u8]) -> Read {
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_says_where_the_client_comes_from() {
+    fn a_header_gives_the_clients_address() {
         let v4 = [192, 0, 2, 7, 198, 51, 100, 1, 0x12, 0x67, 1, 187];
         let tls = [&v4[..], &[4, 0, 1, 9, 0x20, 0, 5, 1, 0, 0, 0, 0]].concat();
         let v6 = [&[0x20, 1, 0xd, 0xb8][..], &[0; 11], &[7], &[0; 16], &[0x12, 0x67, 1, 187]].concat();
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn what_else_begins_a_connection_is_left_alone() {
+    fn a_connection_without_the_header_is_left_unread() {
         for other in
             [&b"POST / HTTP/1.1\r\n"[..], b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", b"\r\nGET /", b"\x16\x03\x01"]
         {

@@ -49,9 +49,9 @@ impl SlowReaderGuard {
         self.is_behind(limits.body_idle_timeout, limits.body_rate_min)
     }
 
-    fn is_behind(&self, patience: Duration, rate_min: u64) -> bool {
+    fn is_behind(&self, time_limit: Duration, rate_min: u64) -> bool {
         let due = u128::from(rate_min) * self.waited.as_millis() / 1000;
-        self.waited > patience && u128::from(self.bytes) < due
+        self.waited > time_limit && u128::from(self.bytes) < due
     }
 }
 

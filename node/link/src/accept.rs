@@ -22,13 +22,13 @@ use tracing::{debug, info, warn};
 use super::{
     Inner,
     auth::HandshakeError,
-    carried::Carried,
     dial,
     events::Greeting,
     frame::{Expect, Frame, FrameError, Framed},
     metrics::ConnectionIn,
     peers::PeerEntry,
     quic, tls,
+    transport::Transport,
 };
 
 /// The interval for pruning idle connections and inactive peers.
@@ -110,7 +110,7 @@ impl Inner {
                 }
             };
             let id = dial::peer_of(&tls).map_err(|why| (None, HandshakeError::Certificate(why)))?;
-            let mut framed = Framed::new(Carried::Tcp(Box::new(tls)));
+            let mut framed = Framed::new(Transport::Tcp(Box::new(tls)));
             let first = framed.next(Expect::Hello).await;
             let checked = self.auth.authenticate(first, id, address);
             checked.map(|(hello, expires_ms)| (framed, id, hello, expires_ms)).map_err(|why| (Some(id), why))
@@ -162,7 +162,7 @@ impl Inner {
         let greeted = timeout(within, async {
             let id = quic::peer_of(&connection).map_err(|why| (None, HandshakeError::Certificate(why)))?;
             let stream = connection.accept_bi().await.map_err(|_| (Some(id), HandshakeError::Closed))?;
-            let mut framed = Framed::new(Carried::quic(stream));
+            let mut framed = Framed::new(Transport::quic(stream));
             let first = framed.next(Expect::Hello).await;
             match self.auth.authenticate(first, id, address) {
                 Ok((hello, expires_ms)) => Ok((framed, id, hello, expires_ms)),
@@ -197,7 +197,7 @@ impl Inner {
                 Some(ended) = requests.join_next() => log_panic(ended),
                 stream = connection.accept_bi() => match stream {
                     Ok(stream) => {
-                        let framed = Framed::new(Carried::quic(stream));
+                        let framed = Framed::new(Transport::quic(stream));
                         let (link, admitted) = (self.clone(), admitted.clone());
                         requests.spawn(link.serve_stream(connection.clone(), framed, admitted));
                     }

@@ -26,12 +26,12 @@ use tokio::{
 
 use super::{
     Inner,
-    carried::Carried,
     error::AskErrorKind,
     frame::{Expect, Framed, HEADER_BYTES},
     peers::{CALLS_MAX, PeerEntry},
     quic::{close, peer_of, protocol_of},
     tls,
+    transport::Transport,
 };
 
 /// The window of a reply, which is read as it arrives.
@@ -179,7 +179,7 @@ impl Inner {
             }
         });
         let ((send, recv), is_fresh) = opened.await.unwrap_or(Err(AskErrorKind::Connect))?;
-        Ok((Framed::new(Carried::Quic { send, recv, _place: Some(place) }), is_fresh))
+        Ok((Framed::new(Transport::Quic { send, recv, _place: Some(place) }), is_fresh))
     }
 
     async fn quic_connection(
@@ -235,7 +235,7 @@ impl Inner {
         self.must_be(shown, Some(peer.id))?;
         peer.protocol.store(tls::number_of(protocol_of(&connection).as_deref()), Relaxed);
         let stream = connection.open_bi().await.map_err(refused)?;
-        let mut framed = Framed::new(Carried::quic(stream));
+        let mut framed = Framed::new(Transport::quic(stream));
         framed.belongs_to(peer);
         self.auth.put_hello(&mut framed);
         framed.flush(self.settings.connect_timeout).await?;

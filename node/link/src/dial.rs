@@ -10,10 +10,10 @@ use tokio_rustls::{TlsConnector, TlsStream};
 
 use super::{
     Inner,
-    carried::{Carried, Tls},
     error::AskErrorKind,
     frame::Framed,
     tls,
+    transport::{Tls, Transport},
 };
 
 /// The client's read buffer.
@@ -52,7 +52,7 @@ impl Inner {
             let shown = peer_of(&tls).map_err(AskErrorKind::NotAdmitted)?;
             self.must_be(shown, expected)?;
             self.peers.of(shown).protocol.store(tls::number_of(tls.get_ref().1.alpn_protocol()), Relaxed);
-            Ok((Framed::new(Carried::Tcp(Box::new(tls))), shown))
+            Ok((Framed::new(Transport::Tcp(Box::new(tls))), shown))
         });
         dialled.await.unwrap_or(Err(AskErrorKind::Connect))
     }

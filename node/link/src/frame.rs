@@ -23,7 +23,7 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use starling_proto::wire::{self, Message, WireError};
 use tokio::time::timeout;
 
-use super::{carried::Carried, error::AskErrorKind, peers::PeerEntry};
+use super::{error::AskErrorKind, peers::PeerEntry, transport::Transport};
 
 /// Kind and length.
 pub(super) const HEADER_BYTES: usize = 5;
@@ -148,7 +148,7 @@ impl From<FrameError> for AskErrorKind {
 
 /// Frames over a carrier. Reading is cancel safe.
 pub(super) struct Framed {
-    carried: Carried,
+    transport: Transport,
     buffer: BytesMut,
     /// Bytes of a `Data` frame that are still to come.
     data_left: usize,
@@ -159,8 +159,8 @@ pub(super) struct Framed {
 }
 
 impl Framed {
-    pub(super) fn new(carried: Carried) -> Self {
-        Self { carried, buffer: BytesMut::new(), data_left: 0, out: BytesMut::new(), peer: None }
+    pub(super) fn new(transport: Transport) -> Self {
+        Self { transport, buffer: BytesMut::new(), data_left: 0, out: BytesMut::new(), peer: None }
     }
 
     /// From here on, its bytes are counted as this peer's.
@@ -179,8 +179,8 @@ impl Framed {
                 0 => (4 * self.buffer.len()).clamp(BUFFER_BYTES, BUFFER_BYTES_MAX),
                 left => (left + HEADER_BYTES).clamp(BUFFER_BYTES, BUFFER_BYTES_MAX),
             };
-            let Self { carried, buffer, .. } = self;
-            match poll_fn(|cx| carried.poll_read(cx, buffer, spare)).await? {
+            let Self { transport, buffer, .. } = self;
+            match poll_fn(|cx| transport.poll_read(cx, buffer, spare)).await? {
                 0 if self.buffer.is_empty() && self.data_left == 0 => return Ok(None),
                 0 => return Err(FrameError::Broken(io::ErrorKind::UnexpectedEof.into())),
                 read => {
@@ -282,10 +282,10 @@ impl Framed {
         self.buffer.is_empty() && self.data_left == 0
     }
 
-    /// See [`Carried::gone`].
+    /// See [`Transport::gone`].
     pub(super) async fn gone(&mut self) {
         if self.is_clean() {
-            self.carried.gone(&mut self.buffer).await;
+            self.transport.gone(&mut self.buffer).await;
         }
     }
 
@@ -293,7 +293,7 @@ impl Framed {
     pub(super) fn ends_here(&mut self) -> bool {
         let mut cx = Context::from_waker(std::task::Waker::noop());
         // A pending or failed read only means that the end is not buffered.
-        let _ = self.carried.poll_read(&mut cx, &mut self.buffer, BUFFER_BYTES_MAX);
+        let _ = self.transport.poll_read(&mut cx, &mut self.buffer, BUFFER_BYTES_MAX);
         loop {
             match self.next_buffered(Expect::Answer) {
                 Ok(Some(Frame::End | Frame::Fail | Frame::Refusal(_) | Frame::Reply(_))) => {
@@ -307,27 +307,27 @@ impl Framed {
 
     /// Nothing more will be sent on a stream of a QUIC connection.
     pub(super) fn finish(&mut self) {
-        self.carried.finish();
+        self.transport.finish();
     }
 
-    /// See [`Carried::delivered`].
+    /// See [`Transport::delivered`].
     pub(super) async fn delivered(&mut self) {
-        self.carried.delivered().await;
+        self.transport.delivered().await;
     }
 
-    /// See [`Carried::abort`].
+    /// See [`Transport::abort`].
     pub(super) fn abort(&mut self) {
-        self.carried.abort();
+        self.transport.abort();
     }
 
     /// Whether it can carry another request.
     pub(super) fn is_reusable(&mut self) -> bool {
-        self.is_clean() && self.carried.is_quiet()
+        self.is_clean() && self.transport.is_quiet()
     }
 
     /// Whether this is a TCP connection and not a QUIC stream.
     pub(super) fn is_connection(&self) -> bool {
-        matches!(self.carried, Carried::Tcp(_))
+        matches!(self.transport, Transport::Tcp(_))
     }
 
     /// Releases an idle connection's buffers and its reference to the peer.
@@ -339,7 +339,7 @@ impl Framed {
 
     async fn write(&mut self, data: Bytes, within: Duration) -> Result<(), FrameError> {
         let bytes = self.out.len() + data.len();
-        let written = timeout(within, self.carried.write(self.out.split().freeze(), data)).await;
+        let written = timeout(within, self.transport.write(self.out.split().freeze(), data)).await;
         written.map_err(|_| FrameError::Stalled)??;
         if let Some(peer) = &self.peer {
             peer.counters.bytes_out.add(bytes as u64);

@@ -12,7 +12,7 @@
 //! | [`quic`], [`connections`] | the socket of QUIC; connections to peers over it |
 //! | [`auth`] | greetings and admission |
 //! | [`tls`] | peer identity and protocol versions |
-//! | [`frame`], [`carried`] | frames and their transport |
+//! | [`frame`], [`transport`] | frames and their transport |
 //! | [`peers`], [`ack`], [`metrics`] | per-peer state and counters |
 //! | [`events`], [`error`] | inbound queues; errors |
 
@@ -21,7 +21,6 @@
 mod accept;
 mod ack;
 mod auth;
-mod carried;
 mod client;
 mod connections;
 mod dial;
@@ -37,6 +36,7 @@ mod settings;
 #[allow(clippy::disallowed_methods, reason = "a test's tasks end with its runtime")]
 mod tests;
 mod tls;
+mod transport;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 

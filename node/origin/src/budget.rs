@@ -50,7 +50,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_saved_up_is_bounded() {
+    fn the_saved_retry_budget_is_bounded() {
         let mut budget = Budget::new(100);
         (0..1000).for_each(|_| budget.earn());
         assert_eq!((0..1000).filter(|_| budget.spend()).count() as u64, RETRIES_MAX);

@@ -32,7 +32,7 @@ pub(super) struct Http1 {
     sender: http1::SendRequest<TrackedBody>,
     _driver: Driver,
     /// Bytes received, to tell whether anything of an answer came.
-    heard: Arc<AtomicU64>,
+    bytes_received: Arc<AtomicU64>,
     pub(super) name: Name,
     pub(super) made: Instant,
     /// Until when it may be used again; none before the first response.
@@ -42,7 +42,7 @@ pub(super) struct Http1 {
 impl Http1 {
     pub(super) async fn open(new: NewConnection, tasks: &TaskTracker) -> hyper::Result<Self> {
         let NewConnection { io, name, made, head_bytes_max } = new;
-        let heard = io.heard();
+        let bytes_received = io.bytes_received();
         let mut builder = http1::Builder::new();
         builder
             .max_headers(FIELDS_MAX)
@@ -52,7 +52,14 @@ impl Http1 {
         let (sender, connection) = builder.handshake(TokioIo::new(io)).await?;
         // The connection runs in its own task. Its errors surface through the request.
         let task = tasks.spawn(async move { drop(connection.with_upgrades().await) });
-        Ok(Self { sender, _driver: Driver(task.abort_handle()), heard, name, made, idles_until: None })
+        Ok(Self {
+            sender,
+            _driver: Driver(task.abort_handle()),
+            bytes_received,
+            name,
+            made,
+            idles_until: None,
+        })
     }
 
     /// Whether a request was sent on it before.
@@ -65,7 +72,7 @@ impl Http1 {
         &mut self,
         request: Request<TrackedBody>,
     ) -> Result<Response<Incoming>, ExchangeError> {
-        let heard = self.heard.load(Relaxed);
+        let bytes_received = self.bytes_received.load(Relaxed);
         let progress = request.body().progress();
         let mut error = match self.sender.try_send_request(request).await {
             Ok(response) => return Ok(response),
@@ -81,7 +88,8 @@ impl Http1 {
             return Err(ExchangeError::new(FetchErrorKind::RequestBody, error, SendState::Sent, None));
         }
         let kind = kind(&error);
-        let is_unanswered = kind == FetchErrorKind::Reset && self.heard.load(Relaxed) == heard;
+        let is_unanswered =
+            kind == FetchErrorKind::Reset && self.bytes_received.load(Relaxed) == bytes_received;
         let reach = if is_unanswered { SendState::Unanswered } else { SendState::Sent };
         Err(ExchangeError::new(kind, error, reach, None))
     }

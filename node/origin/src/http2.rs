@@ -116,7 +116,7 @@ impl Shared {
     /// Performs the HTTP/2 handshake.
     pub(super) async fn open(new: NewConnection, tasks: &TaskTracker) -> Result<Arc<Self>, h2::Error> {
         let NewConnection { io, name, made, head_bytes_max } = new;
-        let heard = io.heard();
+        let bytes_received = io.bytes_received();
         let mut builder = client::Builder::new();
         builder
             .enable_push(false)
@@ -125,7 +125,7 @@ impl Shared {
         Readers::prepare(&mut builder);
         let (sender, connection) = builder.handshake(io).await?;
         let readers = Readers::default();
-        let task = tasks.spawn(drive(connection, heard, Windows::new(readers.clone())));
+        let task = tasks.spawn(drive(connection, bytes_received, Windows::new(readers.clone())));
         Ok(Arc::new(Self {
             sender,
             _driver: Driver(task.abort_handle()),
@@ -279,22 +279,22 @@ async fn upload(body: &mut TrackedBody, stream: &mut SendStream<Bytes>) -> Resul
 /// Drives the connection, and closes it if it falls silent with open streams.
 async fn drive(
     mut connection: client::Connection<Stream, Bytes>,
-    heard: Arc<AtomicU64>,
+    bytes_received: Arc<AtomicU64>,
     mut windows: Windows,
 ) {
     let mut pings = connection.ping_pong().expect("taken once");
     let mut progress = pin!(poll_fn(|cx| {
         loop {
             let ended = Pin::new(&mut connection).poll(cx);
-            if ended.is_ready() || !windows.fit(&mut connection, heard.load(Relaxed)) {
+            if ended.is_ready() || !windows.fit(&mut connection, bytes_received.load(Relaxed)) {
                 return ended;
             }
         }
     }));
-    let mut heard_before = 0;
+    let mut received_before = 0;
     while timeout(PING_AFTER, &mut progress).await.is_err() {
-        let heard = heard.load(Relaxed);
-        if std::mem::replace(&mut heard_before, heard) != heard {
+        let bytes_received = bytes_received.load(Relaxed);
+        if std::mem::replace(&mut received_before, bytes_received) != bytes_received {
             continue;
         }
         let answered = timeout(PING_TIMEOUT, pings.ping(Ping::opaque()));

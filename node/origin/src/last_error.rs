@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 /// The minimum interval between log lines for a failing origin.
-const TELL_EVERY: Duration = Duration::from_secs(10);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The last failure, until a request is answered.
 #[derive(Default)]
@@ -16,7 +16,7 @@ pub(super) struct LastError(Mutex<State>);
 #[derive(Default)]
 struct State {
     cause: Option<Arc<str>>,
-    told: Option<Instant>,
+    logged_at: Option<Instant>,
 }
 
 impl LastError {
@@ -27,8 +27,8 @@ impl LastError {
         }
         let cause = error.cause();
         let mut state = self.0.lock();
-        if state.told.is_none_or(|told| now - told >= TELL_EVERY) {
-            state.told = Some(now);
+        if state.logged_at.is_none_or(|logged_at| now - logged_at >= LOG_INTERVAL) {
+            state.logged_at = Some(now);
             warn!(origin = %error.origin, cause, "a request to an origin failed");
         }
         state.cause = Some(cause.into());

@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_gives_up_frees_its_seat() {
+    async fn a_cancelled_request_frees_its_place_in_the_queue() {
         let queue = Arc::new(FairQueue::new(1, 1, LONG));
         let place = queue.enter(client(1)).await.expect("free");
         let waits = waits(&queue, 1).await;
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_has_the_fewest_places_is_let_in_first() {
+    async fn the_client_with_the_fewest_permits_is_admitted_first() {
         let queue = Arc::new(FairQueue::new(2, 9, LONG));
         let first = queue.enter(client(1)).await.expect("free");
         let _second = queue.enter(client(1)).await.expect("free");

@@ -22,7 +22,7 @@ const READ_BYTES_MAX: usize = 16 << 10;
 /// A connection to an origin that counts received bytes.
 pub(super) struct Stream {
     carrier: Carrier,
-    heard: Arc<AtomicU64>,
+    bytes_received: Arc<AtomicU64>,
 }
 
 enum Carrier {
@@ -33,11 +33,11 @@ enum Carrier {
 
 impl Stream {
     pub(super) fn plain(stream: TcpStream, is_http2: bool) -> Self {
-        Self { carrier: Carrier::Plain(stream, is_http2), heard: Arc::default() }
+        Self { carrier: Carrier::Plain(stream, is_http2), bytes_received: Arc::default() }
     }
 
     pub(super) fn tls(stream: TlsStream<TcpStream>) -> Self {
-        Self { carrier: Carrier::Tls(Box::new(stream)), heard: Arc::default() }
+        Self { carrier: Carrier::Tls(Box::new(stream)), bytes_received: Arc::default() }
     }
 
     /// Whether HTTP/2 was negotiated, or is known to be spoken.
@@ -49,8 +49,8 @@ impl Stream {
     }
 
     /// The count of bytes received (without those of TLS itself).
-    pub(super) fn heard(&self) -> Arc<AtomicU64> {
-        self.heard.clone()
+    pub(super) fn bytes_received(&self) -> Arc<AtomicU64> {
+        self.bytes_received.clone()
     }
 }
 
@@ -65,7 +65,7 @@ impl AsyncRead for Stream {
         })?;
         let bytes = bounded.filled().len();
         buf.advance(bytes);
-        this.heard.fetch_add(bytes as u64, Relaxed);
+        this.bytes_received.fetch_add(bytes as u64, Relaxed);
         Poll::Ready(Ok(()))
     }
 }

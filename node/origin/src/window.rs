@@ -61,17 +61,17 @@ impl Windows {
         Self { readers, current: WINDOW, looked_at: 0 }
     }
 
-    /// Adapts the windows to the unread total after `heard` bytes were received. Returns whether an update must be
+    /// Adapts the windows to the unread total after `bytes_received` bytes were received. Returns whether an update must be
     /// sent.
     pub(super) fn fit(
         &mut self,
         connection: &mut Connection<impl AsyncRead + AsyncWrite + Unpin, Bytes>,
-        heard: u64,
+        bytes_received: u64,
     ) -> bool {
-        if self.current == WINDOW && heard - self.looked_at < LOOK_EVERY {
+        if self.current == WINDOW && bytes_received - self.looked_at < LOOK_EVERY {
             return false;
         }
-        self.looked_at = heard;
+        self.looked_at = bytes_received;
         let window = match self.readers.unread() {
             unread if unread > UNREAD_MAX => SMALL_WINDOW,
             unread if unread < UNREAD_MAX / 2 => WINDOW,

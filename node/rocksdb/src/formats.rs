@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_is_refused_only_when_a_later_release_says_that_it_must_be() {
+    fn a_directory_is_refused_only_if_its_format_is_newer() {
         let dir = tempfile::tempdir().expect("a directory");
         let (path, file) = (dir.path(), dir.path().join(FILE));
         check(path).expect("a new one, or one of the first release");

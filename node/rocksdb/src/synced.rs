@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_database_that_says_less_than_was_synced_lost_some() {
+    fn a_database_with_fewer_writes_than_were_synced_has_lost_some() {
         let dir = tempfile::tempdir().expect("a directory");
         let open = || SyncedWrites::open(dir.path()).expect("opens");
         assert!(!open().lacks_some(0), "nothing is known of a database that never had the file");
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_length_in_the_manifest_is_told_from_a_torn_end() {
+    fn a_damaged_length_in_the_manifest_is_distinguished_from_a_torn_end() {
         let dir = tempfile::tempdir().expect("a directory");
         drop(rocksdb::DB::open_default(dir.path()).expect("opens"));
         let current = std::fs::read_to_string(dir.path().join("CURRENT")).expect("reads");

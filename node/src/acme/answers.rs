@@ -85,7 +85,7 @@ impl<H: Handler> Handler for ChallengeResponder<H> {
             acme.answer_to(token).filter(|_| is_read)
         });
         match answer {
-            Some(authorization) => Either::Left(ready(told(authorization))),
+            Some(authorization) => Either::Left(ready(challenge_response(authorization))),
             None => Either::Right(self.inner.handle(request)),
         }
     }
@@ -106,7 +106,7 @@ impl<H: Handler> Handler for ChallengeResponder<H> {
     }
 }
 
-fn told(authorization: String) -> ClientResponse {
+fn challenge_response(authorization: String) -> ClientResponse {
     let mut headers = HeaderMap::new();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));

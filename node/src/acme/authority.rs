@@ -29,7 +29,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Response size limit. A chain has a few KiB.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// How long to poll for validation, and then for issuance.
-const PATIENCE: RetryPolicy = RetryPolicy::new()
+const POLLING: RetryPolicy = RetryPolicy::new()
     .initial_delay(Duration::from_millis(500))
     .backoff(1.5)
     .timeout(Duration::from_secs(120));
@@ -130,11 +130,11 @@ impl AcmeClient {
             .await;
             question.set_ready().await.map_err(failure)?;
         }
-        if order.poll_ready(&PATIENCE).await.map_err(failure)? != OrderStatus::Ready {
+        if order.poll_ready(&POLLING).await.map_err(failure)? != OrderStatus::Ready {
             return Err(self.refused(why_invalid(&mut order, name).await));
         }
         let key = order.finalize().await.map_err(failure)?;
-        let chain = order.poll_certificate(&PATIENCE).await.map_err(failure)?;
+        let chain = order.poll_certificate(&POLLING).await.map_err(failure)?;
         Ok(Issued { chain, key })
     }
 

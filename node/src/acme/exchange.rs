@@ -28,7 +28,7 @@ const PURPOSE: &str = "certificates";
 /// Bytes of records per message. The rest follows in the next round.
 const RECORDS_BYTES_MAX: usize = 1 << 20;
 /// Concurrent sends.
-const TOLD_MAX: usize = 32;
+const SENDS_MAX: usize = 32;
 /// Peers per anti-entropy pass, nearest first.
 const COMPARED_MAX: usize = 5;
 /// Rounds per peer in one pass. The next pass continues.
@@ -99,25 +99,25 @@ impl Acme {
 
     /// Sends a challenge response to all nodes. If the CA contacts one that missed it, the order fails and is retried.
     pub(super) async fn publish(&self, exchange: &Exchange, answer: Answer) {
-        self.tell_all(exchange, &SyncMessage { answers: vec![answer], ..SyncMessage::default() }).await;
+        self.send_to_all(exchange, &SyncMessage { answers: vec![answer], ..SyncMessage::default() }).await;
     }
 
     /// Sends a record to all nodes. Returns those that missed it, with reasons; anti-entropy repairs them.
     pub(super) async fn hand_out(&self, exchange: &Exchange, name: &str) -> Vec<String> {
         let Some(record) = self.record(name) else { return Vec::new() };
         let records = [(name.to_owned(), record.to_string())].into();
-        let mut missed = self.tell_all(exchange, &SyncMessage { records, ..SyncMessage::default() }).await;
+        let mut missed = self.send_to_all(exchange, &SyncMessage { records, ..SyncMessage::default() }).await;
         missed.extend(exchange.peers.away().into_iter().map(|name| format!("{name}: it is not there")));
         missed
     }
 
-    async fn tell_all(&self, exchange: &Exchange, message: &SyncMessage) -> Vec<String> {
+    async fn send_to_all(&self, exchange: &Exchange, message: &SyncMessage) -> Vec<String> {
         let told = stream::iter(exchange.peers.alive()).map(async |(node, name)| {
             let why = exchange.send(node, message).await.err()?;
             tracing::warn!(node = name, why, "a node was not told of a certificate");
             Some(format!("{name}: {why}"))
         });
-        told.buffer_unordered(TOLD_MAX).filter_map(ready).collect().await
+        told.buffer_unordered(SENDS_MAX).filter_map(ready).collect().await
     }
 
     /// Fetches newer records from peers. Returns whether any peer replied.

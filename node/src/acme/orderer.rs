@@ -30,9 +30,9 @@ const ORDERS_MAX: usize = 8;
 /// An order that takes longer is given up.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 /// The longest interval between checks for due certificates.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The check interval until a peer has replied.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The anti-entropy interval when no certificate is missing.
 const COMPARE_EVERY: Duration = Duration::from_secs(60);
 /// Bounds on the CA's polling interval for renewal info (RFC 9773 section 4.3.2).
@@ -72,14 +72,14 @@ impl Orderer {
 
     /// Installs stored certificates before it returns. The future orders until `stop`, which cancels pending orders.
     pub fn run(self, wires: Channels, stop: CancellationToken) -> impl Future<Output = ()> + Send {
-        self.look(&wires);
+        self.update_names(&wires);
         async move {
             stop.run_until_cancelled_owned(self.follow(wires)).await;
         }
     }
 
     /// Updates the set of names that need certificates.
-    fn look(&self, wires: &Channels) {
+    fn update_names(&self, wires: &Channels) {
         let hosts = Arc::clone(&wires.hosts.borrow());
         let challenges = self.authority.as_ref().map_or(&[][..], |authority| &authority.settings.challenges);
         let has_wildcards = challenges.contains(&Challenge::Dns01);
@@ -103,7 +103,7 @@ impl Orderer {
         let (began, mut compared) = (Instant::now(), None::<Instant>);
         loop {
             wires.hosts.mark_unchanged();
-            self.look(&wires);
+            self.update_names(&wires);
             let place = self.exchange.as_ref().map_or(Some(0), |exchange| exchange.peers.place());
             let has_to_do = self.acme.take_place(place);
             if let Some(exchange) = &self.exchange
@@ -115,7 +115,8 @@ impl Orderer {
                     compared = Some(Instant::now());
                 }
             }
-            let pause = if compared.is_none() && self.exchange.is_some() { LOOK_AGAIN } else { LOOK_EVERY };
+            let pause =
+                if compared.is_none() && self.exchange.is_some() { RETRY_INTERVAL } else { CHECK_INTERVAL };
             self.acme.write_down().await;
             for name in self.acme.begin_due(ORDERS_MAX.saturating_sub(orders.len())) {
                 orders.spawn(self.clone().attend(name));

@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn the_authority_says_when_if_it_says_anything() {
+    fn a_renewal_follows_the_window_that_the_authority_suggests() {
         let valid = 0..90 * DAY;
         let window = 10 * DAY..12 * DAY;
         assert_eq!(renew_at(&valid, Some(&window), 0.5), 11 * DAY);

@@ -11,7 +11,7 @@ use tokio::{
 use super::{Addresses, Running, reload};
 use crate::{
     config::{Config, Sources},
-    output::say,
+    output::print_line,
     process::{
         open_files,
         service_manager::{self, KeepAlive},
@@ -35,7 +35,7 @@ pub async fn run(mut config: Config, sources: Sources) -> anyhow::Result<()> {
     limits.connections_max = open_files::raise(limits.connections_max);
     let node = Running::start_from(config, Some(sources)).await?;
     announce(node.addresses());
-    say("ready");
+    print_line("ready");
     tracing::info!("ready");
     service_manager::ready("ready");
     loop {
@@ -68,7 +68,7 @@ fn announce(addresses: &Addresses) {
     ];
     for (kind, addresses) in all {
         for address in addresses {
-            say(format_args!("listening {kind}={address}"));
+            print_line(format_args!("listening {kind}={address}"));
             tracing::info!(%address, "listening for {kind}");
         }
     }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     config::parse_duration,
-    output::{complain, is_heard},
+    output::{complain, try_print_line},
     telemetry::Filter,
 };
 
@@ -95,7 +95,7 @@ async fn print(mut body: Incoming, as_json: bool, left: &mut u64) -> bool {
                 continue;
             }
             *left -= 1;
-            let is_read = if as_json { is_heard(line) } else { is_heard(human(&object)) };
+            let is_read = if as_json { try_print_line(line) } else { try_print_line(human(&object)) };
             if !is_read || *left == 0 {
                 return false;
             }

@@ -13,7 +13,7 @@ use crate::output::complain;
 pub fn completions(shell: Shell) -> String {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "starling", &mut script);
-    // `say` ends the line.
+    // `print_line` ends the line.
     String::from_utf8_lossy(&script).trim_end().to_owned()
 }
 

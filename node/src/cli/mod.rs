@@ -46,7 +46,7 @@ pub use self::{
 };
 use crate::{
     app, config, listen,
-    output::{causes, complain, say},
+    output::{causes, complain, print_line},
 };
 
 #[derive(Debug, Parser)]
@@ -180,13 +180,13 @@ pub fn run(command: Command) -> ExitCode {
     let code = match command {
         Command::Node(options) => return run_node(&options),
         Command::Version => {
-            say(concat!("starling ", env!("CARGO_PKG_VERSION")));
+            print_line(concat!("starling ", env!("CARGO_PKG_VERSION")));
             Ok(DONE)
         }
         Command::Config { command: ConfigCommand::Check { file } } => Ok(check(&file)),
         Command::Cluster { command } => return cluster::run(command),
         Command::Completions { shell } => {
-            say(manual::completions(shell));
+            print_line(manual::completions(shell));
             Ok(DONE)
         }
         Command::Man { dir } => Ok(manual::write_pages(&dir)),
@@ -246,7 +246,7 @@ fn check(file: &std::path::Path) -> u8 {
     match config::load(&sources.unwrap_or_else(|error| error.exit())) {
         Ok(config) => {
             config.notes.iter().for_each(|note| complain(format_args!("{}: note: {note}", file.display())));
-            say(format_args!("{}: ok\n{}", file.display(), show::config(&config)));
+            print_line(format_args!("{}: ok\n{}", file.display(), show::config(&config)));
             DONE
         }
         Err(error) => {

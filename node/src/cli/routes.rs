@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sidecar_asks_where_its_node_listens_unless_it_is_told_otherwise() {
+    fn a_sidecar_defaults_to_the_address_of_its_node() {
         let asked = |admin: &str, line: &str| sidecar_of(&format!("[node]\nadmin = {admin}\n{BIRD}"), line);
         assert_eq!(asked("\"127.0.0.1:9100\"", "--bird").unwrap().1, "127.0.0.1:9100");
         assert_eq!(asked("[\"[::]:9100\", \"10.0.0.1:9000\"]", "--bird").unwrap().1, "[::1]:9100");

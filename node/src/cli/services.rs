@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn services_are_listed_unless_a_command_says_otherwise() {
+    fn services_are_listed_when_no_subcommand_is_given() {
         let list = parse("starling services --admin http://127.0.0.1:1 --json").unwrap();
         assert!(list.command.is_none() && list.client.json);
         assert_eq!(list.client.admin.as_deref(), Some("http://127.0.0.1:1"));

@@ -24,11 +24,11 @@ pub(super) use self::{
     services::{service, service_set, services},
     tokens::{token_change, tokens},
 };
-use crate::{admin::StatusReport, config::Config, output::say};
+use crate::{admin::StatusReport, config::Config, output::print_line};
 
 /// Prints `answer` as JSON, or formats it with `human`.
 pub(super) fn print(answer: &Value, json: bool, human: impl FnOnce(&Value) -> String) {
-    if json { say(format_args!("{answer:#}")) } else { say(human(answer).trim_end()) }
+    if json { print_line(format_args!("{answer:#}")) } else { print_line(human(answer).trim_end()) }
 }
 
 /// A response of another release that cannot be parsed is printed as JSON.

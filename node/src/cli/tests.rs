@@ -39,7 +39,7 @@ fn flags_of_the_node_become_keys() {
 }
 
 #[test]
-fn a_checked_file_says_ok_or_fails() {
+fn a_checked_file_prints_ok_or_fails() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("a.toml");
     std::fs::write(&file, "[[services]]\nname = 'a'\nhosts = '*'\norigins = 'http://a'\n").unwrap();

@@ -10,7 +10,7 @@ use super::{
     client::{Client, ClientError},
     show,
 };
-use crate::{config::parse_duration, output::is_heard};
+use crate::{config::parse_duration, output::try_print_line};
 
 /// Clears a terminal and goes to its first line (ECMA-48: ED, CUP).
 const CLEAR: &str = "\x1b[H\x1b[2J";
@@ -41,10 +41,12 @@ pub(super) async fn get_and_print(
     let mut answer = Ok::<_, ClientError>(first);
     loop {
         let goes_on = match &answer {
-            Ok(answer) if options.client.json => is_heard(answer),
-            Ok(answer) => is_heard(format_args!("{clear}{}\n", human(answer).trim_end())),
-            Err(error) if options.client.json => is_heard(serde_json::json!({ "error": error.to_string() })),
-            Err(error) => is_heard(format_args!("{clear}{error}\n")),
+            Ok(answer) if options.client.json => try_print_line(answer),
+            Ok(answer) => try_print_line(format_args!("{clear}{}\n", human(answer).trim_end())),
+            Err(error) if options.client.json => {
+                try_print_line(serde_json::json!({ "error": error.to_string() }))
+            }
+            Err(error) => try_print_line(format_args!("{clear}{error}\n")),
         };
         if !goes_on {
             return Ok(DONE);

@@ -35,20 +35,20 @@ const SHOP: &str =
     "[[services]]\nname = 'shop'\nhosts = ['shop.example']\norigins = ['http://127.0.0.1:8000']\n";
 
 #[test]
-fn what_a_word_processor_made_of_it_is_named() {
+fn typographic_quotes_and_spaces_are_named() {
     assert!(problems("[node]\nname\u{a0}= 'a'\n")[0].contains("no-break space"));
     assert!(problems("[node]\nname = \u{201c}a\u{201d}\n")[0].contains("typographic quotes"));
 }
 
 #[test]
-fn an_unknown_key_is_told_with_its_line_and_what_was_meant() {
+fn an_unknown_key_is_reported_with_its_line_and_a_suggestion() {
     let text = format!("[store]\nmemory_byte_max = '1GiB'\n{SHOP}");
     let expected = "site.toml:2:1: store.memory_byte_max: there is no such key in `store`; did you mean `memory_bytes_max`?";
     assert_eq!(problems(&text), [expected]);
 }
 
 #[test]
-fn all_problems_are_told_together_in_the_order_of_the_file() {
+fn all_problems_are_reported_together_in_file_order() {
     let text = "[limits]\nhead_timeout_ms = 'soon'\n[[services]]\nname = 'a'\nhosts = ['a.example']\norigins = []\n\
                 [[services]]\nname = 'a'\nhosts = ['A.example']\norigins = ['ftp://x', 'http://x:0']\n\
                 origin.retry_percent = 101\n";
@@ -67,7 +67,7 @@ fn all_problems_are_told_together_in_the_order_of_the_file() {
 }
 
 #[test]
-fn what_is_not_toml_is_told_with_its_line() {
+fn invalid_toml_is_reported_with_its_line() {
     let found = problems("[node]\nname = \n");
     assert!(found[0].starts_with("site.toml:2:"), "{found:?}");
     assert!(found[0].contains("not TOML"), "{found:?}");
@@ -107,7 +107,7 @@ fn addresses_are_read_as_people_type_them() {
 }
 
 #[test]
-fn nothing_to_serve_is_a_problem_that_says_how() {
+fn a_configuration_without_services_is_reported_with_a_remedy() {
     assert!(problems("")[0].contains("give --origin URL"));
 }
 
@@ -135,7 +135,7 @@ fn flags_win_over_the_environment_and_that_over_the_file() {
 }
 
 #[test]
-fn a_wrong_flag_or_variable_is_told_by_its_name() {
+fn an_invalid_flag_or_variable_is_reported_by_name() {
     let flag = |value: &str| Override { flag: "--set".to_owned(), values: vec![value.to_owned()] };
     let sources = Sources {
         flags: BTreeMap::from([("store.disk_byte_max".to_owned(), flag("1GiB"))]),
@@ -203,7 +203,7 @@ fn a_header_edit_cannot_touch_the_framing() {
 }
 
 #[test]
-fn a_route_says_for_whom_it_is_and_what_becomes_of_them() {
+fn a_route_needs_a_valid_condition_and_action() {
     let found = |route: &str| {
         let text = format!(
             "[[services]]\nname = 'a'\nhosts = ['*']\norigins = ['http://a']\n[[services.routes]]\n{route}"

@@ -33,23 +33,23 @@ use tokio::{runtime::Handle, task::JoinSet};
 use crate::front::Front;
 
 /// The timeout for sending a message.
-const PATIENCE: Duration = Duration::from_secs(1);
+const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reports readiness after startup or a reload.
 pub fn ready(status: &str) {
-    tell(&format!("READY=1\nSTATUS={status}"));
+    notify(&format!("READY=1\nSTATUS={status}"));
 }
 
 /// Reports a reload. [`ready`] must follow.
 pub fn reloading() {
     // systemd uses this time to match the next `READY=1` to its reload request.
     let now = clock_gettime(ClockId::CLOCK_MONOTONIC).map(Duration::from).unwrap_or_default();
-    tell(&format!("RELOADING=1\nMONOTONIC_USEC={}\nSTATUS=reading the configuration", now.as_micros()));
+    notify(&format!("RELOADING=1\nMONOTONIC_USEC={}\nSTATUS=reading the configuration", now.as_micros()));
 }
 
 /// Reports a drain that takes at most `limit`.
 pub fn stopping(limit: Duration) {
-    tell(&format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}\nSTATUS=draining", limit.as_micros()));
+    notify(&format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}\nSTATUS=draining", limit.as_micros()));
 }
 
 /// Stores the client listeners with the service manager, so that a restart refuses no connection. The next process
@@ -62,7 +62,7 @@ pub fn keep_listeners(front: &mut Front) {
     }
     for (address, socket) in front.sockets() {
         let name = file_name(address);
-        said(send(&format!("FDSTORE=1\nFDNAME={name}"), &[socket.as_raw_fd()]));
+        log_failure(send(&format!("FDSTORE=1\nFDNAME={name}"), &[socket.as_raw_fd()]));
     }
     front.outlive();
 }
@@ -80,7 +80,7 @@ impl KeepAlive {
         if let Some(limit) = watchdog_limit(|name| env::var(name).ok()) {
             let beating = async move {
                 loop {
-                    tell("WATCHDOG=1");
+                    notify("WATCHDOG=1");
                     tokio::time::sleep(limit / 2).await;
                 }
             };
@@ -104,11 +104,11 @@ fn file_name(address: SocketAddr) -> String {
     address.to_string().replace(':', "_")
 }
 
-fn tell(message: &str) {
-    said(send(message, &[]));
+fn notify(message: &str) {
+    log_failure(send(message, &[]));
 }
 
-fn said(sent: io::Result<()>) {
+fn log_failure(sent: io::Result<()>) {
     if let Err(error) = sent {
         tracing::warn!(%error, "the service manager could not be notified");
     }
@@ -128,7 +128,7 @@ fn send_to(name: &OsStr, message: &str, files: &[RawFd]) -> io::Result<()> {
         _ => UnixAddr::new(Path::new(name))?,
     };
     let socket = UnixDatagram::unbound()?;
-    socket.set_write_timeout(Some(PATIENCE))?;
+    socket.set_write_timeout(Some(SEND_TIMEOUT))?;
     let (text, rights) = ([IoSlice::new(message.as_bytes())], [ControlMessage::ScmRights(files)]);
     let rights = if files.is_empty() { &[][..] } else { &rights };
     sendmsg(socket.as_raw_fd(), &text, rights, MsgFlags::MSG_NOSIGNAL, Some(&address))?;
@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_socket_without_a_file_hears_it_too() {
+    fn an_abstract_socket_receives_notifications_too() {
         let name = format!("starling-test-{}", process::id());
         let address = net::SocketAddr::from_abstract_name(&name).expect("it is a name");
         let manager = UnixDatagram::bind_addr(&address).expect("nobody has it");
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn the_watchdog_is_told_only_by_whom_it_watches() {
+    fn the_watchdog_applies_only_to_the_watched_process() {
         let limit = |usec: &'static str, pid: Option<String>| {
             watchdog_limit(|name| if name == "WATCHDOG_PID" { pid.clone() } else { Some(usec.to_owned()) })
         };

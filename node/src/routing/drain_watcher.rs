@@ -108,7 +108,7 @@ mod tests {
 
     /// Regression: a cancelled drain still closed connections and transferred leadership.
     #[tokio::test]
-    async fn who_is_drained_no_longer_sends_nobody_away() {
+    async fn a_node_whose_drain_ends_closes_no_connections() {
         let drained = Snapshot {
             drain_node: Some(Drain::default()),
             decision: Decision { drain: DrainStep::Withdrawn, ..Decision::default() },

@@ -149,7 +149,7 @@ impl Announcers {
                 changes: deps.changes,
                 clients: Arc::new(move || clients(&deps.edge)),
                 is_met: Arc::new(move || warm_up.is_open()),
-                is_told: Arc::new(move || bgp.as_ref().is_none_or(Bgp::is_told)),
+                is_told: Arc::new(move || bgp.as_ref().is_none_or(Bgp::is_advertised)),
                 clock: deps.clock,
                 adverts: self.adverts,
                 weights: self.weights,

@@ -28,12 +28,12 @@ impl WarmUpGate {
         let up_ms = self.clock.up_ms();
         let is_trusted = || self.trust.is_caught_up() && self.trust.is_fenced(up_ms);
         let is_late = up_ms.saturating_sub(self.began_ms) > Self::LIMIT_MS;
-        self.is_alone || is_late || (is_trusted() && has_heard(&(self.view)()))
+        self.is_alone || is_late || (is_trusted() && has_all_reports(&(self.view)()))
     }
 }
 
 /// Whether every known PoP has sent a summary, and every other node of this PoP a heartbeat.
-fn has_heard(view: &View) -> bool {
+fn has_all_reports(view: &View) -> bool {
     let Some(me) = view.members.get(&view.me) else { return false };
     view.members.iter().filter(|(id, member)| **id != view.me && member.status == Status::Alive).all(
         |(_, member)| match is_near(me, member) {

@@ -24,10 +24,10 @@ use tokio::{
 };
 
 /// The interval between checks.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An operation that outlasts this many checks is stalled.
-const LOOKS: u64 = 15;
+const STALL_CHECKS: u64 = 15;
 
 /// The number of checks between probe writes.
 const PROBE_EVERY: u64 = 10;
@@ -59,7 +59,7 @@ pub(super) struct StallDetector {
 #[derive(Default)]
 struct Running {
     next: u64,
-    looks: u64,
+    checks: u64,
     /// The check count at the start of each operation, oldest first.
     begun: BTreeMap<u64, u64>,
 }
@@ -76,8 +76,8 @@ impl StallDetector {
         let mut running = self.running.lock();
         let number = running.next;
         running.next += 1;
-        let looks = running.looks;
-        running.begun.insert(number, looks);
+        let checks = running.checks;
+        running.begun.insert(number, checks);
         drop(running);
         let operation = Operation { detector: Arc::clone(self), number };
         #[cfg(test)]
@@ -104,15 +104,15 @@ impl StallDetector {
         }
     }
 
-    fn look(&self) {
+    fn check(&self) {
         let mut running = self.running.lock();
-        running.looks += 1;
+        running.checks += 1;
         self.evaluate(&running);
     }
 
     fn evaluate(&self, running: &Running) {
         let oldest = running.begun.first_key_value();
-        let is_stalled = oldest.is_some_and(|(_, begun)| running.looks - begun > LOOKS);
+        let is_stalled = oldest.is_some_and(|(_, begun)| running.checks - begun > STALL_CHECKS);
         let was_stalled = self.stalled_since.borrow().is_some();
         // The lock on the running operations is held, so this cannot race.
         if is_stalled != was_stalled {
@@ -163,23 +163,23 @@ impl DiskHealth {
         [&self.writes, &self.reads, &self.logs].into_iter().filter_map(|kind| kind.stalled()).max()
     }
 
-    fn look(&self) {
-        [&self.writes, &self.reads, &self.logs].into_iter().for_each(|kind| kind.look());
+    fn check(&self) {
+        [&self.writes, &self.reads, &self.logs].into_iter().for_each(|kind| kind.check());
     }
 }
 
 /// Runs checks and probe writes until `health` is dropped.
 async fn monitor(health: Weak<DiskHealth>) {
-    let mut look = interval(LOOK_EVERY);
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut looks, mut probe) = (0_u64, None);
+    let mut ticker = interval(CHECK_INTERVAL);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut checks, mut probe) = (0_u64, None);
     let (mut logged_at, mut was_stalled): (Option<Instant>, bool) = (None, false);
     loop {
-        look.tick().await;
+        ticker.tick().await;
         let Some(health) = health.upgrade() else { return };
-        health.look();
-        looks += 1;
-        if looks.is_multiple_of(PROBE_EVERY)
+        health.check();
+        checks += 1;
+        if checks.is_multiple_of(PROBE_EVERY)
             && probe.as_ref().is_none_or(tokio::task::JoinHandle::is_finished)
         {
             let (writes, path) = (Arc::clone(&health.writes), health.dir.join("probe"));
@@ -211,19 +211,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn one_operation_that_does_not_end_is_told_from_many() {
+    async fn one_hung_operation_is_distinguished_from_many_short_ones() {
         let detector = Arc::new(StallDetector::default());
-        for _ in 0..3 * LOOKS {
+        for _ in 0..3 * STALL_CHECKS {
             let _operation = detector.begin();
-            detector.look();
+            detector.check();
         }
         assert_eq!(detector.stalled(), None, "each of them ended");
-        (0..3 * LOOKS).for_each(|_| detector.look());
+        (0..3 * STALL_CHECKS).for_each(|_| detector.check());
         assert_eq!(detector.unless_stalled(async { 1 }).await, Some(1), "there is nothing to do");
 
         let (first, second) = (detector.begin(), detector.begin());
         let looking = async {
-            (0..=LOOKS).for_each(|_| detector.look());
+            (0..=STALL_CHECKS).for_each(|_| detector.check());
             std::future::pending::<()>().await;
         };
         assert_eq!(detector.unless_stalled(looking).await, None);

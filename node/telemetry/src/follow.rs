@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_gap_is_told() {
+    fn every_gap_is_reported() {
         let mut node = Source { name: "lon-1".to_owned(), ..Source::default() };
         let lines = |text: &str, matched| Ok(Lines { text: text.to_owned(), matched, is_new: matched == 0 });
         assert_eq!(node.answered(lines("", 0)) + &node.answered(lines("a\nb\n", 2)), "a\nb\n");

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 
 use starling_proto::{
     ticket::Ticket,
-    wire::{self, Answer, Fetch, HttpRequest, Message},
+    wire::{self, Answer, Fetch, HttpRequest, Message, Refusal},
 };
 
 /// A message that decodes is encoded again without growing.

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_need_a_guess_is_invalid() {
+    fn an_ambiguous_date_is_invalid() {
         for text in [
             "0",
             "",

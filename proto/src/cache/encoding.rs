@@ -118,8 +118,14 @@ pub fn encoded_as(stored: &impl Lines) -> Option<Coding> {
 
 /// Normalises `Accept-Encoding` for the origin to `gzip` or nothing. Otherwise each browser's spelling would create its
 /// own variant.
+pub fn origin_accept_encoding(request_headers: &HeaderMap) -> Option<&'static str> {
+    Accepted::of(request_headers).origin_accept_encoding()
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `origin_accept_encoding`")]
 pub fn told_to_origin(request_headers: &HeaderMap) -> Option<&'static str> {
-    Accepted::of(request_headers).told_to_origin()
+    origin_accept_encoding(request_headers)
 }
 
 /// The head of a response once its body is in `coding`. For `Identity` only `Vary` is added.
@@ -232,9 +238,15 @@ impl Accepted {
         }
     }
 
-    /// See [`told_to_origin`].
-    pub fn told_to_origin(&self) -> Option<&'static str> {
+    /// See [`origin_accept_encoding`].
+    pub fn origin_accept_encoding(&self) -> Option<&'static str> {
         (self.best(&[Coding::Gzip]) == Coding::Gzip).then_some("gzip")
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `origin_accept_encoding`")]
+    pub fn told_to_origin(&self) -> Option<&'static str> {
+        self.origin_accept_encoding()
     }
 }
 
@@ -358,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn what_must_not_change_is_not_compressed() {
+    fn a_response_that_must_not_be_transformed_is_not_compressed() {
         let text = ("content-type", "text/plain");
         assert!(!is_compressible(200, None, &[text, ("cache-control", "public, No-Transform")]));
         assert!(!is_compressible(200, None, &[text, ("content-encoding", "gzip")]));

@@ -78,7 +78,7 @@ impl HitFacts {
 
     /// Whether a request that accepts these codings selects the response (RFC 9111 section 4.1).
     pub fn is_selected_by(&self, accepted: &Accepted) -> bool {
-        self.for_gzip.is_none_or(|for_gzip| for_gzip == accepted.told_to_origin().is_some())
+        self.for_gzip.is_none_or(|for_gzip| for_gzip == accepted.origin_accept_encoding().is_some())
             && self.encoded_as.is_none_or(|coding| accepted.takes(coding))
     }
 }
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_clients_do_not_get_as_it_is_is_left_out() {
+    fn fields_that_clients_do_not_get_verbatim_are_left_out() {
         let head = head(&[("date", "now"), ("age", "5"), ("x", "a"), ("cache-tag", "t"), ("x", "b")]);
         let facts = HitFacts::of(&head).unwrap();
         let lines: Vec<_> = HitFields { packed: head.headers.as_bytes(), facts: &facts }.iter().collect();

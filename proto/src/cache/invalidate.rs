@@ -52,7 +52,7 @@ mod tests {
     use super::*;
     use crate::cache::testing::headers;
 
-    fn told(method: &str, status: u16, response: &[(&str, &str)]) -> Vec<String> {
+    fn invalidated_by(method: &str, status: u16, response: &[(&str, &str)]) -> Vec<String> {
         let method = Method::from_bytes(method.as_bytes()).expect("a method");
         targets(&method, StatusCode::from_u16(status).expect("a status"), "h", "/a/b?c", &headers(response))
     }
@@ -60,27 +60,27 @@ mod tests {
     #[test]
     fn unsafe_and_unknown_methods_invalidate_their_url() {
         for method in ["POST", "PUT", "DELETE", "PATCH", "M-SEARCH"] {
-            assert_eq!(told(method, 200, &[]), ["/a/b?c"], "{method}");
-            assert_eq!(told(method, 303, &[]), ["/a/b?c"], "{method}");
+            assert_eq!(invalidated_by(method, 200, &[]), ["/a/b?c"], "{method}");
+            assert_eq!(invalidated_by(method, 303, &[]), ["/a/b?c"], "{method}");
         }
         for method in ["GET", "HEAD", "OPTIONS", "TRACE", "PROPFIND"] {
-            assert!(told(method, 200, &[]).is_empty(), "{method}");
+            assert!(invalidated_by(method, 200, &[]).is_empty(), "{method}");
         }
     }
 
     #[test]
     fn a_failed_request_invalidates_nothing() {
-        assert!(told("POST", 500, &[]).is_empty());
-        assert!(told("M-SEARCH", 404, &[("location", "/x")]).is_empty());
+        assert!(invalidated_by("POST", 500, &[]).is_empty());
+        assert!(invalidated_by("M-SEARCH", 404, &[("location", "/x")]).is_empty());
     }
 
     #[test]
     fn locations_count_on_the_same_host_only() {
         let response = [("location", "x"), ("content-location", "http://h/y")];
-        assert_eq!(told("POST", 201, &response), ["/a/b?c", "/a/x", "/y"]);
+        assert_eq!(invalidated_by("POST", 201, &response), ["/a/b?c", "/a/x", "/y"]);
         let response = [("location", "http://other/x"), ("content-location", "//other/y")];
-        assert_eq!(told("POST", 201, &response), ["/a/b?c"]);
-        assert_eq!(told("POST", 200, &[("content-location", "")]), ["/a/b?c"]);
+        assert_eq!(invalidated_by("POST", 201, &response), ["/a/b?c"]);
+        assert_eq!(invalidated_by("POST", 200, &[("content-location", "")]), ["/a/b?c"]);
     }
 
     #[test]

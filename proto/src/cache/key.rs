@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_mean_something_stays() {
+    fn normalisation_keeps_significant_characters() {
         for target in [
             "/a%2Fb",
             "/a%3Fb",
@@ -408,7 +408,7 @@ mod tests {
 
     /// Some clients send these literally, while others, such as purge callers, encode them.
     #[test]
-    fn what_stands_in_no_uri_is_encoded() {
+    fn characters_that_no_uri_allows_are_encoded() {
         assert_eq!(url("/{a}|\u{e9}?q=\"`^x\""), "example.org/%7Ba%7D%7C%C3%A9?q=%22%60%5Ex%22");
         assert_eq!(url("/%7ba%7d"), url("/{a}"));
         assert_eq!(

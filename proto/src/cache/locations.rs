@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn references_resolve_as_the_standard_says() {
+    fn references_resolve_by_the_standard() {
         for (reference, expected) in [
             ("", "/b/c/d?q"),
             ("g", "/b/c/g"),
@@ -148,7 +148,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_resolves_is_a_path(reference in proptest::collection::vec(any::<u8>(), 0..40), base in "/[a-z./?]{0,12}") {
+        fn any_resolved_reference_is_a_path(reference in proptest::collection::vec(any::<u8>(), 0..40), base in "/[a-z./?]{0,12}") {
             if let Some(path) = resolve("a", &base, &reference) {
                 prop_assert!(path.starts_with('/'), "{path}");
             }

@@ -36,7 +36,7 @@ fn a_cookie_is_no_part_of_what_is_stored() {
 }
 
 #[test]
-fn what_sets_a_cookie_is_shared_only_when_its_origin_says_so() {
+fn a_response_that_sets_a_cookie_is_shared_only_if_the_origin_allows_it() {
     for said in [
         &[control("max-age=60"), HTML][..],
         &[control("max-age=60")],
@@ -78,7 +78,7 @@ fn a_304_keeps_its_cookie_to_itself() {
 }
 
 #[test]
-fn what_describes_the_body_cannot_be_left_out_of_it() {
+fn fields_that_describe_the_body_cannot_be_left_out() {
     let answer = [control("max-age=60, no-cache=\"content-encoding\""), ("content-encoding", "gzip")];
     assert_eq!(stored(&answer), Err(NoStoreReason::Private));
 }

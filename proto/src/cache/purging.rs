@@ -258,7 +258,7 @@ mod tests {
 
     /// Nodes of the first release know such an object by what the browser wrote.
     #[test]
-    fn what_browsers_do_not_encode_is_purged_in_both_forms() {
+    fn a_url_with_characters_that_browsers_do_not_encode_is_purged_in_both_forms() {
         let both = |one, other| Ok(vec![url(one), url(other)]);
         assert_eq!(
             purged("/a|b?f={x|y}", &[]),
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_refused() {
+    fn an_unrecognised_purge_request_is_refused() {
         for (target, field) in [
             ("/(a|b)/.*", ("x-purge-method", "regex")),
             ("/", ("x-url", r".*\.png$")),

@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn what_reaches_past_the_end_is_cut() {
+    fn a_range_that_ends_past_the_body_is_shortened() {
         assert_eq!(of_ten("bytes=8-100"), Selected::One(8..10));
         assert_eq!(of_ten("bytes=-100"), Selected::One(0..10));
         assert_eq!(of_ten("bytes=0-99999999999999999999999"), Selected::One(0..10));
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn what_begins_past_the_end_cannot_be_satisfied() {
+    fn a_range_that_starts_past_the_body_is_unsatisfiable() {
         for value in ["bytes=10-", "bytes=10-20", "bytes=-0", "bytes=99999999999999999999-", "bytes=11-12,-0"]
         {
             assert_eq!(of_ten(value), Selected::Unsatisfiable, "{value}");
@@ -317,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_malformed_is_ignored() {
+    fn a_malformed_range_is_ignored() {
         for value in [
             "bytes=5-4",
             "bytes=",
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_is_known_before_the_total() {
+    fn a_range_is_parsed_before_the_length_is_known() {
         assert_eq!(asked(&with("bytes=1-2")), RangeRequest::One(ByteRange::FromTo(1, 2)));
         assert_eq!(asked(&with("bytes=1-")), RangeRequest::One(ByteRange::From(1)));
         assert_eq!(asked(&with("bytes=-2")), RangeRequest::One(ByteRange::Suffix(2)));
@@ -444,7 +444,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_selected_is_what_was_asked(set in set(), total in 0u64..40) {
+        fn the_selected_bytes_are_the_requested_range(set in set(), total in 0u64..40) {
             let asked = parse(&with(&set)).unwrap();
             let wanted = |at: &u64| asked.iter().filter_map(|range| range.within(total)).any(|range| range.contains(at));
             let wanted: Vec<u64> = (0..total).filter(wanted).collect();

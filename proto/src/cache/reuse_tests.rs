@@ -139,7 +139,7 @@ fn a_purge_is_felt_at_once() {
 
 /// Regression: objects older than skipped log entries were served under `stale-while-revalidate`.
 #[test]
-fn what_may_have_been_purged_is_revalidated_whatever_is_granted() {
+fn a_possibly_purged_response_is_revalidated_despite_any_stale_allowance() {
     let unknown = || case("max-age=60, stale-while-revalidate=60").purged(Purged::Unknown);
     assert_eq!(unknown().decided(0), Decision::Revalidate(FetchReason::MayBePurged));
     assert_eq!(unknown().decided(61_000), Decision::Revalidate(FetchReason::MayBePurged));
@@ -147,7 +147,7 @@ fn what_may_have_been_purged_is_revalidated_whatever_is_granted() {
 }
 
 #[test]
-fn what_is_not_trusted_is_revalidated_whatever_is_granted() {
+fn an_untrusted_response_is_revalidated_despite_any_stale_allowance() {
     for (trust, reason) in
         [(Trust::Unsure, FetchReason::NotCaughtUp), (Trust::Unfenced, FetchReason::Unfenced)]
     {
@@ -163,7 +163,7 @@ fn what_is_not_trusted_is_revalidated_whatever_is_granted() {
 }
 
 #[test]
-fn who_has_not_caught_up_stands_in_as_a_stale_response_may() {
+fn a_node_that_has_not_caught_up_serves_on_error_by_the_rules_for_stale_responses() {
     let unsure = |said: &str| case(said).trusted(Trust::Unsure);
     let stands_in = Ok(StaleReason::NotCaughtUp);
     let error = OriginFailure::Status(StatusCode::SERVICE_UNAVAILABLE);
@@ -186,7 +186,7 @@ fn who_has_not_caught_up_stands_in_as_a_stale_response_may() {
 }
 
 #[test]
-fn who_is_unfenced_stands_in_for_nobody() {
+fn an_unfenced_node_serves_no_stale_response_on_error() {
     for said in ["max-age=60", "max-age=60, stale-if-error=600", "max-age=0, stale-if-error=600"] {
         for failure in [
             OriginFailure::Disconnected,
@@ -249,14 +249,14 @@ fn an_error_is_stood_in_for_only_by_grant() {
 }
 
 #[test]
-fn only_if_cached_is_heard() {
+fn only_if_cached_is_obeyed() {
     assert!(only_if_cached(&headers(&[("cache-control", "only-if-cached")])));
     assert!(!only_if_cached(&headers(&[("pragma", "only-if-cached")])));
 }
 
 proptest! {
     #[test]
-    fn what_is_purged_or_unvalidated_is_never_served(
+    fn a_purged_or_unvalidated_response_is_never_served(
         response in any_response_headers(),
         request in any_request_headers(),
         after_ms in prop_oneof![0_u64..200_000, 0_u64..1 << 40],

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_miss_says_why_and_what_came() {
+    fn a_miss_reports_its_reason_and_the_upstream_status() {
         let status = HopStatus {
             cache: "lon-1",
             fwd: Some("uri-miss"),
@@ -161,7 +161,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_the_texts_it_parses(cache in ".{0,12}", detail in ".{0,12}", fwd in ".{0,6}", ttl in any::<i64>()) {
+        fn cache_status_parses_with_any_strings(cache in ".{0,12}", detail in ".{0,12}", fwd in ".{0,6}", ttl in any::<i64>()) {
             let status = HopStatus {
                 cache: &cache, fwd: Some(&fwd), ttl_s: Some(ttl), detail: Some(&detail), ..HopStatus::default()
             };

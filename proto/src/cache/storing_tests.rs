@@ -17,7 +17,7 @@ fn refused(response: &[(&str, &str)]) -> Option<NoStoreReason> {
 }
 
 #[test]
-fn what_says_nothing_is_not_stored() {
+fn a_response_without_freshness_or_validator_is_not_stored() {
     assert_eq!(refused(&[]), Some(NoStoreReason::FreshnessUnsaid));
     assert_eq!(refused(&[("cache-control", "max-age=0")]), Some(NoStoreReason::NoUse));
     assert_eq!(refused(&[("etag", "\"a\"")]), None, "it can be validated");
@@ -111,7 +111,7 @@ fn a_response_without_date_gets_that_of_its_arrival() {
 }
 
 #[test]
-fn no_store_in_the_request_is_obeyed_where_policy_says_so() {
+fn no_store_in_the_request_is_obeyed_if_the_policy_requires_it() {
     let request = [("cache-control", "no-store")];
     let obeys = Policy { honour_request_directives: true, ..Policy::default() };
     assert_eq!(stored_as(200, &request, &[FRESH], &obeys), Err(NoStoreReason::RequestNoStore));
@@ -161,7 +161,7 @@ fn a_post_stores_for_get_when_it_names_its_own_url_and_a_lifetime() {
 
 proptest! {
     #[test]
-    fn what_forbids_storing_is_never_stored(
+    fn a_response_that_forbids_storing_is_never_stored(
         request in any_request_headers(),
         mut response in any_response_headers(),
         code in 200_u16..600,

@@ -117,7 +117,7 @@ fn a_lease_that_waits_for_its_head_is_there_and_one_of_a_former_life_is_not() {
 }
 
 #[test]
-fn what_is_handed_on_is_applied_and_less_than_what_is_held() {
+fn a_forwarded_lease_names_an_applied_entry_and_is_shorter_than_the_original() {
     let mut fence = fence(&[(0, at(1, 5), 4_000), (1_000, at(1, 9), 4_000)]);
     fence.granted(0, &[lease(us(), at(7, 1), 1_001)]);
     let here = applied(&[(eu(), at(1, 6)), (us(), at(7, 1))]);
@@ -202,7 +202,7 @@ proptest! {
 
     /// Whatever leases come in whatever order, no node is fenced longer than by the best of them.
     #[test]
-    fn the_fence_says_what_its_leases_say(
+    fn the_fence_follows_its_leases(
         granted in proptest::collection::vec((0u64..50, 1u64..3, 0u64..4, 0u64..50), 0..8),
         epoch in 1u64..3,
         index in 0u64..4,

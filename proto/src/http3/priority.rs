@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urgency_is_what_the_client_says() {
+    fn urgency_follows_the_clients_priority() {
         let of = |value| urgency(&HeaderMap::from_iter([(PRIORITY, HeaderValue::from_static(value))]));
         assert_eq!((of("u=0, i"), of("i, u=7"), of("u=2;x")), (0, 7, 2));
         for value in ["", "i", "u=8", "u=-1", "u=1.0", "u", "u=(1)", "u=0 i"] {

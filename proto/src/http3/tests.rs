@@ -123,7 +123,7 @@ fn a_declared_length_costs_nothing() {
 }
 
 #[test]
-fn a_control_stream_says_what_it_may() {
+fn a_control_stream_carries_only_permitted_frames() {
     let settings = |payload: &[u8]| frame(0x4, payload);
     let id = |kind, id: u8| frame(kind, &[id]);
     let all = |frames: &[Vec<u8>]| frames.concat();
@@ -154,7 +154,7 @@ fn a_control_stream_says_what_it_may() {
 }
 
 #[test]
-fn the_streams_of_qpack_have_little_to_say() {
+fn qpack_streams_accept_few_instructions() {
     assert_eq!(Encoder.take(&[0x20, 0x20]), Ok(()));
     assert_eq!(Encoder.take(&[0x3f, 0x01]), Err(Code::EncoderStream));
     let mut decoder = Decoder::default();
@@ -170,7 +170,7 @@ fn the_streams_of_qpack_have_little_to_say() {
 }
 
 #[test]
-fn what_we_say_of_the_connection_is_what_we_would_take() {
+fn our_own_control_stream_passes_our_parser() {
     let greeting = greeting(32 << 10);
     assert_eq!(greeting[0], 0, "it is a control stream");
     let mut control = Control::default();
@@ -218,7 +218,7 @@ fn a_head_that_contradicts_itself_is_none() {
 }
 
 #[test]
-fn what_speaks_of_a_dynamic_table_cannot_be_read() {
+fn a_reference_to_the_dynamic_table_is_refused() {
     // A required entry; a base below none; an indexed field of the dynamic table, and three more ways to name one.
     for section in
         [&b"\x02\0"[..], b"\0\x80", b"\0\0\x80", b"\0\0\x40\0", b"\0\0\x10", b"\0\0\0\0", b"", b"\0"]

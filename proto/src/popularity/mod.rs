@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_hot_cools_window_by_window() {
+    fn a_hot_key_cools_window_by_window() {
         let popularity = Popularity::default();
         (0..107).for_each(|_| _ = popularity.touch(&key(1)));
         assert_eq!(

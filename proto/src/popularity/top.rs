@@ -78,7 +78,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_it_says_is_true_and_who_has_much_is_named(
+        fn counts_stay_within_their_error_and_frequent_keys_are_listed(
             touches in vec(prop_oneof![0..4_u32, 0..200_u32], 0..3_000),
         ) {
             let (mut top, mut truth) = (Top::default(), HashMap::<Key, u32>::new());

@@ -211,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_purge_is_told_and_understood_by_the_same_name() {
+    fn a_printed_entry_id_parses_to_the_same() {
         let id = EntryId { region: Region::new("eu"), version: Version { epoch: 0x19a, index: 42 } };
         assert_eq!(id.to_string(), "eu/000000000000019a/42");
         assert_eq!(id.to_string().parse(), Ok(id));

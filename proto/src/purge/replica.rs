@@ -202,7 +202,7 @@ impl Replica {
                 // A node that does not know the log gets all of it.
                 let begin = || self.stamp.get(&region).map(|here| Version { index: 0, ..here });
                 if let Some(at) = at.or_else(begin) {
-                    self.hear(node, &region, at);
+                    self.record_position(node, &region, at);
                 }
                 self.compare(now_ms, &mut out);
             }
@@ -282,7 +282,7 @@ impl Replica {
         self.reached.values_mut().for_each(|nodes| nodes.retain(|id, _| known.contains_key(id)));
         for (id, member) in &view.members {
             for (region, at) in member.versions.iter() {
-                self.hear(*id, region, at);
+                self.record_position(*id, region, at);
             }
         }
         self.reached.retain(|_, nodes| !nodes.is_empty());
@@ -293,7 +293,7 @@ impl Replica {
     }
 
     /// Records a known node's position in a log.
-    fn hear(&mut self, node: NodeId, region: &Region, at: Version) {
+    fn record_position(&mut self, node: NodeId, region: &Region, at: Version) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         if !self.reached.contains_key(region) && self.reached.len() >= LOGS_MAX {
             return;

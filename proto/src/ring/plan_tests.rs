@@ -131,7 +131,7 @@ fn a_replica_asks_those_before_it_and_itself_means_the_origin() {
 }
 
 #[test]
-fn who_is_passed_over_is_left_out_and_the_next_moves_up() {
+fn a_skipped_node_is_left_out_and_the_next_moves_up() {
     let Roles { key, first, second, third, fourth, last } = cast();
     let mut view = pop(8, last);
     pass_over(&mut view, first);

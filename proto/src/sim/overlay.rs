@@ -103,7 +103,7 @@ pub(super) struct Subscription {
 struct Neighbours {
     count: usize,
     nodes: [Node; DEGREE_MAX],
-    heard: [Micros; DEGREE_MAX],
+    received_at: [Micros; DEGREE_MAX],
 }
 
 /// The most neighbours a node may have in one topic, whatever the settings say.
@@ -255,7 +255,7 @@ impl Overlay {
             self.subscriptions[to as usize].iter_mut().find(|subscription| subscription.topic == topic)?;
         let known = subscription.mesh.nodes().iter().position(|one| *one == from);
         if let Some(known) = known {
-            subscription.mesh.heard[known] = now;
+            subscription.mesh.received_at[known] = now;
         }
         match (word, known) {
             (Control::Graft, None) if subscription.mesh.count < degree_max => {
@@ -279,20 +279,20 @@ impl Neighbours {
     }
 
     fn add(&mut self, node: Node, now: Micros) {
-        (self.nodes[self.count], self.heard[self.count]) = (node, now);
+        (self.nodes[self.count], self.received_at[self.count]) = (node, now);
         self.count += 1;
     }
 
     fn remove(&mut self, at: usize) {
         self.count -= 1;
-        (self.nodes[at], self.heard[at]) = (self.nodes[self.count], self.heard[self.count]);
+        (self.nodes[at], self.received_at[at]) = (self.nodes[self.count], self.received_at[self.count]);
     }
 
     /// Removes the neighbours not heard from after `since`.
     fn take_silent(&mut self, since: Micros) -> Vec<Node> {
         let mut silent = Vec::new();
         for at in (0..self.count).rev() {
-            if self.heard[at] <= since && since > 0 {
+            if self.received_at[at] <= since && since > 0 {
                 silent.push(self.nodes[at]);
                 self.remove(at);
             }

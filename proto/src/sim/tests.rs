@@ -2,11 +2,11 @@
 
 use super::*;
 
-/// Notes every input; answers `Ask` with `Told`; calls itself every 100 ms for as long as it lives.
+/// Notes every input; answers `Ask` with `Unicast`; calls itself every 100 ms for as long as it lives.
 #[derive(Default)]
 struct Notes {
-    told: Vec<(Micros, Node, u32)>,
-    heard: Vec<(Micros, u32)>,
+    delivered: Vec<(Micros, Node, u32)>,
+    gossiped: Vec<(Micros, u32)>,
     refused: Vec<(Micros, Node)>,
     ticks: Vec<Micros>,
 }
@@ -14,7 +14,7 @@ struct Notes {
 #[derive(Debug)]
 enum TestMessage {
     Ask(u32),
-    Told(u32),
+    Unicast(u32),
 }
 
 impl Machine for Notes {
@@ -28,18 +28,18 @@ impl Machine for Notes {
                 out.push(Effect::Timer { after: 100_000, token });
             }
             Input::Direct { from, message } => match *message {
-                TestMessage::Ask(what) => out.push(tell(from, TestMessage::Told(what))),
-                TestMessage::Told(what) => self.told.push((now, from, what)),
+                TestMessage::Ask(what) => out.push(send_to(from, TestMessage::Unicast(what))),
+                TestMessage::Unicast(what) => self.delivered.push((now, from, what)),
             },
             Input::Gossip { message, .. } => match *message {
-                TestMessage::Ask(what) | TestMessage::Told(what) => self.heard.push((now, what)),
+                TestMessage::Ask(what) | TestMessage::Unicast(what) => self.gossiped.push((now, what)),
             },
             Input::Refused { by } => self.refused.push((now, by)),
         }
     }
 }
 
-fn tell(to: Node, word: TestMessage) -> Effect<TestMessage> {
+fn send_to(to: Node, word: TestMessage) -> Effect<TestMessage> {
     Effect::Send { to, message: Rc::new(word), bytes: 10 }
 }
 
@@ -53,25 +53,25 @@ fn mesh(seed: u64, nodes: u32, settings: Settings) -> (Sim<Notes>, Topic) {
 }
 
 fn ask(sim: &mut Sim<Notes>, from: Node, to: Node, what: u32) {
-    sim.act(from, |_, _, out| out.push(tell(to, TestMessage::Ask(what))));
+    sim.act(from, |_, _, out| out.push(send_to(to, TestMessage::Ask(what))));
 }
 
-fn say(sim: &mut Sim<Notes>, node: Node, topic: Topic, what: u32) {
-    sim.publish(node, topic, Rc::new(TestMessage::Told(what)), 100);
+fn publish_at(sim: &mut Sim<Notes>, node: Node, topic: Topic, what: u32) {
+    sim.publish(node, topic, Rc::new(TestMessage::Unicast(what)), 100);
 }
 
 /// How many nodes heard it, once each.
-fn heard(sim: &Sim<Notes>, nodes: u32, what: u32) -> usize {
+fn gossiped(sim: &Sim<Notes>, nodes: u32, what: u32) -> usize {
     let times = |node| {
         let notes = sim.machine(node).expect("all were started");
-        notes.heard.iter().filter(|(_, heard)| *heard == what).count()
+        notes.gossiped.iter().filter(|(_, gossiped)| *gossiped == what).count()
     };
     assert!((0..nodes).all(|node| times(node) <= 1), "a message is handed to a machine once");
     (0..nodes).filter(|node| times(*node) == 1).count()
 }
 
-fn told(sim: &Sim<Notes>, node: Node) -> Vec<u32> {
-    sim.machine(node).expect("it was started").told.iter().map(|(_, _, what)| *what).collect()
+fn delivered(sim: &Sim<Notes>, node: Node) -> Vec<u32> {
+    sim.machine(node).expect("it was started").delivered.iter().map(|(_, _, what)| *what).collect()
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn one_seed_is_one_run_and_another_is_another() {
         let network = NetworkSettings { loss_ppm: 50_000, double_ppm: 10_000, ..NetworkSettings::default() };
         let (mut sim, topic) = mesh(seed, 60, Settings { network, ..Settings::default() });
         for at in 0..50 {
-            say(&mut sim, at % 60, topic, at);
+            publish_at(&mut sim, at % 60, topic, at);
             ask(&mut sim, at % 60, (at * 7) % 60, at);
             match at {
                 10 => sim.crash(3),
@@ -103,12 +103,12 @@ fn gossip_reaches_everybody_once_even_where_a_fifth_is_lost() {
         let (mut sim, topic) = mesh(seed, 200, Settings::default());
         sim.network_mut().lose(200_000);
         for what in 0..20 {
-            say(&mut sim, what * 9, topic, what);
+            publish_at(&mut sim, what * 9, topic, what);
             sim.run_for(100_000);
         }
         sim.run_for(4_000_000);
         for what in 0..20 {
-            assert_eq!(heard(&sim, 200, what), 199, "seed {seed}, message {what}");
+            assert_eq!(gossiped(&sim, 200, what), 199, "seed {seed}, message {what}");
         }
     }
 }
@@ -123,9 +123,9 @@ fn gossip_finds_its_way_around_the_dead() {
         (0..100).filter(|node| node % 3 != 0).all(|node| !gone(&sim, node)),
         "neighbours that are no more"
     );
-    say(&mut sim, 1, topic, 7);
+    publish_at(&mut sim, 1, topic, 7);
     sim.run_for(2_000_000);
-    assert_eq!(heard(&sim, 100, 7), 65);
+    assert_eq!(gossiped(&sim, 100, 7), 65);
 }
 
 #[test]
@@ -133,56 +133,56 @@ fn a_cut_one_way_lets_answers_through_but_no_questions() {
     let (mut sim, _) = mesh(1, 20, Settings::default());
     let cut = sim.network_mut().cut_one_way(&[0], &[1]);
     ask(&mut sim, 0, 1, 10);
-    sim.act(1, |_, _, out| out.push(tell(0, TestMessage::Told(11))));
+    sim.act(1, |_, _, out| out.push(send_to(0, TestMessage::Unicast(11))));
     ask(&mut sim, 0, 2, 12);
     sim.run_for(20_000_000);
-    assert_eq!(told(&sim, 0), [11, 12]);
+    assert_eq!(delivered(&sim, 0), [11, 12]);
     sim.network_mut().heal(cut);
     ask(&mut sim, 0, 1, 13);
     sim.run_for(1_000_000);
-    assert_eq!(told(&sim, 0), [11, 12, 13]);
+    assert_eq!(delivered(&sim, 0), [11, 12, 13]);
 }
 
 #[test]
-fn a_cut_pair_hears_of_each_other_through_all_others() {
+fn a_cut_pair_exchanges_gossip_through_the_other_nodes() {
     let (mut sim, topic) = mesh(1, 40, Settings::default());
     sim.network_mut().cut(&[0], &[1]);
-    say(&mut sim, 0, topic, 5);
+    publish_at(&mut sim, 0, topic, 5);
     ask(&mut sim, 0, 1, 6);
     sim.run_for(3_000_000);
-    assert_eq!(heard(&sim, 40, 5), 39);
-    assert_eq!(told(&sim, 0), [0; 0]);
+    assert_eq!(gossiped(&sim, 40, 5), 39);
+    assert_eq!(delivered(&sim, 0), [0; 0]);
 }
 
 #[test]
-fn a_parted_region_hears_nothing_until_it_is_healed() {
+fn a_partitioned_region_receives_nothing_until_it_is_healed() {
     let (mut sim, topic) = mesh(1, 60, Settings::default());
     let region = sim.network().world().region(1);
     let cuts = sim.network_mut().part(&region);
-    say(&mut sim, 0, topic, 5);
+    publish_at(&mut sim, 0, topic, 5);
     sim.run_for(30_000_000);
-    assert_eq!(heard(&sim, 60, 5), 60 - region.len() - 1);
+    assert_eq!(gossiped(&sim, 60, 5), 60 - region.len() - 1);
     cuts.into_iter().for_each(|cut| sim.network_mut().heal(cut));
     sim.run_for(40_000_000);
-    say(&mut sim, 0, topic, 6);
+    publish_at(&mut sim, 0, topic, 6);
     sim.run_for(5_000_000);
-    assert_eq!(heard(&sim, 60, 6), 59);
+    assert_eq!(gossiped(&sim, 60, 6), 59);
 }
 
 #[test]
-fn a_paused_node_hears_all_that_was_held_when_it_goes_on() {
+fn a_paused_node_receives_all_held_messages_when_it_resumes() {
     let (mut sim, topic) = mesh(1, 20, Settings::default());
     sim.pause(4);
     let paused_at = sim.now();
     ask(&mut sim, 0, 4, 1);
-    say(&mut sim, 0, topic, 2);
+    publish_at(&mut sim, 0, topic, 2);
     sim.run_for(5_000_000);
-    assert_eq!(told(&sim, 0), [0; 0]);
+    assert_eq!(delivered(&sim, 0), [0; 0]);
     sim.resume(4);
     sim.run_for(1_000_000);
-    assert_eq!(told(&sim, 0), [1]);
+    assert_eq!(delivered(&sim, 0), [1]);
     let notes = sim.machine(4).expect("it was started");
-    assert_eq!(notes.heard, [(paused_at + 5_000_000, 2)]);
+    assert_eq!(notes.gossiped, [(paused_at + 5_000_000, 2)]);
     let while_paused = |at: &&Micros| (paused_at..paused_at + 5_000_000).contains(*at);
     assert_eq!(notes.ticks.iter().filter(while_paused).count(), 0);
     assert!(notes.ticks.last().is_some_and(|last| *last > sim.now() - 200_000), "its timers run again");
@@ -201,7 +201,7 @@ fn a_crashed_process_refuses_and_a_dark_host_is_silent() {
 }
 
 #[test]
-fn a_new_life_hears_nothing_that_was_meant_for_the_last() {
+fn a_restarted_node_receives_nothing_sent_to_its_previous_process() {
     let (mut sim, topic) = mesh(1, 20, Settings::default());
     ask(&mut sim, 15, 4, 1);
     sim.crash(4);
@@ -211,10 +211,10 @@ fn a_new_life_hears_nothing_that_was_meant_for_the_last() {
     let notes = sim.machine(4).expect("it runs");
     let ticks: Vec<Micros> = (1..=9).map(|tick| started_at + tick * 100_000).collect();
     assert_eq!(notes.ticks, ticks, "the timers of its last life are gone");
-    assert_eq!(told(&sim, 15), [0; 0]);
-    say(&mut sim, 0, topic, 9);
+    assert_eq!(delivered(&sim, 15), [0; 0]);
+    publish_at(&mut sim, 0, topic, 9);
     sim.run_for(1_000_000);
-    assert_eq!(heard(&sim, 20, 9), 19);
+    assert_eq!(gossiped(&sim, 20, 9), 19);
 }
 
 #[test]
@@ -227,7 +227,7 @@ fn every_message_is_in_the_account_of_who_sent_it_and_who_got_it() {
     sim.run_for(1_000_000 - sim.now() % 1_000_000 + 1_000);
     sim.traffic_mut().clear();
     for _ in 0..100 {
-        sim.act(0, |_, _, out| out.push(tell(1, TestMessage::Told(1))));
+        sim.act(0, |_, _, out| out.push(send_to(1, TestMessage::Unicast(1))));
     }
     sim.run_for(1_000_000);
     let (sent, got) = (sim.traffic().spread(|of| of.bytes_out), sim.traffic().spread(|of| of.bytes_in));

@@ -106,7 +106,7 @@ trait Tap: Sized {
 impl Tap for Vec<u8> {}
 
 #[test]
-fn a_stolen_ticket_does_not_open_the_door() {
+fn a_stolen_ticket_admits_no_other_node() {
     let stolen = TicketError::OtherNode { claimed: id(1), shown_by: id(2) };
     assert_eq!(closed().check(&ticket(), id(2), AWAY, NOW), Err(stolen.clone()));
     assert_eq!(Admission::Open.check(&ticket(), id(2), HERE, NOW), Err(stolen));
@@ -121,7 +121,7 @@ fn a_closed_mesh_takes_no_ticket_that_nobody_signed() {
 
 #[test]
 fn a_word_that_the_cluster_key_gave_for_something_else_is_no_ticket() {
-    let bare = keypair(9).sign(&encode(&claim())).expect("ed25519 keys sign");
+    let bare = keypair(9).sign(&encode_bare(&claim())).expect("ed25519 keys sign");
     assert_eq!(shown(&Ticket { signature: Some(bare), ..ticket() }), not_ours());
 }
 
@@ -195,7 +195,7 @@ fn garbage_is_no_ticket() {
 }
 
 #[test]
-fn what_is_signed_and_written_never_changes() {
+fn the_signed_bytes_and_the_text_of_a_ticket_never_change() {
     let text = ticket().to_text();
     let digest = blake3::hash(text.as_bytes()).to_hex();
     assert_eq!(digest.as_str(), "683f902f398d9ea7d868886456fccade324d6ef1edf4109ed2a7662ec5f20224", "{text}");

@@ -11,7 +11,7 @@ impl TrafficPolicy {
         let adverts: Vec<Advert> = prefixes.map(|(at, prefix)| self.advert(at, *prefix)).collect();
         let own = self.notes_of_pop();
         let mut notes: Vec<String> =
-            self.heard_notes.iter().chain(&own).chain(&self.unlike).cloned().collect();
+            self.received_notes.iter().chain(&own).chain(&self.unlike).cloned().collect();
         if !self.node_health.reason.is_empty() {
             notes.push(format!("this node: {}", self.node_health.reason));
         }

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_halves_never_grows() {
+    fn a_decaying_penalty_never_grows() {
         let amounts: Vec<u64> = (0..100_000).step_by(50).map(|ms| halved(4_000, ms, 1_000)).collect();
         assert!(amounts.is_sorted_by(|a, b| a >= b));
         assert_eq!(

@@ -1,7 +1,7 @@
 //! The steps of a drain: notify peers, signal graceful shutdown, prepend, withdraw.
 //!
 //! ```text
-//!       TOLD_MS       room         step_ms, traffic left       quiet, or the limit is over
+//!   PROPAGATION_MS    room         step_ms, traffic left       quiet, or the limit is over
 //!   Off ► Told ► Waiting ──► Asked ──────────► Pressed(1..=max) ─────────────────► Withdrawn
 //!     └─────────────────────►┘ by force          │     somebody fitter announces    │
 //!                                                └◄──────────────────────────────────┘ nobody as fit does any more
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{Drain, DrainSettings, Fitness, NodeReport, Round, Settings};
 
 /// Time for news to reach all nodes: one summary interval plus gossip delay.
-pub(super) const TOLD_MS: u64 = 3_000;
+pub(super) const PROPAGATION_MS: u64 = 3_000;
 
 /// How far a drain has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -120,7 +120,7 @@ impl DrainState {
                 self.go(DrainStep::Told, now);
                 "the other nodes are notified first".clone_into(&mut self.held);
             }
-            DrainStep::Told if !drain.force && now.saturating_sub(self.since_ms) < TOLD_MS => {
+            DrainStep::Told if !drain.force && now.saturating_sub(self.since_ms) < PROPAGATION_MS => {
                 "the other nodes are notified first".clone_into(&mut self.held);
             }
             DrainStep::Off | DrainStep::Told | DrainStep::Waiting => match room() {

@@ -3,7 +3,7 @@
 use super::{
     Fitness, Inputs, NodeId, NodeReport, PopName, PopReport, Round, Settings,
     damping::FlapDamping,
-    drain::TOLD_MS,
+    drain::PROPAGATION_MS,
     headroom::relief,
     inputs::{permille, sums},
     since::Since,
@@ -78,7 +78,7 @@ impl NodeHealth {
             }
             State::Starting => self.open(String::new()),
             State::Open if is_healthy => self.reason.clear(),
-            State::Open if !self.unhealthy.has_lasted(patience_ms(fitness, settings), now) => {}
+            State::Open if !self.unhealthy.has_lasted(withdraw_after_ms(fitness, settings), now) => {}
             State::Open => {
                 let health_problem = health_problem(fitness);
                 let may_go = fitter(inputs, pop, fitness)
@@ -120,7 +120,7 @@ impl NodeHealth {
     /// Nodes recover from a shared fault, such as a region without a leader, one after another. The later ones must not
     /// withdraw and earn a flap for it.
     fn is_left_behind(&self, fitness: Fitness, now: u64) -> Result<(), String> {
-        let is_left_behind = fitness == Fitness::Failed || self.outranked.has_lasted(TOLD_MS, now);
+        let is_left_behind = fitness == Fitness::Failed || self.outranked.has_lasted(PROPAGATION_MS, now);
         if is_left_behind { Ok(()) } else { Err("the others have only just recovered".to_owned()) }
     }
 
@@ -143,8 +143,12 @@ impl NodeHealth {
 
 /// How long a node is unhealthy before it withdraws. A degraded node also waits for peers to learn of it, so that nodes
 /// relying on the same neighbours see each other.
-fn patience_ms(fitness: Fitness, settings: &Settings) -> u64 {
-    if fitness == Fitness::Failed { settings.fail_after_ms } else { settings.fail_after_ms.max(TOLD_MS) }
+fn withdraw_after_ms(fitness: Fitness, settings: &Settings) -> u64 {
+    if fitness == Fitness::Failed {
+        settings.fail_after_ms
+    } else {
+        settings.fail_after_ms.max(PROPAGATION_MS)
+    }
 }
 
 /// Finds a healthier announcer, or fails if there is none.

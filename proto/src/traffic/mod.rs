@@ -136,7 +136,7 @@ pub struct TrafficPolicy {
     /// Why shedding or restoring is blocked.
     load_note: Option<String>,
     /// Notes from the node that decides for the PoP.
-    heard_notes: Vec<String>,
+    received_notes: Vec<String>,
     /// Names a neighbour whose settings differ.
     unlike: Option<String>,
 }
@@ -160,7 +160,7 @@ impl TrafficPolicy {
             moved_ms: None,
             balance: Balance::default(),
             load_note: None,
-            heard_notes: Vec::new(),
+            received_notes: Vec::new(),
             unlike: None,
             settings: Arc::new(settings),
         }
@@ -206,9 +206,9 @@ impl TrafficPolicy {
         match decider {
             Decider::Me => self.lead(turn, claim, headroom.clone()),
             Decider::Other(_, other, pop_decision) => self.adopt(pop_decision, other, turn),
-            Decider::Unheard(_) => {}
+            Decider::Awaited(_) => {}
         }
-        self.is_decided |= !matches!(decider, Decider::Unheard(_));
+        self.is_decided |= !matches!(decider, Decider::Awaited(_));
         let room = || headroom.clone().take(&traffic.all());
         let node_inputs =
             NodeInputs { me: self.me, pop: &self.pop, is_ready: self.met_ms.is_some() && self.is_decided };
@@ -243,7 +243,7 @@ impl TrafficPolicy {
         has_moved |= self.set_overrides(turn, &mut headroom, may_move);
         let is_drained = inputs.intents.drain_pop.is_some();
         self.load_note = None;
-        self.heard_notes.clear();
+        self.received_notes.clear();
         if !is_drained && !claim.is_queued() {
             let may_move = may_move && !has_moved;
             let (has_shed, note) = self.shedding.decide(turn, &mut headroom, may_move);

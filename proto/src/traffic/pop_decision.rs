@@ -2,7 +2,7 @@
 //!
 //! A node has no decision until it has led or adopted one. Among nodes with a compatible decision, the lowest id leads
 //! and the others adopt it. A starting node thus adopts the current state first, whatever its id. If no node has a
-//! decision, the lowest starts once it knows the mesh. The others wait [`TOLD_MS`] for it.
+//! decision, the lowest starts once it knows the mesh. The others wait [`PROPAGATION_MS`] for it.
 //!
 //! An adopted decision is clamped to this node's settings, and never forces a withdrawal against the first invariant of
 //! [`super`].
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     DrainStep, Inputs, NodeId, NodeReport, OverrideState, PREPENDS_MAX, Round, Settings, TrafficPolicy,
-    drain::{DrainInputs, TOLD_MS},
+    drain::{DrainInputs, PROPAGATION_MS},
     health::fitter_pop,
 };
 
@@ -41,14 +41,14 @@ pub(super) enum Decider<'a> {
     Me,
     Other(NodeId, &'a NodeReport, &'a PopDecision),
     /// This node is expected to decide, but has not yet.
-    Unheard(NodeId),
+    Awaited(NodeId),
 }
 
 impl Decider<'_> {
     pub fn node(&self, me: NodeId) -> NodeId {
         match self {
             Self::Me => me,
-            Self::Other(node, ..) | Self::Unheard(node) => *node,
+            Self::Other(node, ..) | Self::Awaited(node) => *node,
         }
     }
 }
@@ -103,9 +103,9 @@ impl TrafficPolicy {
                 // Do not wait for a node that has decided with different settings.
                 let silent = inputs.nodes.iter().find(|(_, report)| report.pop_decision.is_none());
                 let first = silent.map_or(self.me, |(node, _)| (*node).min(self.me));
-                let has_waited = self.met_ms.is_some_and(|at| now.saturating_sub(at) >= TOLD_MS);
+                let has_waited = self.met_ms.is_some_and(|at| now.saturating_sub(at) >= PROPAGATION_MS);
                 let begins = self.met_ms.is_some() && (first == self.me || has_waited);
-                if begins { Decider::Me } else { Decider::Unheard(first) }
+                if begins { Decider::Me } else { Decider::Awaited(first) }
             }
         }
     }
@@ -124,7 +124,7 @@ impl TrafficPolicy {
         }
         self.shedding.adopt(&pop_decision.levels, turn, &decider.name);
         self.load_note = None;
-        self.heard_notes.clone_from(&decider.notes);
+        self.received_notes.clone_from(&decider.notes);
         let inputs = turn.inputs;
         let conditions =
             DrainInputs::new(turn, inputs.pop.fitness, |than| fitter_pop(inputs, &self.pop, than));

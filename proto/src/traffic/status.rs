@@ -80,9 +80,15 @@ pub(super) fn bounded_notes(mut notes: Vec<String>) -> Vec<String> {
 
 impl PopDrain {
     /// Sets a new request, which wins even if the previous one came from a fast clock.
-    pub fn say(&mut self, wanted: Option<Drain>, now: UnixMs) {
+    pub fn set(&mut self, wanted: Option<Drain>, now: UnixMs) {
         let before_ms = if self.is_credible(now) { self.set_ms } else { 0 };
         *self = Self { set_ms: now.max(before_ms.saturating_add(1)), wanted };
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `set`")]
+    pub fn say(&mut self, wanted: Option<Drain>, now: UnixMs) {
+        self.set(wanted, now);
     }
 
     /// Adopts a later request. One over a day in the future is ignored, since it could not be undone.
@@ -177,9 +183,9 @@ mod tests {
     fn the_last_word_on_a_drain_counts_even_against_a_clock_that_is_ahead() {
         let mut here = PopDrain::default();
         let mut there = PopDrain::default();
-        here.say(Some(Drain::default()), 5_000);
+        here.set(Some(Drain::default()), 5_000);
         there.on_message(here, 1_000);
-        there.say(None, 1_000);
+        there.set(None, 1_000);
         here.on_message(there, 5_000);
         assert_eq!((here, here.wanted), (there, None));
     }
@@ -192,7 +198,7 @@ mod tests {
         here.on_message(forever, 5_000);
         assert_eq!(here, PopDrain::default());
         let mut caught = forever;
-        caught.say(None, 5_000);
+        caught.set(None, 5_000);
         caught.on_message(forever, 5_001);
         assert_eq!(caught, PopDrain { set_ms: 5_000, wanted: None });
         let mut caught = forever;

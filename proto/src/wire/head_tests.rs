@@ -47,7 +47,7 @@ fn hop_by_hop_fields_are_left_behind_and_refused_when_they_come() {
 }
 
 #[test]
-fn what_is_no_request_is_refused_by_what_is_wrong_with_it() {
+fn an_invalid_request_head_is_refused_with_its_reason() {
     let refused = |change: fn(&mut HttpRequest)| {
         let mut request = samples::fetch().request;
         change(&mut request);
@@ -86,7 +86,7 @@ fn a_head_has_a_limited_number_of_fields() {
 }
 
 #[test]
-fn what_is_no_answer_is_refused_by_what_is_wrong_with_it() {
+fn an_invalid_response_head_is_refused_with_its_reason() {
     for status in [0, 99, 100, 103, 199, 1000] {
         let wrong = Answer { status, ..samples::answer() };
         assert_eq!(wrong.into_parts(), Err(HeadError::Status(status)));

@@ -65,7 +65,7 @@ fn every_kind_of_message_is_written_as_it_always_was() {
 }
 
 #[test]
-fn another_version_is_told_from_nonsense() {
+fn another_version_is_distinguished_from_garbage() {
     assert_eq!(decode::<Call>(&[1, 0]), Err(WireError::Version { got: 1 }));
     assert_eq!(decode::<Call>(&[]), Err(WireError::Malformed));
     assert_eq!(decode::<Call>(&[VERSION]), Err(WireError::Malformed));
@@ -74,7 +74,7 @@ fn another_version_is_told_from_nonsense() {
 }
 
 #[test]
-fn what_is_too_long_is_neither_sent_nor_looked_at() {
+fn an_oversized_message_is_neither_sent_nor_parsed() {
     let limit = Refusal::BYTES_MAX;
     // Version, variant, and three bytes of length stand before the text.
     let fits = Refusal::Failed("x".repeat(limit - 5));

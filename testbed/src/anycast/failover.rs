@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn who_never_lands_is_told_and_who_was_elsewhere_does_not_count() {
+    fn a_client_that_never_fails_over_is_reported_and_one_at_another_pop_is_not_counted() {
         let all = [
             seen(0, 900, Outcome::By(LON)),
             seen(0, 1_100, Outcome::Again(AMS)),
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_under_way_at_the_cause_counts() {
+    fn a_request_in_flight_at_the_fault_counts() {
         let all =
             [seen(0, 900, Outcome::By(LON)), seen(0, 995, Outcome::Broken), seen(0, 1_001, Outcome::By(AMS))];
         let failover = targets(&all);

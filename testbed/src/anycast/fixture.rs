@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// A node recovers and has its routes back within this time.
-const PATIENCE: Duration = Duration::from_secs(120);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
 const BEFORE: Duration = Duration::from_millis(1_200);
 const STEP: Duration = Duration::from_millis(50);
 /// The longest wait for requests in flight. Clients time out earlier.
@@ -159,15 +159,15 @@ impl Fixture {
         let began = Instant::now();
         let all = self.cluster.running();
         ensure!(all.len() == self.names.len(), "only {} run", all.join(", "));
-        self.cluster.settled(&all, PATIENCE).await?;
-        self.cluster.announced(PATIENCE).await?;
+        self.cluster.settled(&all, RECOVERY_TIMEOUT).await?;
+        self.cluster.announced(RECOVERY_TIMEOUT).await?;
         loop {
             let anycast = self.anycast.clone();
             let state = self.cluster.state();
             let nodes = state.nodes.iter().map(|node| (node.pop.clone(), node.http.ip())).collect::<Vec<_>>();
             let wrong = tokio::task::spawn_blocking(move || anycast.amiss(&nodes)).await??;
             let Some(wrong) = wrong else { return Ok(()) };
-            ensure!(began.elapsed() < PATIENCE, "after {PATIENCE:?} {wrong}");
+            ensure!(began.elapsed() < RECOVERY_TIMEOUT, "after {RECOVERY_TIMEOUT:?} {wrong}");
             sleep(STEP).await;
         }
     }

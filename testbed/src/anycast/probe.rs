@@ -174,7 +174,7 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
     fn names() -> Vec<String> {
         ["lon-1", "ams-1"].map(str::to_owned).into()
@@ -212,7 +212,7 @@ mod tests {
     const ANSWER: &str = "HTTP/1.1 200 OK\r\nvia: 1.1 lon-1\r\ncontent-length: 2\r\n\r\nok";
 
     #[tokio::test]
-    async fn a_connection_that_breaks_early_is_asked_again_once_and_that_is_told() {
+    async fn a_connection_that_breaks_early_is_retried_once_and_reported() {
         let request = Request::new("a.test", "/", false);
         let cases = [
             (vec![Some(ANSWER)], Outcome::By(0)),
@@ -231,7 +231,7 @@ mod tests {
                 // The listener is gone when its task has ended.
                 tokio::task::yield_now().await;
             }
-            assert_eq!(ask(to, &request, &names(), PATIENCE).await, expected, "{said}");
+            assert_eq!(ask(to, &request, &names(), TEST_TIMEOUT).await, expected, "{said}");
         }
     }
 }

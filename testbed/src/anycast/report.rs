@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_land_and_what_is_lost_are_problems() {
+    fn missing_failovers_and_lost_requests_are_problems() {
         let mut report = Report::new("pop-drain");
         let trials = [trial(&[1], &[], 0), trial(&[1], &[(0, 3)], 2), trial(&[], &[], 0)];
         report.trials("lon", &trials);

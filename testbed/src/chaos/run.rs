@@ -49,7 +49,7 @@ use steps::Steps;
 /// The nodes' default.
 const FENCE_MS: u64 = 5000;
 /// The interval between progress lines.
-const TELL_EVERY: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -124,7 +124,7 @@ pub async fn run(
     cluster: &Cluster,
     schedule: &Schedule,
     settings: &Settings,
-    tell: Progress<'_>,
+    on_progress: Progress<'_>,
 ) -> anyhow::Result<Vec<Event>> {
     let Settings { seed, workload, .. } = settings;
     let objects = Objects::new(workload, *seed)?;
@@ -135,10 +135,10 @@ pub async fn run(
     let mesh = Mesh::new(cluster, clock, recorder, objects, &through, workload.moves)?;
     let mesh = Arc::new(mesh);
     mesh.recorder.record(Event::Run(line(&cluster.state(), settings))).await;
-    let tell = Mutex::new(tell);
+    let on_progress = Mutex::new(on_progress);
     let say = |text: &str| {
         let seconds = clock.now_us() as f64 / 1e6;
-        (tell.lock())(&format!("{seconds:6.1} s  {text}"));
+        (on_progress.lock())(&format!("{seconds:6.1} s  {text}"));
     };
     let publisher = Publisher::new(&mesh, workload.pushes_per_s);
     let pushes = async {
@@ -205,12 +205,12 @@ async fn during(
     let progress = async {
         let mut at = begun;
         loop {
-            at += TELL_EVERY;
+            at += PROGRESS_INTERVAL;
             sleep_until(at).await;
             say(&progress(mesh));
         }
     };
-    let steps = Steps { mesh, faults, rates: &rates, tell: say, seed: *seed };
+    let steps = Steps { mesh, faults, rates: &rates, on_progress: say, seed: *seed };
     let scheduled = async {
         steps.carry_out(schedule, begun).await?;
         sleep_until(begun + *time).await;

@@ -145,7 +145,7 @@ impl Chaos {
             seed = seed.wrapping_add(1);
         }
         if came_to.len() > 1 {
-            say!("{}", told(&came_to));
+            say!("{}", summarise_seeds(&came_to));
         }
         Ok(worst(came_to.iter().map(|(_, code)| *code)))
     }
@@ -217,7 +217,7 @@ fn worst(codes: impl Iterator<Item = u8>) -> u8 {
         .unwrap_or(FAILED)
 }
 
-fn told(came_to: &[(u64, u8)]) -> String {
+fn summarise_seeds(came_to: &[(u64, u8)]) -> String {
     let seeds = |code: u8| {
         let seeds = came_to.iter().filter(|(_, came_to)| *came_to == code);
         seeds.map(|(seed, _)| seed.to_string()).collect::<Vec<_>>()
@@ -279,7 +279,7 @@ mod tests {
         {
             assert_eq!(worst(codes.iter().copied()), expected, "{codes:?}");
         }
-        let text = told(&[(1, 0), (2, 1), (3, 3), (4, 1)]);
+        let text = summarise_seeds(&[(1, 0), (2, 1), (3, 3), (4, 1)]);
         assert_eq!(text, "4 seeds: 1 passed, 2 failed (2, 4), 1 inconclusive (3)");
     }
 

@@ -155,7 +155,7 @@ impl Options {
         let targets = self.targets(dir)?;
         let (source, read) = self.source()?;
         let names: Vec<&str> = targets.nodes.iter().map(|node| node.name.as_str()).collect();
-        let what = format!("{} through {}", self.what(), names.join(", "));
+        let what = format!("{} through {}", self.description(), names.join(", "));
         let is_quiet = self.quiet;
         if !is_quiet {
             eprintln!("{what}");
@@ -299,7 +299,7 @@ impl Options {
         }
     }
 
-    fn what(&self) -> String {
+    fn description(&self) -> String {
         let source = match (&self.log, &self.trace, self.zipf) {
             (Some(path), _, _) | (_, Some(path), _) => path.display().to_string(),
             (_, _, exponent) => {

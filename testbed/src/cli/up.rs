@@ -60,7 +60,7 @@ impl Up {
         let watch = interrupted()?;
         let mut tell = |line: &str| say!("{:>6.1} s  {line}", begun.elapsed().as_secs_f64());
         let cluster = started(Cluster::up_unless(&settings, &mut tell, &cancel), watch, &cancel).await?;
-        say!("\n{}", told(&cluster.state(), cluster.dir(), begun.elapsed()));
+        say!("\n{}", describe_testbed(&cluster.state(), cluster.dir(), begun.elapsed()));
         Ok(0)
     }
 
@@ -122,7 +122,7 @@ pub(super) async fn started<T>(
 }
 
 /// Lists the testbed's addresses and some commands to try.
-fn told(state: &State, dir: &Path, took: Duration) -> String {
+fn describe_testbed(state: &State, dir: &Path, took: Duration) -> String {
     let mut lines = vec![format!(
         "{} nodes are ready after {:.1} s. Their data and logs are in {}.",
         state.nodes.len(),

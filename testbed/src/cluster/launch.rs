@@ -163,7 +163,7 @@ mod tests {
     use super::{super::tests::state, *};
 
     #[test]
-    fn every_node_is_told_of_two_others_and_all_hear_of_all() {
+    fn every_node_gets_two_seeds_and_all_discover_each_other() {
         for name in ["laptop", "three-regions", "thirty-nodes"] {
             let state = state(name);
             let mut heard = std::collections::BTreeSet::new();

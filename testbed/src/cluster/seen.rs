@@ -13,7 +13,7 @@ use serde::Deserialize;
 use super::{ASK_EVERY, Admin, Cluster, Node, Progress};
 
 /// The interval between progress messages.
-const TELL_EVERY: Duration = Duration::from_secs(3);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 /// `GET /v1/peers`: the mesh as one node sees it.
 #[derive(Clone, Debug, Deserialize)]
@@ -164,7 +164,7 @@ where
         if begun.elapsed() >= time_limit {
             bail!("not settled after {time_limit:.0?}:\n  {}", lacks.join("\n  "));
         }
-        if told.elapsed() >= TELL_EVERY {
+        if told.elapsed() >= PROGRESS_INTERVAL {
             told = Instant::now();
             let more =
                 if lacks.len() > 1 { format!("; and {} more", lacks.len() - 1) } else { String::new() };
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_says_nothing_and_one_that_should_not_be_there_are_named() {
+    fn a_silent_node_and_an_unexpected_one_are_named() {
         let nodes = state("three-regions").nodes;
         let mut seen = settled(&nodes);
         seen[2] = Err(anyhow!("it does not run"));

@@ -47,7 +47,7 @@ fn kept() -> (tempfile::TempDir, StateDir) {
 }
 
 #[test]
-fn what_is_kept_comes_back_and_nobody_else_may_read_it() {
+fn saved_state_is_read_back_and_is_private_to_its_owner() {
     let (_dir, state_dir) = kept();
     let mut state = state("three-regions");
     state.nodes[3].process = Some(Process { pid: 7, began: 1 << 40 });
@@ -115,7 +115,7 @@ fn a_directory_with_anything_in_it_is_left_alone() {
 }
 
 #[test]
-fn who_holds_a_testbed_sees_what_others_change() {
+fn a_testbed_handle_sees_changes_made_by_others() {
     let (_dir, state_dir) = kept();
     let cluster = Cluster::attach(state_dir.dir()).expect("it is there");
     assert_eq!(cluster.state().nodes[0].process, None);

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_logs_is_read_as_well() {
+    fn a_nodes_access_log_is_parsed_too() {
         let line = r#"{"time":"2026-12-18T22:13:54.909Z","request_id":9633874021477225313,"peer":"[::1]:5958","method":"GET","host":"a.test","path":"/assets/\u00e9.js","protocol":"HTTP/1.1","status":200,"sent_bytes":2029,"origin":null}"#;
         let expected = LogEntry {
             client: "[::1]".into(),
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_combined_line_is_read_whatever_its_agent_says() {
+    fn a_combined_line_is_parsed_with_any_user_agent() {
         let line = r#"2001:db8::17 - - [01/Mar/2024:00:00:00 +0000] "HEAD /a?b=c HTTP/1.1" 304 - "https://x.test/\"q\"" "An \"Agent\" [1] \\""#;
         let entry = request(line);
         assert_eq!((entry.client.as_str(), entry.method.as_str()), ("2001:db8::17", "HEAD"));
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn who_sent_no_request_is_no_bad_line() {
+    fn a_line_without_a_request_is_not_malformed() {
         for request in
             ["-", "", r"\x16\x03\x01", "OPTIONS * HTTP/1.1", "CONNECT a.test:443 HTTP/1.1", "get / x"]
         {
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_lines_say_what_is_wrong() {
+    fn malformed_lines_name_their_error() {
         let good = r#"1.2.3.4 - - [29/Feb/2024:12:00:00 +0000] "GET / HTTP/1.1" 200 5"#;
         assert!(parse(good).is_ok());
         let bad = [

@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waited_for_anothers_answer_did_not_ask_the_origin() {
+    fn a_collapsed_request_does_not_count_as_an_origin_request() {
         assert_eq!(tier(&["lon-1; fwd=uri-miss; stored; collapsed"]), Tier::Collapsed);
         assert_eq!(tier(&["lon-2; fwd=miss; collapsed, lon-1; fwd=miss"]), Tier::Collapsed);
         assert_eq!(tier(&["lon-2; hit, lon-1; fwd=miss; collapsed"]), Tier::Owner);

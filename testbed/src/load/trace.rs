@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_lines_say_what_is_wrong() {
+    fn malformed_lines_name_their_error() {
         for (line, why) in [
             ("", "no id"),
             ("<html>", "the id is not a number or a word"),

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn an_invalid_quantity_is_refused() {
         for text in ["", "x", "-1s", "5d", "1e99s"] {
             assert!(duration(text).is_err(), "{text}");
         }
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_told_so_that_people_can_read_them() {
+    fn numbers_are_formatted_for_people() {
         assert_eq!([999, 1_000, 1_234_567].map(thousands), ["999", "1,000", "1,234,567"]);
         assert_eq!([5, 1_536, 3 << 20].map(size), ["5 B", "1.5 KiB", "3.0 MiB"]);
         assert_eq!([412, 12_340, 1_500_000].map(micros), ["0.41 ms", "12.3 ms", "1.50 s"]);

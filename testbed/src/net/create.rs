@@ -19,7 +19,7 @@ use super::{
     record::{self, Record},
     wan::{
         self,
-        control::{self, say},
+        control::{self, send_command},
     },
 };
 use crate::{
@@ -184,7 +184,7 @@ fn link(plan: &Plan, record: &Record) -> Result<Process> {
     let process = Process::of(child.id() as i32).context("the WAN emulator ended at once")?;
     let began = Instant::now();
     loop {
-        if socket.exists() && say(socket, &control::Command::Stats).is_ok() {
+        if socket.exists() && send_command(socket, &control::Command::Stats).is_ok() {
             return Ok(process);
         }
         let said = || fs::read_to_string(&log).unwrap_or_default();

@@ -13,7 +13,7 @@ use anyhow::{Context, Result, bail, ensure};
 
 use super::{ip, record};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const FREEZE_TIMEOUT: Duration = Duration::from_secs(10);
 const STEP: Duration = Duration::from_millis(5);
 /// New processes can appear while the others are put into the group; after this many rounds something is wrong.
 const ROUNDS_MAX: usize = 100;
@@ -61,7 +61,7 @@ pub fn forget(namespace: &str) -> Result<()> {
             Ok(()) => return Ok(()),
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             // A dead process stays in the group until it is reaped.
-            Err(error) if began.elapsed() > PATIENCE => {
+            Err(error) if began.elapsed() > FREEZE_TIMEOUT => {
                 return Err(error).with_context(|| format!("cannot remove {}", group.display()));
             }
             Err(_) => thread::sleep(STEP),
@@ -93,8 +93,8 @@ fn wait(group: &Path, frozen: bool) -> Result<()> {
         if events.lines().any(|line| line == wanted) {
             return Ok(());
         }
-        if began.elapsed() > PATIENCE {
-            bail!("{} was not {wanted:?} within {PATIENCE:?}", group.display());
+        if began.elapsed() > FREEZE_TIMEOUT {
+            bail!("{} was not {wanted:?} within {FREEZE_TIMEOUT:?}", group.display());
         }
         thread::sleep(STEP);
     }

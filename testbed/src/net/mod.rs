@@ -35,7 +35,7 @@ use anyhow::{Context, Result, bail};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
-use self::wan::control::{Command, Reply, Stats, say};
+use self::wan::control::{Command, Reply, Stats, send_command};
 pub use self::{
     create::{NetGuard, create},
     ip::inside,
@@ -121,7 +121,7 @@ impl State {
 
     /// Sets the quality of one direction of a link. `None` takes it down.
     pub async fn degrade(&self, from: &str, to: &str, quality: Option<Quality>) -> Result<()> {
-        self.say(Command::Link { from: from.to_owned(), to: to.to_owned(), quality }).await?;
+        self.send_command(Command::Link { from: from.to_owned(), to: to.to_owned(), quality }).await?;
         Ok(())
     }
 
@@ -138,15 +138,15 @@ impl State {
     }
 
     pub async fn stats(&self) -> Result<Stats> {
-        match self.say(Command::Stats).await? {
+        match self.send_command(Command::Stats).await? {
             Reply::Stats(stats) => Ok(stats),
             other => bail!("the WAN emulator answers {other:?}"),
         }
     }
 
-    async fn say(&self, command: Command) -> Result<Reply> {
+    async fn send_command(&self, command: Command) -> Result<Reply> {
         let socket = self.wan_socket.clone();
-        spawn_blocking(move || say(&socket, &command)).await?
+        spawn_blocking(move || send_command(&socket, &command)).await?
     }
 
     /// The WAN emulator cuts traffic between PoPs, including packets in flight. The routers cut all other traffic.
@@ -178,13 +178,13 @@ impl State {
             together.entry(to.into_iter().collect()).or_default().push(from);
         }
         for (to, from) in together {
-            say(&self.wan_socket, &Command::Cut { from, to })?;
+            send_command(&self.wan_socket, &Command::Cut { from, to })?;
         }
         Ok(())
     }
 
     pub fn heal_now(&self) -> Result<()> {
-        let healed = say(&self.wan_socket, &Command::Heal);
+        let healed = send_command(&self.wan_socket, &Command::Heal);
         for router in &self.routers {
             let rules = ip::run(&["-n", &router.namespace, "rule", "list", "priority", CUT_PRIORITY])?;
             let cuts = rules.lines().filter_map(|rule| rule.split_once(':')).map(|(_, rule)| rule.trim());

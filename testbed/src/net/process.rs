@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 use crate::cluster::Process;
 
 /// How long a killed process may take to be gone.
-const PATIENCE: Duration = Duration::from_secs(10);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const STEP: Duration = Duration::from_millis(5);
 
 pub fn own() -> Process {
@@ -24,8 +24,8 @@ pub fn end(process: Process) -> Result<()> {
     process.signal(Signal::SIGKILL)?;
     let began = Instant::now();
     while process.is_alive() {
-        if began.elapsed() > PATIENCE {
-            bail!("process {} was killed and is still there after {PATIENCE:?}", process.pid);
+        if began.elapsed() > EXIT_TIMEOUT {
+            bail!("process {} was killed and is still there after {EXIT_TIMEOUT:?}", process.pid);
         }
         thread::sleep(STEP);
     }
@@ -60,7 +60,7 @@ mod tests {
         // Until it is `sleep`, the child is this process's copy.
         let began = Instant::now();
         while !with_arguments(&["1000", "0.5", "0.25"]).contains(&process) {
-            assert!(began.elapsed() < PATIENCE, "it was not found");
+            assert!(began.elapsed() < EXIT_TIMEOUT, "it was not found");
             thread::sleep(STEP);
         }
         assert!(!with_arguments(&["1000", "0.25"]).contains(&process), "the order counts");

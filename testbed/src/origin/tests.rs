@@ -196,7 +196,7 @@ async fn a_slow_body_comes_whole() {
 }
 
 #[tokio::test]
-async fn the_demo_set_says_how_it_may_be_kept() {
+async fn the_demo_set_has_caching_headers() {
     let started = started().await;
     for (target, field, value) in [
         ("/demo/", "cache-control", "max-age=60"),
@@ -221,7 +221,7 @@ async fn the_demo_set_says_how_it_may_be_kept() {
 }
 
 #[tokio::test]
-async fn echo_tells_what_arrived() {
+async fn echo_returns_the_received_request() {
     let started = started().await;
     let answer = started.send("M-SEARCH", "/demo/echo?a=%20", "X-A: 1\r\nContent-Length: 3\r\n\r\nabc").await;
     let echoed: serde_json::Value = serde_json::from_slice(&answer.body).unwrap();

@@ -68,7 +68,7 @@ fn every_region_of_the_repository_survives_the_loss_of_a_node_and_every_link_is_
 }
 
 #[test]
-fn a_topology_says_who_stands_where() {
+fn a_topology_places_each_node() {
     let topology = Topology::parse(TWO).expect("it makes sense");
     let nodes: Vec<(String, &str)> =
         topology.nodes().map(|(name, pop)| (name, pop.region.as_str())).collect();
@@ -80,7 +80,7 @@ fn a_topology_says_who_stands_where() {
 }
 
 #[test]
-fn what_is_wrong_is_named_with_its_field() {
+fn an_invalid_topology_is_reported_with_its_field() {
     let cases = [
         (r#"["lon", "nyc"]"#, r#"["lon", "nyx"]"#, vec!["paths[0].between", "\"nyx\"", "lon, nyc"]),
         (r#"["lon", "nyc"]"#, r#"["lon", "lon"]"#, vec!["paths[0].between"]),
@@ -122,7 +122,7 @@ prefers = ["nyc", "lon"]
 "#;
 
 #[test]
-fn what_is_wrong_with_anycast_is_named_with_its_field() {
+fn invalid_anycast_settings_are_reported_with_their_field() {
     let text = format!("{TWO}{ANYCAST}");
     let anycast = Topology::parse(&text).expect("it makes sense").anycast.expect("it is there");
     let vips: Vec<String> = anycast.prefixes.iter().map(|prefix| prefix.vip().to_string()).collect();
@@ -152,7 +152,7 @@ fn what_is_wrong_with_anycast_is_named_with_its_field() {
 }
 
 #[test]
-fn what_the_testbed_says_of_anycast_is_added_to_what_the_topology_says() {
+fn the_testbeds_anycast_settings_are_added_to_those_of_the_topology() {
     let text = format!("{TWO}{ANYCAST}\n[node.anycast]\ncapacity = 7\ndrain.step_ms = 1\n");
     let topology = Topology::parse(&text).expect("it makes sense");
     let own: toml::Table = "asn = 1\n[drain]\ncommunity = \"1:900\"".parse().expect("it is TOML");

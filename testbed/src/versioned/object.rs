@@ -8,7 +8,7 @@ use crate::origin::pattern;
 const PIECE_BYTES: usize = 64 << 10;
 
 /// This many bytes must match to identify the source of damaged bytes.
-const TELLING_BYTES: usize = 8;
+const IDENTIFYING_BYTES: usize = 8;
 
 /// The diagnosis of damaged bytes tries versions within this distance.
 const VERSIONS_TRIED: u64 = 512;
@@ -115,8 +115,8 @@ impl Object {
 
     /// Diagnoses wrong bytes as another version, a shifted offset, or garbage.
     fn instead(&self, version: u64, position: u64, bytes: &[u8]) -> String {
-        let bytes = &bytes[..bytes.len().min(TELLING_BYTES)];
-        if bytes.len() < TELLING_BYTES {
+        let bytes = &bytes[..bytes.len().min(IDENTIFYING_BYTES)];
+        if bytes.len() < IDENTIFYING_BYTES {
             return format!("too few bytes from there on to tell what they are: {bytes:02x?}");
         }
         let is = |version, position| pattern(self.seed(version), position, bytes.len()) == bytes;

@@ -65,7 +65,7 @@ fn damage(object: &Object, version: u64, at: u64, bytes: &[u8]) -> String {
 }
 
 #[tokio::test]
-async fn an_object_tells_its_version_and_how_long_it_may_be_kept() {
+async fn an_object_carries_its_version_and_lifetime() {
     let started = started().await;
     for (host, keep) in [
         (Host::Available, "max-age=3600"),
@@ -218,7 +218,7 @@ async fn a_head_is_that_of_the_whole_without_a_body() {
 }
 
 #[test]
-fn damaged_bytes_are_told_from_good_ones() {
+fn damaged_bytes_are_distinguished_from_good_ones() {
     let object = object(Host::Available, 1, 1, 200_000);
     let pages = |version| crate::origin::pattern(object.seed(version), 0, 200_000);
     let (old, new) = (pages(6), pages(7));
@@ -345,7 +345,7 @@ fn scopes_beyond_the_bound_get_no_version() {
 }
 
 #[tokio::test]
-async fn what_is_no_object_is_refused() {
+async fn a_request_for_no_valid_object_is_refused() {
     let started = started().await;
     for (target, status) in [
         ("/o/1/2", 200),

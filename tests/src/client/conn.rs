@@ -10,7 +10,7 @@ use tokio::{
 };
 
 use super::{Head, Request, Response};
-use crate::PATIENCE;
+use crate::TEST_TIMEOUT;
 
 const READ_BYTES: usize = 64 << 10;
 const HEAD_BYTES_MAX: usize = 1 << 20;
@@ -258,7 +258,7 @@ impl RawConn {
 }
 
 async fn patient<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    timeout(PATIENCE, work).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    timeout(TEST_TIMEOUT, work).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
 fn find(haystack: &[u8], needle: &[u8]) -> Option<usize> {

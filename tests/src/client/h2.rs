@@ -12,7 +12,7 @@ use h2::client::SendRequest;
 use tokio::{task::JoinHandle, time::timeout};
 
 use super::{Head, RawConn, Request, Response};
-use crate::PATIENCE;
+use crate::TEST_TIMEOUT;
 
 /// One HTTP/2 connection; it closes when dropped.
 pub struct H2Client {
@@ -32,7 +32,7 @@ impl H2Client {
 
     /// Speaks HTTP/2 over a connection that is already open, such as a TLS one that chose `h2`.
     pub async fn over(conn: RawConn, scheme: &'static str, default_host: &str) -> Self {
-        let handshake = timeout(PATIENCE, h2::client::handshake(conn.into_io())).await;
+        let handshake = timeout(TEST_TIMEOUT, h2::client::handshake(conn.into_io())).await;
         let (send, connection) =
             handshake.expect("the HTTP/2 handshake came to no end").expect("the HTTP/2 handshake failed");
         Self { send, scheme, default_host: default_host.to_owned(), connection: tokio::spawn(connection) }
@@ -41,7 +41,9 @@ impl H2Client {
     /// Sends a request and reads its response whole.
     pub async fn send(&self, request: &Request) -> Result<Response, h2::Error> {
         let work = self.exchange(request);
-        timeout(PATIENCE, work).await.unwrap_or_else(|_| panic!("{}: no answer over HTTP/2", request.line()))
+        timeout(TEST_TIMEOUT, work)
+            .await
+            .unwrap_or_else(|_| panic!("{}: no answer over HTTP/2", request.line()))
     }
 
     async fn exchange(&self, request: &Request) -> Result<Response, h2::Error> {

@@ -7,7 +7,7 @@ use std::{
 
 use tokio::{process::Command, time::timeout};
 
-use crate::PATIENCE;
+use crate::TEST_TIMEOUT;
 
 pub fn workspace() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the tests are a member of the workspace")
@@ -35,7 +35,7 @@ pub struct Output {
 
 /// Runs `starling` with these arguments to its end.
 pub async fn starling(arguments: &[&str]) -> Output {
-    starling_within(PATIENCE, arguments).await
+    starling_within(TEST_TIMEOUT, arguments).await
 }
 
 /// Runs `starling` with a custom timeout.

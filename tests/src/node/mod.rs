@@ -22,7 +22,7 @@ use tempfile::TempDir;
 use tokio::time::timeout;
 
 use self::process::{Running, not_ready, tail};
-use crate::{Metrics, PATIENCE, RawConn, Request, Response, logs::NodeLogs, send, try_send};
+use crate::{Metrics, RawConn, Request, Response, TEST_TIMEOUT, logs::NodeLogs, send, try_send};
 
 /// One node. When dropped it is killed and its data removed; when its test fails, the end of its log is shown.
 /// The whole log is in [`log_dir`](crate::log_dir).
@@ -210,7 +210,7 @@ impl Node {
     /// Waits until the process is gone by itself.
     pub async fn exited(&mut self) -> ExitStatus {
         let mut running = self.running.take().expect("the node runs");
-        let status = timeout(PATIENCE, running.child.wait()).await;
+        let status = timeout(TEST_TIMEOUT, running.child.wait()).await;
         // The timeout is checked first, because the output ends only with the process.
         let status = status.expect("the node did not end").expect("a child can be waited for");
         let _ = running.stdout.await;

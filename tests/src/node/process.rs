@@ -15,7 +15,7 @@ use super::{
     NodeBuilder, binary,
     command::{command, command_in, command_under},
 };
-use crate::{PATIENCE, logs::NodeLogs};
+use crate::{TEST_TIMEOUT, logs::NodeLogs};
 
 /// A running process and where it listens.
 pub(super) struct Running {
@@ -62,7 +62,7 @@ impl Running {
         let stdout = child.stdout.take().expect("standard output is piped");
         let (tell, told) = oneshot::channel();
         let stdout = tokio::spawn(read_stdout(stdout, File::from_std(append(&logs.stdout)), tell));
-        match timeout(PATIENCE, told).await {
+        match timeout(TEST_TIMEOUT, told).await {
             Ok(Ok(listening)) => Ok(Self { child, pid, listening, stdout }),
             _ => Err(fs::read_to_string(&logs.stderr).unwrap_or_default()),
         }

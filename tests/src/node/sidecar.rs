@@ -13,13 +13,13 @@ use super::{
     command::{command, command_in},
     process::signal,
 };
-use crate::PATIENCE;
+use crate::TEST_TIMEOUT;
 
 /// The process and its output lines. It is killed on drop.
 pub struct Sidecar {
     child: Child,
     input: Option<ChildStdin>,
-    said: watch::Receiver<Vec<String>>,
+    printed_lines: watch::Receiver<Vec<String>>,
 }
 
 impl Sidecar {
@@ -35,27 +35,27 @@ impl Sidecar {
     fn run(mut command: Command, arguments: &[&str]) -> Self {
         command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().unwrap_or_else(|error| panic!("starling {arguments:?}: {error}"));
-        let (tell, said) = watch::channel(Vec::new());
+        let (tell, printed_lines) = watch::channel(Vec::new());
         let input = child.stdin.take();
         let mut lines = BufReader::new(child.stdout.take().expect("standard output is piped")).lines();
         tokio::spawn(async move {
             while let Ok(Some(line)) = lines.next_line().await {
-                tell.send_modify(|said: &mut Vec<String>| said.push(line));
+                tell.send_modify(|printed_lines: &mut Vec<String>| printed_lines.push(line));
             }
         });
-        Self { child, input, said }
+        Self { child, input, printed_lines }
     }
 
     /// The lines of its standard output so far.
-    pub fn said(&self) -> Vec<String> {
-        self.said.borrow().clone()
+    pub fn printed(&self) -> Vec<String> {
+        self.printed_lines.borrow().clone()
     }
 
     /// Waits until the output satisfies the predicate.
     pub async fn until(&self, what: &str, is_so: impl Fn(&[String]) -> bool) {
-        let mut changes = self.said.clone();
-        let is_there = timeout(PATIENCE, changes.wait_for(|said| is_so(said))).await;
-        assert!(matches!(is_there, Ok(Ok(_))), "never: {what}; it said {:#?}", self.said());
+        let mut changes = self.printed_lines.clone();
+        let is_there = timeout(TEST_TIMEOUT, changes.wait_for(|printed_lines| is_so(printed_lines))).await;
+        assert!(matches!(is_there, Ok(Ok(_))), "never: {what}; it said {:#?}", self.printed());
     }
 
     /// Sends a signal (`TERM`, `STOP`).
@@ -70,11 +70,11 @@ impl Sidecar {
 
     /// Waits for the exit and returns its code.
     pub async fn exited(&mut self) -> Option<i32> {
-        let status = timeout(PATIENCE, self.child.wait()).await.expect("it did not end");
+        let status = timeout(TEST_TIMEOUT, self.child.wait()).await.expect("it did not end");
         let code = status.expect("a child can be waited for").code();
         // The output is complete when the pipe closes.
-        let mut said = self.said.clone();
-        let _ = timeout(PATIENCE, async { while said.changed().await.is_ok() {} }).await;
+        let mut printed_lines = self.printed_lines.clone();
+        let _ = timeout(TEST_TIMEOUT, async { while printed_lines.changed().await.is_ok() {} }).await;
         code
     }
 }

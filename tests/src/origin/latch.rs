@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::{sync::watch, time::timeout};
 
-use crate::PATIENCE;
+use crate::TEST_TIMEOUT;
 
 /// Clones are the same latch. It opens once and stays open.
 #[derive(Clone, Debug)]
@@ -45,7 +45,7 @@ impl Latch {
     /// Waits until `count` answers have come to the latch, whether they had to wait or not.
     pub async fn reached(&self, count: usize) {
         let mut changed = self.state.subscribe();
-        let waited = timeout(PATIENCE, changed.wait_for(|state| state.arrived >= count)).await;
+        let waited = timeout(TEST_TIMEOUT, changed.wait_for(|state| state.arrived >= count)).await;
         assert!(waited.is_ok(), "{} answers came to the latch, not {count}", self.state.borrow().arrived);
     }
 }

@@ -25,7 +25,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::PATIENCE;
+use crate::TEST_TIMEOUT;
 
 type Handler = Arc<dyn Fn(&Received) -> Reply + Send + Sync>;
 
@@ -109,7 +109,7 @@ impl TestOrigin {
     pub async fn asked(&self, target: &str, count: usize) {
         let mut changed = self.shared.count.subscribe();
         let wait = changed.wait_for(|_| self.count(target) >= count);
-        if timeout(PATIENCE, wait).await.is_err() {
+        if timeout(TEST_TIMEOUT, wait).await.is_err() {
             panic!("the origin was asked {} times for {target}, not {count}", self.count(target));
         }
     }

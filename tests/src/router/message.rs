@@ -7,7 +7,7 @@ use std::{
 
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-use super::Heard;
+use super::Incoming;
 
 /// A route as it was announced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl Route {
 
 pub(super) enum Message {
     Open,
-    Update(Vec<Heard>),
+    Update(Vec<Incoming>),
     Notification(u8, u8, String),
     Other,
 }
@@ -85,10 +85,10 @@ impl Message {
 }
 
 /// RFC 4271 section 4.3; IPv6 as in RFC 4760.
-fn update(body: &mut Bytes<'_>) -> Option<Vec<Heard>> {
+fn update(body: &mut Bytes<'_>) -> Option<Vec<Incoming>> {
     let length = body.number(2)?;
     let gone = body.part(length)?.prefixes(false)?;
-    let mut news: Vec<Heard> = gone.into_iter().map(Heard::Gone).collect();
+    let mut news: Vec<Incoming> = gone.into_iter().map(Incoming::Gone).collect();
     let length = body.number(2)?;
     let mut attributes = body.part(length)?;
     let (mut route, mut further) = (Route::default(), Vec::new());
@@ -120,14 +120,14 @@ fn update(body: &mut Bytes<'_>) -> Option<Vec<Heard>> {
             }
             15 => {
                 value.part(3)?;
-                news.extend(value.prefixes(true)?.into_iter().map(Heard::Gone));
+                news.extend(value.prefixes(true)?.into_iter().map(Incoming::Gone));
             }
             32 => route.large_communities = value.numbers(4).chunks(3).map(joined).collect(),
             _ => {}
         }
     }
     let announced = body.prefixes(false)?.into_iter().chain(further);
-    news.extend(announced.map(|prefix| Heard::Route(Route { prefix, ..route.clone() })));
+    news.extend(announced.map(|prefix| Incoming::Route(Route { prefix, ..route.clone() })));
     Some(news)
 }
 

@@ -14,7 +14,9 @@ use nix::{
     cmsg_space,
     sys::socket::{ControlMessageOwned, MsgFlags, recvmsg},
 };
-use starling_tests::{Node, NodeBuilder, PATIENCE, RawConn, Reply, Request, TestOrigin, free_port, starling};
+use starling_tests::{
+    Node, NodeBuilder, RawConn, Reply, Request, TEST_TIMEOUT, TestOrigin, free_port, starling,
+};
 use tempfile::TempDir;
 use tokio::{sync::mpsc, time::timeout};
 
@@ -49,9 +51,9 @@ impl Manager {
 
     /// The next message other than a watchdog ping. Each of its lines must equal one of `lines`, or start with one that
     /// ends in `=`.
-    async fn hears(&mut self, lines: &[&str]) -> Word {
+    async fn receives(&mut self, lines: &[&str]) -> Word {
         loop {
-            let word = timeout(PATIENCE, self.words.recv()).await;
+            let word = timeout(TEST_TIMEOUT, self.words.recv()).await;
             let word = word.unwrap_or_else(|_| panic!("nobody said {lines:?}")).expect("the manager lives");
             if word.text == "WATCHDOG=1" {
                 continue;
@@ -87,32 +89,32 @@ fn next_word(socket: &UnixDatagram) -> Word {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_manager_hears_how_the_node_is() {
+async fn a_service_manager_is_notified_of_the_nodes_state() {
     let origin = TestOrigin::start(|_| Reply::cacheable("hello")).await;
     let mut manager = Manager::start();
     let mut node = manager.node(&origin).start().await;
-    manager.hears(&["FDSTORE=1", "FDNAME="]).await;
-    manager.hears(&["READY=1", "STATUS=ready"]).await;
+    manager.receives(&["FDSTORE=1", "FDNAME="]).await;
+    manager.receives(&["READY=1", "STATUS=ready"]).await;
 
     node.signal("HUP").await;
     let reloading = ["RELOADING=1", "MONOTONIC_USEC=", "STATUS=reading the configuration"];
-    manager.hears(&reloading).await;
-    manager.hears(&["READY=1", "STATUS=ready"]).await;
+    manager.receives(&reloading).await;
+    manager.receives(&["READY=1", "STATUS=ready"]).await;
     assert_eq!(starling(&["reload", "--admin", &node.admin_url()]).await.code, Some(0));
-    manager.hears(&reloading).await;
-    manager.hears(&["READY=1", "STATUS=ready"]).await;
+    manager.receives(&reloading).await;
+    manager.receives(&["READY=1", "STATUS=ready"]).await;
 
     assert!(node.stop().await.success());
-    manager.hears(&["STOPPING=1", "EXTEND_TIMEOUT_USEC=", "STATUS=draining"]).await;
+    manager.receives(&["STOPPING=1", "EXTEND_TIMEOUT_USEC=", "STATUS=draining"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_pulse_is_told_for_as_long_as_the_node_lives() {
+async fn the_watchdog_is_notified_for_as_long_as_the_node_lives() {
     let origin = TestOrigin::start(|_| Reply::cacheable("hello")).await;
     let mut manager = Manager::start();
     let _node = manager.node(&origin).env("WATCHDOG_USEC", "20000").start().await;
     for _ in 0..3 {
-        while timeout(PATIENCE, manager.words.recv())
+        while timeout(TEST_TIMEOUT, manager.words.recv())
             .await
             .expect("it beats")
             .expect("the manager lives")
@@ -123,12 +125,12 @@ async fn the_pulse_is_told_for_as_long_as_the_node_lives() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_connects_during_a_restart_is_served_by_the_next_process() {
+async fn a_client_that_connects_during_a_restart_is_served_by_the_next_process() {
     let origin = TestOrigin::start(|_| Reply::cacheable("hello")).await;
     let mut manager = Manager::start();
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
     let mut node = manager.node(&origin).http(address).start().await;
-    let kept = manager.hears(&["FDSTORE=1", "FDNAME="]).await.files;
+    let kept = manager.receives(&["FDSTORE=1", "FDNAME="]).await.files;
     assert!(node.stop().await.success());
 
     // No node is running, so the kernel queues the connection and its data.
@@ -147,7 +149,7 @@ async fn an_address_that_is_not_configured_any_more_is_free() {
     let mut manager = Manager::start();
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
     let mut node = manager.node(&origin).http(address).start().await;
-    let kept = manager.hears(&["FDSTORE=1", "FDNAME="]).await.files;
+    let kept = manager.receives(&["FDSTORE=1", "FDNAME="]).await.files;
     assert!(node.stop().await.success());
 
     // The wildcard address conflicts with the old listener.

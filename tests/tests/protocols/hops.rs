@@ -154,7 +154,7 @@ async fn fields_after_a_body_go_to_who_asks_for_them() {
 }
 
 #[tokio::test]
-async fn a_load_balancer_says_whose_bytes_it_carries() {
+async fn a_load_balancer_supplies_the_client_address() {
     let origin = TestOrigin::start(|_: &Received| Reply::new(200)).await;
     let of_v2 = [
         &b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x14"[..],

@@ -164,7 +164,7 @@ async fn every_valid_host_is_taken() {
 }
 
 #[tokio::test]
-async fn pipelined_requests_with_bodies_are_told_apart() {
+async fn pipelined_requests_with_bodies_are_delimited() {
     let (origin, node) = fixture().await;
     let bytes = b"POST /p/1 HTTP/1.1\r\nHost: accepted.test\r\nContent-Length: 5\r\n\r\nhello\
         POST /p/2 HTTP/1.1\r\nHost: accepted.test\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nGET\r\n0\r\n\r\n\
@@ -232,7 +232,7 @@ async fn options_of_the_server_as_a_whole_is_answered() {
 }
 
 #[tokio::test]
-async fn a_client_that_expects_100_continue_is_told_to_go_on() {
+async fn a_client_that_expects_100_continue_receives_it() {
     let (origin, node) = fixture().await;
     let mut connection = node.connect().await;
     let head =

@@ -8,7 +8,7 @@ use std::time::Duration;
 use starling_tests::{
     Latch, Node, Received, Reply, TestOrigin,
     frames::{
-        Frame, Heard, Peer, block, code, continuation, data, flag, get, headers, integer, kind, literal,
+        Frame, Incoming, Peer, block, code, continuation, data, flag, get, headers, integer, kind, literal,
         literal_indexed, ping, post, priority, request, reset, setting, settings, window_update,
     },
 };
@@ -73,10 +73,10 @@ async fn flood(peer: &mut Peer, batches: u32, mut batch: impl FnMut(u32) -> Vec<
         let sent = peer.send(&batch(index)).await;
         loop {
             match peer.next_within(Duration::from_millis(1)).await {
-                Heard::Frame(frame) if frame.kind == kind::GOAWAY => goaway = frame.error_code(),
-                Heard::Frame(_) => {}
-                Heard::Closed => return Flood::Ended(goaway),
-                Heard::Silence => break,
+                Incoming::Frame(frame) if frame.kind == kind::GOAWAY => goaway = frame.error_code(),
+                Incoming::Frame(_) => {}
+                Incoming::Closed => return Flood::Ended(goaway),
+                Incoming::Silence => break,
             }
         }
         if !sent {
@@ -215,7 +215,7 @@ async fn frames_that_want_an_answer_do_not_pile_up() {
 
 /// CVE-2019-9518, CVE-2019-9513 and frames that mean nothing.
 #[tokio::test]
-async fn frames_that_say_nothing_cost_nothing() {
+async fn frames_without_effect_cost_nothing() {
     let padding = [vec![255], vec![0; 255]].concat();
     let floods: [(&str, Vec<u8>); 6] = [
         ("empty DATA", data(1, flag::NONE, [])),
@@ -255,13 +255,13 @@ async fn a_client_without_a_window_is_cut_off() {
     let mut open: Vec<u32> = streams(0, 100).collect();
     // Each stream is reset, or the connection ends.
     while !open.is_empty() {
-        match attacker.next_within(starling_tests::PATIENCE).await {
-            Heard::Frame(frame) if frame.kind == kind::RST_STREAM => {
+        match attacker.next_within(starling_tests::TEST_TIMEOUT).await {
+            Incoming::Frame(frame) if frame.kind == kind::RST_STREAM => {
                 open.retain(|stream| *stream != frame.stream)
             }
-            Heard::Frame(frame) => assert_ne!(frame.kind, kind::DATA, "there was no window"),
-            Heard::Closed => break,
-            Heard::Silence => panic!("{} streams are still waiting", open.len()),
+            Incoming::Frame(frame) => assert_ne!(frame.kind, kind::DATA, "there was no window"),
+            Incoming::Closed => break,
+            Incoming::Silence => panic!("{} streams are still waiting", open.len()),
         }
     }
     fixture.is_contained(100).await;
@@ -275,15 +275,15 @@ async fn a_window_opened_byte_by_byte_does_not_hold_memory() {
     let mut open: Vec<u32> = streams(0, 50).collect();
     while !open.is_empty() {
         match attacker.next_within(Duration::from_millis(20)).await {
-            Heard::Frame(frame) if frame.kind == kind::RST_STREAM => {
+            Incoming::Frame(frame) if frame.kind == kind::RST_STREAM => {
                 open.retain(|stream| *stream != frame.stream)
             }
-            Heard::Frame(frame) => assert!(
+            Incoming::Frame(frame) => assert!(
                 frame.kind != kind::DATA || !frame.has(flag::END_STREAM),
                 "8 MiB came in single bytes"
             ),
-            Heard::Closed => break,
-            Heard::Silence => {
+            Incoming::Closed => break,
+            Incoming::Silence => {
                 attacker
                     .send(&open.iter().flat_map(|stream| window_update(*stream, 1)).collect::<Vec<_>>())
                     .await;
@@ -339,14 +339,14 @@ async fn a_header_list_over_the_limit_is_refused() {
         client.send(&bytes).await;
         loop {
             match client.next().await {
-                Heard::Frame(frame) if frame.kind == kind::HEADERS => {
+                Incoming::Frame(frame) if frame.kind == kind::HEADERS => {
                     assert!(matches!(frame.status(), Some(400 | 414 | 431)), "{name}: {:?}", frame.status());
                     break;
                 }
-                Heard::Frame(frame) if matches!(frame.kind, kind::RST_STREAM | kind::GOAWAY) => break,
-                Heard::Frame(_) => {}
-                Heard::Closed => break,
-                Heard::Silence => panic!("{name}: no answer"),
+                Incoming::Frame(frame) if matches!(frame.kind, kind::RST_STREAM | kind::GOAWAY) => break,
+                Incoming::Frame(_) => {}
+                Incoming::Closed => break,
+                Incoming::Silence => panic!("{name}: no answer"),
             }
         }
     }
@@ -392,11 +392,11 @@ async fn uploads_that_never_go_on_are_cut_off() {
         .await;
     let mut open: Vec<u32> = streams(0, 50).collect();
     while !open.is_empty() {
-        match attacker.next_within(starling_tests::PATIENCE).await {
-            Heard::Frame(frame) if frame.kind == kind::RST_STREAM => {
+        match attacker.next_within(starling_tests::TEST_TIMEOUT).await {
+            Incoming::Frame(frame) if frame.kind == kind::RST_STREAM => {
                 open.retain(|stream| *stream != frame.stream)
             }
-            Heard::Frame(frame) if frame.kind == kind::HEADERS => {
+            Incoming::Frame(frame) if frame.kind == kind::HEADERS => {
                 assert!(
                     frame.status().is_some_and(|status| (400..600).contains(&status)),
                     "{:?}",
@@ -404,9 +404,9 @@ async fn uploads_that_never_go_on_are_cut_off() {
                 );
                 open.retain(|stream| *stream != frame.stream);
             }
-            Heard::Frame(_) => {}
-            Heard::Closed => break,
-            Heard::Silence => panic!("{} uploads are still open", open.len()),
+            Incoming::Frame(_) => {}
+            Incoming::Closed => break,
+            Incoming::Silence => panic!("{} uploads are still open", open.len()),
         }
     }
     fixture.is_contained(0).await;

@@ -5,7 +5,7 @@ use starling_tests::{H3Client, Node, Reply, Request, TestCa, TestOrigin};
 const HOST: &str = "www.example.org";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_cached_is_served_over_http3_and_clients_are_told_of_it() {
+async fn cached_responses_are_served_over_http3_which_is_advertised() {
     let origin = TestOrigin::start(|_| Reply::cacheable("content")).await;
     let (ca, dir) = (TestCa::new(), tempfile::tempdir().expect("a temporary directory can be made"));
     let files = ca.issue(dir.path(), "edge", &[HOST]);

@@ -44,7 +44,7 @@ async fn a_head_that_drips_is_cut_off() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    timeout(starling_tests::PATIENCE, dripping).await.expect("the node takes bytes of one head for ever");
+    timeout(starling_tests::TEST_TIMEOUT, dripping).await.expect("the node takes bytes of one head for ever");
     assert_eq!(origin.count("/slow"), 0);
     node.get("/other").await.expect_status(200);
 }
@@ -96,7 +96,7 @@ async fn a_client_that_does_not_read_is_cut_off() {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     };
-    timeout(starling_tests::PATIENCE, cut).await.expect("the node keeps a client that reads nothing");
+    timeout(starling_tests::TEST_TIMEOUT, cut).await.expect("the node keeps a client that reads nothing");
 }
 
 #[tokio::test]
@@ -119,7 +119,9 @@ async fn a_client_that_reads_slowly_is_cut_off() {
             }
         }
     };
-    timeout(starling_tests::PATIENCE, cut).await.expect("the node feeds a client that reads 3 KB per second");
+    timeout(starling_tests::TEST_TIMEOUT, cut)
+        .await
+        .expect("the node feeds a client that reads 3 KB per second");
 }
 
 #[tokio::test]
@@ -249,5 +251,5 @@ async fn room_again(node: &Node) {
             tokio::task::yield_now().await;
         }
     };
-    timeout(starling_tests::PATIENCE, served).await.expect("there is no room for a new client");
+    timeout(starling_tests::TEST_TIMEOUT, served).await.expect("there is no room for a new client");
 }

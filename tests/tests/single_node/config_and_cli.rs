@@ -4,7 +4,7 @@ use std::{fs, path::PathBuf, time::Duration};
 
 use serde_json::{Value, json};
 use starling_tests::{
-    Latch, Node, Output, PATIENCE, RawConn, Reply, Request, TestCa, TestOrigin, binary, starling, until,
+    Latch, Node, Output, RawConn, Reply, Request, TEST_TIMEOUT, TestCa, TestOrigin, binary, starling, until,
     workspace,
 };
 use tokio::time::timeout;
@@ -74,7 +74,7 @@ async fn every_example_configuration_passes_its_check() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mistake_in_the_configuration_is_told_with_its_place() {
+async fn a_mistake_in_the_configuration_is_reported_with_its_location() {
     let service = "[[services]]\nname = \"site\"\nhosts = [\"*\"]\norigins = [\"http://127.0.0.1:1\"]\n";
     let cases = [
         ("unknown key", format!("{service}horigins = 1\n"), vec!["5", "horigins"]),
@@ -105,7 +105,7 @@ async fn a_mistake_in_the_configuration_is_told_with_its_place() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_mistakes_are_told_at_once() {
+async fn all_mistakes_are_reported_at_once() {
     let output = check("[node]\nnaem = \"x\"\n[limits]\nheaders_max = \"many\"\n").await;
     let said = output.stderr + &output.stdout;
     assert!(said.contains("naem") && said.contains("headers_max") && said.contains("services"), "{said}");
@@ -119,7 +119,7 @@ async fn check(text: &str) -> Output {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn exit_codes_tell_what_went_wrong() {
+async fn exit_codes_identify_the_failure() {
     let nobody = "http://127.0.0.1:1";
     let silent = TestOrigin::start(|_| Reply::hang()).await;
     let cases = [
@@ -160,7 +160,7 @@ async fn a_command_whose_answer_nobody_reads_ends_as_any_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_without_an_origin_says_what_it_needs() {
+async fn a_node_without_an_origin_reports_what_it_needs() {
     let dir = tempfile::tempdir().expect("a temporary directory can be made");
     let data = dir.path().display().to_string();
     let output =
@@ -191,7 +191,7 @@ async fn two_nodes_never_share_a_data_directory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_client_commands_do_what_they_say() {
+async fn the_client_commands_behave_as_documented() {
     let origin = TestOrigin::start(|_| Reply::cacheable("x").header("surrogate-key", "t")).await;
     let node = Node::before(&origin).await;
     let admin = node.admin_url();
@@ -218,7 +218,7 @@ async fn the_client_commands_do_what_they_say() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_admin_listener_tells_how_the_node_is() {
+async fn the_admin_listener_reports_the_state_of_the_node() {
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let node = Node::before(&origin).await;
     node.admin_get("/healthz").await.expect_status(200);
@@ -287,7 +287,7 @@ async fn sighup_brings_new_certificates_and_keeps_the_old_when_they_are_broken()
     let (mut old_connection, _, first) = leaf().await;
     ca.issue(dir.path(), "edge", &[host]);
     node.signal("HUP").await;
-    let renewed = timeout(PATIENCE, async {
+    let renewed = timeout(TEST_TIMEOUT, async {
         loop {
             let (_, _, now) = leaf().await;
             if now != first {
@@ -361,7 +361,7 @@ async fn a_list_of_urls_is_purged_however_long_it_is() {
 
 /// Regression: tickets issued on one day expired together, and only a restart read a new one.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_ticket_that_ends_soon_is_told_and_renewed_without_a_restart() {
+async fn an_expiring_ticket_is_reported_and_renewed_without_a_restart() {
     let dir = tempfile::tempdir().expect("a temporary directory can be made");
     let root = dir.path().to_owned();
     let at = |name: &str| root.join(name).display().to_string();

@@ -77,7 +77,7 @@ async fn get(node: &Node, path: &str) -> starling_tests::Response {
 }
 
 #[tokio::test]
-async fn what_the_first_release_left_is_taken_up() {
+async fn a_data_directory_of_the_first_release_is_adopted() {
     let dir = tempfile::Builder::new().prefix("starling-test-").tempdir().expect("a directory");
     tar(&["-xzf", &archive().display().to_string()], dir.path());
     let path = dir.path().to_owned();

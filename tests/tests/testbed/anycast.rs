@@ -17,7 +17,7 @@ use super::{Testbed, left::left};
 /// The rate is low because other tests share the machine.
 const PER_S: u32 = 200;
 /// The timeout is long, so that a slow machine loses no request.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The BFD interval is long, so that a stalled machine does not look like a failed router.
 const BFD_MS: u32 = 2_000;
 
@@ -52,7 +52,7 @@ async fn clients_land_elsewhere_a_drain_loses_nothing_and_nothing_is_left() {
     };
     let mut tell = |line: &str| println!("{line}");
     let cancel = CancellationToken::new();
-    let fixture = Fixture::up(&settings, (PER_S, PATIENCE), &mut tell, &cancel).await.unwrap();
+    let fixture = Fixture::up(&settings, (PER_S, TEST_TIMEOUT), &mut tell, &cancel).await.unwrap();
     let net = fixture.net().clone();
     let options = Options { rounds, out: bed.logs.clone() };
     let mut report = Vec::new();

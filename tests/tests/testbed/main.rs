@@ -85,7 +85,7 @@ impl Testbed {
 
     /// Runs `starling-testbed` with these arguments to its end.
     async fn run(&self, arguments: &[&str]) -> Output {
-        let output = timeout(PATIENCE, self.command(arguments).kill_on_drop(true).output()).await;
+        let output = timeout(TEST_TIMEOUT, self.command(arguments).kill_on_drop(true).output()).await;
         let output = output.unwrap_or_else(|_| panic!("{arguments:?} came to no end"));
         let output = output.unwrap_or_else(|error| panic!("{arguments:?}: {error}"));
         Output {
@@ -136,7 +136,7 @@ impl Drop for Testbed {
 
 /// Longer than any command here takes on a machine that is busy with other things: all scenarios by name take seven
 /// minutes on an idle one.
-const PATIENCE: Duration = Duration::from_secs(3600);
+const TEST_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Returns `None` for a process that is exiting.
 fn command_line(process: &Path) -> Option<String> {

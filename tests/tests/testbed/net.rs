@@ -15,7 +15,7 @@ use starling_tests::require;
 
 use super::left::{left, read, record};
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long nothing has to come for it to count as silence.
 const SILENCE: Duration = Duration::from_millis(300);
 const PORT: u16 = 7_777;
@@ -83,7 +83,7 @@ impl NetGuard {
 
     fn udp(&self, name: &str) -> UdpSocket {
         let socket = self.at(name, || UdpSocket::bind(SocketAddr::new(self.address(name), PORT))).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         socket
     }
 
@@ -96,7 +96,7 @@ impl NetGuard {
             if stats.held == 0 && sum(|counts| counts.packets) == packets {
                 return sum(|counts| counts.delivered);
             }
-            assert!(began.elapsed() < PATIENCE, "{packets} packets were sent: {stats:?}");
+            assert!(began.elapsed() < TEST_TIMEOUT, "{packets} packets were sent: {stats:?}");
             thread::sleep(Duration::from_millis(1));
         }
     }
@@ -140,7 +140,7 @@ fn assert_dropped(from: &UdpSocket, to: &UdpSocket) {
     assert!(receive(to, &mut [0; 16]).is_err(), "it must not arrive");
     from.send_to(b"x", to.local_addr().unwrap()).expect("no ICMP error came back");
     assert!(receive(to, &mut [0; 16]).is_err(), "it must not arrive");
-    to.set_read_timeout(Some(PATIENCE)).unwrap();
+    to.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn everybody_reaches_everybody_and_the_delay_is_between_pops_only() {
     }
     // The host reaches all nodes without the WAN emulator, and they reach it.
     let host = UdpSocket::bind("0.0.0.0:0").unwrap();
-    host.set_read_timeout(Some(PATIENCE)).unwrap();
+    host.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     for (name, socket) in names.iter().zip(&sockets) {
         host.send_to(b"x", laid.to(name)).unwrap();
         let from = receive(socket, &mut [0; 16]).unwrap();
@@ -195,7 +195,7 @@ fn a_cut_is_one_way_and_silent_inside_a_pop_and_between_them() {
 }
 
 #[test]
-fn what_is_on_its_way_when_it_is_cut_does_not_arrive() {
+fn a_packet_in_flight_at_a_cut_does_not_arrive() {
     // The delay lets the cut arrive in time on any machine.
     const DELAY: Duration = Duration::from_secs(3);
     let quality = Quality { delay_ms: DELAY.as_millis() as f64, ..Quality::default() };
@@ -208,12 +208,12 @@ fn what_is_on_its_way_when_it_is_cut_does_not_arrive() {
 }
 
 #[test]
-fn a_connection_hears_nothing_while_it_is_cut_and_goes_on_after() {
+fn a_connection_receives_nothing_during_a_cut_and_resumes_after_it() {
     use std::io::{Read, Write};
     let laid = NetGuard::new(Quality::default());
     for (from, to) in [("lon-1", "lon-2"), ("lon-1", "nyc-1")] {
         let listener = laid.at(to, || TcpListener::bind(laid.to(to))).unwrap();
-        let mut near = laid.at(from, || TcpStream::connect_timeout(&laid.to(to), PATIENCE)).unwrap();
+        let mut near = laid.at(from, || TcpStream::connect_timeout(&laid.to(to), TEST_TIMEOUT)).unwrap();
         let (mut far, _) = listener.accept().unwrap();
         near.write_all(b"a").unwrap();
         far.read_exact(&mut [0]).unwrap();
@@ -225,7 +225,7 @@ fn a_connection_hears_nothing_while_it_is_cut_and_goes_on_after() {
         let connected = laid.at(from, || TcpStream::connect_timeout(&laid.to(to), SILENCE));
         assert_eq!(connected.unwrap_err().kind(), std::io::ErrorKind::TimedOut);
         laid.heal();
-        far.set_read_timeout(Some(PATIENCE)).unwrap();
+        far.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         far.read_exact(&mut [0]).expect("it is sent again");
     }
 }
@@ -300,7 +300,7 @@ fn a_frozen_namespace_stands_still_and_goes_on() {
     let goes_on = || {
         let (before, began) = (ticks(), Instant::now());
         while ticks() <= before {
-            assert!(began.elapsed() < PATIENCE, "nothing moves");
+            assert!(began.elapsed() < TEST_TIMEOUT, "nothing moves");
             thread::sleep(Duration::from_millis(5));
         }
     };
@@ -330,7 +330,7 @@ fn nothing_of_a_network_is_left() {
 }
 
 #[test]
-fn what_a_dead_one_left_behind_is_taken_away_unless_a_testbed_names_it() {
+fn leftovers_of_a_dead_testbed_are_removed_unless_a_testbed_names_them() {
     let laid = NetGuard::new(Quality::default());
     let (state, dir) = (laid.state().clone(), laid._dir.path().to_owned());
     let cluster = dir.join("cluster.json");

@@ -36,7 +36,7 @@ async fn a_testbed_comes_up_serves_and_leaves_nothing() {
 }
 
 #[tokio::test]
-async fn a_start_that_fails_says_why_and_leaves_nothing() {
+async fn a_failed_start_reports_why_and_leaves_nothing() {
     let bed = Testbed::new(11_400);
     let _taken = std::net::TcpListener::bind(("127.0.0.1", 11_421)).expect("the port is free");
     let output = bed.run(&["up", "laptop", "--first-port", "11400"]).await;

@@ -72,15 +72,15 @@ impl WarmResult {
 
     /// Whether a node already had the body.
     pub fn was_cached(&self) -> bool {
-        self.cache_says(["hit", "fwd-status=304"])
+        self.cache_status_has(["hit", "fwd-status=304"])
     }
 
     /// Whether a node has the body now.
     pub fn is_stored(&self) -> bool {
-        self.was_cached() || self.cache_says(["stored", "collapsed"])
+        self.was_cached() || self.cache_status_has(["stored", "collapsed"])
     }
 
-    fn cache_says(&self, words: [&str; 2]) -> bool {
+    fn cache_status_has(&self, words: [&str; 2]) -> bool {
         self.cache.split([';', ',']).any(|word| words.contains(&word.trim()))
     }
 }

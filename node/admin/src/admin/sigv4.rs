@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_changed_breaks_the_signature() {
+    fn any_change_to_a_request_breaks_its_signature() {
         let secret = "a-long-secret-of-deploy";
         assert!(!is_valid(&post(), BODY, "a-long-secret-of-another"));
         assert!(!is_valid(&post(), b"", secret));
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_checked_is_refused() {
+    fn an_unverifiable_signature_is_refused() {
         let signature = |change: fn(&str) -> String| {
             let mut head = post();
             let value = change(head.headers["authorization"].to_str().unwrap());

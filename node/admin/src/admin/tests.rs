@@ -219,7 +219,7 @@ async fn a_purge_reaches_the_service_of_its_host_in_the_form_of_keys() {
 }
 
 #[tokio::test]
-async fn a_wrong_purge_says_which_field_and_does_nothing() {
+async fn an_invalid_purge_names_the_field_and_purges_nothing() {
     let node = Node::start(vec![]).await;
     for (body, field) in [
         (json!({}), Value::Null),
@@ -265,7 +265,7 @@ async fn a_web_page_cannot_use_an_open_api() {
 }
 
 #[tokio::test]
-async fn tokens_open_what_their_scopes_and_services_say() {
+async fn tokens_grant_only_their_scopes_and_services() {
     let tokens = vec![
         token("reader", Scope::Read, None),
         token("ci", Scope::Purge, Some("shop")),
@@ -344,7 +344,7 @@ impl super::Certificates for NoCertificates {
 }
 
 #[tokio::test]
-async fn peers_are_told_as_the_view_has_them_the_own_pop_first() {
+async fn peers_are_listed_from_the_view_with_the_local_pop_first() {
     let node = Node::start(vec![]).await;
     let (status, answer) = node.send("GET", "/v1/peers", &[], "").await;
     assert_eq!((status, &answer["node"]), (StatusCode::OK, &json!("lon-1")), "{answer}");
@@ -384,7 +384,7 @@ async fn the_ring_names_who_owns_a_key_and_the_same_for_its_url() {
 }
 
 #[tokio::test]
-async fn a_wrong_question_about_the_ring_says_what_is_wrong() {
+async fn an_invalid_ring_query_names_its_error() {
     let node = Node::start(vec![]).await;
     for (query, field) in [
         ("key=0123", json!("key")),

@@ -39,7 +39,7 @@ fn change(name: &str, at: Hlc, definition: Option<&str>) -> ServiceChange {
     ServiceChange { name: name.to_owned(), at, definition: definition.map(str::to_owned) }
 }
 
-fn tell(catalog: &mut Catalog, change: ServiceChange) {
+fn apply_change(catalog: &mut Catalog, change: ServiceChange) {
     let version = Version { epoch: 1, index: 1 };
     let change = Change::Service(change);
     catalog.apply(&Entry { region: Region::new("eu"), version, at_ms: 0, key: 0, change });
@@ -47,12 +47,12 @@ fn tell(catalog: &mut Catalog, change: ServiceChange) {
 
 fn catalog(changes: &[(&str, u64, Option<&str>)]) -> Catalog {
     let mut catalog = Catalog::default();
-    changes.iter().for_each(|(name, ms, text)| tell(&mut catalog, change(name, at(*ms), *text)));
+    changes.iter().for_each(|(name, ms, text)| apply_change(&mut catalog, change(name, at(*ms), *text)));
     catalog
 }
 
 fn apply(registry: &mut Registry, heard: &mut Catalog, changes: &[(&str, u64, Option<&str>)]) {
-    changes.iter().for_each(|(name, ms, text)| tell(heard, change(name, at(*ms), *text)));
+    changes.iter().for_each(|(name, ms, text)| apply_change(heard, change(name, at(*ms), *text)));
     registry.apply(heard);
 }
 
@@ -71,7 +71,7 @@ fn a_change_touches_only_its_service_and_the_rivals_for_its_hosts() {
 }
 
 /// Lists the services with their hosts, and those that are not served.
-fn told(registry: &Registry) -> Vec<String> {
+fn listing(registry: &Registry) -> Vec<String> {
     let line = |listed: &Listed| match (&listed.settings, &listed.problem) {
         (Some(settings), None) => format!("{}: {}", listed.name, settings.hosts.join(" ")),
         (Some(settings), Some(_)) => format!("{}: {} (!)", listed.name, settings.hosts.join(" ")),
@@ -84,30 +84,30 @@ fn told(registry: &Registry) -> Vec<String> {
 fn the_mesh_overrides_the_file_and_deletes_from_it() {
     let mut heard = Catalog::default();
     let mut registry = registry(&[("shop", &["shop.org"]), ("blog", &["blog.org"])]);
-    assert_eq!(told(&registry), ["blog: blog.org", "shop: shop.org"]);
+    assert_eq!(listing(&registry), ["blog: blog.org", "shop: shop.org"]);
     apply(
         &mut registry,
         &mut heard,
         &[("shop", 1, Some("shop.org www.shop.org")), ("blog", 2, None), ("new", 3, Some("*"))],
     );
-    assert_eq!(told(&registry), ["shop: shop.org www.shop.org", "new: *"]);
+    assert_eq!(listing(&registry), ["shop: shop.org www.shop.org", "new: *"]);
     apply(&mut registry, &mut heard, &[("shop", 1, None), ("blog", 4, Some("other.org"))]);
-    assert_eq!(told(&registry), ["shop: shop.org www.shop.org", "new: *", "blog: other.org"]);
+    assert_eq!(listing(&registry), ["shop: shop.org www.shop.org", "new: *", "blog: other.org"]);
     apply(&mut registry, &mut heard, &[("shop", 5, None)]);
-    assert_eq!(told(&registry), ["new: *", "blog: other.org"], "deleted, and not back as in the file");
+    assert_eq!(listing(&registry), ["new: *", "blog: other.org"], "deleted, and not back as in the file");
 }
 
 /// `starling services delete default` once took down every node that was started with `--origin`, and a restart with
 /// the same flag did not bring it back.
 #[test]
-fn what_the_command_line_gives_is_served_though_the_mesh_deleted_it() {
+fn a_service_from_the_command_line_is_served_though_the_mesh_deleted_it() {
     let given = ServiceSettings { is_given: true, ..settings("default", &["*"]) };
     let mut heard = Catalog::default();
     let mut registry = Registry::new(vec![given], Box::new(parse));
     apply(&mut registry, &mut heard, &[("default", 1, None)]);
-    assert_eq!(told(&registry), ["default: * (!)"]);
+    assert_eq!(listing(&registry), ["default: * (!)"]);
     apply(&mut registry, &mut heard, &[("default", 2, Some("a.org"))]);
-    assert_eq!(told(&registry), ["default: a.org"]);
+    assert_eq!(listing(&registry), ["default: a.org"]);
 }
 
 #[test]
@@ -117,31 +117,31 @@ fn the_later_of_two_that_claim_a_host_is_left_out_as_a_whole() {
     let clash =
         [("late", 3, Some("free.org x.org")), ("early", 2, Some("x.org")), ("local", 1, Some("file.org"))];
     apply(&mut registry, &mut heard, &clash);
-    assert_eq!(told(&registry), ["file: file.org", "local: -", "early: x.org", "late: -"]);
+    assert_eq!(listing(&registry), ["file: file.org", "local: -", "early: x.org", "late: -"]);
     let problems: Vec<_> = registry.list().into_iter().filter_map(|listed| listed.problem).collect();
     let says =
         "it is not served: the host \"x.org\" belongs to the service \"early\", which was set before it";
     assert_eq!(problems[1], says);
     apply(&mut registry, &mut heard, &[("early", 4, Some("y.org"))]);
     assert_eq!(
-        told(&registry),
+        listing(&registry),
         ["file: file.org", "local: -", "late: free.org x.org", "early: y.org"],
         "it is free now"
     );
 }
 
 #[test]
-fn what_is_not_understood_leaves_the_former_in_its_place() {
+fn an_unparsable_definition_keeps_the_previous_one() {
     let mut heard = Catalog::default();
     let mut registry = registry(&[("shop", &["shop.org"])]);
     apply(&mut registry, &mut heard, &[("shop", 1, Some("?")), ("new", 1, Some("?"))]);
-    assert_eq!(told(&registry), ["shop: shop.org (!)", "new: -"], "the file's, which it never replaced");
+    assert_eq!(listing(&registry), ["shop: shop.org (!)", "new: -"], "the file's, which it never replaced");
     apply(&mut registry, &mut heard, &[("shop", 2, Some("two.org"))]);
     apply(&mut registry, &mut heard, &[("shop", 3, Some("? three.org"))]);
-    assert_eq!(told(&registry), ["shop: two.org (!)", "new: -"]);
+    assert_eq!(listing(&registry), ["shop: two.org (!)", "new: -"]);
     assert!(registry.list()[0].problem.as_ref().is_some_and(|problem| problem.ends_with("what is `?`")));
     apply(&mut registry, &mut heard, &[("shop", 4, None)]);
-    assert_eq!(told(&registry), ["new: -"], "that it is gone is understood");
+    assert_eq!(listing(&registry), ["new: -"], "that it is gone is understood");
 }
 
 #[test]
@@ -180,7 +180,7 @@ proptest! {
 
     /// Nodes receive changes in different orders, and reconcile in between.
     #[test]
-    fn all_nodes_come_to_the_same_in_whatever_order_they_hear(
+    fn all_nodes_converge_in_any_order_of_changes(
         (changes, order) in changes().prop_flat_map(|changes| {
             let order = Just((0..changes.len()).collect::<Vec<_>>()).prop_shuffle();
             (Just(changes), order)
@@ -194,12 +194,12 @@ proptest! {
         };
         let file: &[(&str, &[&str])] = &[("p", &["a"]), ("f", &["d"])];
         let (mut at_once, mut whole) = (registry(file), Catalog::default());
-        (0..changes.len()).for_each(|number| tell(&mut whole, overrides(number)));
+        (0..changes.len()).for_each(|number| apply_change(&mut whole, overrides(number)));
         at_once.apply(&whole);
         let (mut one_by_one, mut heard) = (registry(file), Catalog::default());
         let mut served = HashMap::new();
         for number in order {
-            tell(&mut heard, overrides(number));
+            apply_change(&mut heard, overrides(number));
             one_by_one.apply(&heard);
             let names = one_by_one.take_changed();
             served.retain(|name, _| !names.contains(name));

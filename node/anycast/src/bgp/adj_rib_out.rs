@@ -20,7 +20,7 @@ impl AdjRibOut {
     pub fn turn_to(&mut self, wanted: &[Advert], options: &UpdateOptions) -> Vec<Bytes> {
         let wanted: BTreeMap<Prefix, &Attributes> = (wanted.iter())
             .filter_map(|advert| Some((advert.prefix.trunc(), advert.attributes.as_ref()?)))
-            .filter(|(prefix, _)| options.tells(Family::of(prefix)))
+            .filter(|(prefix, _)| options.advertises(Family::of(prefix)))
             .collect();
         let news: BTreeMap<Prefix, Attributes> = (wanted.iter())
             .filter(|(prefix, attributes)| self.0.get(prefix) != Some(attributes))
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_changed_is_said_and_a_change_is_no_withdrawal() {
+    fn only_changed_routes_are_advertised_and_a_change_is_no_withdrawal() {
         let mut advertised = AdjRibOut::default();
         let first = [advert("192.0.2.0/24", Some(1)), advert("198.51.100.0/24", Some(1))];
         assert_eq!(advertised.turn_to(&first, &options()).len(), 1, "routes alike share a message");
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_wanted_any_more_is_withdrawn_once() {
+    fn an_unwanted_route_is_withdrawn_once() {
         let mut advertised = AdjRibOut::default();
         advertised
             .turn_to(&[advert("192.0.2.0/24", Some(1)), advert("198.51.100.0/24", Some(1))], &options());
@@ -129,14 +129,14 @@ mod tests {
     }
 
     #[test]
-    fn a_family_without_a_next_hop_is_not_told() {
+    fn a_family_without_a_next_hop_is_not_advertised() {
         let mut advertised = AdjRibOut::default();
         assert!(advertised.turn_to(&[advert("2001:db8::/48", Some(1))], &options()).is_empty());
         assert!(advertised.prefixes().is_empty());
     }
 
     #[test]
-    fn a_refresh_says_all_of_one_family_again() {
+    fn a_route_refresh_advertises_one_whole_family_again() {
         let mut advertised = AdjRibOut::default();
         let options = UpdateOptions { next_hop_v6: Some("2001:db8::2".parse().unwrap()), ..options() };
         advertised.turn_to(&[advert("192.0.2.0/24", Some(1)), advert("2001:db8::/48", Some(1))], &options);

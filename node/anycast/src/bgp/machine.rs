@@ -33,7 +33,7 @@ use starling_proto::traffic::{Advert, Prefix};
 
 use super::{
     adj_rib_out::AdjRibOut,
-    message::{self, Family, Fault, Hello, PeerMessage, UpdateOptions},
+    message::{self, Family, Notification, Open, PeerMessage, UpdateOptions},
     settings::PeerSettings,
 };
 
@@ -74,7 +74,7 @@ pub enum Input {
     /// A message from the router.
     Received(PeerMessage),
     /// A message that cannot be decoded.
-    Malformed(Fault),
+    Malformed(Notification),
     /// Whether BFD is now up.
     Watched(bool),
     /// BFD says that the router is gone.
@@ -171,7 +171,7 @@ impl Machine {
             (Phase::Stopped, _) => {}
             (_, Input::Wanted(wanted)) => {
                 self.wanted = wanted;
-                self.tell(&mut turn);
+                self.advertise(&mut turn);
             }
             (phase, Input::Watched(is_watched)) => {
                 self.is_watched = is_watched;
@@ -201,7 +201,7 @@ impl Machine {
             (_, Input::Tick) => self.tick(&mut turn),
             (_, Input::Stop) => {
                 if self.phase != Phase::Connect {
-                    self.send(message::notify(&Fault::shutdown("the node leaves")), &mut turn);
+                    self.send(message::notify(&Notification::shutdown("the node leaves")), &mut turn);
                 }
                 self.leave(&mut turn);
                 self.phase = Phase::Stopped;
@@ -210,11 +210,11 @@ impl Machine {
             (Phase::Connect, Input::PathDown) => {}
             (_, Input::PathDown) => {
                 // RFC 9384.
-                let fault = Fault::new(NotificationCode::Cease, 10, "the BFD session is down");
+                let fault = Notification::new(NotificationCode::Cease, 10, "the BFD session is down");
                 self.fail(fault, &mut turn);
             }
             (_, Input::Malformed(fault)) => self.fail(fault, &mut turn),
-            (_, Input::Received(said)) => self.heard(said, &mut turn),
+            (_, Input::Received(said)) => self.receive(said, &mut turn),
             (_, Input::Connected(_)) => {}
         }
         turn.out
@@ -242,7 +242,7 @@ impl Machine {
     /// The families negotiated for this session.
     pub fn families(&self) -> Vec<Family> {
         let options = self.options.as_ref();
-        [Family::V4, Family::V6].into_iter().filter(|f| options.is_some_and(|m| m.tells(*f))).collect()
+        [Family::V4, Family::V6].into_iter().filter(|f| options.is_some_and(|m| m.advertises(*f))).collect()
     }
 
     /// The hold time of this session, in milliseconds; 0 when there is none.
@@ -298,7 +298,7 @@ impl Machine {
         }
     }
 
-    fn heard(&mut self, said: PeerMessage, turn: &mut Step) {
+    fn receive(&mut self, said: PeerMessage, turn: &mut Step) {
         match (self.phase, said) {
             (_, PeerMessage::Notification(fault)) => {
                 let why = format!(
@@ -322,7 +322,7 @@ impl Machine {
                 self.fault = None;
                 self.hold(turn);
                 self.keepalive_ms = self.next_keepalive(turn);
-                self.tell(turn);
+                self.advertise(turn);
             }
             (Phase::Established, PeerMessage::Keepalive | PeerMessage::RefreshOther) => self.hold(turn),
             (Phase::Established, PeerMessage::Update) => {
@@ -341,14 +341,14 @@ impl Machine {
                     _ => 3,
                 };
                 let text = format!("{said:?} is unexpected in state {phase:?}");
-                self.fail(Fault::new(NotificationCode::FsmError, subcode, text), turn);
+                self.fail(Notification::new(NotificationCode::FsmError, subcode, text), turn);
             }
         }
     }
 
     /// Checks the router's OPEN (RFC 4271 section 6.2) and negotiates the UPDATE options.
-    fn agree(&mut self, hello: &Hello) -> Result<(), Fault> {
-        let refuse = |subcode, text| Err(Fault::new(NotificationCode::OpenMessage, subcode, text));
+    fn agree(&mut self, hello: &Open) -> Result<(), Notification> {
+        let refuse = |subcode, text| Err(Notification::new(NotificationCode::OpenMessage, subcode, text));
         if hello.asn != self.peer.asn {
             return refuse(2, format!("the router is in AS {}, not {}", hello.asn, self.peer.asn));
         }
@@ -394,7 +394,7 @@ impl Machine {
                         }
                         _ => "the hold timer expired",
                     };
-                    self.fail(Fault::new(NotificationCode::HoldTimerExpired, 0, text), turn);
+                    self.fail(Notification::new(NotificationCode::HoldTimerExpired, 0, text), turn);
                 }
             };
         }
@@ -404,14 +404,14 @@ impl Machine {
         }
     }
 
-    fn tell(&mut self, turn: &mut Step) {
+    fn advertise(&mut self, turn: &mut Step) {
         if let (Phase::Established, Some(options)) = (self.phase, &self.options) {
             turn.out.extend(self.advertised.turn_to(&self.wanted, options).into_iter().map(Output::Send));
         }
     }
 
     /// Ends the session with a NOTIFICATION.
-    fn fail(&mut self, fault: Fault, turn: &mut Step) {
+    fn fail(&mut self, fault: Notification, turn: &mut Step) {
         self.send(message::notify(&fault), turn);
         self.end(fault.text, turn);
     }

@@ -39,11 +39,11 @@ const NOTIFICATION: u8 = 3;
 /// A message from the peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerMessage {
-    Open(Hello),
+    Open(Open),
     Keepalive,
     /// An UPDATE, whose content is ignored.
     Update,
-    Notification(Fault),
+    Notification(Notification),
     /// A ROUTE-REFRESH (RFC 2918).
     Refresh(Family),
     /// A refresh of an unsupported family, or a refresh demarcation (RFC 7313). Both are ignored.
@@ -84,7 +84,7 @@ impl Family {
 
 /// The content of an OPEN.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hello {
+pub struct Open {
     /// The AS number, from the capability where there is one.
     pub asn: u32,
     /// The BGP identifier.
@@ -101,7 +101,7 @@ pub struct Hello {
 
 /// The content of a NOTIFICATION (RFC 4271 section 4.5).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
+pub struct Notification {
     pub code: u8,
     pub subcode: u8,
     pub data: Bytes,
@@ -109,7 +109,7 @@ pub struct Fault {
     pub text: String,
 }
 
-impl Fault {
+impl Notification {
     /// Creates a locally detected fault.
     pub fn new(code: NotificationCode, subcode: u8, text: impl Into<String>) -> Self {
         Self { code: code.as_u8(), subcode, data: Bytes::new(), text: text.into() }
@@ -125,7 +125,7 @@ impl Fault {
         }
     }
 
-    fn heard(heard: &NotificationMessage) -> Self {
+    fn from_wire(heard: &NotificationMessage) -> Self {
         let mut text = notification::description(heard.code, heard.subcode).to_owned();
         if let Ok(Some(said)) = notification::extract_shutdown_communication(heard) {
             // Sanitise the peer's text, which has a bounded length, for the log.
@@ -140,22 +140,27 @@ impl Fault {
 ///
 /// After a fault the stream is unusable. A malformed NOTIFICATION still counts as one, because it must not be answered
 /// with another (RFC 4271 section 6.4).
-pub fn take(input: &mut BytesMut) -> Result<Option<PeerMessage>, Fault> {
+pub fn take(input: &mut BytesMut) -> Result<Option<PeerMessage>, Notification> {
     let is_notification = input.get(KIND_AT) == Some(&NOTIFICATION) && input.starts_with(&MARKER);
     read(input).or_else(|fault| match is_notification {
         true => {
             input.clear();
             let text = format!("the router's message is malformed: {}", fault.text);
-            Ok(Some(PeerMessage::Notification(Fault { code: 0, subcode: 0, data: Bytes::new(), text })))
+            Ok(Some(PeerMessage::Notification(Notification {
+                code: 0,
+                subcode: 0,
+                data: Bytes::new(),
+                text,
+            })))
         }
         false => Err(fault),
     })
 }
 
-fn read(input: &mut BytesMut) -> Result<Option<PeerMessage>, Fault> {
+fn read(input: &mut BytesMut) -> Result<Option<PeerMessage>, Notification> {
     let fault = |error: rustbgpd_wire::DecodeError| {
         let (code, subcode, data) = error.to_notification();
-        Fault { code: code.as_u8(), subcode, data, text: error.to_string() }
+        Notification { code: code.as_u8(), subcode, data, text: error.to_string() }
     };
     let Some(length) = peek_message_length(input, MAX_MESSAGE_LEN).map_err(fault)? else {
         return Ok(None);
@@ -170,7 +175,7 @@ fn read(input: &mut BytesMut) -> Result<Option<PeerMessage>, Fault> {
         Message::Open(open) => PeerMessage::Open(hello(&open)),
         Message::Keepalive => PeerMessage::Keepalive,
         Message::Update(_) => PeerMessage::Update,
-        Message::Notification(heard) => PeerMessage::Notification(Fault::heard(&heard)),
+        Message::Notification(heard) => PeerMessage::Notification(Notification::from_wire(&heard)),
         Message::RouteRefresh(refresh) => match (refresh.subtype_raw, refresh.afi(), refresh.safi()) {
             (0, Some(Afi::Ipv4), Some(Safi::Unicast)) => PeerMessage::Refresh(Family::V4),
             (0, Some(Afi::Ipv6), Some(Safi::Unicast)) => PeerMessage::Refresh(Family::V6),
@@ -178,19 +183,19 @@ fn read(input: &mut BytesMut) -> Result<Option<PeerMessage>, Fault> {
         },
         other => {
             let text = format!("the message type is not supported: {other}");
-            return Err(Fault::new(NotificationCode::MessageHeader, 3, text));
+            return Err(Notification::new(NotificationCode::MessageHeader, 3, text));
         }
     }))
 }
 
-fn hello(open: &OpenMessage) -> Hello {
+fn hello(open: &OpenMessage) -> Open {
     let can = |wanted: Afi| {
         let is_wanted = |c: &Capability| matches!(c, Capability::MultiProtocol { afi, safi: Safi::Unicast } if *afi == wanted);
         open.capabilities.iter().any(is_wanted)
     };
     // A peer that lists no family supports IPv4 unicast (RFC 4760 section 8).
     let names_none = !open.capabilities.iter().any(|c| matches!(c, Capability::MultiProtocol { .. }));
-    Hello {
+    Open {
         asn: open.four_byte_as(),
         router_id: open.bgp_identifier,
         hold_s: open.hold_time,
@@ -224,7 +229,7 @@ pub fn keepalive() -> Result<Bytes, EncodeError> {
     encode(&Message::Keepalive)
 }
 
-pub fn notify(fault: &Fault) -> Result<Bytes, EncodeError> {
+pub fn notify(fault: &Notification) -> Result<Bytes, EncodeError> {
     let code = NotificationCode::from_u8(fault.code);
     encode(&Message::Notification(NotificationMessage::new(code, fault.subcode, fault.data.clone())))
 }
@@ -246,7 +251,7 @@ pub struct UpdateOptions {
 
 impl UpdateOptions {
     /// Whether this family is advertised.
-    pub fn tells(&self, family: Family) -> bool {
+    pub fn advertises(&self, family: Family) -> bool {
         match family {
             Family::V4 => self.next_hop_v4.is_some(),
             Family::V6 => self.next_hop_v6.is_some(),

@@ -57,7 +57,7 @@ pub(super) struct Session {
     started: Instant,
     connecting: Option<Connecting>,
     stream: Option<TcpStream>,
-    heard: BytesMut,
+    read_buffer: BytesMut,
     unsent: BytesMut,
     /// When the router stopped reading.
     stuck_since: Option<Instant>,
@@ -97,7 +97,7 @@ impl Session {
             started: Instant::now(),
             connecting: None,
             stream: None,
-            heard: BytesMut::new(),
+            read_buffer: BytesMut::new(),
             unsent: BytesMut::new(),
             stuck_since: None,
             warned_in: 0,
@@ -124,7 +124,7 @@ impl Session {
                     self.unsent.advance(length);
                     self.stuck_since = (!self.unsent.is_empty()).then(Instant::now);
                 }
-                Event::Wanted => self.tell().await,
+                Event::Wanted => self.update_routes().await,
                 // The sender is gone, so the last routes stay.
                 Event::NoneWanted => has_wanted = false,
                 Event::Bfd => {
@@ -147,7 +147,7 @@ impl Session {
             if self.unsent.is_empty() {
                 // Route changes come first, so that endless refresh requests cannot starve them.
                 if self.wanted.has_changed().unwrap_or(false) {
-                    self.tell().await;
+                    self.update_routes().await;
                 }
                 if self.machine.is_asked() {
                     self.handle(Input::Flushed).await;
@@ -167,7 +167,7 @@ impl Session {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    async fn tell(&mut self) {
+    async fn update_routes(&mut self) {
         let wanted = self.wanted.borrow_and_update().clone();
         self.handle(Input::Wanted(wanted)).await;
     }
@@ -218,8 +218,8 @@ impl Session {
         let Some(stream) = self.stream.as_ref().filter(|_| self.unsent.len() < UNSENT_BYTES_MAX) else {
             return;
         };
-        self.heard.reserve(MESSAGE_BYTES_MAX);
-        match stream.try_read_buf(&mut self.heard) {
+        self.read_buffer.reserve(MESSAGE_BYTES_MAX);
+        match stream.try_read_buf(&mut self.read_buffer) {
             Ok(0) => self.lost("the router closed the connection".to_owned()).await,
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -230,7 +230,7 @@ impl Session {
     /// Takes whole messages from what was read, as long as there is room for answers.
     async fn on_message(&mut self) {
         while self.stream.is_some() && self.unsent.len() < UNSENT_BYTES_MAX {
-            match message::take(&mut self.heard) {
+            match message::take(&mut self.read_buffer) {
                 Ok(Some(said)) => self.handle(Input::Received(said)).await,
                 Ok(None) => return,
                 Err(fault) => self.handle(Input::Malformed(fault)).await,
@@ -281,7 +281,7 @@ impl Session {
 
     fn drop_stream(&mut self) {
         self.stream = None;
-        self.heard.clear();
+        self.read_buffer.clear();
         self.unsent.clear();
         self.stuck_since = None;
     }
@@ -382,7 +382,7 @@ mod tests {
 
     /// RFC 5082: a router with TTL security silently drops packets with a lower TTL.
     #[tokio::test]
-    async fn a_router_hears_the_node_as_its_neighbour() {
+    async fn a_session_sends_with_a_ttl_of_255() {
         for any in ["127.0.0.1:0", "[::1]:0"] {
             let router = tokio::net::TcpListener::bind(any).await.unwrap();
             let address = router.local_addr().unwrap();

@@ -78,8 +78,14 @@ impl Bgp {
     }
 
     /// Whether any router has any route.
-    pub fn is_told(&self) -> bool {
+    pub fn is_advertised(&self) -> bool {
         self.states().iter().any(|state| !state.borrow().advertised.is_empty())
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `is_advertised`")]
+    pub fn is_told(&self) -> bool {
+        self.is_advertised()
     }
 
     /// Waits until no router has a route.

@@ -25,7 +25,7 @@ fn advert(prefix: &str, med: u32) -> Advert {
 }
 
 #[test]
-fn the_file_says_the_routes_in_order_and_nothing_of_their_reasons() {
+fn the_file_lists_the_routes_in_order_without_their_reasons() {
     let settings =
         Settings { via_v6: Some("fd00::2".parse().unwrap()), bfd: true, ..settings(Path::new("/x")) };
     let withdrawn = Advert { attributes: None, ..advert("203.0.113.0/24", 1) };
@@ -158,10 +158,10 @@ async fn a_withdrawal_that_is_refused_does_not_put_the_route_back() {
 }
 
 #[tokio::test]
-async fn a_bird_that_is_away_or_never_ends_is_told_of_in_words() {
+async fn an_absent_or_hanging_bird_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let settings = settings(directory.path());
-    let error = tell(&settings, "").await.unwrap_err().to_string();
+    let error = reconfigure(&settings, "").await.unwrap_err().to_string();
     assert!(error.contains("bird.ctl") && error.contains("No such file"), "{error}");
     let endless = |text: &'static str| {
         let (settings, directory) = (settings.clone(), &directory);
@@ -174,7 +174,7 @@ async fn a_bird_that_is_away_or_never_ends_is_told_of_in_words() {
                     tokio::task::yield_now().await;
                 }
             };
-            let told = async { tell(&settings, "x").await.unwrap_err().to_string() };
+            let told = async { reconfigure(&settings, "x").await.unwrap_err().to_string() };
             tokio::join!(speak, told).1
         }
     };

@@ -216,7 +216,7 @@ impl Responder {
         let names = self.names.read().clone();
         let found = match (&query.action, &query.question) {
             (ResponseCode::NoError, Some(question)) if question.class == CLASS_CH => {
-                return (who(query, question, names.node.as_deref()), 0);
+                return (identify(query, question, names.node.as_deref()), 0);
             }
             (ResponseCode::NoError, Some(question)) => {
                 names.zones.find(&question.name).map(|zone| (zone, question)).ok_or(ResponseCode::Refused)
@@ -295,7 +295,7 @@ impl Responder {
 }
 
 /// Identifies this node, for debugging behind an anycast address.
-fn who(query: &Query, question: &QuestionSection, node: Option<&str>) -> Reply {
+fn identify(query: &Query, question: &QuestionSection, node: Option<&str>) -> Reply {
     let is_asked = WHO.iter().any(|name| question.name.to_string().eq_ignore_ascii_case(name));
     let node = node.filter(|_| is_asked);
     let code = if node.is_some() { ResponseCode::NoError } else { ResponseCode::Refused };

@@ -100,7 +100,7 @@ fn a_node_announces_nothing_before_it_knows_the_mesh() {
 }
 
 #[test]
-fn what_no_router_has_is_not_said_to_be_announced() {
+fn a_route_that_no_router_has_is_not_reported_as_announced() {
     let (mut driver, _routes, told) = driver(vec![member(1, "lon", HEALTHY)]);
     assert!(driver.decide().is_told);
     driver.parts.is_told = Arc::new(|| false);
@@ -115,7 +115,7 @@ fn a_node_that_is_not_there_yet_announces_nothing() {
 }
 
 #[test]
-fn a_drain_of_the_pop_is_heard_of_any_of_its_nodes_and_of_no_other() {
+fn a_pop_drain_is_adopted_only_from_nodes_of_that_pop() {
     let drained = |number, pop| {
         let mut other = member(number, pop, HEALTHY);
         other.routes.drain_pop = PopDrain { set_ms: 5, wanted: Some(Drain { force: true }) };

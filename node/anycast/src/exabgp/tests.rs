@@ -14,7 +14,7 @@ fn advert(prefix: &str, med: u32) -> Advert {
 }
 
 #[test]
-fn a_route_is_said_with_all_its_attributes() {
+fn a_route_is_announced_with_all_its_attributes() {
     let attributes = Attributes {
         prepends: 1,
         local_preference: 200,
@@ -34,28 +34,28 @@ fn a_route_is_said_with_all_its_attributes() {
 }
 
 /// The commands that make ExaBGP's routes those of `wanted`.
-fn said(told: &mut Advertised, wanted: &[Advert]) -> Vec<String> {
+fn commands_for(told: &mut Advertised, wanted: &[Advert]) -> Vec<String> {
     turn_to(&settings(), told, wanted).into_iter().map(|(_, command)| command).collect()
 }
 
 #[test]
-fn only_what_changed_is_said() {
+fn only_changed_routes_are_sent() {
     let mut told = left_behind(&settings());
-    let first = said(&mut told, &[advert("192.0.2.7/24", 1)]);
+    let first = commands_for(&mut told, &[advert("192.0.2.7/24", 1)]);
     let expected = [
         "announce route 192.0.2.0/24 next-hop self origin igp med 1",
         "withdraw route 198.51.100.0/24 next-hop self",
     ];
     assert_eq!(first, expected, "and what a predecessor may have left is withdrawn");
-    assert!(said(&mut told, &[advert("192.0.2.0/24", 1)]).is_empty());
-    let changed = said(&mut told, &[advert("192.0.2.0/24", 2)]);
+    assert!(commands_for(&mut told, &[advert("192.0.2.0/24", 1)]).is_empty());
+    let changed = commands_for(&mut told, &[advert("192.0.2.0/24", 2)]);
     assert_eq!(
         changed,
         ["announce route 192.0.2.0/24 next-hop self origin igp med 2"],
         "without a withdrawal"
     );
-    assert_eq!(said(&mut told, &[]), ["withdraw route 192.0.2.0/24 next-hop self"]);
-    assert!(said(&mut told, &[]).is_empty());
+    assert_eq!(commands_for(&mut told, &[]), ["withdraw route 192.0.2.0/24 next-hop self"]);
+    assert!(commands_for(&mut told, &[]).is_empty());
 }
 
 struct FakeExaBgp {
@@ -66,11 +66,11 @@ struct FakeExaBgp {
 }
 
 impl FakeExaBgp {
-    async fn hears(&mut self) -> String {
+    async fn receive(&mut self) -> String {
         self.lines.next_line().await.unwrap().unwrap()
     }
 
-    async fn says(&mut self, words: &str) {
+    async fn reply(&mut self, words: &str) {
         self.to_us.write_all(words.as_bytes()).await.unwrap();
     }
 }
@@ -91,19 +91,19 @@ async fn played<T>(plays: impl AsyncFnOnce(&mut FakeExaBgp) -> T) -> T {
 
 /// An `error` was only logged: the withdrawal counted as done, and ExaBGP went on announcing.
 #[tokio::test]
-async fn what_exabgp_refuses_is_said_again_until_it_is_taken() {
+async fn a_command_that_exabgp_refuses_is_repeated_until_accepted() {
     played(async |exabgp| {
-        assert!(exabgp.hears().await.starts_with("announce"));
-        exabgp.hears().await;
-        exabgp.says("done\ndone\n").await;
+        assert!(exabgp.receive().await.starts_with("announce"));
+        exabgp.receive().await;
+        exabgp.reply("done\ndone\n").await;
         exabgp.adverts.send_replace(Arc::default());
         for answer in ["error\n", "error\n", "done\n"] {
-            assert_eq!(exabgp.hears().await, "withdraw route 192.0.2.0/24 next-hop self");
-            exabgp.says(answer).await;
+            assert_eq!(exabgp.receive().await, "withdraw route 192.0.2.0/24 next-hop self");
+            exabgp.reply(answer).await;
         }
         // Accepted commands are not repeated.
         exabgp.adverts.send_replace(Arc::new(vec![advert("198.51.100.0/24", 2)]));
-        assert!(exabgp.hears().await.starts_with("announce route 198.51.100.0/24"));
+        assert!(exabgp.receive().await.starts_with("announce route 198.51.100.0/24"));
         exabgp.stop.cancel();
     })
     .await;
@@ -113,16 +113,16 @@ async fn what_exabgp_refuses_is_said_again_until_it_is_taken() {
 async fn commands_go_out_answers_come_in_and_the_end_takes_the_routes_back() {
     let (changed, last) = played(async |exabgp| {
         for _ in 0..2 {
-            exabgp.hears().await;
+            exabgp.receive().await;
         }
         // Fragmented acknowledgements, and an unknown line.
         for piece in ["do", "ne\ndo", "ne\n", "what is this\n"] {
-            exabgp.says(piece).await;
+            exabgp.reply(piece).await;
         }
         exabgp.adverts.send_replace(Arc::new(vec![advert("192.0.2.0/24", 2)]));
-        let changed = exabgp.hears().await;
+        let changed = exabgp.receive().await;
         exabgp.stop.cancel();
-        (changed, exabgp.hears().await)
+        (changed, exabgp.receive().await)
     })
     .await;
     assert!(changed.ends_with("med 2"), "{changed}");

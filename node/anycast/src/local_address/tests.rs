@@ -73,7 +73,7 @@ fn the_address_that_is_named_is_one_that_clients_are_sent_to() {
 }
 
 #[tokio::test]
-async fn the_kernel_tells_what_is_here() {
+async fn the_kernel_reports_which_addresses_are_local() {
     let prefixes =
         ["127.0.0.0/8", "127.9.0.0/16", "::1/128", "198.51.100.0/24"].map(|text| text.parse().unwrap());
     let mut here = LocalAddresses::default();

@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_is_said_twice_a_minute_and_news_at_once() {
+    fn a_repeated_message_is_logged_twice_a_minute_and_a_new_one_at_once() {
         let mut throttle = LogThrottle::default();
         assert!(throttle.should_log("greet", "a:1", "refused", 0));
         assert!(!throttle.should_log("greet", "a:1", "refused", 29_999));

@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn who_refuses_is_asked_ever_slower_and_greeted_again() {
+    fn a_refusing_peer_is_retried_with_backoff_and_greeted_again() {
         let mut peers = PeerManager::new(node(1), 300);
         peers.want(&[wanted(2)], 0);
         let mut tries = Vec::new();

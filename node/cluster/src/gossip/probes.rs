@@ -30,7 +30,7 @@ pub(super) enum ProbeResult {
     Greeted {
         reason: DialReason,
         address: SocketAddr,
-        heard: Result<Box<VerifiedHello>, String>,
+        peer_hello: Result<Box<VerifiedHello>, String>,
     },
     Probed {
         target: NodeId,
@@ -75,12 +75,12 @@ impl Probes {
         };
         let (reply, replied) = oneshot::channel::<Result<VerifiedHello, String>>();
         let done = async move {
-            let heard = match tokio::time::timeout(TIMEOUT, replied).await {
-                Ok(Ok(heard)) => heard.map(Box::new),
+            let peer_hello = match tokio::time::timeout(TIMEOUT, replied).await {
+                Ok(Ok(peer_hello)) => peer_hello.map(Box::new),
                 Ok(Err(_)) => Err("the link is closed".to_owned()),
                 Err(_) => Err("the request timed out".to_owned()),
             };
-            ProbeResult::Greeted { reason, address, heard }
+            ProbeResult::Greeted { reason, address, peer_hello }
         };
         self.begin(Probe::Greet { address, expected, reply }, done.boxed())
     }

@@ -243,7 +243,7 @@ mod tests {
     /// Regression: in a PoP of more than 113 nodes, the ids of three heartbeat rounds exceeded a peer's read limit.
     /// Streams closed, and neighbours declared each other dead.
     #[test]
-    fn however_many_messages_there_are_a_peer_reads_the_names_it_is_told() {
+    fn a_control_message_always_fits_the_limit_of_the_first_release() {
         const FIRST_RELEASE_READS: usize = 16 << 10;
         let config = config(500).expect("it is consistent");
         let message = gossipsub::Message {

@@ -209,7 +209,7 @@ mod tests {
     use starling_proto::members::Status;
 
     #[test]
-    fn who_is_alive_here_is_waited_for_though_the_leader_holds_it_for_dead() {
+    fn a_node_that_is_alive_locally_is_awaited_though_the_leader_considers_it_dead() {
         let view = view(&[
             (1, Status::Alive),
             (2, Status::Alive),

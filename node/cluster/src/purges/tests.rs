@@ -73,7 +73,7 @@ fn request(wait: Wait) -> PurgeRequest {
 }
 
 #[tokio::test]
-async fn a_purge_is_applied_when_it_is_told_of_and_remembered() {
+async fn a_purge_is_applied_before_its_receipt_and_remembered() {
     let dir = tempfile::tempdir().expect("a directory");
     let purges = alone(&dir).await;
     for wait in [Wait::Committed, Wait::Applied, Wait::Fenced] {
@@ -106,7 +106,7 @@ async fn an_accepted_purge_is_carried_out_though_nobody_waits() {
 
 /// Regression: a whole burst started at once, and most outcomes were unknown.
 #[tokio::test]
-async fn what_finds_no_place_in_a_burst_is_refused_and_not_begun() {
+async fn a_purge_beyond_the_limit_of_a_burst_is_refused_and_not_started() {
     let dir = tempfile::tempdir().expect("a directory");
     let purges = alone(&dir).await;
     let burst = purges.0.committing.acquire_many(COMMITTING_MAX as u32).await.expect("it is never closed");
@@ -129,7 +129,7 @@ async fn an_entry_that_nobody_wrote_has_no_receipt() {
 
 /// Nodes may disagree about which are dead, so a death must not end the wait early.
 #[test]
-fn all_have_it_only_when_every_known_node_said_so_dead_and_gone_ones_too() {
+fn a_purge_is_everywhere_only_when_all_known_nodes_acknowledged_even_dead_and_departed_ones() {
     let receipt = |applied: &[u8], missing: &[u8]| Receipt {
         applied: applied.iter().map(|seed| (node(*seed), 1)).collect(),
         missing: missing.iter().map(|seed| node(*seed)).collect(),

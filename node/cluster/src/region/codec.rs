@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_later_release_wrote_is_refused_by_a_sentence_that_says_so() {
+    fn data_of_a_later_release_is_refused_with_an_explanation() {
         let mut bytes = encode(&7u64).expect("is written");
         bytes[0] = CODEC.version + 1;
         assert!(decode::<u64>(&bytes).is_err_and(|why| why.contains("later release")));
@@ -34,7 +34,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_larger_than_a_call_stands_on_disk_all_the_same() {
+    fn an_entry_larger_than_a_call_is_still_stored() {
         let snapshot = vec![7u8; 5 << 20];
         let bytes = encode(&snapshot).expect("is written");
         assert_eq!(decode(&bytes), Ok(snapshot));

@@ -53,7 +53,7 @@ impl Member {
         };
         let settled = now.duration_since(since);
         let unseen = self.unseen(ids.len());
-        let is_ready = unseen.is_none() && settled >= self.patience(ids.len());
+        let is_ready = unseen.is_none() && settled >= self.settle_time(ids.len());
         self.wait_because(unseen);
         if !is_ready || ids.first() != Some(&me) {
             return;
@@ -137,7 +137,7 @@ impl Member {
     }
 
     /// How long the set of nodes must be stable before a group forms.
-    fn patience(&self, there: usize) -> Duration {
+    fn settle_time(&self, there: usize) -> Duration {
         match self.settings.expect {
             _ if there == 1 && !self.settings.has_peers => Duration::ZERO,
             Some(expected) if expected > 1 => Duration::ZERO,

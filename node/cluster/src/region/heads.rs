@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_asks_while_a_round_is_under_way_shares_the_next_one() {
+    async fn a_read_during_a_round_shares_the_next_round() {
         let (reads, rounds, gate) = (Reads::default(), AtomicU64::new(0), Semaphore::new(0));
         let read = || {
             reads.read(async {

@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_told_to_be_committed_before_it_is_synced() {
+    fn no_entry_is_reported_as_committed_before_it_is_synced() {
         let dir = tempfile::tempdir().expect("a directory");
         let disk = Disk::open(dir.path()).expect("opens");
         let syncing = &disk.syncing;
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn who_cannot_sync_in_time_writes_no_more() {
+    fn a_leader_that_cannot_sync_in_time_stops_writing() {
         let dir = tempfile::tempdir().expect("a directory");
         let disk = Disk::open(dir.path()).expect("opens");
         let (syncing, limit) = (&disk.syncing, Duration::from_secs(3600));
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_synced_is_never_done() {
+    fn a_write_that_cannot_be_synced_never_completes() {
         let dir = tempfile::tempdir().expect("a directory");
         let disk = Disk::open(dir.path()).expect("opens");
         disk.syncing.wrote(None, at(0));

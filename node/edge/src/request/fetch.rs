@@ -22,7 +22,7 @@ use super::{
         synthetic::Synthetic,
         upstream::{Target, Upstream, UpstreamCacheStatus},
     },
-    LOOKS_MAX, RequestContext, Step,
+    LOOKUPS_MAX, RequestContext, Step,
 };
 
 impl RequestContext {
@@ -60,9 +60,9 @@ impl RequestContext {
             // become whole at any moment.
             .filter(|found| found.body.is_arriving_at(self.requester.hop) || !found.body.is_arriving());
         if let Some(object) =
-            completed_before.filter(|_| self.looks < LOOKS_MAX && reason != FetchReason::Partial)
+            completed_before.filter(|_| self.lookups < LOOKUPS_MAX && reason != FetchReason::Partial)
         {
-            self.looks += 1;
+            self.lookups += 1;
             self.shared.fills.complete(self.key.key, &inflight, FetchOutcome::Pending);
             return Step::Evaluate(object);
         }
@@ -95,14 +95,14 @@ impl RequestContext {
         stored: Option<Arc<Object>>,
         reason: FetchReason,
     ) -> Step {
-        self.looks += 1;
+        self.lookups += 1;
         match outcome {
             // The response may predate a purge that this node cannot know of. Requests that arrived meanwhile share a
             // new fetch.
             Some(FetchOutcome::Object(..) | FetchOutcome::Stale(..))
                 if self.since.is_some_and(|since| number <= since) =>
             {
-                if self.looks < LOOKS_MAX {
+                if self.lookups < LOOKUPS_MAX {
                     Step::Lookup
                 } else {
                     Step::FetchAlone(stored, reason)
@@ -134,7 +134,7 @@ impl RequestContext {
             Some(FetchOutcome::Unshareable(_)) => Step::FetchAlone(stored, reason),
             Some(FetchOutcome::Failed(error)) => Step::Synthetic(Synthetic::of_failure(&error)),
             // The leader found it in the store, or was lost.
-            Some(FetchOutcome::Pending) | None if self.looks < LOOKS_MAX => Step::Lookup,
+            Some(FetchOutcome::Pending) | None if self.lookups < LOOKUPS_MAX => Step::Lookup,
             Some(FetchOutcome::Pending) | None => Step::FetchAlone(stored, reason),
         }
     }
@@ -163,7 +163,7 @@ impl RequestContext {
     ) -> Step {
         if self.shared.store.purged(&object) != Purged::No {
             // Promise P1: it was fetched before a purge that this node has applied since.
-            self.looks += 1;
+            self.lookups += 1;
             return self.missing(reason);
         }
         let mut result =
@@ -175,13 +175,13 @@ impl RequestContext {
         result.detail = (reason.as_str() != reason.as_fwd()).then(|| reason.as_str());
         result.origin = Some(Arc::clone(&answered.origin));
         result.upper = answered.upper.clone();
-        self.reach(object, result)
+        self.deliver_or_skip(object, result)
     }
 
     /// Handles a stale fallback for a failed fetch.
     fn filled_stale(&mut self, object: Arc<Object>, result: CacheResult, reason: FetchReason) -> Step {
-        if self.shared.store.purged(&object) == Purged::Hard && self.looks < LOOKS_MAX {
-            self.looks += 1;
+        if self.shared.store.purged(&object) == Purged::Hard && self.lookups < LOOKUPS_MAX {
+            self.lookups += 1;
             return self.missing(reason);
         }
         Step::Deliver(object, result)
@@ -202,7 +202,7 @@ impl RequestContext {
         };
         match outcome {
             FetchOutcome::Object(object, answered)
-                if self.looks <= LOOKS_MAX || self.shared.store.purged(&object) == Purged::No =>
+                if self.lookups <= LOOKUPS_MAX || self.shared.store.purged(&object) == Purged::No =>
             {
                 self.filled(object, &answered, reason, false)
             }

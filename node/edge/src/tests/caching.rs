@@ -8,7 +8,7 @@ use super::{
 };
 
 #[tokio::test]
-async fn what_others_own_leaves_nothing_behind() {
+async fn a_non_owner_keeps_no_copy() {
     let world = TestMesh::new(2).await;
     for (number, bytes) in [10, 3_000, 100_000].into_iter().enumerate() {
         let path = world.path_of(&format!("page{number}"), 0);
@@ -27,7 +27,7 @@ async fn what_others_own_leaves_nothing_behind() {
 }
 
 #[tokio::test]
-async fn what_is_asked_for_often_is_kept_everywhere() {
+async fn a_popular_object_is_stored_on_every_node() {
     let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new(content(20_000)));
@@ -48,7 +48,7 @@ async fn what_is_asked_for_often_is_kept_everywhere() {
 
 /// A non-resumable body is kept, since its start may be evicted from memory.
 #[tokio::test]
-async fn what_could_not_be_resumed_is_kept() {
+async fn a_body_that_cannot_be_resumed_is_stored() {
     let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new(content(20_000)).with("etag", ""));
@@ -81,7 +81,7 @@ async fn a_response_is_as_old_on_every_hop() {
 
 /// Promise P1 between two nodes: only the requester knows of the purge.
 #[tokio::test]
-async fn a_purge_at_the_asker_makes_the_owners_older_copy_useless() {
+async fn a_purge_at_the_requester_makes_the_owners_older_copy_useless() {
     let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("old"));
@@ -98,7 +98,7 @@ async fn a_purge_at_the_asker_makes_the_owners_older_copy_useless() {
 
 /// The owner's stamp includes the requester's purges.
 #[tokio::test]
-async fn a_purge_at_the_asker_does_not_keep_it_from_its_owner_for_ever() {
+async fn a_purge_at_the_requester_does_not_keep_it_from_its_owner_for_ever() {
     let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("hello"));
@@ -141,7 +141,7 @@ async fn a_kept_copy_is_validated_through_the_owner() {
 }
 
 #[tokio::test]
-async fn variants_are_told_apart_on_every_node() {
+async fn variants_stay_separate_on_every_node() {
     let world = TestMesh::new(3).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("hallo").with("vary", "accept-language"));
@@ -157,7 +157,7 @@ async fn variants_are_told_apart_on_every_node() {
 }
 
 #[tokio::test]
-async fn what_is_for_one_client_is_for_one_client() {
+async fn a_private_response_reaches_only_its_client() {
     let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("one").with("cache-control", "private"));

@@ -66,7 +66,7 @@ async fn a_body_without_a_validator_is_held_back_and_asked_for_elsewhere() {
 
 /// It is too late to fail over, so the client's body ends in an error.
 #[tokio::test]
-async fn what_cannot_be_carried_on_is_cut_off_and_never_short() {
+async fn a_body_that_cannot_be_resumed_is_reset_and_never_looks_complete() {
     let world = TestMesh::with(2, |settings| settings.held_back_bytes = 10_000).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new(content(100_000)).with("etag", ""));

@@ -366,7 +366,7 @@ impl TestMesh {
     }
 
     /// Has these nodes apply what `from` has applied.
-    pub async fn tell(&self, from: usize, nodes: impl IntoIterator<Item = usize>) {
+    pub async fn replicate(&self, from: usize, nodes: impl IntoIterator<Item = usize>) {
         for node in nodes.into_iter().filter(|node| *node != from) {
             let there = self.stores[node].stamp();
             for batch in self.stores[from].missing(there).await.expect("it is known") {

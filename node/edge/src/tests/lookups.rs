@@ -105,7 +105,7 @@ async fn an_owner_that_is_behind_or_outdated_is_not_used() {
     let path = at_owner(&world, "a", Page::new("a")).await;
     world.purge(1, "/another").await;
     assert_eq!(look_up(&world, &path).await, None);
-    world.tell(1, [0]).await;
+    world.replicate(1, [0]).await;
     assert!(look_up(&world, &path).await.is_some());
 
     let path = at_owner(&world, "b", Page::new("old")).await;

@@ -58,7 +58,7 @@ async fn a_cookie_of_a_304_goes_to_whose_request_brought_it() {
 }
 
 #[tokio::test]
-async fn who_waits_for_anothers_answer_gets_it_without_the_cookie() {
+async fn a_collapsed_request_gets_the_response_without_the_cookie() {
     let world = TestMesh::new(1).await;
     let latch = std::sync::Arc::new(tokio::sync::Semaphore::new(0));
     let gated = Page { before_head: Some(latch.clone()), ..page("sid=alice") };

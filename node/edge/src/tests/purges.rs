@@ -60,12 +60,12 @@ async fn a_slow_fill_at_the_shield_does_not_outlive_a_purge_that_came_meanwhile(
         soon(world.until_asked(&path, 1)).await;
         world.origin.put(&path, new());
         world.purge(REQUESTER, &path).await;
-        world.tell(REQUESTER, knowing.iter().copied()).await;
+        world.replicate(REQUESTER, knowing.iter().copied()).await;
         latch.add_permits(1);
         let got = soon(client.join_next()).await.expect("one client").expect("no panic");
         assert_eq!(got.whole(), "new", "{knowing:?}: {:?}", got.hops());
         assert_eq!(world.get(REQUESTER, &path).await.whole(), "new");
-        world.tell(REQUESTER, ALL).await;
+        world.replicate(REQUESTER, ALL).await;
         all_give_new(&world, &path).await;
         world.close().await;
     }
@@ -84,12 +84,12 @@ async fn neither_a_stale_shield_nor_a_stale_owner_brings_purged_content_back() {
         }
         world.origin.put(&path, new());
         world.purge(REQUESTER, &path).await;
-        world.tell(REQUESTER, knowing.iter().copied()).await;
+        world.replicate(REQUESTER, knowing.iter().copied()).await;
         for node in knowing {
             let got = soon(world.get(*node, &path)).await;
             assert_eq!(got.whole(), "new", "{knowing:?}: {:?}", got.hops());
         }
-        world.tell(REQUESTER, ALL).await;
+        world.replicate(REQUESTER, ALL).await;
         all_give_new(&world, &path).await;
         world.close().await;
     }
@@ -97,7 +97,7 @@ async fn neither_a_stale_shield_nor_a_stale_owner_brings_purged_content_back() {
 
 /// The requester's versions travel upstream, so one fetch by the shield satisfies it.
 #[tokio::test]
-async fn a_purge_at_the_asker_is_heard_through_the_owner_by_the_shield() {
+async fn a_purge_at_the_requester_reaches_the_shield_through_the_owner() {
     let world = three_tiers().await;
     let path = path_of(&world, "page");
     world.origin.put(&path, new());
@@ -110,7 +110,7 @@ async fn a_purge_at_the_asker_is_heard_through_the_owner_by_the_shield() {
 }
 
 #[tokio::test]
-async fn who_follows_a_streaming_fill_is_not_led_back_before_a_purge() {
+async fn a_follower_of_a_streaming_fill_gets_nothing_from_before_a_purge() {
     let world = three_tiers().await;
     let path = path_of(&world, "page");
     let latch = Arc::new(Semaphore::new(0));
@@ -120,7 +120,7 @@ async fn who_follows_a_streaming_fill_is_not_led_back_before_a_purge() {
     let first = begin(world.edges[REQUESTER].clone(), Method::GET, path.clone(), &[]).await;
     world.origin.put(&path, new());
     world.purge(SHIELD, &path).await;
-    world.tell(SHIELD, ALL).await;
+    world.replicate(SHIELD, ALL).await;
     all_give_new(&world, &path).await;
     latch.add_permits(1);
     assert_eq!(soon(read(first)).await.whole(), &content(8 * SLICE), "it ends whole");
@@ -142,13 +142,13 @@ async fn a_304_does_not_bring_a_purged_body_back() {
         }
         world.origin.put(&path, Page::new("new"));
         world.purge(REQUESTER, &path).await;
-        world.tell(REQUESTER, knowing.iter().copied()).await;
+        world.replicate(REQUESTER, knowing.iter().copied()).await;
         let reload = [("cache-control", "no-cache")];
         let got = soon(world.ask(REQUESTER, Method::GET, &path, &reload)).await;
         assert_eq!(got.whole(), "new", "{knowing:?}: {:?}", got.hops());
         // A HEAD goes through the stored object but proves nothing about its body.
         world.ask(REQUESTER, Method::HEAD, &path, &reload).await;
-        world.tell(REQUESTER, ALL).await;
+        world.replicate(REQUESTER, ALL).await;
         all_give_new(&world, &path).await;
         world.close().await;
     }
@@ -166,7 +166,7 @@ async fn a_head_does_not_bring_a_purged_body_back() {
     world.origin.put(&path, Page::new("new"));
     world.purge(REQUESTER, &path).await;
     world.ask(REQUESTER, Method::HEAD, &path, &[("cache-control", "no-cache")]).await;
-    world.tell(REQUESTER, ALL).await;
+    world.replicate(REQUESTER, ALL).await;
     all_give_new(&world, &path).await;
     world.close().await;
 }
@@ -184,7 +184,7 @@ async fn pieces_from_before_a_purge_are_not_put_together_with_those_after() {
     }
     world.origin.put(&path, Page::new(vec![7; 8 * SLICE]));
     world.purge(OWNER, &path).await;
-    world.tell(OWNER, ALL).await;
+    world.replicate(OWNER, ALL).await;
     for slice in [1, 2, 3] {
         let got = soon(world.ask(REQUESTER, Method::GET, &path, &[("range", &piece(slice))])).await;
         assert_eq!(got.whole(), &vec![7; SLICE], "{slice}: {:?}", got.hops());
@@ -211,7 +211,7 @@ async fn a_piece_on_its_way_since_before_a_purge_does_not_join_what_was_fetched_
         soon(world.until_asked(&path, 1)).await;
         world.origin.put(&path, Page::new(vec![7; 8 * SLICE]));
         world.purge(node, &path).await;
-        world.tell(node, ALL).await;
+        world.replicate(node, ALL).await;
         let first = soon(world.ask(node, Method::GET, &path, &[("range", &piece(0))])).await;
         assert_eq!(first.whole(), &vec![7; SLICE]);
         latch.add_permits(1);
@@ -240,7 +240,7 @@ async fn a_purge_takes_all_variants_on_all_tiers() {
     assert_eq!(world.origin.count(&path), 3);
     world.origin.put(&path, new().with("vary", "accept-language"));
     world.purge(SHIELD, &path).await;
-    world.tell(SHIELD, ALL).await;
+    world.replicate(SHIELD, ALL).await;
     for node in ALL {
         for language in languages {
             let got = world.ask(node, Method::GET, &path, &[("accept-language", language)]).await;
@@ -274,7 +274,7 @@ async fn a_purge_by_tag_takes_what_is_being_stored() {
         }
         world.origin.put(&path, new().with("surrogate-key", "news"));
         world.purge_by(SHIELD, Selector::Tag("news".to_owned())).await;
-        world.tell(SHIELD, ALL).await;
+        world.replicate(SHIELD, ALL).await;
         latch.add_permits(1);
         let got = soon(client.join_next()).await.expect("one client").expect("no panic");
         if is_before_head {
@@ -297,7 +297,7 @@ async fn a_purge_by_its_method_names_its_entry() {
     let text = String::from_utf8_lossy(got.whole()).into_owned();
     let id: EntryId = text.trim().rsplit(' ').next().expect("a word").parse().expect(&text);
     assert_eq!((id.region.as_str(), id.version.index), ("eu:lon-1", 1), "{text}");
-    world.tell(OWNER, ALL).await;
+    world.replicate(OWNER, ALL).await;
     world.origin.put(&path, new());
     all_give_new(&world, &path).await;
     world.edges[OWNER].0.purges.refuse_commits();
@@ -322,7 +322,7 @@ async fn groups_that_the_origin_invalidates_are_purged_for_all() {
     world.origin.put("/post", Page::new("done").with("cache-group-invalidation", "\"news\""));
     world.origin.put(&path, new());
     assert_eq!(world.ask(OWNER, Method::POST, "/post", &[]).await.status, 200);
-    world.tell(OWNER, ALL).await;
+    world.replicate(OWNER, ALL).await;
     all_give_new(&world, &path).await;
     world.close().await;
 }

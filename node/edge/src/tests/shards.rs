@@ -87,7 +87,7 @@ async fn a_shard_whose_owner_is_gone_comes_from_elsewhere() {
 
 /// The origin does not advertise range support.
 #[tokio::test]
-async fn what_cannot_be_had_by_range_has_one_owner() {
+async fn an_object_without_range_support_has_one_owner() {
     let world = world().await;
     let path = world.path_of("film", 0);
     world.origin.put(&path, Page::new(content(BYTES)).with("accept-ranges", ""));

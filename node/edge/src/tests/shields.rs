@@ -73,7 +73,7 @@ async fn with_a_shield_region_it_costs_one_in_the_world() {
 }
 
 #[tokio::test]
-async fn every_hop_tells_of_itself_and_near_ones_are_asked_over_tcp() {
+async fn every_hop_adds_to_cache_status_and_near_hops_use_tcp() {
     let world = TestMesh::of(two_regions()).await;
     let path = far_shielded(&world, "page");
     world.origin.put(&path, Page::new("hello"));
@@ -106,7 +106,7 @@ async fn every_hop_tells_of_itself_and_near_ones_are_asked_over_tcp() {
 
 /// Covers misses, revalidations, ranges and HEAD.
 #[tokio::test]
-async fn the_origin_hears_of_what_is_cacheable_from_the_shield_alone() {
+async fn only_the_shield_sends_cacheable_requests_to_the_origin() {
     let world = TestMesh::of(two_regions()).await;
     let path = far_shielded(&world, "page");
     for cache_control in ["max-age=60", "no-cache", "max-age=0, stale-while-revalidate=60"] {
@@ -267,7 +267,7 @@ async fn a_slow_shield_is_hedged_with_what_the_next_has() {
 
 /// The previous owner asks the new owner, which must not ask it back.
 #[tokio::test]
-async fn who_asks_is_not_asked_for_what_it_has() {
+async fn an_owner_does_not_fetch_back_from_the_requester() {
     let world = TestMesh::new(2).await;
     let path = world.path_of("page", 1);
     world.origin.put(&path, Page::new("hello"));

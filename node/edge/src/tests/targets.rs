@@ -30,7 +30,7 @@ async fn a_link_reaches_the_origin_however_it_was_written() {
 
 /// Regression: normalisation broke URL signatures on uncached requests.
 #[tokio::test]
-async fn what_goes_past_the_cache_keeps_its_spelling() {
+async fn a_bypassed_request_keeps_its_target_unchanged() {
     let world = TestMesh::new(1).await;
     for target in ["/a%2fb/%7ex?sig=%e4%2f", "/a|b?sig=`{}`", "/50%"] {
         world.origin.put(target, Page::new("taken"));

@@ -25,7 +25,7 @@ fn lose_fence(world: &TestMesh, node: usize) {
 
 /// Promise P4.
 #[tokio::test]
-async fn who_has_not_caught_up_revalidates_what_is_fresh() {
+async fn a_node_that_has_not_caught_up_revalidates_fresh_responses() {
     let world = TestMesh::new(1).await;
     world.origin.put("/page", Page::new("hello").with("cache-control", LONG));
     world.get(0, "/page").await;
@@ -81,7 +81,7 @@ async fn a_strict_service_without_a_fence_revalidates_and_fails_closed() {
 }
 
 #[tokio::test]
-async fn an_available_service_without_a_fence_is_served_and_says_so() {
+async fn an_available_service_without_a_fence_is_served_as_unfenced() {
     let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("hello").with("cache-control", LONG));

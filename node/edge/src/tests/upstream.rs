@@ -30,7 +30,7 @@ async fn a_crowd_on_every_node_costs_the_origin_one_request() {
 }
 
 #[tokio::test]
-async fn every_hop_tells_of_itself() {
+async fn every_hop_adds_to_cache_status() {
     let world = TestMesh::new(3).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("hello"));
@@ -78,7 +78,7 @@ async fn nodes_whose_rings_disagree_do_not_wait_for_each_other() {
 }
 
 #[tokio::test]
-async fn what_is_asked_for_as_stored_waits_for_nobody() {
+async fn a_cache_only_fetch_waits_for_no_fill() {
     let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     let latch = Arc::new(Semaphore::new(0));
@@ -121,7 +121,7 @@ async fn a_node_that_joins_fills_from_who_owned_before() {
 }
 
 #[tokio::test]
-async fn who_is_slow_is_hedged_with_what_another_has() {
+async fn a_slow_peer_is_hedged_with_another_nodes_copy() {
     let world = TestMesh::new(3).await;
     let path = world.path_of("page", 0);
     let chain = world.chain(&path);
@@ -143,7 +143,7 @@ async fn who_is_slow_is_hedged_with_what_another_has() {
 }
 
 #[tokio::test]
-async fn a_node_that_leaves_sends_its_askers_elsewhere() {
+async fn a_leaving_node_sends_its_requesters_elsewhere() {
     let world = TestMesh::new(2).await;
     let path = world.path_of("page", 0);
     world.origin.put(&path, Page::new("hello"));

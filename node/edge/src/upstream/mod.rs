@@ -270,7 +270,7 @@ impl Upstream {
             Some(Candidate::Owner(other) | Candidate::Shield(other)) => tokio::select! {
                 biased;
                 taken = &mut asked => taken,
-                () = tokio::time::sleep(self.patience(mesh, node)) => {
+                () = tokio::time::sleep(self.hedge_delay(mesh, node)) => {
                     return self.hedge(mesh, (kind, node), *other, upstream_request, async {
                         let taken = asked.await?;
                         self.answer(mesh, kind, (node, sent_ms), taken, upstream_request).await
@@ -321,13 +321,14 @@ impl Upstream {
     ) -> Result<Reply, UpstreamError> {
         mesh.counters.to(kind).asked.increment();
         let sent_ms = self.shared.clock.now_ms();
-        let patience = match kind {
-            UpstreamKind::Previous => self.patience(mesh, node),
+        let ack_timeout = match kind {
+            UpstreamKind::Previous => self.hedge_delay(mesh, node),
             _ => STORED_ANSWER_TIMEOUT,
         };
         let answered = async {
             let asked = mesh.peers.ask(self.peer(node)?, self.fetch(upstream_request, kind.hop(), true));
-            let taken = tokio::time::timeout(patience, asked).await.map_err(|_| UpstreamError::TooSlow)??;
+            let taken =
+                tokio::time::timeout(ack_timeout, asked).await.map_err(|_| UpstreamError::TooSlow)??;
             let answer = self.answer(mesh, kind, (node, sent_ms), taken, upstream_request);
             tokio::time::timeout(STORED_ANSWER_TIMEOUT, answer).await.map_err(|_| UpstreamError::TooSlow)?
         };
@@ -349,7 +350,7 @@ impl Upstream {
         answered
     }
 
-    fn patience(&self, mesh: &Mesh, node: NodeId) -> Duration {
+    fn hedge_delay(&self, mesh: &Mesh, node: NodeId) -> Duration {
         self.view.as_ref().map_or(mesh.settings.hedge_max, |view| mesh.hedge_delay(view, node))
     }
 
@@ -452,7 +453,7 @@ impl Requester {
 }
 
 /// A short label for a peer error.
-fn word(error: &AskErrorKind) -> &'static str {
+fn error_label(error: &AskErrorKind) -> &'static str {
     match error {
         AskErrorKind::Connect => "peer-connect",
         AskErrorKind::NotAdmitted(_) => "peer-not-admitted",

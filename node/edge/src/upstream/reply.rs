@@ -17,7 +17,7 @@ use starling_proto::{
     wire::HeadError,
 };
 
-use super::{PeerAnswer, PeerBody, word};
+use super::{PeerAnswer, PeerBody, error_label};
 use crate::source::BUCKET;
 
 /// The `Cache-Status` members of upstream nodes, if any.
@@ -204,7 +204,12 @@ impl ReplyBody {
                     return Some(Ok(chunk));
                 }
                 let chunk = rest.get_mut().next().await?;
-                Some(chunk.map_err(|error| Truncated { why: word(&error.kind), text: error.to_string() }))
+                Some(
+                    chunk.map_err(|error| Truncated {
+                        why: error_label(&error.kind),
+                        text: error.to_string(),
+                    }),
+                )
             }
         }
     }

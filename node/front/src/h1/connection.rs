@@ -193,7 +193,7 @@ impl<T: Transport> Connection<T> {
             }
             let may_be_empty_line = may_skip_line && self.wire.input[..] == *b"\r";
             if !self.wire.input.is_empty() && !may_be_empty_line {
-                match self.understand(&mut scanner, handler) {
+                match self.parse_head(&mut scanner, handler) {
                     Ok(Some(next)) => return next,
                     Ok(None) => {}
                     Err(refusal) => return Next::Refused(refusal),
@@ -206,7 +206,7 @@ impl<T: Transport> Connection<T> {
     }
 
     /// Reads a head from the input, once it is complete.
-    fn understand<H: Handler>(
+    fn parse_head<H: Handler>(
         &mut self,
         scanner: &mut Scanner,
         handler: &H,

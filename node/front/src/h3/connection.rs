@@ -148,7 +148,7 @@ impl Connection {
     async fn send_back(&mut self, mut send: SendStream, mut receive: RecvStream) {
         if !std::mem::replace(&mut self.is_closed, true) {
             let id = u64::from(VarInt::from(send.id()));
-            self.tell(control::goaway(id)).await;
+            self.send_control(control::goaway(id)).await;
         }
         let _ = receive.stop(number(Code::RequestRejected));
         let _ = send.reset(number(Code::RequestRejected));
@@ -159,12 +159,12 @@ impl Connection {
         if self.goodbye.is_none() {
             self.goodbye = Some(Instant::now());
             self.timer.set(LOOK_AGAIN);
-            self.tell(control::goaway(control::EVERY_REQUEST)).await;
+            self.send_control(control::goaway(control::EVERY_REQUEST)).await;
         }
     }
 
     /// Writes to the control stream. A client that grants no window is not waited for, and sees only the close.
-    async fn tell(&mut self, message: Bytes) {
+    async fn send_control(&mut self, message: Bytes) {
         let _ = timeout(LOOK_AGAIN, self.control.write_chunk(message)).await;
     }
 

@@ -170,11 +170,11 @@ async fn heed_early(head: &mut RequestHead, link: &Link) -> bool {
 async fn has_body(
     arriving: &mut RequestReader,
     head: &RequestHead,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<bool, Refusal> {
     let is_over = poll_fn(|cx| arriving.poll_is_over(cx));
     if head.method.is_safe() && !head.headers.contains_key(CONTENT_LENGTH) {
-        return timeout(patience, is_over).await.map(|is_over| !is_over).map_err(|_| Refusal::HeadTimeout);
+        return timeout(time_limit, is_over).await.map(|is_over| !is_over).map_err(|_| Refusal::HeadTimeout);
     }
     Ok(is_over.now_or_never() != Some(true))
 }

@@ -46,7 +46,7 @@ async fn a_drain_closes_idle_connections_and_finishes_requests() {
 }
 
 #[tokio::test]
-async fn a_farewell_ends_the_connections_of_now_with_their_responses_and_serves_who_comes_after() {
+async fn a_graceful_close_ends_open_connections_after_their_responses_and_serves_new_ones() {
     let front = run(limits()).await;
     let (mut idle, mut busy) = idle_and_busy(&front).await;
 
@@ -75,7 +75,7 @@ async fn a_drain_does_not_wait_for_ever() {
 
 /// Where the listeners stay open for the next node, clients of a long drain would wait for that one.
 #[tokio::test]
-async fn who_comes_during_the_drain_of_an_outlived_front_is_served() {
+async fn a_client_that_connects_during_the_drain_of_an_outlived_front_is_served() {
     let front = run_outlived(limits()).await;
     let (mut idle, mut busy) = idle_and_busy(&front).await;
     front.stop.cancel();

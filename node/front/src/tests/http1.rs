@@ -103,7 +103,7 @@ async fn interim_responses_but_early_hints_precede_the_final_one() {
 }
 
 #[tokio::test]
-async fn a_client_is_told_to_continue_when_its_body_is_wanted() {
+async fn a_client_gets_100_continue_when_its_body_is_wanted() {
     let front = run(limits()).await;
     let fields = format!("{HOST}Content-Length: 5\r\nExpect: 100-continue\r\n\r\n");
     let mut stream = front.connect().await;
@@ -168,7 +168,7 @@ async fn a_connection_ends_when_it_should() {
 }
 
 #[tokio::test]
-async fn a_client_that_is_slow_with_its_request_is_told_so() {
+async fn a_client_that_is_slow_with_its_request_gets_408() {
     let short = Duration::from_millis(50);
     let front =
         run(Limits { head_timeout: short, body_idle_timeout: short, idle_timeout: short, ..limits() }).await;

@@ -183,7 +183,7 @@ async fn a_client_that_opens_no_window_is_cut() {
 }
 
 #[tokio::test]
-async fn what_is_at_hand_comes_whole_whatever_the_window_is() {
+async fn a_fast_path_response_arrives_whole_at_any_window_size() {
     let front = run(limits()).await;
     let client = client(&front).await;
     for bytes in [0, 1, 65_535, 65_536, 300_000] {
@@ -207,7 +207,7 @@ async fn a_drain_finishes_streams() {
 }
 
 #[tokio::test]
-async fn a_farewell_finishes_streams_and_serves_who_comes_after() {
+async fn a_graceful_close_finishes_streams_and_serves_new_connections() {
     let front = run(limits()).await;
     let (before, connection) = h2::client::handshake(front.connect().await).await.unwrap();
     let connection = tokio::task::spawn(connection);

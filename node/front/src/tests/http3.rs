@@ -180,7 +180,7 @@ async fn a_request_reaches_the_handler_in_the_form_it_has_in_http1() {
 }
 
 #[tokio::test]
-async fn an_answer_at_hand_needs_no_handling() {
+async fn a_fast_path_response_skips_the_state_machine() {
     let pair = pair(limits()).await;
     let response = pair.ask(&get("/at-hand/7")).await.unwrap();
     assert_eq!((response.status, &response.body[..]), (200, "xxxxxxx"));
@@ -327,7 +327,7 @@ async fn bodies_larger_than_every_window_pass() {
 }
 
 #[tokio::test]
-async fn a_body_has_the_length_it_says() {
+async fn a_body_must_match_its_content_length() {
     let pair = pair(Limits { body_bytes_max: 1000, ..limits() }).await;
     for (length, body, status) in [("4", &b"four"[..], 200), ("5", b"four", 400), ("3", b"four", 400)] {
         let mut head = request("POST", "/echo");
@@ -408,7 +408,7 @@ async fn a_drain_finishes_streams() {
 }
 
 #[tokio::test]
-async fn a_farewell_says_goaway_and_serves_who_comes_after() {
+async fn a_graceful_close_sends_goaway_and_serves_new_connections() {
     let pair = pair(limits()).await;
     let mut control = pair.quic.accept_uni().await.unwrap();
     let (mut send, receive) = pair.send(&get("/wait")).await;
@@ -429,7 +429,7 @@ async fn a_farewell_says_goaway_and_serves_who_comes_after() {
 }
 
 #[tokio::test]
-async fn clients_over_tcp_are_told() {
+async fn clients_over_tcp_get_alt_svc() {
     let directory = TempDir::new().unwrap();
     for (http3, host, expected) in [
         (Http3::On, "a.example:8443", Some("\r\nalt-svc: h3=\":8443\"; ma=86400\r\n")),
@@ -540,7 +540,7 @@ async fn a_client_that_comes_back_is_answered_before_its_handshake_and_nobody_ca
 }
 
 #[tokio::test]
-async fn an_origin_is_told_what_came_early() {
+async fn a_request_in_early_data_is_marked_for_the_origin() {
     let pair = pair(limits()).await;
     assert!(!pair.ask(&get("/")).await.unwrap().body.contains("early-data"));
     let Ok((early, _)) = pair.endpoint.connect(pair.front.address, NAME).unwrap().into_0rtt() else {

@@ -13,7 +13,7 @@ async fn ask_and_take(client: &Node, server: &mut Node, carrier: Carrier) -> (Pe
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_does_not_read_stops_who_sends() {
+async fn a_stalled_reader_stops_the_sender() {
     for carrier in BOTH {
         let (client, mut server) = (Node::start().await, Node::start().await);
         let (held, answering) = ask_and_take(&client, &mut server, carrier).await;
@@ -114,7 +114,7 @@ async fn a_body_dropped_at_its_end_costs_no_connection() {
 }
 
 #[tokio::test]
-async fn who_works_long_is_waited_for_before_the_head_and_in_the_body() {
+async fn a_busy_peer_is_awaited_before_the_head_and_in_the_body() {
     for carrier in BOTH {
         let impatient = Settings { silence_timeout: Duration::from_millis(400), ..settings() };
         let start = || Node::start_with(impatient.clone(), Limits::default(), Keypair::generate_ed25519());

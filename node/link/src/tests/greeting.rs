@@ -4,7 +4,7 @@ use super::{raw::Acted, *};
 use crate::frame::Kind;
 
 #[tokio::test]
-async fn a_greeting_tells_both_sides_who_the_other_is_and_whom_it_knows() {
+async fn a_greeting_exchanges_identities_and_rosters() {
     let (mut one, mut other) = (Node::start().await, Node::start().await);
     let (address, _) = other.link.addresses();
     let greeting = soon(one.link.greet(address, None)).await.expect("greeted");
@@ -25,7 +25,7 @@ async fn a_greeting_tells_both_sides_who_the_other_is_and_whom_it_knows() {
 }
 
 #[tokio::test]
-async fn what_is_said_is_what_is_so_by_then() {
+async fn a_greeting_carries_the_current_roster() {
     let (one, other) = (Node::start().await, Node::start().await);
     let (address, _) = other.link.addresses();
     for roster in [0, 7, 2_000] {
@@ -45,7 +45,7 @@ async fn a_roster_too_long_to_be_sent_is_left_out() {
 }
 
 #[tokio::test]
-async fn who_is_not_expected_is_told_nothing() {
+async fn an_unexpected_peer_receives_nothing() {
     let (one, mut other) = (Node::start().await, Node::start().await);
     let (address, _) = other.link.addresses();
     let error = soon(one.link.greet(address, Some(one.identity.id))).await.map(drop).expect_err("another");

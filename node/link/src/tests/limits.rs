@@ -93,7 +93,7 @@ async fn a_peer_that_asks_too_fast_is_cut_off() {
 }
 
 #[tokio::test]
-async fn who_breaks_the_protocol_is_cut_off() {
+async fn a_peer_that_violates_the_protocol_is_disconnected() {
     let server = Node::start().await;
     let (tcp, udp) = server.link.addresses();
     let request = frame(Kind::Fetch, &fetch("/")).expect("short");

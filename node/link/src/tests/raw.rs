@@ -9,10 +9,10 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::*;
 use crate::{
-    carried::{Carried, Tls},
     dial,
     frame::{Expect, Frame, Framed, Kind},
     tls::Configs,
+    transport::{Tls, Transport},
 };
 
 /// A node's TLS configurations, for use without its link.
@@ -73,7 +73,7 @@ impl Acted {
         let tls = soon(self.acceptor.accept(BufReader::new(stream))).await.expect("a node");
         let tls = TlsStream::Server(tls);
         dial::peer_of(&tls).expect("it has an id");
-        let mut framed = Framed::new(Carried::Tcp(Box::new(tls)));
+        let mut framed = Framed::new(Transport::Tcp(Box::new(tls)));
         let first = soon(framed.next(Expect::Hello)).await.expect("a frame");
         assert!(matches!(first, Some(Frame::Hello(_))));
         framed

@@ -7,9 +7,9 @@ use super::{
     *,
 };
 use crate::{
-    carried::Carried,
     frame::{Expect, Frame, Framed, Kind, frame},
     tls,
+    transport::Transport,
 };
 
 const FORMER: &[&str] = &["starling-link/1"];
@@ -46,7 +46,7 @@ async fn nodes_of_the_releases_before_and_after_are_answered() {
         let request = frame(Kind::Fetch, &fetch("/3")).expect("short");
         let tls = dial(address, speaking(protocols, &keypair)).await.expect("a protocol in common");
         assert_eq!(tls.get_ref().1.alpn_protocol(), Some(agreed.as_bytes()));
-        let mut framed = Framed::new(Carried::Tcp(Box::new(tls)));
+        let mut framed = Framed::new(Transport::Tcp(Box::new(tls)));
         for said in [&hello, &request] {
             match protocols == NEXT {
                 true => framed.put_made(&with_more(said)),
@@ -69,7 +69,7 @@ async fn nodes_of_the_releases_before_and_after_are_answered() {
 }
 
 #[tokio::test]
-async fn what_a_later_release_says_more_is_skipped() {
+async fn trailing_fields_of_a_later_release_are_skipped() {
     let (one, later) = (Node::start().await, Acted::new().await);
     let answer = async {
         let mut framed = later.accept().await;
@@ -87,7 +87,7 @@ async fn what_a_later_release_says_more_is_skipped() {
 }
 
 #[tokio::test]
-async fn a_release_too_far_away_is_told_so() {
+async fn an_incompatible_release_is_refused_with_the_reason() {
     let server = Node::start().await;
     let (address, _) = server.link.addresses();
     let far = speaking(&["starling-link/6", "starling-link/5"], &Keypair::generate_ed25519());

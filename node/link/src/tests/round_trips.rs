@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test]
-async fn what_is_asked_arrives_and_so_does_the_answer() {
+async fn a_request_and_its_response_arrive() {
     for carrier in BOTH {
         let (client, mut server) = (Node::start().await, Node::start().await);
         let (request, to) = (fetch("/a?b=c"), server.peer(carrier));
@@ -129,7 +129,7 @@ async fn calls_are_answered_also_while_all_places_for_fetches_are_taken() {
 }
 
 #[tokio::test]
-async fn what_is_learnt_of_a_peer_is_reported() {
+async fn observations_of_a_peer_are_reported() {
     let (mut client, mut server) = (Node::start().await, Node::start().await);
     server.serve();
     get(&client, server.peer(Carrier::Tcp), "/1").await.expect("answered");

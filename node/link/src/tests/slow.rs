@@ -8,7 +8,7 @@ const LONG_BYTES: usize = 40 << 20;
 /// Regression: unread bodies filled the only connection to a peer and blocked all requests, so the peer was declared
 /// dead.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_does_not_read_holds_up_neither_calls_nor_other_fetches() {
+async fn a_stalled_reader_blocks_neither_calls_nor_other_fetches() {
     for carrier in BOTH {
         let limits = Limits { wide_fetches_max: 4, ..Limits::default() };
         let start = || Node::start_with(settings(), limits, Keypair::generate_ed25519());

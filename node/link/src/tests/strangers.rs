@@ -159,7 +159,7 @@ async fn over_quic_a_stranger_gets_not_a_byte() {
 }
 
 #[tokio::test]
-async fn who_says_nothing_is_cut_in_time() {
+async fn a_silent_connection_is_closed_in_time() {
     let hasty = Settings { connect_timeout: Duration::from_millis(200), ..settings() };
     let server = Node::start_with(hasty, Limits::default(), Keypair::generate_ed25519()).await;
     let (tcp, udp) = server.link.addresses();
@@ -173,7 +173,7 @@ async fn who_says_nothing_is_cut_in_time() {
 }
 
 #[tokio::test]
-async fn who_was_refused_says_so() {
+async fn a_refused_node_reports_the_refusal() {
     for carrier in BOTH {
         let server = Node::start().await;
         let keypair = Keypair::generate_ed25519();

@@ -2,7 +2,7 @@
 
 use super::{
     super::error::{BadResponse, FetchErrorKind},
-    script::{Action, Scripted, get, last, pool_of, request, say, text},
+    script::{Action, Scripted, get, last, pool_of, request, send_raw, text},
 };
 use http::Method;
 use std::time::Duration;
@@ -45,7 +45,7 @@ async fn framing_that_might_be_read_in_two_ways_is_refused() {
         let got = asked(last(format!("HTTP/1.1 200 OK\r\n{head}\r\n\r\n0\r\n\r\n"))).await;
         assert!(matches!(got, Err(FetchErrorKind::BadResponse(w)) if why.contains(&w)), "{head}: {got:?}");
     }
-    let switched = asked(say("HTTP/1.1 101 Switching Protocols\r\nUpgrade: x\r\n\r\n")).await;
+    let switched = asked(send_raw("HTTP/1.1 101 Switching Protocols\r\nUpgrade: x\r\n\r\n")).await;
     assert_eq!(switched, Err(FetchErrorKind::BadResponse(Upgrade)));
     let garbled = asked(last("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n")).await;
     assert_eq!(garbled, Err(FetchErrorKind::BadResponse(Malformed)));
@@ -63,7 +63,7 @@ async fn a_head_is_bounded_in_bytes_and_in_fields() {
 }
 
 #[tokio::test]
-async fn a_body_that_ends_with_the_connection_says_so() {
+async fn a_close_delimited_body_is_marked_as_such() {
     let origin = Scripted::start(vec![last("HTTP/1.0 200 OK\r\nX: a\r\n b\r\n\r\n12345")]).await;
     let pool = pool_of(&[&origin.url], |_| ());
     let response = pool.fetch(get("/")).await.expect("answered");
@@ -77,7 +77,7 @@ async fn chunks_trailers_and_bodiless_answers_are_read() {
     let chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\nX-Sum: 1\r\n\r\n";
     let not_modified = "HTTP/1.1 304 Not Modified\r\nContent-Length: 9\r\n\r\n";
     let headed = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n";
-    let origin = Scripted::start(vec![say(chunked), say(not_modified), say(headed)]).await;
+    let origin = Scripted::start(vec![send_raw(chunked), send_raw(not_modified), send_raw(headed)]).await;
     let pool = pool_of(&[&origin.url], |_| ());
     let mut response = pool.fetch(get("/")).await.expect("answered");
     assert_eq!(response.body.next().await.expect("a chunk").expect("whole"), "abc");
@@ -91,7 +91,7 @@ async fn chunks_trailers_and_bodiless_answers_are_read() {
 
 #[tokio::test]
 async fn a_body_that_falls_silent_is_given_up() {
-    let mut origin = Scripted::start(vec![say("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nabc")]).await;
+    let mut origin = Scripted::start(vec![send_raw("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nabc")]).await;
     let pool = pool_of(&[&origin.url], |s| s.body_idle_timeout = Duration::from_millis(20));
     let mut response = pool.fetch(get("/")).await.expect("answered");
     assert_eq!(response.body.next().await.expect("a chunk").expect("abc"), "abc");
@@ -104,7 +104,7 @@ async fn a_body_that_falls_silent_is_given_up() {
 
 #[tokio::test]
 async fn a_body_left_in_the_middle_frees_the_place_and_the_connection() {
-    let mut origin = Scripted::start(vec![say("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nabc")]).await;
+    let mut origin = Scripted::start(vec![send_raw("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nabc")]).await;
     let pool = pool_of(&[&origin.url], |_| ());
     let response = pool.fetch(get("/")).await.expect("answered");
     assert_eq!(pool.health()[0].in_flight, 1);

@@ -2,7 +2,7 @@
 
 use super::{
     super::{error::FetchErrorKind, pool::Pool, settings::PoolSettings},
-    script::{Scripted, get, last, ok, pool_of, post, say, text},
+    script::{Scripted, get, last, ok, pool_of, post, send_raw, text},
     secure::{
         END, END_HEADERS, GOAWAY, HEADERS, STATUS_200, Secure, TlsStream, greet, read_frame, write_frame,
     },
@@ -82,7 +82,7 @@ async fn a_request_that_meets_the_end_of_a_used_connection_is_sent_once_more() {
     // The second request reuses the connection, and the origin closes it without responding.
     for promise in ["", "Keep-Alive: timeout=5\r\n"] {
         let kept = format!("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n{promise}\r\n");
-        let origin = Scripted::start(vec![say(kept), last(""), ok("again")]).await;
+        let origin = Scripted::start(vec![send_raw(kept), last(""), ok("again")]).await;
         let pool = pool_of(&[&origin.url], strict);
         text(pool.fetch(get("/")).await.expect("answered")).await.expect("whole");
         assert_eq!(text(pool.fetch(get("/")).await.expect("answered")).await.expect("whole"), "again");
@@ -91,7 +91,7 @@ async fn a_request_that_meets_the_end_of_a_used_connection_is_sent_once_more() {
 }
 
 #[tokio::test]
-async fn what_may_have_been_acted_on_is_not_sent_again_and_does_not_count_against_the_origin() {
+async fn a_possibly_processed_request_is_not_retried_or_counted_against_the_origin() {
     let origin = Scripted::start(vec![ok(""), last(""), ok("")]).await;
     let pool = pool_of(&[&origin.url], strict);
     text(pool.fetch(get("/")).await.expect("answered")).await.expect("whole");

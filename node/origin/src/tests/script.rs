@@ -37,7 +37,7 @@ pub(super) enum Action {
 }
 
 /// Bytes, then the connection stays open.
-pub(super) fn say(bytes: impl Into<String>) -> Action {
+pub(super) fn send_raw(bytes: impl Into<String>) -> Action {
     Action::Bytes(bytes.into())
 }
 
@@ -48,7 +48,7 @@ pub(super) fn last(bytes: impl Into<String>) -> Action {
 
 /// A whole small response.
 pub(super) fn ok(body: &str) -> Action {
-    say(format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()))
+    send_raw(format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()))
 }
 
 /// An origin that answers the n-th request head with the n-th line of its script; the last is repeated.

@@ -2,7 +2,7 @@
 
 use super::{
     super::{error::FetchErrorKind, request::Request},
-    script::{Action, Scripted, get, last, ok, pool_of, post, request, say, text},
+    script::{Action, Scripted, get, last, ok, pool_of, post, request, send_raw, text},
     secure::{Secure, http2},
 };
 use http::{HeaderValue, Method};
@@ -22,7 +22,7 @@ async fn the_request_goes_out_as_it_came() {
 }
 
 #[tokio::test]
-async fn a_body_has_its_length_or_chunks_and_none_is_said_where_one_is_expected() {
+async fn a_request_body_is_framed_by_length_or_chunks_and_an_empty_post_has_length_zero() {
     for (asked, expected) in [
         (post("abc", Some(3)), "content-length: 3"),
         (post("abc", None), "transfer-encoding: chunked"),
@@ -39,7 +39,7 @@ async fn a_body_has_its_length_or_chunks_and_none_is_said_where_one_is_expected(
 }
 
 #[tokio::test]
-async fn what_cannot_be_sent_as_it_is_is_not_sent() {
+async fn a_request_that_cannot_be_sent_unchanged_is_not_sent() {
     let origin = Scripted::start(vec![ok("")]).await;
     let pool = pool_of(&[&origin.url], |_| ());
     for (path, host) in [("/a b", "h"), ("/a#b", "h"), ("a", "h"), ("/", "a b"), ("/", "u@h"), ("/", "")] {
@@ -94,9 +94,9 @@ async fn an_origin_that_closes_on_a_request_is_asked_once_on_a_new_connection() 
 }
 
 #[tokio::test]
-async fn a_connection_that_its_grant_says_is_over_is_not_used() {
+async fn a_connection_past_its_keep_alive_timeout_is_not_reused() {
     let granted = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\nKeep-Alive: timeout=0\r\n\r\n";
-    let origin = Scripted::start(vec![say(granted)]).await;
+    let origin = Scripted::start(vec![send_raw(granted)]).await;
     let pool = pool_of(&[&origin.url], |_| ());
     for _ in 0..2 {
         text(pool.fetch(get("/")).await.expect("answered")).await.expect("whole");
@@ -124,7 +124,7 @@ async fn a_connection_that_is_old_takes_no_more_requests() {
 async fn interim_responses_are_handed_on_except_100() {
     let answer = "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n\
                   HTTP/1.1 102 Processing\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
-    let origin = Scripted::start(vec![say(answer)]).await;
+    let origin = Scripted::start(vec![send_raw(answer)]).await;
     let pool = pool_of(&[&origin.url], |_| ());
     let (interim, mut interims) = mpsc::channel(4);
     let asked = Request { interim: Some(interim), ..get("/") };
@@ -158,7 +158,7 @@ async fn a_silent_origin_is_left_after_the_head_timeout_and_not_asked_again() {
 }
 
 #[tokio::test]
-async fn who_leaves_before_the_head_frees_the_place_and_the_connection() {
+async fn a_request_cancelled_before_the_head_frees_its_permit_and_connection() {
     let mut origin = Scripted::start(vec![Action::Silence]).await;
     let pool = pool_of(&[&origin.url], |s| s.concurrency_max = 1);
     let mut tasks = tokio::task::JoinSet::new();
@@ -173,9 +173,10 @@ async fn who_leaves_before_the_head_frees_the_place_and_the_connection() {
 
 #[tokio::test]
 async fn an_origin_may_have_a_path_that_nobody_sees() {
-    let mut origin =
-        Scripted::start(vec![say("HTTP/1.1 302 Found\r\nLocation: /bucket/a/\r\nContent-Length: 0\r\n\r\n")])
-            .await;
+    let mut origin = Scripted::start(vec![send_raw(
+        "HTTP/1.1 302 Found\r\nLocation: /bucket/a/\r\nContent-Length: 0\r\n\r\n",
+    )])
+    .await;
     let pool = pool_of(&[&format!("{}/bucket/", origin.url)], |_| ());
     let response = pool.fetch(get("/a?b")).await.expect("answered");
     assert_eq!(response.headers["location"], "/a/");

@@ -130,7 +130,7 @@ async fn an_origin_that_fails_its_checks_is_passed_over_until_it_passes_them() {
 }
 
 #[tokio::test]
-async fn a_pool_without_origins_says_so() {
+async fn a_pool_without_origins_returns_an_error() {
     let error = pool_of(&[], |_| ()).fetch(get("/")).await.expect_err("nobody");
     assert_eq!(error.kind, FetchErrorKind::NoHealthyOrigin);
 }

@@ -15,7 +15,7 @@ use super::config;
 use crate::{app::Running, channels::seen, mesh::Mesh, purges::Replicator};
 
 /// A timeout that should never expire.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Node {
     running: Running,
@@ -63,14 +63,17 @@ impl Node {
     async fn sees(&self, other: &Node) {
         let mut view = self.mesh().gossip.view();
         let is_there = |view: &Arc<View>| view.reachable().any(|(id, _)| *id == other.id());
-        timeout(PATIENCE, seen(&mut view, is_there)).await.expect("it comes").expect("the mesh is there");
+        timeout(TEST_TIMEOUT, seen(&mut view, is_there)).await.expect("it comes").expect("the mesh is there");
     }
 
     async fn applies(&self, region: &str, entry: Version) {
         let region = Region::new(region);
         let mut stamps = self.running.core.store.stamps();
         let has_it = |stamp: &Stamp| stamp.get(&region).is_some_and(|at| at >= entry);
-        timeout(PATIENCE, seen(&mut stamps, has_it)).await.expect("it comes").expect("the store is there");
+        timeout(TEST_TIMEOUT, seen(&mut stamps, has_it))
+            .await
+            .expect("it comes")
+            .expect("the store is there");
     }
 }
 
@@ -79,7 +82,7 @@ async fn end(nodes: impl IntoIterator<Item = Node>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_nobody_pushed_is_found_by_comparing() {
+async fn an_entry_that_was_not_pushed_is_found_by_comparing_positions() {
     let eu = Node::start("lon-1", "eu", "lon", &[]).await;
     assert!(eu.replicator().is_caught_up(), "nobody was named to it, and it knows of nobody");
     let early = eu.write().await;
@@ -92,7 +95,7 @@ async fn what_nobody_pushed_is_found_by_comparing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_push_reaches_a_node_and_those_it_is_to_tell_and_says_so() {
+async fn a_push_reaches_a_relay_and_its_targets_and_is_acknowledged() {
     let eu = Node::start("lon-1", "eu", "lon", &[]).await;
     let relay = Node::start("nyc-1", "us", "nyc", &[&eu]).await;
     let told = Node::start("nyc-2", "us", "nyc", &[&eu]).await;
@@ -131,7 +134,7 @@ async fn a_push_reaches_a_node_and_those_it_is_to_tell_and_says_so() {
 
 /// The node's disk may be old, so it revalidates until it has reached a peer (P4).
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_reaches_none_of_those_it_was_told_of_has_not_caught_up() {
+async fn a_node_that_reaches_none_of_its_known_peers_has_not_caught_up() {
     let nobody = std::net::TcpListener::bind("127.0.0.1:0").expect("binds");
     let address = nobody.local_addr().expect("bound").to_string();
     let node = Node::start_with("lon-1", "eu", "lon", Some(&address)).await;

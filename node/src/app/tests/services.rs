@@ -89,7 +89,7 @@ async fn a_definition_is_checked_against_what_is_known_now() {
 }
 
 #[tokio::test]
-async fn what_the_catalog_has_no_room_for_is_neither_checked_in_nor_proposed() {
+async fn a_service_that_exceeds_the_catalog_fails_the_check_and_is_not_proposed() {
     let full = "?".repeat(Catalog::TEXT_BYTES_MAX - "full".len());
     let node = start(catalog(&[("full", 1, Some(&full))]));
     let refused = node.live.check()("shop", SHOP).expect_err("there is no room");
@@ -123,7 +123,7 @@ fn edge(store: &crate::store::Store, services: Services) -> Edge {
 
 /// A change is served once the API responds, and other services are untouched.
 #[tokio::test]
-async fn what_is_set_is_served_when_that_is_answered() {
+async fn a_service_is_served_by_the_time_its_change_returns() {
     let dir = tempfile::tempdir().unwrap();
     let clock = Clock::start();
     let settings = crate::store::Settings { dir: dir.path().to_owned(), ..Default::default() };

@@ -16,7 +16,7 @@ fn run(line: &str) -> ExitCode {
 }
 
 #[test]
-fn who_was_admitted_is_let_in_and_keeps_its_key() {
+fn an_admitted_node_is_accepted_and_keeps_its_key() {
     let dir = tempfile::tempdir().unwrap();
     let at = |name: &str| dir.path().join(name);
     let shown = |path: &Path| path.display().to_string();
@@ -110,7 +110,7 @@ fn flags_of_the_mesh_become_keys() {
 }
 
 #[test]
-fn what_is_asked_of_the_ring_is_a_key_or_a_url() {
+fn a_ring_query_takes_a_key_or_a_url() {
     assert_eq!(ring_path(None), "/v1/ring");
     let key = "00112233445566778899aabbccddeeff";
     assert_eq!(ring_path(Some(key)), format!("/v1/ring?key={key}"));
@@ -118,7 +118,7 @@ fn what_is_asked_of_the_ring_is_a_key_or_a_url() {
 }
 
 #[test]
-fn peers_and_ring_are_told_in_columns() {
+fn peers_and_ring_are_printed_in_columns() {
     let load = json!({"cpu_permille": 125, "in_flight": 1, "peer_in_flight": 0, "requests_per_s": 40,
         "bytes_per_s": 2048, "memory_permille": 0, "queue_us": 0});
     let peer = |name: &str, me: bool, status: &str, load: serde_json::Value| {

@@ -64,7 +64,7 @@ fn ran(line: &str, answer: String) -> (u8, String) {
 }
 
 #[test]
-fn an_address_without_a_port_is_told() {
+fn an_address_without_a_port_is_detected() {
     use super::super::purge::lacks_port;
     assert_eq!(lacks_port("http://127.0.0.1/a"), Some("127.0.0.1"));
     assert_eq!(lacks_port("localhost/a:b"), Some("localhost"));
@@ -74,7 +74,7 @@ fn an_address_without_a_port_is_told() {
 }
 
 #[test]
-fn the_exit_code_of_a_purge_tells_done_from_failed_from_late_or_unknown() {
+fn the_exit_code_of_a_purge_distinguishes_done_failed_and_late_or_unknown() {
     for (answer, code) in [
         (response(200, &receipt(true, &[])), DONE),
         (response(200, &receipt(false, &["ams-1"])), TIMED_OUT),
@@ -106,7 +106,7 @@ fn the_exit_code_of_a_purge_tells_done_from_failed_from_late_or_unknown() {
 }
 
 #[test]
-fn the_exit_code_of_a_change_of_a_service_tells_failed_from_unknown() {
+fn the_exit_code_of_a_service_change_distinguishes_failed_from_unknown() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("shop.toml");
     std::fs::write(&file, "hosts = 'shop.org'").unwrap();
@@ -175,7 +175,7 @@ fn a_receipt_is_asked_for_by_id_and_waited_for_or_not() {
 }
 
 #[test]
-fn who_is_told_that_the_time_ran_out_is_told_whether_the_purge_stands() {
+fn a_timeout_reports_whether_the_purge_is_committed() {
     let late = |complete, wait| {
         let receipt = serde_json::from_value(receipt(complete, &["ams-1"])).unwrap();
         purge::late(&receipt, wait, Duration::from_secs(5))
@@ -196,7 +196,7 @@ fn who_is_told_that_the_time_ran_out_is_told_whether_the_purge_stands() {
 }
 
 #[test]
-fn a_receipt_is_told_node_by_node_the_missing_last() {
+fn a_receipt_is_printed_by_node_with_the_missing_last() {
     let expected = "\
 purged eu/000000000000000a/42, committed at 2026-11-22T10:00:00.000Z, applied by 2 of 3 nodes
 NODE   APPLIED AFTER
@@ -223,7 +223,7 @@ eu/000000000000000a/42  2026-11-22T10:00:00.000Z  2 of 2 nodes  yes     -
 }
 
 #[test]
-fn the_status_tells_the_region_and_what_the_node_trusts() {
+fn the_status_shows_the_region_and_what_the_node_trusts() {
     use crate::admin::{RegionStatus, StatusReport};
     let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
     let mut group = RegionStatus {

@@ -7,7 +7,7 @@ use serde_json::json;
 use super::{WarmOptions, fetch::Totals, plan::Plan};
 use crate::{
     cli::show::size,
-    output::{complain, say},
+    output::{complain, print_line},
 };
 
 /// Below this expected byte hit ratio a plan is said to be of little use.
@@ -16,38 +16,43 @@ const USEFUL_RATIO: f64 = 0.05;
 /// Prints a plan in the format that `--file` reads, with its summary as comments.
 pub(super) fn plan(plan: &Plan, options: &WarmOptions) {
     if options.client.json {
-        return say(serde_json::to_string_pretty(plan).expect("a plan has only text and numbers"));
+        return print_line(serde_json::to_string_pretty(plan).expect("a plan has only text and numbers"));
     }
     let number = |number: Option<u64>| number.map_or_else(|| "-".to_owned(), |number| number.to_string());
     for object in &plan.objects {
-        say(format_args!("{}\t{}\t{}", object.url, number(object.requests), number(object.bytes)));
+        print_line(format_args!("{}\t{}\t{}", object.url, number(object.requests), number(object.bytes)));
     }
     let others =
         counts(&[(plan.unknown_sizes, "of unknown size"), (plan.over_budget, "more over the budget")]);
-    say(format_args!("# would fetch {} URLs, {}{others}", plan.objects.len(), size(plan.bytes)));
+    print_line(format_args!("# would fetch {} URLs, {}{others}", plan.objects.len(), size(plan.bytes)));
     if let Some(ratio) = plan.expected_byte_hit_ratio {
-        say(format_args!("# expected byte hit ratio from these objects alone: {:.1} %", ratio * 100.0));
+        print_line(format_args!(
+            "# expected byte hit ratio from these objects alone: {:.1} %",
+            ratio * 100.0
+        ));
         if ratio < USEFUL_RATIO {
-            say("# prefill gains little here: few requests repeat, or the budget is too small");
+            print_line("# prefill gains little here: few requests repeat, or the budget is too small");
         }
     }
     if let Some(rate) = options.rate {
         let time = rate.time_for(plan.objects.len(), plan.bytes);
         let is_too_long = options.window.is_some_and(|window| time > window.length());
         let warning = if is_too_long { ", which is longer than the window" } else { "" };
-        say(format_args!("# at this rate the plan takes at least {}{warning}", duration(time)));
+        print_line(format_args!("# at this rate the plan takes at least {}{warning}", duration(time)));
     }
 }
 
 pub(super) fn totals(totals: &Totals, is_json: bool) {
     if is_json {
-        return say(format_args!("{:#}", json!(totals)));
+        return print_line(format_args!("{:#}", json!(totals)));
     }
     for result in &totals.results {
         let (url, status) = (&result.url, result.status.unwrap_or_default());
         match &result.error {
-            Some(error) => say(format_args!("failed  {url}: {error}")),
-            None => say(format_args!("{status} {:7} {:>9} {url}", result.cache, size(result.body_bytes))),
+            Some(error) => print_line(format_args!("failed  {url}: {error}")),
+            None => {
+                print_line(format_args!("{status} {:7} {:>9} {url}", result.cache, size(result.body_bytes)))
+            }
         }
     }
     complain(summary(totals));

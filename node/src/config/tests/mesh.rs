@@ -57,7 +57,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_node_stands_alone_unless_it_is_told_where_to_listen_for_others() {
+fn a_node_is_standalone_without_a_mesh_address() {
     let config = parsed(&node("")).unwrap();
     assert!(config.mesh.is_none());
     assert_eq!(config.store.region, "eu");
@@ -186,7 +186,7 @@ fn suspicion_needs_two_heartbeats_and_a_verdict_more_than_suspicion() {
 }
 
 #[test]
-fn others_are_told_where_to_come_from_outside() {
+fn peers_get_the_externally_reachable_addresses() {
     let at = |text: &str| text.parse::<std::net::SocketAddr>().unwrap();
     let inside = mesh("mesh = '127.0.0.1:0'").addresses(at("127.0.0.1:7000"), at("127.0.0.1:4000"));
     assert_eq!((inside.mesh, inside.link_quic), (at("127.0.0.1:7000"), at("127.0.0.1:4000")));
@@ -201,7 +201,7 @@ fn others_are_told_where_to_come_from_outside() {
 }
 
 #[test]
-fn a_region_has_settings_of_its_own_and_a_flag_says_how_many_form_it() {
+fn a_region_has_its_own_settings_and_a_flag_sets_its_expected_size() {
     let usual = mesh("mesh = '127.0.0.1:0'").region;
     assert_eq!((usual.expect, usual.voters_max), (None, 5));
     let ms = Duration::from_millis;
@@ -236,7 +236,7 @@ fn a_region_has_settings_of_its_own_and_a_flag_says_how_many_form_it() {
 }
 
 #[test]
-fn a_wrong_region_is_told_with_what_would_go_wrong() {
+fn invalid_region_settings_are_reported_with_their_consequence() {
     let found = problems(&node(
         "mesh = '127.0.0.1:0'\nregion_expect = 0\n[region]\nvoters_max = 4\nheartbeat_ms = '1s'\nelection_ms = 2999\n\
          fence_ms = 999\nvoter_max = 3",

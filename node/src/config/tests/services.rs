@@ -32,7 +32,7 @@ fn a_definition_means_what_the_same_table_of_the_file_means() {
 }
 
 #[test]
-fn a_mistake_is_told_with_its_line_as_in_the_file() {
+fn a_mistake_in_a_service_is_reported_with_its_line() {
     let expected = [
         (
             "hosts = '*'\norigins = 'ftp://a'\n",

@@ -45,7 +45,7 @@ async fn bytes_are_readable_before_their_slice_is_full() {
 }
 
 #[tokio::test]
-async fn an_aborted_fill_tells_its_followers_where_the_bytes_end() {
+async fn an_aborted_fill_shows_its_followers_where_the_bytes_end() {
     let dir = tempfile::tempdir().expect("a directory");
     let store = open(dir.path()).await;
     let body = content(2, 10_000);

@@ -74,7 +74,7 @@ async fn marks_of_dropped_purges_are_bounded_like_the_table_and_lose_no_purge() 
 
 /// An earlier release drops entries without writing marks, also after a rollback.
 #[tokio::test]
-async fn what_an_earlier_release_dropped_purges_its_whole_service() {
+async fn an_entry_that_an_earlier_release_dropped_purges_its_whole_service() {
     let dir = tempfile::tempdir().expect("a directory");
     let store =
         Store::open(Settings { purge_log_entries_max: 0, ..settings(dir.path()) }, NOW).await.expect("opens");

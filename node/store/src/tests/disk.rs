@@ -267,7 +267,7 @@ async fn a_disk_that_cannot_be_written_does_not_stop_the_cache() {
 }
 
 #[tokio::test]
-async fn an_index_that_is_in_use_says_what_to_do() {
+async fn an_index_in_use_is_reported_with_a_remedy() {
     let dir = tempfile::tempdir().expect("a directory");
     let _store = open(dir.path()).await;
     let error = Store::open(settings(dir.path()), NOW).await.err().expect("is in use");

@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test]
-async fn what_is_asked_for_again_by_its_key_is_written_once() {
+async fn an_entry_repeated_with_its_idempotency_key_is_written_once() {
     let dir = tempfile::tempdir().expect("a directory");
     let store = open(dir.path()).await;
     let local = region("local");
@@ -43,7 +43,7 @@ async fn a_log_is_begun_once_and_after_all_lives_that_are_known() {
 }
 
 #[tokio::test]
-async fn what_a_lone_node_sets_is_in_the_catalog_and_stays_there() {
+async fn a_standalone_nodes_service_change_persists_in_the_catalog() {
     let dir = tempfile::tempdir().expect("a directory");
     let store = open(dir.path()).await;
     let catalog = store.catalog();
@@ -118,7 +118,7 @@ async fn a_directory_of_the_former_layout_begins_empty() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_read_of_the_logs_is_said_and_not_passed_over() {
+async fn an_unreadable_log_entry_is_reported_and_not_skipped() {
     for name in ["applied", "floors", "own", "remains", "shields/eu", "service/blog", "life"] {
         let dir = tempfile::tempdir().expect("a directory");
         let store = open(dir.path()).await;

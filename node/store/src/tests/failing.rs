@@ -114,7 +114,7 @@ async fn cramped() {
 }
 
 #[tokio::test]
-async fn what_could_not_be_written_is_refused_and_not_applied() {
+async fn a_purge_that_cannot_be_written_is_refused_and_not_applied() {
     let dir = tempfile::tempdir().expect("a directory");
     let said = run_cramped("cramped", dir.path());
     assert!(said.contains("refused"), "{said}");
@@ -210,7 +210,7 @@ fn versions(region: &Region, at: Version) -> Versions {
 
 /// A write whose sync failed may be in the log that reopening replays.
 #[tokio::test]
-async fn what_was_refused_is_taken_back_when_the_index_is_opened_anew() {
+async fn a_refused_entry_is_removed_when_the_index_is_reopened() {
     let dir = tempfile::tempdir().expect("a directory");
     let store = open(dir.path()).await;
     let index = &store.0.tiers.index;

@@ -75,7 +75,7 @@ async fn bodies_arrive_while_no_write_returns() {
 
 /// Regression: each replicated purge waited forever and held a thread.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_brings_purges_does_not_wait_for_a_disk_that_does_not_answer() {
+async fn a_peers_purges_do_not_wait_for_a_hung_disk() {
     let dir = tempfile::tempdir().expect("a directory");
     let store = open(dir.path()).await;
     let object = put(&store, "a", &content(1, 9_000)).await;
@@ -100,7 +100,7 @@ async fn who_brings_purges_does_not_wait_for_a_disk_that_does_not_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_disk_does_not_give_is_a_miss() {
+async fn a_read_that_the_disk_does_not_complete_is_a_miss() {
     let dir = tempfile::tempdir().expect("a directory");
     let store = open(dir.path()).await;
     put(&store, "small", &content(1, 2_000)).await;

@@ -26,7 +26,7 @@ pub(super) async fn catch_up(to: &Store, from: &Store) -> usize {
 }
 
 #[tokio::test]
-async fn what_one_node_purges_is_purged_at_another_and_stays_so() {
+async fn a_purge_from_one_node_is_applied_at_another_and_persists() {
     let (here, there) =
         (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
     let (lon, fra) = (open_as(here.path(), "eu").await, open_as(there.path(), "fr").await);
@@ -138,7 +138,7 @@ fn a_table_never_steps_back() {
 }
 
 #[tokio::test]
-async fn what_is_left_out_is_refused_unless_the_batch_says_what_it_came_to() {
+async fn a_batch_with_a_gap_is_refused_unless_it_carries_the_resulting_state() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut store = open(dir.path()).await;
     let old = put(&store, "old", &content(1, 100)).await;

@@ -83,7 +83,7 @@ async fn a_purge_that_names_nothing_is_refused() {
 }
 
 #[tokio::test]
-async fn a_purge_whose_asker_went_away_is_whole_or_absent() {
+async fn a_purge_whose_caller_went_away_is_whole_or_absent() {
     let dir = tempfile::tempdir().expect("a directory");
     let store = open(dir.path()).await;
     let object = put(&store, "a", &content(1, 100)).await;

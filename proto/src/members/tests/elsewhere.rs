@@ -11,7 +11,7 @@ fn roster(numbers: &[u16]) -> Vec<RosterEntry> {
 fn a_pop_is_known_by_its_speakers_and_its_silence_is_that_of_all_its_nodes() {
     let mut fixture = Fixture::begins();
     let nodes = [entry(par(1), Status::Alive), entry(par(2), Status::Suspect)];
-    fixture.par_says(1, 1, &nodes);
+    fixture.par_publishes(1, 1, &nodes);
     assert_eq!((fixture.status(1), fixture.status(2)), (Some(Status::Alive), Some(Status::Suspect)));
     assert_eq!(fixture.ring(), ids(&[ME]), "they are in their own ring");
     fixture.passes(10_000, &[]);
@@ -30,14 +30,14 @@ fn a_pop_is_known_by_its_speakers_and_its_silence_is_that_of_all_its_nodes() {
 #[test]
 fn a_summary_without_roster_keeps_those_alive_whose_roster_is_known() {
     let mut fixture = Fixture::begins();
-    fixture.par_says(1, 1, &roster(&[1, 2]));
+    fixture.par_publishes(1, 1, &roster(&[1, 2]));
     let silent = PopSummary { roster: Vec::new(), ..summary_of_par(0, &roster(&[1, 2])) };
     for seq in 2..40 {
         fixture.passes(2_000, &[]);
         // The second has never sent the roster itself, and goes on when the first falls silent.
         for from in if seq < 10 { &[1, 2][..] } else { &[2] } {
             let summary = Arc::new(PopSummary { seq, ..silent.clone() });
-            fixture.tell(Input::Summary { from: id(*from), summary });
+            fixture.feed(Input::Summary { from: id(*from), summary });
         }
     }
     assert_eq!(fixture.status(2), Some(Status::Alive));
@@ -46,15 +46,15 @@ fn a_summary_without_roster_keeps_those_alive_whose_roster_is_known() {
 #[test]
 fn a_node_that_no_speaker_lists_any_more_is_dead_and_then_forgotten() {
     let mut fixture = Fixture::begins();
-    fixture.par_says(1, 1, &roster(&[1, 2, 3]));
-    fixture.par_says(2, 1, &roster(&[1, 2, 3]));
-    fixture.par_says(1, 2, &roster(&[1, 2]));
+    fixture.par_publishes(1, 1, &roster(&[1, 2, 3]));
+    fixture.par_publishes(2, 1, &roster(&[1, 2, 3]));
+    fixture.par_publishes(1, 2, &roster(&[1, 2]));
     assert_eq!(fixture.status(3), Some(Status::Alive), "the other speaker lists it yet");
-    fixture.par_says(2, 2, &roster(&[1, 2]));
+    fixture.par_publishes(2, 2, &roster(&[1, 2]));
     assert_eq!(fixture.status(3), Some(Status::Dead));
     for seq in 3..64 {
         fixture.passes(2_000, &[]);
-        fixture.par_says(1, seq, &roster(&[1, 2]));
+        fixture.par_publishes(1, seq, &roster(&[1, 2]));
     }
     assert_eq!((fixture.status(1), fixture.status(3)), (Some(Status::Alive), None));
 }
@@ -62,9 +62,9 @@ fn a_node_that_no_speaker_lists_any_more_is_dead_and_then_forgotten() {
 #[test]
 fn a_speaker_that_fell_silent_is_not_listened_to_while_another_speaks() {
     let mut fixture = Fixture::begins();
-    fixture.par_says(1, 1, &roster(&[1, 2]));
+    fixture.par_publishes(1, 1, &roster(&[1, 2]));
     for seq in 1..8 {
-        fixture.par_says(2, seq, &roster(&[2]));
+        fixture.par_publishes(2, seq, &roster(&[2]));
         fixture.passes(2_000, &[]);
     }
     assert_eq!((fixture.status(1), fixture.status(2)), (Some(Status::Dead), Some(Status::Alive)));
@@ -76,24 +76,24 @@ fn old_summaries_and_nodes_of_other_places_are_left_out() {
     let mut nodes = roster(&[1, 2]);
     nodes.push(entry(profile(3), Status::Alive));
     nodes.push(entry(profile_in(4, "us", "par"), Status::Alive));
-    fixture.par_says(1, 5, &nodes);
-    fixture.par_says(1, 4, &roster(&[1]));
+    fixture.par_publishes(1, 5, &nodes);
+    fixture.par_publishes(1, 4, &roster(&[1]));
     assert_eq!((fixture.status(2), fixture.status(3), fixture.status(4)), (Some(Status::Alive), None, None));
     assert_eq!(fixture.ring(), ids(&[ME]));
-    fixture.hears(7);
-    fixture.par_says(7, 9, &roster(&[1]));
+    fixture.receives_heartbeat(7);
+    fixture.par_publishes(7, 9, &roster(&[1]));
     assert_eq!(fixture.status(2), Some(Status::Alive), "a neighbour does not speak for another PoP");
 }
 
 #[test]
-fn what_third_ones_tell_of_a_pop_counts_until_its_speakers_speak() {
+fn a_third_partys_roster_of_a_pop_counts_until_that_pop_publishes_its_own() {
     let mut fixture = Fixture::begins();
-    fixture.tell(Input::Roster(roster(&[1, 2])));
+    fixture.feed(Input::Roster(roster(&[1, 2])));
     assert_eq!(fixture.status(1), Some(Status::Alive));
     assert_eq!(fixture.members.roster(10, fixture.now), [], "hearsay is not told on");
-    fixture.par_says(2, 1, &roster(&[2, 3]));
+    fixture.par_publishes(2, 1, &roster(&[2, 3]));
     assert_eq!((fixture.status(1), fixture.status(3)), (Some(Status::Dead), Some(Status::Alive)));
-    fixture.tell(Input::Roster(roster(&[1, 4])));
+    fixture.feed(Input::Roster(roster(&[1, 4])));
     assert_eq!((fixture.status(1), fixture.status(4)), (Some(Status::Dead), None));
     assert_eq!(fixture.members.roster(10, fixture.now).len(), 2);
 }
@@ -101,17 +101,17 @@ fn what_third_ones_tell_of_a_pop_counts_until_its_speakers_speak() {
 #[test]
 fn a_bad_path_to_another_pop_is_this_nodes_own_and_is_probed() {
     let mut fixture = Fixture::among(&[60]);
-    fixture.par_says(1, 1, &roster(&[1, 2]));
-    fixture.tell(Input::LinkFailed { node: id(1), refused: true });
+    fixture.par_publishes(1, 1, &roster(&[1, 2]));
+    fixture.feed(Input::LinkFailed { node: id(1), refused: true });
     assert_eq!((fixture.status(1), fixture.is_passed_over(1)), (Some(Status::Suspect), true));
     assert_eq!(fixture.probes(), [(id(1), None), (id(1), Some(id(60)))]);
     for seq in 2..100 {
         fixture.passes(2_000, &[60]);
-        fixture.par_says(1, seq, &roster(&[1, 2]));
+        fixture.par_publishes(1, seq, &roster(&[1, 2]));
     }
     assert_eq!(fixture.status(1), Some(Status::Suspect), "its PoP hears it");
     assert!(!fixture.probes().is_empty());
-    fixture.tell(Input::Probed { target: id(1), via: None, took_us: Some(10_000) });
+    fixture.feed(Input::Probed { target: id(1), via: None, took_us: Some(10_000) });
     assert_eq!((fixture.status(1), fixture.is_passed_over(1)), (Some(Status::Alive), false));
 }
 
@@ -120,23 +120,23 @@ fn a_bad_path_to_another_pop_is_this_nodes_own_and_is_probed() {
 fn a_node_elsewhere_that_is_missed_and_not_found_is_dead_as_soon_as_a_neighbour() {
     let begins = || {
         let mut fixture = Fixture::among(&[60]);
-        fixture.par_says(1, 1, &roster(&[1]));
+        fixture.par_publishes(1, 1, &roster(&[1]));
         fixture.passes(2_000, &[60]);
         fixture
     };
     let mut unmissed = begins();
     unmissed.passes(8_000, &[60]);
     assert_eq!(unmissed.status(1), Some(Status::Alive), "words from far away may be lost");
-    unmissed.tell(Input::Missed(id(1)));
+    unmissed.feed(Input::Missed(id(1)));
     assert_eq!(unmissed.status(1), Some(Status::Alive), "it may answer");
     unmissed.passes(2_000, &[60]);
     assert_eq!(unmissed.status(1), Some(Status::Dead));
 
     let mut missed = begins();
-    missed.tell(Input::Missed(id(1)));
+    missed.feed(Input::Missed(id(1)));
     assert_eq!(missed.probes(), [], "its PoP's next word is not late yet");
     missed.passes(2_000, &[60]);
-    missed.tell(Input::Missed(id(1)));
+    missed.feed(Input::Missed(id(1)));
     assert_eq!(missed.probes(), [(id(1), None), (id(1), Some(id(60)))]);
     missed.passes(2_000, &[60]);
     assert_eq!(missed.status(1), Some(Status::Alive));
@@ -144,24 +144,24 @@ fn a_node_elsewhere_that_is_missed_and_not_found_is_dead_as_soon_as_a_neighbour(
     assert_eq!(missed.status(1), Some(Status::Dead));
     missed.passes(10_000, &[60]);
     assert_eq!(missed.status(1), Some(Status::Dead), "it stays so while nothing is heard");
-    missed.par_says(1, 2, &roster(&[1]));
+    missed.par_publishes(1, 2, &roster(&[1]));
     missed.passes(500, &[60]);
     assert_eq!(missed.status(1), Some(Status::Alive));
 }
 
 #[test]
-fn a_node_elsewhere_that_is_missed_lives_while_anybody_finds_it_or_its_pop_tells_of_it() {
+fn a_suspect_remote_node_lives_while_a_probe_finds_it_or_its_pop_lists_it() {
     let mut silent = Fixture::among(&[60]);
-    silent.tell(Input::Greeted(Box::new(state(profile_in(70, "us", "nyc"), 1))));
-    silent.par_says(1, 1, &roster(&[1]));
+    silent.feed(Input::Greeted(Box::new(state(profile_in(70, "us", "nyc"), 1))));
+    silent.par_publishes(1, 1, &roster(&[1]));
     let mut found_by = BTreeSet::new();
     for _ in 0..60 {
         silent.passes(1_000, &[60]);
         silent.link_works(70);
-        silent.tell(Input::Missed(id(1)));
+        silent.feed(Input::Missed(id(1)));
         for (target, via) in silent.probes() {
             // Only indirect probes succeed.
-            silent.tell(Input::Probed { target, via, took_us: via.map(|_| 300) });
+            silent.feed(Input::Probed { target, via, took_us: via.map(|_| 300) });
             found_by.extend(via);
         }
         assert_ne!(silent.status(1), Some(Status::Dead));
@@ -175,9 +175,9 @@ fn a_node_elsewhere_that_is_missed_lives_while_anybody_finds_it_or_its_pop_tells
     let mut advertised = Fixture::among(&[60]);
     let nodes = [entry(par(1), Status::Suspect), entry(par(2), Status::Alive)];
     for seq in 1..10 {
-        advertised.par_says(2, seq, &nodes);
+        advertised.par_publishes(2, seq, &nodes);
         advertised.passes(2_000, &[60]);
-        advertised.tell(Input::Missed(id(1)));
+        advertised.feed(Input::Missed(id(1)));
         assert_eq!(advertised.status(1), Some(Status::Suspect), "its PoP has not given it up");
     }
 }
@@ -185,11 +185,11 @@ fn a_node_elsewhere_that_is_missed_lives_while_anybody_finds_it_or_its_pop_tells
 #[test]
 fn a_node_that_was_met_and_is_dropped_by_its_pop_is_dead_unless_it_answers() {
     let mut fixture = Fixture::begins();
-    fixture.par_says(1, 1, &roster(&[1, 2]));
-    fixture.tell(Input::Greeted(Box::new(state(par(2), 1))));
+    fixture.par_publishes(1, 1, &roster(&[1, 2]));
+    fixture.feed(Input::Greeted(Box::new(state(par(2), 1))));
     for seq in 2..5 {
         fixture.passes(2_000, &[]);
-        fixture.par_says(1, seq, &roster(&[1]));
+        fixture.par_publishes(1, seq, &roster(&[1]));
     }
     assert_eq!(fixture.status(2), Some(Status::Dead));
     fixture.link_works(2);
@@ -197,12 +197,12 @@ fn a_node_that_was_met_and_is_dropped_by_its_pop_is_dead_unless_it_answers() {
 }
 
 #[test]
-fn a_restart_elsewhere_that_its_pop_tells_of_mends_the_path() {
+fn a_remote_restart_that_its_pop_reports_restores_the_path() {
     let mut fixture = Fixture::begins();
-    fixture.par_says(1, 1, &roster(&[1, 2]));
-    fixture.tell(Input::LinkFailed { node: id(2), refused: true });
+    fixture.par_publishes(1, 1, &roster(&[1, 2]));
+    fixture.feed(Input::LinkFailed { node: id(2), refused: true });
     let restarted = Profile { incarnation: START + 1, ..par(2) };
-    fixture.par_says(1, 2, &[entry(par(1), Status::Alive), entry(restarted.clone(), Status::Alive)]);
+    fixture.par_publishes(1, 2, &[entry(par(1), Status::Alive), entry(restarted.clone(), Status::Alive)]);
     fixture.passes(500, &[]);
     assert!(!fixture.is_passed_over(2));
     assert_eq!(fixture.view().members[&id(2)].profile, restarted);
@@ -211,11 +211,11 @@ fn a_restart_elsewhere_that_its_pop_tells_of_mends_the_path() {
 #[test]
 fn a_node_that_moves_to_this_pop_joins_its_ring_and_leaves_it_when_it_moves_away() {
     let mut fixture = Fixture::begins();
-    fixture.tell(Input::Greeted(Box::new(state(par(1), 1))));
+    fixture.feed(Input::Greeted(Box::new(state(par(1), 1))));
     assert_eq!(fixture.ring(), ids(&[ME]));
-    fixture.hears_state(state(Profile { incarnation: START + 1, ..profile(1) }, 1));
+    fixture.receives_state(state(Profile { incarnation: START + 1, ..profile(1) }, 1));
     assert_eq!(fixture.ring(), ids(&[1, ME]));
-    fixture.hears_state(state(Profile { incarnation: START + 2, ..par(1) }, 1));
+    fixture.receives_state(state(Profile { incarnation: START + 2, ..par(1) }, 1));
     assert_eq!(fixture.ring(), ids(&[ME]));
     assert_eq!(fixture.status(1), Some(Status::Alive));
 }
@@ -226,7 +226,7 @@ fn tickets_expire_elsewhere_too() {
     let mut short = par(2);
     short.ticket.claim.expires_ms = START + 1_000;
     let nodes = [entry(par(1), Status::Alive), entry(short, Status::Alive)];
-    fixture.par_says(1, 1, &nodes);
+    fixture.par_publishes(1, 1, &nodes);
     fixture.passes(500, &[]);
     assert_eq!(fixture.status(2), Some(Status::Alive));
     fixture.asked();
@@ -239,14 +239,14 @@ fn tickets_expire_elsewhere_too() {
 fn the_two_lowest_of_the_living_speak() {
     let mut fixture = Fixture::among(&[1, 60]);
     assert!(fixture.members.is_speaker());
-    fixture.hears(2);
+    fixture.receives_heartbeat(2);
     assert!(!fixture.members.is_speaker());
     fixture.passes(2_500, &[1, 60]);
     assert!(fixture.members.is_speaker(), "node 2 is silent");
 }
 
 #[test]
-fn a_pop_whose_standing_turns_says_so_at_once_and_one_that_is_silent_takes_nobody_over() {
+fn a_pop_publishes_a_change_of_state_at_once_and_a_silent_pop_takes_no_failover() {
     let mut fixture = Fixture::among(&[]);
     let mut own = Own {
         health: Health { ready: true, origins_ok: true, disk_ok: true, fenced: true, ..Health::default() },
@@ -266,7 +266,7 @@ fn a_pop_whose_standing_turns_says_so_at_once_and_one_that_is_silent_takes_nobod
     fixture.members.heartbeat(own, fixture.now);
     assert!(fixture.members.has_turned());
 
-    fixture.par_says(1, 1, &roster(&[1]));
+    fixture.par_publishes(1, 1, &roster(&[1]));
     assert_eq!(fixture.view().pops.others.len(), 1);
     fixture.passes(10_500, &[]);
     assert_eq!(fixture.status(1), Some(Status::Suspect));
@@ -283,7 +283,7 @@ fn of_those_that_speak_for_a_pop_the_one_counts_that_lives_and_knows_the_most() 
         seq += 1;
         let report = PopReport { nodes, fitness, ..PopReport::default() };
         let summary = Arc::new(PopSummary { report, ..summary_of_par(seq, &roster(&[1, 2])) });
-        fixture.tell(Input::Summary { from: id(from), summary });
+        fixture.feed(Input::Summary { from: id(from), summary });
         let report = &fixture.view().pops.others[&PopName::new("eu", "par")];
         (report.nodes, report.fitness)
     };
@@ -313,7 +313,7 @@ fn a_summary_brings_the_roster_when_it_changed_when_it_is_due_and_for_newcomers(
         assert_eq!(next.roster_hash, first.roster_hash);
     }
     assert_eq!(fixture.members.summary(true).roster.len(), 2);
-    fixture.hears(61);
+    fixture.receives_heartbeat(61);
     let changed = fixture.members.summary(false);
     assert_eq!(changed.roster.len(), 3);
     assert_ne!(changed.roster_hash, first.roster_hash);
@@ -329,7 +329,7 @@ fn the_load_of_a_pop_is_the_sum_and_of_fullness_the_mean() {
     let mut fixture = Fixture::begins();
     let load =
         Load { cpu_permille: 900, in_flight: 5, bytes_per_s: 7, memory_permille: 1, ..Load::default() };
-    fixture.hears_state(NodeState { load, ..state(profile(1), 1) });
+    fixture.receives_state(NodeState { load, ..state(profile(1), 1) });
     let own = Own { load: Load { cpu_permille: 100, in_flight: 2, ..Load::default() }, ..Own::default() };
     fixture.members.heartbeat(own, fixture.now);
     let sum = fixture.members.summary(false).load;
@@ -341,8 +341,8 @@ fn all_of_the_pop_and_some_of_every_other_are_connected_to() {
     let mut fixture = Fixture::among(&[1, 2]);
     let us: Vec<RosterEntry> =
         (200..210).map(|number| entry(profile_in(number, "us", "nyc"), Status::Alive)).collect();
-    fixture.tell(Input::Roster(us));
-    fixture.par_says(100, 1, &roster(&[100, 101, 102, 103]));
+    fixture.feed(Input::Roster(us));
+    fixture.par_publishes(100, 1, &roster(&[100, 101, 102, 103]));
     let candidates = |fixture: &Fixture, connected: &[u16], target| -> Vec<NodeId> {
         let connected = ids(connected).into_iter().collect();
         let found = fixture.members.greet_candidates(&connected, target, fixture.now);
@@ -367,7 +367,7 @@ fn names_are_compared_over_the_region() {
     let mut fixture = Fixture::among(&[1]);
     let mut other = par(9);
     other.ticket.claim.name = "lon-1".into();
-    fixture.par_says(9, 1, &[entry(other, Status::Alive)]);
+    fixture.par_publishes(9, 1, &[entry(other, Status::Alive)]);
     let notice = Notice::SharedName { name: "lon-1".into(), first: id(1), second: id(9) };
     assert!(fixture.asked().contains(&Output::Notice(notice)));
 }
@@ -375,7 +375,7 @@ fn names_are_compared_over_the_region() {
 #[test]
 fn a_ticket_that_was_shown_is_known_and_another_is_not() {
     let mut fixture = Fixture::among(&[1]);
-    fixture.par_says(2, 1, &roster(&[2]));
+    fixture.par_publishes(2, 1, &roster(&[2]));
     assert!(fixture.members.knows_ticket(&profile(1).ticket));
     assert!(fixture.members.knows_ticket(&par(2).ticket));
     let mut forged = profile(1).ticket;

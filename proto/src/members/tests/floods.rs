@@ -13,22 +13,22 @@ fn holds(fixture: &Fixture) {
 #[test]
 fn made_up_nodes_of_any_kind_never_displace_a_living_neighbour() {
     let mut fixture = Fixture::with(small());
-    [1, 2, 3].iter().for_each(|number| fixture.hears(*number));
+    [1, 2, 3].iter().for_each(|number| fixture.receives_heartbeat(*number));
     for wave in 0..20_u16 {
         let numbers: Vec<u16> = (0..100).map(|number| 1_000 + wave * 100 + number).collect();
         let neighbours = numbers.iter().map(|number| entry(profile(*number), Status::Alive)).collect();
-        fixture.tell(Input::Roster(neighbours));
+        fixture.feed(Input::Roster(neighbours));
         holds(&fixture);
         let scattered =
             numbers.iter().map(|n| entry(profile_in(20_000 + n, "x", &format!("p{n}")), Status::Alive));
-        fixture.tell(Input::Roster(scattered.collect()));
+        fixture.feed(Input::Roster(scattered.collect()));
         holds(&fixture);
         let strangers: Vec<_> = numbers.iter().map(|n| entry(par(30_000 + n), Status::Alive)).collect();
-        fixture.par_says(30_000, u64::from(wave) + 1, &strangers);
+        fixture.par_publishes(30_000, u64::from(wave) + 1, &strangers);
         holds(&fixture);
         for number in &numbers {
-            fixture.tell(Input::Greeted(Box::new(state(par(40_000 + number), 1))));
-            fixture.hears_state(state(profile(50_000 + number), 1));
+            fixture.feed(Input::Greeted(Box::new(state(par(40_000 + number), 1))));
+            fixture.receives_state(state(profile(50_000 + number), 1));
         }
         holds(&fixture);
         fixture.passes(500, &[1, 2, 3]);
@@ -47,16 +47,16 @@ fn made_up_nodes_of_any_kind_never_displace_a_living_neighbour() {
 fn a_true_neighbour_finds_room_among_strangers_and_hearsay() {
     let mut fixture = Fixture::with(small());
     let strangers: Vec<_> = (100..139).map(|number| entry(par(number), Status::Alive)).collect();
-    fixture.par_says(100, 1, &strangers);
+    fixture.par_publishes(100, 1, &strangers);
     assert_eq!(fixture.view().members.len(), 40);
-    fixture.hears(1);
+    fixture.receives_heartbeat(1);
     holds(&fixture);
     assert_eq!(fixture.status(1), Some(Status::Alive));
 
     let mut fixture = Fixture::with(small());
-    fixture.tell(Input::Roster((100..300).map(|number| entry(profile(number), Status::Alive)).collect()));
+    fixture.feed(Input::Roster((100..300).map(|number| entry(profile(number), Status::Alive)).collect()));
     assert_eq!(fixture.view().members.len(), 40);
-    fixture.hears(1);
+    fixture.receives_heartbeat(1);
     holds(&fixture);
     assert_eq!(fixture.status(1), Some(Status::Alive));
 }
@@ -64,11 +64,11 @@ fn a_true_neighbour_finds_room_among_strangers_and_hearsay() {
 #[test]
 fn a_pop_that_finds_no_room_for_a_greater_roster_stays_as_it_was_known() {
     let mut fixture = Fixture::with(small());
-    fixture.par_says(100, 1, &[entry(par(100), Status::Alive)]);
+    fixture.par_publishes(100, 1, &[entry(par(100), Status::Alive)]);
     let strangers: Vec<_> = (100..200).map(|number| entry(par(number), Status::Alive)).collect();
     for seq in 2..30 {
         fixture.passes(2_000, &[]);
-        fixture.par_says(100, seq, &strangers);
+        fixture.par_publishes(100, seq, &strangers);
     }
     assert_eq!(fixture.status(100), Some(Status::Alive));
     assert_eq!(fixture.view().members.len(), 2);
@@ -80,9 +80,9 @@ fn pops_in_which_nobody_stands_are_not_kept() {
     for number in 0..100 {
         let pop = format!("p{number}");
         let nobody = PopSummary { pop, ..summary_of_par(1, &[entry(par(1), Status::Alive)]) };
-        fixture.tell(Input::Summary { from: id(1), summary: Arc::new(nobody.clone()) });
+        fixture.feed(Input::Summary { from: id(1), summary: Arc::new(nobody.clone()) });
         let unknown = PopSummary { roster: Vec::new(), seq: 2, ..nobody };
-        fixture.tell(Input::Summary { from: id(1), summary: Arc::new(unknown) });
+        fixture.feed(Input::Summary { from: id(1), summary: Arc::new(unknown) });
     }
     assert_eq!(fixture.asked(), []);
     assert_eq!(fixture.view().members.len(), 1);
@@ -94,8 +94,8 @@ fn hot_keys_are_bounded_by_node_and_together() {
     for number in 0..200_u16 {
         let number = 100 + number;
         let hot = (0..1_000).map(|key| Key::of(&format!("{number}/{key}"))).collect();
-        fixture.hears_state(NodeState { hot, ..state(profile(number), 1) });
-        fixture.tell(Input::Tick);
+        fixture.receives_state(NodeState { hot, ..state(profile(number), 1) });
+        fixture.feed(Input::Tick);
         let known = fixture.view().hot.len();
         assert_eq!(known, (usize::from(number - 99) * HOT_KEYS_MAX).min(HOT_SET_MAX));
     }
@@ -105,6 +105,6 @@ fn hot_keys_are_bounded_by_node_and_together() {
 #[test]
 fn no_more_nodes_are_in_the_ring_on_hearsay_than_could_be_greeted() {
     let mut fixture = Fixture::begins();
-    fixture.tell(Input::Roster((100..2_000).map(|number| entry(profile(number), Status::Alive)).collect()));
+    fixture.feed(Input::Roster((100..2_000).map(|number| entry(profile(number), Status::Alive)).collect()));
     assert_eq!(fixture.ring().len(), 257);
 }

@@ -93,39 +93,39 @@ impl Fixture {
     /// In a PoP with these neighbours, which it has all heard.
     fn among(numbers: &[u16]) -> Self {
         let mut fixture = Self::begins();
-        numbers.iter().for_each(|number| fixture.hears(*number));
+        numbers.iter().for_each(|number| fixture.receives_heartbeat(*number));
         fixture.outputs.clear();
         fixture
     }
 
-    fn tell(&mut self, input: Input) {
+    fn feed(&mut self, input: Input) {
         let outputs = self.members.handle(input, self.now);
         let said = outputs.iter().filter(|output| **output == Output::Changed).count();
         assert!(said <= 1, "a change is said once");
         self.outputs.extend(outputs);
     }
 
-    fn hears_state(&mut self, state: NodeState) {
-        self.tell(Input::Heard(Box::new(state)));
+    fn receives_state(&mut self, state: NodeState) {
+        self.feed(Input::Heard(Box::new(state)));
     }
 
     /// The next heartbeat of a neighbour.
-    fn hears(&mut self, number: u16) {
+    fn receives_heartbeat(&mut self, number: u16) {
         self.seq += 1;
-        self.hears_state(state(profile(number), self.seq));
+        self.receives_state(state(profile(number), self.seq));
     }
 
     fn link_fails(&mut self, number: u16) {
-        self.tell(Input::LinkFailed { node: id(number), refused: false });
+        self.feed(Input::LinkFailed { node: id(number), refused: false });
     }
 
     fn link_works(&mut self, number: u16) {
-        self.tell(Input::LinkOk { node: id(number), took_us: 300 });
+        self.feed(Input::LinkOk { node: id(number), took_us: 300 });
     }
 
-    fn par_says(&mut self, from: u16, seq: u64, roster: &[RosterEntry]) {
+    fn par_publishes(&mut self, from: u16, seq: u64, roster: &[RosterEntry]) {
         let summary = Arc::new(summary_of_par(seq, roster));
-        self.tell(Input::Summary { from: id(from), summary });
+        self.feed(Input::Summary { from: id(from), summary });
     }
 
     /// Time passes, a tick each half second, while these neighbours go on with their heartbeats.
@@ -133,8 +133,8 @@ impl Fixture {
         let until = self.now + ms;
         while self.now < until {
             self.now = until.min(self.now + 500);
-            heartbeats_of.iter().for_each(|number| self.hears(*number));
-            self.tell(Input::Tick);
+            heartbeats_of.iter().for_each(|number| self.receives_heartbeat(*number));
+            self.feed(Input::Tick);
         }
     }
 

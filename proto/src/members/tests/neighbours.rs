@@ -13,7 +13,7 @@ fn a_node_alone_is_its_own_ring() {
 #[test]
 fn a_neighbour_is_in_from_its_first_word() {
     let mut fixture = Fixture::begins();
-    fixture.hears(1);
+    fixture.receives_heartbeat(1);
     assert_eq!(fixture.ring(), ids(&[1, ME]));
     let turned = Output::Turned { node: id(1), from: None, to: Status::Alive };
     assert_eq!(fixture.asked(), [turned, Output::Changed]);
@@ -74,7 +74,7 @@ fn two_failures_in_a_row_or_one_refusal_make_a_path_bad_at_once() {
     fixture.link_fails(1);
     assert!(fixture.is_passed_over(1));
     assert_eq!(fixture.status(1), Some(Status::Suspect));
-    fixture.tell(Input::LinkFailed { node: id(2), refused: true });
+    fixture.feed(Input::LinkFailed { node: id(2), refused: true });
     assert!(fixture.is_passed_over(2));
     let probed: BTreeSet<NodeId> = fixture.probes().into_iter().map(|(target, _)| target).collect();
     assert_eq!(probed, BTreeSet::from([id(1), id(2)]), "without waiting for a tick");
@@ -86,13 +86,13 @@ fn a_bad_path_alone_kills_nobody() {
     for _ in 0..600 {
         fixture.link_fails(1);
         fixture.passes(500, &[1, 2]);
-        fixture.tell(Input::Probed { target: id(1), via: None, took_us: None });
+        fixture.feed(Input::Probed { target: id(1), via: None, took_us: None });
         assert_eq!(fixture.status(1), Some(Status::Suspect));
         assert_eq!(fixture.ring(), ids(&[1, 2, ME]));
     }
     let roster = fixture.members.roster(10, fixture.now);
     assert_eq!(roster[0].status, Status::Alive, "the path from here is nobody else's business");
-    fixture.tell(Input::Probed { target: id(1), via: None, took_us: Some(900) });
+    fixture.feed(Input::Probed { target: id(1), via: None, took_us: Some(900) });
     assert_eq!(fixture.status(1), Some(Status::Alive));
     assert_eq!(fixture.view().members[&id(1)].rtt_us, Some(900));
 }
@@ -100,7 +100,7 @@ fn a_bad_path_alone_kills_nobody() {
 #[test]
 fn a_node_on_a_bad_path_is_tried_less_and_less_often_but_never_given_up() {
     let mut fixture = Fixture::among(&[1, 2]);
-    fixture.tell(Input::LinkFailed { node: id(1), refused: true });
+    fixture.feed(Input::LinkFailed { node: id(1), refused: true });
     assert_eq!(fixture.probes(), [(id(1), None), (id(1), Some(id(2)))]);
     fixture.passes(60_000, &[1, 2]);
     let later = fixture.probes();
@@ -114,16 +114,16 @@ fn a_node_on_a_bad_path_is_tried_less_and_less_often_but_never_given_up() {
 #[test]
 fn an_answer_through_another_node_is_a_sign_of_life_but_mends_no_path() {
     let mut fixture = Fixture::among(&[1, 2]);
-    fixture.tell(Input::LinkFailed { node: id(1), refused: true });
+    fixture.feed(Input::LinkFailed { node: id(1), refused: true });
     for _ in 0..60 {
         fixture.passes(1_500, &[2]);
-        fixture.tell(Input::Probed { target: id(1), via: Some(id(2)), took_us: Some(400) });
+        fixture.feed(Input::Probed { target: id(1), via: Some(id(2)), took_us: Some(400) });
     }
     assert_eq!(fixture.status(1), Some(Status::Suspect));
     assert!(fixture.is_passed_over(1));
     for _ in 0..4 {
         fixture.passes(1_500, &[2]);
-        fixture.tell(Input::Probed { target: id(1), via: Some(id(2)), took_us: None });
+        fixture.feed(Input::Probed { target: id(1), via: Some(id(2)), took_us: None });
     }
     fixture.passes(1_000, &[2]);
     assert_eq!(fixture.status(1), Some(Status::Dead), "that another asked in vain is no sign of life");
@@ -141,24 +141,24 @@ fn a_stopped_node_is_passed_over_at_once_judged_later_and_taken_back_at_once() {
         fixture.asked().iter().any(|output| matches!(output, Output::Greet { node, .. } if *node == id(1)))
     );
 
-    fixture.hears(1);
+    fixture.receives_heartbeat(1);
     assert_eq!(fixture.ring(), ids(&[1, 2, ME]), "one word is enough");
     assert!(fixture.is_passed_over(1), "but the link to it failed last");
     assert!(fixture.probes().contains(&(id(1), None)), "which is found out at once");
-    fixture.tell(Input::Probed { target: id(1), via: None, took_us: Some(200) });
+    fixture.feed(Input::Probed { target: id(1), via: None, took_us: Some(200) });
     assert!(!fixture.is_passed_over(1));
 }
 
 #[test]
 fn a_restarted_node_begins_anew() {
     let mut fixture = Fixture::among(&[1, 2]);
-    fixture.tell(Input::LinkFailed { node: id(1), refused: true });
+    fixture.feed(Input::LinkFailed { node: id(1), refused: true });
     assert!(fixture.is_passed_over(1));
     let restarted = Profile { incarnation: START + 10, weight: 200, ..profile(1) };
-    fixture.hears_state(state(restarted.clone(), 1));
+    fixture.receives_state(state(restarted.clone(), 1));
     assert!(!fixture.is_passed_over(1), "the failures were its predecessor's");
     assert_eq!(fixture.members.ring_nodes()[0], (id(1), 200));
-    fixture.hears(1);
+    fixture.receives_heartbeat(1);
     assert_eq!(
         fixture.view().members[&id(1)].profile,
         restarted,
@@ -169,11 +169,11 @@ fn a_restarted_node_begins_anew() {
 #[test]
 fn late_words_of_a_past_life_are_no_sign_of_life() {
     let mut fixture = Fixture::among(&[2]);
-    fixture.hears_state(state(Profile { incarnation: START + 10, ..profile(1) }, 1));
+    fixture.receives_state(state(Profile { incarnation: START + 10, ..profile(1) }, 1));
     for seq in 1..20 {
         fixture.passes(500, &[2]);
-        fixture.hears_state(state(profile(1), 100 + seq));
-        fixture.hears_state(state(Profile { incarnation: START + 10, ..profile(1) }, 1));
+        fixture.receives_state(state(profile(1), 100 + seq));
+        fixture.receives_state(state(Profile { incarnation: START + 10, ..profile(1) }, 1));
     }
     assert_eq!(fixture.status(1), Some(Status::Dead));
 }
@@ -182,24 +182,24 @@ fn late_words_of_a_past_life_are_no_sign_of_life() {
 fn a_greeting_is_a_sign_of_life_even_if_its_word_is_known() {
     let mut fixture = Fixture::among(&[2]);
     let said = state(profile(1), 1);
-    fixture.hears_state(said.clone());
+    fixture.receives_state(said.clone());
     for _ in 0..10 {
         fixture.passes(1_500, &[2]);
-        fixture.tell(Input::Greeted(Box::new(said.clone())));
+        fixture.feed(Input::Greeted(Box::new(said.clone())));
     }
     assert_eq!(fixture.status(1), Some(Status::Alive));
 }
 
 #[test]
-fn who_says_good_bye_is_out_at_once_and_no_late_answer_brings_it_back() {
+fn a_departing_node_leaves_at_once_and_no_late_reply_restores_it() {
     let mut fixture = Fixture::among(&[1, 2]);
-    fixture.hears_state(NodeState { leaving: true, ..state(profile(1), 100) });
+    fixture.receives_state(NodeState { leaving: true, ..state(profile(1), 100) });
     assert_eq!(fixture.status(1), Some(Status::Left));
     assert_eq!(fixture.ring(), ids(&[2, ME]));
     fixture.link_works(1);
-    fixture.hears_state(state(profile(1), 99));
+    fixture.receives_state(state(profile(1), 99));
     assert_eq!(fixture.ring(), ids(&[2, ME]));
-    fixture.hears_state(state(Profile { incarnation: START + 10, ..profile(1) }, 1));
+    fixture.receives_state(state(Profile { incarnation: START + 10, ..profile(1) }, 1));
     assert_eq!(fixture.ring(), ids(&[1, 2, ME]), "its next life is welcome");
 }
 
@@ -208,7 +208,7 @@ fn a_node_that_leaves_takes_itself_out() {
     let mut fixture = Fixture::among(&[60]);
     assert!(fixture.members.is_speaker());
     assert!(fixture.members.leave().leaving);
-    fixture.tell(Input::Tick);
+    fixture.feed(Input::Tick);
     assert_eq!(fixture.ring(), ids(&[60]));
     assert_eq!(fixture.status(ME), Some(Status::Left));
     assert!(!fixture.members.is_speaker());
@@ -221,7 +221,7 @@ fn a_draining_node_is_passed_over_but_owns_what_it_owned() {
     let mut fixture = Fixture::among(&[1]);
     let mut draining = state(profile(1), 100);
     draining.health.draining = true;
-    fixture.hears_state(draining);
+    fixture.receives_state(draining);
     assert!(fixture.asked().contains(&Output::Changed), "at once");
     assert_eq!((fixture.status(1), fixture.is_passed_over(1)), (Some(Status::Alive), true));
     assert_eq!(fixture.ring(), ids(&[1, ME]));
@@ -236,28 +236,28 @@ fn a_ticket_that_expires_ends_its_node_until_it_shows_a_new_one() {
         profile
     };
     for seq in 1..4 {
-        fixture.hears_state(state(until(START + 1_500), seq));
+        fixture.receives_state(state(until(START + 1_500), seq));
         fixture.passes(500, &[2]);
     }
     assert_eq!(fixture.status(1), Some(Status::Dead));
-    fixture.hears_state(state(until(START + 1_500), 4));
+    fixture.receives_state(state(until(START + 1_500), 4));
     assert_eq!(fixture.status(1), Some(Status::Dead), "however lively it is");
-    fixture.hears_state(state(until(START + 60_000), 5));
+    fixture.receives_state(state(until(START + 60_000), 5));
     assert_eq!(fixture.status(1), Some(Status::Alive));
 }
 
 #[test]
-fn the_expelled_are_not_heard_until_they_are_admitted() {
+fn expelled_nodes_are_ignored_until_they_are_admitted() {
     let mut fixture = Fixture::among(&[1]);
-    fixture.tell(Input::Expelled(id(1)));
-    fixture.hears(1);
+    fixture.feed(Input::Expelled(id(1)));
+    fixture.receives_heartbeat(1);
     fixture.link_works(1);
     assert_eq!((fixture.status(1), fixture.ring()), (Some(Status::Dead), ids(&[ME])));
     fixture.passes(5_000, &[1]);
     let greets = |output: &Output| matches!(output, Output::Greet { .. });
     assert!(!fixture.asked().iter().any(greets));
-    fixture.tell(Input::Admitted(id(1)));
-    fixture.hears(1);
+    fixture.feed(Input::Admitted(id(1)));
+    fixture.receives_heartbeat(1);
     assert_eq!(fixture.status(1), Some(Status::Alive));
 }
 
@@ -266,21 +266,21 @@ fn a_sleeper_holds_its_own_sleep_against_nobody() {
     // A node that was stopped for a minute would else, when it wakes, judge all others dead and own every key.
     let mut fixture = Fixture::among(&[1, 2]);
     fixture.now += 60_000;
-    fixture.tell(Input::Tick);
+    fixture.feed(Input::Tick);
     assert_eq!(fixture.ring(), ids(&[1, 2, ME]));
     fixture.passes(7_000, &[2]);
     assert_eq!(fixture.status(1), Some(Status::Dead), "silence while it is awake counts");
 }
 
 #[test]
-fn who_was_only_told_of_is_greeted_and_in_the_ring_until_it_stays_silent() {
+fn a_node_known_only_from_a_roster_is_greeted_and_in_the_ring_until_it_stays_silent() {
     let mut fixture = Fixture::among(&[1]);
     let advertised = [
         entry(profile(2), Status::Alive),
         entry(profile(3), Status::Dead),
         entry(profile(ME), Status::Alive),
     ];
-    fixture.tell(Input::Roster(advertised.to_vec()));
+    fixture.feed(Input::Roster(advertised.to_vec()));
     let address = profile(2).addresses.mesh;
     assert!(fixture.asked().contains(&Output::Greet { node: id(2), address }));
     assert_eq!(fixture.ring(), ids(&[1, 2, ME]));
@@ -290,19 +290,19 @@ fn who_was_only_told_of_is_greeted_and_in_the_ring_until_it_stays_silent() {
     assert_eq!(told_on, ids(&[1]), "hearsay is not told on");
     for _ in 0..13 {
         fixture.passes(500, &[1]);
-        fixture.tell(Input::Roster(advertised.to_vec()));
+        fixture.feed(Input::Roster(advertised.to_vec()));
     }
     assert_eq!(fixture.status(2), Some(Status::Dead), "hearsay keeps nobody alive");
 }
 
 #[test]
-fn a_nodes_own_word_outweighs_what_was_told_of_it() {
+fn a_nodes_own_heartbeat_overrides_reports_about_it() {
     let mut fixture = Fixture::among(&[1]);
     let lie = Profile { incarnation: u64::MAX, weight: 900, ..profile(2) };
-    fixture.tell(Input::Roster(vec![entry(lie.clone(), Status::Alive)]));
-    fixture.hears(2);
+    fixture.feed(Input::Roster(vec![entry(lie.clone(), Status::Alive)]));
+    fixture.receives_heartbeat(2);
     assert_eq!(fixture.view().members[&id(2)].profile, profile(2));
-    fixture.tell(Input::Roster(vec![entry(lie, Status::Dead)]));
+    fixture.feed(Input::Roster(vec![entry(lie, Status::Dead)]));
     assert_eq!(fixture.view().members[&id(2)].profile, profile(2));
     assert_eq!(fixture.status(2), Some(Status::Alive));
 }
@@ -314,7 +314,7 @@ fn two_nodes_of_one_name_are_both_kept_and_reported_once() {
     twin.ticket.claim.name = profile(1).ticket.claim.name;
     let notice = Output::Notice(Notice::SharedName { name: "lon-1".into(), first: id(1), second: id(2) });
     for seq in 1..3 {
-        fixture.hears_state(state(twin.clone(), seq));
+        fixture.receives_state(state(twin.clone(), seq));
         assert_eq!(fixture.asked().contains(&notice), seq == 1);
     }
     assert_eq!(fixture.ring(), ids(&[1, 2, ME]));
@@ -323,11 +323,11 @@ fn two_nodes_of_one_name_are_both_kept_and_reported_once() {
 #[test]
 fn another_process_with_the_own_key_is_reported_once_and_changes_nothing() {
     let mut fixture = Fixture::begins();
-    fixture.hears_state(state(profile(ME), 7));
+    fixture.receives_state(state(profile(ME), 7));
     assert_eq!(fixture.asked(), [], "a word of its own last life");
     let twin = state(Profile { incarnation: START + 1, ..profile(ME) }, 1);
-    fixture.hears_state(twin.clone());
-    fixture.hears_state(twin);
+    fixture.receives_state(twin.clone());
+    fixture.receives_state(twin);
     let notice = Notice::Twin { node: id(ME), incarnation: START + 1 };
     assert_eq!(fixture.asked(), [Output::Notice(notice)]);
     assert_eq!(fixture.members.profile().incarnation, START);
@@ -338,21 +338,21 @@ fn loads_and_versions_are_published_with_the_next_tick_and_not_before() {
     let mut fixture = Fixture::among(&[1]);
     fixture.passes(500, &[1]);
     fixture.asked();
-    fixture.hears(1);
+    fixture.receives_heartbeat(1);
     assert_eq!(fixture.asked(), []);
-    fixture.tell(Input::Tick);
+    fixture.feed(Input::Tick);
     assert_eq!(fixture.asked(), [Output::Changed]);
-    fixture.tell(Input::Tick);
+    fixture.feed(Input::Tick);
     assert_eq!(fixture.asked(), []);
 }
 
 #[test]
-fn what_any_node_calls_hot_is_hot_for_a_while() {
+fn a_key_that_any_node_reports_as_hot_stays_hot_for_a_while() {
     let mut fixture = Fixture::among(&[1, 2]);
     let key = Key::of("hot");
-    fixture.hears_state(NodeState { hot: vec![key], ..state(profile(1), 100) });
+    fixture.receives_state(NodeState { hot: vec![key], ..state(profile(1), 100) });
     fixture.members.heartbeat(Own { hot: vec![Key::of("mine")], ..Own::default() }, fixture.now);
-    fixture.tell(Input::Tick);
+    fixture.feed(Input::Tick);
     assert_eq!(*fixture.view().hot, [key, Key::of("mine")].into());
     fixture.passes(5_000, &[2]);
     assert!(fixture.view().hot.contains(&key));

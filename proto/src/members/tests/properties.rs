@@ -14,7 +14,7 @@ enum Event {
     LinkFailed(bool),
     ProbeAnswered(bool),
     ProbeUnanswered(bool),
-    ToldDead,
+    ReportedDead,
     Expelled,
     Admitted,
 }
@@ -35,7 +35,7 @@ fn any_event() -> impl Strategy<Value = Event> {
         any::<bool>().prop_map(Event::LinkFailed),
         any::<bool>().prop_map(Event::ProbeAnswered),
         any::<bool>().prop_map(Event::ProbeUnanswered),
-        Just(Event::ToldDead),
+        Just(Event::ReportedDead),
     ]
 }
 
@@ -62,7 +62,7 @@ fn input(event: Event, number: u16, seq: u64) -> Input {
         Event::ProbeUnanswered(is_direct) => {
             Input::Probed { target: node, via: via(is_direct), took_us: None }
         }
-        Event::ToldDead => Input::Roster(vec![entry(profile(number), Status::Dead)]),
+        Event::ReportedDead => Input::Roster(vec![entry(profile(number), Status::Dead)]),
         Event::Expelled => Input::Expelled(node),
         Event::Admitted => Input::Admitted(node),
     }
@@ -77,7 +77,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn whoever_is_heard_within_the_bound_on_any_path_is_never_dead(
+    fn a_node_seen_within_the_bound_on_any_path_is_never_dead(
         // Each span lasts up to `dead_after`, has arbitrary events, and ends with a sign of life.
         spans in prop::collection::vec(
             (prop::collection::vec(lifeless(), 0..ticks()), any_event().prop_filter("life", |e| e.is_life())),
@@ -88,17 +88,17 @@ proptest! {
         for (events, life) in spans {
             for event in events.into_iter().chain([life]) {
                 fixture.now += 500;
-                fixture.tell(Input::Tick);
+                fixture.feed(Input::Tick);
                 prop_assert_ne!(fixture.members.status(&id(1)), Some(Status::Dead));
                 fixture.seq += 1;
-                fixture.tell(input(event, 1, fixture.seq));
+                fixture.feed(input(event, 1, fixture.seq));
                 prop_assert!(fixture.ring().contains(&id(1)));
             }
         }
     }
 
     #[test]
-    fn whoever_is_silent_is_dead_in_bounded_ticks_and_forgotten_in_bounded_time(
+    fn a_silent_node_is_dead_in_bounded_ticks_and_forgotten_in_bounded_time(
         before in prop::collection::vec(any_event(), 0..20),
         after in prop::collection::vec(lifeless(), 300),
     ) {
@@ -106,13 +106,13 @@ proptest! {
         for event in before {
             fixture.now += 500;
             fixture.seq += 1;
-            fixture.tell(input(event, 1, fixture.seq));
-            fixture.tell(Input::Tick);
+            fixture.feed(input(event, 1, fixture.seq));
+            fixture.feed(Input::Tick);
         }
         for (tick, event) in after.into_iter().enumerate() {
-            fixture.tell(input(event, 1, 1));
+            fixture.feed(input(event, 1, 1));
             fixture.now += 500;
-            fixture.tell(Input::Tick);
+            fixture.feed(Input::Tick);
             let status = fixture.members.status(&id(1));
             if status.is_none() {
                 // From here on a heartbeat, however old, is one of a node that is not known.
@@ -132,7 +132,7 @@ proptest! {
         for tick in failures {
             for (number, is_probe, flag) in tick {
                 let event = if is_probe { Event::ProbeUnanswered(flag) } else { Event::LinkFailed(flag) };
-                fixture.tell(input(event, number, 0));
+                fixture.feed(input(event, number, 0));
             }
             fixture.passes(500, &[1, 2, 3, 4, 5]);
             prop_assert_eq!(fixture.ring(), ids(&[1, 2, 3, 4, 5, ME]));
@@ -140,15 +140,15 @@ proptest! {
     }
 
     #[test]
-    fn two_machines_that_are_told_the_same_agree(
+    fn two_machines_with_the_same_inputs_agree(
         advertised in prop::collection::vec((1_u16..6, any_event_at_all(), 0_u64..900), 1..200),
     ) {
         let mut machines = [Fixture::begins(), Fixture::begins()];
         for (at, (number, event, ms)) in advertised.into_iter().enumerate() {
             let said = machines.each_mut().map(|fixture| {
                 fixture.now += ms;
-                fixture.tell(input(event, number, at as u64 + 2));
-                fixture.tell(Input::Tick);
+                fixture.feed(input(event, number, at as u64 + 2));
+                fixture.feed(Input::Tick);
                 fixture.asked()
             });
             prop_assert_eq!(&said[0], &said[1]);
@@ -166,7 +166,7 @@ proptest! {
             let profile = Profile { incarnation: START + incarnation, ..profile(1) };
             let mut said = state(profile, *seq);
             said.load.requests_per_s = (*incarnation * 100 + *seq) as u32;
-            fixture.hears_state(said);
+            fixture.receives_state(said);
         }
         let (incarnation, seq) = words.iter().max().expect("there is one");
         let member = &fixture.view().members[&id(1)];
@@ -179,7 +179,7 @@ proptest! {
         flood in prop::collection::vec((0_u8..5, 100_u16..2_000, 1_usize..40), 1..80),
     ) {
         let mut fixture = Fixture::with(Settings { members_max: 60, ..Settings::default() });
-        [1, 2, 3].iter().for_each(|number| fixture.hears(*number));
+        [1, 2, 3].iter().for_each(|number| fixture.receives_heartbeat(*number));
         for (at, (kind, first, count)) in flood.into_iter().enumerate() {
             let numbers = first..first + count as u16;
             let pop = format!("p{}", first % 7);
@@ -187,12 +187,12 @@ proptest! {
                 numbers.clone().map(|number| entry(profile_in(number, region, pop), Status::Alive)).collect()
             };
             match kind {
-                0 => fixture.tell(Input::Roster(entries("eu", "lon"))),
-                1 => fixture.tell(Input::Roster(entries("us", &pop))),
-                2 => fixture.par_says(first, at as u64, &entries("eu", "par")),
-                3 => numbers.clone().for_each(|number| fixture.hears(number)),
+                0 => fixture.feed(Input::Roster(entries("eu", "lon"))),
+                1 => fixture.feed(Input::Roster(entries("us", &pop))),
+                2 => fixture.par_publishes(first, at as u64, &entries("eu", "par")),
+                3 => numbers.clone().for_each(|number| fixture.receives_heartbeat(number)),
                 _ => numbers.clone().for_each(|number| {
-                    fixture.tell(Input::Greeted(Box::new(state(profile_in(number, "us", &pop), at as u64))));
+                    fixture.feed(Input::Greeted(Box::new(state(profile_in(number, "us", &pop), at as u64))));
                 }),
             }
             prop_assert!(fixture.view().members.len() <= 60);

@@ -98,7 +98,7 @@ fn compares(out: &[Output]) -> Vec<NodeId> {
     out.iter().filter_map(compare).collect()
 }
 
-fn told(node: NodeId, index: u64) -> Input {
+fn reported(node: NodeId, index: u64) -> Input {
     Input::Told { node, region: eu(), at: Some(at(index)) }
 }
 
@@ -113,7 +113,7 @@ fn reached_by_all(replica: &Replica, nodes: usize, index: u64) -> bool {
 }
 
 #[test]
-fn neighbours_are_told_directly_and_other_pops_through_two_relays_each() {
+fn neighbours_get_a_push_directly_and_other_pops_through_two_relays_each() {
     let mut replica = leader(3, 4, 1, ReplicaSettings::default());
     let mut out = pushes(&replica.handle(Input::Applied(stamp(2)), 10));
     out.sort();
@@ -124,7 +124,7 @@ fn neighbours_are_told_directly_and_other_pops_through_two_relays_each() {
     assert_eq!(out, expected);
     for (to, relay) in out {
         for node in relay.into_iter().chain([to]) {
-            assert_eq!(pushes(&replica.handle(told(node, 2), 20)), []);
+            assert_eq!(pushes(&replica.handle(reported(node, 2), 20)), []);
         }
         assert_eq!(pushes(&replica.handle(pushed(to, true), 20)), [], "everybody was told, or is being told");
     }
@@ -133,21 +133,21 @@ fn neighbours_are_told_directly_and_other_pops_through_two_relays_each() {
 }
 
 #[test]
-fn what_is_applied_meanwhile_goes_with_the_next_push() {
+fn entries_applied_during_a_push_go_with_the_next_one() {
     let mut replica = leader(2, 1, 1, ReplicaSettings::default());
     assert_eq!(pushes(&replica.handle(Input::Applied(stamp(2)), 0)), [(id(1, 0), vec![])]);
     assert_eq!(pushes(&replica.handle(Input::Applied(stamp(3)), 1)), []);
     assert_eq!(pushes(&replica.handle(Input::Applied(stamp(4)), 1)), []);
-    replica.handle(told(id(1, 0), 2), 2);
+    replica.handle(reported(id(1, 0), 2), 2);
     let out = replica.handle(pushed(id(1, 0), true), 2);
     let expected = Output::Push { to: id(1, 0), region: eu(), after: Some(at(2)), relay: vec![] };
     assert_eq!(out.into_iter().find(|output| matches!(output, Output::Push { .. })), Some(expected));
 }
 
 #[test]
-fn when_both_relays_fail_the_others_are_told_directly_and_the_relays_later() {
+fn when_both_relays_fail_the_others_get_the_push_directly_and_the_relays_later() {
     let mut replica = leader(2, 5, 1, ReplicaSettings::default());
-    (1..5).for_each(|n| drop(replica.handle(told(id(0, n), 2), 0)));
+    (1..5).for_each(|n| drop(replica.handle(reported(id(0, n), 2), 0)));
     let out = pushes(&replica.handle(Input::Applied(stamp(2)), 0));
     assert_eq!(out.iter().map(|(to, _)| *to).collect::<Vec<_>>(), [id(1, 0), id(1, 1)]);
     assert_eq!(pushes(&replica.handle(pushed(id(1, 0), false), 5)), [], "the other relay is at it");
@@ -160,7 +160,7 @@ fn when_both_relays_fail_the_others_are_told_directly_and_the_relays_later() {
 #[test]
 fn a_relay_that_hangs_is_not_waited_for() {
     let mut replica = leader(2, 5, 1, ReplicaSettings::default());
-    (1..5).for_each(|n| drop(replica.handle(told(id(0, n), 9), 0)));
+    (1..5).for_each(|n| drop(replica.handle(reported(id(0, n), 9), 0)));
     assert_eq!(pushes(&replica.handle(Input::Applied(stamp(2)), 0)).len(), 2);
     assert_eq!(pushes(&replica.handle(Input::Tick, 499)), []);
     let out = pushes(&replica.handle(Input::Tick, 500));
@@ -169,7 +169,7 @@ fn a_relay_that_hangs_is_not_waited_for() {
 }
 
 #[test]
-fn who_does_not_answer_is_tried_for_ever_at_a_pace_until_the_verdict() {
+fn an_unresponsive_node_is_retried_at_a_fixed_rate_until_it_is_dead() {
     let mut replica = leader(2, 1, 1, ReplicaSettings::default());
     assert_eq!(pushes(&replica.handle(Input::Applied(stamp(2)), 0)).len(), 1);
     let mut tries = 0;
@@ -193,7 +193,7 @@ fn who_does_not_answer_is_tried_for_ever_at_a_pace_until_the_verdict() {
 }
 
 #[test]
-fn a_node_that_was_started_anew_is_told_again() {
+fn a_restarted_node_gets_the_push_again() {
     let mut replica = leader(2, 1, 5, ReplicaSettings::default());
     assert!(reached_by_all(&replica, 1, 5));
     let anew = view(2, 1, |member| {
@@ -206,7 +206,7 @@ fn a_node_that_was_started_anew_is_told_again() {
 }
 
 #[test]
-fn who_lacks_more_than_the_relays_is_told_directly() {
+fn a_node_further_behind_than_the_relays_gets_a_direct_push() {
     let mut replica = leader(2, 4, 5, ReplicaSettings::default());
     let old = view(2, 4, |member| {
         member.profile.incarnation = 2;
@@ -214,7 +214,7 @@ fn who_lacks_more_than_the_relays_is_told_directly() {
     });
     assert_eq!(pushes(&replica.handle(Input::View(old), 0)), [(id(1, 3), vec![])]);
     replica.handle(pushed(id(1, 3), false), 0);
-    (1..4).for_each(|n| drop(replica.handle(told(id(0, n), 6), 0)));
+    (1..4).for_each(|n| drop(replica.handle(reported(id(0, n), 6), 0)));
     let out = pushes(&replica.handle(Input::Applied(stamp(6)), 5_000));
     assert!(out.contains(&(id(1, 3), vec![])), "{out:?}");
     assert!(out.iter().all(|(_, relay)| !relay.contains(&id(1, 3))), "{out:?}");
@@ -224,14 +224,14 @@ fn who_lacks_more_than_the_relays_is_told_directly() {
 fn reached_grows_and_another_life_replaces_it() {
     let mut replica = leader(2, 1, 5, ReplicaSettings::default());
     let reach = |replica: &Replica| replica.reached(&eu()).and_then(|nodes| nodes.get(&id(1, 0)).copied());
-    replica.handle(told(id(1, 0), 7), 0);
-    replica.handle(told(id(1, 0), 6), 0);
+    replica.handle(reported(id(1, 0), 7), 0);
+    replica.handle(reported(id(1, 0), 6), 0);
     assert_eq!(reach(&replica), Some(at(7)));
     let reborn = Version { epoch: 2, index: 1 };
     replica.handle(Input::Told { node: id(1, 0), region: eu(), at: Some(reborn) }, 0);
-    replica.handle(told(id(1, 0), 9), 0);
+    replica.handle(reported(id(1, 0), 9), 0);
     assert_eq!(reach(&replica), Some(reborn));
-    replica.handle(told(id(9, 9), 9), 0);
+    replica.handle(reported(id(9, 9), 9), 0);
     replica.handle(Input::View(view(1, 1, |_| ())), 0);
     assert_eq!(replica.reached(&eu()), None, "nothing is kept of who is not in the view");
 }
@@ -252,16 +252,16 @@ fn a_node_compares_with_neighbours_and_others_in_turn() {
 }
 
 #[test]
-fn who_is_ahead_is_asked_at_once_and_again_only_with_news() {
+fn a_peer_that_is_ahead_is_pulled_from_at_once_and_again_only_when_it_advances() {
     let mut replica = leader(2, 2, 1, ReplicaSettings::default());
     replica.handle(Input::Leads(None), 0);
     let ahead = id(1, 1);
-    assert_eq!(compares(&replica.handle(told(ahead, 3), 100)), [ahead]);
-    assert_eq!(compares(&replica.handle(told(ahead, 4), 101)), [], "never two with one node");
+    assert_eq!(compares(&replica.handle(reported(ahead, 3), 100)), [ahead]);
+    assert_eq!(compares(&replica.handle(reported(ahead, 4), 101)), [], "never two with one node");
     assert_eq!(compares(&replica.handle(Input::Compared { with: ahead, level: false }, 102)), [ahead]);
     assert_eq!(compares(&replica.handle(Input::Compared { with: ahead, level: false }, 103)), []);
-    assert_eq!(compares(&replica.handle(told(ahead, 4), 104)), []);
-    assert_eq!(compares(&replica.handle(told(ahead, 5), 105)), [ahead]);
+    assert_eq!(compares(&replica.handle(reported(ahead, 4), 104)), []);
+    assert_eq!(compares(&replica.handle(reported(ahead, 5), 105)), [ahead]);
     replica.handle(Input::Applied(stamp(5)), 106);
     assert_eq!(compares(&replica.handle(Input::Compared { with: ahead, level: true }, 107)), []);
 }
@@ -299,7 +299,7 @@ fn a_node_has_caught_up_when_it_is_level_with_somebody_since_it_was_cut_off() {
 enum Act {
     Applied(u64),
     Leads(bool),
-    Told(u8, u8, Option<u64>),
+    Reported(u8, u8, Option<u64>),
     End(usize, bool),
     EndCompare(usize, bool),
     View(u64),
@@ -310,7 +310,7 @@ fn act() -> impl Strategy<Value = Act> {
     prop_oneof![
         (1..20_u64).prop_map(Act::Applied),
         any::<bool>().prop_map(Act::Leads),
-        (0..4_u8, 0..5_u8, proptest::option::of(0..20_u64)).prop_map(|(p, n, at)| Act::Told(p, n, at)),
+        (0..4_u8, 0..5_u8, proptest::option::of(0..20_u64)).prop_map(|(p, n, at)| Act::Reported(p, n, at)),
         (0..20_usize, any::<bool>()).prop_map(|(at, answered)| Act::End(at, answered)),
         (0..4_usize, any::<bool>()).prop_map(|(at, level)| Act::EndCompare(at, level)),
         any::<u64>().prop_map(Act::View),
@@ -350,7 +350,7 @@ proptest! {
             let input = match act {
                 Act::Applied(more) => { applied += more; Input::Applied(stamp(applied)) }
                 Act::Leads(leads) => Input::Leads(leads.then(eu)),
-                Act::Told(pop, number, index) => {
+                Act::Reported(pop, number, index) => {
                     Input::Told { node: id(pop, number), region: eu(), at: index.map(at) }
                 }
                 Act::End(at, answered) if !pushing.is_empty() => {
@@ -401,7 +401,7 @@ proptest! {
                 sent += 1;
                 let fails = fails.next().unwrap_or(false);
                 for node in relay.into_iter().chain([to]).filter(|_| !fails) {
-                    todo.extend(pushes(&replica.handle(told(node, 2), now_ms)));
+                    todo.extend(pushes(&replica.handle(reported(node, 2), now_ms)));
                 }
                 todo.extend(pushes(&replica.handle(pushed(to, !fails), now_ms)));
             }

@@ -388,7 +388,7 @@ struct Model {
 }
 
 impl Model {
-    fn tell(steps: &[(usize, Step)]) -> Self {
+    fn from_steps(steps: &[(usize, Step)]) -> Self {
         let mut model = Self::default();
         for (number, (region, step)) in steps.iter().enumerate() {
             model.step(&regions()[*region], step, 10 * number as u64);
@@ -426,7 +426,7 @@ impl Model {
 
     /// By definition: the hardest entry not before `oldest_ms` that is above the stamp and names the object; and
     /// what may be missing is soft.
-    fn says(&self, subject: Subject<'_>, stamp: &Versions, oldest_ms: UnixMs) -> Purged {
+    fn expected(&self, subject: Subject<'_>, stamp: &Versions, oldest_ms: UnixMs) -> Purged {
         let is_above = |region: &Region, version: Version| stamp.get(region).is_none_or(|at| at < version);
         let named = self
             .entries
@@ -452,7 +452,7 @@ proptest! {
     /// Checks the table against its model across regions, epochs and skipped entries, and after restoring entries in
     /// any order.
     #[test]
-    fn the_table_says_what_the_logs_say(
+    fn the_table_agrees_with_the_logs(
         steps in proptest::collection::vec(any_step(), 0..16),
         url in "[ab]/[ab]{0,3}(\\?[ab])?",
         tags in proptest::collection::vec("[ab]", 0..3),
@@ -461,9 +461,9 @@ proptest! {
         turn in 0usize..16,
         oldest_ms in 0u64..160,
     ) {
-        let model = Model::tell(&steps);
+        let model = Model::from_steps(&steps);
         let subject = Subject { service: "shop", url: &url, tags: &tags };
-        let expected = model.says(subject, &stamp, 0);
+        let expected = model.expected(subject, &stamp, 0);
         prop_assert_eq!(model.table.check(subject, &stamp), expected);
 
         let mut restored = PurgeTable::new(model.table.applied().clone(), model.table.floors().clone());
@@ -484,7 +484,7 @@ proptest! {
         // The sweep may leave a purge, and takes none that is young enough.
         restored.sweep(oldest_ms);
         let swept = restored.check(subject, &stamp);
-        prop_assert!(swept <= expected && swept >= model.says(subject, &stamp, oldest_ms));
+        prop_assert!(swept <= expected && swept >= model.expected(subject, &stamp, oldest_ms));
     }
 
     /// What is purged stays purged, as hard as it was, however little room there is.

@@ -146,7 +146,7 @@ impl Peer {
 
     fn beat(&mut self, now: Micros, out: &mut Effects) {
         let now_ms = Directory::unix_ms(now);
-        self.tell(members::Input::Tick, now, out);
+        self.feed(members::Input::Tick, now, out);
         if !self.is_leaving {
             let load =
                 Load { in_flight: 12, requests_per_s: 900, bytes_per_s: 80_000_000, ..Load::default() };
@@ -204,7 +204,7 @@ impl Peer {
         out.push(Effect::Send { to, message: Rc::new(PeerMessage::Hello(Box::new(hello), why)), bytes });
     }
 
-    fn tell(&mut self, input: members::Input, now: Micros, out: &mut Effects) {
+    fn feed(&mut self, input: members::Input, now: Micros, out: &mut Effects) {
         for output in self.members.handle(input, Directory::unix_ms(now)) {
             self.carry_out(output, now, out);
         }
@@ -270,21 +270,21 @@ impl Peer {
                 return reply(requester, number, Reply::PongOf(target, answer.is_some()), out);
             }
         };
-        self.tell(input, now, out);
+        self.feed(input, now, out);
     }
 
     fn on_message(&mut self, from: Node, payload: &PeerMessage, now: Micros, out: &mut Effects) {
         match payload {
-            PeerMessage::State(state) => self.tell(members::Input::Heard(state.clone()), now, out),
+            PeerMessage::State(state) => self.feed(members::Input::Heard(state.clone()), now, out),
             PeerMessage::Summary(by, summary) => {
                 if self.settings.hears_world {
-                    self.tell(members::Input::Summary { from: *by, summary: summary.clone() }, now, out);
+                    self.feed(members::Input::Summary { from: *by, summary: summary.clone() }, now, out);
                 }
             }
             PeerMessage::Hello(hello, why) => {
-                self.tell(members::Input::Greeted(Box::new(hello.state.clone())), now, out);
+                self.feed(members::Input::Greeted(Box::new(hello.state.clone())), now, out);
                 if !hello.roster.is_empty() {
-                    self.tell(members::Input::Roster(hello.roster.clone()), now, out);
+                    self.feed(members::Input::Roster(hello.roster.clone()), now, out);
                 }
                 if *why != Greeting::Answer {
                     self.greet(from, Greeting::Answer, *why == Greeting::Joining, now, out);

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// A peer that does not answer in this time is passed over.
-const PATIENCE: Micros = 600 * MS;
+const PEER_TIMEOUT: Micros = 600 * MS;
 
 /// The hops of a fetch; they only increase.
 const CLIENT: u8 = 0;
@@ -99,7 +99,7 @@ impl Peer {
             Some((node, hop)) => {
                 let versions = self.disk.applied().clone();
                 let fetch = |number| PeerMessage::Fetch { number, object, hop, versions };
-                self.ask(node, Purpose::Fetch(object), PATIENCE, out, fetch);
+                self.ask(node, Purpose::Fetch(object), PEER_TIMEOUT, out, fetch);
             }
             None => self.ask_origin(object, out),
         }

@@ -38,7 +38,7 @@ pub(super) struct Peer {
     pub fills: BTreeMap<Object, Fill>,
     topic: Topic,
     incarnation: u64,
-    heard: BTreeMap<Node, PeerState>,
+    peer_states: BTreeMap<Node, PeerState>,
     shown: BTreeMap<Node, (Status, u64, Versions)>,
     /// Pending requests by id.
     pub asked: BTreeMap<u32, (Node, Purpose)>,
@@ -68,7 +68,7 @@ pub(super) enum Purpose {
         region: Region,
     },
     /// A push to one target of this relay.
-    Told(u32),
+    IndirectPush(u32),
     Compare,
     /// Catching up for waiting peers.
     Level,
@@ -101,7 +101,7 @@ impl Peer {
             oracle,
             incarnation: Directory::unix_ms(now),
             directory,
-            heard: BTreeMap::new(),
+            peer_states: BTreeMap::new(),
             shown: BTreeMap::new(),
             fills: BTreeMap::new(),
             asked: BTreeMap::new(),
@@ -119,7 +119,7 @@ impl Peer {
     /// Sets whether this node leads its region.
     pub fn lead(&mut self, leads: bool, now: Micros, out: &mut Effects) {
         let region = leads.then(|| self.region());
-        self.tell(Input::Leads(region), now, out);
+        self.feed(Input::Leads(region), now, out);
     }
 
     /// An entry of its region is committed, and this node is one of those who have it.
@@ -153,7 +153,7 @@ impl Peer {
         self.shown.get(&node).is_some_and(|(status, ..)| *status == Status::Alive)
     }
 
-    fn tell(&mut self, input: Input, now: Micros, out: &mut Effects) {
+    fn feed(&mut self, input: Input, now: Micros, out: &mut Effects) {
         let outputs = self.replica.handle(input, now / MS);
         for output in outputs {
             match output {
@@ -203,7 +203,7 @@ impl Peer {
     }
 
     fn applied(&mut self, now: Micros, out: &mut Effects) {
-        self.tell(Input::Applied(Arc::new(self.disk.applied().clone())), now, out);
+        self.feed(Input::Applied(Arc::new(self.disk.applied().clone())), now, out);
         self.answer_waiting(out);
     }
 
@@ -224,9 +224,9 @@ impl Peer {
         let shown = |(node, heard): (&Node, &PeerState)| {
             (*node, (status(heard), heard.incarnation, heard.versions.clone()))
         };
-        let shown: BTreeMap<_, _> = self.heard.iter().map(shown).collect();
+        let shown: BTreeMap<_, _> = self.peer_states.iter().map(shown).collect();
         if shown == self.shown {
-            return self.tell(Input::Tick, now, out);
+            return self.feed(Input::Tick, now, out);
         }
         self.shown = shown;
         let mut members: BTreeMap<NodeId, Member> = BTreeMap::new();
@@ -245,12 +245,19 @@ impl Peer {
             hot: Arc::new(HashSet::new()),
             pops: Default::default(),
         };
-        self.tell(Input::View(Arc::new(view)), now, out);
+        self.feed(Input::View(Arc::new(view)), now, out);
     }
 
-    fn told(&mut self, node: Node, region: &Region, at: Option<Version>, now: Micros, out: &mut Effects) {
+    fn record_position(
+        &mut self,
+        node: Node,
+        region: &Region,
+        at: Option<Version>,
+        now: Micros,
+        out: &mut Effects,
+    ) {
         let node = self.directory.id(node);
-        self.tell(Input::Told { node, region: region.clone(), at }, now, out);
+        self.feed(Input::Told { node, region: region.clone(), at }, now, out);
     }
 
     /// Handles a relay target's acknowledgement or timeout.
@@ -290,7 +297,7 @@ impl Peer {
                 for to in relay {
                     let batch = batch.clone();
                     let push = |number| PeerMessage::Push { number, batch, relay: Vec::new() };
-                    self.ask(*to, Purpose::Told(indirect), RELAYED, out, push);
+                    self.ask(*to, Purpose::IndirectPush(indirect), RELAYED, out, push);
                 }
                 if relay.is_empty() {
                     self.relayed(indirect, None, out);
@@ -298,11 +305,11 @@ impl Peer {
             }
             PeerMessage::Reached { number, nodes } => match self.asked.remove(number) {
                 Some((to, Purpose::Push(region))) => {
-                    nodes.iter().for_each(|(node, at)| self.told(*node, &region, *at, now, out));
+                    nodes.iter().for_each(|(node, at)| self.record_position(*node, &region, *at, now, out));
                     let to = self.directory.id(to);
-                    self.tell(Input::Pushed { to, region, answered: true }, now, out);
+                    self.feed(Input::Pushed { to, region, answered: true }, now, out);
                 }
-                Some((_, Purpose::Told(indirect))) => {
+                Some((_, Purpose::IndirectPush(indirect))) => {
                     nodes.iter().for_each(|(node, at)| self.relayed(indirect, Some((*node, *at)), out));
                 }
                 _ => {}
@@ -321,7 +328,7 @@ impl Peer {
                     self.compare(with, why, out);
                 } else if matches!(why, Purpose::Compare) {
                     let with = self.directory.id(with);
-                    self.tell(Input::Compared { with, level: batches.is_empty() }, now, out);
+                    self.feed(Input::Compared { with, level: batches.is_empty() }, now, out);
                 }
             }
             PeerMessage::Fetch { number, object, hop, versions } => {
@@ -348,12 +355,12 @@ impl Peer {
                 self.look(now, out);
                 self.timer(self.me, Purpose::Tick, TICK, out);
             }
-            Purpose::Push(region) => self.tell(Input::Pushed { to: id, region, answered: false }, now, out),
-            Purpose::Compare => self.tell(Input::Compared { with: id, level: false }, now, out),
+            Purpose::Push(region) => self.feed(Input::Pushed { to: id, region, answered: false }, now, out),
+            Purpose::Compare => self.feed(Input::Compared { with: id, level: false }, now, out),
             Purpose::Fetch(object) => self.ask_origin(object, out),
             Purpose::Origin(object) => self.origin_answers(object, out),
             Purpose::Given(object, content, given) => self.given(object, content, given, out),
-            Purpose::Relay { .. } | Purpose::Told(_) | Purpose::Level => {}
+            Purpose::Relay { .. } | Purpose::IndirectPush(_) | Purpose::Level => {}
         }
     }
 }
@@ -373,7 +380,7 @@ impl Machine for Peer {
                     let is_call = matches!(
                         why,
                         Purpose::Push(_)
-                            | Purpose::Told(_)
+                            | Purpose::IndirectPush(_)
                             | Purpose::Compare
                             | Purpose::Level
                             | Purpose::Fetch(_)
@@ -386,11 +393,11 @@ impl Machine for Peer {
             crate::sim::Input::Direct { from, message } => self.on_message(from, &message, now, out),
             crate::sim::Input::Gossip { message, .. } => {
                 if let PeerMessage::State { node, incarnation, versions } = &*message {
-                    let known = self.heard.get(node).map_or(0, |heard| heard.incarnation);
+                    let known = self.peer_states.get(node).map_or(0, |heard| heard.incarnation);
                     if known <= *incarnation && *node != self.me {
                         let heard =
                             PeerState { at: now, incarnation: *incarnation, versions: versions.clone() };
-                        self.heard.insert(*node, heard);
+                        self.peer_states.insert(*node, heard);
                     }
                 }
             }

@@ -14,7 +14,7 @@ use super::{
     Figures, Plan, Sample,
     faults::{Fault, Kind},
     figures::FaultImpact,
-    topology::{Installed, Topology, UPLINKS, heard, uplink},
+    topology::{Installed, Topology, UPLINKS, as_received, uplink},
 };
 use crate::{
     NodeId,
@@ -179,7 +179,7 @@ impl Sim {
         }
         self.arrive();
         if self.now.is_multiple_of(SUMMARY_MS) {
-            self.tell();
+            self.publish_reports();
         }
         for pop in 0..self.live.len() {
             if (self.now / TICK_MS + pop as u64).is_multiple_of(DECIDE_MS / TICK_MS) {
@@ -275,7 +275,7 @@ impl Sim {
             self.last_coming_ms[route] = at_ms;
             self.seq += 1;
             let provider = self.topology.pops[pop].uplinks[uplink];
-            let installed = installed.as_ref().map(|attributes| heard(attributes, provider));
+            let installed = installed.as_ref().map(|attributes| as_received(attributes, provider));
             self.coming.push(Reverse(PendingUpdate { at_ms, seq: self.seq, pop, prefix, uplink, installed }));
         }
     }
@@ -301,7 +301,7 @@ impl Sim {
     }
 
     /// Publishes all live PoPs' reports. A dead PoP's last report lingers for a while.
-    fn tell(&mut self) {
+    fn publish_reports(&mut self) {
         let before = self.views.back().map(|(_, view)| Rc::clone(view)).unwrap_or_default();
         let mut reports = BTreeMap::new();
         for pop in 0..self.live.len() {

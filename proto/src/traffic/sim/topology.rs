@@ -225,7 +225,7 @@ fn asn_of(provider: usize) -> u16 {
 }
 
 /// Converts a PoP's communities into MED and prepends, as the provider's routers do.
-pub(super) fn heard(attributes: &Attributes, provider: usize) -> Attributes {
+pub(super) fn as_received(attributes: &Attributes, provider: usize) -> Attributes {
     let mut heard = attributes.clone();
     let own = attributes.communities.iter().find(|community| community.0 == asn_of(provider));
     if let Some(Community(_, level)) = own {

@@ -172,7 +172,7 @@ fn before_the_mesh_is_known_nothing_is_announced_decided_or_weighed() {
 
 /// A node that has no routes, or hangs, may be the lowest.
 #[test]
-fn a_node_that_says_nothing_is_not_waited_for_long() {
+fn a_silent_node_is_awaited_only_briefly() {
     let mut house = TestPop::new(3, &settings(1));
     house.ribs.remove(0);
     house.run(2);
@@ -227,7 +227,7 @@ fn where_dns_alone_sends_clients_drains_wait_for_room_and_end_when_traffic_is_go
 
 /// Regression: a non-deciding node reported no reason for a waiting drain, or a stale one.
 #[test]
-fn every_node_tells_why_the_pop_waits_and_by_whom_it_sheds() {
+fn every_node_reports_why_the_pop_waits_and_which_node_decides_its_shedding() {
     let mut house = TestPop::new(2, &settings(1));
     let first = house.reports.remove(&node(1)).expect("it is there");
     house.run(5);
@@ -287,7 +287,7 @@ fn of_nodes_that_leave_at_once_only_so_many_go_as_the_rest_can_carry() {
 
 /// Regression: adopted decisions went unchecked, allowing out-of-range levels and uncovered withdrawals.
 #[test]
-fn what_is_adopted_is_bounded_and_never_takes_the_last_route() {
+fn an_adopted_decision_is_bounded_and_never_withdraws_the_last_route() {
     let mut settings = settings(1);
     settings.levels.med_step = 20_000_000;
     let mut house = TestPop::new(2, &settings);
@@ -316,7 +316,7 @@ fn what_is_adopted_is_bounded_and_never_takes_the_last_route() {
 
 /// Regression: levels for a different prefix list of equal length were adopted.
 #[test]
-fn what_was_decided_by_other_settings_is_not_followed_and_told() {
+fn a_decision_made_with_other_settings_is_reported_and_not_followed() {
     let mut other = settings(2);
     other.levels.prepends_max = 5;
     assert_ne!(pop_decision::hash_of(&other), pop_decision::hash_of(&settings(2)));

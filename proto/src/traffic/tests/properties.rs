@@ -99,7 +99,7 @@ proptest! {
 
     /// Even if all PoPs shed, drain or degrade at once, the model overfills none.
     #[test]
-    fn what_is_shed_fits_even_if_all_shed_at_once(mut mesh in some_mesh(5), states in vec(0..4_u8, 6)) {
+    fn shed_traffic_fits_even_if_all_pops_shed_at_once(mut mesh in some_mesh(5), states in vec(0..4_u8, 6)) {
         mesh.run(1);
         let pops = mesh.ribs.len();
         for (at, state) in states.iter().enumerate().take(pops) {
@@ -154,7 +154,7 @@ proptest! {
 
     /// Reordered inputs at another node give the same decision.
     #[test]
-    fn order_is_no_matter_and_equal_scenes_make_equal_decisions(
+    fn equal_inputs_give_equal_decisions_in_any_order(
         loads in vec(0..3_000_u32, 1..20),
         failover_pops in vec((1..4_usize, 1..100_u32), 1..6),
         turn in 0..6_usize,

@@ -190,7 +190,7 @@ fn load_that_swings_for_an_hour_is_taken_back_ever_more_seldom() {
 }
 
 #[test]
-fn a_provider_is_told_by_its_communities() {
+fn a_provider_is_signalled_by_its_communities() {
     let mut settings = settings(1);
     settings.providers = [64_501, 64_502]
         .map(|asn| Provider {
@@ -335,7 +335,7 @@ fn a_neighbour_is_not_filled_up_to_where_it_sheds_itself() {
 
 /// Regression: a PoP shed into unclaimed headroom that another used for its drain.
 #[test]
-fn who_ails_and_is_overloaded_sheds_into_its_own_part_of_the_room() {
+fn a_degraded_and_overloaded_pop_sheds_into_its_own_share_of_the_headroom() {
     let report = |capacity, load, failover_pops: &[usize]| PopReport { capacity, ..pop(load, failover_pops) };
     let reports = vec![report(827, 1_335, &[2]), report(4_082, 183, &[2]), report(743, 553, &[])];
     let mut mesh = Mesh::new(reports, &settings(5));

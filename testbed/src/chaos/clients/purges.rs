@@ -15,7 +15,7 @@ use crate::{
 use super::Clock;
 
 /// How long the client waits beyond the purge's own timeout.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug)]
 pub struct Purging {
@@ -38,10 +38,10 @@ pub async fn purge(clock: Clock, node: &str, admin: &Admin, purging: &Purging) -
         Err(why) => Ended::Refused { why },
         Ok(body) => {
             let asked = admin.post("/v1/purge", &body);
-            match tokio::time::timeout(purging.timeout + PATIENCE, asked).await {
+            match tokio::time::timeout(purging.timeout + TIMEOUT_MARGIN, asked).await {
                 Ok(answer) => ended(answer),
                 Err(_) => Ended::Unknown {
-                    why: format!("no answer within {:?} of {:?}", PATIENCE, purging.timeout),
+                    why: format!("no answer within {:?} of {:?}", TIMEOUT_MARGIN, purging.timeout),
                 },
             }
         }

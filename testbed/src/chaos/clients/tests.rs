@@ -40,7 +40,7 @@ fn of(outcome: Outcome) -> (Option<u64>, Option<String>) {
 }
 
 #[test]
-fn what_is_wrong_with_an_answer_is_told() {
+fn a_defect_in_a_response_is_reported() {
     let version = [("etag", "\"7\""), ("x-content-version", "7")];
     for (kind, fields, status, body, word) in [
         (Kind::Whole, vec![("etag", "\"7\""), ("x-content-version", "8")], 200, "0123456789", "7 by ETag"),
@@ -95,7 +95,7 @@ fn purging(scope: Scope, by: By) -> Purging {
 }
 
 #[test]
-fn a_purge_names_its_scope_the_way_it_is_told_to() {
+fn a_purge_names_its_scope_by_the_chosen_selector() {
     let host = Host::Strict;
     for (scope, by, field, named) in [
         (Scope::Object(host, 1, 2), By::Url, "urls", json!(["http://strict.test/o/1/2?bytes=10"])),
@@ -137,7 +137,7 @@ fn an_acknowledgement_is_one_also_when_it_is_not_complete() {
 
 /// A committed purge must never be classified as refused.
 #[test]
-fn refused_is_only_what_is_said_not_to_be_committed() {
+fn a_purge_counts_as_refused_only_if_reported_as_not_committed() {
     let error = |code: &str| json!({"error": {"code": code, "message": "why"}});
     for (status, code, is_refused) in [
         (503, "no-quorum", true),

@@ -8,7 +8,7 @@ use crate::chaos::{
 };
 
 /// The number of violations that are printed in full.
-const TOLD_MAX: usize = 10;
+const PRINTED_MAX: usize = 10;
 /// The number of faults that are printed.
 const FAULTS_MAX: usize = 200;
 
@@ -22,7 +22,7 @@ pub fn summary(events: &[Event], judged: &CheckReport) -> String {
     if count(judged, "pushes_acknowledged") > 0 {
         let kinds =
             ["pushes_acknowledged", "pushes_failed", "push_reads", "push_reads_failed", "push_listings"];
-        _ = writeln!(out, "\nPushes\n  {}", told(judged, &kinds));
+        _ = writeln!(out, "\nPushes\n  {}", describe_violations(judged, &kinds));
     }
     _ = faults(&mut out, events);
     _ = coverage(&mut out, judged);
@@ -66,7 +66,7 @@ fn violations(out: &mut String, judged: &CheckReport) -> std::fmt::Result {
     }
     // Every broken rule gets examples, however often another one is broken.
     let mut told = BTreeMap::<&str, usize>::new();
-    let each = TOLD_MAX.div_ceil(3);
+    let each = PRINTED_MAX.div_ceil(3);
     let mut left_out = 0;
     for violation in &judged.violations {
         let told = told.entry(&violation.rule).or_default();
@@ -93,8 +93,8 @@ fn reads(out: &mut String, index: &Index<'_>, judged: &CheckReport) -> std::fmt:
         count("reads_failed")
     )?;
     let kinds = ["wholes", "ranges", "conditionals", "reads_h1", "reads_h2", "not_modified", "reads_last"];
-    writeln!(out, "  {}", told(judged, &kinds))?;
-    writeln!(out, "  {}", told(judged, &["reads_after_known", "reads_after_fenced"]))?;
+    writeln!(out, "  {}", describe_violations(judged, &kinds))?;
+    writeln!(out, "  {}", describe_violations(judged, &["reads_after_known", "reads_after_fenced"]))?;
     let (mut places, mut failures) = (BTreeMap::<&str, u64>::new(), BTreeMap::<String, u64>::new());
     let mut latencies = Vec::new();
     for read in index.reads() {
@@ -156,7 +156,11 @@ fn purges(out: &mut String, index: &Index<'_>, judged: &CheckReport) -> std::fmt
             )?;
         }
     }
-    writeln!(out, "  {}", told(judged, &["purges_soft", "purges_fenced", "keys_in_several_logs"]))?;
+    writeln!(
+        out,
+        "  {}",
+        describe_violations(judged, &["purges_soft", "purges_fenced", "keys_in_several_logs"])
+    )?;
     let propagations = index.propagations();
     let mut acknowledged: Vec<Micros> = propagations
         .iter()
@@ -246,7 +250,7 @@ fn count(judged: &CheckReport, name: &str) -> u64 {
     judged.coverage.counts.get(name).copied().unwrap_or(0)
 }
 
-fn told(judged: &CheckReport, names: &[&str]) -> String {
+fn describe_violations(judged: &CheckReport, names: &[&str]) -> String {
     let told: Vec<String> =
         names.iter().map(|name| format!("{} {}", name.replace('_', " "), count(judged, name))).collect();
     told.join(", ")

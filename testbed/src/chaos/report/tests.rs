@@ -194,7 +194,7 @@ fn the_picture_of_a_long_history_is_small() {
 }
 
 #[test]
-fn the_summary_tells_the_verdict_first_and_how_to_do_it_again() {
+fn the_summary_starts_with_the_verdict_and_shows_how_to_repeat_the_run() {
     let events = eventful();
     let judged = judge(&events);
     let summary = summary(&events, &judged);

@@ -26,7 +26,7 @@ const AT_ONCE: usize = 12;
 const NO_ANSWER: u16 = 504;
 /// The time that a node gets to produce a receipt.
 const RECEIPT_MS: u64 = 3000;
-const TELL_ATTEMPTS: u32 = 4;
+const RECEIPT_ATTEMPTS: u32 = 4;
 
 /// Heals all faults and waits for convergence. Returns the nodes that had crashed.
 pub(super) async fn settle(
@@ -111,9 +111,9 @@ struct Applied {
 /// Returns 200 if the node has the purge. A node can relay a receipt without having the purge, so it must list itself.
 async fn logged(mesh: &Mesh, node: &Target, id: &str) -> u16 {
     let mut status = 0;
-    for attempt in 1..=TELL_ATTEMPTS {
-        status = told(mesh, node, id).await;
-        if status == 200 || attempt == TELL_ATTEMPTS {
+    for attempt in 1..=RECEIPT_ATTEMPTS {
+        status = receipt_status(mesh, node, id).await;
+        if status == 200 || attempt == RECEIPT_ATTEMPTS {
             break;
         }
         sleep(Duration::from_millis(250) * attempt).await;
@@ -121,7 +121,7 @@ async fn logged(mesh: &Mesh, node: &Target, id: &str) -> u16 {
     status
 }
 
-async fn told(mesh: &Mesh, node: &Target, id: &str) -> u16 {
+async fn receipt_status(mesh: &Mesh, node: &Target, id: &str) -> u16 {
     let path = format!("/v1/purge/{id}?wait=applied&timeout_ms={RECEIPT_MS}");
     let ask = node.admin.ask(&path);
     let Ok(answer) = mesh.client().ask(&ask).await else { return NO_ANSWER };

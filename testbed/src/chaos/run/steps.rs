@@ -30,7 +30,7 @@ pub(super) struct Steps<'a> {
     pub mesh: &'a Arc<Mesh>,
     pub faults: &'a Faults,
     pub rates: &'a watch::Sender<Rates>,
-    pub tell: &'a (dyn Fn(&str) + Sync),
+    pub on_progress: &'a (dyn Fn(&str) + Sync),
     pub seed: u64,
 }
 
@@ -42,17 +42,17 @@ impl Steps<'_> {
             match step {
                 Step::Fault(fault) => self.inflict(fault).await,
                 Step::Rates { reads_per_s, purges_per_s } => {
-                    (self.tell)(&format!("{reads_per_s} reads and {purges_per_s} purges per second"));
+                    (self.on_progress)(&format!("{reads_per_s} reads and {purges_per_s} purges per second"));
                     self.rates.send_replace(Rates { reads_per_s: *reads_per_s, purges_per_s: *purges_per_s });
                 }
                 Step::Storm { purges, at_once, wait, through } => {
-                    (self.tell)(&format!("{purges} purges through {}", through.0));
+                    (self.on_progress)(&format!("{purges} purges through {}", through.0));
                     let through = self.places(&self.faults.resolve(through).await?)?;
                     let storm = self.storm(number, *purges, (*at_once).max(1), wait, &through);
                     timeout(STEP_TIMEOUT, storm).await.context("the purge storm timed out")??;
                 }
                 Step::Warm(nodes) => {
-                    (self.tell)(&format!("every object is read at {}", nodes.0));
+                    (self.on_progress)(&format!("every object is read at {}", nodes.0));
                     let nodes = self.places(&self.faults.resolve(nodes).await?)?;
                     timeout(STEP_TIMEOUT, self.warm(&nodes)).await.context("warming timed out")?;
                 }
@@ -83,7 +83,7 @@ impl Steps<'_> {
             Ok(done) => (done.nodes, None),
             Err(error) => (Vec::new(), Some(format!("{error:#}"))),
         };
-        (self.tell)(&match &error {
+        (self.on_progress)(&match &error {
             None => fault.to_string(),
             Some(error) => format!("{fault}: {error}"),
         });

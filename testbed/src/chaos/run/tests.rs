@@ -36,7 +36,7 @@ fn the_same_seed_asks_and_purges_the_same_and_another_one_something_else() {
 }
 
 #[test]
-fn requests_are_what_the_workload_says() {
+fn requests_follow_the_workload() {
     let (objects, requests, _) = asked(1);
     let names: BTreeSet<_> = objects.iter().map(|object| (object.host, object.group, object.name)).collect();
     assert_eq!((objects.len(), names.len()), (3 * 4 * 8, 3 * 4 * 8));

@@ -83,7 +83,7 @@ fn states(fault: &Fault) -> Vec<(String, bool)> {
 }
 
 #[test]
-fn what_begins_is_ended_the_last_fifth_is_well_and_never_is_all_silent() {
+fn every_fault_ends_before_the_last_fifth_and_some_node_always_responds() {
     for (nodes, time, has_network) in
         [(nine(), MINUTE, true), (three(), MINUTE, false), (three(), MINUTE / 4, false)]
     {

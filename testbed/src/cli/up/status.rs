@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_behind_is_told_by_how_much() {
+    fn a_lagging_node_is_shown_with_its_lag() {
         let greatest = BTreeMap::from([
             ("eu".to_owned(), ("0b".to_owned(), 7)),
             ("us".to_owned(), ("0a".to_owned(), 3)),
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_has_a_line_for_each_node_also_for_those_that_say_nothing() {
+    fn a_table_has_a_line_for_each_node_including_silent_ones() {
         let line = |node: &str, process: &'static str, ready: Option<bool>| Line {
             node: node.to_owned(),
             pop: "lon".to_owned(),

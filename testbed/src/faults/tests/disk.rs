@@ -69,7 +69,7 @@ impl Place {
     }
 }
 
-fn said(output: &Output) -> String {
+fn output_text(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
@@ -79,17 +79,21 @@ fn a_full_disk_takes_no_bytes_and_a_failing_one_syncs_none() {
     assert!(place.append("a", 10, true).status.success(), "nothing is wrong yet");
     place.goes(DiskState::Full, 0);
     let full = place.append("a", 10, false);
-    assert!(!full.status.success() && said(&full).contains("No space left"), "{}", said(&full));
+    assert!(!full.status.success() && output_text(&full).contains("No space left"), "{}", output_text(&full));
     place.goes(DiskState::Failing, 0);
     let failing = place.append("a", 10, true);
-    assert!(!failing.status.success() && said(&failing).contains("Input/output error"), "{}", said(&failing));
+    assert!(
+        !failing.status.success() && output_text(&failing).contains("Input/output error"),
+        "{}",
+        output_text(&failing)
+    );
     assert!(place.append("a", 10, false).status.success(), "who does not sync does not learn of it");
     place.goes(DiskState::Healthy, 0);
     assert!(place.append("a", 10, true).status.success(), "it is well again");
 }
 
 #[test]
-fn who_writes_to_a_hanging_disk_waits_until_it_is_well() {
+fn a_write_to_a_hanging_disk_waits_until_it_recovers() {
     let place = Place::new();
     let script = "(echo x >> a; echo written) & until [ -e a ]; do :; done; \
                   for _ in 1 2 3 4 5 6 7 8 9; do cat a; done; echo well; mv ../fault.well ../fault; wait";
@@ -97,14 +101,14 @@ fn who_writes_to_a_hanging_disk_waits_until_it_is_well() {
     fs::rename(place.path().join("fault"), place.path().join("fault.well")).unwrap();
     place.goes(DiskState::Hanging, 0);
     let output = place.run(&["sh", "-c", script]);
-    assert_eq!(said(&output), "well\nwritten\n");
+    assert_eq!(output_text(&output), "well\nwritten\n");
 }
 
 #[test]
-fn a_clock_is_off_by_as_much_as_it_is_told() {
+fn a_clock_is_off_by_the_configured_offset() {
     let place = Place::new();
     let now = || place.run(&["date", "+%s"]);
-    let seconds = |output: Output| said(&output).trim().parse::<i64>().unwrap();
+    let seconds = |output: Output| output_text(&output).trim().parse::<i64>().unwrap();
     for offset_ms in [3_600_000, -3_600_000, 0] {
         place.goes(DiskState::Healthy, offset_ms);
         let before = std::time::SystemTime::now();
@@ -132,7 +136,7 @@ fn a_process_that_runs_learns_of_a_fault_and_of_its_end() {
     });
     let ran = place.run(&["timeout", "60", "sh", "-c", script]);
     breaks.join().unwrap();
-    assert_eq!(String::from_utf8_lossy(&ran.stdout), "well\n", "{}", said(&ran));
+    assert_eq!(String::from_utf8_lossy(&ran.stdout), "well\n", "{}", output_text(&ran));
 }
 
 #[test]
@@ -195,7 +199,7 @@ fn an_old_disk_comes_back_as_it_was_and_survives_a_power_cut() {
 }
 
 #[test]
-fn what_is_wrong_is_read_as_it_was_written() {
+fn the_fault_file_is_read_as_written() {
     let dir = tempfile::tempdir().unwrap();
     let healthy = FaultFile { disk: DiskState::Healthy, clock_ms: 0 };
     assert_eq!(FaultFile::read(dir.path()).unwrap(), healthy);

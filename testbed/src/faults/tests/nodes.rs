@@ -90,7 +90,7 @@ fn a_name_is_a_node_a_pop_or_a_region() {
 }
 
 #[test]
-fn what_a_testbed_lacks_is_told() {
+fn a_capability_that_a_testbed_lacks_is_reported() {
     let why = |netns, faulty, text: &str| {
         let possible = is_possible(&state(netns, faulty), &text.parse::<Fault>().unwrap());
         possible.err().map(|error| error.to_string()).unwrap_or_default()

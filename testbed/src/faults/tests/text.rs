@@ -206,7 +206,7 @@ fn some_fault() -> impl Strategy<Value = Fault> {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read_as_the_same(fault in some_fault()) {
+    fn a_printed_fault_parses_to_the_same(fault in some_fault()) {
         let text = fault.to_string();
         prop_assert_eq!(text.parse::<Fault>(), Ok(fault.clone()), "{}", text);
         let json = serde_json::to_string(&fault).unwrap();

@@ -22,7 +22,7 @@ use crate::{
 
 type Reply = Response<Full<Bytes>>;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A server that scripts its response by request number, from 1.
 async fn server<F>(answer: F) -> SocketAddr
@@ -145,7 +145,7 @@ async fn time_that_is_lost_before_sending_counts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_finds_no_place_is_counted_and_not_sent() {
+async fn a_request_beyond_the_limit_is_counted_and_not_sent() {
     let gate = Arc::new(Semaphore::new(0));
     let opens = Arc::clone(&gate);
     let to = server(move |_, _| {
@@ -168,7 +168,7 @@ async fn what_finds_no_place_is_counted_and_not_sent() {
         opens.add_permits(5);
     };
     let both = async { tokio::join!(playing, opening) };
-    let (played, ()) = tokio::time::timeout(PATIENCE, both).await.unwrap();
+    let (played, ()) = tokio::time::timeout(TEST_TIMEOUT, both).await.unwrap();
     assert!(!played.unwrap().is_interrupted);
     let counts = tally.counts();
     assert_eq!((counts.due, counts.answered().0), (100, 5));
@@ -176,7 +176,7 @@ async fn what_finds_no_place_is_counted_and_not_sent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_finds_nobody_asks_another_if_it_may() {
+async fn a_failed_connection_is_retried_at_another_node_if_allowed() {
     let (here, gone) = (good().await, nobody());
     let (counts, _) = played(settings(&[here, gone]), every(Duration::from_millis(1), 40)).await;
     assert_eq!((failures(&counts), counts.moves), (vec![(Failure::Connect, 20)], 0));
@@ -206,7 +206,7 @@ async fn leaver() -> SocketAddr {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_is_left_midway_asks_another_if_it_may() {
+async fn a_broken_response_is_retried_at_another_node_if_allowed() {
     let (here, leaver) = (good().await, leaver().await);
     let (counts, _) = played(settings(&[leaver]), every(Duration::from_millis(1), 10)).await;
     assert_eq!(failures(&counts), [(Failure::Broken, 10)]);
@@ -216,7 +216,7 @@ async fn who_is_left_midway_asks_another_if_it_may() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn silence_and_bad_statuses_are_told_apart() {
+async fn timeouts_and_bad_statuses_are_counted_separately() {
     let to = server(|number, _| {
         Box::pin(async move {
             match number % 4 {
@@ -259,7 +259,7 @@ async fn an_end_a_number_and_a_torn_file_end_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_stopped_tells_what_there_was_until_then() {
+async fn a_stopped_replay_reports_its_results_so_far() {
     let held = server(|_, _| Box::pin(std::future::pending())).await;
     let settings = settings(&[good().await, held]);
     let tally = Arc::new(Tally::new(2));
@@ -277,7 +277,7 @@ async fn what_is_stopped_tells_what_there_was_until_then() {
         stop.cancel();
     };
     let both = async { tokio::join!(playing, stopping) };
-    let (played, ()) = tokio::time::timeout(PATIENCE, both).await.unwrap();
+    let (played, ()) = tokio::time::timeout(TEST_TIMEOUT, both).await.unwrap();
     let counts = tally.counts();
     assert!(played.unwrap().is_interrupted);
     assert_eq!((counts.due, counts.answered().0), (40, 20));

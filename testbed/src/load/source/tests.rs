@@ -114,7 +114,7 @@ fn a_trace_becomes_objects_of_its_sizes_up_to_the_greatest() {
 }
 
 #[test]
-fn objects_are_asked_for_roughly_as_often_as_zipf_says() {
+fn objects_are_requested_in_a_roughly_zipf_distribution() {
     const DRAWN: usize = 200_000;
     let mut counts = vec![0_usize; 1_000];
     for wanted in zipf(0.9, 1_000, &shape()).unwrap().take(DRAWN) {

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context, Result, bail};
 
 /// BIRD answers at once unless the machine is very busy.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: u64 = 4 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,8 +25,8 @@ pub struct Route {
 pub fn ask(socket: &Path, command: &str) -> Result<String> {
     let at = || format!("BIRD at {}", socket.display());
     let mut stream = UnixStream::connect(socket).with_context(at)?;
-    stream.set_read_timeout(Some(PATIENCE))?;
-    stream.set_write_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
+    stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
     let mut lines = BufReader::new(stream.try_clone()?.take(ANSWER_BYTES_MAX));
     answer(&mut lines).with_context(at)?;
     writeln!(stream, "{command}").with_context(at)?;
@@ -85,13 +85,13 @@ fn parsed(text: &str) -> Vec<Route> {
 mod tests {
     use super::*;
 
-    const SAID: &str = "1007-Table master4:\n 198.18.0.0/27        unicast [pop_lon 12:00:00.123] * (100) [AS64512i]\n \
+    const BIRD_OUTPUT: &str = "1007-Table master4:\n 198.18.0.0/27        unicast [pop_lon 12:00:00.123] * (100) [AS64512i]\n \
         \tvia 10.254.1.254 on pop0\n                      unicast [pop_ams 12:00:00.124] (100) [AS64512i]\n \
         \tvia 10.254.2.254 on pop1\n 10.254.240.0/24      unreachable [own 12:00:00.001] * (200)\n0000 \n";
 
     #[test]
     fn routes_are_read_with_who_brought_them_and_which_is_best() {
-        let text = answer(&mut SAID.as_bytes()).expect("it is whole");
+        let text = answer(&mut BIRD_OUTPUT.as_bytes()).expect("it is whole");
         let routes = parsed(&text);
         let told: Vec<String> =
             routes.iter().map(|route| format!("{} {} {}", route.prefix, route.by, route.is_best)).collect();

@@ -15,7 +15,7 @@ use crate::topology::Quality;
 
 pub const LINE_BYTES_MAX: u64 = 4 << 20;
 /// The process answers at once, unless the machine is very busy.
-const PATIENCE: Duration = Duration::from_secs(10);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The PoPs and the links between them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -113,11 +113,11 @@ pub struct Counts {
 }
 
 /// Sends a command and waits for the reply.
-pub fn say(socket: &Path, command: &Command) -> Result<Reply> {
+pub fn send_command(socket: &Path, command: &Command) -> Result<Reply> {
     let exchange = || -> Result<Reply> {
         let mut stream = UnixStream::connect(socket)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        stream.set_write_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
+        stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
         let mut line = serde_json::to_vec(command)?;
         line.push(b'\n');
         stream.write_all(&line)?;

@@ -181,7 +181,7 @@ fn a_request_that_was_answered_elsewhere_has_not_failed() {
 }
 
 #[test]
-fn what_nobody_asked_for_shows_nothing() {
+fn an_expectation_without_matching_requests_fails() {
     history().breaks("no failed requests").breaks("at most 5% errors").breaks("no acknowledged purges");
     let early = history().read(1000, "lon-1", good(HIT));
     early
@@ -214,7 +214,7 @@ fn failures_are_counted_where_and_when_they_happen() {
 }
 
 #[test]
-fn the_targeted_and_the_others_are_told_apart() {
+fn targeted_nodes_are_distinguished_from_the_others() {
     let failed = history().fault(500, "kill lon-1", &["lon-1"]).read(5000, "lon-1", none()).read(
         6000,
         "lon-2",
@@ -250,7 +250,7 @@ fn a_hit_is_one_of_any_node_on_the_way() {
 }
 
 #[test]
-fn a_stale_answer_is_one_that_says_so() {
+fn a_response_counts_as_stale_only_if_it_is_marked_so() {
     let fresh = history().read(1000, "lon-1", good(HIT));
     fresh
         .breaks("some stale answer")
@@ -328,7 +328,7 @@ fn all_is_well_between_troubles() {
 }
 
 #[test]
-fn level_is_when_all_said_the_same_after_healing() {
+fn nodes_converge_when_all_report_the_same_position_after_healing() {
     let knows = || {
         let history =
             history().knows(500, "lon-2", 7).healed(1000).knows(1200, "lon-1", 7).knows(1300, "nyc-1", 7);
@@ -415,7 +415,7 @@ fn the_judge_is_always_asked() {
 }
 
 #[test]
-fn what_did_not_happen_proves_nothing() {
+fn an_event_that_did_not_happen_proves_nothing() {
     let happened = |history: History| {
         let found = history.found("at 1s kill lon-1\nat 2s start killed\n", "no errors");
         found.last().map(|found| (found.expected.clone(), found.holds))

@@ -50,7 +50,7 @@ fn the_scenarios_that_there_must_be_are_there() {
 }
 
 #[test]
-fn the_default_set_needs_no_root_and_no_patience() {
+fn the_default_set_needs_no_root_and_is_short() {
     for scenario in all() {
         let needs_little = !scenario.fixture.network && scenario.lasts.as_secs() < 30;
         assert_eq!(scenario.is_default(), needs_little, "{}", scenario.name);

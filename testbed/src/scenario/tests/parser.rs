@@ -49,7 +49,7 @@ fn parsed(text: &str) -> Scenario {
 }
 
 #[test]
-fn all_that_can_be_said_is_understood() {
+fn every_statement_is_parsed() {
     let scenario = parsed(WHOLE);
     assert_eq!(scenario.title, "All that can be said");
     assert_eq!(scenario.fixture.topology, "three-regions");
@@ -85,7 +85,7 @@ fn all_that_can_be_said_is_understood() {
 }
 
 #[test]
-fn what_is_printed_says_the_same() {
+fn a_printed_scenario_parses_to_the_same() {
     let scenario = parsed(WHOLE);
     assert_eq!(parsed(&scenario.to_string()), scenario, "{scenario}");
 }
@@ -143,7 +143,7 @@ const GOOD: &str = "scenario A\ntopology laptop\nreads 10/s of 4 objects\npurges
                     expect no failed requests\n";
 
 #[test]
-fn what_is_wrong_is_told_with_its_line_and_what_is_known() {
+fn an_error_is_reported_with_its_line_and_the_known_alternatives() {
     parsed(GOOD);
     for (good, bad, told) in BAD {
         assert!(GOOD.contains(good), "{good}");
@@ -163,7 +163,7 @@ fn what_is_wrong_is_told_with_its_line_and_what_is_known() {
 }
 
 #[test]
-fn all_that_is_wrong_is_told_at_once() {
+fn all_errors_are_reported_at_once() {
     let text = GOOD.replace("purges 1/s", "purges often").replace("lasts 5s", "lasts long");
     let lines = parse::scenario("name", &text).expect_err("twice wrong");
     let told = BadScenario { file: "a.scenario".to_owned(), lines }.to_string();
@@ -203,7 +203,7 @@ fn loaded(text: &str) -> anyhow::Result<Scenario> {
 }
 
 #[test]
-fn what_the_topology_does_not_have_is_told_with_its_line() {
+fn a_name_missing_from_the_topology_is_reported_with_its_line() {
     loaded(GOOD).unwrap_or_else(|error| panic!("{error:#}"));
     for (good, bad, told) in IMPOSSIBLE {
         let error = loaded(&GOOD.replace(good, bad)).map(|_| ()).expect_err(bad);
@@ -259,7 +259,7 @@ proptest! {
     }
 
     #[test]
-    fn no_text_is_too_strange_to_be_told_what_is_wrong(text in "(?s).{0,200}") {
+    fn any_text_is_parsed_or_gets_an_error(text in "(?s).{0,200}") {
         let _ = parse::scenario("name", &text);
     }
 }

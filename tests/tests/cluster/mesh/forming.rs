@@ -71,7 +71,7 @@ async fn the_seed_may_go_and_a_newcomer_joins_through_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_says_good_bye_is_gone_at_once() {
+async fn a_departing_node_is_gone_at_once() {
     let mut mesh = Mesh::builder().pop("eu", "lon", 3).origin("http://127.0.0.1:1").start().await;
     assert!(mesh.stop("lon-2").await.success());
     for name in ["lon-1", "lon-3"] {

@@ -117,7 +117,7 @@ async fn a_range_a_condition_and_a_head_are_answered_through_a_node_that_does_no
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_may_not_be_kept_reaches_the_origin_each_time_and_whole() {
+async fn an_uncacheable_request_reaches_the_origin_whole_each_time() {
     let (origin, mesh, target) = pair(|request| match request.method.as_str() {
         "POST" => Reply::new(201).body([&b"you said "[..], &request.body[..]].concat()),
         _ => Reply::new(200)
@@ -143,7 +143,7 @@ async fn what_may_not_be_kept_reaches_the_origin_each_time_and_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_answer_that_says_no_is_passed_on_as_it_is() {
+async fn an_error_response_is_forwarded_unchanged() {
     let (origin, mesh, target) =
         pair(|_| Reply::new(404).header("cache-control", "max-age=60").body("not here")).await;
     for name in ["lon-1", "lon-2", "lon-1"] {

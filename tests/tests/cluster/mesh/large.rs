@@ -25,7 +25,7 @@ async fn four() -> (Site, TestOrigin, Mesh) {
 }
 
 /// Which node asked the origin for the part that begins at each offset, by `Via`.
-fn askers(origin: &TestOrigin, target: &str) -> BTreeMap<u64, String> {
+fn requesters(origin: &TestOrigin, target: &str) -> BTreeMap<u64, String> {
     let asked = origin.requests().into_iter().filter(|request| request.target == target);
     asked
         .map(|request| {
@@ -43,9 +43,9 @@ async fn several_nodes_own_parts_and_each_byte_is_fetched_about_once() {
         let response = get(&mesh, &name, "/big/1").await.expect_status(200);
         assert!(Some(response.body) == site.body("/big/1"), "{name}");
     }
-    let askers = askers(&origin, "/big/1");
-    println!("{} bytes of {BYTES} were sent by the origin, asked by {askers:?}", origin.body_bytes());
-    let nodes: std::collections::BTreeSet<&String> = askers.values().collect();
+    let requesters = requesters(&origin, "/big/1");
+    println!("{} bytes of {BYTES} were sent by the origin, asked by {requesters:?}", origin.body_bytes());
+    let nodes: std::collections::BTreeSet<&String> = requesters.values().collect();
     assert!(nodes.len() >= 2, "all of it was fetched by {nodes:?}");
     let sent = origin.body_bytes() as f64 / BYTES as f64;
     assert!(sent < 1.5, "the origin sent the object {sent:.2} times");
@@ -72,10 +72,11 @@ async fn a_range_in_the_middle_costs_its_part_and_no_more() {
 async fn the_owner_of_a_middle_part_may_die_under_a_download() {
     let (site, origin, mut mesh) = four().await;
     get(&mesh, "lon-1", "/big/3").await.expect_status(200);
-    let askers = askers(&origin, "/big/3");
+    let requesters = requesters(&origin, "/big/3");
     let mut middle =
-        askers.iter().filter(|(from, node)| **from > 2 << 20 && *node != "lon-1").map(|(_, node)| node);
-    let victim = middle.next_back().unwrap_or_else(|| panic!("lon-1 fetched all of it: {askers:?}")).clone();
+        requesters.iter().filter(|(from, node)| **from > 2 << 20 && *node != "lon-1").map(|(_, node)| node);
+    let victim =
+        middle.next_back().unwrap_or_else(|| panic!("lon-1 fetched all of it: {requesters:?}")).clone();
     for round in ["stored by its owners", "cold"] {
         if round == "cold" {
             for node in mesh.running() {

@@ -76,7 +76,7 @@ async fn a_disk_that_fails_acknowledges_nothing_and_serving_goes_on() {
 /// Regression: the index kept its first disk error until a restart. The node accepted no purges but reported no
 /// problem.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_whose_disk_failed_says_so_and_catches_up_by_itself_when_it_is_well() {
+async fn a_node_reports_its_failed_disk_and_catches_up_when_it_recovers() {
     let shim = fault_library();
     let versioned = VersionedOrigin::start().await;
     let mesh = faulty_region(3, &versioned, &shim).await;

@@ -13,7 +13,7 @@ fn kill_after() -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_acknowledged_is_applied_once_everywhere_and_what_failed_is_said() {
+async fn acknowledged_purges_are_applied_once_everywhere_and_failures_are_reported() {
     let versioned = VersionedOrigin::start().await;
     let mut mesh = region_of_three(&versioned).await;
     let (kill_after, purges) = (kill_after(), 3 * kill_after());

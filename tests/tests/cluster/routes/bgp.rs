@@ -12,7 +12,7 @@ async fn node_with(router: &Router, origin: &TestOrigin) -> Node {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_router_hears_the_prefixes_with_their_communities_and_a_dead_node_hangs_up() {
+async fn a_router_receives_the_prefixes_with_their_communities_and_a_dead_node_disconnects() {
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let router = Router::start(64500).await;
     let mut node = node_with(&router, &origin).await;
@@ -25,9 +25,9 @@ async fn a_router_hears_the_prefixes_with_their_communities_and_a_dead_node_hang
         assert_eq!(route.large_communities, ["64512:1:2"]);
     }
     node.kill9().await;
-    router.until("the end of the connection", |heard| heard.contains(&Heard::Down)).await;
-    let heard = router.heard();
-    assert!(!heard.iter().any(|heard| is_cease(heard) || matches!(heard, Heard::Gone(_))), "{heard:#?}");
+    router.until("the end of the connection", |heard| heard.contains(&Incoming::Down)).await;
+    let heard = router.received();
+    assert!(!heard.iter().any(|heard| is_cease(heard) || matches!(heard, Incoming::Gone(_))), "{heard:#?}");
 
     // After a restart, all routes are announced again.
     node.restart().await;
@@ -74,13 +74,13 @@ async fn at_its_end_a_node_withdraws_serves_on_and_takes_leave_last() {
     assert_eq!(h2.response(1).await.expect("a response comes"), (200, b"whole".to_vec()));
     h2.until_closed().await.expect("it closes");
     assert!(node.exited().await.success());
-    router.until("the end of the connection", |heard| heard.contains(&Heard::Down)).await;
+    router.until("the end of the connection", |heard| heard.contains(&Incoming::Down)).await;
 
-    let heard = router.heard();
-    let gone = place(&heard, "the withdrawal", |heard| *heard == Heard::Gone(PREFIX.to_owned()));
-    let note = place(&heard, "the note", |heard| matches!(heard, Heard::Note(_)));
+    let heard = router.received();
+    let gone = place(&heard, "the withdrawal", |heard| *heard == Incoming::Gone(PREFIX.to_owned()));
+    let note = place(&heard, "the note", |heard| matches!(heard, Incoming::Note(_)));
     let cease = place(&heard, "the farewell", is_cease);
     assert!(gone < note && note < cease, "{heard:#?}");
-    assert_eq!(heard[cease], Heard::Notification(6, 2, "the node leaves".to_owned()));
-    assert!(!heard[gone..].iter().any(|heard| matches!(heard, Heard::Route(_))), "{heard:#?}");
+    assert_eq!(heard[cease], Incoming::Notification(6, 2, "the node leaves".to_owned()));
+    assert!(!heard[gone..].iter().any(|heard| matches!(heard, Incoming::Route(_))), "{heard:#?}");
 }

@@ -3,7 +3,7 @@
 use std::{fmt::Write, net::IpAddr};
 
 use futures_util::future::join_all;
-use starling_tests::{MeshBuilder, PATIENCE, Reply, netns::Net, require};
+use starling_tests::{MeshBuilder, Reply, TEST_TIMEOUT, netns::Net, require};
 use tokio::time::timeout;
 
 use super::*;
@@ -58,7 +58,7 @@ async fn dig(node: &Node, arguments: &[&str]) -> String {
     dig.args(["@127.0.0.1", "-p", &port, "+norec", "+tries=1", "+time=20"])
         .args(arguments)
         .kill_on_drop(true);
-    let output = timeout(PATIENCE, dig.output()).await.expect("dig ends").expect("dig runs");
+    let output = timeout(TEST_TIMEOUT, dig.output()).await.expect("dig ends").expect("dig runs");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -77,7 +77,7 @@ async fn sends(node: &Node, subnet: &str, wanted: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dig_is_sent_to_the_pop_that_should_serve_and_told_the_truth_about_all_else() {
+async fn dig_is_steered_to_the_right_pop_and_gets_correct_answers_for_other_names() {
     require("dig");
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let mesh = builder(&origin, 500).start().await;
@@ -217,7 +217,7 @@ async fn endures(node: &Node, address: IpAddr, carrier: &str) {
         .args(["-s", &server, "-p", &port, "-m", carrier, "-d", &queries])
         .args(["-n", "1", "-Q", "3000", "-q", "50", "-t", "50", "-e"])
         .kill_on_drop(true);
-    let output = timeout(PATIENCE, dnsperf.output()).await.expect("dnsperf ends").expect("dnsperf runs");
+    let output = timeout(TEST_TIMEOUT, dnsperf.output()).await.expect("dnsperf ends").expect("dnsperf runs");
     let said = String::from_utf8_lossy(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" ");
     for words in ["Queries completed: 6000 (100.00%)", "Response codes: NOERROR 6000 (100.00%)"] {
         assert!(said.contains(words), "{address} over {carrier}: {words:?} is not in {output:?}");

@@ -26,16 +26,16 @@ fn builder(lon: &[&Router], ams: &Router, origin: &TestOrigin, more: &str) -> Me
     mesh.node("ams-1", "eu", "ams").toml_of("ams-1", &bgp(ams))
 }
 
-fn is_graceful(heard: &Heard) -> bool {
-    matches!(heard, Heard::Route(route) if route.prefix == PREFIX && route.is_shut_down_gracefully())
+fn is_graceful(heard: &Incoming) -> bool {
+    matches!(heard, Incoming::Route(route) if route.prefix == PREFIX && route.is_shut_down_gracefully())
 }
 
-fn gone() -> Heard {
-    Heard::Gone(PREFIX.to_owned())
+fn gone() -> Incoming {
+    Incoming::Gone(PREFIX.to_owned())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_drain_says_so_first_and_withdraws_when_the_traffic_is_gone() {
+async fn a_drain_signals_the_routers_first_and_withdraws_when_the_traffic_is_gone() {
     let latch = Latch::new();
     let origin = origin(&latch).await;
     // A router in the node's own AS also receives the local preference.
@@ -65,11 +65,11 @@ async fn a_drain_says_so_first_and_withdraws_when_the_traffic_is_gone() {
     latch.open();
     finished(slow).await;
     assert_eq!(drain.exited().await, DONE);
-    assert_eq!(drain.said(), ["the node is drained"]);
+    assert_eq!(drain.printed(), ["the node is drained"]);
     lon.has_not(PREFIX).await;
     lon.has_not(PREFIX_V6).await;
-    let heard = lon.heard();
-    let note = place(&heard, "the note", |heard| matches!(heard, Heard::Note(_)));
+    let heard = lon.received();
+    let note = place(&heard, "the note", |heard| matches!(heard, Incoming::Note(_)));
     assert!(place(&heard, "the community", is_graceful) < note, "{heard:#?}");
     assert!(note < place(&heard, "the withdrawal", |heard| *heard == gone()), "{heard:#?}");
     assert!(!heard.iter().any(is_cease), "the session stays: {heard:#?}");
@@ -119,7 +119,7 @@ async fn a_drain_that_the_neighbours_cannot_carry_is_staged_with_the_reason_unti
     node.admin_get("/readyz").await.expect_status(200);
     let timed_out = ask(node, &["drain", "--wait", "--timeout", "100ms"]).await;
     assert_eq!(timed_out.code, TIMED_OUT, "{timed_out:?}");
-    assert!(!lon.heard().iter().any(is_graceful), "{:#?}", lon.heard());
+    assert!(!lon.received().iter().any(is_graceful), "{:#?}", lon.received());
 
     let forced = ask(node, &["drain", "--force"]).await;
     assert_eq!((forced.code, forced.stdout.trim()), (DONE, "the node is draining"));
@@ -138,12 +138,12 @@ async fn a_drain_that_the_neighbours_cannot_carry_is_staged_with_the_reason_unti
     .await;
     assert!(!kept["adverts"][0]["attributes"].is_null(), "{kept:#}");
     assert!(ams.has(PREFIX, |route| route.is_shut_down_gracefully()).await.communities.len() == 3);
-    assert!(!ams.heard().contains(&gone()), "{:#?}", ams.heard());
+    assert!(!ams.received().contains(&gone()), "{:#?}", ams.received());
 }
 
 /// Regression: only the deciding node knew the reason.
 #[tokio::test(flavor = "multi_thread")]
-async fn why_a_drain_of_the_pop_is_staged_is_told_by_the_node_that_does_not_decide_too() {
+async fn a_node_that_does_not_decide_also_reports_why_a_pop_drain_is_staged() {
     let latch = Latch::new();
     let origin = origin(&latch).await;
     let (one, two, ams) =
@@ -175,7 +175,7 @@ async fn why_a_drain_of_the_pop_is_staged_is_told_by_the_node_that_does_not_deci
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_drain_of_the_pop_empties_all_its_nodes_and_the_last_word_counts_wherever_it_was_said() {
+async fn a_pop_drain_empties_all_its_nodes_and_the_latest_command_at_any_node_wins() {
     let latch = Latch::new();
     let origin = origin(&latch).await;
     let (one, two, ams) =
@@ -201,9 +201,9 @@ async fn a_drain_of_the_pop_empties_all_its_nodes_and_the_last_word_counts_where
         router.has_not(PREFIX).await;
         router.has_not(PREFIX_V6).await;
         // A node that has just started may briefly have deferred to the other, before the community appears.
-        let heard = router.heard();
+        let heard = router.received();
         let heard = &heard[place(&heard, "the community", is_graceful)..];
-        let note = place(heard, "the note", |heard| matches!(heard, Heard::Note(_)));
+        let note = place(heard, "the note", |heard| matches!(heard, Incoming::Note(_)));
         assert!(note < place(heard, "the withdrawal", |heard| *heard == gone()), "{heard:#?}");
         let node = mesh.node(name);
         let all =
@@ -263,8 +263,8 @@ async fn a_drained_leader_hands_over_and_sends_its_clients_on_and_breaks_nothing
 pub(super) async fn goes_away(h2: &mut frames::Peer) {
     loop {
         match h2.next().await {
-            frames::Heard::Frame(frame) if frame.kind == frames::kind::GOAWAY => return,
-            frames::Heard::Frame(_) => {}
+            frames::Incoming::Frame(frame) if frame.kind == frames::kind::GOAWAY => return,
+            frames::Incoming::Frame(_) => {}
             other => panic!("{other:?} instead of GOAWAY"),
         }
     }

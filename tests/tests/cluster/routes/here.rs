@@ -62,7 +62,7 @@ async fn a_prefix_is_announced_while_its_machine_has_some_of_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_clients_cannot_reach_is_told_of_by_the_check() {
+async fn the_check_reports_a_node_that_clients_cannot_reach() {
     let dir = tempfile::tempdir().expect("a temporary directory can be made");
     let file = dir.path().join("starling.toml");
     let check = async |http: &str| {

@@ -17,8 +17,8 @@ use std::path::Path;
 
 use serde_json::Value;
 use starling_tests::{
-    Heard, Latch, Mesh, Node, NodeBuilder, Output, Request, Response, Router, Sidecar, TestOrigin, starling,
-    try_send, until,
+    Incoming, Latch, Mesh, Node, NodeBuilder, Output, Request, Response, Router, Sidecar, TestOrigin,
+    starling, try_send, until,
 };
 use tokio::{process::Command, task::JoinHandle};
 
@@ -124,10 +124,10 @@ fn reason(routes: &Value, prefix: &str) -> String {
 }
 
 /// The position of a matching message among those a router received.
-fn place(heard: &[Heard], what: &str, is_it: impl Fn(&Heard) -> bool) -> usize {
+fn place(heard: &[Incoming], what: &str, is_it: impl Fn(&Incoming) -> bool) -> usize {
     heard.iter().position(is_it).unwrap_or_else(|| panic!("{what} is not in {heard:#?}"))
 }
 
-fn is_cease(heard: &Heard) -> bool {
-    matches!(heard, Heard::Notification(..))
+fn is_cease(heard: &Incoming) -> bool {
+    matches!(heard, Incoming::Notification(..))
 }

@@ -53,12 +53,12 @@ async fn nodes_of_a_pop_announce_what_one_of_them_decides_and_another_goes_on_wh
     theirs.1.has_not(PREFIX_V6).await;
     theirs.1.note("the decider dies");
     mesh.kill9(&first).await;
-    theirs.0.until("the end of the connection", |heard| heard.contains(&Heard::Down)).await;
+    theirs.0.until("the end of the connection", |heard| heard.contains(&Incoming::Down)).await;
     let alone = routes(mesh.node(other), "that it decides", |routes| routes["decider"] == other).await;
     assert_eq!(alone["drain_pop"]["state"], "drained");
     assert_eq!(reason(&alone, PREFIX), "withdrawn: the PoP is drained");
-    let told = theirs.1.heard();
-    let note = place(&told, "the note", |heard| matches!(heard, Heard::Note(_)));
+    let told = theirs.1.received();
+    let note = place(&told, "the note", |heard| matches!(heard, Incoming::Note(_)));
     assert_eq!(told[note..].len(), 1, "nothing new is said: {told:#?}");
     assert_eq!(ask(mesh.node(other), &["undrain", "--pop"]).await.code, DONE);
     // The survivor's own settings apply now.

@@ -39,7 +39,7 @@ impl Bird {
         self.dir.path().join(name).display().to_string()
     }
 
-    async fn say(&self, words: &str) -> String {
+    async fn command(&self, words: &str) -> String {
         let mut birdc = Command::new("birdc");
         birdc.args(["-s", &self.path("bird.ctl")]).args(words.split_whitespace()).kill_on_drop(true);
         let output = Self::with_path(&mut birdc).output().await.expect("birdc runs");
@@ -47,7 +47,7 @@ impl Bird {
     }
 
     async fn until(&self, words: &str, what: &str, is_so: impl Fn(&str) -> bool) -> String {
-        until(&format!("BIRD says {what}"), async || match self.say(words).await {
+        until(&format!("BIRD says {what}"), async || match self.command(words).await {
             said if is_so(&said) => Ok(said),
             said => Err(said),
         })
@@ -229,5 +229,9 @@ async fn a_real_exabgp_has_the_routes_as_long_as_the_node_answers() {
     node.kill9().await;
     router.has_not(PREFIX).await;
     router.has_not(PREFIX_V6).await;
-    assert!(!router.heard().contains(&Heard::Down), "by withdrawals, in one session: {:#?}", router.heard());
+    assert!(
+        !router.received().contains(&Incoming::Down),
+        "by withdrawals, in one session: {:#?}",
+        router.received()
+    );
 }

@@ -22,7 +22,7 @@ force = true
 "#;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_route_weight_and_pop_is_told_with_its_reason() {
+async fn every_route_weight_and_pop_is_reported_with_its_reason() {
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let router = Router::start(64500).await;
     let mesh = Mesh::builder()
@@ -103,7 +103,7 @@ async fn every_route_weight_and_pop_is_told_with_its_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_without_anycast_says_that_it_announces_nothing_and_drains_by_its_readiness() {
+async fn a_node_without_anycast_reports_no_routes_and_drains_by_its_readiness() {
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let node = Node::before(&origin).await;
     let all = node.admin_json("/v1/routes").await;

@@ -58,9 +58,13 @@ async fn prefixes_routers_and_names_change_without_a_restart() {
     );
     first.has_not(PREFIX).await;
     second.until("the farewell", |heard| heard.iter().any(is_cease)).await;
-    let heard = first.heard();
-    let count = |what: &dyn Fn(&Heard) -> bool| heard.iter().filter(|heard| what(heard)).count();
-    assert_eq!(count(&|heard| *heard == Heard::Up), 1, "one session all along: {heard:#?}");
-    assert_eq!(count(&|heard| matches!(heard, Heard::Route(_))), 2, "each route was told once: {heard:#?}");
-    assert_eq!(count(&|heard| matches!(heard, Heard::Gone(_))), 1, "{heard:#?}");
+    let heard = first.received();
+    let count = |what: &dyn Fn(&Incoming) -> bool| heard.iter().filter(|heard| what(heard)).count();
+    assert_eq!(count(&|heard| *heard == Incoming::Up), 1, "one session all along: {heard:#?}");
+    assert_eq!(
+        count(&|heard| matches!(heard, Incoming::Route(_))),
+        2,
+        "each route was told once: {heard:#?}"
+    );
+    assert_eq!(count(&|heard| matches!(heard, Incoming::Gone(_))), 1, "{heard:#?}");
 }

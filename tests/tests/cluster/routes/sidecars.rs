@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use starling_tests::{PATIENCE, Reply};
+use starling_tests::{Reply, TEST_TIMEOUT};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::{UnixListener, UnixStream},
@@ -58,7 +58,7 @@ impl Bird {
         let mut read = self.read.subscribe();
         let is_so =
             |read: &Vec<String>| read.last().is_some_and(|text| text.contains("\n    route ") == wanted);
-        let text = match timeout(PATIENCE, read.wait_for(is_so)).await {
+        let text = match timeout(TEST_TIMEOUT, read.wait_for(is_so)).await {
             Ok(read) => read.expect("the sender lives").last().cloned().unwrap_or_default(),
             Err(_) => {
                 panic!("BIRD never read a file with routes: {wanted}; it read {:#?}", self.read.borrow())
@@ -132,7 +132,7 @@ fn last_is(said: &[String], command: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn exabgp_is_told_to_withdraw_when_the_node_is_frozen_or_dead() {
+async fn exabgp_gets_a_withdrawal_when_the_node_is_frozen_or_dead() {
     let origin = TestOrigin::start(|_| Reply::cacheable("x")).await;
     let mut node =
         node(&origin, "[anycast.exabgp]\nasn = 64512\nnext_hop_v6 = \"2001:db8::2\"\n").start().await;
@@ -151,7 +151,7 @@ async fn exabgp_is_told_to_withdraw_when_the_node_is_frozen_or_dead() {
     guard.until("the route again", |said| last_is(said, "announce route")).await;
     node.kill9().await;
     guard.until("a withdrawal", |said| last_is(said, "withdraw route")).await;
-    assert!(guard.said().iter().any(|line| line == "withdraw route 192.0.2.0/24 next-hop self"));
+    assert!(guard.printed().iter().any(|line| line == "withdraw route 192.0.2.0/24 next-hop self"));
     guard.close_input();
     assert_eq!(guard.exited().await, FAILED, "ExaBGP starts it anew");
 

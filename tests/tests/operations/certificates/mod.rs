@@ -29,7 +29,7 @@ async fn problems(node: &Node) -> String {
     node.admin_json("/v1/status").await["problems"].to_string()
 }
 
-async fn says(node: &Node, words: &[&str]) {
+async fn status_reports(node: &Node, words: &[&str]) {
     until(&format!("its status says {words:?}"), async || {
         let problems = problems(node).await;
         if words.iter().all(|word| problems.contains(word)) { Ok(()) } else { Err(problems) }
@@ -50,7 +50,7 @@ async fn a_site_needs_an_address_and_gets_its_certificate_once() {
     let sites = service("site", "\"a.test\", \"*.b.test\"", &origin) + &strict;
     let mut node = node(&pebble, &sites).start().await;
     // The CA is down. The node serves, and reports the missing certificate.
-    says(&node, &["HTTPS for a.test is refused", "cannot be used"]).await;
+    status_reports(&node, &["HTTPS for a.test is refused", "cannot be used"]).await;
     node.get_with("/", &[("host", "a.test")]).await.expect_status(200);
     let waiting = node.get_with("/", &[("host", "c.test")]).await.expect_status(503);
     assert!(waiting.text().contains("certificate is still being ordered"), "{}", waiting.text());
@@ -97,7 +97,7 @@ async fn a_name_that_fails_keeps_no_other_from_its_certificate() {
     let leaves =
         [trusted(&roots, node.https(), "a.test").await, trusted(&roots, node.https(), "b.test").await];
     assert_ne!(leaves[0], leaves[1], "each has its own");
-    says(&node, &["HTTPS for lost.test is refused", "refuses"]).await;
+    status_reports(&node, &["HTTPS for lost.test is refused", "refuses"]).await;
     let refused = shown(&roots, node.https(), "lost.test").await.err().expect("no certificate is shown");
     assert!(refused.contains("alert"), "{refused}");
     pebble.lead("lost.test", "127.0.0.1").await;
@@ -128,7 +128,7 @@ async fn a_certificate_is_renewed_while_clients_come_and_the_old_one_stays_until
     let old = old(directory.trim_matches('"'), "a.test");
     std::fs::write(kept.join("a.test.pem"), &old).expect("a file can be written");
     let node = node(&pebble, &service("site", "\"a.test\"", &origin)).start_in(dir).await;
-    says(&node, &["the certificate of a.test is not renewed"]).await;
+    status_reports(&node, &["the certificate of a.test is not renewed"]).await;
 
     pebble.start().await;
     let mut roots = pebble.roots().await;
@@ -246,6 +246,6 @@ async fn a_wildcard_that_cannot_be_had_takes_nothing_from_the_names_below_it() {
     let node = node(&pebble, "").toml(toml).start().await;
     let roots = pebble.roots().await;
     trusted(&roots, node.https(), "www.b.test").await;
-    says(&node, &["HTTPS for *.b.test is refused", "refuses"]).await;
+    status_reports(&node, &["HTTPS for *.b.test is refused", "refuses"]).await;
     shown(&roots, node.https(), "www.b.test").await.expect("its own certificate");
 }

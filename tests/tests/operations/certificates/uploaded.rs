@@ -13,7 +13,7 @@ async fn a_certificate_that_one_node_is_given_is_shown_by_all() {
     let mut mesh = Mesh::builder().pop("eu", "n", 2).toml(&toml).start().await;
     let refused = ca.connect(mesh.node("n-1").https(), HOST, &["http/1.1"]).await;
     refused.err().expect("there is no certificate yet");
-    says(mesh.node("n-1"), &["starling certificates set"]).await;
+    status_reports(mesh.node("n-1"), &["starling certificates set"]).await;
 
     let files = ca.issue(dir.path(), "shop", &["*.shop.test"]);
     let [cert, key] = [&files.cert, &files.key].map(|file| file.display().to_string());

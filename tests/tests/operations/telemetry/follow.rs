@@ -8,7 +8,7 @@ use super::*;
 async fn is_shown(follower: &Sidecar, node: &Node, host: &str, target: &str) {
     until("the follower shows it", async || {
         node.get_with(target, &[("host", host)]).await;
-        let said = follower.said();
+        let said = follower.printed();
         let is_it = |line: &String| line.contains(target) && line.contains(node.name());
         if said.iter().any(is_it) { Ok(()) } else { Err(format!("{said:?}")) }
     })
@@ -27,7 +27,7 @@ async fn one_node_shows_the_matching_requests_of_all_while_nodes_come_and_go() {
         node.get("/broken/once").await;
         is_shown(&follower, node, "shop.test", "/broken/last").await;
     }
-    let count = |part: &str| follower.said().iter().filter(|line| line.contains(part)).count();
+    let count = |part: &str| follower.printed().iter().filter(|line| line.contains(part)).count();
     assert_eq!((count("/fine"), count("/broken/once")), (0, 3));
 
     mesh.kill9("lon-2").await;
@@ -61,9 +61,13 @@ async fn a_token_sees_its_own_services_alone() {
         node.get_with("/secret", &[("host", host)]).await;
     }
     is_shown(&follower, &node, "shop.test", "/last").await;
-    assert!(follower.said().iter().all(|line| json(line)["service"] == "shop"), "{:?}", follower.said());
+    assert!(
+        follower.printed().iter().all(|line| json(line)["service"] == "shop"),
+        "{:?}",
+        follower.printed()
+    );
 
     let mut limited = Sidecar::start(&["logs", "-f", "-n", "1", "--admin", &admin, "--token", TOKEN]);
     is_shown(&limited, &node, "shop.test", "/last").await;
-    assert_eq!((limited.exited().await, limited.said().len()), (Some(0), 1));
+    assert_eq!((limited.exited().await, limited.printed().len()), (Some(0), 1));
 }

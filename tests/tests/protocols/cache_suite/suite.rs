@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use starling_tests::{Node, PATIENCE, require, workspace};
+use starling_tests::{Node, TEST_TIMEOUT, require, workspace};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{Child, Command},
@@ -79,7 +79,7 @@ impl Suite {
         let log = Arc::new(Mutex::new(String::new()));
         let (tell, told) = oneshot::channel();
         tokio::spawn(follow(lines, log.clone(), tell));
-        let address = timeout(PATIENCE, told).await.expect("the suite's origin starts in time");
+        let address = timeout(TEST_TIMEOUT, told).await.expect("the suite's origin starts in time");
         SuiteOrigin {
             address: address.expect("the suite's origin says where it listens"),
             log,

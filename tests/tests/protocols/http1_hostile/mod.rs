@@ -33,7 +33,7 @@ async fn chunk_sizes_are_hexadecimal_digits() {
 }
 
 #[tokio::test]
-async fn chunks_end_where_they_say() {
+async fn chunks_end_at_their_declared_size() {
     play("chunk-ends", chunks::ends()).await;
 }
 

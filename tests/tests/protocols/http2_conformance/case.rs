@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use starling_tests::frames::{Heard, Peer, code, flag, kind};
+use starling_tests::frames::{Incoming, Peer, code, flag, kind};
 
 pub enum Step {
     /// Sends these bytes.
-    Say(Vec<u8>),
+    Write(Vec<u8>),
     /// Waits for the whole response on this stream.
-    Hear(u32),
+    AwaitResponse(u32),
 }
 
 #[derive(Clone, Copy)]
@@ -37,13 +37,13 @@ pub struct Case {
 
 /// A case that sends these bytes at once.
 pub fn case(clause: &'static str, name: impl Into<String>, say: Vec<u8>, expectation: Expectation) -> Case {
-    Case { clause, name: name.into(), steps: vec![Step::Say(say)], expectation }
+    Case { clause, name: name.into(), steps: vec![Step::Write(say)], expectation }
 }
 
 impl Case {
     /// Waits for a response, then sends more.
     pub fn then(mut self, answered: u32, say: Vec<u8>) -> Self {
-        self.steps.extend([Step::Hear(answered), Step::Say(say)]);
+        self.steps.extend([Step::AwaitResponse(answered), Step::Write(say)]);
         self
     }
 
@@ -51,10 +51,10 @@ impl Case {
     pub async fn play(&self, peer: &mut Peer) -> Result<()> {
         for step in &self.steps {
             match step {
-                Step::Say(bytes) => {
+                Step::Write(bytes) => {
                     peer.send(bytes).await;
                 }
-                Step::Hear(stream) => {
+                Step::AwaitResponse(stream) => {
                     peer.response(*stream).await.with_context(|| format!("waiting for stream {stream}"))?;
                 }
             }
@@ -64,14 +64,14 @@ impl Case {
         }
         loop {
             match peer.next_within(Duration::from_secs(10)).await {
-                Heard::Silence => bail!("silence"),
-                Heard::Closed => {
+                Incoming::Silence => bail!("silence"),
+                Incoming::Closed => {
                     return match self.expectation {
                         Expectation::Answered(..) | Expectation::Alive => bail!("the connection was closed"),
                         _ => Ok(()),
                     };
                 }
-                Heard::Frame(frame) => {
+                Incoming::Frame(frame) => {
                     if self.settled_by(&frame)? {
                         return Ok(());
                     }

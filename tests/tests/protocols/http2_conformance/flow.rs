@@ -2,7 +2,7 @@
 
 use starling_tests::{
     Node, Received, Reply, TestOrigin,
-    frames::{Frame, Heard, Peer, flag, get, kind, ping, setting, settings, window_update},
+    frames::{Frame, Incoming, Peer, flag, get, kind, ping, setting, settings, window_update},
 };
 
 const BODY_BYTES: usize = 200_000;
@@ -20,11 +20,11 @@ async fn fixture() -> (TestOrigin, Node) {
 async fn next_data(peer: &mut Peer) -> Frame {
     loop {
         match peer.next().await {
-            Heard::Frame(frame) if frame.kind == kind::DATA => return frame,
-            Heard::Frame(frame) if matches!(frame.kind, kind::RST_STREAM | kind::GOAWAY) => {
+            Incoming::Frame(frame) if frame.kind == kind::DATA => return frame,
+            Incoming::Frame(frame) if matches!(frame.kind, kind::RST_STREAM | kind::GOAWAY) => {
                 panic!("{frame:?}")
             }
-            Heard::Frame(_) => {}
+            Incoming::Frame(_) => {}
             other => panic!("waiting for DATA: {other:?}"),
         }
     }
@@ -36,12 +36,12 @@ async fn data_before_pong(peer: &mut Peer, mark: &[u8; 8]) -> usize {
     let mut bytes = 0;
     loop {
         match peer.next().await {
-            Heard::Frame(frame) if frame.kind == kind::DATA => bytes += frame.payload.len(),
-            Heard::Frame(frame) if frame.kind == kind::PING && frame.payload == mark => return bytes,
-            Heard::Frame(frame) if matches!(frame.kind, kind::RST_STREAM | kind::GOAWAY) => {
+            Incoming::Frame(frame) if frame.kind == kind::DATA => bytes += frame.payload.len(),
+            Incoming::Frame(frame) if frame.kind == kind::PING && frame.payload == mark => return bytes,
+            Incoming::Frame(frame) if matches!(frame.kind, kind::RST_STREAM | kind::GOAWAY) => {
                 panic!("{frame:?}")
             }
-            Heard::Frame(_) => {}
+            Incoming::Frame(_) => {}
             other => panic!("waiting for the answer to PING: {other:?}"),
         }
     }

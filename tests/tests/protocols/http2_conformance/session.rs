@@ -4,7 +4,7 @@
 use starling_tests::{
     H2Client, Latch, Node, Received, Reply, Request, TestCa, TestOrigin,
     frames::{
-        Frame, Heard, PREFACE, Peer, code, data, flag, get, headers, kind, ping, post, request, setting,
+        Frame, Incoming, PREFACE, Peer, code, data, flag, get, headers, kind, ping, post, request, setting,
         settings,
     },
 };
@@ -17,7 +17,7 @@ async fn the_server_begins_with_settings() {
     let node = Node::before(&origin).await;
     let mut peer = Peer::connect(node.http()).await.expect("the node listens");
     peer.send(&[PREFACE, &settings(&[])].concat()).await;
-    let Heard::Frame(first) = peer.next().await else { panic!("RFC 9113 section 3.4: no server preface") };
+    let Incoming::Frame(first) = peer.next().await else { panic!("RFC 9113 section 3.4: no server preface") };
     assert_eq!((first.kind, first.stream, first.has(flag::ACK)), (kind::SETTINGS, 0, false));
 }
 
@@ -43,7 +43,7 @@ async fn requests_may_follow_the_preface_at_once() {
 }
 
 #[tokio::test]
-async fn what_follows_the_preface_must_be_frames_of_a_beginning() {
+async fn the_preface_must_be_followed_by_valid_opening_frames() {
     let origin = origin().await;
     let node = Node::before(&origin).await;
     for first in [data(1, 0, *b"x"), PREFACE.to_vec(), b"GET / HTTP/1.1\r\n\r\n".to_vec()] {
@@ -74,15 +74,15 @@ async fn settings_and_pings_are_acknowledged() {
     let (mut settled, mut answered) = (false, false);
     while !(settled && answered) {
         match peer.next().await {
-            Heard::Frame(frame) if frame.kind == kind::SETTINGS && frame.has(flag::ACK) => {
+            Incoming::Frame(frame) if frame.kind == kind::SETTINGS && frame.has(flag::ACK) => {
                 assert!(frame.payload.is_empty());
                 settled = true;
             }
-            Heard::Frame(frame) if frame.kind == kind::PING && frame.has(flag::ACK) => {
+            Incoming::Frame(frame) if frame.kind == kind::PING && frame.has(flag::ACK) => {
                 assert_eq!(frame.payload, *b"12345678");
                 answered = true;
             }
-            Heard::Frame(_) => {}
+            Incoming::Frame(_) => {}
             other => panic!("{other:?}"),
         }
     }
@@ -114,8 +114,8 @@ async fn streams_beyond_the_limit_are_refused_and_the_others_answered() {
     // RFC 9113 section 5.1.2: PROTOCOL_ERROR or REFUSED_STREAM.
     let refused = loop {
         match peer.next().await {
-            Heard::Frame(frame) if matches!(frame.kind, kind::RST_STREAM | kind::GOAWAY) => break frame,
-            Heard::Frame(_) => {}
+            Incoming::Frame(frame) if matches!(frame.kind, kind::RST_STREAM | kind::GOAWAY) => break frame,
+            Incoming::Frame(_) => {}
             other => panic!("{other:?}"),
         }
     };
@@ -126,10 +126,10 @@ async fn streams_beyond_the_limit_are_refused_and_the_others_answered() {
         for _ in 0..8 {
             loop {
                 match peer.next().await {
-                    Heard::Frame(frame) if frame.kind == kind::HEADERS => {
+                    Incoming::Frame(frame) if frame.kind == kind::HEADERS => {
                         break assert_eq!(frame.status(), Some(200));
                     }
-                    Heard::Frame(_) => {}
+                    Incoming::Frame(_) => {}
                     other => panic!("{other:?}"),
                 }
             }

@@ -71,7 +71,7 @@ async fn a_request_that_was_here_before_is_refused() {
 }
 
 #[tokio::test]
-async fn what_a_client_says_of_caches_is_not_repeated() {
+async fn a_clients_cache_headers_are_not_reflected() {
     let (_origin, node) = fixture(|_: &Received| Reply::cacheable("page")).await;
     let claims = [
         ("Cache-Status", "evil; hit"),

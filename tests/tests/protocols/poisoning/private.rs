@@ -70,7 +70,7 @@ async fn a_response_that_sets_a_cookie_is_not_shared_by_default() {
 
 /// RFC 9111 section 3.5.
 #[tokio::test]
-async fn an_answer_to_credentials_is_not_shared_unless_it_says_so() {
+async fn a_response_to_credentials_is_shared_only_if_it_allows_that() {
     for (directives, shared) in [
         ("max-age=600", false),
         ("private, max-age=600", false),

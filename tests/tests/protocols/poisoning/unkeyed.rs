@@ -33,7 +33,7 @@ const BELIEVED: [&str; 24] = [
 ];
 
 #[tokio::test]
-async fn what_a_proxy_would_say_is_not_taken_from_a_client() {
+async fn proxy_headers_from_a_client_are_not_trusted() {
     let (_origin, node) = fixture(reflect).await;
     let mut poisoned = Vec::new();
     for name in BELIEVED {

@@ -42,7 +42,7 @@ async fn the_best_coding_that_the_client_accepts_is_chosen() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_accepts_no_coding_gets_the_bytes_of_the_origin() {
+async fn a_client_that_accepts_no_coding_gets_the_origins_bytes() {
     let (_origin, node) = site(|_| page()).await;
     get_with(&node, "/t", &[("accept-encoding", "gzip")]).await;
     for accepted in [None, Some("identity"), Some("compress"), Some("gzip;q=0")] {
@@ -57,7 +57,7 @@ async fn who_accepts_no_coding_gets_the_bytes_of_the_origin() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_must_not_or_need_not_be_compressed_is_left_alone() {
+async fn a_response_that_must_not_or_need_not_be_compressed_is_unchanged() {
     let (_origin, node) = site(|request| match request.target.as_str() {
         "/no-transform" => page().header("cache-control", "no-transform"),
         "/image" => Reply::cacheable(text()).header("content-type", "image/png"),
@@ -98,7 +98,7 @@ async fn the_validator_of_a_compressed_answer_is_understood() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_origin_compressed_by_itself_is_kept_by_variant() {
+async fn a_response_that_the_origin_compressed_is_stored_by_variant() {
     let (origin, node) = site(|request| {
         let reply = page().header("vary", "Accept-Encoding");
         match request.header("accept-encoding") {

@@ -13,7 +13,7 @@ mod sharing;
 mod stale;
 mod streaming;
 
-use starling_tests::{Node, PATIENCE, Received, Reply, Request, Response, TestOrigin};
+use starling_tests::{Node, Received, Reply, Request, Response, TEST_TIMEOUT, TestOrigin};
 use tokio::{task::yield_now, time::timeout};
 
 /// The host that all requests of these tests name, so that purges can name it too.
@@ -48,7 +48,7 @@ async fn under_way(node: &Node, requests: u32) {
             yield_now().await;
         }
     };
-    if timeout(PATIENCE, waited).await.is_err() {
+    if timeout(TEST_TIMEOUT, waited).await.is_err() {
         panic!("{:?} requests are under way, not {requests}", counted().await);
     }
 }

@@ -191,7 +191,7 @@ async fn the_purge_method_asks_for_a_token() {
 
 /// Many cache plugins cannot send a token, because other caches authorise purges by address.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_comes_from_a_listed_address_purges_without_a_token() {
+async fn a_client_at_a_listed_address_purges_without_a_token() {
     let origin = TestOrigin::start(|_| Reply::cacheable("page").header("surrogate-key", "news")).await;
     let service = "[[services]]\nname = \"site\"\nhosts = [\"*\"]\norigins = ";
     let toml = format!("{service}[\"{}\"]\npurge_from = [\"127.0.0.0/8\"]\n", origin.url());

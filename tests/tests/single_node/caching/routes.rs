@@ -18,7 +18,7 @@ async fn behind_a_proxy(node: &Node, target: &str, scheme: &str) -> Response {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_configuration_of_a_mastodon_site_does_what_it_says() {
+async fn the_mastodon_example_behaves_as_documented() {
     let (web, streaming) = (named("web").await, named("streaming").await);
     let text = fs::read_to_string(workspace().join("cluster-configs/mastodon.toml")).expect("it is there");
     let toml = text

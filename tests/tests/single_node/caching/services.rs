@@ -62,7 +62,7 @@ async fn two_hosts_of_one_service_share_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_key_ignores_what_it_is_told_to_ignore() {
+async fn the_key_omits_what_its_rules_exclude() {
     let origin = echo().await;
     let node =
         one_service(&origin, "[services.key]\nquery_deny = [\"utm_*\", \"fbclid\"]\nsort_query = true").await;
@@ -77,7 +77,7 @@ async fn the_key_ignores_what_it_is_told_to_ignore() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_key_counts_what_it_is_told_to_count() {
+async fn the_key_contains_what_its_rules_include() {
     let origin = echo().await;
     let node =
         one_service(&origin, "[services.key]\nheaders = [\"x-country\"]\ncookies = [\"currency\"]").await;
@@ -172,7 +172,7 @@ async fn a_dead_origin_is_passed_over() {
 
 /// Regression: behind a load balancer all visitors had its address, and an HTTPS-only site redirected forever.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_trusted_proxy_says_who_asks_and_by_which_scheme() {
+async fn a_trusted_proxy_supplies_the_client_address_and_scheme() {
     let origin = TestOrigin::start(|request| {
         let told = |name| request.header(name).unwrap_or("nothing").to_owned();
         Reply::cacheable(format!("{} {}", told("x-forwarded-proto"), told("x-forwarded-for")))

@@ -17,7 +17,7 @@ fn public_page(request: &Received) -> Reply {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_client_refuses_for_itself_stays_for_the_others() {
+async fn a_response_that_one_client_refuses_stays_cached_for_the_others() {
     let (_origin, node) = site(public_page).await;
     let refusals: [&[(&str, &str)]; 8] = [
         &[("cache-control", "no-store")],
@@ -42,7 +42,7 @@ async fn what_a_client_refuses_for_itself_stays_for_the_others() {
 
 /// A HEAD whose answer names no validator contradicts nothing (RFC 9111 section 4.3.5).
 #[tokio::test(flavor = "multi_thread")]
-async fn a_head_that_says_less_evicts_nothing() {
+async fn a_head_response_with_fewer_fields_evicts_nothing() {
     let (_origin, node) = site(|request| match request.method.as_str() {
         "HEAD" => Reply::cacheable("public"),
         _ => Reply::file(request, "public".into(), "\"1\""),

@@ -113,7 +113,7 @@ async fn a_film_in_which_somebody_skips_ahead_is_fetched_once() {
 
 /// The video has changed at the origin by the time of the seek.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_skips_ahead_harms_nobody_when_the_film_has_changed() {
+async fn a_seek_in_a_changed_video_harms_no_other_client() {
     let (old, new) = (content(6, 6_000_000), content(7, 6_000_000));
     let latch = Latch::new();
     let (first, second, closed) = (old.clone(), new.clone(), latch.clone());

@@ -35,7 +35,7 @@ async fn files_are_put_listed_read_by_range_and_deleted() {
 }
 
 #[tokio::test]
-async fn what_is_incomplete_or_wrong_changes_nothing() {
+async fn an_incomplete_or_invalid_upload_changes_nothing() {
     let node = lone_node("").await;
     put(&node, "/a", "whole").await.expect_status(200);
     let mut cut = RawConn::connect(node.admin()).await.unwrap();

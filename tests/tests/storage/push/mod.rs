@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use serde_json::Value;
 use starling_tests::{
-    Mesh, MeshBuilder, Node, Output, PATIENCE, Request, Response, send, starling_within, until,
+    Mesh, MeshBuilder, Node, Output, Request, Response, TEST_TIMEOUT, send, starling_within, until,
 };
 use tempfile::TempDir;
 
@@ -53,8 +53,11 @@ fn path(dir: &TempDir) -> &str {
 }
 
 async fn try_push(admin: &str, arguments: &[&str]) -> Output {
-    starling_within(10 * PATIENCE, &[&["push", "--service", "site", "--admin", admin], arguments].concat())
-        .await
+    starling_within(
+        10 * TEST_TIMEOUT,
+        &[&["push", "--service", "site", "--admin", admin], arguments].concat(),
+    )
+    .await
 }
 
 /// Runs `starling push`, which must succeed, and returns its JSON.

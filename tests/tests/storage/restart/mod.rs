@@ -117,7 +117,7 @@ async fn an_index_that_is_gone_costs_the_objects_and_nothing_else() {
 }
 
 #[test]
-fn a_dataset_tells_a_wrong_body() {
+fn a_dataset_detects_a_wrong_body() {
     let dataset = Dataset::new(4, 1000);
     assert_eq!(dataset.body(1, 2), dataset.body(1, 2));
     assert_ne!(dataset.body(1, 2), dataset.body(1, 3));

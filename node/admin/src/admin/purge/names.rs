@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_request_can_be_for_is_refused() {
+    fn a_name_that_no_request_can_match_is_refused() {
         for (written, hint) in [
             ("", "empty"),
             ("/a", "names no host"),

@@ -72,7 +72,7 @@ impl Node {
 }
 
 #[tokio::test]
-async fn services_are_told_with_where_they_come_from() {
+async fn services_are_listed_with_their_source() {
     let node = Node::start(vec![]).await;
     let (status, answer) = node.send("GET", "/v1/services", &[], "").await;
     assert_eq!(status, 200);
@@ -135,7 +135,7 @@ async fn a_definition_in_json_is_kept_as_toml() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_told_and_nothing_is_set() {
+async fn an_invalid_service_is_reported_and_not_set() {
     let node = Node::start(vec![]).await;
     let (status, answer) = node.toml("PUT", "/v1/services/new", "wrong").await;
     assert_eq!(status, 422);
@@ -152,7 +152,7 @@ async fn what_is_wrong_is_told_and_nothing_is_set() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_committed_is_told_and_what_is_not_served_too() {
+async fn failures_to_commit_or_serve_a_service_are_reported() {
     let node = Node::start(vec![]).await;
     let code = |answer: &Value| answer["error"]["code"].as_str().map(str::to_owned);
     let (status, answer) = node.toml("PUT", "/v1/services/busy", "").await;

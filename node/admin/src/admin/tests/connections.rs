@@ -9,7 +9,7 @@ use tokio::{
 use super::*;
 use crate::admin::connections::{CONNECTIONS_MAX, REQUESTS_MAX};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const SLOW: &str = r#"{"urls": ["shop.example/slow"]}"#;
 
 /// Sends a request that stays in flight until the test ends.
@@ -24,7 +24,7 @@ async fn wait(node: &Node) -> TcpStream {
 }
 
 #[test]
-fn who_is_refused_for_now_is_told_when_to_try_again() {
+fn a_temporary_refusal_has_retry_after() {
     use axum::response::IntoResponse;
     let refused = |status| ApiError::new(status, "unavailable", "busy").into_response();
     assert_eq!(refused(StatusCode::SERVICE_UNAVAILABLE).headers()[http::header::RETRY_AFTER], "1");
@@ -34,7 +34,7 @@ fn who_is_refused_for_now_is_told_when_to_try_again() {
 /// All connections once shared a limit of 256. A CMS that purged while one node was frozen blocked the health checks of
 /// all other nodes.
 #[tokio::test]
-async fn health_and_metrics_are_told_however_many_wait() {
+async fn health_and_metrics_respond_however_many_requests_wait() {
     let node = Node::start(vec![]).await;
     let mut waiting = Vec::new();
     for _ in 0..REQUESTS_MAX {
@@ -45,7 +45,7 @@ async fn health_and_metrics_are_told_however_many_wait() {
             tokio::task::yield_now().await
         }
     };
-    timeout(PATIENCE, all_wait).await.expect("all are taken");
+    timeout(TEST_TIMEOUT, all_wait).await.expect("all are taken");
     // New connections evict idle ones.
     let mut idle = Vec::new();
     for _ in REQUESTS_MAX..CONNECTIONS_MAX + 10 {
@@ -58,7 +58,7 @@ async fn health_and_metrics_are_told_however_many_wait() {
         // A request above the limit is queued and then refused.
         assert_eq!(node.get("/v1/peers", &[]).await, StatusCode::SERVICE_UNAVAILABLE);
     };
-    timeout(PATIENCE, told).await.expect("nobody waits for those that wait");
+    timeout(TEST_TIMEOUT, told).await.expect("nobody waits for those that wait");
     // No busy connection was evicted.
     let mut byte = [0];
     for stream in &mut waiting {
@@ -68,7 +68,7 @@ async fn health_and_metrics_are_told_however_many_wait() {
     assert_eq!(first.read(&mut byte).await.unwrap_or(0), 0, "the one that was idle for longest is closed");
     gone.shutdown().await.unwrap();
     drop(gone);
-    timeout(PATIENCE, async { while node.get("/v1/peers", &[]).await != StatusCode::OK {} })
+    timeout(TEST_TIMEOUT, async { while node.get("/v1/peers", &[]).await != StatusCode::OK {} })
         .await
         .expect("a place that is given back is taken again");
     // A graceful stop would wait for the slow requests.

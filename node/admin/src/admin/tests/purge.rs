@@ -29,7 +29,7 @@ fn tagged(tag: &str) -> Value {
 const JSON: (&str, &str) = ("content-type", "application/json");
 
 #[tokio::test]
-async fn what_is_committed_is_200_even_when_the_time_ran_out_and_what_is_only_taken_on_202() {
+async fn a_committed_purge_gets_200_even_after_a_timeout_and_an_accepted_one_202() {
     let node = Node::start(vec![]).await;
     for (tag, status, complete) in [("any", 200, true), ("late", 200, false), ("accepted", 202, false)] {
         let (answered, receipt) = node.post("/v1/purge", tagged(tag)).await;
@@ -45,7 +45,7 @@ async fn what_is_committed_is_200_even_when_the_time_ran_out_and_what_is_only_ta
 }
 
 #[tokio::test]
-async fn a_purge_that_was_not_committed_says_whose_fault_it_is_and_whether_that_is_known() {
+async fn an_uncommitted_purge_reports_its_cause_and_whether_the_outcome_is_known() {
     let node = Node::start(vec![]).await;
     for (tag, status, code, word) in [
         ("no-quorum", 503, "no-quorum", "region eu"),
@@ -134,7 +134,7 @@ async fn another_purge_with_the_same_idempotency_key_is_another_purge() {
 }
 
 #[tokio::test]
-async fn a_limited_token_is_told_of_no_service_but_its_own() {
+async fn a_limited_token_sees_only_its_own_services() {
     let node = Node::start(vec![token("ci", Scope::Purge, Some("shop"))]).await;
     let fields = [JSON, ("authorization", "Bearer ci")];
     for (body, status) in [
@@ -223,7 +223,7 @@ async fn a_receipt_is_asked_for_by_the_id_of_its_purge() {
 }
 
 #[tokio::test]
-async fn a_wrong_question_for_a_receipt_says_what_is_wrong() {
+async fn an_invalid_receipt_query_names_its_error() {
     let node = Node::start(vec![]).await;
     for malformed in
         ["42", "eu/42", "eu/x/42", "eu/a/-1", "eu/a/+1", "eu/+a/1", "uk/eu/a/1", "/a/1", "e%20u/a/1"]
@@ -248,7 +248,7 @@ async fn a_wrong_question_for_a_receipt_says_what_is_wrong() {
 }
 
 #[tokio::test]
-async fn whoever_may_purge_or_read_sees_receipts_and_the_list_is_for_tokens_of_all_services() {
+async fn receipts_need_the_purge_or_read_scope_and_their_list_needs_all_services() {
     let tokens = vec![
         token("reader", Scope::Read, None),
         token("ci", Scope::Purge, Some("shop")),

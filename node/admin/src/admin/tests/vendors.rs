@@ -58,7 +58,7 @@ async fn cloudflare_purges_what_a_body_names() {
 }
 
 #[tokio::test]
-async fn cloudflare_is_told_what_is_wrong_by_its_own_codes() {
+async fn cloudflare_errors_use_cloudflare_codes() {
     let node = Node::start(vec![]).await;
     let none = "/client/v4/zones/023e105f4ecef8ad9ca31a8372d0c353/purge_cache";
     for (path, body, status, code) in [
@@ -171,7 +171,7 @@ fn batch(reference: &str, paths: &[&str]) -> String {
 }
 
 #[tokio::test]
-async fn cloudfront_tells_an_invalidation_by_its_receipt_and_takes_it_once() {
+async fn a_cloudfront_invalidation_follows_its_receipt_and_is_idempotent() {
     let node = Node::start(vec![]).await;
     let path = "/2020-05-31/distribution/E2NEWS/invalidation";
     let sent = batch("r1", &["/a*", "#tag"]);
@@ -239,7 +239,7 @@ async fn akamai_invalidates_softly_and_deletes_hard() {
 
 /// A browser's requests carry `Origin`.
 #[tokio::test]
-async fn a_web_page_purges_through_no_door() {
+async fn a_web_page_purges_through_no_api() {
     let node = Node::start(vec![]).await;
     for (path, body) in [
         (ZONE, r#"{"purge_everything": true}"#),
@@ -258,7 +258,7 @@ async fn a_web_page_purges_through_no_door() {
 }
 
 #[tokio::test]
-async fn a_token_is_good_for_the_same_services_through_every_door() {
+async fn a_token_is_good_for_the_same_services_through_every_api() {
     let tokens = vec![token("ci", Scope::Purge, Some("shop")), token("reader", Scope::Read, None)];
     let node = Node::start(tokens).await;
     let everything = r#"{"purge_everything": true}"#;

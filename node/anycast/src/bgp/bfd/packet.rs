@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_rfc_wants_dropped_is_dropped() {
+    fn packets_are_discarded_as_the_rfc_requires() {
         let good = packet().encode();
         let with = |at: usize, byte: u8| {
             let mut bytes = good;
@@ -168,7 +168,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_comes_is_read_or_dropped(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
+        fn any_packet_is_parsed_or_discarded(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
             if let Some(packet) = Packet::decode(&bytes) {
                 prop_assert_eq!(Packet::decode(&packet.encode()), Some(packet));
             }

@@ -80,7 +80,7 @@ impl RuntimeHeartbeat {
 /// A command to the BFD thread.
 enum Command {
     /// Adds a listening socket.
-    Hear(std::net::UdpSocket),
+    Listen(std::net::UdpSocket),
     Begin(Path, std::net::UdpSocket, watch::Sender<Report>),
     End(IpAddr),
 }
@@ -147,7 +147,7 @@ impl Thread {
             let within: Vec<&Socket> = within.map(|(_, socket)| socket).collect();
             let bound = listener(address, &within).and_then(|bound| Ok((bound.try_clone()?, bound)));
             let (bound, kept) = bound.map_err(|error| BgpError::Bfd { address, error })?;
-            orders.push(Command::Hear(bound.into()));
+            orders.push(Command::Listen(bound.into()));
             listening.push((address, kept));
         }
         let mut begun = Vec::new();
@@ -199,7 +199,7 @@ async fn run(
             biased;
             () = stop.cancelled() => break,
             Some(order) = orders.recv() => match order {
-                Command::Hear(listener) => listeners.push(UdpSocket::from_std(listener)?),
+                Command::Listen(listener) => listeners.push(UdpSocket::from_std(listener)?),
                 Command::Begin(path, sender, report) => {
                     let session = Session::begin(&path, sender, report, &sessions);
                     sessions.push(session);
@@ -223,7 +223,7 @@ async fn run(
         let now_us = micros(started);
         for session in &mut sessions {
             let said = session.machine.tick(now_us, rand::random());
-            session.say(said);
+            session.transmit(said);
         }
     }
     sessions.into_iter().for_each(Session::end);
@@ -256,10 +256,10 @@ impl Session {
     /// Sends AdminDown to the router.
     fn end(mut self) {
         let bye = self.machine.leave();
-        self.say(Some(bye));
+        self.transmit(Some(bye));
     }
 
-    fn say(&mut self, packet: Option<Packet>) {
+    fn transmit(&mut self, packet: Option<Packet>) {
         if let Some(packet) = packet
             // A failed send counts as packet loss. Retry once, because the error may be ICMP for an earlier packet.
             && let Err(error) = self.sender.send(&packet.encode()).or_else(|_| self.sender.send(&packet.encode()))
@@ -286,7 +286,7 @@ impl Session {
             let router = self.router.ip();
             warn!(%router, is_stalled, still_ms, "BFD: the node's runtime stalled or resumed");
             let said = self.machine.stall(is_stalled);
-            self.say(said);
+            self.transmit(said);
         }
     }
 }
@@ -302,7 +302,7 @@ fn on_message(listener: &UdpSocket, sessions: &mut [Session], started: Instant) 
         let router = SocketAddr::new(from.ip().to_canonical(), at.port());
         if let Some(session) = sessions.iter_mut().find(|session| session.router == router) {
             let said = session.machine.on_message(&packet, micros(started), rand::random());
-            session.say(said);
+            session.transmit(said);
         }
     }
 }
@@ -381,7 +381,7 @@ mod tests {
     use super::{super::State, *};
 
     /// Whether a loopback listener receives a packet sent with this TTL.
-    async fn is_heard(ttl: u32, any: &str) -> bool {
+    async fn is_received(ttl: u32, any: &str) -> bool {
         let listener: std::net::UdpSocket =
             listener(SocketAddr::new(any.parse().unwrap(), 0), &[]).unwrap().into();
         let listener = UdpSocket::from_std(listener).unwrap();
@@ -424,7 +424,7 @@ mod tests {
     /// RFC 5883 section 5: the multihop port does not check the TTL, so its packets must not reach a single-hop
     /// session.
     #[tokio::test]
-    async fn a_session_hears_what_comes_to_its_own_port() {
+    async fn a_session_receives_packets_on_its_own_port() {
         let listener: std::net::UdpSocket = listener("127.0.0.1:0".parse().unwrap(), &[]).unwrap().into();
         let listener = UdpSocket::from_std(listener).unwrap();
         let to = listener.local_addr().unwrap();
@@ -455,11 +455,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_passed_a_router_is_not_heard() {
+    async fn a_packet_that_crossed_a_router_is_discarded() {
         for any in ["127.0.0.1", "::1"] {
-            assert!(is_heard(255, any).await, "{any}");
-            assert!(!is_heard(254, any).await, "{any}");
-            assert!(!is_heard(64, any).await, "{any}");
+            assert!(is_received(255, any).await, "{any}");
+            assert!(!is_received(254, any).await, "{any}");
+            assert!(!is_received(64, any).await, "{any}");
         }
     }
 }

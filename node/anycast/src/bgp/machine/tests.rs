@@ -21,8 +21,8 @@ fn watched_by_bfd() -> Machine {
     machine
 }
 
-fn hello() -> Hello {
-    Hello { asn: 64500, router_id: [10, 0, 0, 1].into(), hold_s: 90, is_four_octet: true, v4: true, v6: true }
+fn hello() -> Open {
+    Open { asn: 64500, router_id: [10, 0, 0, 1].into(), hold_s: 90, is_four_octet: true, v4: true, v6: true }
 }
 
 /// Returns the message types in these outputs, with the code and subcode of a NOTIFICATION.
@@ -57,7 +57,7 @@ fn established() -> Machine {
 }
 
 #[test]
-fn a_session_comes_up_and_the_routes_are_told() {
+fn a_session_is_established_and_advertises_the_routes() {
     let mut machine = machine();
     assert_eq!(step(&mut machine, Input::Tick, 0), ["connect"]);
     assert_eq!(step(&mut machine, Input::Connected(LOCAL), 10), ["open"]);
@@ -76,10 +76,10 @@ fn a_session_comes_up_and_the_routes_are_told() {
 #[test]
 fn an_open_that_does_not_fit_is_refused() {
     let cases = [
-        (Hello { asn: 64501, ..hello() }, "notify 2/2"),
-        (Hello { router_id: Ipv4Addr::UNSPECIFIED, ..hello() }, "notify 2/3"),
-        (Hello { hold_s: 2, ..hello() }, "notify 2/6"),
-        (Hello { hold_s: 0, ..hello() }, "notify 2/6"),
+        (Open { asn: 64501, ..hello() }, "notify 2/2"),
+        (Open { router_id: Ipv4Addr::UNSPECIFIED, ..hello() }, "notify 2/3"),
+        (Open { hold_s: 2, ..hello() }, "notify 2/6"),
+        (Open { hold_s: 0, ..hello() }, "notify 2/6"),
     ];
     for (hello, expected) in cases {
         let mut machine = machine();
@@ -116,7 +116,7 @@ fn without_hold_time() -> Machine {
     let mut machine = watched_by_bfd();
     step(&mut machine, Input::Tick, 0);
     step(&mut machine, Input::Connected(LOCAL), 10);
-    step(&mut machine, Input::Received(PeerMessage::Open(Hello { hold_s: 0, ..hello() })), 20);
+    step(&mut machine, Input::Received(PeerMessage::Open(Open { hold_s: 0, ..hello() })), 20);
     step(&mut machine, Input::Received(PeerMessage::Keepalive), 30);
     assert_eq!(machine.phase(), Phase::Established, "BFD tells when it is gone");
     machine
@@ -151,7 +151,7 @@ fn a_session_that_bfd_does_not_watch_is_known_for_it() {
 }
 
 #[test]
-fn what_is_out_of_place_ends_the_session() {
+fn an_unexpected_message_ends_the_session() {
     let mut machine = machine();
     step(&mut machine, Input::Tick, 0);
     step(&mut machine, Input::Connected(LOCAL), 10);
@@ -163,7 +163,7 @@ fn what_is_out_of_place_ends_the_session() {
 #[test]
 fn a_notification_is_not_answered() {
     let mut machine = established();
-    let fault = Fault::shutdown("maintenance");
+    let fault = Notification::shutdown("maintenance");
     assert_eq!(step(&mut machine, Input::Received(PeerMessage::Notification(fault)), 40), ["close"]);
     assert!(machine.fault().is_some_and(|fault| fault.contains("maintenance") && fault.contains("6/2")));
 }
@@ -251,15 +251,15 @@ fn input(kind: u8) -> Input {
         3 | 4 => Input::Received(PeerMessage::Keepalive),
         5 => Input::Received(PeerMessage::Update),
         6 => Input::Received(PeerMessage::Refresh(Family::V4)),
-        7 => Input::Received(PeerMessage::Notification(Fault::shutdown(""))),
-        8 => Input::Malformed(Fault::shutdown("")),
+        7 => Input::Received(PeerMessage::Notification(Notification::shutdown(""))),
+        8 => Input::Malformed(Notification::shutdown("")),
         9 => Input::PathDown,
         10 => Input::Wanted(adverts(7)),
         11 => Input::Wanted(Arc::default()),
         12 => Input::Flushed,
-        13 => Input::Received(PeerMessage::Open(Hello { asn: 64501, ..hello() })),
-        14 => Input::Received(PeerMessage::Open(Hello { hold_s: 0, ..hello() })),
-        15 => Input::Received(PeerMessage::Open(Hello { v4: false, is_four_octet: false, ..hello() })),
+        13 => Input::Received(PeerMessage::Open(Open { asn: 64501, ..hello() })),
+        14 => Input::Received(PeerMessage::Open(Open { hold_s: 0, ..hello() })),
+        15 => Input::Received(PeerMessage::Open(Open { v4: false, is_four_octet: false, ..hello() })),
         16 => Input::Received(PeerMessage::RefreshOther),
         17 => Input::Stop,
         18 => Input::Watched(true),

@@ -29,7 +29,7 @@ fn v4(text: &str) -> Vec<Prefix> {
 }
 
 /// Parses one message with `take`.
-fn taken(bytes: &[u8]) -> Result<Option<PeerMessage>, Fault> {
+fn taken(bytes: &[u8]) -> Result<Option<PeerMessage>, Notification> {
     take(&mut BytesMut::from(bytes))
 }
 
@@ -94,7 +94,7 @@ fn a_withdrawal_is_as_the_rfc_draws_it() {
 }
 
 #[test]
-fn an_open_says_who_and_what_and_not_graceful_restart() {
+fn an_open_carries_identity_and_capabilities_but_not_graceful_restart() {
     let said = open(4_200_000_001, [10, 0, 0, 2].into(), 9, &[Family::V4, Family::V6]).unwrap();
     let capabilities: &[&[u8]] =
         &[&[1, 4, 0, 1, 0, 1], &[1, 4, 0, 2, 0, 1], &[2, 0], &[65, 4, 0xfa, 0x56, 0xea, 0x01]];
@@ -103,7 +103,7 @@ fn an_open_says_who_and_what_and_not_graceful_restart() {
     let parameters = [&[2, length], &capabilities[..]].concat();
     let body = [&[4, 0x5b, 0xa0, 0, 9, 10, 0, 0, 2, length + 2], &parameters[..]].concat();
     assert_eq!(said, framed(1, &body));
-    let expected = Hello {
+    let expected = Open {
         asn: 4_200_000_001,
         router_id: [10, 0, 0, 2].into(),
         hold_s: 9,
@@ -125,7 +125,7 @@ fn an_open_without_capabilities_is_of_ipv4_and_two_octets() {
 
 #[test]
 fn a_shutdown_carries_its_words() {
-    let said = notify(&Fault::shutdown("the node leaves")).unwrap();
+    let said = notify(&Notification::shutdown("the node leaves")).unwrap();
     assert_eq!(said, framed(3, &[&[6, 2, 15][..], b"the node leaves"].concat()));
     let Ok(Some(PeerMessage::Notification(fault))) = taken(&said) else { panic!() };
     assert_eq!((fault.code, fault.subcode), (6, 2));
@@ -162,7 +162,7 @@ fn a_giant_is_refused_by_its_header() {
 }
 
 #[test]
-fn what_is_announced_to_a_node_is_not_looked_at() {
+fn a_received_update_is_not_parsed() {
     // Attributes that no one can read.
     assert_eq!(taken(&framed(2, &[0, 0, 0, 3, 0xff, 0xff, 0xff, 99])), Ok(Some(PeerMessage::Update)));
 }
@@ -221,7 +221,7 @@ fn a_notification_that_cannot_be_read_is_one_all_the_same() {
 proptest! {
     /// Every encoded message has a legal length and round-trips through a strict decoder.
     #[test]
-    fn what_is_said_can_be_read(attributes in any_attributes(), bits in any::<u32>(), length in 0_u8..33, is_internal: bool) {
+    fn encoded_messages_can_be_decoded(attributes in any_attributes(), bits in any::<u32>(), length in 0_u8..33, is_internal: bool) {
         let prefix = Prefix::new(Ipv4Addr::from(bits).into(), length).unwrap().trunc();
         let options = UpdateOptions { is_internal, ..options() };
         for message in options.announce(&[prefix], &attributes).unwrap() {
@@ -241,7 +241,7 @@ proptest! {
 
     /// For any input and chunking: no panic, no endless message, and at most one message buffered.
     #[test]
-    fn whatever_comes_is_read_or_refused(
+    fn any_message_is_parsed_or_refused(
         kind in 0_u8..8,
         body in prop::collection::vec(any::<u8>(), 0..200),
         flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),

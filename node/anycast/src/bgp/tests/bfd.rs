@@ -8,7 +8,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::bgp::bfd::{Path, Report, Settings, State, Watch};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Two addresses that no other run of these tests has.
 fn addresses(test: u8) -> [IpAddr; 2] {
@@ -38,19 +38,19 @@ impl Side {
     }
 
     async fn until(&mut self, is_so: impl FnMut(&Report) -> bool) -> Report {
-        timeout(PATIENCE, seen(&mut self.report, is_so)).await.expect("it comes to that").unwrap()
+        timeout(TEST_TIMEOUT, seen(&mut self.report, is_so)).await.expect("it comes to that").unwrap()
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_end_on_purpose_is_told_and_the_thread_ends() {
+async fn an_administrative_shutdown_is_signalled_and_the_thread_ends() {
     let [a, b] = addresses(0);
     let (mut near, mut far) = (side(a, b, 60_000), side(b, a, 60_000));
     near.is(State::Up).await;
     far.is(State::Up).await;
     near.stop.cancel();
     near.tasks.close();
-    timeout(PATIENCE, near.tasks.wait()).await.expect("it ends");
+    timeout(TEST_TIMEOUT, near.tasks.wait()).await.expect("it ends");
     assert_eq!(far.is(State::Down).await.downs, 0, "no failure");
 }
 
@@ -79,7 +79,7 @@ async fn a_runtime_that_stands_still_is_noticed_and_comes_back() {
 }
 
 #[tokio::test]
-async fn a_port_in_use_is_told_with_its_address() {
+async fn a_port_in_use_is_reported_with_its_address() {
     let [a, b] = addresses(2);
     let _other = std::net::UdpSocket::bind((a, 3784)).unwrap();
     let paths = vec![Path { peer: b, local: Some(a), settings: Settings::default() }];

@@ -15,7 +15,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use crate::bgp::{Bgp, PeerSettings, PeerState, Phase, Settings};
 
 /// A timeout that should never expire.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The interval for polling a session's state.
 const LOOK: Duration = Duration::from_millis(2);
@@ -56,17 +56,17 @@ impl Fixture {
     }
 
     async fn router(&self) -> Router {
-        let (stream, _) = timeout(PATIENCE, self.listener.accept()).await.expect("it connects").unwrap();
+        let (stream, _) = timeout(TEST_TIMEOUT, self.listener.accept()).await.expect("it connects").unwrap();
         Router(stream)
     }
 
     /// A router that has completed the handshake.
     async fn agreed(&self, hold_s: u16) -> Router {
         let mut router = self.router().await;
-        assert_eq!(router.hear().await.0, OPEN);
-        router.say(OPEN, &open(64500, hold_s)).await;
-        assert_eq!(router.hear().await.0, KEEPALIVE);
-        router.say(KEEPALIVE, &[]).await;
+        assert_eq!(router.receive().await.0, OPEN);
+        router.send(OPEN, &open(64500, hold_s)).await;
+        assert_eq!(router.receive().await.0, KEEPALIVE);
+        router.send(KEEPALIVE, &[]).await;
         router
     }
 
@@ -79,13 +79,13 @@ impl Fixture {
                 }
             }
         };
-        timeout(PATIENCE, look).await.expect("it comes to that")
+        timeout(TEST_TIMEOUT, look).await.expect("it comes to that")
     }
 
     async fn end(self) {
         self.stop.cancel();
         self.tasks.close();
-        timeout(PATIENCE, self.tasks.wait()).await.expect("it ends");
+        timeout(TEST_TIMEOUT, self.tasks.wait()).await.expect("it ends");
     }
 }
 
@@ -99,13 +99,13 @@ fn open(asn: u16, hold_s: u16) -> Vec<u8> {
 struct Router(TcpStream);
 
 impl Router {
-    async fn say(&mut self, kind: u8, body: &[u8]) {
+    async fn send(&mut self, kind: u8, body: &[u8]) {
         let length = u16::try_from(19 + body.len()).unwrap().to_be_bytes();
         self.0.write_all(&[&[0xff; 16], &length[..], &[kind], body].concat()).await.unwrap();
     }
 
     /// The next message; 0 at the end.
-    async fn hear(&mut self) -> (u8, Vec<u8>) {
+    async fn receive(&mut self) -> (u8, Vec<u8>) {
         let heard = async {
             let mut header = [0; 19];
             if self.0.read_exact(&mut header).await.is_err() {
@@ -116,21 +116,21 @@ impl Router {
             self.0.read_exact(&mut body).await.unwrap();
             (header[18], body)
         };
-        timeout(PATIENCE, heard).await.expect("it says something")
+        timeout(TEST_TIMEOUT, heard).await.expect("it says something")
     }
 
     /// The next message that is no KEEPALIVE.
-    async fn hear_news(&mut self) -> (u8, Vec<u8>) {
+    async fn receive_skipping_keepalives(&mut self) -> (u8, Vec<u8>) {
         loop {
-            let (kind, body) = self.hear().await;
+            let (kind, body) = self.receive().await;
             if kind != KEEPALIVE {
                 return (kind, body);
             }
         }
     }
 
-    async fn hears_route(&mut self, prefix: &[u8], med: u8) {
-        let (kind, body) = self.hear_news().await;
+    async fn expect_route(&mut self, prefix: &[u8], med: u8) {
+        let (kind, body) = self.receive_skipping_keepalives().await;
         assert!(kind == UPDATE && body.ends_with(prefix), "{kind} {body:x?}");
         assert!(body.windows(7).any(|part| part == [0x80, 4, 4, 0, 0, 0, med]), "{body:x?}");
     }
@@ -139,23 +139,23 @@ impl Router {
 const PREFIX: [u8; 4] = [24, 192, 0, 2];
 
 #[tokio::test]
-async fn routes_are_told_changed_refreshed_and_taken_back() {
+async fn routes_are_advertised_changed_refreshed_and_withdrawn() {
     let fixture = Fixture::new(9).await;
     let mut router = fixture.agreed(90).await;
-    router.hears_route(&PREFIX, 1).await;
+    router.expect_route(&PREFIX, 1).await;
     let state =
         fixture.state(|state| state.phase == Phase::Established && !state.advertised.is_empty()).await;
     assert_eq!((state.hold_ms, state.sessions, state.fault), (9_000, 1, None));
     fixture.adverts.send_replace(Arc::new(vec![advert("192.0.2.0/24", 2)]));
-    router.hears_route(&PREFIX, 2).await;
-    router.say(REFRESH, &[0, 1, 0, 1]).await;
-    router.hears_route(&PREFIX, 2).await;
+    router.expect_route(&PREFIX, 2).await;
+    router.send(REFRESH, &[0, 1, 0, 1]).await;
+    router.expect_route(&PREFIX, 2).await;
     fixture.adverts.send_replace(Arc::default());
-    assert_eq!(router.hear_news().await, (UPDATE, vec![0, 4, 24, 192, 0, 2, 0, 0]));
+    assert_eq!(router.receive_skipping_keepalives().await, (UPDATE, vec![0, 4, 24, 192, 0, 2, 0, 0]));
     fixture.stop.cancel();
-    let (kind, body) = router.hear_news().await;
+    let (kind, body) = router.receive_skipping_keepalives().await;
     assert_eq!((kind, &body[..2], &body[3..]), (NOTIFICATION, &[6, 2][..], &b"the node leaves"[..]));
-    assert_eq!(router.hear().await.0, 0);
+    assert_eq!(router.receive().await.0, 0);
     drop(router);
     fixture.end().await;
 }
@@ -164,14 +164,14 @@ async fn routes_are_told_changed_refreshed_and_taken_back() {
 async fn a_router_of_another_as_is_refused_and_named() {
     let fixture = Fixture::new(9).await;
     let mut router = fixture.router().await;
-    router.hear().await;
-    router.say(OPEN, &open(64501, 90)).await;
-    assert_eq!(router.hear().await, (NOTIFICATION, vec![2, 2]));
+    router.receive().await;
+    router.send(OPEN, &open(64501, 90)).await;
+    assert_eq!(router.receive().await, (NOTIFICATION, vec![2, 2]));
     let state = fixture.state(|state| state.fault.is_some()).await;
     assert!(state.fault.unwrap().contains("AS 64501, not 64500"));
     drop(router);
     // The speaker reconnects.
-    fixture.agreed(90).await.hears_route(&PREFIX, 1).await;
+    fixture.agreed(90).await.expect_route(&PREFIX, 1).await;
     fixture.end().await;
 }
 
@@ -179,8 +179,8 @@ async fn a_router_of_another_as_is_refused_and_named() {
 async fn a_silent_router_is_left_after_the_hold_time() {
     let fixture = Fixture::new(3).await;
     let mut router = fixture.agreed(90).await;
-    router.hears_route(&PREFIX, 1).await;
-    assert_eq!(router.hear_news().await, (NOTIFICATION, vec![4, 0]));
+    router.expect_route(&PREFIX, 1).await;
+    assert_eq!(router.receive_skipping_keepalives().await, (NOTIFICATION, vec![4, 0]));
     let state = fixture.state(|state| state.fault.is_some()).await;
     assert!(state.fault.unwrap().contains("hold timer expired"));
     assert!(state.advertised.is_empty());
@@ -188,23 +188,23 @@ async fn a_silent_router_is_left_after_the_hold_time() {
 }
 
 #[tokio::test]
-async fn the_words_of_a_router_that_ends_the_session_are_told() {
+async fn the_shutdown_message_of_a_router_is_reported() {
     let fixture = Fixture::new(9).await;
     let mut router = fixture.agreed(90).await;
-    router.hears_route(&PREFIX, 1).await;
-    router.say(NOTIFICATION, &[&[6, 2, 5][..], b"lunch"].concat()).await;
-    assert_eq!(router.hear().await.0, 0, "it is not answered");
+    router.expect_route(&PREFIX, 1).await;
+    router.send(NOTIFICATION, &[&[6, 2, 5][..], b"lunch"].concat()).await;
+    assert_eq!(router.receive().await.0, 0, "it is not answered");
     let state = fixture.state(|state| state.fault.is_some()).await;
     assert!(state.fault.unwrap().contains("\"lunch\""));
     fixture.end().await;
 }
 
 #[tokio::test]
-async fn a_router_that_closes_is_told_all_again() {
+async fn a_router_that_closes_the_session_receives_all_routes_again() {
     let fixture = Fixture::new(9).await;
     for session in 1..=3 {
         let mut router = fixture.agreed(90).await;
-        router.hears_route(&PREFIX, 1).await;
+        router.expect_route(&PREFIX, 1).await;
         let state = fixture.state(|state| state.sessions == session).await;
         assert_eq!(state.phase, Phase::Established);
     }
@@ -215,9 +215,9 @@ async fn a_router_that_closes_is_told_all_again() {
 async fn a_giant_is_refused_before_it_has_come() {
     let fixture = Fixture::new(9).await;
     let mut router = fixture.agreed(90).await;
-    router.hears_route(&PREFIX, 1).await;
+    router.expect_route(&PREFIX, 1).await;
     router.0.write_all(&[&[0xff; 16][..], &[0xff, 0xff, UPDATE]].concat()).await.unwrap();
-    assert_eq!(router.hear_news().await, (NOTIFICATION, vec![1, 2, 0xff, 0xff]));
+    assert_eq!(router.receive_skipping_keepalives().await, (NOTIFICATION, vec![1, 2, 0xff, 0xff]));
     drop(router);
     fixture.end().await;
 }
@@ -226,27 +226,27 @@ async fn a_giant_is_refused_before_it_has_come() {
 async fn noise_is_refused_and_the_speaker_goes_on() {
     let fixture = Fixture::new(9).await;
     let mut router = fixture.router().await;
-    router.hear().await;
+    router.receive().await;
     router.0.write_all(b"GET / HTTP/1.1\r\nHost: router\r\n\r\n").await.unwrap();
-    assert_eq!(router.hear().await, (NOTIFICATION, vec![1, 1]));
+    assert_eq!(router.receive().await, (NOTIFICATION, vec![1, 1]));
     drop(router);
-    fixture.agreed(90).await.hears_route(&PREFIX, 1).await;
+    fixture.agreed(90).await.expect_route(&PREFIX, 1).await;
     fixture.end().await;
 }
 
 #[tokio::test]
-async fn what_the_router_announces_is_ignored_whatever_it_is() {
+async fn any_update_from_the_router_is_ignored() {
     let fixture = Fixture::new(9).await;
     let mut router = fixture.agreed(90).await;
-    router.hears_route(&PREFIX, 1).await;
+    router.expect_route(&PREFIX, 1).await;
     for n in 0..2_000_u32 {
         // Attributes and prefixes that no one can read.
-        router.say(UPDATE, &[&[0, 0, 0, 3][..], &n.to_be_bytes(), &[99]].concat()).await;
+        router.send(UPDATE, &[&[0, 0, 0, 3][..], &n.to_be_bytes(), &[99]].concat()).await;
     }
     let state = fixture.state(|state| state.updates_ignored == 2_000).await;
     assert_eq!(state.phase, Phase::Established);
     fixture.adverts.send_replace(Arc::new(vec![advert("192.0.2.0/24", 2)]));
-    router.hears_route(&PREFIX, 2).await;
+    router.expect_route(&PREFIX, 2).await;
     drop(router);
     fixture.end().await;
 }
@@ -263,7 +263,7 @@ async fn a_router_that_only_asks_is_not_answered_without_end() {
     fixture.state(|state| state.advertised.len() == 1_000).await;
     let refresh = [&[0xff; 16][..], &[0, 23, REFRESH, 0, 1, 0, 1]].concat().repeat(1_000);
     for _ in 0..200 {
-        timeout(PATIENCE, router.0.write_all(&refresh)).await.expect("it listens").unwrap();
+        timeout(TEST_TIMEOUT, router.0.write_all(&refresh)).await.expect("it listens").unwrap();
     }
     // The session is alive, and what changed meanwhile comes.
     fixture.adverts.send_replace(Arc::new(vec![advert("198.51.100.0/24", 9)]));
@@ -282,7 +282,7 @@ async fn a_router_that_only_asks_is_not_answered_without_end() {
             }
         }
     };
-    timeout(PATIENCE, hear).await.expect("the latest routes come");
+    timeout(TEST_TIMEOUT, hear).await.expect("the latest routes come");
     assert!(heard < 64 << 20, "{heard} bytes; one by one, the answers would have been 10 GB");
     drop(router);
     fixture.end().await;
@@ -290,10 +290,10 @@ async fn a_router_that_only_asks_is_not_answered_without_end() {
 
 /// Regression: a router that never paused starved the speaker's updates and keepalives.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_router_that_talks_without_end_is_told_all_the_same() {
+async fn a_router_that_sends_without_pause_still_receives_updates() {
     let fixture = Fixture::new(3).await;
     let mut router = fixture.agreed(90).await;
-    router.hears_route(&PREFIX, 1).await;
+    router.expect_route(&PREFIX, 1).await;
     let (reader, mut writer) = router.0.into_split();
     let update = [&[0xff; 16][..], &[0, 23, UPDATE, 0, 0, 0, 0]].concat().repeat(4_000);
     fixture.tasks.spawn(async move { while writer.write_all(&update).await.is_ok() {} });
@@ -316,7 +316,7 @@ async fn a_router_that_talks_without_end_is_told_all_the_same() {
             }
         }
     };
-    timeout(PATIENCE, told).await.expect("it is told");
+    timeout(TEST_TIMEOUT, told).await.expect("it is told");
     let state = fixture.state(|state| state.advertised.is_empty()).await;
     assert_eq!((state.phase, state.sessions), (Phase::Established, 1));
     fixture.end().await;
@@ -324,10 +324,10 @@ async fn a_router_that_talks_without_end_is_told_all_the_same() {
 
 /// Regression: queued updates counted as sent, so the node could exit before its router had them.
 #[tokio::test]
-async fn what_is_not_written_yet_does_not_count_as_told() {
+async fn an_unsent_update_does_not_count_as_advertised() {
     let fixture = Fixture::new(60).await;
     let mut router = fixture.agreed(90).await;
-    router.hears_route(&PREFIX, 1).await;
+    router.expect_route(&PREFIX, 1).await;
     fixture.state(|state| state.advertised.len() == 1).await;
     // A message for each, and with all its communities 1 KiB: more than a connection takes while nobody reads.
     let long = |n: u32| {
@@ -338,7 +338,7 @@ async fn what_is_not_written_yet_does_not_count_as_told() {
         advert
     };
     fixture.adverts.send_replace(Arc::new((0..4_000).map(long).collect()));
-    assert_eq!(router.hear_news().await.0, UPDATE, "it is being written");
+    assert_eq!(router.receive_skipping_keepalives().await.0, UPDATE, "it is being written");
     assert_eq!(fixture.speaker.state()[0].advertised, ["192.0.2.0/24".parse().unwrap()]);
     let read = async {
         let mut bytes = vec![0; 1 << 16];
@@ -349,7 +349,7 @@ async fn what_is_not_written_yet_does_not_count_as_told() {
             }
         }
     };
-    timeout(PATIENCE, read).await.expect("all is written in the end");
+    timeout(TEST_TIMEOUT, read).await.expect("all is written in the end");
     drop(router);
     fixture.end().await;
 }

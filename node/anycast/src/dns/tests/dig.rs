@@ -5,7 +5,7 @@ use std::{net::SocketAddr, sync::Arc};
 use tokio::{process::Command, time::timeout};
 
 use super::{
-    sockets::{Open, PATIENCE, loopback},
+    sockets::{Open, TEST_TIMEOUT, loopback},
     *,
 };
 
@@ -68,11 +68,11 @@ async fn dig_gets_weighted_and_health_aware_answers() {
             found = short(&["www.cdn.example", "A", "+subnet=10.1.2.0/24"]).await;
         }
     };
-    timeout(PATIENCE, moved).await.expect("they are sent to Frankfurt");
+    timeout(TEST_TIMEOUT, moved).await.expect("they are sent to Frankfurt");
     open.weights.send_replace(Arc::new(down()));
     let fallen = async {
         while !dig(address, &["x.fall.example", "A"]).await.contains("CNAME\twww.othercdn.example.") {}
     };
-    timeout(PATIENCE, fallen).await.expect("they are sent to the other CDN");
+    timeout(TEST_TIMEOUT, fallen).await.expect("they are sent to the other CDN");
     open.close().await;
 }

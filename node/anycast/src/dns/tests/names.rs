@@ -67,7 +67,7 @@ fn answers_keep_the_case_of_the_query_and_point_to_it() {
 
 /// RFC 4035 section 3.1.4.1.
 #[test]
-fn ds_of_a_zone_in_a_zone_is_told_by_the_outer_one() {
+fn the_parent_zone_answers_for_the_ds_of_a_nested_zone() {
     let mut settings = settings();
     let mut inner = settings.zones[1].clone();
     inner.name = "in.fall.example.".to_owned();
@@ -85,7 +85,7 @@ fn ds_of_a_zone_in_a_zone_is_told_by_the_outer_one() {
 }
 
 #[test]
-fn prefixes_of_clients_longer_than_what_is_looked_at_are_told() {
+fn client_prefixes_longer_than_the_matched_length_are_reported() {
     let settings = settings();
     for (prefix, is_fine) in
         [("10.0.0.0/24", true), ("10.0.0.0/25", false), ("2001:db8::/56", true), ("2001:db8::/64", false)]
@@ -107,7 +107,7 @@ fn a_negative_answer_is_kept_for_as_long_as_set() {
 }
 
 #[test]
-fn the_zone_says_what_it_is_told_to() {
+fn the_zone_serves_its_configured_records() {
     let responder = responder();
     let apex = |kind| ask(&responder, &Ask::new("cdn.example.", kind));
     let soa = "ns1.cdn.example. hostmaster.cdn.example. 1 3600 600 604800 60";
@@ -122,7 +122,7 @@ fn the_zone_says_what_it_is_told_to() {
 }
 
 #[test]
-fn a_reply_is_as_long_as_the_client_takes_and_then_says_tc() {
+fn a_reply_above_the_clients_size_is_truncated_with_tc() {
     let mut settings = settings();
     settings.zones[0].addresses_max = 32;
     let mut many = pop("ams", 1, 1, &[]);
@@ -149,7 +149,7 @@ fn a_reply_is_as_long_as_the_client_takes_and_then_says_tc() {
 }
 
 #[test]
-fn no_udp_reply_is_longer_than_set_whatever_the_client_says() {
+fn no_udp_reply_exceeds_the_configured_size() {
     let mut settings = settings();
     settings.udp_bytes_max = 600;
     settings.zones[0].addresses_max = 32;

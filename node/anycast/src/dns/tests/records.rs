@@ -86,7 +86,7 @@ fn a_name_with_servers_of_its_own_is_handed_on() {
 }
 
 #[test]
-fn a_long_text_is_told_in_pieces_and_one_in_quotes_as_it_is_written() {
+fn a_long_txt_record_is_split_and_a_quoted_one_is_kept_as_written() {
     let key = format!("v=DKIM1; k=rsa; p={}", "A".repeat(400));
     let settings = with(&[("k._domainkey", "TXT", &key), ("q", "TXT", "\"one two\" \"three\"")]);
     let responder = responder_of(&settings, &three());
@@ -131,7 +131,7 @@ fn records_that_cannot_be_are_refused_by_their_key() {
 }
 
 #[test]
-fn zones_change_while_the_door_is_open() {
+fn zones_change_while_the_server_listens() {
     let responder = responder_of(&with(&[]), &three());
     let mut after = with(RECORDS);
     after.zones[0].names = vec!["new".to_owned()];
@@ -147,7 +147,7 @@ fn zones_change_while_the_door_is_open() {
 
 /// Behind one address of many nodes nobody could tell which of them gave a wrong answer.
 #[test]
-fn a_node_says_who_it_is_where_it_may() {
+fn nsid_names_the_node_only_when_enabled() {
     let mut settings = settings();
     settings.node = "lon-1".to_owned();
     for is_told in [false, true] {

@@ -15,7 +15,7 @@ use super::*;
 use crate::dns::{BindError, Counters, Server};
 
 /// Only fails a test that hangs.
-pub(super) const PATIENCE: Duration = Duration::from_secs(20);
+pub(super) const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) struct Open {
     pub(super) addresses: Vec<SocketAddr>,
@@ -42,7 +42,7 @@ impl Open {
 
     pub(super) async fn close(self) {
         self.shutdown.cancel();
-        timeout(PATIENCE, self.task).await.expect("the door closes").unwrap();
+        timeout(TEST_TIMEOUT, self.task).await.expect("the door closes").unwrap();
     }
 
     async fn tcp(&self) -> TcpStream {
@@ -65,15 +65,15 @@ fn numbered(id: u16) -> Ask {
 }
 
 async fn read_reply(stream: &mut TcpStream) -> Message {
-    let length = timeout(PATIENCE, stream.read_u16()).await.expect("in time").unwrap();
+    let length = timeout(TEST_TIMEOUT, stream.read_u16()).await.expect("in time").unwrap();
     let mut reply = vec![0; usize::from(length)];
-    timeout(PATIENCE, stream.read_exact(&mut reply)).await.expect("in time").unwrap();
+    timeout(TEST_TIMEOUT, stream.read_exact(&mut reply)).await.expect("in time").unwrap();
     Message::from_vec(&reply).unwrap()
 }
 
 async fn is_closed(stream: &mut TcpStream) -> bool {
     // A reset is an end too.
-    timeout(PATIENCE, stream.read(&mut [0])).await.expect("in time").unwrap_or(0) == 0
+    timeout(TEST_TIMEOUT, stream.read(&mut [0])).await.expect("in time").unwrap_or(0) == 0
 }
 
 async fn ask_udp(address: SocketAddr, ask: &Ask) -> Message {
@@ -82,7 +82,7 @@ async fn ask_udp(address: SocketAddr, ask: &Ask) -> Message {
     socket.connect(address).await.unwrap();
     socket.send(&ask.bytes()).await.unwrap();
     let mut reply = [0; 2048];
-    let length = timeout(PATIENCE, socket.recv(&mut reply)).await.expect("in time").unwrap();
+    let length = timeout(TEST_TIMEOUT, socket.recv(&mut reply)).await.expect("in time").unwrap();
     Message::from_vec(&reply[..length]).unwrap()
 }
 
@@ -143,14 +143,14 @@ async fn queries_that_come_joined_are_answered_each() {
     }
     for id in 0..9 {
         let mut reply = [0; 2048];
-        let length = timeout(PATIENCE, client.recv(&mut reply)).await.expect("in time").unwrap();
+        let length = timeout(TEST_TIMEOUT, client.recv(&mut reply)).await.expect("in time").unwrap();
         assert_eq!(Message::from_vec(&reply[..length]).unwrap().metadata.id, id);
     }
     open.close().await;
 }
 
 #[tokio::test]
-async fn octets_that_are_no_query_leave_the_door_open() {
+async fn octets_that_are_no_query_leave_the_listener_open() {
     let open = Open::server(&loopback());
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     socket.connect(open.addresses[0]).await.unwrap();
@@ -173,7 +173,7 @@ async fn new_weights_hold_from_the_next_query_on() {
                 tokio::task::yield_now().await;
             }
         };
-        timeout(PATIENCE, changed).await.expect("the new PoP is answered");
+        timeout(TEST_TIMEOUT, changed).await.expect("the new PoP is answered");
     }
     open.close().await;
 }
@@ -199,13 +199,13 @@ async fn until_the_first_weights_there_is_no_answer_and_then_there_is() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(PATIENCE, fallen).await.expect("the other CDN is answered");
+    timeout(TEST_TIMEOUT, fallen).await.expect("the other CDN is answered");
     open.close().await;
 }
 
 /// Regression: such a client blocked shutdown.
 #[tokio::test]
-async fn the_door_closes_on_a_client_that_never_pauses() {
+async fn the_listener_closes_despite_a_client_that_never_pauses() {
     let open = Open::server(&loopback());
     let (mut read, mut write) = open.tcp().await.into_split();
     let queries = framed(&numbered(1)).repeat(2_000);
@@ -218,10 +218,10 @@ async fn the_door_closes_on_a_client_that_never_pauses() {
             begun.take().map(|begun| begun.send(()));
         }
     });
-    timeout(PATIENCE, has_begun).await.expect("in time").unwrap();
+    timeout(TEST_TIMEOUT, has_begun).await.expect("in time").unwrap();
     open.close().await;
     for task in [asking, taking] {
-        timeout(PATIENCE, task).await.expect("the connection ends").unwrap();
+        timeout(TEST_TIMEOUT, task).await.expect("the connection ends").unwrap();
     }
 }
 
@@ -248,7 +248,8 @@ async fn queries_on_one_connection_are_answered_all_however_they_are_cut() {
             }
             ids
         };
-        let (_, ids) = timeout(PATIENCE, async { tokio::join!(writing, reading) }).await.expect("in time");
+        let (_, ids) =
+            timeout(TEST_TIMEOUT, async { tokio::join!(writing, reading) }).await.expect("in time");
         assert_eq!(ids, (0..500).collect::<Vec<u16>>());
     }
     open.close().await;
@@ -283,7 +284,7 @@ async fn a_connection_has_as_many_queries_as_it_likes() {
     let all = framed(&numbered(1)).repeat(QUERIES);
     let writing = tokio::spawn(async move { write.write_all(&all).await.map(|()| write) });
     let mut replies = vec![0; QUERIES * (2 + reply_bytes)];
-    timeout(PATIENCE, read.read_exact(&mut replies)).await.expect("in time").expect("all are answered");
+    timeout(TEST_TIMEOUT, read.read_exact(&mut replies)).await.expect("in time").expect("all are answered");
     writing.await.unwrap().unwrap();
     open.close().await;
 }
@@ -314,7 +315,7 @@ async fn a_client_that_takes_no_replies_is_closed_and_others_are_served() {
     let query = framed(&numbered(1)).repeat(1000);
     // Fails when the server has closed the connection.
     let flood = async { while greedy.write_all(&query).await.is_ok() {} };
-    timeout(PATIENCE, flood).await.expect("the door closes the connection");
+    timeout(TEST_TIMEOUT, flood).await.expect("the door closes the connection");
     assert_eq!(open.counters.tcp_timeouts.get(), 1);
     assert_eq!(ask_udp(open.addresses[0], &numbered(1)).await.answers.len(), 0, "TC");
     open.close().await;
@@ -341,7 +342,7 @@ async fn more_connections_than_may_be_are_closed_at_once() {
                 tokio::task::yield_now().await;
             }
         };
-        timeout(PATIENCE, freed).await.expect("the place is given back");
+        timeout(TEST_TIMEOUT, freed).await.expect("the place is given back");
         let mut stream = open.tcp().await;
         stream.write_all(&framed(&numbered(9))).await.unwrap();
         assert_eq!(read_reply(&mut stream).await.metadata.id, 9);
@@ -350,7 +351,7 @@ async fn more_connections_than_may_be_are_closed_at_once() {
 }
 
 #[tokio::test]
-async fn what_is_no_query_ends_a_connection_after_the_replies_before_it() {
+async fn a_malformed_query_closes_the_connection_after_earlier_replies() {
     let open = Open::server(&loopback());
     let mut stream = open.tcp().await;
     stream.write_all(&[&framed(&numbered(1))[..], &[0, 3, 1, 2, 3]].concat()).await.unwrap();
@@ -360,7 +361,7 @@ async fn what_is_no_query_ends_a_connection_after_the_replies_before_it() {
 }
 
 #[tokio::test]
-async fn the_door_closes_with_connections_open_and_its_addresses_are_free() {
+async fn the_listener_closes_with_connections_open_and_frees_its_addresses() {
     let open = Open::server(&loopback());
     let address = open.addresses[0];
     let mut stream = open.tcp().await;

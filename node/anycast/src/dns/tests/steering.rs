@@ -177,7 +177,7 @@ fn when_a_pop_is_gone_its_clients_go_to_the_wider_prefix_and_then_to_the_nearest
 }
 
 #[test]
-fn a_pop_keeps_the_share_that_it_says_and_the_nearest_take_the_rest() {
+fn a_pop_keeps_its_stated_share_and_the_nearest_take_the_rest() {
     let build = |percent: u32| {
         let mut ams = at(pop("ams", 1, percent, &["10.0.0.0/8"]), 52.3, 4.9);
         ams.keeps_permille = percent * 10;

@@ -26,7 +26,7 @@ fn echoed(responder: &Responder, ask: &Ask) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn what_rfc_7871_section_6_forbids_is_malformed() {
+fn a_subnet_that_rfc_7871_section_6_forbids_is_malformed() {
     let table: &[(&str, &[u8], bool)] = &[
         ("IPv4 /24", &[0, 1, 24, 0, 10, 1, 2], true),
         ("IPv4 /32", &[0, 1, 32, 0, 10, 1, 2, 3], true),
@@ -89,7 +89,7 @@ fn a_prefix_longer_than_the_subnet_does_not_match() {
 }
 
 #[test]
-fn who_opts_out_is_answered_for_its_resolver_and_told_so() {
+fn a_client_that_opts_out_is_steered_by_its_resolver_with_scope_zero() {
     let mut three = three();
     three.pops[1].clients = vec!["192.0.2.0/24".parse().unwrap()];
     let responder = responder_of(&settings(), &three);

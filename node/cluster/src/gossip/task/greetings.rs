@@ -17,9 +17,9 @@ use super::{
 
 impl Task {
     /// Somebody greeted this node over the link.
-    pub(super) fn on_greeting(&mut self, heard: VerifiedHello) {
-        let node = heard.from;
-        if self.take_in(heard) {
+    pub(super) fn on_greeting(&mut self, peer_hello: VerifiedHello) {
+        let node = peer_hello.from;
+        if self.take_in(peer_hello) {
             self.peers.greeted(node, self.clock.now_ms());
         }
     }
@@ -42,30 +42,30 @@ impl Task {
         &mut self,
         reason: DialReason,
         address: SocketAddr,
-        heard: Result<Box<VerifiedHello>, String>,
+        peer_hello: Result<Box<VerifiedHello>, String>,
     ) {
         let now = self.clock.now_ms();
-        match (reason, heard) {
-            (DialReason::Seed(seed), Ok(heard)) => {
-                let node = heard.from;
+        match (reason, peer_hello) {
+            (DialReason::Seed(seed), Ok(peer_hello)) => {
+                let node = peer_hello.from;
                 if self.seeds.answered(seed, node, now) {
                     info!(peer = self.seeds.name(seed), "this peer is the node itself");
-                } else if self.take_in(*heard) {
+                } else if self.take_in(*peer_hello) {
                     let (peer, name) = (self.seeds.name(seed), self.tickets.name(node));
                     info!(peer, node = name, id = %node, "a seed peer answered");
                     self.peers.greeted(node, now);
                 }
             }
             (DialReason::Seed(seed), Err(why)) => self.seed_failed(seed, why),
-            (DialReason::Peer(node), Ok(heard)) if heard.from == node => {
+            (DialReason::Peer(node), Ok(peer_hello)) if peer_hello.from == node => {
                 self.throttle.over("greet", &node.to_string());
-                match self.take_in(*heard) {
+                match self.take_in(*peer_hello) {
                     true => self.peers.greeted(node, now),
                     false => self.peers.failed(node, now),
                 }
             }
-            (DialReason::Peer(node), Ok(heard)) => {
-                self.peer_failed(node, address, &format!("another node answers there: {}", heard.from));
+            (DialReason::Peer(node), Ok(peer_hello)) => {
+                self.peer_failed(node, address, &format!("another node answers there: {}", peer_hello.from));
             }
             (DialReason::Peer(node), Err(why)) => self.peer_failed(node, address, &why),
         }
@@ -105,8 +105,8 @@ impl Task {
         self.reconnect_if_restarted(from, state.profile.incarnation);
         self.allow(from);
         // Its former ticket may have expired: with this one it counts again.
-        self.tell(Input::Admitted(from));
-        self.tell(Input::Greeted(Box::new(state)));
+        self.feed(Input::Admitted(from));
+        self.feed(Input::Greeted(Box::new(state)));
         roster.truncate(ROSTER_MAX);
         let roster = self.tickets.sift(roster, now).unwrap_or_else(|error| {
             tracing::debug!(%error, node = %from, "the roster in a peer's hello was rejected");
@@ -122,7 +122,7 @@ impl Task {
             self.allow(entry.profile.ticket.claim.node);
         }
         if !roster.is_empty() {
-            self.tell(Input::Roster(roster));
+            self.feed(Input::Roster(roster));
         }
     }
 

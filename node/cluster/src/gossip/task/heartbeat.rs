@@ -44,7 +44,7 @@ impl Task {
         let members::Settings { heartbeat_ms, summary_ms, .. } = self.settings.members;
         // Twice in a heartbeat, so that silence is noticed in time.
         if is_due(&mut self.beats.members_ms, heartbeat_ms / 2, now) {
-            self.tell(Input::Tick);
+            self.feed(Input::Tick);
         }
         self.renew_ticket(now);
         if self.heartbeat_now.swap(false, Relaxed) {
@@ -118,7 +118,7 @@ impl Task {
             }
             warn!(node = name, id = %node, "a peer is expelled because its ticket has expired");
             self.disallow(node);
-            self.tell(Input::Expelled(node));
+            self.feed(Input::Expelled(node));
         }
         for node in self.flood.expire_bans(now) {
             info!(node = self.tickets.name(node), "the ban of a peer has expired");
@@ -151,6 +151,6 @@ impl Task {
             error!(%error, "the new ticket is invalid");
         }
         (self.beats.heartbeat_ms, self.beats.summary_ms, self.beats.own_ticket_ms) = (now, now, now);
-        self.tell(Input::Tick);
+        self.feed(Input::Tick);
     }
 }

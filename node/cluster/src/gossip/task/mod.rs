@@ -190,7 +190,7 @@ impl Task {
     }
 
     /// Feeds an input to `Members` and executes its outputs.
-    fn tell(&mut self, input: Input) {
+    fn feed(&mut self, input: Input) {
         let now = self.clock.now_ms();
         let mut view = None;
         for output in self.members.handle(input, now) {
@@ -248,7 +248,7 @@ impl Task {
     }
 
     fn on_link_update(&mut self, LinkUpdate { peer, took }: LinkUpdate) {
-        self.tell(match took {
+        self.feed(match took {
             Some(took) => Input::LinkOk { node: peer, took_us: micros(took) },
             None => Input::LinkFailed { node: peer, refused: false },
         });
@@ -257,9 +257,11 @@ impl Task {
     fn on_done(&mut self, done: ProbeResult) {
         match done {
             ProbeResult::Resolved { seed, found } => self.on_resolved(seed, found),
-            ProbeResult::Greeted { reason, address, heard } => self.on_greeted(reason, address, heard),
+            ProbeResult::Greeted { reason, address, peer_hello } => {
+                self.on_greeted(reason, address, peer_hello)
+            }
             ProbeResult::Probed { target, via, took } => {
-                self.tell(Input::Probed { target, via, took_us: took.map(micros) });
+                self.feed(Input::Probed { target, via, took_us: took.map(micros) });
             }
             ProbeResult::Unsent => {}
         }
@@ -269,7 +271,7 @@ impl Task {
         let now = self.clock.now_ms();
         self.beat(now, local);
         let missed = std::mem::take(&mut *self.missed.lock());
-        missed.into_iter().for_each(|node| self.tell(Input::Missed(node)));
+        missed.into_iter().for_each(|node| self.feed(Input::Missed(node)));
         if std::mem::take(&mut self.is_changed) {
             let connected = self.peers.all_connected();
             let target = self.settings.connections_target;

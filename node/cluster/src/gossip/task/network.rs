@@ -171,13 +171,13 @@ impl Task {
                 let node = state.profile.ticket.claim.node;
                 self.reconnect_if_restarted(node, state.profile.incarnation);
                 self.allow(node);
-                self.tell(Input::Heard(state));
+                self.feed(Input::Heard(state));
             }
             ValidMessage::Summary(from, summary) => {
                 for entry in &summary.roster {
                     self.allow(entry.profile.ticket.claim.node);
                 }
-                self.tell(Input::Summary { from, summary: Arc::new(*summary) });
+                self.feed(Input::Summary { from, summary: Arc::new(*summary) });
             }
         }
     }

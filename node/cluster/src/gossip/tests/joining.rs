@@ -65,8 +65,8 @@ fn when_the_seed_leaves_the_others_stay() {
     let b = cluster.node("lon-2", "eu", "lon").knowing(&seed).started();
     let c = cluster.node("lon-3", "eu", "lon").knowing(&seed).started();
     // The departure message takes the same path as heartbeats.
-    b.waits_until_it_hears(&seed);
-    c.waits_until_it_hears(&seed);
+    b.waits_for_heartbeats(&seed);
+    c.waits_for_heartbeats(&seed);
     seed.stop();
     for node in [&b, &c] {
         node.waits_until_it_sees(&seed, Status::Left);
@@ -95,22 +95,22 @@ fn a_killed_node_is_dead_after_a_while_and_taken_back_when_it_returns() {
 }
 
 #[test]
-fn a_node_that_restarts_at_once_is_heard_at_once() {
+fn a_node_that_restarts_at_once_rejoins_at_once() {
     let cluster = Cluster::new();
     let a = cluster.node("lon-1", "eu", "lon").started();
     let mut b = cluster.node("lon-2", "eu", "lon").knowing(&a).started();
-    a.waits_until_it_hears(&b);
+    a.waits_for_heartbeats(&b);
     b.kill();
     b.start();
     b.waits_until_it_sees(&a, Status::Alive);
     let me = b.running().gossip.view().borrow().members[&b.id()].profile.incarnation;
     a.waits_until("the new incarnation", |view| view.members[&b.id()].profile.incarnation == me);
     // By gossip, over a new connection.
-    a.waits_until_it_hears(&b);
+    a.waits_for_heartbeats(&b);
 }
 
 #[test]
-fn a_port_that_is_taken_is_said_at_the_start() {
+fn a_port_in_use_is_reported_at_startup() {
     let cluster = Cluster::new();
     let a = cluster.node("lon-1", "eu", "lon").started();
     let mut b = cluster.node("lon-2", "eu", "lon");
@@ -120,7 +120,7 @@ fn a_port_that_is_taken_is_said_at_the_start() {
 }
 
 #[test]
-fn port_0_takes_any_and_tells_others_which() {
+fn port_0_binds_any_port_and_advertises_it() {
     let cluster = Cluster::new();
     let mut a = cluster.node("lon-1", "eu", "lon");
     a.settings.listen.set_port(0);

@@ -36,7 +36,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::{Channels, Gossip, GossipError, Local, Probe, Settings, VerifiedHello};
 
 /// Only fails a test that hangs.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 const FOREVER: u64 = u64::MAX;
 
@@ -247,7 +247,7 @@ impl Node {
         let mut view = self.running().gossip.view();
         let name = &self.identity.ticket.claim.name;
         let came = self.running().runtime.block_on(async {
-            tokio::time::timeout(PATIENCE, seen(&mut view, |view| is_so(view))).await.map(|_| ())
+            tokio::time::timeout(TEST_TIMEOUT, seen(&mut view, |view| is_so(view))).await.map(|_| ())
         });
         assert!(came.is_ok(), "{name} waited in vain for: {what}; it sees {:?}", self.sees());
     }
@@ -260,7 +260,7 @@ impl Node {
                     tokio::time::sleep(Duration::from_millis(5)).await;
                 }
             };
-            tokio::time::timeout(PATIENCE, often).await
+            tokio::time::timeout(TEST_TIMEOUT, often).await
         });
         assert!(came.is_ok(), "{what}: {:?}", self.stats());
     }
@@ -277,7 +277,7 @@ impl Node {
     }
 
     /// Waits until another's heartbeats come in, one after the other.
-    fn waits_until_it_hears(&self, node: &Node) {
+    fn waits_for_heartbeats(&self, node: &Node) {
         let name = &node.identity.ticket.claim.name;
         let heard = |view: &View| view.members.get(&node.id()).map(|member| member.heard_ms);
         for _ in 0..5 {
@@ -311,7 +311,7 @@ impl Node {
     fn kill(&mut self) {
         let running = self.running.take().expect("it runs");
         self.cluster.link.ports.lock().remove(&self.address());
-        running.runtime.shutdown_timeout(PATIENCE);
+        running.runtime.shutdown_timeout(TEST_TIMEOUT);
     }
 }
 

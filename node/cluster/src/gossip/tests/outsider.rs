@@ -16,7 +16,7 @@ use super::{
         Settings,
         swarm::{self, Behaviour, BehaviourEvent, Topics},
     },
-    Node, PATIENCE, free_address, settings,
+    Node, TEST_TIMEOUT, free_address, settings,
 };
 
 pub(super) struct Outsider {
@@ -77,17 +77,17 @@ impl Outsider {
                     }
                 }
             };
-            tokio::time::timeout(PATIENCE, outcome).await
+            tokio::time::timeout(TEST_TIMEOUT, outcome).await
         });
         dialled.expect("the dial has an outcome")
     }
 
-    pub fn say(&mut self, topic: IdentTopic, message: &wire::Gossip) {
-        self.say_bytes(topic, wire::encode(message).expect("it can be written"));
+    pub fn publish(&mut self, topic: IdentTopic, message: &wire::Gossip) {
+        self.publish_bytes(topic, wire::encode(message).expect("it can be written"));
     }
 
     /// Publishes raw bytes and drives the swarm to send them.
-    pub fn say_bytes(&mut self, topic: IdentTopic, bytes: Vec<u8>) {
+    pub fn publish_bytes(&mut self, topic: IdentTopic, bytes: Vec<u8>) {
         let _inside = self.runtime.enter();
         // This fails if a flood fills the queue, or after the node has disconnected us.
         let _ = self.swarm.behaviour_mut().gossip.publish(topic, bytes);
@@ -102,7 +102,7 @@ impl Outsider {
                     let _ = tokio::time::timeout(std::time::Duration::from_millis(5), swarm.next()).await;
                 }
             };
-            tokio::time::timeout(PATIENCE, on).await
+            tokio::time::timeout(TEST_TIMEOUT, on).await
         });
         done.expect("it comes to an end");
     }

@@ -29,7 +29,7 @@ fn strangers(cluster: &Cluster) -> Vec<Identity> {
 }
 
 #[test]
-fn a_stranger_gets_no_connection_and_hears_nothing() {
+fn a_stranger_gets_no_connection_and_no_messages() {
     let cluster = Cluster::new();
     let a = cluster.node("lon-1", "eu", "lon").started();
     let b = cluster.node("lon-2", "eu", "lon").knowing(&a).started();
@@ -111,7 +111,7 @@ fn state(node: &Node, seq: u64) -> NodeState {
 }
 
 #[test]
-fn what_an_admitted_node_says_for_others_is_not_believed() {
+fn a_message_that_an_admitted_node_sends_in_anothers_name_is_rejected() {
     let cluster = Cluster::new();
     let a = cluster.node("lon-1", "eu", "lon").started();
     let victim = cluster.node("lon-2", "eu", "lon").knowing(&a).started();
@@ -127,7 +127,7 @@ fn what_an_admitted_node_says_for_others_is_not_believed() {
         a.waits_until_counted(what, invalid(so_far));
     };
     let leaves = NodeState { leaving: true, ..state(&victim, u64::MAX) };
-    swarm.say(pop.clone(), &Gossip::State(Box::new(leaves)));
+    swarm.publish(pop.clone(), &Gossip::State(Box::new(leaves)));
     is_rejected(&mut swarm, "a good-bye in another's name");
     let ghost = cluster.node("nyc-1", "us", "nyc");
     let profile = ghost.hello().state.profile;
@@ -140,15 +140,15 @@ fn what_an_admitted_node_says_for_others_is_not_believed() {
         roster: vec![RosterEntry { profile, status: Status::Alive }],
         roster_hash: 1,
     };
-    swarm.say(world.clone(), &Gossip::Summary(Box::new(summary)));
+    swarm.publish(world.clone(), &Gossip::Summary(Box::new(summary)));
     is_rejected(&mut swarm, "a summary of another PoP");
-    swarm.say(world, &Gossip::State(Box::new(state(&evil, 1))));
+    swarm.publish(world, &Gossip::State(Box::new(state(&evil, 1))));
     is_rejected(&mut swarm, "a heartbeat to the world");
-    swarm.say_bytes(pop.clone(), vec![starling_proto::wire::VERSION; 100]);
+    swarm.publish_bytes(pop.clone(), vec![starling_proto::wire::VERSION; 100]);
     is_rejected(&mut swarm, "no message");
 
     // A valid message from the same author is still accepted.
-    swarm.say(pop, &Gossip::State(Box::new(state(&evil, 2))));
+    swarm.publish(pop, &Gossip::State(Box::new(state(&evil, 2))));
     swarm.goes_on_until(a.id(), || {
         a.running().gossip.view().borrow().members[&evil.id()].load.in_flight == 666
     });
@@ -166,7 +166,7 @@ fn a_heartbeat_from_outside_of_the_pop_is_not_believed() {
     let mut moved = state(&evil, 5);
     moved.profile.ticket.claim.name = "lon-1".to_owned();
     let pop = swarm.topics.pop.clone();
-    swarm.say(pop, &Gossip::State(Box::new(moved)));
+    swarm.publish(pop, &Gossip::State(Box::new(moved)));
     swarm.goes_on_until(a.id(), || a.stats().invalid.get() > 0);
     assert_eq!(a.stats().invalid.get(), 1);
     let view = a.running().gossip.view();
@@ -174,7 +174,7 @@ fn a_heartbeat_from_outside_of_the_pop_is_not_believed() {
 }
 
 #[test]
-fn an_admitted_node_that_says_too_much_is_ignored_and_one_that_floods_shut_out() {
+fn an_admitted_node_is_ignored_above_its_rate_and_banned_for_a_flood() {
     let cluster = Cluster::new();
     let mut a = cluster.node("lon-1", "eu", "lon");
     a.settings.messages_per_s_max = 10;
@@ -185,7 +185,7 @@ fn an_admitted_node_that_says_too_much_is_ignored_and_one_that_floods_shut_out()
     let mut say = |swarm: &mut Outsider, count: u64| {
         for _ in 0..count {
             seq += 1;
-            swarm.say(pop.clone(), &Gossip::State(Box::new(state(&evil, seq))));
+            swarm.publish(pop.clone(), &Gossip::State(Box::new(state(&evil, seq))));
         }
     };
     say(&mut swarm, 100);

@@ -28,7 +28,7 @@ fn each_node_has_its_own_time_for_each_entry() {
 }
 
 #[test]
-fn the_dead_are_not_waited_for_and_what_they_had_is_told() {
+fn dead_nodes_are_not_awaited_and_their_acknowledgements_are_reported() {
     let view = view(&[(1, Status::Alive), (2, Status::Dead), (3, Status::Dead), (4, Status::Left)]);
     let mut state = Acks::default();
     for seed in [1, 2] {
@@ -78,7 +78,7 @@ fn the_record_stays_small() {
 }
 
 #[tokio::test]
-async fn who_waits_is_answered_when_the_last_node_has_it_or_is_dead() {
+async fn a_waiter_is_woken_when_the_last_node_has_the_entry_or_is_dead() {
     let (seen, is_seen) = watch::channel(view(&[(1, Status::Alive), (2, Status::Alive), (3, Status::Alive)]));
     let receipts = AckLog::new(is_seen);
     receipts.applied_here(at(1), 10);

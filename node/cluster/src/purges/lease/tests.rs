@@ -154,7 +154,7 @@ async fn no_lease_lasts_longer_than_this_node_allows() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_region_that_is_only_now_heard_of_ends_the_fence() {
+async fn a_newly_discovered_region_ends_the_fence() {
     let world = World::new(&[], &[("eu", 1)]);
     *world.script.own.lock() = Some(at(1));
     world.renew().await;

@@ -119,7 +119,7 @@ async fn without_a_quorum_the_nearest_other_region_commits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_region_that_says_nothing_leaves_time_for_another() {
+async fn a_silent_region_leaves_time_for_another() {
     let script = Script::new(&[Response::Nothing], &[(1, Response::Nothing), (2, Response::Yes)]);
     assert_eq!(committed(&script, 10 * SHORT).await, Ok(Some(node(2))));
 }
@@ -133,7 +133,7 @@ async fn an_election_is_waited_for() {
 
 /// The silent leader may have committed the change before any other node learnt of it.
 #[tokio::test(start_paused = true)]
-async fn what_was_unknown_once_is_not_told_as_failed() {
+async fn an_outcome_that_was_once_unknown_is_not_reported_as_failed() {
     let script = Script::new(&[unknown("lon-1 fell silent"), no_quorum("eu")], &[(1, no_quorum("us"))]);
     let Err(Failure::Unknown(text)) = committed(&script, SHORT).await else { panic!("it is unknown") };
     assert!(text.contains("lon-1") && text.contains("us has no quorum"), "{text}");
@@ -151,7 +151,7 @@ async fn a_failure_names_every_region_that_was_asked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_disk_is_told_at_once_and_a_refusal_ends_it() {
+async fn a_full_disk_is_reported_at_once_and_a_refusal_ends_the_retries() {
     let full = NotCommitted::NotDurable { node: "lon-1".to_owned(), why: "no space left".to_owned() };
     let script = Script::new(&[Response::No(full)], &[(1, no_quorum("us"))]);
     let Err(Failure::NotDurable(text)) = committed(&script, LONG).await else { panic!("a disk failed") };

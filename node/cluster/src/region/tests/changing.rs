@@ -109,7 +109,7 @@ async fn a_group_is_formed_later_than_all_that_was_ever_promised() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_reaches_no_peer_forms_no_group_alone_unless_it_is_told_to() {
+async fn a_node_that_reaches_no_peer_forms_no_group_alone_unless_configured_to() {
     let mut world = World::new(None);
     world.start(1).await;
     let waits = world.until(1, |status| status.problem.is_some()).await;
@@ -153,7 +153,7 @@ async fn a_snapshot_that_was_installed_is_not_replaced_by_an_older_one() {
 
 /// Regression: a destroyed machine stayed a voter, so the other two could tolerate no failure.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_voter_goes_when_an_operator_says_that_it_will_not_come_back() {
+async fn a_dead_voter_is_removed_when_an_operator_declares_it_lost() {
     let mut world = World::formed(&[1, 2, 3]).await;
     let leader = world.settled(3).await;
     let [gone, other] = [1, 2, 3].into_iter().filter(|n| *n != leader).collect::<Vec<_>>()[..] else {

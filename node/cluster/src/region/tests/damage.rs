@@ -193,7 +193,7 @@ async fn a_region_whose_only_voter_lost_its_disk_forms_another_group() {
 /// Regression: a follower had applied more than its leader knew. Its Raft assumed that the logs matched, moved
 /// backwards and stopped permanently.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_follows_a_leader_that_was_rolled_back_goes_on_with_its_log() {
+async fn a_follower_of_a_rolled_back_leader_continues_with_the_leaders_log() {
     for (is_of_term, written) in [(true, 1), (true, 40), (false, 1), (false, 40)] {
         let mut world = World::new(Some(2));
         world.start(1).await;
@@ -218,14 +218,14 @@ async fn who_follows_a_leader_that_was_rolled_back_goes_on_with_its_log() {
         world.logs.remove(&voter);
         // The voter learns of its loss by gossip, and writes before the other node notices.
         world.cut(&[voter], &[other]);
-        world.say(&[other], lost);
+        world.advertise(&[other], lost);
         world.start(voter).await;
         for key in 101..=100 + written {
             propose(world.group(voter), key, 60_000).await.expect("committed");
         }
         world.mend();
         let last = world.propose(voter, 500).await.expect("committed").id.version;
-        world.say(&[voter], last);
+        world.advertise(&[voter], last);
         world.applied(last).await;
         let is_led = |status: &GroupStatus| {
             let is_of_epoch = status.epoch == last.epoch && status.problem.is_none();

@@ -26,7 +26,7 @@ async fn a_leader_whose_disk_fails_acknowledges_nothing_and_others_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_region_of_one_node_says_that_its_disk_failed() {
+async fn a_region_of_one_node_reports_its_failed_disk() {
     let world = World::formed(&[1]).await;
     let before = world.propose(1, 1).await.expect("committed").id.version;
     break_disk(&world.path(1));
@@ -83,7 +83,7 @@ async fn a_voter_with_an_older_disk_elects_nobody_who_lacks_what_it_acknowledged
 /// Regression: two disks have the entry. One is rolled back while the other is offline. The third node, whose disk was
 /// full, knows the entry only from earlier gossip. The two running nodes elected a leader and overwrote it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_heard_of_an_entry_while_its_disk_was_full_elects_nobody_who_lost_it() {
+async fn a_voter_that_learnt_of_an_entry_with_a_full_disk_elects_no_candidate_that_lost_it() {
     let mut world = World::formed(&[1, 2, 3]).await;
     let leader = world.settled(3).await;
     let (full, away) = (leader % 3 + 1, (leader + 1) % 3 + 1);
@@ -94,13 +94,13 @@ async fn who_heard_of_an_entry_while_its_disk_was_full_elects_nobody_who_lost_it
     world.until(full, |status| status.role == "failed").await;
     let two = [leader, away].map(|number| world.logs[&number].clone());
     eventually(|| two.iter().all(|log| log.reached() == told).then_some(())).await;
-    world.say(&[leader, away], told);
+    world.advertise(&[leader, away], told);
     let listener = world.group(full);
     eventually(|| (*listener.0.known.lock() == Some(told)).then_some(())).await;
 
     world.kill(away).await;
     world.kill(leader).await;
-    world.say(&[], told);
+    world.advertise(&[], told);
     world.restore_disk(leader, &kept);
     world.logs.remove(&leader);
     heal_disk(&world.path(full));

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use super::world::{World, eventually, propose};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_acknowledged_while_leaders_died_stands_once() {
+async fn an_entry_acknowledged_while_leaders_died_is_in_the_log_once() {
     let mut world = World::formed(&[1, 2, 3]).await;
     let leader = world.settled(3).await;
     let asked = if leader == 3 { 2 } else { 3 };
@@ -107,7 +107,7 @@ async fn a_minority_acknowledges_nothing_and_knows_no_head() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_was_down_catches_up_by_the_log_or_by_a_snapshot() {
+async fn a_restarted_follower_catches_up_by_the_log_or_by_a_snapshot() {
     for keep in [1_000, 2] {
         let mut world = World::new(Some(3));
         (world.tuning.snapshot_every, world.tuning.keep) = (if keep == 2 { 10 } else { 1_000 }, keep);
@@ -166,7 +166,7 @@ async fn leadership_is_handed_over_before_the_leader_leaves() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_leaves_as_well_does_not_inherit_and_who_stays_after_all_does() {
+async fn leadership_is_not_transferred_to_a_leaving_voter_unless_it_stays_after_all() {
     let world = World::formed(&[1, 2, 3]).await;
     let leader = world.settled(3).await;
     let others: Vec<u8> = [1, 2, 3].into_iter().filter(|number| *number != leader).collect();

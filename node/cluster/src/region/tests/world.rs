@@ -221,7 +221,7 @@ pub struct World {
     views: BTreeMap<u8, watch::Sender<Arc<View>>>,
     members: BTreeMap<u8, (String, Status)>,
     /// The applied positions that nodes advertise.
-    said: BTreeMap<u8, Version>,
+    advertised: BTreeMap<u8, Version>,
 }
 
 impl World {
@@ -246,7 +246,7 @@ impl World {
             nodes: BTreeMap::new(),
             views: BTreeMap::new(),
             members: BTreeMap::new(),
-            said: BTreeMap::new(),
+            advertised: BTreeMap::new(),
         }
     }
 
@@ -313,8 +313,8 @@ impl World {
     }
 
     /// Makes only these nodes advertise a position.
-    pub fn say(&mut self, numbers: &[u8], at: Version) {
-        self.said = numbers.iter().map(|number| (*number, at)).collect();
+    pub fn advertise(&mut self, numbers: &[u8], at: Version) {
+        self.advertised = numbers.iter().map(|number| (*number, at)).collect();
         self.show();
     }
 
@@ -342,7 +342,7 @@ impl World {
             .iter()
             .map(|(number, (pop, status))| {
                 let mut member = member(*number, pop, *status);
-                if let Some(at) = self.said.get(number) {
+                if let Some(at) = self.advertised.get(number) {
                     member.versions.set(region(), *at);
                 }
                 (id(*number), member)

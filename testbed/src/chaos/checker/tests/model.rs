@@ -90,7 +90,7 @@ impl Mesh {
             8..18 => self.purge(),
             18..28 => self.acknowledge(),
             28..45 => self.apply(),
-            45..55 => self.tell(),
+            45..55 => self.report_any_node(),
             55..57 => self.disk(),
             _ => self.read(false),
         }
@@ -202,12 +202,12 @@ impl Mesh {
         }
     }
 
-    fn tell(&mut self) {
+    fn report_any_node(&mut self) {
         let node = self.random.random_range(0..NODES.len());
-        self.tell_of(node);
+        self.report_node(node);
     }
 
-    fn tell_of(&mut self, node: usize) {
+    fn report_node(&mut self, node: usize) {
         let (at_us, done_us) = self.span();
         let place = |region: usize| {
             let index = self.nodes[node].has.applied[region];
@@ -283,10 +283,10 @@ impl Mesh {
             for region in 0..2 {
                 (0..self.logs[region].len()).for_each(|_| self.apply_at(node, region));
             }
-            self.tell_of(node);
+            self.report_node(node);
         }
         self.now_us += 1000;
-        (0..NODES.len()).for_each(|node| self.tell_of(node));
+        (0..NODES.len()).for_each(|node| self.report_node(node));
         let acknowledged = |event: &Event| match event {
             Event::Purge(Purge { ended: Ended::Acknowledged { id, .. }, .. }) => Some(id.clone()),
             _ => None,
@@ -496,7 +496,7 @@ impl Plain {
 }
 
 #[test]
-fn numbers_at_random_are_judged_as_the_words_of_the_rules_say() {
+fn random_histories_are_judged_as_the_rules_define() {
     let mut found = BTreeMap::<&str, usize>::new();
     for seed in 0..300 {
         let random = &mut ChaCha8Rng::seed_from_u64(seed);

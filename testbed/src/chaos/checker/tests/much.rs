@@ -8,7 +8,7 @@ use crate::chaos::{
 use super::model::Mesh;
 
 #[test]
-fn a_thousand_violations_are_told_and_the_others_counted() {
+fn a_thousand_violations_are_reported_and_the_others_counted() {
     let mut events = Mesh::lived(1, 6000).events;
     let mut damages = 0;
     for event in &mut events {

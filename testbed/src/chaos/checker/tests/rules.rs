@@ -33,7 +33,7 @@ const KNOWS: &str = "
 ";
 
 #[test]
-fn a_node_that_told_it_knows_a_purge_answers_nothing_older() {
+fn a_node_that_reported_a_purge_serves_nothing_older() {
     breaks(
         "P1",
         KNOWS,
@@ -162,7 +162,7 @@ fn an_old_disk_forgets_and_a_kill_does_not() {
 }
 
 #[test]
-fn what_is_learnt_again_after_an_old_disk_is_demanded_again() {
+fn a_purge_relearnt_after_an_old_disk_is_required_again() {
     let text =
         format!("{KNOWS}\n 80..82 old-disk b\n 90..91 knows b eu/1/7\n 92..93 read b available/1/2 = 1");
     let first_is_good = text.replace("60..70 read b available/1/2 = 1", "60..70 read b available/1/2 = 5");
@@ -249,7 +249,7 @@ fn after_a_fenced_purge_no_node_answers_anything_older_of_a_strict_service() {
 }
 
 #[test]
-fn a_fence_counts_when_the_attempt_that_tells_of_it_is_acknowledged() {
+fn a_fence_counts_when_the_attempt_that_reports_it_is_acknowledged() {
     let text = "
         10..20 publish strict/1/2 5
         30..40 purge k a strict/1/2 -> eu/1/7
@@ -460,7 +460,7 @@ fn last_reads_bring_what_was_purged_for() {
 }
 
 #[test]
-fn what_cannot_be_read_is_no_excuse() {
+fn an_unparsable_entry_id_is_a_violation() {
     breaks("recorded", "30..40 purge k a available/1/2 -> eu7", &[("eu7", "eu/1/7")]);
     breaks("recorded", "30..40 knows a eu/7", &[("eu/7", "eu/1/7")]);
     for text in ["", "eu", "eu/1", "/1/7", "eu/1/", "eu//7", "eu/x/7", "eu/1/-7", "eu/+1/7", "eu/1/7/8"] {
@@ -487,7 +487,7 @@ fn a_history_in_which_nothing_happened_proves_nothing() {
 }
 
 #[test]
-fn violations_tell_where_to_look() {
+fn violations_point_to_their_evidence() {
     let judged = judged(KNOWS);
     assert_eq!(judged.judgement, CheckResult::Failed);
     let what = &judged.violations[0].what;

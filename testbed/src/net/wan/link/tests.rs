@@ -135,7 +135,7 @@ fn the_rate_is_held_and_what_waits_has_a_bound() {
 }
 
 #[test]
-fn what_is_on_its_way_has_a_bound() {
+fn packets_in_flight_are_bounded() {
     let mut link = link(Quality { delay_ms: 60_000.0, ..Quality::default() });
     for number in 0..20_000 {
         link.take(Duration::ZERO, 0, &packet(A, B, number, 1_500));

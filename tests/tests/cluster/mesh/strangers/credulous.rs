@@ -8,7 +8,7 @@ use rustls::{
     crypto::aws_lc_rs,
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
-use starling_tests::PATIENCE;
+use starling_tests::TEST_TIMEOUT;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -40,7 +40,7 @@ pub async fn connect(address: SocketAddr, alpn: Option<&str>, words: &[u8]) -> V
         }
         heard
     };
-    timeout(PATIENCE, talk).await.expect("a stranger is cut off")
+    timeout(TEST_TIMEOUT, talk).await.expect("a stranger is cut off")
 }
 
 #[derive(Debug)]

@@ -80,7 +80,7 @@ async fn gets_nowhere(mesh: &mut Mesh, what: &str, node: NodeBuilder, dir: TempD
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_has_no_valid_ticket_gets_nowhere_and_learns_nothing() {
+async fn a_node_without_a_valid_ticket_is_refused_and_learns_nothing() {
     let cluster = Arc::new(Cluster::init().await);
     let mut mesh = closed_mesh(&cluster).await;
 
@@ -168,7 +168,7 @@ async fn a_member_of_a_closed_mesh_refuses_an_open_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_does_not_speak_as_a_node_is_told_nothing() {
+async fn a_client_without_the_link_protocol_receives_nothing() {
     let cluster = Arc::new(Cluster::init().await);
     let mesh = closed_mesh(&cluster).await;
     let port = mesh.node("lon-1").mesh();
@@ -203,7 +203,7 @@ async fn who_does_not_speak_as_a_node_is_told_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_open_mesh_stays_on_loopback_and_says_that_it_is_open() {
+async fn an_open_mesh_stays_on_loopback_and_reports_that_it_is_open() {
     let open = |address: &str| {
         let node = Node::builder().origin("http://127.0.0.1:1");
         node.args(&["--mesh", address]).try_start_in(directory())

@@ -104,7 +104,7 @@ fn an_end_on_purpose_is_no_failure() {
 }
 
 #[test]
-fn a_node_that_stands_still_says_so_and_comes_back() {
+fn a_stalled_node_signals_down_and_recovers() {
     let mut pair = Pair::new();
     pair.pass(2_000_000);
     let said = pair.sides[0].stall(true);
@@ -143,7 +143,7 @@ fn a_router_that_wants_no_packets_gets_none() {
 proptest! {
     /// For any input: no panic, no fast interval unless up, only valid states, and polls are answered.
     #[test]
-    fn whatever_is_heard_the_rhythm_is_kept(heard in prop::collection::vec(
+    fn no_received_packet_disturbs_the_transmit_interval(heard in prop::collection::vec(
         (0_u8..4, any::<bool>(), any::<bool>(), any::<u8>(), 0_u32..3, any::<u32>(), any::<u32>(), 0_u64..2_000_000),
         0..64,
     )) {
@@ -175,7 +175,7 @@ struct Router {
     your: u32,
     is_polling: bool,
     /// The advertised interval, for both directions.
-    said_us: u32,
+    advertised_us: u32,
     remote_min_tx_us: u32,
     remote_min_rx_us: u32,
     send_at_us: u64,
@@ -190,7 +190,7 @@ impl Router {
             state: State::Down,
             your: 0,
             is_polling: false,
-            said_us: SLOW_US,
+            advertised_us: SLOW_US,
             remote_min_tx_us: 1,
             remote_min_rx_us: 1,
             send_at_us: 500_000,
@@ -200,7 +200,7 @@ impl Router {
     }
 
     fn packet(&self, is_final: bool) -> Packet {
-        let said_us = if self.is_polling { self.interval_us } else { self.said_us };
+        let advertised_us = if self.is_polling { self.interval_us } else { self.advertised_us };
         Packet {
             diagnostic: 0,
             state: self.state,
@@ -210,23 +210,23 @@ impl Router {
             multiplier: 3,
             my: 99,
             your: self.your,
-            min_tx_us: said_us,
-            min_rx_us: said_us,
+            min_tx_us: advertised_us,
+            min_rx_us: advertised_us,
         }
     }
 
     fn rest(&mut self, now_us: u64) {
-        self.expire_at_us = Some(now_us + 3 * u64::from(self.said_us.max(self.remote_min_tx_us)));
+        self.expire_at_us = Some(now_us + 3 * u64::from(self.advertised_us.max(self.remote_min_tx_us)));
     }
 
     fn speed_up(&mut self, now_us: u64) {
-        self.said_us = self.interval_us;
+        self.advertised_us = self.interval_us;
         self.send_at_us = now_us + u64::from(self.interval_us.max(self.remote_min_rx_us)) * 85 / 100;
     }
 
     fn fall(&mut self) -> Packet {
         self.downs += u64::from(self.state == State::Up);
-        (self.state, self.is_polling, self.said_us, self.your) = (State::Down, false, SLOW_US, 0);
+        (self.state, self.is_polling, self.advertised_us, self.your) = (State::Down, false, SLOW_US, 0);
         self.packet(false)
     }
 
@@ -261,7 +261,7 @@ impl Router {
         }
         if now_us >= self.send_at_us {
             said.push(self.packet(false));
-            self.send_at_us = now_us + u64::from(self.said_us.max(self.remote_min_rx_us)) * 85 / 100;
+            self.send_at_us = now_us + u64::from(self.advertised_us.max(self.remote_min_rx_us)) * 85 / 100;
         }
         said
     }

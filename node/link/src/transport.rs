@@ -19,7 +19,7 @@ use tokio_util::io::poll_read_buf;
 pub(super) type Tls = TlsStream<BufReader<TcpStream>>;
 
 /// Dropping this closes the TCP connection or stops the QUIC stream at once.
-pub(super) enum Carried {
+pub(super) enum Transport {
     Tcp(Box<Tls>),
     Quic {
         send: quinn::SendStream,
@@ -29,7 +29,7 @@ pub(super) enum Carried {
     },
 }
 
-impl Carried {
+impl Transport {
     /// A stream without a permit: an inbound one, or the first of a connection.
     pub(super) fn quic((send, recv): (quinn::SendStream, quinn::RecvStream)) -> Self {
         Self::Quic { send, recv, _place: None }
