@@ -197,9 +197,12 @@ impl Node {
     }
 }
 
-/// Bytes that depend on their offset.
+/// Bytes that depend on their offset. They repeat with a prime period, because computing them all would block the runtime
+/// for seconds.
 fn pattern(bytes: usize) -> Bytes {
-    (0..bytes).map(|at| (at % 251) as u8 ^ (at >> 12) as u8).collect()
+    const PERIOD: usize = 1_048_573;
+    let period: Vec<u8> = (0..bytes.min(PERIOD)).map(|at| (at % 251) as u8 ^ (at >> 12) as u8).collect();
+    Bytes::from(period.repeat(bytes.div_ceil(PERIOD))).slice(..bytes)
 }
 
 async fn read(body: &mut Body) -> Result<Vec<u8>, AskError> {
