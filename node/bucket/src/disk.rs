@@ -341,10 +341,12 @@ impl Inner {
     }
 
     fn remove(&self, bucket: &str, id: &BlockId) -> io::Result<()> {
-        match fs::remove_file(self.path(bucket, id)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            removed => removed.map(|()| self.release(id)),
-        }
+        // The name goes before the call returns, and a write that finds the block gone must find its room too.
+        self.release(id);
+        fs::remove_file(self.path(bucket, id)).or_else(|error| {
+            self.used.fetch_add(id.bytes(), Relaxed);
+            if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) }
+        })
     }
 
     fn release(&self, id: &BlockId) {
