@@ -5,11 +5,11 @@ _list:
 
 # Build the node.
 build:
-    cargo build --release -p starling
+    testbed/build
 
 # Run a node in front of an origin: `just node http://127.0.0.1:3000`.
-node origin:
-    cargo run --release -p starling -- node --origin {{origin}}
+node origin: build
+    target/release/starling node --origin {{origin}}
 
 # Format, then show what clippy says.
 lint:

@@ -55,11 +55,22 @@ fn proto_touches_no_clock_socket_file_or_chance() {
 
 #[test]
 fn proto_depends_on_pure_crates_only() {
-    let manifest = fs::read_to_string(workspace().join("proto/Cargo.toml")).expect("proto has a manifest");
-    let manifest: toml::Table = manifest.parse().expect("it is TOML");
+    let manifest = manifest("proto/Cargo.toml");
     let used = manifest.get("dependencies").and_then(|table| table.as_table()).expect("it has dependencies");
     let impure: Vec<&String> = used.keys().filter(|name| !PROTO_MAY_USE.contains(&name.as_str())).collect();
     assert!(impure.is_empty(), "proto may not depend on {impure:?}");
+}
+
+/// A dependency that is missing there may get other features, and be compiled again, under `cargo test -p`.
+#[test]
+fn the_features_crate_lists_every_dependency_but_rocksdb_and_the_fuzzer() {
+    let (all, listed) = (manifest("Cargo.toml"), manifest("node/features/Cargo.toml"));
+    let all = all["workspace"]["dependencies"].as_table().expect("it has dependencies").keys();
+    let is_listed = |name: &str| {
+        ["dependencies", "build-dependencies"].iter().any(|kind| listed[*kind].get(name).is_some())
+    };
+    let missing: Vec<_> = all.filter(|name| !name.starts_with("starling") && !is_listed(name)).collect();
+    assert_eq!(missing, ["libfuzzer-sys", "librocksdb-sys", "lz4-sys", "rocksdb"]);
 }
 
 #[test]
@@ -73,6 +84,10 @@ fn no_file_grows_past_six_hundred_lines() {
         .map(|(lines, file)| format!("{}: {lines} lines", file.display()))
         .collect();
     assert!(long.is_empty(), "one noun per file: {long:#?}");
+}
+
+fn manifest(path: &str) -> toml::Table {
+    fs::read_to_string(workspace().join(path)).expect("the manifest exists").parse().expect("it is TOML")
 }
 
 /// The code of a file: without comments, strings and the tests at its end.
