@@ -45,7 +45,9 @@ impl Scanner {
             self.at = self.line_start;
         }
         self.at = input.len();
-        if self.lines == 0 && input.len() > limits.request_line_bytes_max {
+        // A final CR may be the start of the line end, which does not count.
+        if self.lines == 0 && input.strip_suffix(b"\r").unwrap_or(input).len() > limits.request_line_bytes_max
+        {
             return Err(Refusal::LineTooLong);
         }
         if input.len() >= limits.head_bytes_max {
