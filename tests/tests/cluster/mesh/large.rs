@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::future::join_all;
 use serde_json::json;
-use starling_tests::{Mesh, Site, TestOrigin, long_mode};
+use starling_tests::{Mesh, MeshBuilder, Site, TestOrigin, long_mode};
 
 use super::{Download, get};
 
@@ -13,13 +13,13 @@ const SHARDS: usize = 10;
 const BYTES: usize = SHARDS * SHARD_BYTES;
 
 /// Four nodes with 1 MiB shards. The origin is slow enough that cancelled bytes are not sent.
-async fn four() -> (Site, TestOrigin, Mesh) {
+async fn four(mesh: MeshBuilder) -> (Site, TestOrigin, Mesh) {
     let site = Site::new(BYTES);
     let served = site.clone();
     let origin =
         TestOrigin::start(move |request| served.reply(request).drip(64 << 10, Duration::from_millis(1)))
             .await;
-    let mesh = Mesh::builder().pop("eu", "lon", 4).origin(origin.url());
+    let mesh = mesh.pop("eu", "lon", 4).origin(origin.url());
     let mesh = mesh.args(&["--set", "mesh.shard_bytes=1MiB"]).start().await;
     (site, origin, mesh)
 }
@@ -38,7 +38,8 @@ fn requesters(origin: &TestOrigin, target: &str) -> BTreeMap<u64, String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn several_nodes_own_parts_and_each_byte_is_fetched_about_once() {
-    let (site, origin, mesh) = four().await;
+    let (site, origin, mesh) = four(Mesh::builder().patient()).await;
+    mesh.converged().await;
     for name in mesh.names() {
         let response = get(&mesh, &name, "/big/1").await.expect_status(200);
         assert!(Some(response.body) == site.body("/big/1"), "{name}");
@@ -53,7 +54,8 @@ async fn several_nodes_own_parts_and_each_byte_is_fetched_about_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_range_in_the_middle_costs_its_part_and_no_more() {
-    let (site, origin, mesh) = four().await;
+    let (site, origin, mesh) = four(Mesh::builder().patient()).await;
+    mesh.converged().await;
     let whole = site.body("/big/2").expect("the site has it");
     let (first, last) = (5 * SHARD_BYTES + 1000, 6 * SHARD_BYTES + 999);
     let range = format!("bytes={first}-{last}");
@@ -70,7 +72,7 @@ async fn a_range_in_the_middle_costs_its_part_and_no_more() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_owner_of_a_middle_part_may_die_under_a_download() {
-    let (site, origin, mut mesh) = four().await;
+    let (site, origin, mut mesh) = four(Mesh::builder()).await;
     get(&mesh, "lon-1", "/big/3").await.expect_status(200);
     let requesters = requesters(&origin, "/big/3");
     let mut middle =
@@ -139,7 +141,8 @@ async fn a_cold_object_larger_than_memory_is_whole_through_every_node() {
     const LONG_BYTES: usize = 200_000_000;
     let site = Site::new(LONG_BYTES);
     let origin = site.origin().await;
-    let mesh = Mesh::builder().pop("eu", "lon", 3).origin(origin.url()).start().await;
+    let mesh = Mesh::builder().pop("eu", "lon", 3).patient().origin(origin.url()).start().await;
+    mesh.converged().await;
     for number in 0..if long_mode() { 20 } else { 3 } {
         let (target, before) = (format!("/big/{number}"), origin.body_bytes());
         let names = mesh.names();
