@@ -25,7 +25,7 @@ pub trait Cached: Clone {
     /// The memory it takes, in bytes. This must not change while it is cached.
     fn weight(&self) -> u64;
 
-    /// Whether it must stay, because it can be found nowhere else.
+    /// Whether it must stay, because it is in use or can be found nowhere else.
     fn is_pinned(&self) -> bool {
         false
     }

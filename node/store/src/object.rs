@@ -145,9 +145,12 @@ impl Object {
         self.unrecorded.store(unrecorded, Ordering::Release);
     }
 
-    /// Whether the object exists only in memory, because it is still arriving or not yet recorded.
-    pub(super) fn is_pinned(&self) -> bool {
-        !self.is_dropped() && (self.unrecorded.load(Ordering::Acquire) || self.body.is_arriving())
+    /// Whether the object must stay in memory. It exists only there while it is arriving or not yet recorded. And a
+    /// request that holds it may fill its gaps, which a second copy from disk would fetch again.
+    pub(super) fn is_pinned(self: &Arc<Self>) -> bool {
+        let may_be_filled = || Arc::strong_count(self) > 1 && !self.body.is_whole();
+        !self.is_dropped()
+            && (self.unrecorded.load(Ordering::Acquire) || self.body.is_arriving() || may_be_filled())
     }
 
     /// Whether `other` answers the same requests, so that only the newer of the two is kept.

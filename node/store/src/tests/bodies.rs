@@ -273,3 +273,28 @@ async fn a_reader_waits_only_for_what_comes_from_above() {
     drop(writer);
     store.close().await;
 }
+
+/// A long download evicted its own head between two shards. Other requests then loaded a second copy from disk, and
+/// both copies fetched the next shard from the origin.
+#[tokio::test]
+async fn an_object_with_gaps_is_not_evicted_while_a_request_holds_it() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let small = Settings { memory_bytes_max: 256 << 10, ..settings(dir.path()) };
+    let store = Store::open(small, NOW).await.expect("opens");
+    let first_shard = NewObject { until: Some(10_000), ..new("a", &store, Some(100_000)) };
+    let object = put_new(&store, first_shard, &content(1, 10_000)).await;
+    let crowd_out = async |round: u64| {
+        for number in 0..20 {
+            let text = format!("{round}-{number}");
+            let other = put(&store, &text, &content(number, 50_000)).await;
+            for _ in 0..2 {
+                read_all(&other).await.expect("reads");
+            }
+        }
+    };
+    crowd_out(0).await;
+    assert!(store.peek(&Key::of("a")).is_some_and(|found| Arc::ptr_eq(&found.objects[0], &object)));
+    drop(object);
+    crowd_out(1).await;
+    assert!(!store.is_in_memory(&Key::of("a")));
+}
