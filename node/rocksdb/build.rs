@@ -10,6 +10,7 @@ use std::{
     fmt::Write,
     fs::{self, File},
     path::{Path, PathBuf},
+    time::{Duration, UNIX_EPOCH},
 };
 
 use anyhow::{Context, Result, ensure};
@@ -46,6 +47,9 @@ fn main() -> Result<()> {
         // The target directory may be on another file system.
         fs::copy(scratch.join("librocksdb.a"), &library).map(drop)
     })?;
+    // Cargo watches the library in case it is deleted. One that is newer than this run would start the script again in
+    // the next build, and with it the compilation of the whole node.
+    File::options().write(true).open(&library)?.set_modified(UNIX_EPOCH + Duration::from_secs(1))?;
     fs::write(recipe_file, recipe)?;
     Ok(())
 }
