@@ -52,7 +52,12 @@ async fn a_drain_signals_the_routers_first_and_withdraws_when_the_traffic_is_gon
     let asked = lon.has(PREFIX, |route| route.is_shut_down_gracefully()).await;
     assert_eq!(asked.communities, ["64512:1", "64512:900", "65535:0"]);
     assert_eq!(asked.local_preference, Some(0));
-    node.admin_get("/readyz").await.expect_status(503);
+    // Readiness and the BGP session follow the same decision, in no fixed order.
+    until("it is not ready", async || match node.admin_get("/readyz").await.status {
+        503 => Ok(()),
+        status => Err(status.to_string()),
+    })
+    .await;
     // While a request is in flight, the node prepends but never withdraws.
     let pressed = |routes: &Value| reason(routes, PREFIX).contains("prepended 3 times");
     let routes_now = routes(node, "that it presses", pressed).await;
