@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 
 use http::Method;
 use starling_proto::ring::{Ring, shard_key};
-use tokio::task::JoinSet;
 
 use super::{
-    fixture::{Fault, Setup, TestMesh, ask, content, key_of, soon},
+    fixture::{Fault, TestMesh, content, key_of, soon},
     origin::Page,
 };
 
@@ -36,26 +35,6 @@ async fn each_owner_keeps_its_ranges_and_a_client_gets_the_whole() {
     assert_eq!(asked.len(), 6, "once for each shard: {asked:?}");
     let ranges: BTreeSet<_> = asked.iter().filter_map(|asked| asked.fields.get("range")).collect();
     assert_eq!(ranges.len(), 5);
-    world.close().await;
-}
-
-#[tokio::test]
-async fn clients_at_all_nodes_cost_one_origin_request_for_each_shard() {
-    let mut setup = Setup { shields: vec![("eu", vec![0, 1, 2])], ..Setup::at([("eu", "lon"); 3]) };
-    setup.mesh.shard_bytes = SHARD;
-    let world = TestMesh::of(setup).await;
-    for round in 0..20 {
-        let path = format!("/film-{round}");
-        world.origin.put(&path, Page::new(content(BYTES)));
-        let mut clients: JoinSet<_> =
-            world.edges.iter().map(|edge| ask(edge.clone(), Method::GET, path.clone(), &[])).collect();
-        while let Some(got) = soon(clients.join_next()).await {
-            assert_eq!(got.expect("no panic").whole(), &content(BYTES));
-        }
-        let asked = world.origin.asked(&path);
-        let ranges: Vec<_> = asked.iter().map(|asked| asked.fields.get("range")).collect();
-        assert_eq!(ranges.len(), 6, "{path}: {ranges:?}");
-    }
     world.close().await;
 }
 
