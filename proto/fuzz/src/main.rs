@@ -8,9 +8,10 @@ use std::{
 };
 
 use starling_fuzz::{TARGETS, Target};
+use starling_proto::wire::{Call, Message};
 
-/// Twice the largest kind of message is 8 MB, so only a false length asks for more.
-const ALLOCATION_BYTES_MAX: usize = 12 << 20;
+/// The decoder allows twice the size of the largest kind of message, so only an unchecked length asks for more.
+const ALLOCATION_BYTES_MAX: usize = 2 * Call::BYTES_MAX;
 
 static TARGET: LazyLock<Target> = LazyLock::new(|| {
     let wanted = std::env::var("STARLING_FUZZ_TARGET").unwrap_or_default();
