@@ -24,6 +24,8 @@ const HEAD_BYTES_MAX: u64 = 64 << 10;
 #[derive(Debug)]
 pub struct Answer {
     pub status: u16,
+    /// The status line and the headers.
+    pub head: String,
     pub body: Vec<u8>,
 }
 
@@ -34,12 +36,11 @@ pub fn get(addr: SocketAddr, path: &str) -> Result<Answer> {
     read_answer(&mut BufReader::new(stream))
 }
 
-/// Sends a GET over TLS 1.3. Also returns the negotiated cipher suite.
-pub fn get_tls(
+/// Connects over TLS 1.3, and completes the handshake.
+pub fn connect_tls(
     addr: SocketAddr,
-    path: &str,
     certificate: &CertificateDer<'static>,
-) -> Result<(Answer, String)> {
+) -> Result<StreamOwned<ClientConnection, TcpStream>> {
     let mut roots = RootCertStore::empty();
     roots.add(certificate.clone())?;
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -49,11 +50,8 @@ pub fn get_tls(
         .with_no_client_auth();
     let name = HOST.try_into().context("the host is no server name")?;
     let mut stream = StreamOwned::new(ClientConnection::new(Arc::new(config), name)?, connect(addr)?);
-    stream.write_all(request(path).as_bytes())?;
-    let mut reader = BufReader::new(stream);
-    let answer = read_answer(&mut reader)?;
-    let suite = reader.get_ref().conn.negotiated_cipher_suite().context("no cipher suite")?;
-    Ok((answer, format!("{:?}", suite.suite())))
+    stream.conn.complete_io(&mut stream.sock)?;
+    Ok(stream)
 }
 
 /// Connects with timeouts.
@@ -67,20 +65,27 @@ pub fn connect(addr: SocketAddr) -> Result<TcpStream> {
 
 /// The bytes of a GET on a connection that stays open.
 pub fn request(path: &str) -> String {
-    format!("GET {path} HTTP/1.1\r\nHost: {HOST}\r\n\r\n")
+    request_with(path, &[])
+}
+
+/// The same with more headers, each as `Name: value`.
+pub fn request_with(path: &str, headers: &[String]) -> String {
+    let headers: String = headers.iter().flat_map(|header| [header, "\r\n"]).collect();
+    format!("GET {path} HTTP/1.1\r\nHost: {HOST}\r\n{headers}\r\n")
 }
 
 /// Reads exactly one response.
 pub fn read_answer(reader: &mut impl BufRead) -> Result<Answer> {
     let mut status = None;
     let mut length = None;
-    let mut head = reader.take(HEAD_BYTES_MAX);
+    let (mut limited, mut head) = (reader.take(HEAD_BYTES_MAX), String::new());
     let mut line = Vec::new();
     loop {
         line.clear();
-        head.read_until(b'\n', &mut line).context("the head broke off")?;
+        limited.read_until(b'\n', &mut line).context("the head broke off")?;
         ensure!(line.ends_with(b"\n"), "the head broke off or is too long");
         let text = String::from_utf8_lossy(&line);
+        head.push_str(&text);
         let text = text.trim_end();
         if text.is_empty() {
             break;
@@ -96,12 +101,13 @@ pub fn read_answer(reader: &mut impl BufRead) -> Result<Answer> {
             _ => {}
         }
     }
+    let length = if status == Some(304) { Some(0) } else { length };
     let (Some(status), Some(length)) = (status, length) else {
         bail!("the answer has no Content-Length");
     };
     let mut body = vec![0; length];
     reader.read_exact(&mut body).context("the body broke off")?;
-    Ok(Answer { status, body })
+    Ok(Answer { status, head, body })
 }
 
 #[cfg(test)]

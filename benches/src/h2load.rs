@@ -1,10 +1,11 @@
 //! Runs the load generator `h2load`, for HTTP/2 and for requests at a fixed rate.
 
-use std::path::Path;
+use std::{net::SocketAddr, path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
 
 use crate::{
+    cases::{Case, Protocol},
     client::HOST,
     wrk::{Load, Pressure},
 };
@@ -12,15 +13,22 @@ use crate::{
 /// Concurrent requests per HTTP/2 connection.
 pub const STREAMS: u32 = 8;
 
-/// Asks for `url` as fast as the server answers, or at `rate` requests a second. Any answer but 2xx is an error.
-pub fn run(h2load: &Path, url: &str, is_http2: bool, rate: Option<f64>, pressure: Pressure) -> Result<Load> {
+/// Requests cycle through at most this many objects, whose URLs are arguments.
+const OBJECTS_MAX: u64 = 1000;
+
+/// Sends the case's requests as fast as the server responds, or at `rate` a second. Any status but 2xx is an error.
+pub fn run(
+    h2load: &Path,
+    addr: SocketAddr,
+    case: Case,
+    rate: Option<f64>,
+    pressure: Pressure,
+) -> Result<Load> {
     let log = tempfile::NamedTempFile::new()?;
-    let streams = if is_http2 { STREAMS } else { 1 };
+    let streams = if case.protocol == Protocol::Http2 { STREAMS } else { 1 };
     let connections = pressure.connections.div_ceil(streams);
-    let mut command = pressure.command(h2load);
+    let mut command = command(h2load, addr, case, pressure);
     command.args([format!("-c{connections}"), format!("-m{streams}"), format!("-D{}", pressure.seconds)]);
-    command.args(["-H", &format!(":authority: {HOST}")]).arg(url);
-    command.args((!is_http2).then_some("--h1"));
     if let Some(rate) = rate {
         command.arg(format!("--rps={}", rate / f64::from(connections))).arg("--log-file").arg(log.path());
     }
@@ -28,6 +36,24 @@ pub fn run(h2load: &Path, url: &str, is_http2: bool, rate: Option<f64>, pressure
     let requests = answered(&text).with_context(|| format!("h2load said:\n{text}"))?;
     let requests_per_s = requests as f64 / f64::from(pressure.seconds);
     Ok(Load { requests, requests_per_s, p99_us: p99_us(&std::fs::read_to_string(log)?), generator_percent })
+}
+
+/// Sends one request over HTTP/2, and returns a text that has the response's headers.
+pub fn head(h2load: &Path, addr: SocketAddr, case: Case, pressure: Pressure) -> Result<String> {
+    let mut command = command(h2load, addr, case, pressure);
+    command.args(["-n1", "--verbose"]);
+    let (text, _) = pressure.output(command)?;
+    ensure!(text.contains("Application protocol: h2"), "the server does not use HTTP/2:\n{text}");
+    Ok(text)
+}
+
+fn command(h2load: &Path, addr: SocketAddr, case: Case, pressure: Pressure) -> Command {
+    let mut command = pressure.command(h2load);
+    command.args(["-H", &format!(":authority: {HOST}")]);
+    command.args(case.headers().iter().flat_map(|header| ["-H", header]));
+    command.args((case.protocol != Protocol::Http2).then_some("--h1"));
+    command.args((0..case.objects.min(OBJECTS_MAX)).map(|number| case.base_url(addr) + &case.path(number)));
+    command
 }
 
 fn answered(text: &str) -> Result<u64> {

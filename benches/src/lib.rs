@@ -6,6 +6,9 @@
 //! | [`machine`] | core assignment and hardware description |
 //! | [`origin`] | the origin behind all servers |
 //! | [`servers`] | configures and starts each server |
+//! | [`pop`] | starts a PoP of real nodes |
+//! | [`cases`] | the rows: requests and their right responses |
+//! | [`interrupt`] | defers SIGINT and SIGTERM |
 //! | [`process`] | a pinned process: its CPU time, its memory, its end |
 //! | [`client`] | a minimal HTTP/1.1 client |
 //! | [`fill`] | makes a server store many objects |
@@ -19,14 +22,17 @@
 //!
 //! Everything is on loopback; what is started here is ended here, also when this process is interrupted.
 
+pub mod cases;
 pub mod client;
 pub mod fill;
 pub mod h2load;
+pub mod interrupt;
 pub mod machine;
 pub mod mesh;
 pub mod origin;
 pub mod plot;
 pub mod policies;
+pub mod pop;
 pub mod process;
 pub mod push;
 pub mod report;

@@ -32,11 +32,13 @@ impl Cores {
 #[derive(Clone, Debug)]
 pub struct Programs {
     pub starling: PathBuf,
+    /// Another build of the node, to compare with.
+    pub baseline: Option<PathBuf>,
     /// nginx, with TLS.
     pub nginx: PathBuf,
     /// HAProxy, with TLS.
     pub haproxy: PathBuf,
-    pub varnishd: PathBuf,
+    pub varnishd: Option<PathBuf>,
     pub wrk: PathBuf,
     /// The load generator for HTTP/2 and for fixed rates.
     pub h2load: PathBuf,
@@ -55,18 +57,17 @@ pub fn starling() -> Result<PathBuf> {
 }
 
 impl Programs {
-    /// Finds all programs, or reports which is missing and how to install it.
+    /// Finds all programs, or reports which is missing and how to install it. Varnish is optional.
     pub fn find() -> Result<Self> {
         for tool in ["taskset", "setpriv", "kill"] {
             which(tool).with_context(|| format!("needs `{tool}`: apt-get install util-linux procps"))?;
         }
         let starling = starling()?;
-        let found = [which("nginx"), which("haproxy"), which("varnishd"), which("wrk"), which("h2load")];
-        let [Some(nginx), Some(haproxy), Some(varnishd), Some(wrk), Some(h2load)] = found else {
+        let found = [which("nginx"), which("haproxy"), which("wrk"), which("h2load")];
+        let [Some(nginx), Some(haproxy), Some(wrk), Some(h2load)] = found else {
             let packages = [
                 ("nginx", "nginx-light"),
                 ("haproxy", "haproxy"),
-                ("varnishd", "varnish"),
                 ("wrk", "wrk"),
                 ("h2load", "nghttp2-client"),
             ];
@@ -77,20 +78,21 @@ impl Programs {
                 .collect();
             bail!("missing: {0}. Install with: testbed/setup {0}, or apt-get install {0}", missing.join(" "));
         };
-        Ok(Self { starling, nginx, haproxy, varnishd, wrk, h2load })
+        Ok(Self { starling, baseline: None, nginx, haproxy, varnishd: which("varnishd"), wrk, h2load })
     }
 
     /// Returns each server's version line.
     pub fn versions(&self) -> Vec<String> {
         let asked = [
-            (&self.starling, "--version"),
-            (&self.nginx, "-v"),
-            (&self.haproxy, "-v"),
-            (&self.varnishd, "-V"),
-            (&self.wrk, "-v"),
-            (&self.h2load, "--version"),
+            (Some(&self.starling), "--version"),
+            (self.baseline.as_ref(), "--version"),
+            (Some(&self.nginx), "-v"),
+            (Some(&self.haproxy), "-v"),
+            (self.varnishd.as_ref(), "-V"),
+            (Some(&self.wrk), "-v"),
+            (Some(&self.h2load), "--version"),
         ];
-        asked.iter().filter_map(|(program, flag)| first_line(program, flag)).collect()
+        asked.into_iter().filter_map(|(program, flag)| first_line(program?, flag)).collect()
     }
 }
 

@@ -1,16 +1,16 @@
 //! Formats the results as Markdown and JSON.
 
-use std::fmt::Write as _;
-
 use serde_json::{Value, json};
 
 use crate::{
+    cases::{Case, Work},
     machine, plot,
-    rounds::{Case, Cell, Figures, Hits, Memory},
+    rounds::{Cell, Figures, Memory},
     servers::Kind,
 };
 
-const HEADER: &str = "Starling | nginx | HAProxy | Varnish | Starling ÷ the best other |";
+/// The name of the row for idle connections.
+pub const IDLE: &str = "idle HTTP/2 connection";
 
 #[derive(Debug)]
 pub struct Report {
@@ -18,71 +18,77 @@ pub struct Report {
     pub command: String,
     /// The servers' versions.
     pub versions: Vec<String>,
-    pub hits: Hits,
+    /// The columns.
+    pub kinds: Vec<Kind>,
+    pub cells: Vec<Cell>,
+    /// The resident bytes of an idle HTTP/2 connection.
+    pub idle: Vec<(Kind, f64)>,
     pub memory: Vec<Memory>,
 }
 
 impl Report {
-    /// Tables, each with the ratio to the best of the others.
+    /// Tables, each with the ratio to the best peer. The one of CPU per request is the last.
     pub fn markdown(&self) -> String {
-        let mut text = String::new();
-        let mut line =
-            |args: std::fmt::Arguments<'_>| writeln!(text, "{args}").expect("a string takes all text");
-        line(format_args!("`{}`\n", self.command));
-        for fact in machine::facts().iter().chain(&self.versions) {
-            line(format_args!("- {fact}"));
+        let mut lines = vec![format!("`{}`\n", self.command)];
+        lines.extend(machine::facts().iter().chain(&self.versions).map(|fact| format!("- {fact}")));
+        for &kind in &self.kinds {
+            let suite = self.cells_of(kind).find_map(|cell| cell.suite.as_ref());
+            lines.extend(suite.map(|suite| format!("- {}: {suite}", kind.name())));
         }
-        for (kind, suite) in &self.hits.suites {
-            line(format_args!("- {}: {suite}", kind.name()));
-        }
-        type Measure = (&'static str, (usize, Best), fn(&Figures) -> Option<f64>);
+        let grown = |bytes: fn(&Memory) -> f64| {
+            self.values(|kind| Some(mib(bytes(self.memory.iter().find(|memory| memory.kind == kind)?) * 1e6)))
+        };
+        let idle = self.values(|kind| Some(self.idle.iter().find(|(of, _)| *of == kind)?.1 / 1024.0));
+        let memory = [
+            (
+                "highest while serving plain hits, MiB",
+                self.values(|kind| Some(mib(self.resident_max(kind)? as f64))),
+            ),
+            ("resident for 10^6 objects of 1 KiB, MiB", grown(|memory| memory.resident_bytes_per_object)),
+            ("files for 10^6 objects of 1 KiB, MiB", grown(|memory| memory.disk_bytes_per_object)),
+            (&format!("{IDLE}, KiB"), idle),
+        ];
+        lines.extend(self.table(
+            "memory",
+            (1, f64::min),
+            memory.map(|(name, values)| (name.to_owned(), values)),
+        ));
+        type Measure = (&'static str, (usize, Best), fn(Figures) -> Option<f64>);
         let measures: [Measure; 4] = [
-            ("hits per second, one core (more is better)", (0, f64::max), |figures| {
-                Some(figures.requests_per_s)
-            }),
-            ("server CPU per hit, us (less is better)", (2, f64::min), |figures| Some(figures.cpu_us)),
-            ("99th percentile of latency, us, at 70 % of the best peer's rate", (0, f64::min), |figures| {
-                figures.p99_us
-            }),
             ("how busy the load generator's core was, %", (0, f64::min), |figures| {
                 Some(figures.generator_percent)
             }),
+            ("99th percentile of latency, us, at 70 % of the best peer's rate", (0, f64::min), |figures| {
+                figures.p99_us
+            }),
+            ("requests per second, one core (more is better)", (0, f64::max), |figures| {
+                Some(figures.requests_per_s)
+            }),
+            ("server CPU per request, us (less is better)", (2, f64::min), |figures| Some(figures.cpu_us)),
         ];
         for (title, how, figure) in measures {
-            line(format_args!("\n| {title} | {HEADER}\n|---|---:|---:|---:|---:|---:|"));
-            for case in self.cases() {
-                let of = |kind| self.figures(case, kind).and_then(|figures| figure(&figures));
-                line(format_args!("| {} | {}", case.name(), row(Kind::ALL.map(of), how)));
-            }
+            let row = |case: Case| (case.name(), self.values(|kind| figure(self.figures(case, kind)?)));
+            lines.extend(self.table(title, how, self.cases().map(row)));
         }
-        line(format_args!("\n| memory | {HEADER}\n|---|---:|---:|---:|---:|---:|"));
-        let resident = Kind::ALL.map(|kind| {
-            let held = self.hits.resident_max_bytes.iter().find(|(of, _)| *of == kind);
-            held.map(|(_, bytes)| mib(*bytes as f64))
-        });
-        line(format_args!("| highest while serving hits, MiB | {}", row(resident, (0, f64::min))));
-        let grown = |bytes: fn(&Memory) -> f64| {
-            Kind::ALL.map(|kind| {
-                let memory = self.memory.iter().find(|memory| memory.kind == kind);
-                memory.map(|memory| mib(bytes(memory) * 1e6))
-            })
-        };
-        line(format_args!(
-            "| resident for 10^6 objects of 1 KiB, MiB | {}",
-            row(grown(|memory| memory.resident_bytes_per_object), (0, f64::min))
-        ));
-        line(format_args!(
-            "| files for 10^6 objects of 1 KiB, MiB | {}",
-            row(grown(|memory| memory.disk_bytes_per_object), (0, f64::min))
-        ));
-        text
+        for pop in self.cells.iter().filter(|cell| cell.case.work == Work::Pop) {
+            let remote = pop.figures.remote_percent.unwrap_or_default();
+            let mut line =
+                format!("\n{}: {remote:.0} % of the PoP's hits came from another node.", pop.kind.name());
+            if let Some(local) = self.cells_of(pop.kind).find(|cell| cell.case.is_small()) {
+                let ratio = pop.figures.cpu_us / local.figures.cpu_us;
+                line += &format!(" A hit in the PoP costs {ratio:.2} times its own plain local hit.");
+            }
+            lines.push(line);
+        }
+        lines.join("\n")
     }
 
     /// Everything in the tables, and what they were made from.
     pub fn json(&self) -> Value {
         let cell = |cell: &Cell| {
-            let figures = cell.figures?;
-            Some(json!({
+            let figures = cell.figures;
+            json!({
+                "row": cell.case.name(),
                 "server": cell.kind.name(),
                 "body_bytes": cell.case.bytes,
                 "tls": cell.case.is_tls(),
@@ -91,9 +97,11 @@ impl Report {
                 "cpu_us_per_request": figures.cpu_us,
                 "p99_us": figures.p99_us,
                 "generator_percent": figures.generator_percent,
-            }))
+                "remote_percent": figures.remote_percent,
+            })
         };
-        let resident = self.hits.resident_max_bytes.iter();
+        let resident = self.kinds.iter().filter_map(|&kind| Some((kind, self.resident_max(kind)?)));
+        let idle = self.idle.iter().map(|(kind, bytes)| json!({ "server": kind.name(), "bytes": bytes }));
         let memory = self.memory.iter().map(|memory| {
             json!({
                 "server": memory.kind.name(),
@@ -105,28 +113,64 @@ impl Report {
             "command": self.command,
             "machine": machine::facts(),
             "versions": self.versions,
-            "hits": self.hits.cells.iter().filter_map(cell).collect::<Vec<_>>(),
+            "hits": self.cells.iter().map(cell).collect::<Vec<_>>(),
             "resident_max": resident
                 .map(|(kind, bytes)| json!({ "server": kind.name(), "bytes": bytes }))
                 .collect::<Vec<_>>(),
+            "idle_http2_connection": idle.collect::<Vec<_>>(),
             "objects": memory.collect::<Vec<_>>(),
         })
     }
 
-    /// Writes a chart of the CPU for a hit.
+    /// Writes a chart of the CPU for a request.
     pub fn plot(&self, file: &std::path::Path) -> anyhow::Result<()> {
-        let cpu = |case| Kind::ALL.map(|kind| Some(self.figures(case, kind)?.cpu_us)).to_vec();
+        let cpu = |case| self.kinds.iter().map(|&kind| Some(self.figures(case, kind)?.cpu_us)).collect();
         let groups: Vec<_> = self.cases().map(|case| (case.name(), cpu(case))).collect();
         let note = format!("{}; {}", self.command, machine::facts()[..2].join("; "));
-        plot::bars(file, "CPU for a hit, in microseconds", &note, &Kind::ALL.map(Kind::name), &groups)
+        plot::bars(file, "CPU for a request, in microseconds", &note, &self.names(), &groups)
+    }
+
+    /// A table of the rows that have a value, if there are any.
+    fn table(
+        &self,
+        title: &str,
+        how: (usize, Best),
+        rows: impl IntoIterator<Item = (String, Values)>,
+    ) -> Option<String> {
+        let rows = rows.into_iter().filter(|(_, values)| values.iter().any(|(_, value)| value.is_some()));
+        let rows: Vec<String> =
+            rows.map(|(name, values)| format!("| {name} | {} |", row(&values, how))).collect();
+        let mut columns = [self.names(), vec!["best peer", "Starling ÷ best peer"]].concat();
+        columns.extend(self.kinds.contains(&Kind::Baseline).then_some("Starling ÷ baseline"));
+        let (names, rule) = (columns.join(" | "), "---:|".repeat(columns.len()));
+        (!rows.is_empty()).then(|| format!("\n| {title} | {names} |\n|---|{rule}\n{}", rows.join("\n")))
+    }
+
+    fn names(&self) -> Vec<&'static str> {
+        self.kinds.iter().map(|kind| kind.name()).collect()
+    }
+
+    fn values(&self, of: impl Fn(Kind) -> Option<f64>) -> Values {
+        self.kinds.iter().map(|&kind| (kind, of(kind))).collect()
+    }
+
+    fn cells_of(&self, kind: Kind) -> impl Iterator<Item = &Cell> {
+        self.cells.iter().filter(move |cell| cell.kind == kind)
     }
 
     fn cases(&self) -> impl Iterator<Item = Case> {
-        self.hits.cells.iter().filter(|cell| cell.kind == Kind::Starling).map(|cell| cell.case)
+        self.cells_of(Kind::Starling).map(|cell| cell.case)
     }
 
     fn figures(&self, case: Case, kind: Kind) -> Option<Figures> {
-        self.hits.cells.iter().find(|cell| cell.case == case && cell.kind == kind)?.figures
+        Some(self.cells_of(kind).find(|cell| cell.case == case)?.figures)
+    }
+
+    fn resident_max(&self, kind: Kind) -> Option<u64> {
+        self.cells_of(kind)
+            .filter(|cell| cell.case.work == Work::Plain)
+            .map(|cell| cell.resident_max_bytes)
+            .max()
     }
 }
 
@@ -137,15 +181,23 @@ fn mib(bytes: f64) -> f64 {
 /// Which of two values is the better.
 type Best = fn(f64, f64) -> f64;
 
-/// The values of the servers, with this many decimals, and the ratio of the first to the best of the others.
-fn row(values: [Option<f64>; Kind::ALL.len()], (decimals, best): (usize, Best)) -> String {
+/// The value of each server, beginning with Starling.
+type Values = Vec<(Kind, Option<f64>)>;
+
+/// The values with this many decimals, the best peer, and Starling's ratios to it and to the baseline.
+fn row(values: &Values, (decimals, best): (usize, Best)) -> String {
     let cell = |value: Option<f64>, decimals: usize| {
         value.map_or_else(|| "–".to_owned(), |value| format!("{value:.decimals$}"))
     };
-    let [starling, others @ ..] = values;
-    let best = others.into_iter().flatten().filter(|other| *other != 0.0).reduce(best);
-    let cells = values.map(|value| cell(value, decimals));
-    format!("{} | {} |", cells.join(" | "), cell(starling.zip(best).map(|(own, best)| own / best), 2))
+    let ratio = |other: Option<f64>| cell(values[0].1.zip(other).map(|(own, other)| own / other), 2);
+    let peers =
+        || values.iter().filter(|(kind, value)| kind.is_peer() && value.is_some_and(|value| value != 0.0));
+    let best = peers().filter_map(|(_, value)| *value).reduce(best);
+    let name = peers().find(|(_, value)| *value == best).map_or("–", |(kind, _)| kind.name());
+    let mut cells: Vec<String> = values.iter().map(|(_, value)| cell(*value, decimals)).collect();
+    cells.extend([name.to_owned(), ratio(best)]);
+    cells.extend(values.iter().find(|(kind, _)| *kind == Kind::Baseline).map(|(_, value)| ratio(*value)));
+    cells.join(" | ")
 }
 
 #[cfg(test)]
@@ -153,10 +205,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_has_the_ratio_to_the_best_and_a_dash_for_what_there_is_not() {
-        let values = [Some(10.0), Some(4.0), None, Some(5.0)];
-        assert_eq!(row(values, (1, f64::min)), "10.0 | 4.0 | – | 5.0 | 2.50 |");
-        assert_eq!(row(values, (0, f64::max)), "10 | 4 | – | 5 | 2.00 |");
-        assert_eq!(row([Some(1.0), Some(0.0), None, None], (0, f64::min)), "1 | 0 | – | – | – |");
+    fn a_row_has_the_ratios_to_the_best_peer_and_to_the_baseline() {
+        let values = Kind::ALL.into_iter().zip([Some(10.0), Some(2.0), Some(4.0), None, Some(5.0)]).collect();
+        assert_eq!(row(&values, (1, f64::min)), "10.0 | 2.0 | 4.0 | – | 5.0 | nginx | 2.50 | 5.00");
+        assert_eq!(row(&values, (0, f64::max)), "10 | 2 | 4 | – | 5 | Varnish | 2.00 | 5.00");
+        let values = vec![(Kind::Starling, Some(1.0)), (Kind::Nginx, Some(0.0))];
+        assert_eq!(row(&values, (0, f64::min)), "1 | 0 | – | –");
     }
 }

@@ -26,7 +26,10 @@ use tokio::{
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
-use crate::{client, servers::Identity};
+use crate::{
+    client, origin,
+    servers::{Identity, Kind, Server, Setup},
+};
 
 /// Connections from one address; a server may allow only so many.
 const PER_ADDRESS: usize = 100;
@@ -153,6 +156,23 @@ impl Client {
         }
         Ok(open)
     }
+}
+
+/// The resident memory that an idle connection adds to a fresh server after one request, in bytes.
+pub fn idle_bytes(kind: Kind, setup: &Setup, version: Version, connections: usize) -> Result<f64> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let server = Server::start(kind, setup)?;
+    let client = Client::new(version, server.https.context("it has no TLS")?, &setup.identity)?;
+    let path = origin::path(1 << 10);
+    runtime.block_on(async {
+        // Keep one-time allocations out of the per-connection cost.
+        drop(client.open(100, &path).await?);
+        let before = server.process.resident_bytes();
+        let open = client.open(connections, &path).await?;
+        // Idle connections release memory.
+        tokio::time::sleep(Duration::from_secs(4)).await;
+        Ok(server.process.resident_bytes().saturating_sub(before) as f64 / open.len() as f64)
+    })
 }
 
 /// Sends concurrent requests on each connection until the time is up. Returns the number of responses, each of `bytes`.

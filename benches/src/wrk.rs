@@ -1,10 +1,16 @@
 //! Runs the load generator `wrk` and parses its output.
 
-use std::{path::Path, process::Command};
+use std::{net::SocketAddr, path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::{client::HOST, process};
+use crate::{
+    cases::{Case, Work},
+    process,
+};
+
+/// No response of these benchmarks has a longer head.
+const HEAD_BYTES_MAX: u64 = 1 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Load {
@@ -49,26 +55,47 @@ impl Pressure {
     }
 }
 
-/// Asks for `url` as fast as the server answers. With several `objects`, its last character is replaced by a random number
-/// below that count. Any answer but 2xx, and any broken connection, is an error.
-pub fn run(wrk: &Path, url: &str, objects: u64, pressure: Pressure) -> Result<Load> {
-    let mut command = pressure.command(wrk);
-    command.args(["-t1", &format!("-c{}", pressure.connections), &format!("-d{}s", pressure.seconds)]);
+/// Sends the case's requests as fast as the servers at `addrs` respond, with an equal share of the connections for
+/// each. Misses name the objects from number `first` on. An error status, a broken connection and a wrong mean
+/// length of the responses are errors.
+pub fn run(wrk: &Path, addrs: &[SocketAddr], case: Case, first: u64, pressure: Pressure) -> Result<Load> {
+    let request = case.request(0);
+    let (start, rest) = request.split_once("0 HTTP/1.1").context("the path does not end with the number")?;
+    let number = match case.work {
+        Work::Miss => "number + 1".to_owned(),
+        _ => format!("math.random(0, {})", case.objects - 1),
+    };
+    let ports: Vec<String> = addrs.iter().map(|addr| addr.port().to_string()).collect();
+    let lua = format!(
+        r#"local ports, number = {{ {ports} }}, {first} - 1
+        function setup(thread)
+            local port = table.remove(ports)
+            thread.addr = wrk.lookup(wrk.host, port)[1]
+            thread:set("port", port)
+        end
+        function init() math.randomseed(os.time() + port) end
+        function request()
+            number = {number}
+            return {start:?} .. number .. {rest:?}
+        end
+        function done(summary) print("Bytes: " .. summary.bytes) end"#,
+        ports = ports.join(", "),
+        rest = format!(" HTTP/1.1{rest}"),
+    );
     let script = tempfile::NamedTempFile::new()?;
-    if objects > 1 {
-        let lua = format!(
-            r#"math.randomseed(os.time())
-            local start = "GET " .. wrk.path:sub(1, -2)
-            function request() return start .. math.random(0, {}) .. " HTTP/1.1\r\nHost: {HOST}\r\n\r\n" end"#,
-            objects - 1
-        );
-        std::fs::write(&script, lua)?;
-        command.arg("-s").arg(script.path());
-    }
-    // The same host as when it was warmed: it is part of the cache key.
-    command.args(["--latency", "--timeout", "30s", "-H", &format!("Host: {HOST}"), url]);
+    std::fs::write(&script, lua)?;
+    let (threads, connections) = (addrs.len(), addrs.len().max(pressure.connections as usize));
+    let mut command = pressure.command(wrk);
+    command.args([format!("-t{threads}"), format!("-c{connections}"), format!("-d{}s", pressure.seconds)]);
+    command.args(["--latency", "--timeout", "30s", "-s"]).arg(script.path()).arg(case.base_url(addrs[0]));
     let (text, generator_percent) = pressure.output(command)?;
     let load = parse(&text).with_context(|| format!("cannot read what wrk said:\n{text}"))?;
+
+    // wrk does not distinguish 200, 206 and 304, but their lengths do. It also counts unfinished responses.
+    let bytes = text.lines().find_map(|line| line.strip_prefix("Bytes: ")?.parse::<u64>().ok());
+    let (bytes, body) = (bytes.context("no count of bytes")?, case.response().1.len() as u64);
+    let right = load.requests * body..=(load.requests + connections as u64) * (body + HEAD_BYTES_MAX);
+    ensure!(right.contains(&bytes), "a response has {} bytes for a body of {body}", bytes / load.requests);
     Ok(Load { generator_percent, ..load })
 }
 

@@ -5,11 +5,12 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use clap::Parser;
 use starling_benches::{
+    cases::Case,
     fill::fill,
     machine,
     origin::Behind,
-    rounds::{self, Case},
-    servers::{Server, Setup},
+    rounds,
+    servers::{Kind, Server, Setup},
     wrk::Pressure,
 };
 
@@ -38,7 +39,7 @@ fn main() -> Result<()> {
     let mut setup =
         Setup { memory_bytes, disk_bytes, objects: 0, ..Setup::new(behind.addr(), scratch.path())? };
     let pressure = Pressure { core: setup.cores.generator, connections: 64, seconds: 2 };
-    let mut node = Server::node(&setup, &[])?;
+    let mut node = Server::start(Kind::Starling, &setup)?;
     println!(
         "| objects | miss, us | hit over all, us | resident, MiB | disk, MiB | written ÷ bodies | start, ms |"
     );
@@ -54,10 +55,10 @@ fn main() -> Result<()> {
             eprintln!("{until} objects are stored");
         }
         let miss_us = (node.process.cpu_us()? - before_us) / added;
-        let mut hits = Vec::new();
+        let (case, mut hits) = (Case { objects, ..Case::SMALL }, Vec::new());
         for _ in 0..3 {
-            hits.extend(
-                rounds::run(&node, Case::SMALL, None, pressure, &setup, &behind)?.map(|run| run.cpu_us),
+            hits.push(
+                rounds::run(std::slice::from_ref(&node), case, None, pressure, &setup, &behind)?.cpu_us,
             );
         }
         let hit_us = rounds::median(hits).context("nothing was measured")?;

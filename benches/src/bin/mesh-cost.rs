@@ -13,9 +13,9 @@ use starling_benches::{
     fill::{fill, in_parallel},
     machine,
     origin::Behind,
-    servers::{Server, Setup},
+    pop::{self, metric},
+    servers::{Kind, Server, Setup},
 };
-use starling_testbed::cluster::start_mesh;
 
 /// Measures nodes of one PoP on loopback. The node is STARLING_BIN, or `starling` beside this program.
 #[derive(Parser)]
@@ -41,51 +41,19 @@ fn main() -> Result<()> {
     let arguments = Arguments::parse();
     let scratch = tempfile::Builder::new().prefix("mesh-cost-").tempdir()?;
     let behind = Behind::start(scratch.path())?;
-    let mut setup = Setup::new(behind.addr(), scratch.path())?;
+    let setup = Setup::new(behind.addr(), scratch.path())?;
     if arguments.objects > 0 {
-        through_the_owner(&mut setup, arguments.objects, &behind)?;
+        through_the_owner(&setup, arguments.objects, &behind)?;
     }
     if arguments.purges > 0 {
-        purges(&pop(&mut setup, 3, true)?, arguments.purges)?;
+        purges(&pop::start(Kind::Starling, &setup, 3, true)?, arguments.purges)?;
     }
     for size in arguments.gossip {
         behind.go_on()?;
-        gossip(&pop(&mut setup, size, true)?)?;
+        gossip(&pop::start(Kind::Starling, &setup, size, true)?)?;
     }
     println!("{}", machine::facts().join("; "));
     Ok(())
-}
-
-/// Starts nodes, on one core or on both, and waits until all know each other and their region takes purges.
-fn pop(setup: &mut Setup, size: usize, on_both_cores: bool) -> Result<Vec<Server>> {
-    let (_, nodes) = start_mesh(vec![("eu", "lon"); size], |node, peers| {
-        let flags = node.flags(peers);
-        let server = Server::node(setup, &flags.iter().map(String::as_str).collect::<Vec<_>>());
-        if on_both_cores {
-            std::mem::swap(&mut setup.cores.server, &mut setup.cores.generator);
-        }
-        server
-    })?;
-    let until = Instant::now() + Duration::from_secs(180);
-    let all = (size * size) as f64;
-    while metric(&nodes, "starling_region_members")? < all {
-        ensure!(Instant::now() < until, "{size} nodes did not join their region's group");
-        thread::sleep(Duration::from_secs(1));
-    }
-    // Rings and leases follow within some heartbeats.
-    thread::sleep(Duration::from_secs(5));
-    Ok(nodes)
-}
-
-/// Sums the series with this name prefix over all nodes.
-fn metric(nodes: &[Server], name: &str) -> Result<f64> {
-    let mut sum = 0.0;
-    for node in nodes {
-        let text = String::from_utf8(client::get(node.listener("admin")?, "/metrics")?.body)?;
-        let series = text.lines().filter(|line| line.starts_with(name));
-        sum += series.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum::<f64>();
-    }
-    Ok(sum)
 }
 
 /// The CPU time that the nodes take while `work` is done, in microseconds.
@@ -97,15 +65,15 @@ fn cpu_us(nodes: &[Server], work: impl FnOnce() -> Result<()>) -> Result<f64> {
 }
 
 /// The first node is the shield. The second owns about half of the objects, and gets the others from their owner each time.
-fn through_the_owner(setup: &mut Setup, objects: u64, behind: &Behind) -> Result<()> {
-    let nodes = pop(setup, 2, false)?;
+fn through_the_owner(setup: &Setup, objects: u64, behind: &Behind) -> Result<()> {
+    let nodes = pop::start(Kind::Starling, setup, 2, false)?;
     fill(nodes[1].http, 1024, 0..objects)?;
     let fetches = || metric(&nodes, "starling_peer_fetches_total");
-    let (asked, fetched) = (behind.requests(), fetches()?);
+    let (asked, fetched) = (behind.requests()?, fetches()?);
     let mixed_us = cpu_us(&nodes, || fill(nodes[1].http, 1024, 0..objects))?;
     let remote = fetches()? - fetched;
     ensure!(
-        remote > 0.0 && behind.requests() - asked <= objects / 100,
+        remote > 0.0 && behind.requests()? - asked <= objects / 100,
         "the objects did not come from the owner"
     );
     let hot = std::iter::repeat_n(0, objects as usize);

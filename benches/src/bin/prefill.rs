@@ -12,15 +12,19 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Parser;
 use starling_benches::{
     client,
+    interrupt::Interrupt,
     machine::{self, Cores},
-    origin::{self, Behind},
+    origin,
     process::Process,
     servers::listening,
 };
-use starling_testbed::load::{
-    lines::{Line, Lines},
-    trace,
-    units::{self, percent, size},
+use starling_testbed::{
+    load::{
+        lines::{Line, Lines},
+        trace,
+        units::{self, percent, size},
+    },
+    origin::{Origin, Settings},
 };
 use tempfile::TempDir;
 
@@ -63,7 +67,10 @@ fn main() -> Result<()> {
     let (before, peak) = paths.split_at(paths.len() * usize::from(100 - arguments.peak_percent) / 100);
     ensure!(!before.is_empty(), "the trace is too short");
     let scratch = tempfile::tempdir()?;
-    let origin = Behind::start(scratch.path())?;
+    let interrupt = Interrupt::listen()?;
+    // A trace needs bodies of any length, which the testbed's origin generates.
+    let settings = Settings { root: scratch.path().to_owned(), ..Settings::default() };
+    let origin = interrupt.runtime.block_on(Origin::start(settings))?;
     let log = scratch.path().join("before.log");
     println!("{} requests before the peak, {} in it.\n", before.len(), peak.len());
     println!("| cache | prefill | peak byte hit ratio | from the origin: prefill | peak |");
@@ -71,16 +78,16 @@ fn main() -> Result<()> {
     for (is_running, prefills) in [(true, false), (true, true), (false, false), (false, true)] {
         let mut node = Node::start(arguments.cache, &origin)?;
         if is_running {
-            node.replay(before, &origin)?;
+            node.replay(before, &interrupt)?;
             fs::write(&log, node.access_log(before.len())?)?;
         }
-        let at_start = origin.body_bytes();
+        let at_start = origin.stats().body_bytes;
         if prefills {
             warm(&log, arguments.budget, &format!("--admin={}", node.admin))?;
         }
-        let at_peak = origin.body_bytes();
-        let served = node.replay(peak, &origin)?;
-        let missed = origin.body_bytes() - at_peak;
+        let at_peak = origin.stats().body_bytes;
+        let served = node.replay(peak, &interrupt)?;
+        let missed = origin.stats().body_bytes - at_peak;
         println!(
             "| {} | {} | {} | {} | {} |",
             if is_running { "running" } else { "empty" },
@@ -122,7 +129,7 @@ fn warm(log: &Path, budget: u64, option: &str) -> Result<String> {
 }
 
 impl Node {
-    fn start(cache_bytes: u64, origin: &Behind) -> Result<Self> {
+    fn start(cache_bytes: u64, origin: &Origin) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let config = dir.path().join("starling.toml");
         let text = format!(
@@ -145,11 +152,11 @@ impl Node {
     }
 
     /// Sends the requests one after the other, and returns the bytes of the responses' bodies.
-    fn replay(&self, paths: &[String], origin: &Behind) -> Result<u64> {
+    fn replay(&self, paths: &[String], interrupt: &Interrupt) -> Result<u64> {
         let mut connection = BufReader::new(client::connect(self.http)?);
         let mut bytes = 0;
         for path in paths {
-            origin.go_on()?;
+            interrupt.go_on()?;
             connection.get_mut().write_all(client::request(path).as_bytes())?;
             let answer = client::read_answer(&mut connection).with_context(|| path.clone())?;
             ensure!(answer.status == 200, "{path}: status {}", answer.status);

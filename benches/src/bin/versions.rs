@@ -5,11 +5,11 @@ use std::{path::PathBuf, process::Command, time::Duration};
 use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
 use starling_benches::{
-    machine::{self, Cores, Programs},
+    machine::{self, Cores},
     origin::{self, Behind},
     process::Process,
     servers::{Identity, Kind, Server, Setup},
-    versions::{Client, Version, load, serve_quic},
+    versions::{Client, Version, idle_bytes, load, serve_quic},
 };
 
 /// Measures HTTP/1.1, HTTP/2 and HTTP/3 side by side: the server on one core, the clients on another.
@@ -42,25 +42,15 @@ fn main() -> Result<()> {
         let identity = Identity::read(serve[0].as_ref())?;
         return runtime.block_on(serve_quic(&identity, serve[1].parse()?));
     }
-    let (programs, cores) = (Programs::find()?, Cores::choose()?);
+    let scratch = tempfile::Builder::new().prefix("versions-").tempdir()?;
+    let behind = Behind::start(scratch.path())?;
+    let setup = Setup { memory_bytes: 1 << 30, ..Setup::new(behind.addr(), scratch.path())? };
+    let cores = setup.cores;
     // From here on this process is the clients.
     let pinned = Command::new("taskset")
         .args(["-pc", &cores.generator.to_string(), &std::process::id().to_string()])
         .output()?;
     ensure!(pinned.status.success(), "taskset: {}", String::from_utf8_lossy(&pinned.stderr));
-    let scratch = tempfile::Builder::new().prefix("versions-").tempdir()?;
-    let behind = Behind::start(scratch.path())?;
-    let identity = Identity::make(scratch.path())?;
-    let setup = Setup {
-        programs,
-        cores,
-        origin: behind.addr(),
-        identity,
-        memory_bytes: 1 << 30,
-        disk_bytes: 0,
-        access_log: false,
-        objects: 1,
-    };
 
     println!("| CPU of the server for a hit | {} |", Version::ALL.map(Version::name).join(" | "));
     println!("|---|{}", "---:|".repeat(Version::ALL.len()));
@@ -107,17 +97,8 @@ fn main() -> Result<()> {
                 continue;
             }
             behind.go_on()?;
-            let server = Server::start(kind, &setup)?;
-            let client = Client::new(version, server.https.context("it speaks TLS")?, &setup.identity)?;
-            let path = origin::path(1 << 10);
-            // Keep one-time allocations out of the per-connection cost.
-            drop(runtime.block_on(client.open(100, &path))?);
-            let before = server.process.resident_bytes();
-            let open = runtime.block_on(client.open(arguments.idle, &path))?;
-            // Idle connections release memory.
-            std::thread::sleep(Duration::from_secs(4));
-            let grown = server.process.resident_bytes().saturating_sub(before);
-            cells.push(format!("{:.1} KiB", grown as f64 / open.len() as f64 / 1024.0));
+            let bytes = idle_bytes(kind, &setup, version, arguments.idle)?;
+            cells.push(format!("{:.1} KiB", bytes / 1024.0));
         }
         println!("| {} | {} |", kind.name(), cells.join(" | "));
     }

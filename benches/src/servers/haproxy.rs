@@ -5,7 +5,7 @@ use std::{path::Path, process::Command};
 use anyhow::Result;
 
 use super::{Listening, Setup, free_addr, wait_until_listening};
-use crate::process::Process;
+use crate::{cases::RESPONSE_HEADER, process::Process};
 
 pub(super) fn start(setup: &Setup, dir: &Path) -> Result<Listening> {
     let (http, https) = (free_addr()?, free_addr()?);
@@ -16,20 +16,60 @@ pub(super) fn start(setup: &Setup, dir: &Path) -> Result<Listening> {
     // An object of 1 KiB takes two blocks of that size.
     let megabytes = (64 + setup.objects / 480).min(4095);
     let log = if setup.access_log { "  log stdout format raw local0\n  option httplog\n" } else { "" };
-    let config = dir.join("haproxy.cfg");
-    std::fs::write(
-        &config,
-        format!(
-            "global\n  nbthread 1\n  maxconn 4096\n  tune.bufsize 131072\n\
-             defaults\n  mode http\n  timeout client 60s\n  timeout server 60s\n  timeout connect 5s\n{log}\
-             cache objects\n  total-max-size {megabytes}\n  max-object-size 16000000\n  max-age 86400\n\
-             frontend clients\n  bind {http}\n  bind {https} ssl crt {} ssl-min-ver TLSv1.3 alpn h2,http/1.1\n  \
-             http-request cache-use objects\n  http-response cache-store objects\n  default_backend origin\n\
-             backend origin\n  server origin {}\n",
-            pair.display(),
-            setup.origin
+    let proxy = match setup.trusts_proxy {
+        true => "http-request set-src hdr_ip(x-forwarded-for,-1) if { src 127.0.0.1 }",
+        false => "",
+    };
+    let (name, value) = RESPONSE_HEADER;
+    // A lifetime can be changed only by rewriting the origin's header. wrk would wait for the body of a 304
+    // that states a length.
+    let rules = match setup.has_rules {
+        true => &format!(
+            "http-after-response set-header {name} {value}
+  http-after-response del-header content-length if {{ status 304 }}
+  use_backend pass if {{ path_beg /api/ }} || {{ req.fhdr(cookie) -m reg '(^|; )session' }}
+  use_backend static if {{ path_beg /static/ }}"
         ),
-    )?;
+        false => "",
+    };
+    let config = dir.join("haproxy.cfg");
+    let text = format!(
+        "global
+  nbthread 1
+  maxconn 4096
+  tune.bufsize 131072
+defaults
+  mode http
+  timeout client 60s
+  timeout server 60s
+  timeout connect 5s
+{log}
+cache objects
+  total-max-size {megabytes}
+  max-object-size 16000000
+  max-age 604800
+frontend clients
+  bind {http}
+  bind {https} ssl crt {pair} ssl-min-ver TLSv1.3 alpn h2,http/1.1
+  {proxy}
+  {rules}
+  default_backend origin
+backend origin
+  http-request cache-use objects
+  http-response cache-store objects
+  server origin {origin}
+backend static
+  http-request cache-use objects
+  http-response set-header cache-control max-age=604800
+  http-response cache-store objects
+  server origin {origin}
+backend pass
+  server origin {origin}
+",
+        pair = pair.display(),
+        origin = setup.origin
+    );
+    std::fs::write(&config, text)?;
     let mut command = Command::new(&setup.programs.haproxy);
     command.arg("-db").arg("-f").arg(&config);
     let mut process = Process::start("haproxy", setup.cores.server, &command, dir)?;

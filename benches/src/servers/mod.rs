@@ -2,13 +2,13 @@
 //!
 //! | | tier that is measured | what is set beyond defaults |
 //! | --- | --- | --- |
-//! | Starling | memory, disk tier off | memory budget |
+//! | Starling | memory; the disk tier is on for the ordinary site | memory budget |
 //! | HAProxy | its cache in memory | one thread, larger buffers |
 //! | nginx | files in the page cache | one worker, large output buffers, open file cache, upstream keep-alive |
 //! | Varnish | `malloc` storage | one thread pool, storage size; its shared memory log stays on, as in practice |
 
 mod haproxy;
-mod nginx;
+pub(crate) mod nginx;
 mod starling;
 mod varnish;
 
@@ -32,6 +32,8 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Starling,
+    /// Another build of Starling.
+    Baseline,
     /// nginx with `proxy_cache`.
     Nginx,
     /// HAProxy with its cache.
@@ -41,14 +43,28 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Self; 4] = [Self::Starling, Self::Nginx, Self::Haproxy, Self::Varnish];
+    pub const ALL: [Self; 5] = [Self::Starling, Self::Baseline, Self::Nginx, Self::Haproxy, Self::Varnish];
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Starling => "Starling",
+            Self::Baseline => "baseline",
             Self::Nginx => "nginx",
             Self::Haproxy => "HAProxy",
             Self::Varnish => "Varnish",
+        }
+    }
+
+    /// Whether it is another product.
+    pub fn is_peer(self) -> bool {
+        !matches!(self, Self::Starling | Self::Baseline)
+    }
+
+    pub fn is_available(self, programs: &Programs) -> bool {
+        match self {
+            Self::Baseline => programs.baseline.is_some(),
+            Self::Varnish => programs.varnishd.is_some(),
+            Self::Starling | Self::Nginx | Self::Haproxy => true,
         }
     }
 
@@ -59,7 +75,7 @@ impl Kind {
 }
 
 /// The settings that all servers share.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Setup {
     pub programs: Programs,
     pub cores: Cores,
@@ -74,6 +90,10 @@ pub struct Setup {
     pub access_log: bool,
     /// How many small objects HAProxy's cache, which is allocated at the start, must hold.
     pub objects: u64,
+    /// Whether each has the rules of the [ordinary site](crate::cases).
+    pub has_rules: bool,
+    /// Whether each takes the client's address from `X-Forwarded-For`.
+    pub trusts_proxy: bool,
 }
 
 impl Setup {
@@ -90,12 +110,14 @@ impl Setup {
             disk_bytes: 0,
             access_log: false,
             objects: 1,
+            has_rules: false,
+            trusts_proxy: false,
         })
     }
 }
 
 /// A certificate for [`client::HOST`] and its key.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Identity {
     /// The certificate, to be trusted by the client.
     pub certificate: CertificateDer<'static>,
@@ -139,9 +161,26 @@ pub struct Server {
 impl Server {
     /// Starts a server and waits until it listens.
     pub fn start(kind: Kind, setup: &Setup) -> Result<Self> {
-        let dir = tempfile::Builder::new().prefix("side-by-side-").tempdir()?;
+        Self::start_with(kind, setup, &[])
+    }
+
+    /// The same with more arguments for a node.
+    pub fn start_with(kind: Kind, setup: &Setup, arguments: &[&str]) -> Result<Self> {
+        Self::start_in(tempfile::Builder::new().prefix("side-by-side-").tempdir()?, kind, setup, arguments)
+    }
+
+    /// Stops a server. Calling the result starts it again on its files.
+    pub fn stop(self) -> impl FnOnce(&Setup) -> Result<Self> {
+        let Self { kind, process, dir, .. } = self;
+        drop(process);
+        move |setup: &Setup| Self::start_in(dir, kind, setup, &[])
+    }
+
+    fn start_in(dir: tempfile::TempDir, kind: Kind, setup: &Setup, arguments: &[&str]) -> Result<Self> {
+        let node = |program| starling::start(program, setup, dir.path(), arguments);
         let started = match kind {
-            Kind::Starling => starling::start(setup, dir.path(), &[]),
+            Kind::Starling => node(&setup.programs.starling),
+            Kind::Baseline => node(setup.programs.baseline.as_ref().context("there is no baseline")?),
             Kind::Nginx => nginx::start(setup, dir.path()),
             Kind::Haproxy => haproxy::start(setup, dir.path()),
             Kind::Varnish => varnish::start(setup, dir.path()),
@@ -149,23 +188,6 @@ impl Server {
         let Listening { process, http, https } =
             started.with_context(|| format!("{} does not run", kind.name()))?;
         Ok(Self { kind, process, http, https, dir })
-    }
-
-    /// Starts a node with more arguments.
-    pub fn node(setup: &Setup, arguments: &[&str]) -> Result<Self> {
-        Self::node_in(tempfile::Builder::new().prefix("side-by-side-").tempdir()?, setup, arguments)
-    }
-
-    /// Stops a node. Calling the result starts it again on its files.
-    pub fn stop(self) -> impl FnOnce(&Setup) -> Result<Self> {
-        let Self { process, dir, .. } = self;
-        drop(process);
-        |setup: &Setup| Self::node_in(dir, setup, &[])
-    }
-
-    fn node_in(dir: tempfile::TempDir, setup: &Setup, arguments: &[&str]) -> Result<Self> {
-        let Listening { process, http, https } = starling::start(setup, dir.path(), arguments)?;
-        Ok(Self { kind: Kind::Starling, process, http, https, dir })
     }
 
     /// The address of a node's listener of this kind, such as `admin` or `mesh`.

@@ -1,32 +1,42 @@
 //! nginx with `proxy_cache`: objects are files, which the kernel keeps in the page cache.
 //!
-//! `sendfile` is on for bodies of 1 MiB alone: large output buffers take less CPU for shorter ones, and `tcp_nopush` waits
+//! `sendfile` is on for bodies of 1 MiB and more: large output buffers take less CPU for shorter ones, and `tcp_nopush` waits
 //! for delayed acknowledgements on loopback, where a segment holds 64 KiB.
 
-use std::{path::Path, process::Command};
+use std::{net::SocketAddr, path::Path, process::Command};
 
 use anyhow::Result;
 
 use super::{Listening, Setup, free_addr, wait_until_listening};
-use crate::process::Process;
+use crate::{cases::RESPONSE_HEADER, machine::Programs, process::Process};
 
 pub(super) fn start(setup: &Setup, dir: &Path) -> Result<Listening> {
     let (http, https) = (free_addr()?, free_addr()?);
-    let config = dir.join("nginx.conf");
-    std::fs::write(&config, text(setup, dir, &http.to_string(), &https.to_string()))?;
-    let mut command = Command::new(&setup.programs.nginx);
-    command.arg("-p").arg(dir).arg("-c").arg(&config).arg("-e").arg(dir.join("error.log"));
-    let mut process = Process::start("nginx", setup.cores.server, &command, dir)?;
-    wait_until_listening(&mut process, http)?;
+    let process = run(&setup.programs, setup.cores.server, dir, &proxy(setup, dir, http, https), http)?;
     Ok(Listening { process, http, https: Some(https) })
 }
 
-fn text(setup: &Setup, dir: &Path, http: &str, https: &str) -> String {
+/// Starts nginx with these directives in its `http` block, and waits until it listens on `addr`.
+pub(crate) fn run(
+    programs: &Programs,
+    core: usize,
+    dir: &Path,
+    http: &str,
+    addr: SocketAddr,
+) -> Result<Process> {
+    let config = dir.join("nginx.conf");
+    std::fs::write(&config, text(dir, http))?;
+    let mut command = Command::new(&programs.nginx);
+    command.arg("-p").arg(dir).arg("-c").arg(&config).arg("-e").arg(dir.join("error.log"));
+    let mut process = Process::start("nginx", core, &command, dir)?;
+    wait_until_listening(&mut process, addr)?;
+    Ok(process)
+}
+
+fn text(dir: &Path, http: &str) -> String {
     // A master that is root would give its worker to another user, who cannot read a private directory.
     let user = if is_root() { "user root;" } else { "" };
     let dir = dir.display();
-    let access_log =
-        if setup.access_log { format!("{dir}/access.log combined buffer=64k") } else { "off".to_owned() };
     format!(
         r#"{user}
 daemon off;
@@ -38,7 +48,7 @@ events {{
     multi_accept on;
 }}
 http {{
-    access_log {access_log};
+    access_log off;
     default_type application/octet-stream;
     server_tokens off;
     sendfile off;
@@ -52,10 +62,60 @@ http {{
     fastcgi_temp_path {dir}/fastcgi;
     uwsgi_temp_path {dir}/uwsgi;
     scgi_temp_path {dir}/scgi;
-    proxy_cache_path {dir}/cache levels=1:2 keys_zone=objects:512m inactive=1d use_temp_path=off;
+    {http}
+}}
+"#
+    )
+}
+
+fn proxy(setup: &Setup, dir: &Path, http: SocketAddr, https: SocketAddr) -> String {
+    let dir = dir.display();
+    let access_log =
+        if setup.access_log { format!("{dir}/access.log combined buffer=64k") } else { "off".to_owned() };
+    let (name, value) = RESPONSE_HEADER;
+    // The site has no `proxy_cache_lock`, which would make requests for uncacheable pages wait for each other.
+    let locations = match setup.has_rules {
+        true => &format!(
+            r#"add_header {name} {value} always;
+        proxy_cache_bypass $has_session;
+        proxy_no_cache $has_session;
+        proxy_buffer_size 8k;
+        proxy_buffers 8 8k;
+        location /api/ {{
+            proxy_cache off;
+            proxy_pass http://origin;
+        }}
+        location /static/ {{
+            proxy_ignore_headers Cache-Control Expires;
+            proxy_cache_valid 200 7d;
+            proxy_pass http://origin;
+            location /static/8388608/ {{
+                sendfile on;
+                proxy_pass http://origin;
+            }}
+        }}
+        location / {{
+            proxy_pass http://origin;
+        }}"#
+        ),
+        false => {
+            r#"location / {
+            if ($arg_bytes = 1048576) {
+                sendfile on;
+            }
+            proxy_pass http://origin;
+            proxy_cache_lock on;
+        }"#
+        }
+    };
+    format!(
+        r#"proxy_cache_path {dir}/cache levels=1:2 keys_zone=objects:512m inactive=1d use_temp_path=off;
     ssl_certificate {cert};
     ssl_certificate_key {key};
     ssl_protocols TLSv1.3;
+    map $http_cookie $has_session {{
+        "~(^|; )session" 1;
+    }}
     upstream origin {{
         server {origin};
         keepalive 64;
@@ -64,23 +124,22 @@ http {{
     server {{
         listen {http} backlog=4096;
         listen {https} ssl http2 backlog=4096;
-        location / {{
-            if ($arg_bytes = 1048576) {{
-                sendfile on;
-            }}
-            proxy_pass http://origin;
-            proxy_http_version 1.1;
-            proxy_set_header Connection "";
-            proxy_cache objects;
-            proxy_cache_lock on;
-            add_header X-Cache $upstream_cache_status;
-        }}
-    }}
-}}
-"#,
+        access_log {access_log};
+        proxy_http_version 1.1;
+        proxy_set_header Connection "";
+        proxy_cache objects;
+        add_header X-Cache $upstream_cache_status;
+        {real_ip}
+        {locations}
+    }}"#,
         cert = setup.identity.cert_file.display(),
         key = setup.identity.key_file.display(),
         origin = setup.origin,
+        real_ip = if setup.trusts_proxy {
+            "set_real_ip_from 127.0.0.1; real_ip_header X-Forwarded-For;"
+        } else {
+            ""
+        },
     )
 }
 

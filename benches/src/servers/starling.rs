@@ -5,12 +5,12 @@ use std::{net::SocketAddr, path::Path, process::Command};
 use anyhow::Result;
 
 use super::{Listening, Setup};
-use crate::process::Process;
+use crate::{cases::RESPONSE_HEADER, process::Process};
 
-pub(super) fn start(setup: &Setup, dir: &Path, arguments: &[&str]) -> Result<Listening> {
+pub(super) fn start(program: &Path, setup: &Setup, dir: &Path, arguments: &[&str]) -> Result<Listening> {
     let config = dir.join("starling.toml");
     std::fs::write(&config, text(setup, dir))?;
-    let mut command = Command::new(&setup.programs.starling);
+    let mut command = Command::new(program);
     command.arg("node").arg("--config").arg(&config).args(arguments);
     let mut process = Process::start("starling", setup.cores.server, &command, dir)?;
     let (http, https) = process.wait_for(|process| {
@@ -22,6 +22,12 @@ pub(super) fn start(setup: &Setup, dir: &Path, arguments: &[&str]) -> Result<Lis
 }
 
 fn text(setup: &Setup, dir: &Path) -> String {
+    let (name, value) = RESPONSE_HEADER;
+    let rules = format!(
+        r#"routes = [{{ path_prefix = "/api/", bypass = true }}, {{ path_prefix = "/static/", ttl_ms = "7d" }}]
+bypass = [{{ cookie = "session*" }}]
+response_headers = [{{ set = "{name}", value = "{value}" }}]"#
+    );
     format!(
         r#"[node]
 name = "side-by-side"
@@ -31,6 +37,7 @@ https = ["127.0.0.1:0"]
 admin = ["127.0.0.1:0"]
 cert = {cert:?}
 key = {key:?}
+trusted_proxies = [{proxies}]
 
 [limits]
 requests_per_connection_max = 1_000_000_000
@@ -48,6 +55,7 @@ access_file = {access_file:?}
 name = "side-by-side"
 hosts = ["*"]
 origins = ["http://{origin}"]
+{rules}
 "#,
         data = dir.join("data"),
         cert = setup.identity.cert_file,
@@ -57,6 +65,8 @@ origins = ["http://{origin}"]
         access = if setup.access_log { "full" } else { "off" },
         access_file = dir.join("access.log"),
         origin = setup.origin,
+        proxies = if setup.trusts_proxy { r#""127.0.0.1""# } else { "" },
+        rules = if setup.has_rules { &rules } else { "" },
     )
 }
 

@@ -1,0 +1,263 @@
+//! The rows of the comparison: what is requested, and what the response must be.
+//!
+//! All but the plain hits go to *the ordinary site*. Its rules are these, in each server's own language:
+//! `/api/` bypasses the cache, `/static/` is fresh for a week, a cookie `session*` bypasses the cache, and
+//! every response gets [`RESPONSE_HEADER`].
+
+use std::{net::SocketAddr, ops::Range};
+
+use anyhow::{Result, ensure};
+
+use crate::{
+    client::{self, Answer},
+    origin,
+    servers::{Kind, Setup},
+};
+
+/// The header that the ordinary site adds.
+pub const RESPONSE_HEADER: (&str, &str) = ("x-content-type-options", "nosniff");
+
+/// With `Host` and `Cookie`, these are the eleven headers of a browser's request for an image.
+const BROWSER: [&str; 9] = [
+    "User-Agent: Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0",
+    "Accept: image/avif,image/webp,image/png,image/svg+xml,image/*;q=0.8,*/*;q=0.5",
+    "Accept-Language: en-GB,en;q=0.5",
+    "Accept-Encoding: gzip, deflate, br, zstd",
+    "Referer: https://localhost/products/winter-jackets",
+    "Sec-Fetch-Dest: image",
+    "Sec-Fetch-Mode: no-cors",
+    "Sec-Fetch-Site: same-origin",
+    "Priority: u=5, i",
+];
+const COOKIE: &str = "Cookie: _ga=GA1.1.1482736450.1700000000; consent=all; theme=dark";
+const RANGE: Range<usize> = (4 << 20)..(4 << 20) + (256 << 10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    /// HTTP/1.1 in clear.
+    Http1,
+    /// HTTP/1.1 over TLS 1.3.
+    Tls,
+    /// HTTP/2 over TLS 1.3, with [`crate::h2load::STREAMS`] requests at a time on a connection.
+    Http2,
+}
+
+impl Protocol {
+    const ALL: [Self; 3] = [Self::Http1, Self::Tls, Self::Http2];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Http1 => "HTTP/1.1",
+            Self::Tls => "TLS 1.3",
+            Self::Http2 => "HTTP/2",
+        }
+    }
+}
+
+/// What the server has to do. [`Case::name`] describes each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Work {
+    /// A hit of a service without rules, for a request that has only `Host`.
+    Plain,
+    Hit,
+    NotModified,
+    Range,
+    Pass,
+    Miss,
+    Pop,
+    Vary,
+    Proxied,
+    Bypass,
+}
+
+/// One row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Case {
+    pub work: Work,
+    pub protocol: Protocol,
+    /// The length of an object.
+    pub bytes: usize,
+    /// The requests are spread over this many objects. Each request of [`Work::Miss`] names a new one.
+    pub objects: u64,
+}
+
+impl Case {
+    /// The plain local hit.
+    pub const SMALL: Self = Self { work: Work::Plain, protocol: Protocol::Http1, bytes: 1 << 10, objects: 1 };
+
+    /// All of them, in the order of the tables. [`Self::SMALL`] is spread over `spread` objects.
+    pub fn all(spread: u64) -> Vec<Self> {
+        let site = |work| Self { work, protocol: Protocol::Http1, bytes: 4 << 10, objects: 500 };
+        let mut all = Protocol::ALL.map(|protocol| Self { protocol, ..site(Work::Hit) }).to_vec();
+        all.extend([
+            site(Work::NotModified),
+            Self { bytes: 8 << 20, objects: 1, ..site(Work::Range) },
+            site(Work::Pass),
+            site(Work::Miss),
+            Self { objects: 20_000, ..site(Work::Pop) },
+        ]);
+        all.extend([Work::Vary, Work::Proxied, Work::Bypass].map(site));
+        for bytes in [1 << 10, 64 << 10, 1 << 20] {
+            let plain = Protocol::ALL.map(|protocol| Self { protocol, bytes, ..Self::SMALL });
+            all.extend(
+                plain.map(|case| if case == Self::SMALL { Self { objects: spread, ..case } } else { case }),
+            );
+        }
+        all
+    }
+
+    pub fn name(self) -> String {
+        let protocol = self.protocol.name();
+        let name = match self.work {
+            Work::Plain if self.bytes < 1 << 20 => &format!("no rules, {} KiB, {protocol}", self.bytes >> 10),
+            Work::Plain => &format!("no rules, {} MiB, {protocol}", self.bytes >> 20),
+            Work::Hit => &format!("hit, {protocol}"),
+            Work::NotModified => "If-None-Match, 304",
+            Work::Range => "256 KiB range of a cached 8 MiB file",
+            Work::Pass => "uncacheable, passed to the origin",
+            Work::Miss => "miss, stored on disk",
+            Work::Pop => "hit in a PoP of three, all nodes together",
+            Work::Vary => "hit with Vary: Origin",
+            Work::Proxied => "hit behind a trusted proxy",
+            Work::Bypass => "bypass cookie, passed to the origin",
+        };
+        name.to_owned()
+    }
+
+    /// Whether this is [`Self::SMALL`], however it is spread.
+    pub fn is_small(self) -> bool {
+        Self { objects: 1, ..self } == Self::SMALL
+    }
+
+    /// Whether it is a plain hit of a large body.
+    pub fn is_large(self) -> bool {
+        self.work == Work::Plain && self.bytes > Self::SMALL.bytes
+    }
+
+    pub fn is_tls(self) -> bool {
+        self.protocol != Protocol::Http1
+    }
+
+    /// Whether the cache serves every request.
+    pub fn is_hit(self) -> bool {
+        !matches!(self.work, Work::Pass | Work::Bypass | Work::Miss)
+    }
+
+    pub fn is_possible_for(self, kind: Kind) -> bool {
+        match kind {
+            Kind::Starling | Kind::Baseline => true,
+            Kind::Nginx => self.work != Work::Pop,
+            // Its cache is in memory and serves no ranges, and older releases store nothing that varies on `Origin`.
+            Kind::Haproxy => !matches!(self.work, Work::Pop | Work::Miss | Work::Range | Work::Vary),
+            Kind::Varnish => !matches!(self.work, Work::Pop | Work::Miss) && !self.is_tls(),
+        }
+    }
+
+    /// The settings of its servers.
+    pub fn setup(self, common: &Setup) -> Setup {
+        let has_rules = self.work != Work::Plain;
+        Setup {
+            has_rules,
+            trusts_proxy: self.work == Work::Proxied,
+            // Misses soon fill this much, and then pay for evictions as they do in a node that has run for long.
+            memory_bytes: if self.work == Work::Miss { 64 << 20 } else { common.memory_bytes },
+            disk_bytes: if has_rules { 32 << 30 } else { 0 },
+            objects: self.objects,
+            ..common.clone()
+        }
+    }
+
+    pub fn base_url(self, addr: SocketAddr) -> String {
+        format!("{}://{addr}", if self.is_tls() { "https" } else { "http" })
+    }
+
+    /// The path of an object. It ends with the number.
+    pub fn path(self, number: u64) -> String {
+        let directory = match self.work {
+            Work::Plain => return origin::numbered(self.bytes, number),
+            Work::Pass => "account",
+            Work::Vary => "cors",
+            _ => "static",
+        };
+        format!("/{directory}/{}/photo-{number}", self.bytes)
+    }
+
+    /// The request's headers other than `Host`.
+    pub fn headers(self) -> Vec<String> {
+        let more = match self.work {
+            Work::Plain => return Vec::new(),
+            Work::NotModified => &format!("If-None-Match: {}", origin::etag(self.bytes)),
+            Work::Range => &format!("Range: bytes={}-{}", RANGE.start, RANGE.end - 1),
+            Work::Vary => "Origin: https://app.example",
+            Work::Proxied => "X-Forwarded-For: 203.0.113.7\nX-Forwarded-Proto: https",
+            Work::Hit | Work::Pass | Work::Miss | Work::Pop | Work::Bypass => "",
+        };
+        let session = if self.work == Work::Bypass { "; session_id=4f2a9c1e7b3d" } else { "" };
+        let others = BROWSER.into_iter().chain(more.lines()).map(str::to_owned);
+        others.chain([format!("{COOKIE}{session}")]).collect()
+    }
+
+    pub fn request(self, number: u64) -> String {
+        client::request_with(&self.path(number), &self.headers())
+    }
+
+    /// The case whose requests store this one's objects.
+    pub fn whole(self) -> Self {
+        match self.work {
+            Work::NotModified | Work::Range => Self { work: Work::Hit, ..self },
+            _ => self,
+        }
+    }
+
+    /// The status of the response, and the part of the object that is its body.
+    pub fn response(self) -> (u16, Range<usize>) {
+        match self.work {
+            Work::NotModified => (304, 0..0),
+            Work::Range => (206, RANGE),
+            _ => (200, 0..self.bytes),
+        }
+    }
+
+    /// Fails unless this is the right response for `object`.
+    pub fn verify(self, answer: &Answer, object: &[u8]) -> Result<()> {
+        let (status, part) = self.response();
+        ensure!(answer.status == status, "the status is {}, not {status}", answer.status);
+        ensure!(answer.body == object[part], "the body is not what the origin sent");
+        self.verify_head(&answer.head)
+    }
+
+    /// Fails unless the text of a response's head has the headers that it must have.
+    pub fn verify_head(self, head: &str) -> Result<()> {
+        let head = head.to_ascii_lowercase();
+        let has = |(name, value): (&str, &str)| {
+            head.lines().any(|line| line.split_once(name).is_some_and(|(_, rest)| rest.contains(value)))
+        };
+        ensure!(self.work == Work::Plain || has(RESPONSE_HEADER), "the site's header is missing:\n{head}");
+        ensure!(self.work != Work::Vary || has(("vary:", "origin")), "`Vary: Origin` is missing:\n{head}");
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_name_selects_one_row() {
+        let names: Vec<String> = Case::all(1).into_iter().map(Case::name).collect();
+        for name in &names {
+            assert_eq!(names.iter().filter(|other| other.contains(name)).count(), 1, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_status_body_or_header_is_rejected() {
+        let case = Case { work: Work::Hit, bytes: 2, ..Case::SMALL };
+        let verify = |status, head: &str, body: &[u8]| {
+            case.verify(&Answer { status, head: head.to_owned(), body: body.to_vec() }, b"ab").is_ok()
+        };
+        let head = "X-Content-Type-Options: nosniff\r\n";
+        assert!(verify(200, head, b"ab"));
+        assert!(!verify(206, head, b"ab") && !verify(200, head, b"ac") && !verify(200, "", b"ab"));
+    }
+}
