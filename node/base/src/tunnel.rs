@@ -14,12 +14,21 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 pub struct Tunnel {
     /// The new protocol, such as `websocket`.
     pub protocol: HeaderValue,
-    io: TokioIo<Upgraded>,
+    io: Pin<Box<dyn Duplex>>,
 }
 
+trait Duplex: AsyncRead + AsyncWrite + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Send> Duplex for T {}
+
 impl Tunnel {
+    pub fn over(protocol: HeaderValue, io: impl AsyncRead + AsyncWrite + Send + 'static) -> Self {
+        Self { protocol, io: Box::pin(io) }
+    }
+
+    /// The same for a connection of `hyper`.
     pub fn new(protocol: HeaderValue, io: Upgraded) -> Self {
-        Self { protocol, io: TokioIo::new(io) }
+        Self::over(protocol, TokioIo::new(io))
     }
 }
 
@@ -29,20 +38,20 @@ impl AsyncRead for Tunnel {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_read(cx, buf)
+        self.io.as_mut().poll_read(cx, buf)
     }
 }
 
 impl AsyncWrite for Tunnel {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.io).poll_write(cx, buf)
+        self.io.as_mut().poll_write(cx, buf)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_flush(cx)
+        self.io.as_mut().poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(cx)
+        self.io.as_mut().poll_shutdown(cx)
     }
 }

@@ -47,7 +47,7 @@ pub(super) struct Connections {
     pub(super) place: OriginUrl,
     dialer: Dialer,
     tls: Option<Tls>,
-    idle: Mutex<VecDeque<Http1>>,
+    idle: Mutex<VecDeque<Box<Http1>>>,
     shared: Mutex<Vec<Arc<Shared>>>,
     /// Held while a connection is made to an origin that may speak HTTP/2: others for the same name will share it.
     making: Mutex<HashMap<Name, Arc<tokio::sync::Mutex<()>>>>,
@@ -100,7 +100,7 @@ impl Connections {
     ) -> Result<Connection, ConnectError> {
         let name = self.tls.as_ref().map(|tls| tls.name(host));
         if after.is_none()
-            && let Some(connection) = self.take_idle(&name).await
+            && let Some(connection) = self.take_idle(&name)
         {
             self.counters.reuses.increment();
             return Ok(Connection::Http1(connection));
@@ -109,19 +109,20 @@ impl Connections {
             return Ok(stream);
         }
         self.connecting.notify_one();
-        match timeout(self.connect_timeout, self.make(name, after, is_alone)).await {
+        match Box::pin(timeout(self.connect_timeout, self.make(name, after, is_alone))).await {
             Ok(made) => made,
             Err(_) => Err((FetchErrorKind::ConnectTimeout, None)),
         }
     }
 
     /// Returns a connection to the pool. One that was opened for an upgrade to an HTTP/2 origin is dropped.
-    pub(super) fn put_back(&self, connection: Http1, idle_max: Duration) {
+    pub(super) fn put_back(&self, connection: Box<Http1>, idle_max: Duration) {
         if !self.is_http1() {
             return;
         }
-        let until = (Instant::now() + idle_max.min(self.age_max)).min(connection.made + self.age_max);
-        let Some(connection) = connection.rest(until) else { return };
+        let now = Instant::now();
+        let until = (now + idle_max.min(self.age_max)).min(connection.made + self.age_max);
+        let Some(connection) = connection.rest(until, now) else { return };
         let mut idle = self.idle.lock();
         idle.push_back(connection);
         if idle.len() > IDLE_MAX {
@@ -131,7 +132,7 @@ impl Connections {
 
     /// Drops expired and closed connections. Called periodically.
     pub(super) fn prune(&self, now: Instant) {
-        self.idle.lock().retain(|connection| !connection.is_over(now));
+        self.idle.lock().retain_mut(|connection| !connection.is_over(now));
         let is_over = |since: Instant| now.saturating_duration_since(since) >= self.keep_alive;
         self.shared
             .lock()
@@ -143,14 +144,14 @@ impl Connections {
         self.idle.lock().len()
     }
 
-    async fn take_idle(&self, name: &Name) -> Option<Http1> {
+    fn take_idle(&self, name: &Name) -> Option<Box<Http1>> {
         loop {
             let mut connection = {
                 let mut idle = self.idle.lock();
                 let newest = idle.iter().rposition(|connection| connection.name == *name)?;
                 idle.remove(newest)?
             };
-            if !connection.is_over(Instant::now()) && connection.is_ready().await {
+            if !connection.is_over(Instant::now()) {
                 return Some(connection);
             }
         }
@@ -204,13 +205,13 @@ impl Connections {
         if !is_alone {
             self.speaks_http1.store(!is_http2, Relaxed);
         }
-        let failed = |error: BoxError| (FetchErrorKind::Connect, Some(error));
         let new = NewConnection { io: stream, name, made, head_bytes_max: self.head_bytes_max };
         if !is_http2 {
-            let connection = Http1::open(new, &self.tasks).await.map_err(|e| failed(e.into()))?;
-            return Ok(Connection::Http1(connection));
+            return Ok(Connection::Http1(Http1::new(new)));
         }
-        let shared = Shared::open(new, &self.tasks).await.map_err(|e| failed(e.into()))?;
+        let shared = Shared::open(new, &self.tasks)
+            .await
+            .map_err(|error| (FetchErrorKind::Connect, Some(error.into())))?;
         let stream = shared.stream(false).expect("a new connection has a free stream");
         self.keep(shared);
         Ok(Connection::Http2(stream))

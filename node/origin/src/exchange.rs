@@ -3,7 +3,7 @@
 use super::{
     BoxError, Interim, RequestBody,
     error::{BadResponse, FetchErrorKind},
-    http1::Http1,
+    http1::{BodyDecoder, Http1},
     http2::{FailureKind, Http2},
     request::TrackedBody,
     target::Outgoing,
@@ -11,15 +11,13 @@ use super::{
 };
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
-use http_body::{Body, Frame};
-use http_body_util::BodyExt;
-use hyper::ext::on_informational;
-use std::{error::Error, io};
+use http_body::Frame;
+use std::future::poll_fn;
 use tokio::sync::mpsc;
 
 /// A connection or stream for one request.
 pub(super) enum Connection {
-    Http1(Http1),
+    Http1(Box<Http1>),
     Http2(Http2),
 }
 
@@ -72,10 +70,10 @@ impl Connection {
         &mut self,
         outgoing: &Outgoing,
         body: TrackedBody,
-        interim: Option<mpsc::Sender<Interim>>,
+        interim: Option<&mpsc::Sender<Interim>>,
     ) -> Result<http::Response<Incoming>, ExchangeError> {
         let inform = move |status: StatusCode, headers: HeaderMap| {
-            if let Some(interim) = &interim
+            if let Some(interim) = interim
                 && status != StatusCode::CONTINUE
             {
                 // An interim response that does not fit may be dropped (RFC 9110 section 15.2).
@@ -84,15 +82,11 @@ impl Connection {
         };
         match self {
             Self::Http1(connection) => {
-                let mut request = outgoing.http1(body);
-                on_informational(&mut request, move |response| {
-                    inform(response.status(), response.headers().clone());
-                });
-                connection.send(request).await.map(|response| response.map(Incoming::Http1))
+                Ok(connection.send(outgoing, body, inform).await?.map(Incoming::Http1))
             }
             Self::Http2(stream) => {
                 let progress = body.progress();
-                let lost = match stream.send(outgoing.http2(body, stream.is_tls()), inform).await {
+                let lost = match Box::pin(stream.send(outgoing.http2(body, stream.is_tls()), inform)).await {
                     Ok(response) => return Ok(response.map(Incoming::Http2)),
                     Err(lost) => lost,
                 };
@@ -126,43 +120,33 @@ impl Connection {
 
 /// The body of a response.
 pub(super) enum Incoming {
-    Http1(hyper::body::Incoming),
+    Http1(BodyDecoder),
     Http2(Reader),
 }
 
 impl Incoming {
     /// The next bytes or the trailers; `None` at the end. Cancel-safe.
-    pub(super) async fn frame(&mut self) -> Option<Result<Frame<Bytes>, (FetchErrorKind, BoxError)>> {
+    pub(super) async fn frame(
+        &mut self,
+        connection: &mut Connection,
+    ) -> Option<Result<Frame<Bytes>, (FetchErrorKind, BoxError)>> {
         match self {
-            Self::Http1(body) => body.frame().await.map(|f| f.map_err(|e| (kind(&e), e.into()))),
+            Self::Http1(body) => {
+                let Connection::Http1(connection) = connection else {
+                    unreachable!("a body stays with its connection")
+                };
+                poll_fn(|cx| connection.poll_frame(cx, body)).await.transpose()
+            }
             Self::Http2(body) => body.frame().await.map(|f| f.map_err(|e| (kind_of_stream(&e), e.into()))),
         }
     }
 
     pub(super) fn is_end_stream(&self) -> bool {
         match self {
-            Self::Http1(body) => body.is_end_stream(),
+            Self::Http1(body) => body.is_over(),
             Self::Http2(body) => body.is_end_stream(),
         }
     }
-}
-
-/// Classifies a hyper error.
-pub(super) fn kind(error: &hyper::Error) -> FetchErrorKind {
-    if error.is_parse_too_large() {
-        return FetchErrorKind::BadResponse(BadResponse::HeadTooLarge);
-    }
-    let mut cause: Option<&(dyn Error + 'static)> = Some(error);
-    while let Some(error) = cause {
-        // Malformed chunks come as I/O errors.
-        let invalid = [io::ErrorKind::InvalidData, io::ErrorKind::InvalidInput];
-        let is_io = error.downcast_ref::<io::Error>().is_some_and(|e| invalid.contains(&e.kind()));
-        if is_io || error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_parse) {
-            return FetchErrorKind::BadResponse(BadResponse::Malformed);
-        }
-        cause = error.source();
-    }
-    FetchErrorKind::Reset
 }
 
 fn kind_of_stream(error: &h2::Error) -> FetchErrorKind {

@@ -1,6 +1,6 @@
 //! Validates the framing of a response head. Pure.
 //!
-//! A response with ambiguous framing is rejected even if the HTTP library accepted it. Behind a shared cache, misframed
+//! A response with ambiguous framing is rejected. Behind a shared cache, misframed
 //! bytes become another client's response.
 
 use super::error::BadResponse;

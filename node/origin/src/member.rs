@@ -1,7 +1,7 @@
 //! One origin of a pool: its queue, circuit breaker and connections.
 
 use super::{
-    Interim, RequestBody, Tunnel,
+    Interim, RequestBody,
     breaker::{Admission, Breaker},
     budget::Budget,
     connections::Connections,
@@ -80,7 +80,7 @@ impl ActiveRequest {
     }
 
     /// Returns the connection and releases the permit after a complete response.
-    pub(super) fn put_back(self, connection: Http1, idle_max: Duration) {
+    pub(super) fn put_back(self, connection: Box<Http1>, idle_max: Duration) {
         self.member.connections.put_back(connection, idle_max);
     }
 
@@ -154,13 +154,13 @@ impl Member {
             };
             let started = Instant::now();
             let lost = match self.ask(&mut connection, &outgoing, attempt).await {
-                Ok((response, _)) if is_alone && response.status() == StatusCode::SWITCHING_PROTOCOLS => {
+                Ok(response) if is_alone && response.status() == StatusCode::SWITCHING_PROTOCOLS => {
                     visit.answered(started.elapsed());
-                    return self.switch(response, connection, visit).await;
+                    return self.switch(response, connection, visit);
                 }
-                Ok((response, progress)) => {
+                Ok(response) => {
                     visit.answered(started.elapsed());
-                    return self.accept(response, &outgoing, connection, progress, visit);
+                    return self.accept(response, &outgoing, connection, visit);
                 }
                 Err(lost) => lost,
             };
@@ -219,33 +219,30 @@ impl Member {
         connection: &mut Connection,
         outgoing: &Outgoing,
         attempt: &mut Attempt<'_>,
-    ) -> Result<(http::Response<Incoming>, Arc<Progress>), ExchangeError> {
+    ) -> Result<http::Response<Incoming>, ExchangeError> {
         let body = TrackedBody::new(attempt.body.take().unwrap_or_else(empty), attempt.body_bytes);
         let progress = body.progress();
-        let sent = connection.send(outgoing, body, attempt.interim.clone());
+        let sent = pin!(connection.send(outgoing, body, attempt.interim.as_ref()));
         match head_in_time(sent, &progress, self.head_timeout).await {
-            Ok(Ok(response)) => Ok((response, progress)),
-            Ok(Err(lost)) => Err(lost),
+            Ok(answered) => answered,
             Err(kind) => Err(ExchangeError { kind, source: None, reach: SendState::Sent, body: None }),
         }
     }
 
     /// Switches to the agreed protocol, which ends the request.
-    async fn switch(
+    fn switch(
         &self,
-        mut response: http::Response<Incoming>,
+        response: http::Response<Incoming>,
         connection: Connection,
         visit: ActiveRequest,
     ) -> Result<Response, Failed> {
-        let upgraded = hyper::upgrade::on(&mut response).await;
-        drop(connection);
         let (head, incoming) = response.into_parts();
         let protocol = head.headers.get(header::UPGRADE).cloned();
-        match (upgraded, protocol) {
-            (Ok(io), Some(protocol)) => Ok(Response {
+        match (connection, protocol) {
+            (Connection::Http1(connection), Some(protocol)) => Ok(Response {
                 status: head.status,
                 headers: head.headers,
-                body: ResponseBody::switched(incoming, self.url.clone(), Tunnel::new(protocol, io)),
+                body: ResponseBody::switched(incoming, self.url.clone(), connection.into_tunnel(protocol)),
                 origin: self.url.clone(),
                 complete_by_close: false,
             }),
@@ -264,10 +261,9 @@ impl Member {
         response: http::Response<Incoming>,
         outgoing: &Outgoing,
         connection: Connection,
-        request: Arc<Progress>,
         visit: ActiveRequest,
     ) -> Result<Response, Failed> {
-        let (mut head, incoming) = response.into_parts();
+        let (mut head, mut incoming) = response.into_parts();
         let framing = match framing::check(&outgoing.method, head.status, head.version, &head.headers) {
             Ok(framing) => framing,
             Err(bad) => {
@@ -277,9 +273,12 @@ impl Member {
                 return Err(Failed { error, reach: SendState::Sent });
             }
         };
+        if let Incoming::Http1(body) = &mut incoming {
+            body.frame(framing);
+        }
         self.connections.place.relocate(&mut head.headers);
         let idle_max = framing::keep_alive(&head.headers, self.keep_alive);
-        let open = Open { connection, idle_max, request, visit };
+        let open = Open { connection, idle_max, visit };
         Ok(Response {
             status: head.status,
             headers: head.headers,
@@ -292,11 +291,10 @@ impl Member {
 
 /// Waits for the response head. `head_timeout` counts from the origin's last progress.
 async fn head_in_time<T>(
-    response: impl Future<Output = T>,
+    mut response: impl Future<Output = T> + Unpin,
     progress: &Progress,
     head_timeout: Duration,
 ) -> Result<T, FetchErrorKind> {
-    let mut response = pin!(response);
     loop {
         let moved = progress.moved();
         match timeout_at(moved + head_timeout, &mut response).await {

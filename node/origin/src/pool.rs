@@ -106,12 +106,12 @@ impl Pool {
     /// the future cancels the request.
     pub async fn fetch(&self, mut request: Request) -> Result<Response, FetchError> {
         let inner = &*self.0;
-        let nobody: Arc<str> = "".into();
+        let nobody = Arc::<str>::default;
         let outgoing = Outgoing::new(&mut request, inner.host_header.as_ref())
-            .map_err(|kind| FetchError::new(kind, &nobody))?;
+            .map_err(|kind| FetchError::new(kind, &nobody()))?;
         let body = take_in(request.body, request.body_bytes).await.map_err(|source| {
             let kind = FetchErrorKind::RequestBody;
-            FetchError { kind, origin: nobody.clone(), source: Some(source) }
+            FetchError { kind, origin: nobody(), source: Some(source) }
         })?;
         let mut attempt = Attempt {
             outgoing: &outgoing,
@@ -142,7 +142,7 @@ impl Pool {
         }
         Err(match failed {
             Some(failed) => failed.error,
-            None if inner.members.is_empty() => FetchError::new(FetchErrorKind::NoHealthyOrigin, &nobody),
+            None if inner.members.is_empty() => FetchError::new(FetchErrorKind::NoHealthyOrigin, &nobody()),
             None => FetchError::new(FetchErrorKind::CircuitOpen, &inner.members[0].url),
         })
     }

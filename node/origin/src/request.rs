@@ -67,7 +67,6 @@ pub(super) async fn take_in(mut body: RequestBody, bytes: Option<u64>) -> Result
 pub(super) struct Progress {
     moved: Mutex<Instant>,
     waits_for_client: AtomicBool,
-    whole: AtomicBool,
     failed: AtomicBool,
 }
 
@@ -80,11 +79,6 @@ impl Progress {
     /// Whether the upload is waiting for the client.
     pub(super) fn waits_for_client(&self) -> bool {
         self.waits_for_client.load(Relaxed)
-    }
-
-    /// Whether the whole request was sent. The connection must not be reused before that.
-    pub(super) fn whole(&self) -> bool {
-        self.whole.load(Relaxed)
     }
 
     /// Whether the client's side of the body failed.
@@ -118,7 +112,6 @@ impl TrackedBody {
         let progress = Progress {
             moved: Mutex::new(Instant::now()),
             waits_for_client: AtomicBool::new(false),
-            whole: AtomicBool::new(bytes == Some(0)),
             failed: AtomicBool::new(false),
         };
         let progress = Arc::new(progress);
@@ -180,7 +173,6 @@ impl Body for TrackedBody {
                 if let Some(left) = self.left {
                     let Some(left) = left.checked_sub(bytes) else { return self.fail(WrongLength("longer")) };
                     self.left = Some(left);
-                    self.progress.whole.store(left == 0, Relaxed);
                 }
                 Poll::Ready(Some(Ok(frame)))
             }
@@ -188,7 +180,6 @@ impl Body for TrackedBody {
             None if self.left.unwrap_or(0) > 0 => self.fail(WrongLength("shorter")),
             None => {
                 self.is_over = true;
-                self.progress.whole.store(true, Relaxed);
                 Poll::Ready(None)
             }
         }

@@ -5,7 +5,6 @@ use super::{
     error::{FetchError, FetchErrorKind},
     exchange::{Connection, Incoming},
     member::ActiveRequest,
-    request::Progress,
 };
 use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
@@ -49,7 +48,6 @@ pub(super) struct Open {
     /// Dropped before the permit, so that the next request can find the connection.
     pub(super) connection: Connection,
     pub(super) idle_max: Duration,
-    pub(super) request: Arc<Progress>,
     pub(super) visit: ActiveRequest,
 }
 
@@ -91,8 +89,8 @@ impl ResponseBody {
 
     /// The next bytes; `None` at the end, and also after an error. Cancel-safe.
     pub async fn next(&mut self) -> Option<Result<Bytes, FetchError>> {
-        while let State::Open(open) = &self.state {
-            match timeout(self.idle_timeout, self.incoming.frame()).await {
+        while let State::Open(open) = &mut self.state {
+            match timeout(self.idle_timeout, self.incoming.frame(&mut open.connection)).await {
                 Err(_) => return Some(Err(self.fail(FetchErrorKind::BodyIdleTimeout, None))),
                 Ok(Some(Err((kind, error)))) => return Some(Err(self.fail(kind, Some(error)))),
                 Ok(None) => self.end(),
@@ -124,11 +122,8 @@ impl ResponseBody {
 
     fn end(&mut self) {
         if let State::Open(open) = std::mem::replace(&mut self.state, State::Ended) {
-            let Open { connection, idle_max, request, visit } = *open;
-            // After an early response, request bytes may still be in transit.
-            if let Connection::Http1(connection) = connection
-                && request.whole()
-            {
+            let Open { connection, idle_max, visit } = *open;
+            if let Connection::Http1(connection) = connection {
                 visit.put_back(connection, idle_max);
             }
         }

@@ -1,4 +1,4 @@
-//! The bytes of a connection, plain or in TLS, read in bounded portions.
+//! The bytes of a connection, plain or in TLS.
 
 use std::{
     io,
@@ -14,10 +14,6 @@ use tokio::{
     net::TcpStream,
 };
 use tokio_rustls::client::TlsStream;
-
-/// The limit per read. The HTTP/1.1 codec grows each connection's buffer to the read size, so this determines the
-/// memory per streaming body.
-const READ_BYTES_MAX: usize = 16 << 10;
 
 /// A connection to an origin that counts received bytes.
 pub(super) struct Stream {
@@ -57,14 +53,12 @@ impl Stream {
 impl AsyncRead for Stream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let portion = buf.remaining().min(READ_BYTES_MAX);
-        let mut bounded = ReadBuf::new(buf.initialize_unfilled_to(portion));
+        let before = buf.filled().len();
         ready!(match &mut this.carrier {
-            Carrier::Plain(stream, _) => Pin::new(stream).poll_read(cx, &mut bounded),
-            Carrier::Tls(stream) => Pin::new(stream).poll_read(cx, &mut bounded),
+            Carrier::Plain(stream, _) => Pin::new(stream).poll_read(cx, buf),
+            Carrier::Tls(stream) => Pin::new(stream).poll_read(cx, buf),
         })?;
-        let bytes = bounded.filled().len();
-        buf.advance(bytes);
+        let bytes = buf.filled().len() - before;
         this.bytes_received.fetch_add(bytes as u64, Relaxed);
         Poll::Ready(Ok(()))
     }

@@ -4,6 +4,7 @@ use super::{
     error::{FetchErrorKind, PoolError},
     request::Request,
 };
+use bytes::BytesMut;
 use http::{
     HeaderMap, HeaderValue, Method, Uri, header,
     uri::{self, PathAndQuery, Scheme},
@@ -154,30 +155,28 @@ impl Outgoing {
         safe && self.body_bytes == Some(0)
     }
 
-    /// The HTTP/1.1 request: origin-form, `Host` and explicit framing.
-    pub(super) fn http1<B>(&self, body: B) -> http::Request<B> {
-        let mut request = http::Request::new(body);
-        *request.uri_mut() = Uri::from(self.target.clone());
-        let mut headers = HeaderMap::with_capacity(self.headers.len() + 2);
-        let authority = HeaderValue::from_str(self.authority.as_str());
-        headers.insert(header::HOST, authority.expect("an authority is visible ASCII"));
-        headers.extend(self.headers.clone());
+    /// Writes the head for HTTP/1.1: origin-form, `Host` and explicit framing.
+    pub(super) fn write_http1(&self, output: &mut BytesMut) {
+        output.reserve(1 << 10);
+        let mut write = |parts: &[&[u8]]| parts.iter().for_each(|part| output.extend_from_slice(part));
+        write(&[self.method.as_str().as_bytes(), b" ", self.target.as_str().as_bytes(), b" HTTP/1.1\r\n"]);
+        let mut field = |name: &str, value: &[u8]| write(&[name.as_bytes(), b": ", value, b"\r\n"]);
+        field("host", self.authority.as_str().as_bytes());
+        self.headers.iter().for_each(|(name, value)| field(name.as_str(), value.as_bytes()));
         match self.body_bytes {
             Some(0) if !self.expects_body() => {}
-            Some(bytes) => drop(headers.insert(header::CONTENT_LENGTH, bytes.into())),
-            None => drop(headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"))),
+            Some(bytes) => field("content-length", bytes.to_string().as_bytes()),
+            None => field("transfer-encoding", b"chunked"),
         }
         // List hop-by-hop fields in `Connection` (RFC 9110 sections 7.8 and 10.1.4).
         if let Some(protocol) = &self.upgrade {
-            headers.append(header::CONNECTION, HeaderValue::from_static("upgrade"));
-            headers.insert(header::UPGRADE, protocol.clone());
+            field("connection", b"upgrade");
+            field("upgrade", protocol.as_bytes());
         }
-        if headers.contains_key(header::TE) {
-            headers.append(header::CONNECTION, HeaderValue::from_static("te"));
+        if self.headers.contains_key(header::TE) {
+            field("connection", b"te");
         }
-        *request.headers_mut() = headers;
-        *request.method_mut() = self.method.clone();
-        request
+        output.extend_from_slice(b"\r\n");
     }
 
     /// The request for HTTP/2: the authority is in the target (RFC 9113 section 8.3.1).

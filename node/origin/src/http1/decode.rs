@@ -1,0 +1,254 @@
+//! Decodes response heads and bodies (RFC 9112) with `httparse`. Pure.
+
+use std::mem::MaybeUninit;
+
+use bytes::{Buf, Bytes, BytesMut};
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, Version};
+use http_body::Frame;
+use httparse::{Header, ParserConfig, Status};
+
+use crate::{
+    BadResponse,
+    framing::{FIELDS_MAX, Framing},
+};
+
+/// The limit for a chunk's size with its extensions.
+const SIZE_LINE_BYTES_MAX: usize = 4 << 10;
+
+#[derive(Default)]
+pub(super) struct HeadDecoder {
+    /// The input had this length when it last held no whole head.
+    seen: usize,
+}
+
+impl HeadDecoder {
+    /// Takes a head from the input, once it is complete.
+    pub(super) fn decode(
+        &mut self,
+        input: &mut BytesMut,
+        bytes_max: usize,
+    ) -> Result<Option<Response<()>>, BadResponse> {
+        // A head that trickles in is parsed again only when a line ends.
+        let seen = std::mem::replace(&mut self.seen, input.len());
+        if input.is_empty() || (seen > 0 && !input[seen..].contains(&b'\n')) {
+            return incomplete(input, bytes_max);
+        }
+        let (mut lines, mut parsed) =
+            ([const { MaybeUninit::uninit() }; FIELDS_MAX], httparse::Response::new(&mut []));
+        let mut config = ParserConfig::default();
+        config.allow_obsolete_multiline_headers_in_responses(true);
+        let length = match config
+            .parse_response_with_uninit_headers(&mut parsed, input, &mut lines)
+            .map_err(refusal)?
+        {
+            Status::Complete(length) if length > bytes_max => return Err(BadResponse::HeadTooLarge),
+            Status::Complete(length) => length,
+            Status::Partial => return incomplete(input, bytes_max),
+        };
+        let mut head = Response::new(());
+        *head.status_mut() =
+            parsed.code.and_then(|code| StatusCode::from_u16(code).ok()).ok_or(BadResponse::Malformed)?;
+        *head.version_mut() = if parsed.version == Some(1) { Version::HTTP_11 } else { Version::HTTP_10 };
+        *head.headers_mut() = to_map(&input[..length], parsed.headers)?;
+        input.advance(length);
+        self.seen = 0;
+        Ok(Some(head))
+    }
+}
+
+pub(crate) struct BodyDecoder {
+    state: State,
+    trailer_bytes_max: usize,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum State {
+    /// So many bytes are left of the body.
+    Length(u64),
+    UntilClose,
+    ChunkSize,
+    /// So many bytes are left of a chunk, and then its line end.
+    Chunk(u64),
+    Trailers,
+}
+
+impl BodyDecoder {
+    /// The body is empty until it is [framed](Self::frame).
+    pub(super) fn new(trailer_bytes_max: usize) -> Self {
+        Self { state: State::Length(0), trailer_bytes_max }
+    }
+
+    pub(crate) fn frame(&mut self, framing: Framing) {
+        self.state = match framing {
+            Framing::None => State::Length(0),
+            Framing::Length(bytes) => State::Length(bytes),
+            Framing::Marked => State::ChunkSize,
+            Framing::Close => State::UntilClose,
+        };
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
+        self.state == State::Length(0)
+    }
+
+    pub(super) fn ends_with_close(&self) -> bool {
+        self.state == State::UntilClose
+    }
+
+    /// Takes the next bytes or the trailers from the input. Returns `None` if it needs more, or if the body is over.
+    pub(super) fn decode(&mut self, input: &mut BytesMut) -> Result<Option<Frame<Bytes>>, BadResponse> {
+        while !input.is_empty() && !self.is_over() {
+            match &mut self.state {
+                State::Chunk(0) if input[..] == *b"\r" => break,
+                State::Chunk(0) if input.starts_with(b"\r\n") => {
+                    input.advance(2);
+                    self.state = State::ChunkSize;
+                }
+                State::Chunk(0) => return Err(BadResponse::Malformed),
+                State::Length(left) | State::Chunk(left) => {
+                    let data = input.split_to((*left).min(input.len() as u64) as usize);
+                    *left -= data.len() as u64;
+                    return Ok(Some(Frame::data(data.freeze())));
+                }
+                State::UntilClose => return Ok(Some(Frame::data(input.split().freeze()))),
+                State::ChunkSize => match chunk_size(input)? {
+                    Some(size) => self.state = if size == 0 { State::Trailers } else { State::Chunk(size) },
+                    None => break,
+                },
+                State::Trailers if input.starts_with(b"\r\n") => {
+                    input.advance(2);
+                    self.state = State::Length(0);
+                }
+                State::Trailers => return self.trailers(input),
+            }
+        }
+        Ok(None)
+    }
+
+    fn trailers(&mut self, input: &mut BytesMut) -> Result<Option<Frame<Bytes>>, BadResponse> {
+        let mut lines = vec![httparse::EMPTY_HEADER; FIELDS_MAX];
+        let Status::Complete((length, lines)) =
+            httparse::parse_headers(input, &mut lines).map_err(refusal)?
+        else {
+            return incomplete(input, self.trailer_bytes_max);
+        };
+        let trailers = to_map(&input[..length], lines)?;
+        input.advance(length);
+        self.state = State::Length(0);
+        Ok(Some(Frame::trailers(trailers)))
+    }
+}
+
+/// Takes the line before a chunk, once it is complete. `httparse` alone would accept a line without digits, and a bare
+/// LF within it.
+fn chunk_size(input: &mut BytesMut) -> Result<Option<u64>, BadResponse> {
+    let Some(end) = input.iter().take(SIZE_LINE_BYTES_MAX).position(|byte| *byte == b'\n') else {
+        let may_follow = input.len() < SIZE_LINE_BYTES_MAX && input[0].is_ascii_hexdigit();
+        return if may_follow { Ok(None) } else { Err(BadResponse::Malformed) };
+    };
+    match httparse::parse_chunk_size(&input[..=end]) {
+        Ok(Status::Complete((length, size))) if input[0].is_ascii_hexdigit() => {
+            input.advance(length);
+            Ok(Some(size))
+        }
+        _ => Err(BadResponse::Malformed),
+    }
+}
+
+/// Makes a map of the `lines` of `text`, whose values share one allocation.
+fn to_map(text: &[u8], lines: &[Header<'_>]) -> Result<HeaderMap, BadResponse> {
+    let (shared, mut headers) = (Bytes::copy_from_slice(text), HeaderMap::with_capacity(lines.len()));
+    for Header { name, value } in lines {
+        let value = match value.first().and_then(|first| text.element_offset(first)) {
+            Some(start) if !value.contains(&b'\n') => shared.slice(start..start + value.len()),
+            // RFC 9112 section 5.2: a fold becomes a space.
+            _ => value
+                .split(|byte| *byte == b'\n')
+                .map(<[u8]>::trim_ascii)
+                .collect::<Vec<_>>()
+                .join(&b' ')
+                .into(),
+        };
+        let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| BadResponse::Malformed)?;
+        headers.append(name, HeaderValue::from_maybe_shared(value).map_err(|_| BadResponse::Malformed)?);
+    }
+    Ok(headers)
+}
+
+fn incomplete<T>(input: &[u8], bytes_max: usize) -> Result<Option<T>, BadResponse> {
+    if input.len() < bytes_max { Ok(None) } else { Err(BadResponse::HeadTooLarge) }
+}
+
+fn refusal(error: httparse::Error) -> BadResponse {
+    if error == httparse::Error::TooManyHeaders { BadResponse::HeadTooLarge } else { BadResponse::Malformed }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// The fields, the body and the rest of the input.
+    type Read = (HeaderMap, Vec<u8>, Vec<u8>);
+
+    /// Reads a chunked response that arrives in pieces of `step` bytes.
+    fn read(text: &[u8], step: usize) -> Result<Option<Read>, BadResponse> {
+        let (mut heads, mut body, mut input) =
+            (HeadDecoder::default(), BodyDecoder::new(200), BytesMut::new());
+        let (mut fields, mut data, mut pieces) = (None, Vec::new(), text.chunks(step));
+        body.frame(Framing::Marked);
+        while !body.is_over() {
+            let Some(piece) = pieces.next() else { return Ok(None) };
+            input.extend_from_slice(piece);
+            if fields.is_none() {
+                fields = heads.decode(&mut input, 200)?.map(|head| head.into_parts().0.headers);
+            }
+            while let Some(fields) = &mut fields
+                && let Some(frame) = body.decode(&mut input)?
+            {
+                data.extend_from_slice(frame.data_ref().map_or(&[][..], |data| data));
+                fields.extend(frame.into_trailers().unwrap_or_default());
+            }
+        }
+        Ok(fields.map(|fields| (fields, data, input.iter().chain(pieces.flatten()).copied().collect())))
+    }
+
+    #[test]
+    fn a_response_is_the_same_however_it_arrives() {
+        let text = b"HTTP/1.1 200 OK\r\nA: b\r\n c\r\nE:\r\n\r\n2;x=y\r\nab\r\nA \r\n0123456789\r\n0\r\nT: u\r\n\r\nnext";
+        for step in 1..=text.len() {
+            let (fields, body, rest) = read(text, step).unwrap().unwrap();
+            assert_eq!(["a", "e", "t"].map(|name| fields[name].to_str().unwrap()), ["b c", "", "u"]);
+            assert_eq!((&body[..], &rest[..]), (&b"ab0123456789"[..], &b"next"[..]));
+        }
+    }
+
+    #[test]
+    fn chunks_that_two_readers_could_frame_differently_are_refused() {
+        let long = format!("1;{}", "x".repeat(SIZE_LINE_BYTES_MAX));
+        for chunks in [
+            "\r\n",
+            ";a\r\n",
+            "+1\r\n",
+            "0x1\r\n",
+            "1\na",
+            "1;a\nb\r\n",
+            "1\r\nab",
+            "1\r\na\n",
+            "11111111111111111\r\n",
+            &long,
+        ] {
+            let text = format!("HTTP/1.1 200 OK\r\n\r\n{chunks}");
+            assert_eq!(read(text.as_bytes(), 1), Err(BadResponse::Malformed), "{chunks:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn no_split_changes_a_result(rest in "(a: ?b| c|[0-2]|;|\r\n|\r\n|\r\n|\n|\r|\\x00){0,24}", step in 1..9_usize) {
+            let text = format!("HTTP/1.1 200 OK\r\n{rest}\r\n\r\n");
+            prop_assert_eq!(read(text.as_bytes(), step), read(text.as_bytes(), text.len()));
+        }
+    }
+}

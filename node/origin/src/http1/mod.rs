@@ -1,0 +1,180 @@
+//! An HTTP/1.1 connection to an origin, used by one request at a time.
+//!
+//! It has no task. Whoever waits for the response also sends the request, so a request costs no task switch.
+
+mod decode;
+mod upload;
+
+use std::{
+    future::poll_fn,
+    io::{self, Cursor},
+    pin::Pin,
+    task::{Context, Poll, Waker, ready},
+};
+
+use bytes::{Bytes, BytesMut};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, Version, header::CONNECTION};
+use http_body::Frame;
+use starling_proto::cache::fields;
+use tokio::{io::AsyncReadExt, time::Instant};
+use tokio_util::io::poll_read_buf;
+
+pub(super) use self::decode::BodyDecoder;
+use self::{decode::HeadDecoder, upload::Upload};
+use super::{
+    BoxError, Tunnel,
+    connections::{Name, NewConnection},
+    error::FetchErrorKind,
+    exchange::{ExchangeError, SendState},
+    request::TrackedBody,
+    stream::Stream,
+    target::Outgoing,
+};
+
+/// The size of a read, which determines the memory for each streaming body.
+const READ_BYTES: usize = 16 << 10;
+
+type Failure = (FetchErrorKind, BoxError);
+
+/// Dropping this closes the connection.
+pub(super) struct Http1 {
+    io: Stream,
+    /// Read but not yet decoded.
+    input: BytesMut,
+    upload: Upload,
+    head_bytes_max: usize,
+    /// Whether the last response allows another request.
+    is_persistent: bool,
+    pub(super) name: Name,
+    pub(super) made: Instant,
+    /// Until when it may be used again; none before the first response.
+    idles_until: Option<Instant>,
+}
+
+impl Http1 {
+    pub(super) fn new(NewConnection { io, name, made, head_bytes_max }: NewConnection) -> Box<Self> {
+        let (input, upload) = Default::default();
+        Box::new(Self {
+            io,
+            input,
+            upload,
+            head_bytes_max,
+            is_persistent: false,
+            name,
+            made,
+            idles_until: None,
+        })
+    }
+
+    /// Whether a request was sent on it before.
+    pub(super) fn is_reused(&self) -> bool {
+        self.idles_until.is_some()
+    }
+
+    /// Sends a request and waits for the head of its answer. Interim responses go to `inform`.
+    pub(super) async fn send(
+        &mut self,
+        outgoing: &Outgoing,
+        body: TrackedBody,
+        mut inform: impl FnMut(StatusCode, HeaderMap),
+    ) -> Result<Response<BodyDecoder>, ExchangeError> {
+        self.upload.begin(outgoing, body);
+        let (mut decoder, mut has_read) = (HeadDecoder::default(), false);
+        let head = poll_fn(|cx| {
+            self.upload.advance(cx, &mut self.io).map_err(|error| (FetchErrorKind::RequestBody, error))?;
+            loop {
+                match decoder.decode(&mut self.input, self.head_bytes_max).map_err(malformed)? {
+                    Some(head)
+                        if head.status().is_informational()
+                            && head.status() != StatusCode::SWITCHING_PROTOCOLS =>
+                    {
+                        inform(head.status(), head.into_parts().0.headers);
+                    }
+                    Some(head) => return Poll::Ready(Ok(head)),
+                    None if ready!(self.poll_read(cx)).map_err(reset)? > 0 => has_read = true,
+                    None => return Poll::Ready(Err(reset(io::ErrorKind::UnexpectedEof.into()))),
+                }
+            }
+        });
+        let (kind, source): Failure = match head.await {
+            Ok(head) => {
+                self.is_persistent = is_persistent(&head);
+                return Ok(head.map(|()| BodyDecoder::new(self.head_bytes_max)));
+            }
+            Err(failure) => failure,
+        };
+        let is_unanswered = kind == FetchErrorKind::Reset && !has_read;
+        Err(match is_unanswered.then(|| self.upload.take_unsent()) {
+            Some(Some(body)) => ExchangeError::new(kind, source, SendState::Unsent, Some(body)),
+            Some(None) => ExchangeError::new(kind, source, SendState::Unanswered, None),
+            None => ExchangeError::new(kind, source, SendState::Sent, None),
+        })
+    }
+
+    /// The next bytes or the trailers of the response; `None` at its end. The rest of the request is sent meanwhile.
+    pub(super) fn poll_frame(
+        &mut self,
+        cx: &mut Context<'_>,
+        body: &mut BodyDecoder,
+    ) -> Poll<Result<Option<Frame<Bytes>>, Failure>> {
+        self.upload.advance(cx, &mut self.io).map_err(|error| (FetchErrorKind::RequestBody, error))?;
+        loop {
+            let frame = body.decode(&mut self.input).map_err(malformed)?;
+            if frame.is_some() || body.is_over() {
+                return Poll::Ready(Ok(frame));
+            }
+            if ready!(self.poll_read(cx)).map_err(reset)? == 0 {
+                self.is_persistent = false;
+                return Poll::Ready(if body.ends_with_close() {
+                    Ok(None)
+                } else {
+                    Err(reset(io::ErrorKind::UnexpectedEof.into()))
+                });
+            }
+        }
+    }
+
+    /// The connection after a 101.
+    pub(super) fn into_tunnel(self, protocol: HeaderValue) -> Tunnel {
+        let (reader, writer) = tokio::io::split(self.io);
+        Tunnel::over(protocol, tokio::io::join(Cursor::new(self.input).chain(reader), writer))
+    }
+
+    /// Marks the connection idle after a whole response; `None` if it is not reusable. After an early response, request
+    /// bytes may still be unsent. Bytes after a response would become part of the next.
+    pub(super) fn rest(mut self: Box<Self>, until: Instant, now: Instant) -> Option<Box<Self>> {
+        self.idles_until = Some(until);
+        (self.is_persistent && self.upload.end() && self.input.is_empty() && now < until).then_some(self)
+    }
+
+    /// Whether an idle connection has idled too long, or the origin has closed it or sent something.
+    pub(super) fn is_over(&mut self, now: Instant) -> bool {
+        self.idles_until.is_some_and(|until| now >= until)
+            || self.poll_read(&mut Context::from_waker(Waker::noop())).is_ready()
+    }
+
+    fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        if self.input.capacity() - self.input.len() < READ_BYTES / 2 {
+            self.input.reserve(READ_BYTES);
+        }
+        poll_read_buf(Pin::new(&mut self.io), cx, &mut self.input)
+    }
+}
+
+/// RFC 9112 section 9.3.
+fn is_persistent(head: &Response<()>) -> bool {
+    let has = |wanted: &[u8]| {
+        let mut options =
+            head.headers().get_all(CONNECTION).iter().flat_map(|line| fields::list(line.as_bytes()));
+        options.any(|option| option.eq_ignore_ascii_case(wanted))
+    };
+    !has(b"close") && (head.version() == Version::HTTP_11 || has(b"keep-alive"))
+}
+
+fn malformed(bad: super::BadResponse) -> Failure {
+    (FetchErrorKind::BadResponse(bad), bad.into())
+}
+
+fn reset(error: io::Error) -> Failure {
+    (FetchErrorKind::Reset, error.into())
+}
