@@ -10,6 +10,7 @@ pub mod listen;
 pub mod metrics;
 pub mod output;
 pub mod pem;
+pub mod per_core;
 pub mod records;
 pub mod secret;
 pub mod text;

@@ -1,36 +1,72 @@
 //! The types that a metric's value can have.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{
+    OnceLock,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
 
 use super::scrape::{Descriptor, Samples, Scrape, Value};
+use crate::per_core::PerCore;
 
-/// An atomic number, for counters and gauges alike.
+/// An atomic number, for counters and gauges alike. Once two threads collide on it, it becomes a sum of parts that
+/// each core has to itself.
 #[derive(Debug, Default)]
-pub struct Counter(AtomicU64);
+pub struct Counter {
+    base: AtomicU64,
+    parts: OnceLock<Box<PerCore<AtomicU64>>>,
+}
 
 impl Counter {
     pub fn get(&self) -> u64 {
-        self.0.load(Relaxed)
+        let base = self.base.load(Relaxed);
+        match self.sum_of_parts() {
+            // The parts are read one by one, so a gauge's decrement may be seen without its increment.
+            Some(parts) => base.wrapping_add(parts).cast_signed().max(0).cast_unsigned(),
+            None => base,
+        }
     }
 
     pub fn set(&self, value: u64) {
-        self.0.store(value, Relaxed);
+        self.base.store(value.wrapping_sub(self.sum_of_parts().unwrap_or(0)), Relaxed);
     }
 
+    #[inline]
     pub fn add(&self, amount: u64) {
-        self.0.fetch_add(amount, Relaxed);
+        if let Some(parts) = self.parts.get() {
+            parts.local().fetch_add(amount, Relaxed);
+            return;
+        }
+        let base = self.base.load(Relaxed);
+        if self.base.compare_exchange(base, base.wrapping_add(amount), Relaxed, Relaxed).is_err() {
+            self.split(amount);
+        }
     }
 
+    #[inline]
     pub fn sub(&self, amount: u64) {
-        self.0.fetch_sub(amount, Relaxed);
+        self.add(amount.wrapping_neg());
     }
 
+    #[inline]
     pub fn increment(&self) {
         self.add(1);
     }
 
+    #[inline]
     pub fn decrement(&self) {
         self.sub(1);
+    }
+
+    #[cold]
+    fn split(&self, amount: u64) {
+        self.parts
+            .get_or_init(|| Box::new(PerCore::new(AtomicU64::default)))
+            .local()
+            .fetch_add(amount, Relaxed);
+    }
+
+    fn sum_of_parts(&self) -> Option<u64> {
+        Some(self.parts.get()?.iter().fold(0, |sum: u64, part| sum.wrapping_add(part.load(Relaxed))))
     }
 }
 
@@ -115,4 +151,26 @@ single_series! {
         let buckets = bounds.zip(histogram.buckets.iter().map(Counter::get));
         Value::Histogram(histogram.sum_us.get() as f64 / 1e6, buckets.collect())
     },
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_counter_loses_nothing_when_it_splits() {
+        let counter = Counter::default();
+        counter.add(5);
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| (0..50_000).for_each(|_| counter.increment()));
+            }
+            counter.split(2);
+        });
+        counter.sub(7);
+        assert_eq!(counter.get(), 200_000);
+        counter.set(3);
+        counter.decrement();
+        assert_eq!(counter.get(), 2);
+    }
 }
