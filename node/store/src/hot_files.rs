@@ -6,11 +6,14 @@
 use std::{
     collections::HashMap,
     fs::File,
-    io::Write,
-    ops::RangeInclusive,
+    ops::Range,
+    os::unix::fs::FileExt,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
+        atomic::{
+            AtomicBool, AtomicU64,
+            Ordering::{Acquire, Relaxed, Release},
+        },
     },
     time::Duration,
 };
@@ -20,8 +23,11 @@ use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::{body::Body, tiers::Tiers};
 
-/// Shorter bodies are sent quicker together with their head. Copying a longer one would hold up other requests.
-const BODY_BYTES: RangeInclusive<u64> = (48 << 10)..=(4 << 20);
+/// Shorter parts are sent quicker together with their head.
+const PART_BYTES_MIN: u64 = 48 << 10;
+const BODY_BYTES_MAX: u64 = 64 << 20;
+/// A copy grows by this much at a time. A longer step would hold up other requests.
+const STEP_BYTES: u64 = 4 << 20;
 /// Each copy takes a file descriptor.
 const FILES_MAX: usize = 64;
 /// All copies together take at most the memory budget divided by this.
@@ -38,7 +44,10 @@ pub(super) struct HotFiles {
 
 struct HotFile {
     file: Arc<File>,
+    /// The length of the body.
     bytes: u64,
+    /// So many of its first bytes are in the file.
+    copied: AtomicU64,
     was_used: AtomicBool,
 }
 
@@ -47,27 +56,51 @@ impl HotFiles {
         Self { tiers, files: RwLock::default() }
     }
 
-    /// Counts a request for a whole body, and returns its copy if it has or deserves one.
-    pub fn get(&self, body: &Body) -> Option<Arc<File>> {
-        let bytes = body.total().filter(|bytes| BODY_BYTES.contains(bytes))?;
-        let is_due = body.count_request().is_multiple_of(REQUESTS_PER_TRY);
-        // This also tells the memory tier that the slices of a copied body are still in use.
-        let pieces = if is_due { body.pieces_in_memory() } else { None };
-        if let Some(hot) = self.files.read().get(&body.id()) {
-            hot.was_used.store(true, Relaxed);
-            return Some(Arc::clone(&hot.file));
-        }
-        let pieces = pieces.filter(|_| self.has_room(&self.files.read(), bytes))?;
-        let mut file = File::from(memfd_create("starling-body", MemfdFlags::CLOEXEC).ok()?);
-        pieces.iter().try_for_each(|piece| file.write_all(piece)).ok()?;
-        let mut files = self.files.write();
-        if !self.has_room(&files, bytes) {
+    /// Counts a request for a part of a whole body, and returns a copy that holds the part, if it has or deserves one.
+    pub fn get(&self, body: &Body, part: &Range<u64>) -> Option<Arc<File>> {
+        if part.end - part.start < PART_BYTES_MIN {
             return None;
         }
-        let hot = HotFile { file: Arc::new(file), bytes, was_used: AtomicBool::new(true) };
-        let file = Arc::clone(&files.entry(body.id()).or_insert(hot).file);
-        self.tiers.memory.leave_to_files(total_bytes(&files));
-        Some(file)
+        if body.count_request().is_multiple_of(REQUESTS_PER_TRY) {
+            // This tells the memory tier that the slices of a copied body are still in use.
+            body.pieces_in_memory(part.start..part.end.min(part.start + STEP_BYTES));
+            self.grow(body);
+        }
+        let files = self.files.read();
+        let hot = files.get(&body.id()).filter(|hot| part.end <= hot.copied.load(Acquire))?;
+        hot.was_used.store(true, Relaxed);
+        Some(Arc::clone(&hot.file))
+    }
+
+    /// Copies the next step of a body, if that is in memory. Two requests may do so at once, and write the same bytes.
+    fn grow(&self, body: &Body) -> Option<()> {
+        let bytes = body.total().filter(|bytes| *bytes <= BODY_BYTES_MAX)?;
+        let start = match self.files.read().get(&body.id()) {
+            Some(hot) => hot.copied.load(Acquire),
+            None => 0,
+        };
+        let pieces = body.pieces_in_memory(start..start + STEP_BYTES).filter(|pieces| !pieces.is_empty())?;
+        let (file, mut end) = (self.file_for(body, bytes)?, start);
+        for piece in pieces {
+            file.write_all_at(&piece, end).ok()?;
+            end += piece.len() as u64;
+        }
+        let files = self.files.read();
+        // The copy may have expired, and begun anew, since `start` was read.
+        files.get(&body.id())?.copied.compare_exchange(start, end, Release, Relaxed).ok().map(drop)
+    }
+
+    fn file_for(&self, body: &Body, bytes: u64) -> Option<Arc<File>> {
+        let mut files = self.files.write();
+        if !files.contains_key(&body.id()) && self.has_room(&files, bytes) {
+            let file = Arc::new(File::from(memfd_create("starling-body", MemfdFlags::CLOEXEC).ok()?));
+            files.insert(
+                body.id(),
+                HotFile { file, bytes, copied: AtomicU64::new(0), was_used: AtomicBool::new(true) },
+            );
+            self.tiers.memory.leave_to_files(total_bytes(&files));
+        }
+        files.get(&body.id()).map(|hot| Arc::clone(&hot.file))
     }
 
     /// Drops unused copies, for ever.

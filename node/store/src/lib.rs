@@ -51,6 +51,7 @@ mod tiers;
 
 use std::{
     fs::File,
+    ops::Range,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -197,7 +198,7 @@ impl Store {
         }
     }
 
-    /// Counts a plain hit. An object from disk that gets plain hits is packed, like one from the origin.
+    /// Counts a hit. An object from disk that gets hits is packed, like one from the origin.
     pub fn count_hit(&self, held: &CachedHead) {
         if matches!(held, CachedHead::Ready(variants) if self.count_load(variants)) {
             return;
@@ -211,9 +212,14 @@ impl Store {
         }
     }
 
-    /// A memory file with all of `body`, if the body is large and often requested as a file.
+    /// A memory file that holds `part` of a whole body at its offset, if large parts of it are often requested as a file.
+    pub fn part_as_file(&self, body: &Body, part: &Range<u64>) -> Option<Arc<File>> {
+        self.0.files.get(body, part)
+    }
+
+    /// The same for all of the body.
     pub fn as_file(&self, body: &Body) -> Option<Arc<File>> {
-        self.0.files.get(body)
+        self.part_as_file(body, &(0..body.total()?))
     }
 
     /// The size of a slice, which is the unit of reading, checksumming and eviction.

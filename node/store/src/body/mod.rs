@@ -121,17 +121,17 @@ impl Body {
         self.0.requests.fetch_add(1, Relaxed).wrapping_add(1)
     }
 
-    /// The whole body, if it is complete and all of it is in memory. This counts as a use of its slices.
-    pub(super) fn pieces_in_memory(&self) -> Option<Vec<Bytes>> {
-        let tiers = self.0.tiers.upgrade().filter(|_| self.is_whole())?;
-        let (mut pieces, mut position) = (Vec::new(), 0);
+    /// The bytes of `range`, if all of them are in memory. This counts as a use of their slices.
+    pub fn pieces_in_memory(&self, range: Range<u64>) -> Option<Vec<Bytes>> {
+        let (mut pieces, mut position) = (Vec::new(), range.start);
         loop {
-            let piece = match self.look(position, u64::MAX, (0, Hop::Origin)) {
+            let piece = match self.look(position, range.end, (0, Hop::Origin)) {
                 ReadState::End => return Some(pieces),
                 ReadState::Bytes(bytes) => bytes,
-                ReadState::Stored { start, len, .. } if start == position => {
-                    Some(tiers.memory.slice(self.id(), start)?.bytes())
-                        .filter(|slice| slice.len() == len as usize)?
+                ReadState::Stored { start, len, .. } => {
+                    let slice = self.0.tiers.upgrade()?.memory.slice(self.id(), start)?.bytes();
+                    let part = (position - start) as usize..(range.end - start).min(len.into()) as usize;
+                    (slice.len() == len as usize).then(|| slice.slice(part))?
                 }
                 _ => return None,
             };

@@ -56,6 +56,30 @@ async fn popular_bodies_become_files_as_far_as_there_is_room() {
 }
 
 #[tokio::test]
+async fn a_long_body_is_copied_in_steps_and_serves_only_the_parts_that_are_there() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let settings = Settings {
+        dir: dir.path().to_owned(),
+        memory_bytes_max: 128 << 20,
+        disk_bytes_max: 0,
+        ..Settings::default()
+    };
+    let (store, bytes) = (Store::open(settings, 0).await.expect("opens"), content(1, 6 << 20));
+    let object = put(&store, "a", &bytes).await;
+    let (early, late) = (70_000..170_000, (5 << 20) + 1..6 << 20);
+    let hammer = |part| (0..REQUESTS_PER_TRY).fold(None, |_, _| store.part_as_file(&object.body, part));
+    assert!(hammer(&late).is_none(), "the first step does not reach it");
+    assert!(store.part_as_file(&object.body, &early).is_some());
+    let mut copied = vec![0; bytes.len()];
+    hammer(&late).expect("the second step does").read_exact_at(&mut copied, 0).expect("reads");
+    assert!(copied == bytes);
+    for part in [early, late, 262_143..262_145] {
+        let pieces = object.body.pieces_in_memory(part.clone()).expect("is in memory");
+        assert!(pieces.concat() == bytes[part.start as usize..part.end as usize]);
+    }
+}
+
+#[tokio::test]
 async fn a_key_that_was_absent_is_loaded_once_it_is_stored_and_counts_as_one_disk_hit() {
     let dir = tempfile::tempdir().expect("a directory");
     let (store, key) = (open(dir.path()).await, Key::of("a"));
