@@ -31,7 +31,6 @@ use self::{
 pub use self::{listeners::Addresses, process::run};
 use crate::{
     access_log::AccessLog,
-    acme::ChallengeResponder,
     analytics::Analytics,
     certificates::CertificateManager,
     clock::Clock,
@@ -140,11 +139,10 @@ impl Running {
         let addresses = listeners.addresses(&config, core.mesh.as_ref(), &routing);
         let Listeners { front, mut admin, .. } = listeners;
         admin.use_tokens(core.tokens.clone());
-        let handler =
-            ChallengeResponder { acme: config.acme.is_some().then_some(acme), inner: core.edge.clone() };
+        core.edge.answer_challenges(Box::new(move |token| acme.answer_to(token)));
         let (stop_front, stop_admin) = (CancellationToken::new(), CancellationToken::new());
         Ok(Self {
-            front: core.tasks.spawn(front.run(handler, stop_front.clone())),
+            front: core.tasks.spawn(front.run(core.edge.clone(), stop_front.clone())),
             admin: core.tasks.spawn(admin.run(admin_state, stop_admin.clone())),
             drain_timeout: config.front.limits.drain_timeout,
             core,

@@ -5,6 +5,7 @@ pub mod cache;
 pub mod codec;
 mod cow_map;
 pub mod fence;
+pub mod field_list;
 pub mod group;
 pub mod http2;
 pub mod http3;
@@ -22,6 +23,7 @@ pub mod wire;
 
 pub use authority::Authority;
 pub use cow_map::CowMap;
+pub use field_list::FieldList;
 pub use key::Key;
 pub use node::{NodeId, NodeIdError};
 

@@ -50,9 +50,33 @@ impl Outcome {
     }
 }
 
+/// How far into the pipeline a request went.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Path {
+    /// It was answered without waiting.
+    Fast,
+    /// It waited only for the disk.
+    Disk,
+    /// A lookup found it in its owner's memory.
+    Owner,
+    /// The state machine answered it.
+    General,
+}
+
+impl Path {
+    /// All variants in counter order, with their labels and the outcomes that they can have.
+    pub const ALL: [(Self, &str, &[Outcome]); 4] = [
+        (Self::Fast, "fast", &[Outcome::Hit, Outcome::Answered]),
+        (Self::Disk, "disk", &[Outcome::Hit]),
+        (Self::Owner, "owner", &[Outcome::Miss]),
+        (Self::General, "general", &Outcome::ALL),
+    ];
+}
+
 #[derive(Clone, Debug)]
 pub struct CacheResult {
     pub outcome: Outcome,
+    pub path: Path,
     /// Why the request was forwarded, as an RFC 9211 token; `None` for a hit.
     pub fwd: Option<&'static str>,
     /// The upstream status code.
@@ -72,6 +96,7 @@ impl CacheResult {
     pub fn new(outcome: Outcome) -> Self {
         Self {
             outcome,
+            path: Path::General,
             fwd: None,
             fwd_status: None,
             stored: false,

@@ -15,18 +15,18 @@ use futures_util::{
     FutureExt,
     stream::{self, BoxStream, StreamExt},
 };
-use http::{HeaderMap, Method, StatusCode, header};
+use http::{Method, StatusCode};
 use starling_proto::cache::{
     encoding::{self, Coding, CompressionRules},
-    key::PrimaryKey,
     packed::Lines,
 };
-use starling_proto::ring::Hop;
+use starling_proto::{FieldList, ring::Hop};
 use starling_store::{BodyWriter, NewObject, Object, Variants};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 
 use super::{
-    Shared,
+    CompressionSettings,
+    pipeline::Exchange,
     request::RequestContext,
     service::Service,
     stream::{FillingReader, Refill},
@@ -38,80 +38,36 @@ pub const OFFERED: [Coding; 3] = [Coding::Zstd, Coding::Brotli, Coding::Gzip];
 
 type Stream = BoxStream<'static, Result<Bytes, BodyError>>;
 
-/// Whether edge compression makes this response vary by `Accept-Encoding`.
-pub fn offered(ctx: &RequestContext, object: &Object) -> bool {
-    is_compressible(&ctx.service, object.head.status, &object.head.headers, object.body.total())
-}
-
-/// Finds or creates the encoded sibling that suits the client. Compression must be [`offered`] for the object.
-pub async fn choose(ctx: &RequestContext, object: &Arc<Object>) -> Option<Arc<Object>> {
-    let coding = suited(ctx);
-    if coding == Coding::Identity {
-        return None;
-    }
-    if let Some(sibling) = find(&ctx.shared, &ctx.key, object, coding) {
-        return Some(sibling);
+/// Finds or creates the sibling in this coding.
+pub async fn choose(ctx: &RequestContext, object: &Arc<Object>, coding: Coding) -> Option<Arc<Object>> {
+    let variants = ctx.shared.store.peek(&ctx.key.key);
+    if let Some(sibling) = variants.as_ref().and_then(|variants| sibling(variants, object, coding)) {
+        return Some(Arc::clone(sibling));
     }
     // A body that nobody reads is not encoded.
     if ctx.request.method == Method::HEAD {
         return None;
     }
-    Some(make(ctx, object, coding).await)
-}
-
-/// Adapts a 304 to the encoded sibling that the client holds, whose ETag is weak. Applies if compression is
-/// [`offered`].
-pub fn validated(ctx: &RequestContext, headers: &mut HeaderMap) {
-    match suited(ctx) {
-        Coding::Identity => encoding::add_vary_accept_encoding(headers),
-        coding => {
-            *headers = encoding::encoded_headers(headers, coding);
-            headers.remove(header::CONTENT_ENCODING);
-        }
-    }
-}
-
-/// The coding that suits this client. A range is cut from identity bytes only.
-fn suited(ctx: &RequestContext) -> Coding {
-    if ctx.request.headers.contains_key(header::RANGE) {
-        return Coding::Identity;
-    }
-    wanted(&ctx.request.headers)
-}
-
-fn wanted(request_headers: &HeaderMap) -> Coding {
-    encoding::negotiate(request_headers, &OFFERED)
+    let is_stored = variants.is_some_and(|variants| variants.objects.iter().any(|stored| stored.is(object)));
+    Some(make(ctx, object, coding, is_stored).await)
 }
 
 /// The coding for a response that bypasses the cache, if any.
 pub fn for_pass(
-    ctx: &RequestContext,
+    exchange: Exchange<'_>,
     status: StatusCode,
-    headers: &HeaderMap,
+    fields: &FieldList,
     bytes: Option<u64>,
 ) -> Option<Coding> {
-    if ctx.request.method == Method::HEAD
-        || status == StatusCode::PARTIAL_CONTENT
-        || !is_compressible(&ctx.service, status.as_u16(), headers, bytes)
-    {
-        return None;
-    }
-    Some(wanted(&ctx.request.headers)).filter(|coding| *coding != Coding::Identity)
+    let is_offered = is_compressible(exchange.service, status.as_u16(), fields, bytes);
+    is_offered.then(|| exchange.accepted().best(&OFFERED)).filter(|coding| *coding != Coding::Identity)
 }
 
-fn is_compressible(service: &Service, status: u16, headers: &impl Lines, bytes: Option<u64>) -> bool {
-    rules(service).is_some_and(|rules| encoding::compressible(status, headers, bytes, &rules))
-}
-
-/// Returns `None` if the service has compression off.
-pub fn rules(service: &Service) -> Option<CompressionRules<'_>> {
-    let settings = &service.settings.compression;
-    let (bytes_min, bytes_max) = (settings.bytes_min, settings.bytes_max);
-    settings.enabled.then_some(CompressionRules { bytes_min, bytes_max, types: &settings.types })
-}
-
-fn find(shared: &Shared, key: &PrimaryKey, object: &Object, coding: Coding) -> Option<Arc<Object>> {
-    sibling(&*shared.store.peek(&key.key)?, object, coding).cloned()
+/// Whether edge compression makes this response vary by `Accept-Encoding`.
+pub fn is_compressible(service: &Service, status: u16, headers: &impl Lines, bytes: Option<u64>) -> bool {
+    let CompressionSettings { enabled, bytes_min, bytes_max, ref types } = service.settings.compression;
+    enabled
+        && encoding::compressible(status, headers, bytes, &CompressionRules { bytes_min, bytes_max, types })
 }
 
 /// The sibling that was made from just this response.
@@ -126,7 +82,8 @@ pub fn sibling<'v>(variants: &'v Variants, object: &Object, coding: Coding) -> O
     })
 }
 
-async fn make(ctx: &RequestContext, object: &Arc<Object>, coding: Coding) -> Arc<Object> {
+/// A sibling is found only beside its source, so it is stored only if that is.
+async fn make(ctx: &RequestContext, object: &Arc<Object>, coding: Coding, is_stored: bool) -> Arc<Object> {
     let mut head = object.head.clone();
     head.headers = encoding::encoded_headers(&head.headers.to_map(), coding).into();
     let (sibling, writer) = ctx.shared.store.begin(NewObject {
@@ -144,7 +101,9 @@ async fn make(ctx: &RequestContext, object: &Arc<Object>, coding: Coding) -> Arc
         fed_by: Hop::Owner,
         transient: false,
     });
-    ctx.shared.store.commit(&sibling).await;
+    if is_stored {
+        ctx.shared.store.commit(&sibling).await;
+    }
     let source =
         FillingReader::new(Arc::clone(object), 0..u64::MAX, Some(Refill::of(ctx))).into_stream(Vec::new());
     ctx.shared.spawn(fill(encode(source, coding), writer));

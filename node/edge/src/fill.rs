@@ -12,7 +12,7 @@
 //! against the purge table *after* that. So an object purged during the fetch has a stamp below that purge. A stored
 //! body adopts the stamp of a 304 only if this node has applied every entry that the stamp covers.
 
-use std::{ops::Range, sync::Arc};
+use std::{borrow::Cow, ops::Range, sync::Arc};
 
 use http::{HeaderMap, Method, StatusCode, header};
 use starling_origin::{BadResponse, FetchError, FetchErrorKind};
@@ -37,7 +37,7 @@ use super::{
     collapse::{FetchOutcome, InFlightFetch, Part, UpstreamStatus},
     forward::{self, Forward},
     service::Service,
-    types::{ClientHead, Interim},
+    types::{Interim, Request},
     upstream::{Reply, ReplyBody, Upstream, UpstreamRequest, range_cut},
 };
 
@@ -49,11 +49,11 @@ pub struct Fill {
     pub service: Arc<Service>,
     pub key: Arc<PrimaryKey>,
     pub upstream: Upstream,
-    pub request: Arc<ClientHead>,
+    pub request: Arc<Request>,
     /// The request as the origin sees it, unconditional and whole.
-    pub forward: Forward,
-    /// The client's fields, used for its cache directives and for requests to peers.
-    pub client_headers: HeaderMap,
+    pub forward: Arc<Forward>,
+    /// The client's cache directives.
+    pub directives: HeaderMap,
     /// The stored object to revalidate.
     pub stored: Option<Arc<Object>>,
     pub part: Part,
@@ -150,21 +150,20 @@ impl Fill {
         let mut upstream = self.upstream.clone();
         loop {
             stored = stored.filter(|object| self.shared.store.purged(object) != Purged::Hard);
-            let mut forward = self.forward.clone();
+            let mut forward = Cow::Borrowed(&*self.forward);
             let condition = stored.as_ref().filter(|object| {
                 self.part == Part::Whole
                     && is_complete(object)
-                    && validate::add_validators(&object.head, &mut forward.headers)
+                    && validate::add_validators(&object.head, &mut forward.to_mut().headers)
             });
             let mut is_cut = false;
             if let Part::Range(range) = &self.part {
                 let cut = range_cut(range, upstream.shard_end());
                 is_cut = cut.is_some();
-                forward.headers.insert(header::RANGE, cut.unwrap_or_else(|| range.clone()));
+                forward.to_mut().headers.insert(header::RANGE, cut.unwrap_or_else(|| range.clone()));
             }
             let upstream_request = UpstreamRequest {
                 request: &self.request,
-                headers: &self.client_headers,
                 forward: &forward,
                 may_be_cut: true,
                 resumes: false,
@@ -454,7 +453,7 @@ impl Fill {
         let (trust, purged) = self.shared.validity(&self.service, object);
         Reuse {
             method: &Method::GET,
-            request_headers: &self.client_headers,
+            request_headers: &self.directives,
             stored: &object.head,
             purged,
             trust,

@@ -7,54 +7,49 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, header, uri::PathAndQuery};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, uri::PathAndQuery};
 use http_body_util::{BodyExt, Empty};
 use starling_origin as origin;
-use starling_proto::cache::{
-    StoredHead, encoding, fields,
-    key::{self, KeyRules},
+use starling_proto::{
+    FieldList,
+    cache::{StoredHead, encoding, fields, key},
 };
 use tokio::sync::mpsc;
 
 use super::{
     Shared,
-    request::bypass_reason,
     service::Service,
-    settings::HeaderEdit,
-    types::{ClientHead, Interim, RequestBody},
+    types::{Interim, Request, RequestBody},
 };
 
-const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
-const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
-const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
-const SURROGATE_CAPABILITY: HeaderName = HeaderName::from_static("surrogate-capability");
-
 /// Fields by which a client could pass for a trusted proxy or ask for another resource than the key names.
-const UNTRUSTED: [&str; 22] = [
-    "client-ip",
-    "forwarded",
-    "front-end-https",
-    "proxy",
-    "true-client-ip",
-    "x-client-ip",
-    "x-forwarded-ssl",
-    "x-http-host-override",
-    "x-url-scheme",
-    "x-forwarded-for",
-    "x-forwarded-host",
-    "x-forwarded-port",
-    "x-forwarded-prefix",
-    "x-forwarded-proto",
-    "x-forwarded-scheme",
-    "x-forwarded-server",
-    "x-forwarded-path",
-    "x-host",
-    "x-original-host",
-    "x-original-url",
-    "x-real-ip",
-    "x-rewrite-url",
-];
+fn is_untrusted(name: &[u8]) -> bool {
+    matches!(
+        name,
+        b"client-ip"
+            | b"forwarded"
+            | b"front-end-https"
+            | b"proxy"
+            | b"true-client-ip"
+            | b"x-client-ip"
+            | b"x-forwarded-ssl"
+            | b"x-http-host-override"
+            | b"x-url-scheme"
+            | b"x-forwarded-for"
+            | b"x-forwarded-host"
+            | b"x-forwarded-port"
+            | b"x-forwarded-prefix"
+            | b"x-forwarded-proto"
+            | b"x-forwarded-scheme"
+            | b"x-forwarded-server"
+            | b"x-forwarded-path"
+            | b"x-host"
+            | b"x-original-host"
+            | b"x-original-url"
+            | b"x-real-ip"
+            | b"x-rewrite-url"
+    )
+}
 
 /// Fields that this node sets per client. A response that varies by one of them is not shared.
 const PER_CLIENT: [&str; 3] = ["x-forwarded-for", "via", "cdn-loop"];
@@ -63,14 +58,8 @@ const PER_CLIENT: [&str; 3] = ["x-forwarded-for", "via", "cdn-loop"];
 const METHOD_OVERRIDES: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
 
 /// Fields that make a request conditional (RFC 9110 section 13.1) or partial (section 14.2).
-pub const CONDITIONS: [HeaderName; 6] = [
-    header::IF_MATCH,
-    header::IF_NONE_MATCH,
-    header::IF_MODIFIED_SINCE,
-    header::IF_UNMODIFIED_SINCE,
-    header::IF_RANGE,
-    header::RANGE,
-];
+pub const CONDITIONS: [&str; 6] =
+    ["if-match", "if-none-match", "if-modified-since", "if-unmodified-since", "if-range", "range"];
 
 /// A repeatable request to the origin.
 #[derive(Clone)]
@@ -89,60 +78,27 @@ pub struct Forward {
 
 impl Forward {
     /// The client's request, as it goes to the origin of `service`.
-    pub fn of(shared: &Shared, service: &Service, request: &ClientHead) -> Self {
-        let mut headers = request.headers.clone();
-        for name in UNTRUSTED {
-            headers.remove(name);
-        }
-        headers.remove(header::EXPECT);
-        if request.method.is_safe() {
-            for name in METHOD_OVERRIDES {
-                headers.remove(name);
-            }
-        }
-        remove_look_alikes(&mut headers, service, request.method.is_safe());
-        let peer = request.peer.ip().to_string();
-        insert(&mut headers, X_FORWARDED_FOR, &peer);
-        let host = key::normalise_host(&request.authority);
-        insert(&mut headers, X_FORWARDED_HOST, &host);
-        insert(&mut headers, X_FORWARDED_PROTO, request.scheme.as_str());
-        mark(shared, request.version, &mut headers);
-        if service.settings.policy.read_surrogate_control {
-            insert(&mut headers, SURROGATE_CAPABILITY, "starling=\"Surrogate/1.0\"");
-        }
-        if bypass_reason(service, request).is_none() {
-            match encoding::origin_accept_encoding(&headers) {
-                Some(coding) => insert(&mut headers, header::ACCEPT_ENCODING, coding),
-                None => drop(headers.remove(header::ACCEPT_ENCODING)),
-            }
-            // Forward the client's cache directives only if they are honoured here.
-            if !service.settings.policy.honour_request_directives {
-                headers.remove(header::CACHE_CONTROL);
-                headers.remove(header::PRAGMA);
-            }
-        } else if request.options.trailers {
-            headers.insert(header::TE, HeaderValue::from_static("trailers"));
-        }
-        edit(&mut headers, &service.settings.request_headers);
+    pub fn of(shared: &Shared, service: &Service, request: &Request, is_bypassed: bool) -> Self {
         Self {
             method: request.method.clone(),
-            path_and_query: spelled(&request.path_and_query),
-            host,
-            headers,
+            path_and_query: spelled(&request.target),
+            host: key::normalise_host(&request.authority),
+            headers: origin_fields(shared, service, request, is_bypassed).to_map(),
             upgrade: request.options.upgrade.clone(),
             client: request.peer.ip(),
         }
     }
 
-    /// Converts to an unconditional GET for exactly the keyed target, so that the response may be stored.
-    pub fn storable(mut self, rules: &KeyRules) -> Self {
-        self.method = Method::GET;
-        self.path_and_query = key::keyed_target(&self.path_and_query, rules);
-        for name in CONDITIONS {
-            self.headers.remove(name);
+    /// An unconditional GET for exactly the keyed target, so that the response may be stored.
+    pub fn storable(shared: &Shared, service: &Service, request: &Request, is_bypassed: bool) -> Self {
+        Self {
+            method: Method::GET,
+            path_and_query: key::keyed_target(&request.target, &service.settings.key),
+            host: key::normalise_host(&request.authority),
+            headers: storable_fields(shared, service, request, is_bypassed).to_map(),
+            upgrade: request.options.upgrade.clone(),
+            client: request.peer.ip(),
         }
-        self.headers.remove(header::CONTENT_LENGTH);
-        self
     }
 
     /// The request, without a body.
@@ -171,6 +127,52 @@ impl Forward {
     }
 }
 
+fn origin_fields(shared: &Shared, service: &Service, request: &Request, is_bypassed: bool) -> FieldList {
+    let (policy, is_safe) = (&service.settings.policy, request.method.is_safe());
+    let is_dropped = |name: &[u8]| match name {
+        b"expect" => true,
+        b"accept-encoding" => !is_bypassed,
+        // The client's cache directives are forwarded only if they are honoured here.
+        b"cache-control" | b"pragma" => !is_bypassed && !policy.honour_request_directives,
+        _ if name.contains(&b'_') => is_look_alike(name, service, is_safe),
+        _ => is_untrusted(name) || (is_safe && METHOD_OVERRIDES.iter().any(|known| known.as_bytes() == name)),
+    };
+    let mut fields = FieldList::with_capacity(request.fields.len() + 12, request.fields.size() + 256);
+    request
+        .fields
+        .iter()
+        .filter(|(name, _)| !is_dropped(name))
+        .for_each(|(name, value)| fields.add(name, value));
+    fields.add("x-forwarded-for", request.peer.ip().to_string());
+    fields.add("x-forwarded-host", key::normalise_host(&request.authority));
+    fields.add("x-forwarded-proto", request.scheme.as_str());
+    mark(shared, request.version, &mut fields);
+    if policy.read_surrogate_control {
+        fields.set("surrogate-capability", "starling=\"Surrogate/1.0\"");
+    }
+    if !is_bypassed {
+        encoding::origin_accept_encoding(&request.fields)
+            .into_iter()
+            .for_each(|coding| fields.add("accept-encoding", coding));
+    } else if request.options.trailers {
+        fields.set("te", "trailers");
+    }
+    service.pipeline.edit_origin_request(&mut fields);
+    fields
+}
+
+/// The fields of [`Forward::storable`].
+pub fn storable_fields(
+    shared: &Shared,
+    service: &Service,
+    request: &Request,
+    is_bypassed: bool,
+) -> FieldList {
+    let mut fields = origin_fields(shared, service, request, is_bypassed);
+    CONDITIONS.into_iter().chain(["content-length"]).for_each(|name| fields.remove(name));
+    fields
+}
+
 /// Keeps the target's spelling, which a signature may cover, except for characters that are illegal in a request line.
 fn spelled(target: &str) -> String {
     let goes_out = target.parse::<PathAndQuery>().is_ok_and(|parsed| parsed.as_str() == target);
@@ -178,46 +180,32 @@ fn spelled(target: &str) -> String {
 }
 
 /// Adds `Via` and `CDN-Loop` (RFC 9110 section 7.6.3, RFC 8586 section 2).
-pub fn mark(shared: &Shared, version: Version, headers: &mut HeaderMap) {
-    headers.append(header::VIA, shared.via.member(version));
-    if let Ok(mark) = HeaderValue::from_str(&shared.loop_mark) {
-        headers.append(CDN_LOOP, mark);
-    }
+pub fn mark(shared: &Shared, version: Version, fields: &mut FieldList) {
+    fields.add("via", shared.via.member(version));
+    fields.add("cdn-loop", &shared.loop_mark);
 }
 
 /// Whether an application would read `name` as `known`. CGI, WSGI, Rack and PHP treat `-` and `_` alike.
-fn reads_as(name: &HeaderName, known: &str) -> bool {
-    let is_same = |(a, b): (u8, u8)| a == b || matches!((a, b), (b'_', b'-') | (b'-', b'_'));
-    name.as_str().len() == known.len() && name.as_str().bytes().zip(known.bytes()).all(is_same)
+fn reads_as(name: &[u8], known: &str) -> bool {
+    let is_same = |(a, b): (&u8, u8)| *a == b || matches!((a, b), (b'_', b'-') | (b'-', b'_'));
+    name.len() == known.len() && name.iter().zip(known.bytes()).all(is_same)
 }
 
-/// Removes fields that an application could confuse with a removed, replaced or hop-by-hop field.
-fn remove_look_alikes(headers: &mut HeaderMap, service: &Service, is_safe: bool) {
+/// Whether an application could confuse the field with a removed, replaced or hop-by-hop field.
+fn is_look_alike(name: &[u8], service: &Service, is_safe: bool) -> bool {
     const OWN: [&str; 4] = ["starling-request-id", "content-length", "cdn-loop", "surrogate-capability"];
-    let names = headers.keys().filter(|name| name.as_str().contains('_')).cloned().collect::<Vec<_>>();
-    for name in names {
-        let edited = service.settings.request_headers.iter().map(|edit| edit.name().as_str());
-        let overrides = METHOD_OVERRIDES.iter().filter(|_| is_safe);
-        let mut known = UNTRUSTED.iter().chain(&OWN).chain(overrides).copied().chain(edited);
-        if fields::reads_as_hop_by_hop(&name) || known.any(|known| reads_as(&name, known)) {
-            headers.remove(name);
-        }
-    }
+    let edited = service.settings.request_headers.iter().map(|edit| edit.name().as_str());
+    let overrides = METHOD_OVERRIDES.iter().filter(|_| is_safe);
+    let mut known = OWN.iter().chain(overrides).copied().chain(edited);
+    let with_hyphens: Vec<u8> = name.iter().map(|byte| if *byte == b'_' { b'-' } else { *byte }).collect();
+    is_untrusted(&with_hyphens)
+        || known.any(|known| reads_as(name, known))
+        || HeaderName::from_bytes(name).is_ok_and(|name| fields::reads_as_hop_by_hop(&name))
 }
 
 /// Whether a request asks for another method than it names.
-pub fn overrides_method(headers: &HeaderMap) -> bool {
-    headers.keys().any(|name| METHOD_OVERRIDES.iter().any(|known| reads_as(name, known)))
-}
-
-/// Whether this process has seen the request before (RFC 8586 section 2).
-pub fn is_loop(shared: &Shared, headers: &HeaderMap) -> bool {
-    headers
-        .get_all(CDN_LOOP)
-        .iter()
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|value| value.split(','))
-        .any(|member| member.split(';').next().is_some_and(|id| id.trim() == shared.loop_mark))
+pub fn overrides_method(fields: &FieldList) -> bool {
+    fields.iter().any(|(name, _)| METHOD_OVERRIDES.iter().any(|known| reads_as(name, known)))
 }
 
 /// Whether the response varies by a field that this node sets per client.
@@ -243,36 +231,12 @@ impl Vias {
         Self { http10: member("1.0"), http11: member("1.1"), http2: member("2.0"), http3: member("3.0") }
     }
 
-    pub fn member(&self, version: Version) -> HeaderValue {
+    pub fn member(&self, version: Version) -> &[u8] {
         match version {
-            Version::HTTP_10 => self.http10.clone(),
-            Version::HTTP_2 => self.http2.clone(),
-            Version::HTTP_3 => self.http3.clone(),
-            _ => self.http11.clone(),
+            Version::HTTP_10 => self.http10.as_bytes(),
+            Version::HTTP_2 => self.http2.as_bytes(),
+            Version::HTTP_3 => self.http3.as_bytes(),
+            _ => self.http11.as_bytes(),
         }
-    }
-}
-
-/// Applies the configured header edits in order.
-pub fn edit(headers: &mut HeaderMap, edits: &[HeaderEdit]) {
-    for edit in edits {
-        match edit {
-            HeaderEdit::Set(name, value) => {
-                headers.insert(name, value.clone());
-            }
-            HeaderEdit::Add(name, value) => {
-                headers.append(name, value.clone());
-            }
-            HeaderEdit::Remove(name) => {
-                headers.remove(name);
-            }
-        }
-    }
-}
-
-/// Sets a field, unless the value is invalid.
-fn insert(headers: &mut HeaderMap, name: HeaderName, value: &str) {
-    if let Ok(value) = HeaderValue::from_str(value) {
-        headers.insert(name, value);
     }
 }

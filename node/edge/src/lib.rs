@@ -6,22 +6,22 @@
 //! | --- | --- |
 //! | `types` | the interface to the front |
 //! | `settings`, `service` | service settings, and service lookup by host |
-//! | `request` | the request state machine |
-//! | `fast_path` | plain hits from memory or disk |
-//! | `lookup` | plain hits through the owner, in batches |
+//! | `routes` | routes and redirects |
+//! | `pipeline` | the stages of every request, and the filters of a service |
+//! | `hit` | hits from memory |
+//! | `lookup` | hits through the owner, in batches |
+//! | `request`, `respond` | the state machine of a request that has to wait, and its responses |
 //! | `collapse`, `fill` | request collapsing, and fetching into the store |
 //! | `pass` | requests that bypass the cache, and invalidation by unsafe methods |
 //! | `forward` | the request as the origin sees it |
 //! | `upstream` | whom to ask next: the owner, the shield, those behind them, the origin; and how that went |
-//! | `source` | the last upstream: a bucket or an origin |
 //! | `peer` | requests from other nodes |
 //! | `mesh` | mesh members and popular keys |
-//! | `deliver`, `stream`, `compress` | a stored object as the client sees it: preconditions, ranges, codings |
+//! | `stream`, `compress` | bodies with gaps, and content codings |
 //! | `trust` | whether stored objects may be trusted, by service |
 //! | `cache_result`, `request_log`, `metrics`, `service_counters` | how it went: `Cache-Status`, the access log, counters of the node and of each service |
 //! | `recorder` | the request id, the record for the access log, spans |
 //! | `sampling`, `latency` | analytics input: sampled URLs, errors, latency buckets |
-//! | `purge` | the `PURGE` method |
 //!
 //! `proto::cache` makes the caching decisions, and the front writes to clients. `proto::ring` decides ownership, and
 //! `link` carries peer requests. Hits and standalone nodes use neither ring nor link.
@@ -31,26 +31,26 @@
 mod cache_result;
 mod collapse;
 mod compress;
-mod deliver;
-mod fast_path;
 mod fill;
 mod forward;
+mod hit;
 pub mod latency;
 mod lookup;
 mod mesh;
 mod metrics;
 mod pass;
 mod peer;
-mod purge;
+mod pipeline;
 mod recorder;
+mod released;
 mod request;
 mod request_log;
+mod respond;
 mod routes;
 mod sampling;
 mod service;
 mod service_counters;
 mod settings;
-mod source;
 mod stream;
 mod synthetic;
 #[cfg(test)]
@@ -61,13 +61,13 @@ mod upstream;
 use std::{
     future::Future,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use parking_lot::RwLock;
+use arc_swap::ArcSwap;
 use starling_base::{access_log::AccessLog, clock::Clock, tracer::Tracer, trust::Trust};
 use starling_bucket::Buckets;
 use starling_cluster::purges::Purges;
@@ -78,13 +78,13 @@ use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use self::{
-    cache_result::CacheResult,
     collapse::InFlightFetches,
     forward::Vias,
     mesh::Mesh,
+    pipeline::receive,
     recorder::Recorder,
     request_log::RequestLog,
-    types::{ClientBody, ClientHead, ClientRequest, ClientResponse, FieldSink, Handler, PlainGet},
+    types::{Begun, ClientRequest, ClientResponse, Handler, Request},
 };
 pub use starling_base::handler as types;
 
@@ -93,7 +93,7 @@ pub use self::{
     mesh::{MeshParts, MeshSettings},
     metrics::Counters,
     peer::PeerReply,
-    purge::PurgeGuard,
+    pipeline::{ChallengeAnswers, PurgeGuard},
     routes::{Matcher, Pattern, Redirect, Route},
     sampling::{Sample, Samples},
     service::{Service, Services, ServicesError},
@@ -132,16 +132,13 @@ pub struct EdgeParts {
 
 struct Shared {
     node: String,
-    /// This node's `Cache-Status` member for a hit, up to the TTL value.
-    hit: String,
-    /// The same for a hit at the owner.
-    owners_hit: String,
     /// This node's member of `Via` in responses, by the version the client spoke.
     via: Vias,
     /// This process's `CDN-Loop` token (RFC 8586). Unlike the node name, it is unique.
     loop_mark: String,
     store: Store,
-    services: RwLock<Arc<Services>>,
+    /// Reading it writes to nothing that cores share.
+    services: ArcSwap<Services>,
     clock: Clock,
     fills: InFlightFetches,
     request_log: RequestLog,
@@ -149,6 +146,7 @@ struct Shared {
     purge_guard: PurgeGuard,
     purges: Purges,
     awaits_certificate: AwaitsCertificate,
+    challenge_answers: OnceLock<ChallengeAnswers>,
     trust: Trust,
     mesh: Option<Mesh>,
     buckets: Option<Buckets>,
@@ -161,12 +159,6 @@ struct Shared {
 }
 
 impl Shared {
-    /// Returns the request's service, with its route applied. The lock is held only for the lookup.
-    fn service_for(&self, request: &ClientHead) -> Option<Arc<Service>> {
-        let service = self.services.read().for_authority(&request.authority).cloned()?;
-        Some(service.for_request(request).unwrap_or(service))
-    }
-
     /// Runs a fill, which outlives the request that caused it but not the node.
     fn spawn(&self, fill: impl Future<Output = ()> + Send + 'static) {
         // A fill's future is kilobytes in size, and each wrapper would copy it.
@@ -184,13 +176,11 @@ impl Edge {
         let loop_mark = format!("{:016x}.starling", rand::random::<u64>());
         let recorder = Arc::new(Recorder { log: parts.access_log, tracer: parts.tracer });
         Self(Arc::new(Shared {
-            hit: CacheResult::new(Outcome::Hit).before_ttl(&parts.node),
-            owners_hit: lookup::result().before_ttl(&parts.node),
             via: Vias::of(&parts.node),
             node: parts.node,
             loop_mark,
             store: parts.store,
-            services: RwLock::new(Arc::new(parts.services)),
+            services: ArcSwap::from_pointee(parts.services),
             clock: parts.clock,
             fills: InFlightFetches::default(),
             request_log: RequestLog::new(Arc::clone(&recorder)),
@@ -198,6 +188,7 @@ impl Edge {
             purge_guard: parts.purge_guard,
             purges: parts.purges,
             awaits_certificate: parts.awaits_certificate,
+            challenge_answers: OnceLock::new(),
             trust: parts.trust,
             mesh: parts.mesh.map(Mesh::new),
             buckets: parts.buckets,
@@ -223,15 +214,17 @@ impl Edge {
     }
 
     pub fn services(&self) -> Arc<Services> {
-        Arc::clone(&self.0.services.read())
+        self.0.services.load_full()
     }
 
     /// Replaces the services. In-flight requests keep the service they started with.
     pub fn set_services(&self, services: Services) {
-        let services = Arc::new(services);
-        let previous = std::mem::replace(&mut *self.0.services.write(), services);
-        // Drop outside the lock, so that no request waits for old pools to close.
-        drop(previous);
+        self.0.services.store(Arc::new(services));
+    }
+
+    /// Answers ACME's HTTP-01 challenges from now on. Only the first call counts.
+    pub fn answer_challenges(&self, answers: ChallengeAnswers) {
+        self.0.challenge_answers.get_or_init(|| answers);
     }
 
     /// Answers a fetch from the link in a task of its own.
@@ -248,7 +241,7 @@ impl Edge {
     }
 
     /// Answers a peer's lookups from memory.
-    pub fn look_up(&self, lookups: &wire::Lookups) -> wire::Reply {
+    pub fn look_up_fully(&self, lookups: wire::FullLookups) -> wire::Reply {
         lookup::answer(&self.0, lookups)
     }
 
@@ -276,19 +269,15 @@ impl Edge {
 }
 
 impl Handler for Edge {
-    fn handle(&self, request: ClientRequest) -> impl Future<Output = ClientResponse> + Send {
-        request::handle(Arc::clone(&self.0), request)
+    /// Takes no shortcut, so tests can compare [`begin`](Self::begin) with it.
+    async fn handle(&self, ClientRequest { head, body, arrived }: ClientRequest) -> ClientResponse {
+        match receive::begin(&self.0, Request::from(&head), arrived, false) {
+            Begun::Answered(response) => response.into(),
+            Begun::Waits(resume) => resume(body, head.interim).await.into(),
+        }
     }
 
-    fn fast_path(&self, request: &PlainGet<'_>, fields: &mut impl FieldSink) -> Option<ClientBody> {
-        self.0.fast_path(request, fields)
-    }
-
-    fn tiered_path(
-        &self,
-        request: &PlainGet<'_>,
-        fields: &mut impl FieldSink,
-    ) -> impl Future<Output = Option<ClientBody>> + Send {
-        self.0.tiered_path(request, fields)
+    fn begin(&self, request: Request) -> Begun {
+        receive::begin(&self.0, request, Instant::now(), true)
     }
 }

@@ -20,7 +20,7 @@ use starling_proto::{
 };
 use tokio::sync::watch;
 
-use super::{lookup::Batches, metrics::UpstreamCounters, service::Service, upstream::Peers};
+use super::{lookup::Batches, metrics::UpstreamCounters, sampling, service::Service, upstream::Peers};
 
 const CHANGED_KEYS_MAX: usize = 65_536;
 
@@ -32,6 +32,9 @@ const KEPT_FROM_REQUESTS: u8 = 3;
 
 /// A key may be advertised as hot after this many requests.
 const HOTTEST_FROM_REQUESTS: u32 = 16;
+
+/// Above this count only one request in 16 is counted, since all cores share the counts.
+const SAMPLED_FROM_REQUESTS: u8 = 128;
 
 /// The half-life of request counts.
 const WINDOW_MS: u64 = 10_000;
@@ -117,7 +120,9 @@ impl Mesh {
     /// Counts a client's request.
     pub fn count_request(&self, key: &Key, now: UnixMs) {
         self.age(now);
-        self.popularity.touch(key);
+        if self.popularity.estimate(key) < SAMPLED_FROM_REQUESTS || sampling::random().is_multiple_of(16) {
+            self.popularity.touch(key);
+        }
     }
 
     /// The most requested recent keys, hottest first.
@@ -137,11 +142,6 @@ impl Mesh {
     /// Whether the key is popular enough for non-owners to keep a copy.
     pub fn is_hot(&self, key: &Key) -> bool {
         self.popularity.estimate(key) >= KEPT_FROM_REQUESTS || self.view.borrow().hot.contains(key)
-    }
-
-    /// Whether the key is hot once one more request is counted.
-    pub fn turns_hot(&self, key: &Key) -> bool {
-        self.popularity.estimate(key) >= KEPT_FROM_REQUESTS - 1 || self.view.borrow().hot.contains(key)
     }
 
     /// Whether this node owns or shields any shard of an object of this length, and so must store it for peers.

@@ -1,6 +1,11 @@
 //! Metrics of client requests, of services, and of fetches between nodes.
 
-use super::{Edge, cache_result::Outcome, service_counters::ServiceCounters, upstream::UpstreamKind};
+use super::{
+    Edge,
+    cache_result::{Outcome, Path},
+    service_counters::ServiceCounters,
+    upstream::UpstreamKind,
+};
 use starling_base::metrics::{By, Collector, Counter, Histogram, Scrape, counters, expose};
 
 const CLASSES: [(&str, usize); 5] = [("1xx", 1), ("2xx", 2), ("3xx", 3), ("4xx", 4), ("5xx", 5)];
@@ -9,8 +14,8 @@ counters! {
     /// The counters of the edge. Requests of other nodes count in `peers` only.
     pub struct Counters {
         pub peers: PeerCounters,
-        /// Requests and body bytes, side by side so that a request writes to one cache line.
-        outcomes: [[Counter; 2]; Outcome::ALL.len()],
+        requests: [[Counter; Path::ALL.len()]; Outcome::ALL.len()],
+        body_bytes: [Counter; Outcome::ALL.len()],
         /// The index is the first digit of the status.
         pub statuses: [Counter; 10],
         latency: Histogram = Histogram::new(&[1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000, 10_000, 60_000]),
@@ -62,17 +67,24 @@ impl Collector for Edge {
     fn collect(&self, out: &mut Scrape) {
         let counters = self.counters();
         counters.expose(out);
-        let by_outcome = |column: usize| {
-            let series =
-                |outcome: Outcome| (outcome.as_str(), counters.outcomes[outcome as usize][column].get());
-            By("outcome", Outcome::ALL.map(series))
-        };
+        let requests = Outcome::ALL.map(|outcome| (outcome.as_str(), counters.requests_with(&[outcome])));
+        let body_bytes =
+            Outcome::ALL.map(|outcome| (outcome.as_str(), &counters.body_bytes[outcome as usize]));
+        let by_path = Path::ALL.map(|(path, label, outcomes)| {
+            let series = move |outcome: &Outcome| {
+                (outcome.as_str(), &counters.requests[*outcome as usize][path as usize])
+            };
+            (label, By("outcome", outcomes.iter().map(series)))
+        });
         expose! { out;
             /// Finished client requests: `hit`, `stale`, `revalidated`, `miss`, `uncacheable`, `pass` (the cache was
             /// bypassed) or `answered` (the node made the response, such as an error or a redirect).
-            counter starling_requests_total = by_outcome(0);
+            counter starling_requests_total = By("outcome", requests);
+            /// The same requests by the path that served them: `fast` (without waiting), `disk`, `owner` (from the
+            /// owner's memory) or `general`.
+            counter starling_requests_by_path_total = By("path", by_path);
             /// Body bytes sent to clients.
-            counter starling_response_body_bytes_total = by_outcome(1);
+            counter starling_response_body_bytes_total = By("outcome", body_bytes);
             /// Finished client requests by status class, `1xx` to `5xx`.
             counter starling_responses_total = By("class", CLASSES.map(|(class, digit)| (class, &counters.statuses[digit])));
             /// Time from the head of a client request to the end of its response.
@@ -114,10 +126,16 @@ fn expose_service(counters: &ServiceCounters, out: &mut Scrape) {
 impl Counters {
     /// Counts a finished request. `outcome` is an index into [`Outcome::ALL`].
     #[inline]
-    pub(super) fn count(&self, outcome: usize, status: u16, took_ms: f64, body_bytes: u64, whole: bool) {
-        let [requests, bytes] = &self.outcomes[outcome];
-        requests.increment();
-        bytes.add(body_bytes);
+    pub(super) fn count(
+        &self,
+        (outcome, path): (usize, Path),
+        status: u16,
+        took_ms: f64,
+        body_bytes: u64,
+        whole: bool,
+    ) {
+        self.requests[outcome][path as usize].increment();
+        self.body_bytes[outcome].add(body_bytes);
         self.statuses[usize::from(status / 100).min(9)].increment();
         self.latency.observe_ms(took_ms);
         if !whole {
@@ -131,12 +149,12 @@ impl Counters {
     }
 
     pub fn requests_with(&self, outcomes: &[Outcome]) -> u64 {
-        outcomes.iter().map(|outcome| self.outcomes[*outcome as usize][0].get()).sum()
+        outcomes.iter().flat_map(|outcome| &self.requests[*outcome as usize]).map(Counter::get).sum()
     }
 
     /// Body bytes sent to clients.
     pub fn body_bytes(&self) -> u64 {
-        self.outcomes.iter().map(|[_, bytes]| bytes.get()).sum()
+        self.body_bytes.iter().map(Counter::get).sum()
     }
 }
 

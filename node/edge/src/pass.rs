@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use http::{HeaderMap, Method, StatusCode};
+use http::{HeaderMap, Method, StatusCode, header};
 use starling_origin::FetchError;
 use starling_proto::{
     cache::{
@@ -23,7 +23,7 @@ use super::{
     cache_result::{CacheResult, Outcome},
     fill,
     forward::{self, Forward},
-    request::{RequestContext, bypass_reason},
+    request::RequestContext,
     synthetic::Synthetic,
     types::RequestBody,
     upstream::{Reply, UpstreamRequest},
@@ -48,22 +48,22 @@ pub async fn pass(
 ) -> PassOutcome {
     let mut result = CacheResult::new(Outcome::Pass);
     result.fwd = Some(reason);
-    let mut forward = Forward::of(&ctx.shared, &ctx.service, &ctx.request);
+    let mut forward = Forward::of(&ctx.shared, &ctx.service, &ctx.request, ctx.bypass.is_some());
     if stored.is_some() {
         // The response updates the stored object, so request its keyed target.
         forward.path_and_query = key::keyed_target(&forward.path_and_query, &ctx.service.settings.key);
     }
-    let reply = match ask(ctx, body, &forward).await {
+    let reply = match ask(ctx, body, forward).await {
         Ok(reply) => reply,
         Err(error) => return PassOutcome::Failed(Synthetic::of_failure(&error)),
     };
     result.fwd_status = Some(reply.status.as_u16());
     result.origin = Some(Arc::clone(&reply.source));
     result.upper = reply.upper.clone();
-    let fetched = Fetched {
+    let fetched = || Fetched {
         method: &ctx.request.method,
         request_headers: &ctx.forwarded().headers,
-        path: &ctx.request.path_and_query,
+        path: &ctx.request.target,
         request_ms: reply.request_ms,
         response_ms: reply.response_ms,
         status: reply.status,
@@ -71,15 +71,18 @@ pub async fn pass(
         initial_age_ms: reply.shared().map(|shared| shared.initial_age_ms),
     };
     if let Some(object) = stored {
-        update_by_head(ctx, &object, &fetched, Arc::clone(&reply.stamp)).await;
+        Box::pin(update_by_head(ctx, &object, &fetched(), Arc::clone(&reply.stamp))).await;
         return PassOutcome::Forwarded(Box::new(reply), result);
     }
-    invalidate(ctx, &reply).await;
-    invalidate_groups(ctx, &reply).await;
+    if !ctx.request.method.is_safe() {
+        Box::pin(invalidate(ctx, &reply)).await;
+        Box::pin(invalidate_groups(ctx, &reply)).await;
+    }
     if ctx.request.method == Method::POST
+        && reply.headers.contains_key(header::CONTENT_LOCATION)
         && is_keyed_whole(ctx)
         && let Ok(head) =
-            storing::post_stores_for_get(&fetched, &ctx.request.authority, &ctx.service.settings.policy)
+            storing::post_stores_for_get(&fetched(), &ctx.request.authority, &ctx.service.settings.policy)
     {
         let own = personal::fields_of(&head, &reply.headers);
         let (object, writer) = ctx.shared.store.begin(NewObject {
@@ -104,35 +107,30 @@ pub async fn pass(
     PassOutcome::Forwarded(Box::new(reply), result)
 }
 
-async fn ask(
-    ctx: &RequestContext,
-    body: Option<RequestBody>,
-    forward: &Forward,
-) -> Result<Reply, FetchError> {
-    let interim = Some(ctx.request.interim.clone());
-    if bypass_reason(&ctx.service, &ctx.request).is_none() {
+async fn ask(ctx: &RequestContext, body: Option<RequestBody>, forward: Forward) -> Result<Reply, FetchError> {
+    let interim = ctx.interim.clone();
+    if ctx.bypass.is_none() {
         let upstream_request = UpstreamRequest {
             request: &ctx.request,
-            headers: &ctx.request.headers,
-            forward,
+            forward: &forward,
             may_be_cut: false,
             resumes: false,
             interim,
         };
-        return ctx.upstream(ctx.offset()).ask(&upstream_request).await;
+        return Box::pin(ctx.upstream(ctx.offset()).ask(&upstream_request)).await;
     }
     let request = match body {
-        Some(body) => forward.clone().request_with(body, ctx.request.body_bytes, interim),
+        Some(body) => forward.request_with(body, ctx.request.body_bytes, interim),
         None => forward.request(interim),
     };
-    ctx.shared.ask_source(&ctx.requester, &ctx.service, forward, request, ctx.shared.store.stamp()).await
+    ctx.shared.ask_source(&ctx.requester, &ctx.service, request, ctx.shared.store.stamp()).await
 }
 
 /// Whether the key covers the whole target sent to the origin. Otherwise the response must not be shared.
 fn is_keyed_whole(ctx: &RequestContext) -> bool {
-    let target = &ctx.request.path_and_query;
+    let target = &ctx.request.target;
     key::keyed_target(target, &ctx.service.settings.key) == *target
-        && !forward::overrides_method(&ctx.request.headers)
+        && !forward::overrides_method(&ctx.request.fields)
 }
 
 /// RFC 9111 section 4.3.5: a HEAD response freshens or invalidates the stored GET.
@@ -178,7 +176,7 @@ async fn invalidate(ctx: &RequestContext, reply: &Reply) {
         &ctx.request.method,
         reply.status,
         &ctx.request.authority,
-        &ctx.request.path_and_query,
+        &ctx.request.target,
         &reply.headers,
     );
     for target in targets {
@@ -187,7 +185,7 @@ async fn invalidate(ctx: &RequestContext, reply: &Reply) {
             ctx.request.scheme.as_str(),
             &ctx.request.authority,
             &target,
-            &ctx.request.headers,
+            &ctx.request.fields,
             &ctx.service.settings.key,
         );
         ctx.shared.fills.invalidate(&key.key);

@@ -18,10 +18,10 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use http::{Method, StatusCode, header};
 use starling_link::Incoming;
 use starling_proto::{
-    NodeId,
+    FieldList, NodeId,
     cache::{
         StoredHead, fields,
         precondition::{self, Precondition},
@@ -31,16 +31,18 @@ use starling_proto::{
     wire::{self, AnswerParts, Fetch, HttpRequest, Provenance, Refusal, RequestParts},
 };
 use starling_store::Object;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     Shared,
     cache_result::{CacheResult, Outcome},
-    deliver, fill, forward,
+    fill,
+    pipeline::{body, is_loop, select},
     recorder::PeerRecord,
-    request::{End, RequestContext, first_step},
+    request::{End, RequestContext},
+    respond::{self, Unreadable},
     stream::{FillingReader, Refill},
-    types::{BodyError, ClientHead, ConnectionOptions, Scheme},
+    types::{BodyError, Request, Scheme},
     upstream::{Reply, Requester},
 };
 
@@ -166,25 +168,31 @@ async fn reply(
 ) -> Result<(PeerReply, bool), Refusal> {
     let Fetch { request, hop, stored_only, until, versions, trace: request_id, .. } = fetch;
     let arrived_ms = shared.clock.now_ms();
-    let request = request_of(request).ok_or(Refusal::NotServed)?;
-    let service = shared.service_for(&request).ok_or(Refusal::NotServed)?;
+    let mut request = request_of(request).ok_or(Refusal::NotServed)?;
+    let routed = select::route(&shared.services.load(), &request)
+        .map(|(service, bypass)| (Arc::clone(service), bypass));
+    let routed = routed.ok_or(Refusal::NotServed)?;
     if hop == Hop::Client {
         // Fetches may only come from a lower hop.
         return Err(Refusal::NotServed);
     }
-    if forward::is_loop(shared, &request.headers) {
+    if is_loop(shared, &request) {
         return Err(Refusal::Failed("loop".to_owned()));
     }
-    let span = shared.recorder.tracer.follow(request_id, &request.headers);
+    let span = shared
+        .recorder
+        .trace_context(&request)
+        .and_then(|headers| shared.recorder.tracer.follow(request_id, &headers));
     let requester = Requester { hop, node: Some(from), versions: Some(Arc::new(versions)), request_id, span };
-    let mut step = first_step(&service, &request);
-    let mut ctx = RequestContext::new(Arc::clone(shared), service, request, requester);
+    let key = select::key(&routed.0, &mut request);
+    let mut ctx = RequestContext::new(Arc::clone(shared), routed, request, key, requester);
+    let mut step = ctx.first_step();
     ctx.until = until;
     record.begin(&shared.recorder, &ctx.request, &ctx.requester, ctx.labels());
     if stored_only {
         let object = ctx.find_servable().await.ok_or(Refusal::NotStored)?;
-        record.decided(&ctx.hit(), ctx.labels());
-        let served = stored(&ctx, &object, ctx.hit(), (arrived_ms, false)).await;
+        record.decided(&ctx.shared.hit(), ctx.labels());
+        let served = stored(&ctx, &object, ctx.shared.hit(), (arrived_ms, false)).await;
         return served.map(|reply| (reply, true)).map_err(|_| Refusal::NotStored);
     }
     loop {
@@ -194,7 +202,7 @@ async fn reply(
                 let is_hit = matches!(result.outcome, Outcome::Hit | Outcome::Stale);
                 match stored(&ctx, &object, result, (arrived_ms, true)).await {
                     Ok(reply) => return Ok((reply, is_hit)),
-                    Err(deliver::Unreadable(damaged)) => ctx.damaged(&damaged).await,
+                    Err(Unreadable(damaged)) => ctx.damaged(&damaged).await,
                 }
             }
             End::Uncacheable(reply, result) => {
@@ -211,23 +219,19 @@ async fn reply(
 }
 
 /// The request behind a fetch, if it is one that peers may make.
-fn request_of(request: HttpRequest) -> Option<ClientHead> {
+fn request_of(request: HttpRequest) -> Option<Request> {
     let parts =
         request.into_parts().inspect_err(|error| tracing::debug!(%error, "a peer's request is malformed"));
     let RequestParts { method, is_https, authority, path_and_query, version, headers, client } =
         parts.ok()?;
-    Some(ClientHead {
+    let (scheme, peer) = (
+        if is_https { Scheme::Https } else { Scheme::Http },
+        SocketAddr::new(client.ip().to_canonical(), client.port()),
+    );
+    Some(Request {
         method,
-        scheme: if is_https { Scheme::Https } else { Scheme::Http },
-        authority,
-        path_and_query,
         version,
-        headers,
-        body_bytes: Some(0),
-        peer: SocketAddr::new(client.ip().to_canonical(), client.port()),
-        // Interim responses are not relayed to peers.
-        interim: mpsc::channel(1).0,
-        options: ConnectionOptions::default(),
+        ..Request::get(scheme, authority, path_and_query, FieldList::from(&headers), peer)
     })
 }
 
@@ -237,11 +241,13 @@ async fn stored(
     object: &Arc<Object>,
     result: CacheResult,
     (arrived_ms, refills): (u64, bool),
-) -> Result<PeerReply, deliver::Unreadable> {
+) -> Result<PeerReply, Unreadable> {
     let request = &ctx.request;
     let mut status = StatusCode::from_u16(object.head.status).unwrap_or(StatusCode::OK);
-    let mut headers = object.head.headers.to_map();
-    let part = match precondition::evaluate(&request.method, &request.headers, &object.head) {
+    // Older releases stored cookies.
+    let mut headers: FieldList =
+        object.head.headers.iter().filter(|(name, _)| *name != b"set-cookie").collect();
+    let part = match precondition::evaluate(&request.method, &request.fields, &object.head) {
         Precondition::NotModified => {
             // Send all fields, because they update the peer's copy.
             status = StatusCode::NOT_MODIFIED;
@@ -249,10 +255,10 @@ async fn stored(
         }
         Precondition::Failed => {
             status = StatusCode::PRECONDITION_FAILED;
-            headers = precondition::failed_headers(&headers);
+            precondition::reduce_to_failed(&mut headers);
             None
         }
-        Precondition::Proceed => select(ctx, object, &mut status, &mut headers),
+        Precondition::Proceed => part_for(ctx, object, &mut status, &mut headers),
     };
     ctx.personalise(&mut headers);
     let part = part.filter(|_| request.method != Method::HEAD && object.head.status != 204);
@@ -264,7 +270,7 @@ async fn stored(
     let range = part.unwrap_or(0..0);
     let head = wire::Answer::of(AnswerParts {
         status,
-        headers,
+        headers: headers.to_map(),
         stored: Some(provenance(&object.head, &object.stamp, now, arrived_ms)),
         range: (range.start, range.end),
         cache_status: cache_status(ctx, &result, Some(object.head.ttl_ms(now).div_euclid(1_000))),
@@ -274,30 +280,30 @@ async fn stored(
 }
 
 /// Selects the byte range to send and updates the head to match.
-fn select(
+fn part_for(
     ctx: &RequestContext,
     object: &Object,
     status: &mut StatusCode,
-    headers: &mut HeaderMap,
+    headers: &mut FieldList,
 ) -> Option<Range<u64>> {
     let total = object.body.total();
-    match (deliver::select(ctx, object, total), total) {
+    match (ctx.exchange().ranges(*status, headers, total), total) {
         (Selected::One(part), Some(total)) => {
-            *status = deliver::partial_head(headers, &part, total);
+            *status = body::partial_head(headers, &part, total);
             Some(part)
         }
         (Selected::Unsatisfiable, Some(total)) => {
-            *status = deliver::unsatisfiable_head(headers, total);
+            *status = body::unsatisfiable_head(headers, total);
             None
         }
         // The requester extracts multiple ranges itself.
         (_, Some(total)) => {
-            headers.insert(header::CONTENT_LENGTH, HeaderValue::from(total));
+            headers.set_number("content-length", total);
             let until = ctx.until.filter(|until| fill::is_cut_at(&object.head, Some(total), *until));
             Some(0..until.unwrap_or(total))
         }
         (_, None) => {
-            headers.remove(header::CONTENT_LENGTH);
+            headers.remove("content-length");
             Some(0..u64::MAX)
         }
     }
@@ -309,13 +315,13 @@ async fn read(
     object: &Arc<Object>,
     part: Range<u64>,
     refills: bool,
-) -> Result<Stream, deliver::Unreadable> {
+) -> Result<Stream, Unreadable> {
     let reader = FillingReader::new(Arc::clone(object), part, refills.then(|| Refill::of(ctx)));
     match reader.start(refills && object.body.is_arriving_at(ctx.requester.hop)).await {
         Ok(stream) => Ok(stream),
         Err(error) => {
             tracing::debug!(%error, url = %object.url, request_id = ctx.requester.request_id, "a stored object cannot be read");
-            Err(deliver::Unreadable(Arc::clone(object)))
+            Err(Unreadable(Arc::clone(object)))
         }
     }
 }
@@ -337,7 +343,7 @@ fn uncacheable(ctx: &RequestContext, reply: Reply, mut result: CacheResult) -> P
         cache_status: cache_status(ctx, &result, None),
         source: reply.source.to_string(),
     });
-    let body = if is_bodiless { stream::empty().boxed() } else { deliver::body_stream(reply.body).0 };
+    let body = if is_bodiless { stream::empty().boxed() } else { respond::body_stream(reply.body, None) };
     PeerReply { head, body }
 }
 

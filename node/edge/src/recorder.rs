@@ -5,9 +5,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use http::{HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName};
 use starling_base::{
-    access_log::{self, AccessLog, End, HEADERS, Record, Request, Response, Text},
+    access_log::{self, AccessLog, End, HEADERS, Record, Response, Text},
     clock::unix_now,
     tracer::{Span, SpanContext, Tracer},
 };
@@ -18,7 +18,7 @@ use super::{
     cache_result::{CacheResult, Outcome},
     request_log::Labels,
     service::Service,
-    types::{ClientHead, PlainGet},
+    types::Request,
     upstream::Requester,
 };
 
@@ -33,17 +33,22 @@ pub struct Recorder {
 
 impl Recorder {
     /// Gives a client's request its id, and a span if it is sampled.
-    pub fn identify(&self, request: &ClientHead) -> Requester {
+    pub fn identify(&self, request: &Request) -> Requester {
         let request_id = access_log::request_id();
-        Requester::client(request_id, self.tracer.sample(request_id, Some(&request.headers)))
+        Requester::client(request_id, self.tracer.sample(request_id, self.trace_context(request).as_ref()))
+    }
+
+    /// The fields of a request that may belong to a trace.
+    pub fn trace_context(&self, request: &Request) -> Option<HeaderMap> {
+        (self.tracer.is_on() && request.fields.has("traceparent")).then(|| request.fields.to_map())
     }
 
     /// Starts a request's record; `None` if it is neither logged nor traced.
-    pub fn begin(&self, request: &ClientHead, requester: &Requester) -> Option<Box<Record>> {
+    pub fn begin(&self, request: &Request, requester: &Requester) -> Option<Box<Record>> {
         if !self.is_logged(requester.node.is_some()) && requester.span.is_none() {
             return None;
         }
-        Some(Record::begin(&Request {
+        Some(Record::begin(&access_log::Request {
             id: requester.request_id,
             span: requester.span,
             hop: requester.node.map(|_| if requester.hop == Hop::Owner { "owner" } else { "shield" }),
@@ -52,34 +57,8 @@ impl Recorder {
             scheme: request.scheme.as_str(),
             method: request.method.as_str(),
             host: &request.authority,
-            target: &request.path_and_query,
-            headers: std::array::from_fn(|i| request.headers.get(HEADERS[i]).map(HeaderValue::as_bytes)),
-        }))
-    }
-
-    /// Starts the record of a fast-path request, which has no `traceparent`.
-    #[inline]
-    pub fn begin_plain(&self, request: &PlainGet<'_>) -> Option<Box<Record>> {
-        if self.log.is_on() || self.tracer.is_on() { self.sample_plain(request) } else { None }
-    }
-
-    fn sample_plain(&self, request: &PlainGet<'_>) -> Option<Box<Record>> {
-        let request_id = access_log::request_id();
-        let span = self.tracer.sample(request_id, None);
-        if !self.log.is_on() && span.is_none() {
-            return None;
-        }
-        Some(Record::begin(&Request {
-            id: request_id,
-            span,
-            hop: None,
-            peer: request.peer,
-            version: request.version,
-            scheme: request.scheme.as_str(),
-            method: "GET",
-            host: request.authority,
-            target: request.target,
-            headers: request.logged_headers,
+            target: &request.target,
+            headers: std::array::from_fn(|i| request.fields.get(HEADERS[i])),
         }))
     }
 
@@ -156,7 +135,7 @@ impl PeerRecord {
     pub fn begin(
         &mut self,
         recorder: &Arc<Recorder>,
-        request: &ClientHead,
+        request: &Request,
         requester: &Requester,
         labels: Labels<'_>,
     ) {

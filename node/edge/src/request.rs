@@ -1,16 +1,15 @@
-//! The request state machine.
+//! The state machine of a request that has to wait.
 //!
 //! ```text
-//! receive ──► Lookup ──► Evaluate ──► Deliver           serve a stored response
+//!  select ──► Lookup ──► Evaluate ──► Deliver           serve a stored response
 //!    │           ▲         │
 //!    │           │         ├────► Fetch ──► Deliver      equivalent requests share one fetch
 //!    │           └─ retry ─│────────┼─────► Uncacheable  the response is for this client only
 //!    │                     ▼        └─────► FetchAlone ──► Deliver | Uncacheable
-//!    ├──────────────────► Pass ──► Uncacheable           bypass the cache
-//!    └──► Synthetic                                      the node generates the response
+//!    └──────────────────► Pass ──► Uncacheable           bypass the cache
 //! ```
 //!
-//! Each arrow is one step. `retry` happens, at most [`LOOKUPS_MAX`] times, when a collapsed fetch returns an object
+//! Each arrow is one step, and any step may end in a `Synthetic` error. `retry` happens, at most [`LOOKUPS_MAX`] times, when a collapsed fetch returns an object
 //! that this request cannot use (another variant, or purged meanwhile).
 
 mod fetch;
@@ -20,16 +19,13 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use http::{HeaderMap, Method, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use starling_proto::{
-    Authority,
+    FieldList,
     cache::{
         Decision,
-        encoding::{self, Coding},
-        fields,
-        key::{self, PrimaryKey},
-        path::Readings,
-        purging,
+        encoding::Coding,
+        key::PrimaryKey,
         range::{self, ByteRange, RangeRequest},
         reuse::{self, FetchReason, Reuse, StaleReason, Trust},
         vary,
@@ -37,20 +33,24 @@ use starling_proto::{
     purge::Purged,
 };
 use starling_store::{Object, Variants};
+use tokio::sync::mpsc;
 
 use super::{
     Shared,
     cache_result::{CacheResult, Outcome},
     collapse::{Part, Selecting},
-    deliver, fill,
-    forward::{self, Forward},
-    pass, purge,
+    fill,
+    forward::Forward,
+    pass,
+    pipeline::{
+        Exchange,
+        select::{self, Bypass},
+    },
     request_log::Labels,
-    routes::Redirect,
     service::Service,
     stream::Refill,
     synthetic::Synthetic,
-    types::{CHALLENGES, ClientHead, ClientRequest, ClientResponse, RequestBody},
+    types::{Interim, Request, RequestBody},
     upstream::{Reply, Requester},
 };
 
@@ -95,14 +95,19 @@ pub struct RequestContext {
     pub shared: Arc<Shared>,
     pub service: Arc<Service>,
     pub key: Arc<PrimaryKey>,
-    pub request: Arc<ClientHead>,
+    pub request: Arc<Request>,
+    pub bypass: Bypass,
+    /// Where 1xx responses of the origin go. Peers get none.
+    pub interim: Option<mpsc::Sender<Interim>>,
     pub requester: Requester,
     /// The offset at which a peer wants the body to end, if the rest can be fetched by range.
     pub until: Option<u64>,
     /// Fetched response fields that are for this client only, such as `Set-Cookie`.
     pub own: HeaderMap,
     /// The request as the origin sees it, built lazily.
-    forwarded: OnceLock<Forward>,
+    forwarded: OnceLock<Arc<Forward>>,
+    /// See [`select::directives`].
+    directives: HeaderMap,
     /// The selecting fields of the variant it needs, where they are known.
     selecting: Option<Selecting>,
     /// The number of fetches started when this request first went upstream. Set if their responses are too old for it.
@@ -110,135 +115,23 @@ pub struct RequestContext {
     lookups: u32,
 }
 
-pub async fn handle(shared: Arc<Shared>, request: ClientRequest) -> ClientResponse {
-    let ClientRequest { head: mut request, body, arrived } = request;
-    let mut body = Some(body);
-    let is_loop = forward::is_loop(&shared, &request.headers);
-    // Hop-by-hop fields must not affect the key or the variant.
-    fields::strip_hop_by_hop(&mut request.headers);
-    let requester = shared.recorder.identify(&request);
-    let entry = shared.request_log.open(&request, &requester, arrived);
-    let (service, mut step) = match receive(&shared, &request, is_loop).await {
-        Received::Known(service, step) => (service, step),
-        Received::Answered(service, answer) => {
-            let labels = Labels { service: service.as_deref(), key: None, url: "" };
-            let mut response = deliver::answer(&shared, &request, answer, entry, labels);
-            deliver::debug_ids(labels.service, &request, &requester, &mut response.headers);
-            return response;
-        }
-    };
-    let mut ctx = RequestContext::new(shared, service, request, requester);
-    if let Some(mesh) = &ctx.shared.mesh {
-        mesh.count_request(&ctx.key.key, ctx.shared.clock.now_ms());
-    }
-    let mut response = loop {
-        step = match ctx.run(step, &mut body).await {
-            End::Object(object, result) => match deliver::object(&ctx, &object, result).await {
-                Ok(delivery) => break delivery.respond(&ctx, entry),
-                Err(deliver::Unreadable(damaged)) => ctx.damaged(&damaged).await,
-            },
-            End::Uncacheable(reply, result) => break deliver::uncacheable(&ctx, *reply, result, entry),
-            End::Synthetic(answer) => {
-                break deliver::answer(&ctx.shared, &ctx.request, answer, entry, ctx.labels());
-            }
-        }
-    };
-    secure(&ctx.service, &ctx.request, &mut response.headers);
-    deliver::debug_ids(Some(&ctx.service), &ctx.request, &ctx.requester, &mut response.headers);
-    response
-}
-
-/// Adds HSTS to HTTPS responses, if the service enables it.
-fn secure(service: &Service, request: &ClientHead, headers: &mut HeaderMap) {
-    if let Some(hsts) = service.settings.hsts_for(request.scheme) {
-        headers.insert(header::STRICT_TRANSPORT_SECURITY, hsts.clone());
-    }
-}
-
-enum Received {
-    Known(Arc<Service>, Step),
-    /// A synthetic response, and the service if known.
-    Answered(Option<Arc<Service>>, Synthetic),
-}
-
-/// Classifies a request before the cache lookup.
-async fn receive(shared: &Arc<Shared>, request: &ClientHead, is_loop: bool) -> Received {
-    let Some(service) = shared.service_for(request) else {
-        let text = format!("no service answers for `{}`", request.authority);
-        return Received::Answered(
-            None,
-            Synthetic::new(StatusCode::MISDIRECTED_REQUEST, "unknown-host", text),
-        );
-    };
-    if is_loop {
-        let text = "this request has passed this node before; an origin points back here";
-        return Received::Answered(Some(service), Synthetic::new(StatusCode::LOOP_DETECTED, "loop", text));
-    }
-    if purging::is_purge(request.method.as_str()) {
-        let answer = purge::purge(shared, &service, request).await;
-        return Received::Answered(Some(service), answer);
-    }
-    let to_https = if service.settings.https_only { Redirect::to_https(request) } else { None };
-    let host = Authority::split(&request.authority).name();
-    if to_https.is_some() && (shared.awaits_certificate)(host) {
-        return Received::Answered(Some(service), Synthetic::of_awaited_certificate(host));
-    }
-    if let Some(redirect) = to_https.as_ref().or(service.settings.redirect.as_ref()) {
-        let mut answer = redirect.answer(request);
-        secure(&service, request, &mut answer.headers);
-        return Received::Answered(Some(service), answer);
-    }
-    let step = first_step(&service, request);
-    Received::Known(service, step)
-}
-
-pub fn first_step(service: &Service, request: &ClientHead) -> Step {
-    match bypass_reason(service, request) {
-        Some(reason) => Step::Pass(reason, None),
-        None => Step::Lookup,
-    }
-}
-
-/// Why the request bypasses the cache, as an RFC 9211 `fwd` token.
-pub fn bypass_reason(service: &Service, request: &ClientHead) -> Option<&'static str> {
-    if !matches!(request.method, Method::GET | Method::HEAD) {
-        return Some(FetchReason::Method.as_fwd());
-    }
-    if request.options.upgrade.is_some() {
-        return Some("request");
-    }
-    // The body is not part of the key, so the response cannot be shared.
-    if request.body_bytes != Some(0) {
-        return Some("request");
-    }
-    let readings = Readings::of(&request.path_and_query);
-    // ACME challenge responses change with each order.
-    let bypassed = readings.any(|path| path.starts_with(CHALLENGES))
-        || service.settings.bypass.iter().any(|rule| rule.matches_readings(&readings, &request.headers));
-    bypassed.then_some(FetchReason::Bypass.as_fwd())
-}
-
 impl RequestContext {
+    /// Takes the results of `select`.
     pub fn new(
         shared: Arc<Shared>,
-        service: Arc<Service>,
-        request: ClientHead,
+        (service, bypass): (Arc<Service>, Bypass),
+        request: Request,
+        key: PrimaryKey,
         requester: Requester,
     ) -> Self {
-        let key = Arc::new(key::primary_key(
-            &service.name,
-            request.scheme.as_str(),
-            &request.authority,
-            &request.path_and_query,
-            &request.headers,
-            &service.settings.key,
-        ));
-        let request = Arc::new(request);
         Self {
+            directives: select::directives(&service, &request),
             shared,
             service,
-            key,
-            request,
+            key: Arc::new(key),
+            request: Arc::new(request),
+            bypass,
+            interim: None,
             requester,
             until: None,
             own: HeaderMap::new(),
@@ -247,6 +140,14 @@ impl RequestContext {
             since: None,
             lookups: 0,
         }
+    }
+
+    pub fn exchange(&self) -> Exchange<'_> {
+        Exchange::new(&self.shared, &self.service, &self.request, &self.key)
+    }
+
+    pub fn first_step(&self) -> Step {
+        self.bypass.map_or(Step::Lookup, |reason| Step::Pass(reason, None))
     }
 
     /// Takes steps until the request can be answered. Rare steps with large futures are boxed, so that the future of every
@@ -283,20 +184,16 @@ impl RequestContext {
 
     /// The storable request as the origin sees it. Variants and shareability are decided on it, so clients that the
     /// origin cannot distinguish share objects (RFC 9111 section 4.1).
-    pub fn forwarded(&self) -> &Forward {
+    pub fn forwarded(&self) -> &Arc<Forward> {
         self.forwarded.get_or_init(|| {
-            let forward = Forward::of(&self.shared, &self.service, &self.request);
-            forward.storable(&self.service.settings.key)
+            Arc::new(Forward::storable(&self.shared, &self.service, &self.request, self.bypass.is_some()))
         })
     }
 
-    /// Adds this client's private fields to a stored response. Removes cookies that older versions stored.
-    pub fn personalise(&self, headers: &mut HeaderMap) {
-        headers.remove(header::SET_COOKIE);
-        for name in self.own.keys() {
-            headers.remove(name);
-        }
-        headers.extend(self.own.clone());
+    /// Adds this client's private fields to a stored response.
+    pub fn personalise(&self, fields: &mut FieldList) {
+        self.own.keys().for_each(|name| fields.remove(name));
+        self.own.iter().for_each(|(name, value)| fields.add(name, value));
     }
 
     pub fn labels(&self) -> Labels<'_> {
@@ -306,7 +203,7 @@ impl RequestContext {
     fn reuse<'a>(&'a self, object: &'a Object, purged: Purged, trust: Trust) -> Reuse<'a> {
         Reuse {
             method: &self.request.method,
-            request_headers: &self.request.headers,
+            request_headers: &self.directives,
             stored: &object.head,
             purged,
             trust,
@@ -320,7 +217,7 @@ impl RequestContext {
         reuse::decide(&self.reuse(object, purged, trust))
     }
 
-    async fn lookup(&mut self) -> Step {
+    pub async fn lookup(&mut self) -> Step {
         let Some(variants) = self.shared.store.lookup(&self.key.key).await else {
             return self.missing(FetchReason::UriMiss);
         };
@@ -333,30 +230,8 @@ impl RequestContext {
         }
     }
 
-    /// The newest variant that this request selects (RFC 9111 section 4.1).
     fn choose(&self, variants: &Variants) -> Option<Arc<Object>> {
-        let mut identities = variants.objects.iter().filter(|object| object.coding == Coding::Identity);
-        identities.find(|object| self.selects(object)).cloned()
-    }
-
-    /// Whether the variant matches this request, regardless of freshness.
-    fn selects(&self, object: &Object) -> bool {
-        object.key_text == self.key.text
-            && self.varies_as(object)
-            && encoding::is_acceptable(&object.head.headers, &self.request.headers)
-    }
-
-    fn varies_as(&self, object: &Object) -> bool {
-        let is_edited =
-            || self.service.settings.request_headers.iter().any(|e| *e.name() == header::ACCEPT_ENCODING);
-        match &object.head.vary[..] {
-            [] => true,
-            // Most pages vary only by this field, so avoid building the forwarded request.
-            [(name, value)] if name == "accept-encoding" && !is_edited() => {
-                value.as_deref() == encoding::origin_accept_encoding(&self.request.headers)
-            }
-            _ => vary::matches(&object.head, &self.forwarded().headers),
-        }
+        self.exchange().choose(variants).cloned()
     }
 
     /// Finds a fresh object that has all requested bytes, without fetching or waiting for a fill.
@@ -403,7 +278,7 @@ impl RequestContext {
     fn serve(&self, object: Arc<Object>, stale: Option<StaleReason>) -> Step {
         let result = match stale {
             Some(reason) => CacheResult { detail: Some(reason.as_str()), ..CacheResult::new(Outcome::Stale) },
-            None => self.hit(),
+            None => self.shared.hit(),
         };
         let is_head = self.request.method == Method::HEAD;
         let body = &object.body;
@@ -420,11 +295,6 @@ impl RequestContext {
             // No fill is fetching the rest, so fetch again.
             _ => self.missing(FetchReason::Partial),
         }
-    }
-
-    pub fn hit(&self) -> CacheResult {
-        let detail = (!self.shared.is_fenced()).then_some("unfenced");
-        CacheResult { detail, ..CacheResult::new(Outcome::Hit) }
     }
 
     /// Delivers the body, unless the client's first byte is far ahead of the fill. Then a second fill starts there and
@@ -485,7 +355,7 @@ impl RequestContext {
     }
 
     /// Chooses the next step when no stored object is usable.
-    fn missing(&self, reason: FetchReason) -> Step {
+    pub fn missing(&self, reason: FetchReason) -> Step {
         if let Some(refusal) = self.only_if_cached() {
             return refusal;
         }
@@ -502,7 +372,7 @@ impl RequestContext {
 
     /// RFC 9111 section 5.2.1.7.
     fn only_if_cached(&self) -> Option<Step> {
-        reuse::only_if_cached(&self.request.headers).then(|| {
+        reuse::only_if_cached(&self.request.fields).then(|| {
             let text = "the client asked for a stored response only, and none can be used";
             Step::Synthetic(Synthetic::new(StatusCode::GATEWAY_TIMEOUT, "only-if-cached", text))
         })
@@ -510,7 +380,7 @@ impl RequestContext {
 
     fn asked(&self) -> RangeRequest {
         if self.request.method == Method::GET {
-            range::asked(&self.request.headers)
+            range::asked(&self.request.fields)
         } else {
             RangeRequest::None
         }
@@ -526,10 +396,13 @@ impl RequestContext {
 
     /// The part to fetch: the client's range, if it is a single range that does not cover the whole body.
     fn part(&self) -> Part {
-        match (self.asked(), self.request.headers.get(header::RANGE)) {
+        match (
+            self.asked(),
+            self.request.fields.get("range").and_then(|range| HeaderValue::from_bytes(range).ok()),
+        ) {
             (RangeRequest::One(ByteRange::From(0)) | RangeRequest::None | RangeRequest::Other, _)
             | (_, None) => Part::Whole,
-            (RangeRequest::One(_), Some(range)) => Part::Range(range.clone()),
+            (RangeRequest::One(_), Some(range)) => Part::Range(range),
         }
     }
 }

@@ -3,22 +3,25 @@
 use std::{sync::Arc, time::Instant};
 
 use http::StatusCode;
-use starling_base::access_log::Record;
+use starling_base::{
+    access_log::Record,
+    per_core::{Handle, PerCoreArc},
+};
 use starling_proto::Key;
 
 use super::{
-    cache_result::{CacheResult, Outcome},
+    cache_result::{CacheResult, Outcome, Path},
     metrics::Counters,
     recorder::{self, Recorder},
     sampling::Sampler,
     service::Service,
     service_counters::ServiceCounters,
-    types::{ClientHead, OnResponseEnd, PlainGet},
+    types::{OnResponseEnd, Request},
     upstream::Requester,
 };
 
 pub struct RequestLog {
-    shared: Arc<Shared>,
+    shared: PerCoreArc<Shared>,
 }
 
 #[derive(Default)]
@@ -34,29 +37,24 @@ struct Shared {
 pub struct LogEntry(Option<Opened>);
 
 struct Opened {
-    shared: Arc<Shared>,
+    shared: Handle<Shared>,
     arrived: Instant,
     seen: Option<Box<Record>>,
 }
 
 impl RequestLog {
     pub fn new(recorder: Arc<Recorder>) -> Self {
-        Self { shared: Arc::new(Shared { recorder, ..Shared::default() }) }
+        Self { shared: PerCoreArc::new(Shared { recorder, ..Shared::default() }) }
     }
 
     /// Opens the entry of a request whose head was complete at `arrived`.
-    pub fn open(&self, request: &ClientHead, requester: &Requester, arrived: Instant) -> LogEntry {
-        self.begin(self.shared.recorder.begin(request, requester), arrived)
-    }
-
-    /// Opens the entry of a fast-path request.
-    pub fn open_plain(&self, request: &PlainGet<'_>) -> LogEntry {
-        self.begin(self.shared.recorder.begin_plain(request), Instant::now())
-    }
-
-    fn begin(&self, seen: Option<Box<Record>>, arrived: Instant) -> LogEntry {
+    pub fn open(&self, request: &Request, requester: &Requester, arrived: Instant) -> LogEntry {
         self.shared.counters.in_flight.increment();
-        LogEntry(Some(Opened { shared: Arc::clone(&self.shared), arrived, seen }))
+        LogEntry(Some(Opened {
+            shared: self.shared.handle(),
+            arrived,
+            seen: self.shared.recorder.begin(request, requester),
+        }))
     }
 
     pub(super) fn sampler(&self) -> &Sampler {
@@ -73,13 +71,6 @@ impl RequestLog {
 }
 
 impl LogEntry {
-    /// Records nothing, because another entry is opened for the same request.
-    pub fn discard(mut self) {
-        let Some(opened) = self.0.take() else { return };
-        opened.shared.counters.in_flight.decrement();
-        opened.seen.into_iter().for_each(Record::recycle);
-    }
-
     /// Records the cache result. The front closes the entry when the response ends.
     pub fn decided(
         mut self,
@@ -121,9 +112,10 @@ impl Opened {
             shared: self.shared,
             arrived: self.arrived,
             outcome: result.outcome as usize,
+            path: result.path,
             status: status.as_u16(),
             collapsed: result.collapsed,
-            of_service: labels.service.map(|service| Arc::clone(&service.counted.counters)),
+            of_service: labels.service.map(|service| service.counted.counters.handle()),
             seen,
         }
     }
@@ -141,12 +133,13 @@ pub struct Labels<'a> {
 struct PendingEntry {
     /// Time to the response head, set if the time after it does not count.
     answered_ms: Option<f64>,
-    shared: Arc<Shared>,
+    shared: Handle<Shared>,
     arrived: Instant,
     outcome: usize,
+    path: Path,
     status: u16,
     collapsed: bool,
-    of_service: Option<Arc<ServiceCounters>>,
+    of_service: Option<Handle<ServiceCounters>>,
     seen: Option<Box<Record>>,
 }
 
@@ -159,11 +152,11 @@ impl OnResponseEnd for PendingEntry {
             shared.counters.in_flight.decrement();
         }
         let counted_ms = self.answered_ms.unwrap_or(took_ms);
-        shared.counters.count(self.outcome, self.status, counted_ms, body_bytes, whole);
+        shared.counters.count((self.outcome, self.path), self.status, counted_ms, body_bytes, whole);
         if self.collapsed {
             shared.counters.collapsed.increment();
         }
-        let of_service = self.of_service.as_ref().unwrap_or(&shared.without_service);
+        let of_service = self.of_service.as_deref().unwrap_or(&shared.without_service);
         of_service.count(self.outcome, self.status, body_bytes, counted_ms);
         if let Some(record) = self.seen.take() {
             shared.recorder.finish(record, took, body_bytes, whole);

@@ -5,7 +5,7 @@
 
 use std::fmt::{self, Write};
 
-use http::{HeaderValue, Method, StatusCode, header};
+use http::{HeaderValue, StatusCode, header};
 use percent_encoding::{AsciiSet, utf8_percent_encode};
 use regex::{Regex, RegexBuilder};
 use starling_origin::PoolSettings;
@@ -14,7 +14,7 @@ use starling_proto::{
     Authority,
     cache::{
         key::NO_URI,
-        path::{self, Reading, Readings},
+        path::{self, Reading},
         policy::TtlOverride,
     },
 };
@@ -22,7 +22,7 @@ use starling_proto::{
 use super::{
     settings::{BypassRule, EditKeys, HeaderEdit, ServiceSettings},
     synthetic::Synthetic,
-    types::{CHALLENGES, ClientHead, Scheme},
+    types::{Request, Scheme},
 };
 
 /// Characters that must be escaped in a path.
@@ -202,20 +202,6 @@ impl Redirect {
     /// Placeholders for parts of the request.
     const WORDS: [&str; 4] = ["host", "path", "query", "uri"];
 
-    /// Redirects to the same URL over HTTPS. ACME challenges are exempt, because there may be no certificate yet.
-    pub fn to_https(request: &ClientHead) -> Option<Self> {
-        let is_challenge = || Readings::of(&request.path_and_query).all(|path| path.starts_with(CHALLENGES));
-        if request.scheme == Scheme::Https || is_challenge() {
-            return None;
-        }
-        let status = match request.method {
-            Method::GET | Method::HEAD => StatusCode::MOVED_PERMANENTLY,
-            // Else clients repeat it as a GET.
-            _ => StatusCode::PERMANENT_REDIRECT,
-        };
-        Some(Self { to: "https://{host}{uri}".to_owned(), status, pattern: None })
-    }
-
     /// Validates a template.
     pub fn check(to: &str, pattern: Option<&Pattern>) -> Result<(), String> {
         let groups = pattern.map_or(0, |pattern| pattern.0.captures_len() - 1);
@@ -239,7 +225,7 @@ impl Redirect {
         }
     }
 
-    pub fn answer(&self, request: &ClientHead) -> Synthetic {
+    pub(super) fn respond(&self, request: &Request) -> Synthetic {
         let location = self.location(request);
         let mut answer = Synthetic::new(self.status, "redirect", format!("the resource is at {location}"));
         if let Ok(location) = HeaderValue::from_str(&location) {
@@ -248,14 +234,14 @@ impl Redirect {
         answer
     }
 
-    fn location(&self, request: &ClientHead) -> String {
-        let (path, query) = match request.path_and_query.split_once('?') {
+    fn location(&self, request: &Request) -> String {
+        let (path, query) = match request.target.split_once('?') {
             Some((path, query)) => (path, Some(query)),
-            None => (&*request.path_and_query, None),
+            None => (&*request.target, None),
         };
         let compared = self.pattern.as_ref().map(|_| path::resolved(path));
         let groups = self.pattern.as_ref().zip(compared.as_ref()).and_then(|(p, path)| p.0.captures(path));
-        let mut location = String::with_capacity(self.to.len() + request.path_and_query.len());
+        let mut location = String::with_capacity(self.to.len() + request.target.len());
         let mut rest = &*self.to;
         while let Some((before, after)) = rest.split_once('{') {
             location.push_str(before);
@@ -265,7 +251,7 @@ impl Redirect {
                 "host" => location.push_str(Authority::split(&request.authority).host()),
                 "path" => location.push_str(path),
                 "query" => location.push_str(query.unwrap_or_default()),
-                "uri" => location.push_str(&request.path_and_query),
+                "uri" => location.push_str(&request.target),
                 group => {
                     let group = group.parse().ok().and_then(|group| groups.as_ref()?.get(group));
                     // The group comes from a decoded path. Writing to a string cannot fail.
@@ -320,18 +306,8 @@ mod tests {
 
     fn sent(to: &str, pattern: Option<Pattern>, target: &str) -> String {
         assert_eq!(Redirect::check(to, pattern.as_ref()), Ok(()), "{to}");
-        let request = ClientHead {
-            method: http::Method::GET,
-            scheme: Scheme::Http,
-            authority: "www.example.org:8080".to_owned(),
-            path_and_query: target.to_owned(),
-            version: http::Version::HTTP_11,
-            headers: http::HeaderMap::new(),
-            body_bytes: Some(0),
-            peer: "127.0.0.1:9".parse().expect("an address"),
-            interim: tokio::sync::mpsc::channel(1).0,
-            options: super::super::types::ConnectionOptions::default(),
-        };
+        let (host, peer) = ("www.example.org:8080".to_owned(), ([127, 0, 0, 1], 9).into());
+        let request = Request::get(Scheme::Http, host, target.to_owned(), Default::default(), peer);
         Redirect { to: to.to_owned(), status: StatusCode::MOVED_PERMANENTLY, pattern }.location(&request)
     }
 

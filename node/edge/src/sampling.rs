@@ -130,7 +130,7 @@ impl Sample {
 }
 
 /// Xorshift. A counter would always pick the same URL from clients that repeat a sequence.
-fn random() -> u32 {
+pub(super) fn random() -> u32 {
     thread_local!(static STATE: Cell<u64> = const { Cell::new(0x9e37_79b9_7f4a_7c15) });
     let mut state = STATE.get();
     state ^= state << 13;

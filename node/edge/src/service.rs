@@ -3,7 +3,10 @@
 //! The table is immutable. The edge swaps in a new one that shares the unchanged services. A request keeps the service
 //! it started with.
 
-use std::sync::Arc;
+use std::{
+    borrow::Cow,
+    sync::{Arc, OnceLock},
+};
 
 use starling_origin::{Pool, PoolError, PoolSettings};
 use starling_proto::{
@@ -12,10 +15,11 @@ use starling_proto::{
 };
 
 use super::{
-    routes::{Matcher, Route},
+    pipeline::Pipeline,
+    routes::Route,
     service_counters::{CounterSlot, OTHERS, SERVICES_MAX, ServiceCounters},
-    settings::{BypassRule, ServiceSettings},
-    types::ClientHead,
+    settings::ServiceSettings,
+    types::Request,
 };
 
 /// A running service: its settings and origin pool.
@@ -24,14 +28,18 @@ pub struct Service {
     /// Its name, as objects carry it.
     pub name: Arc<str>,
     pub pool: Pool,
-    /// See [`super::fast_path`].
+    /// A released field. It is true, since the hits of every service take the fast path.
+    #[doc(hidden)]
     pub is_plain: bool,
+    pub(super) pipeline: Pipeline,
     /// A description of the route; `None` for the base service.
     pub route: Option<String>,
     /// Where its requests are counted.
     pub(super) counted: CounterSlot,
-    /// The derived service for each route.
-    routes: Vec<(Matcher, Arc<Service>)>,
+    /// The derived service for each of `settings.routes`.
+    routes: Vec<Arc<Service>>,
+    /// This route without its `ttl_ms`. It is made at the first path that needs it.
+    without_lifetime: OnceLock<Arc<Service>>,
 }
 
 /// All services of the node, by host.
@@ -95,71 +103,68 @@ impl Service {
                 .map_err(|source| ServicesError::Pool { service: name.to_string(), source }),
         };
         let own = pool(&settings.pool, known)?;
-        let mut routes = Vec::with_capacity(settings.routes.len());
+        let mut service = Self::new(Arc::clone(&settings), Arc::clone(&name), own, None, counted);
         for route in &settings.routes {
-            let kept =
-                known.and_then(|known| known.routes.iter().find(|(matcher, _)| *matcher == route.matcher));
-            let service = Self {
-                // Which route it is depends on the request.
-                is_plain: false,
-                pool: match &route.pool {
-                    Some(wanted) => pool(wanted, kept.map(|(_, service)| &**service))?,
-                    None => own.clone(),
-                },
-                settings: Arc::new(route.settings(&settings)),
-                name: Arc::clone(&name),
-                route: Some(route.matcher.to_string()),
-                counted: counted.clone(),
-                routes: Vec::new(),
+            let mut known_routes =
+                known.into_iter().flat_map(|known| known.settings.routes.iter().zip(&known.routes));
+            let kept = known_routes.find(|(known, _)| known.matcher == route.matcher);
+            let pool = match &route.pool {
+                Some(wanted) => pool(wanted, kept.map(|(_, service)| &**service))?,
+                None => service.pool.clone(),
             };
-            routes.push((route.matcher.clone(), Arc::new(service)));
+            service.routes.push(service.derive(route, pool));
         }
-        let mut service = Self { name, pool: own, is_plain: false, settings, route: None, counted, routes };
-        service.is_plain = service.has_plain_rules();
         service.with_routes().for_each(|route| route.pool.count_in(&service.counted.counters.origin));
         Ok(service)
     }
 
-    /// The derived service of the route that matches the request.
+    fn new(
+        settings: Arc<ServiceSettings>,
+        name: Arc<str>,
+        pool: Pool,
+        route: Option<String>,
+        counted: CounterSlot,
+    ) -> Self {
+        let (pipeline, routes, without_lifetime) =
+            (Pipeline::compile(&settings), Vec::new(), OnceLock::new());
+        Self { settings, name, pool, is_plain: true, pipeline, route, counted, routes, without_lifetime }
+    }
+
+    fn derive(&self, route: &Route, pool: Pool) -> Arc<Self> {
+        let (settings, description) = (Arc::new(route.settings(&self.settings)), route.matcher.to_string());
+        Arc::new(Self::new(settings, Arc::clone(&self.name), pool, Some(description), self.counted.clone()))
+    }
+
+    /// The derived service of the route that matches the request, and whether another route's bypass applies.
     ///
     /// The resolved path chooses the route. If an origin may read the path as one of another route, the chosen route's
     /// lifetime does not apply, and the other route's bypass does.
-    pub fn for_request(&self, request: &ClientHead) -> Option<Arc<Self>> {
-        if self.routes.is_empty() {
-            return None;
-        }
+    pub(super) fn route_for(&self, request: &Request, readings: &Readings<'_>) -> (Option<&Arc<Self>>, bool) {
         let routes = &self.settings.routes;
+        if routes.is_empty() {
+            return (None, false);
+        }
         let select = |path: Reading<'_>| {
             routes.iter().position(|route| route.matcher.matches_reading(path, request.scheme))
         };
-        let chosen = select(Reading::of_resolved(&path::resolved(&request.path_and_query)));
-        let derived = chosen.map(|index| &self.routes[index].1);
-        let readings = Readings::of(&request.path_and_query);
-        if readings.all(|path| select(path) == chosen) {
-            return derived.cloned();
+        let resolved = readings.only().map_or_else(|| path::resolved(&request.target).into(), Cow::Borrowed);
+        let resolved = Reading::of_resolved(&resolved);
+        let chosen = select(resolved);
+        if readings.all(|path| path.is_read_as(resolved) || select(path) == chosen) {
+            return (chosen.map(|index| &self.routes[index]), false);
         }
-        let mut settings = match chosen {
-            Some(index) => Route { ttl_ms: None, ..routes[index].clone() }.settings(&self.settings),
-            None => ServiceSettings { routes: Vec::new(), ..ServiceSettings::clone(&self.settings) },
-        };
-        if readings.any(|path| select(path).is_some_and(|index| routes[index].bypass)) {
-            settings.bypass = vec![BypassRule::for_all()];
-        }
-        let service = derived.map_or(self, Arc::as_ref);
-        Some(Arc::new(Self {
-            settings: Arc::new(settings),
-            name: Arc::clone(&service.name),
-            pool: service.pool.clone(),
-            is_plain: false,
-            route: service.route.clone(),
-            counted: service.counted.clone(),
-            routes: Vec::new(),
-        }))
+        let cautious = chosen.map(|index| {
+            let (derived, route) = (&self.routes[index], &routes[index]);
+            derived
+                .without_lifetime
+                .get_or_init(|| self.derive(&Route { ttl_ms: None, ..route.clone() }, derived.pool.clone()))
+        });
+        (cautious, readings.any(|path| select(path).is_some_and(|index| routes[index].bypass)))
     }
 
     /// Itself, and its routes that have origins of their own.
     pub fn with_routes(&self) -> impl Iterator<Item = &Self> {
-        let routes = self.routes.iter().map(|(_, service)| &**service);
+        let routes = self.routes.iter().map(Arc::as_ref);
         std::iter::once(self).chain(routes.filter(|route| !route.pool.is(&self.pool)))
     }
 }
@@ -283,11 +288,14 @@ impl Services {
         let alone = self.iter().filter(|service| !service.counted.is_shared);
         let has_others = self.all.len() > self.counted_alone;
         alone
-            .map(|service| (&*service.name, &service.counted.counters))
-            .chain(has_others.then_some((OTHERS, &self.others.counters)))
+            .map(|service| (&*service.name, &**service.counted.counters))
+            .chain(has_others.then_some((OTHERS, &**self.others.counters)))
     }
 
     fn by_wildcard(&self, host: &str) -> Option<&Arc<Service>> {
+        if self.wildcard.is_empty() {
+            return None;
+        }
         host.match_indices('.').find_map(|(at, _)| self.wildcard.get(&host[at..]))
     }
 }

@@ -10,6 +10,7 @@ use std::sync::{
 };
 
 use super::{cache_result::Outcome, latency};
+use starling_base::{metrics::Counter, per_core::PerCoreArc};
 use starling_origin::{Usage, UsageMeter};
 
 /// How many services are counted each by itself.
@@ -24,8 +25,8 @@ const CLASSES: usize = 6;
 #[derive(Debug, Default)]
 pub struct ServiceCounters {
     /// Finished requests by outcome, then by class of status: one addition serves both.
-    requests: [[AtomicU64; CLASSES]; Outcome::ALL.len()],
-    body_bytes: AtomicU64,
+    requests: [[Counter; CLASSES]; Outcome::ALL.len()],
+    body_bytes: Counter,
     /// The load on its origins since the analytics took it.
     pub(super) origin: UsageMeter,
     /// It is allocated at the first request, so that an idle service costs little.
@@ -35,8 +36,8 @@ pub struct ServiceCounters {
 /// The data that analytics has not collected yet.
 #[derive(Debug)]
 struct Unreported {
-    latency: [AtomicU64; latency::BUCKETS],
-    upstream_hits: AtomicU64,
+    latency: [Counter; latency::BUCKETS],
+    upstream_hits: Counter,
     /// The tally's own counters only grow. These are their values when they were last taken.
     requests_taken: [[AtomicU64; CLASSES]; Outcome::ALL.len()],
     body_bytes_taken: AtomicU64,
@@ -61,13 +62,13 @@ impl ServiceCounters {
     /// Counts a finished request. `outcome` is an index into [`Outcome::ALL`].
     pub(super) fn count(&self, outcome: usize, status: u16, body_bytes: u64, took_ms: f64) {
         let class = usize::from(status / 100);
-        self.requests[outcome][if class < CLASSES { class } else { 0 }].fetch_add(1, Relaxed);
-        self.body_bytes.fetch_add(body_bytes, Relaxed);
-        self.unreported().latency[latency::bucket((took_ms * 1_000.0) as u64)].fetch_add(1, Relaxed);
+        self.requests[outcome][if class < CLASSES { class } else { 0 }].increment();
+        self.body_bytes.add(body_bytes);
+        self.unreported().latency[latency::bucket((took_ms * 1_000.0) as u64)].increment();
     }
 
     pub(super) fn count_upstream_hit(&self) {
-        self.unreported().upstream_hits.fetch_add(1, Relaxed);
+        self.unreported().upstream_hits.increment();
     }
 
     /// The increase since the last call, if any. Calls must not overlap.
@@ -75,8 +76,8 @@ impl ServiceCounters {
         let mut increase =
             Increase { origin: std::mem::take(&mut *self.origin.lock()), ..Increase::default() };
         if let Some(unreported) = self.unreported.get() {
-            let growth = |counter: &AtomicU64, taken: &AtomicU64| {
-                let (now, before) = (counter.load(Relaxed), taken.load(Relaxed));
+            let growth = |counter: &Counter, taken: &AtomicU64| {
+                let (now, before) = (counter.get(), taken.load(Relaxed));
                 taken.store(now, Relaxed);
                 now - before
             };
@@ -86,10 +87,10 @@ impl ServiceCounters {
                     increase.requests.extend((more > 0).then_some((outcome.as_str(), class as u8, more)));
                 }
             }
-            let used = (0..).zip(&unreported.latency).filter(|(_, count)| count.load(Relaxed) > 0);
-            increase.latency = used.map(|(bucket, count)| (bucket, count.swap(0, Relaxed))).collect();
+            let used = (0..).zip(&unreported.latency).filter(|(_, count)| count.get() > 0);
+            increase.latency = used.map(|(bucket, count)| (bucket, take(count))).collect();
             increase.body_bytes = growth(&self.body_bytes, &unreported.body_bytes_taken);
-            increase.upstream_hits = unreported.upstream_hits.swap(0, Relaxed);
+            increase.upstream_hits = take(&unreported.upstream_hits);
         }
         (increase != Increase::default()).then_some(increase)
     }
@@ -97,8 +98,8 @@ impl ServiceCounters {
     fn unreported(&self) -> &Unreported {
         self.unreported.get_or_init(|| {
             Box::new(Unreported {
-                latency: std::array::from_fn(|_| AtomicU64::default()),
-                upstream_hits: AtomicU64::default(),
+                latency: std::array::from_fn(|_| Counter::default()),
+                upstream_hits: Counter::default(),
                 requests_taken: Default::default(),
                 body_bytes_taken: AtomicU64::default(),
             })
@@ -109,25 +110,31 @@ impl ServiceCounters {
     pub fn outcomes(&self) -> [(&'static str, u64); Outcome::ALL.len()] {
         std::array::from_fn(|outcome| {
             let of_outcome = &self.requests[outcome];
-            (Outcome::ALL[outcome].as_str(), of_outcome.iter().map(|count| count.load(Relaxed)).sum())
+            (Outcome::ALL[outcome].as_str(), of_outcome.iter().map(|count| count.get()).sum())
         })
     }
 
     /// Finished requests whose status begins with this digit, from 1 to 5.
     pub fn class(&self, digit: usize) -> u64 {
-        self.requests.iter().map(|of_outcome| of_outcome[digit].load(Relaxed)).sum()
+        self.requests.iter().map(|of_outcome| of_outcome[digit].get()).sum()
     }
 
     /// Body bytes handed to clients.
     pub fn body_bytes(&self) -> u64 {
-        self.body_bytes.load(Relaxed)
+        self.body_bytes.get()
     }
+}
+
+fn take(counter: &Counter) -> u64 {
+    let count = counter.get();
+    counter.sub(count);
+    count
 }
 
 /// Where a service is counted.
 #[derive(Clone, Default)]
 pub(super) struct CounterSlot {
-    pub(super) counters: Arc<ServiceCounters>,
+    pub(super) counters: Arc<PerCoreArc<ServiceCounters>>,
     /// Whether other services share these counters.
     pub(super) is_shared: bool,
 }

@@ -1,20 +1,17 @@
 //! The keys of `[[services]]`.
 
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderName, HeaderValue};
 use ipnet::IpNet;
 use starling_bucket::BucketSettings;
 use starling_origin::PoolSettings;
 use starling_proto::{
     Authority,
-    cache::{Policy, fields::SURROGATE_KEY, key::KeyRules, path::Readings},
+    cache::{Policy, fields::SURROGATE_KEY, key::KeyRules},
     purge::Region,
     settings::{Format, Section, formats},
 };
 
-use super::{
-    routes::{Redirect, Route},
-    types::Scheme,
-};
+use super::routes::{Redirect, Route};
 
 /// These fields belong to one connection or to the framing, which an edit could only break.
 const FRAMING: [&str; 7] =
@@ -37,8 +34,8 @@ starling_proto::settings! {
         /// The node applies these edits, in order, to requests to the origin. Each has exactly one of `set`, `add` and
         /// `remove`.
         request_headers: Vec<HeaderEdit> = tables_of(EditKeys::build),
-        /// The node applies these edits, in order, to responses to clients. Stored responses stay as the origin sent
-        /// them.
+        /// The node applies these edits, in order, to responses to clients, including its own redirects and errors. Its
+        /// errors keep `Cache-Control: no-store`. Stored responses stay as the origin sent them.
         response_headers: Vec<HeaderEdit> = tables_of(EditKeys::build),
         compression: CompressionSettings = table(),
         routes: Vec<Route> = tables(),
@@ -152,11 +149,6 @@ impl ServiceSettings {
             self.policy.tag_headers.push(SURROGATE_KEY);
         }
     }
-
-    /// The HSTS header, which is never sent over cleartext (RFC 6797 section 7.2).
-    pub(super) fn hsts_for(&self, scheme: Scheme) -> Option<&HeaderValue> {
-        self.hsts.as_ref().filter(|_| scheme == Scheme::Https)
-    }
 }
 
 impl HeaderEdit {
@@ -201,22 +193,6 @@ impl BypassRule {
             "the rule is empty and would bypass everything: set `path_prefix`, `header` or `cookie`";
         section.ensure(*self != Self::default(), "path_prefix", message);
     }
-
-    /// Whether all that is set holds for a request; a rule in which nothing is set matches none.
-    pub fn matches(&self, path_and_query: &str, headers: &HeaderMap) -> bool {
-        self.matches_readings(&Readings::of(path_and_query), headers)
-    }
-
-    pub(super) fn matches_readings(&self, readings: &Readings<'_>, headers: &HeaderMap) -> bool {
-        let path = self.path_prefix.as_ref().map(|prefix| readings.any(|path| path.starts_with(prefix)));
-        let header = self.header.as_ref().map(|name| match &self.header_value {
-            Some(wanted) => headers.get_all(name).iter().any(|value| value == wanted),
-            None => headers.contains_key(name),
-        });
-        let cookie = self.cookie.as_ref().map(|pattern| has_cookie(headers, pattern));
-        let set = [path, header, cookie];
-        set.iter().any(Option::is_some) && set.iter().flatten().all(|holds| *holds)
-    }
 }
 
 /// Clients request the form that DNS has (UTS #46).
@@ -248,41 +224,4 @@ fn media_type() -> Format<String> {
         let (kind, subtype) = text.split_once('/')?;
         (!kind.is_empty() && !subtype.is_empty()).then(|| text.to_ascii_lowercase())
     })
-}
-
-fn has_cookie(headers: &HeaderMap, pattern: &str) -> bool {
-    // Other cookies in the same field may hold bytes that are not ASCII.
-    let mut names = headers
-        .get_all(http::header::COOKIE)
-        .iter()
-        .flat_map(|value| value.as_bytes().split(|byte| *byte == b';'))
-        .filter_map(|crumb| crumb.split(|byte| *byte == b'=').next())
-        .map(<[u8]>::trim_ascii);
-    match pattern.strip_suffix('*') {
-        Some(prefix) => names.any(|name| name.starts_with(prefix.as_bytes())),
-        None => names.any(|name| name == pattern.as_bytes()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_bypass_rule_matches_when_all_it_sets_holds() {
-        let mut headers = HeaderMap::new();
-        headers.insert(http::header::COOKIE, HeaderValue::from_static("theme=dark; wordpress_logged_in_7=x"));
-        let rule = BypassRule {
-            path_prefix: Some("/blog/".to_owned()),
-            cookie: Some("wordpress_logged_in_*".to_owned()),
-            ..BypassRule::default()
-        };
-        assert!(rule.matches("/blog/1", &headers));
-        assert!(!rule.matches("/shop/1", &headers));
-        assert!(!rule.matches("/blog/1", &HeaderMap::new()));
-        assert!(!BypassRule::default().matches("/", &headers), "an empty rule matches nothing");
-        let cookies = HeaderValue::from_bytes("city=Zürich; wordpress_logged_in_7=x".as_bytes());
-        headers.insert(http::header::COOKIE, cookies.expect("a field may hold such bytes"));
-        assert!(rule.matches("/blog/1", &headers));
-    }
 }

@@ -17,7 +17,7 @@ use super::{
     forward::Forward,
     request::RequestContext,
     service::Service,
-    types::{BodyError, ClientHead},
+    types::{BodyError, Request},
     upstream::{Reply, Requester, Target, Upstream, UpstreamRequest},
 };
 
@@ -45,7 +45,8 @@ pub struct Refill {
     shared: Arc<Shared>,
     service: Arc<Service>,
     requester: Requester,
-    request: Arc<ClientHead>,
+    request: Arc<Request>,
+    is_bypassed: bool,
 }
 
 impl Refill {
@@ -55,6 +56,7 @@ impl Refill {
             service: Arc::clone(&ctx.service),
             requester: ctx.requester.clone(),
             request: Arc::clone(&ctx.request),
+            is_bypassed: ctx.bypass.is_some(),
         }
     }
 
@@ -92,8 +94,7 @@ impl Refill {
         let (Some(etag), total) = (object.head.strong_etag(), object.body.total()) else {
             return Err(RefillError::NoValidator);
         };
-        let forward = Forward::of(&self.shared, &self.service, &self.request);
-        let mut forward = forward.storable(&self.service.settings.key);
+        let mut forward = Forward::storable(&self.shared, &self.service, &self.request, self.is_bypassed);
         let field = format!("bytes={}-{}", range.start, range.end - 1);
         forward
             .headers
@@ -102,7 +103,6 @@ impl Refill {
         forward.headers.insert(header::IF_RANGE, etag.clone());
         let upstream_request = UpstreamRequest {
             request: &self.request,
-            headers: &self.request.headers,
             forward: &forward,
             may_be_cut: false,
             resumes: true,

@@ -3,8 +3,13 @@
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use starling_origin::{FetchError, FetchErrorKind};
+use starling_proto::FieldList;
 
-use super::{cache_result::CacheResult, types::ClientBody};
+use super::{
+    cache_result::CacheResult,
+    pipeline::{Delivery, source::BUCKET},
+    types::ClientBody,
+};
 
 /// A generated response and its reason.
 pub struct Synthetic {
@@ -26,7 +31,7 @@ impl Synthetic {
 
     /// No origin could give the content (RFC 9110 sections 15.6.3 to 15.6.5).
     pub fn of_failure(error: &FetchError) -> Self {
-        if &*error.origin == super::source::BUCKET {
+        if &*error.origin == BUCKET {
             let text = "bucket: the content cannot be read at present".to_owned();
             return Self::new(StatusCode::SERVICE_UNAVAILABLE, "bucket-unavailable", text);
         }
@@ -55,13 +60,15 @@ impl Synthetic {
         answer.headers.insert(header::RETRY_AFTER, HeaderValue::from_static("10"));
         answer
     }
+}
 
-    /// The head's fields and the body, for any method.
-    pub fn into_parts(mut self) -> (StatusCode, HeaderMap, ClientBody, CacheResult) {
-        let text = Bytes::from(format!("{} {}\n", self.status.as_u16(), self.text));
-        self.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-        self.headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        self.headers.insert(header::CONTENT_LENGTH, HeaderValue::from(text.len()));
-        (self.status, self.headers, ClientBody::full(text), self.result)
+impl From<Synthetic> for Delivery {
+    fn from(Synthetic { status, headers, text, result }: Synthetic) -> Self {
+        let (text, mut fields) =
+            (Bytes::from(format!("{} {text}\n", status.as_u16())), FieldList::from(&headers));
+        fields.add("content-type", "text/plain; charset=utf-8");
+        fields.add("cache-control", "no-store");
+        fields.set_number("content-length", text.len() as u64);
+        Self { status, fields, body: ClientBody::full(text), result, ttl_s: None }
     }
 }

@@ -24,7 +24,12 @@ use starling_proto::{
 };
 use starling_store::Object;
 
-use super::{Shared, service::Service, settings::Freshness};
+use super::{
+    Shared,
+    cache_result::{CacheResult, Outcome},
+    service::Service,
+    settings::Freshness,
+};
 
 impl Shared {
     /// The current trust level for a service's stored objects.
@@ -33,6 +38,11 @@ impl Shared {
             return Trust::Unfenced;
         }
         if self.trust.is_caught_up() { Trust::Full } else { Trust::Unsure }
+    }
+
+    /// The result of a hit, which is marked while this node may have missed a purge.
+    pub(super) fn hit(&self) -> CacheResult {
+        CacheResult { detail: (!self.is_fenced()).then_some("unfenced"), ..CacheResult::new(Outcome::Hit) }
     }
 
     /// Reads trust first and purges second, so that a purge completed before trust was granted is seen. A strict

@@ -9,9 +9,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use socket2::SockRef;
 use starling_base::{
-    handler::{Handler, Scheme},
+    handler::Scheme,
     listen::{self, ConnectionLimiter, ConnectionLimits, ConnectionPermit, Drained, Full},
 };
 use tokio::{
@@ -21,8 +22,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    alt_svc::{Offer, WithAltSvc},
-    client::{Client, Shared},
+    alt_svc::Offer,
+    client::{Begin, Client, Shared},
     forwarded, h1, h2, h3,
     metrics::Counters,
     proxy_protocol::{self, ProxiedClient},
@@ -65,8 +66,8 @@ impl Listener {
 }
 
 /// Accepts connections and serves them.
-pub(super) struct Acceptor<H> {
-    handler: H,
+pub(super) struct Acceptor {
+    handler: Begin,
     tls: Option<Tls>,
     shared: Arc<Shared>,
     limiter: ConnectionLimiter,
@@ -76,8 +77,8 @@ pub(super) struct Acceptor<H> {
     offer: Offer,
 }
 
-impl<H: Handler> Acceptor<H> {
-    pub(super) fn new(handler: H, tls: Option<Tls>, shared: Arc<Shared>, offer: Offer) -> Arc<Self> {
+impl Acceptor {
+    pub(super) fn new(handler: Begin, tls: Option<Tls>, shared: Arc<Shared>, offer: Offer) -> Arc<Self> {
         let limits = ConnectionLimits {
             total: shared.limits.connections_max,
             per_address: shared.limits.connections_per_address_max,
@@ -91,7 +92,19 @@ impl<H: Handler> Acceptor<H> {
     }
 
     /// If the listeners outlive this process (`is_outlived`), TCP clients that connect during the drain are served too.
-    pub(super) async fn run(
+    ///
+    /// The future is boxed so that this crate compiles it, and not the caller's.
+    pub(super) fn run(
+        self: Arc<Self>,
+        listeners: Vec<Listener>,
+        quic: Vec<h3::Listener>,
+        is_outlived: bool,
+        shutdown: CancellationToken,
+    ) -> BoxFuture<'static, Drained> {
+        Box::pin(self.accept_and_drain(listeners, quic, is_outlived, shutdown))
+    }
+
+    async fn accept_and_drain(
         self: Arc<Self>,
         listeners: Vec<Listener>,
         quic: Vec<h3::Listener>,
@@ -131,7 +144,7 @@ impl<H: Handler> Acceptor<H> {
         Arc::new(Self { handler, tls, closing: shared.drain.child_token(), shared, limiter, offer })
     }
 
-    fn quic_acceptor(&self) -> Option<Arc<h3::QuicAcceptor<H>>> {
+    fn quic_acceptor(&self) -> Option<Arc<h3::QuicAcceptor>> {
         Some(Arc::new(h3::QuicAcceptor {
             handler: self.handler.clone(),
             tls: self.tls.clone()?,
@@ -194,10 +207,11 @@ impl<H: Handler> Acceptor<H> {
         match &self.tls {
             Some(tls) if is_tls => self.serve_tls(tls, stream, peer).await,
             _ => {
-                let client = self.client(peer, (told.scheme.unwrap_or(Scheme::Http), true), None);
-                if let h1::Ended::Http2(io, unread) = h1::serve(stream, client.clone(), &self.handler).await {
+                let client =
+                    self.client(peer, (told.scheme.unwrap_or(Scheme::Http), true), None, Offer::None);
+                if let h1::Ended::Http2(io, unread) = h1::serve(stream, client.clone()).await {
                     // On the heap, so that HTTP/1.1 connections do not pay for its size.
-                    Box::pin(h2::serve(io, unread, client, &self.handler)).await;
+                    Box::pin(h2::serve(io, unread, client)).await;
                 }
             }
         }
@@ -205,13 +219,12 @@ impl<H: Handler> Acceptor<H> {
 
     async fn serve_tls(&self, tls: &Tls, stream: TcpStream, peer: (SocketAddr, SocketAddr)) {
         let Some(accepted) = Box::pin(tls.accept(stream, &self.shared)).await else { return };
-        let client = self.client(peer, (Scheme::Https, false), accepted.shown);
-        let handler = WithAltSvc::new(self.handler.clone(), Arc::clone(&client), self.offer);
+        let client = self.client(peer, (Scheme::Https, false), accepted.shown, self.offer);
         if accepted.is_http2 {
-            Box::pin(h2::serve(accepted.stream, Bytes::new(), client, &handler)).await;
+            Box::pin(h2::serve(accepted.stream, Bytes::new(), client)).await;
         } else {
             // A client that agreed on HTTP/1.1 by ALPN never ends as HTTP/2.
-            Box::pin(h1::serve(accepted.stream, client, &handler)).await;
+            Box::pin(h1::serve(accepted.stream, client)).await;
         }
     }
 
@@ -221,8 +234,9 @@ impl<H: Handler> Acceptor<H> {
         peer: (SocketAddr, SocketAddr),
         scheme: (Scheme, bool),
         shown: Option<super::tls::Presented>,
+        offer: Offer,
     ) -> Arc<Client> {
-        Arc::new(Client::new(self.shared.clone(), peer, scheme, shown))
+        Arc::new(Client::new(self.shared.clone(), (self.handler.clone(), offer), peer, scheme, shown))
     }
 }
 

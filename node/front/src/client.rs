@@ -10,14 +10,20 @@ use std::{
 
 use ipnet::IpNet;
 use parking_lot::Mutex;
-use starling_base::handler::Scheme;
-use starling_proto::Authority;
+use starling_base::handler::{Begun, ConnectionOptions, Request, Scheme};
+use starling_proto::{Authority, FieldList};
 use tokio_util::sync::CancellationToken;
 
-use super::{metrics::Counters, refusal::Refusal, settings::Limits, tls::certificates::Certificate};
+use super::{
+    alt_svc::Offer, forwarded, h1::date_now, metrics::Counters, refusal::Refusal,
+    respond::is_connection_field, settings::Limits, tls::certificates::Certificate,
+};
 
 /// Connections that get large write buffers.
 const LARGE_BUFFERS_MAX: u64 = 512;
+
+/// [`Handler::begin`](starling_base::handler::Handler::begin). Without the handler's type, the front is compiled once.
+pub(crate) type Begin = Arc<dyn Fn(Request) -> Begun + Send + Sync>;
 
 /// State shared by all connections.
 pub(crate) struct Shared {
@@ -74,6 +80,8 @@ impl Shared {
 
 pub(crate) struct Client {
     pub(crate) shared: Arc<Shared>,
+    begin: Begin,
+    offer: Offer,
     pub(crate) peer: SocketAddr,
     /// The address of this node that it came to.
     pub(crate) local: SocketAddr,
@@ -91,6 +99,7 @@ pub(crate) struct Client {
 impl Client {
     pub(crate) fn new(
         shared: Arc<Shared>,
+        (begin, offer): (Begin, Offer),
         (peer, local): (SocketAddr, SocketAddr),
         (scheme, is_cleartext): (Scheme, bool),
         shown: Option<(String, Arc<Certificate>)>,
@@ -99,7 +108,38 @@ impl Client {
         let (graceful_close, graceful_closes) =
             (current.clone(), shared.graceful_closes.load(Ordering::Acquire));
         drop(current);
-        Self { shared, peer, local, scheme, is_cleartext, graceful_close, graceful_closes, shown }
+        Self {
+            shared,
+            begin,
+            offer,
+            peer,
+            local,
+            scheme,
+            is_cleartext,
+            graceful_close,
+            graceful_closes,
+            shown,
+        }
+    }
+
+    /// Hands a checked request to the handler. Also returns the port of its authority, for [`Self::complete`].
+    #[inline]
+    pub(crate) fn begin(&self, mut request: Request) -> (Begun, Option<u16>) {
+        let Request { fields, version, body_bytes, peer, scheme, .. } = &mut request;
+        self.shared.counters.count_request(*version);
+        (*peer, *scheme) = forwarded::of(self.peer, self.scheme, fields, &self.shared.trusted_proxies);
+        request.options = ConnectionOptions::of(fields, *version, *body_bytes);
+        let port = if self.offer == Offer::None { None } else { Authority::split(&request.authority).port() };
+        ((self.begin)(request), port)
+    }
+
+    /// Gives the handler's response the fields that are the front's in all HTTP versions.
+    pub(crate) fn complete(&self, fields: &mut FieldList, port: Option<u16>) {
+        fields.retain(|name| !is_connection_field(name));
+        self.offer.advertise(port, self.is_leaving(), fields);
+        if !fields.has("date") {
+            fields.add("date", date_now());
+        }
     }
 
     /// Whether the connection must close after the current response.

@@ -6,12 +6,13 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use http::{HeaderMap, HeaderName, header::FORWARDED};
 use ipnet::IpNet;
 use starling_base::handler::Scheme;
+use starling_proto::FieldList;
 
-const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const FORWARDED: &str = "forwarded";
+const X_FORWARDED_FOR: &str = "x-forwarded-for";
+const X_FORWARDED_PROTO: &str = "x-forwarded-proto";
 
 /// One proxy's entry for its client.
 #[derive(Default)]
@@ -28,15 +29,15 @@ pub(crate) fn is_trusted(address: IpAddr, trusted: &[IpNet]) -> bool {
 pub(crate) fn of(
     peer: SocketAddr,
     scheme: Scheme,
-    headers: &mut HeaderMap,
+    headers: &mut FieldList,
     trusted: &[IpNet],
 ) -> (SocketAddr, Scheme) {
     if !is_trusted(peer.ip(), trusted) {
         return (peer, scheme);
     }
-    let hops = match headers.contains_key(X_FORWARDED_FOR) || headers.contains_key(X_FORWARDED_PROTO) {
+    let hops = match headers.has(X_FORWARDED_FOR) || headers.has(X_FORWARDED_PROTO) {
         true => x_forwarded(headers),
-        false => members(headers, &FORWARDED).map(forwarded).collect(),
+        false => members(headers, FORWARDED).map(forwarded).collect(),
     };
     headers.remove(X_FORWARDED_FOR);
     headers.remove(FORWARDED);
@@ -54,14 +55,14 @@ pub(crate) fn of(
 }
 
 /// `X-Forwarded-Proto` usually has one value for all hops.
-fn x_forwarded(headers: &HeaderMap) -> Vec<Hop> {
-    let mut hops: Vec<Hop> = members(headers, &X_FORWARDED_FOR)
+fn x_forwarded(headers: &FieldList) -> Vec<Hop> {
+    let mut hops: Vec<Hop> = members(headers, X_FORWARDED_FOR)
         .map(|member| Hop { address: address(member), scheme: None })
         .collect();
     if hops.is_empty() {
         hops.push(Hop::default());
     }
-    let schemes: Vec<_> = members(headers, &X_FORWARDED_PROTO).map(self::scheme).collect();
+    let schemes: Vec<_> = members(headers, X_FORWARDED_PROTO).map(self::scheme).collect();
     if schemes.len() == hops.len() {
         hops.iter_mut().zip(schemes).for_each(|(hop, scheme)| hop.scheme = scheme);
     } else if let (Some(hop), Some(scheme)) = (hops.last_mut(), schemes.last()) {
@@ -84,9 +85,11 @@ fn forwarded(member: &str) -> Hop {
     hop
 }
 
-fn members<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &'a str> {
+fn members<'a>(headers: &'a FieldList, name: &'static str) -> impl Iterator<Item = &'a str> {
     // A non-text line counts as a hop without an address.
-    let lines = headers.get_all(name).into_iter().map(|line| line.to_str().unwrap_or_default());
+    let lines = headers
+        .all(name)
+        .map(|line| str::from_utf8(line).ok().filter(|line| line.is_ascii()).unwrap_or_default());
     lines.flat_map(|line| line.split(',')).map(str::trim)
 }
 
@@ -103,16 +106,11 @@ fn scheme(text: &str) -> Option<Scheme> {
 
 #[cfg(test)]
 mod tests {
-    use http::HeaderValue;
-
     use super::*;
 
     /// The client address that a peer at 10.0.0.1 reports, and whether the scheme is HTTPS.
     fn visitor(trusted: &str, fields: &[(&'static str, &str)]) -> (String, bool) {
-        let mut headers = HeaderMap::new();
-        for (name, value) in fields {
-            headers.append(*name, HeaderValue::from_str(value).expect("a value"));
-        }
+        let mut headers = fields.iter().copied().collect();
         let trusted = [trusted.parse().expect("a network")];
         let peer = "10.0.0.1:9".parse().expect("an address");
         let (address, scheme) = of(peer, Scheme::Http, &mut headers, &trusted);

@@ -2,20 +2,18 @@
 
 use std::sync::{Arc, LazyLock};
 
-use bytes::{Bytes, BytesMut};
-use http::{HeaderValue, Method, header::ACCEPT_ENCODING};
+use bytes::BytesMut;
 use starling_base::handler::Scheme;
 
 use crate::{
     Limits, Refusal,
-    client::{Client, Shared},
+    alt_svc::Offer,
+    client::{Begin, Client, Shared},
     h1::{
         body::{Decoder, Piece},
         head::{self, Length, Scanner},
     },
-    plain,
     proxy_protocol::{self, Read},
-    target,
 };
 
 /// A client whose limits are so small that short inputs reach them.
@@ -23,33 +21,21 @@ static CLIENT: LazyLock<Client> = LazyLock::new(|| {
     let limits =
         Limits { request_line_bytes_max: 64, head_bytes_max: 512, headers_max: 8, ..Limits::default() };
     let (shared, address) = (Shared::new(limits, Vec::new(), Arc::default()), ([127, 0, 0, 1], 80).into());
-    Client::new(Arc::new(shared), (address, address), (Scheme::Http, true), None)
+    let handler: Begin = Arc::new(|_| unreachable!("only the parsers run"));
+    Client::new(Arc::new(shared), (handler, Offer::None), (address, address), (Scheme::Http, true), None)
 });
 
-/// An HTTP/1.1 head ends at the same byte however it arrives, and the fast path reads it as the parser does.
+/// An HTTP/1.1 head ends at the same byte however it arrives, and the `http` crate accepts all fields that the parser does.
 pub fn request(bytes: &[u8]) {
     let (limits, mut scanner) = (&CLIENT.shared.limits, Scanner::default());
     let end = Scanner::default().scan(bytes, limits).ok().flatten();
     let mut scans = (1..=bytes.len()).map(|length| scanner.scan(&bytes[..length], limits));
     assert_eq!(scans.find_map(Result::transpose).and_then(Result::ok), end);
     let Some(end) = end else { return };
-    let parsed = head::parse(&Bytes::copy_from_slice(&bytes[..end]), &CLIENT);
-    if let Some((path, fields)) = plain::read(&bytes[..end])
-        && let Some(Ok(authority)) = fields.host.map(target::authority)
-        && target::check(path.as_bytes()).is_ok()
-    {
-        let head = parsed.as_ref().expect("the parser accepts what the fast path accepts");
-        assert_eq!(
-            (&head.method, &*head.authority, &*head.path_and_query),
-            (&Method::GET, &*authority, path)
-        );
-        assert!(head.is_http11 && head.keep_alive && head.length == Length::Known(0));
-        let codings = head.headers.get_all(ACCEPT_ENCODING).iter().map(HeaderValue::as_bytes);
-        assert!(codings.eq(fields.accept_encoding));
-    }
-    if let Ok(head) = parsed {
-        let (has_length, is_chunked) =
-            (head.headers.contains_key("content-length"), head.headers.contains_key("transfer-encoding"));
+    if let Ok(head) = head::parse(&bytes[..end], &CLIENT) {
+        let fields = &head.request.fields;
+        assert_eq!(fields.to_map().len(), fields.len());
+        let (has_length, is_chunked) = (fields.has("content-length"), fields.has("transfer-encoding"));
         assert!(!(has_length && is_chunked) && is_chunked == (head.length == Length::Chunked));
         body(head.length, &bytes[end..]);
     }

@@ -12,7 +12,7 @@
 //! | [`h3`] | HTTP/3, on the streams of `quinn` |
 //! | [`stream`] | what HTTP/2 and HTTP/3 have in common |
 //! | [`alt_svc`] | advertises HTTP/3 |
-//! | [`authority`], [`target`] | the host and the path of a request, the same for all |
+//! | [`target`] | the host and the path of a request, the same for all |
 //! | [`forwarded`], [`proxy_protocol`] | the client's address behind a trusted proxy |
 //! | [`refusal`] | reasons for rejecting a request |
 //! | [`metrics`] | what is counted |
@@ -29,7 +29,6 @@ mod h1;
 mod h2;
 mod h3;
 pub mod metrics;
-mod plain;
 mod proxy_protocol;
 pub mod refusal;
 mod respond;
@@ -168,7 +167,8 @@ impl Front {
         // Advertise HTTP/3 only if every HTTPS port has it.
         let https = self.listeners.iter().filter(|listener| listener.is_tls).count();
         let offer = if https > 0 && https == self.quic.len() { Offer::Made } else { Offer::None };
-        let acceptor = Acceptor::new(handler, self.tls, self.shared, offer);
+        let acceptor =
+            Acceptor::new(Arc::new(move |request| handler.begin(request)), self.tls, self.shared, offer);
         acceptor.run(self.listeners, self.quic, self.is_outlived, shutdown).await
     }
 }

@@ -1,36 +1,28 @@
 //! Response rules common to all HTTP versions.
 
-use http::{
-    HeaderMap, HeaderName,
-    header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING, UPGRADE},
-};
-use starling_base::handler::ClientResponse;
+use starling_base::handler::Response;
+use starling_proto::FieldList;
 
 use super::metrics::Counters;
 
 /// Whether a field is connection-specific (RFC 9110 section 7.6.1). These are never forwarded, and HTTP/2 forbids them
 /// (RFC 9113 section 8.2.2).
-pub(crate) fn is_connection_field(name: &HeaderName) -> bool {
-    *name == CONNECTION
-        || *name == TRANSFER_ENCODING
-        || *name == UPGRADE
-        || name == "keep-alive"
-        || name == "proxy-connection"
-}
-
-/// Removes what [`is_connection_field`] finds.
-pub(crate) fn remove_connection_fields(headers: &mut HeaderMap) {
-    for name in [CONNECTION, TRANSFER_ENCODING, UPGRADE] {
-        headers.remove(name);
-    }
-    headers.remove("keep-alive");
-    headers.remove("proxy-connection");
+#[inline]
+pub(crate) fn is_connection_field(name: &[u8]) -> bool {
+    matches!(name, b"connection" | b"transfer-encoding" | b"upgrade" | b"keep-alive" | b"proxy-connection")
 }
 
 /// The body's own length if known, otherwise `Content-Length`.
-pub(crate) fn body_bytes(response: &ClientResponse) -> Option<u64> {
-    let said = || response.headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok();
-    response.body.bytes().or_else(said)
+pub(crate) fn body_bytes(response: &Response) -> Option<u64> {
+    let declared = || str::from_utf8(response.fields.get("content-length")?).ok()?.parse().ok();
+    response.body.bytes().or_else(declared)
+}
+
+/// Makes the head have one `Content-Length`, of this value.
+pub(crate) fn declare_length(fields: &mut FieldList, bytes: u64) {
+    if !fields.all("content-length").eq([itoa::Buffer::new().format(bytes).as_bytes()]) {
+        fields.set_number("content-length", bytes);
+    }
 }
 
 /// Why a response was aborted.

@@ -18,6 +18,7 @@ pub(crate) fn check(target: &[u8]) -> Result<(), Refusal> {
     let mut in_query = false;
     for byte in target {
         match byte {
+            b'a'..=b'z' | b'&'..=b';' => {}
             b'?' => in_query = true,
             b'\\' | b'`' if !in_query => return Err(Refusal::Target),
             b'#' | b'<' | b'>' => return Err(Refusal::Target),

@@ -206,6 +206,7 @@ impl Inner {
                 | wire::Call::Admin(_)
                 | wire::Call::Telemetry(_)
                 | wire::Call::Lookups(_)
+                | wire::Call::FullLookups(_)
         );
         let outbound = OutboundRequest {
             to,
@@ -389,5 +390,6 @@ fn protocol_of(call: &wire::Call) -> u8 {
         Certificates(_) => 2,
         wire::Call::Telemetry(_) | wire::Call::Analytics(_) | wire::Call::Admin(_) => 3,
         wire::Call::Lookups(_) => 4,
+        wire::Call::FullLookups(_) => 5,
     }
 }

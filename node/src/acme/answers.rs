@@ -10,9 +10,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use serde::{Deserialize, Serialize};
 
 use super::Acme;
-use crate::edge::types::{
-    CHALLENGES, ClientBody, ClientRequest, ClientResponse, FieldSink, Handler, PlainGet,
-};
+use crate::edge::types::{CHALLENGES, ClientBody, ClientRequest, ClientResponse, Handler};
 
 /// An order needs one response for a few seconds. The oldest are evicted.
 const ANSWERS_MAX: usize = 1_024;
@@ -68,7 +66,8 @@ impl Answers {
     }
 }
 
-/// Answers HTTP-01 challenges. All other requests go to `inner`, including those for unknown tokens.
+/// A released handler that answers HTTP-01 challenges in front of another. The node uses `Edge::answer_challenges`.
+#[doc(hidden)]
 #[derive(Clone)]
 pub struct ChallengeResponder<H> {
     /// `None` if ACME is off.
@@ -87,21 +86,6 @@ impl<H: Handler> Handler for ChallengeResponder<H> {
         match answer {
             Some(authorization) => Either::Left(ready(challenge_response(authorization))),
             None => Either::Right(self.inner.handle(request)),
-        }
-    }
-
-    fn fast_path(&self, request: &PlainGet<'_>, fields: &mut impl FieldSink) -> Option<ClientBody> {
-        match self.acme.is_some() && request.target.starts_with(CHALLENGES) {
-            true => None,
-            false => self.inner.fast_path(request, fields),
-        }
-    }
-
-    async fn tiered_path(&self, request: &PlainGet<'_>, fields: &mut impl FieldSink) -> Option<ClientBody> {
-        if request.target.starts_with(CHALLENGES) {
-            None
-        } else {
-            self.inner.tiered_path(request, fields).await
         }
     }
 }

@@ -205,7 +205,7 @@ impl Acme {
         problems
     }
 
-    fn answer_to(&self, token: &str) -> Option<String> {
+    pub(crate) fn answer_to(&self, token: &str) -> Option<String> {
         self.0.state.lock().answers.of(token).map(|answer| answer.authorization.clone())
     }
 

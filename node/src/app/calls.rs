@@ -38,7 +38,7 @@ fn class(call: &Call) -> (&'static str, usize) {
         Call::Certificates(_) => ("certificates", 32),
         Call::Telemetry(_) => ("telemetry", 128),
         Call::Analytics(_) | Call::Admin(_) => ("operator", OPERATOR_CALLS_MAX + 256),
-        Call::Lookups(_) => ("lookups", 256),
+        Call::Lookups(_) | Call::FullLookups(_) => ("lookups", 256),
         Call::Ping | Call::Leases => ("immediate", 0),
     }
 }
@@ -106,6 +106,7 @@ impl Calls {
         let Replication { group, replicator, acks, .. } = &self.replication;
         match call {
             Call::Lookups(lookups) => self.edge.look_up(&lookups),
+            Call::FullLookups(lookups) => self.edge.look_up_fully(lookups),
             Call::Ping | Call::Leases => self.answer_now(&call),
             Call::PingFor(node) => self.prober.answer(node).await,
             Call::Group(_) | Call::Propose(_) | Call::Head => group.answer(from, call).await,

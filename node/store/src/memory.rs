@@ -64,7 +64,7 @@ enum Entry {
 pub enum CachedHead {
     /// Variants that any request can use.
     Ready(Arc<Variants>),
-    /// The only variant, in the form that serves plain hits alone.
+    /// The only variant, in the form that serves only hits.
     Packed(Arc<Packed>),
 }
 

@@ -60,8 +60,8 @@ pub struct Object {
     pub coding: Coding,
     /// Its bytes; shared by all heads this representation has had.
     pub body: Body,
-    /// See [`Self::hit_fields`].
-    hit: OnceLock<Option<HitFacts>>,
+    /// Only the released `hit_fields` sets this.
+    hit: OnceLock<Option<Box<HitFacts>>>,
     /// The purge table's `seq` at which no purge named this object.
     checked: AtomicU64,
     /// Superseded, removed or aborted: not to be recorded any more.
@@ -114,9 +114,10 @@ impl Object {
         std::ptr::eq(self, other) || (self.body.id(), &self.head) == (other.body.id(), &other.head)
     }
 
-    /// The response fields, if they are the same for every hit. Computed lazily.
+    #[doc(hidden)]
+    #[deprecated(note = "read `head`")]
     pub fn hit_fields(&self) -> Option<HitFields<'_>> {
-        let facts = self.hit.get_or_init(|| HitFacts::of(&self.head)).as_ref()?;
+        let facts = self.hit.get_or_init(|| HitFacts::of(&self.head).map(Box::new)).as_ref()?;
         Some(HitFields { packed: self.head.headers.as_bytes(), facts })
     }
 

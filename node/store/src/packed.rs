@@ -1,12 +1,12 @@
 //! The compact form of small objects in memory.
 //!
-//! An object is packed once it is final. Plain hits are served from the packed form. Any other lookup unpacks it in
+//! An object is packed once it is final. Hits are served from the packed form. Any other lookup unpacks it in
 //! place, which takes about 700 bytes more.
 
 use std::{
     borrow::Cow,
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
@@ -50,31 +50,45 @@ pub struct Packed {
     body: Box<[u8]>,
 }
 
-/// The part of a packed object that a hit reads. Decoding it allocates nothing.
+/// The part of a packed object that a hit reads. Decoding it copies no text.
 #[derive(Serialize, Deserialize)]
 pub struct PackedHead<'a> {
     /// The text that the key is made of.
     pub key_text: &'a [u8],
     /// Times and rules of the head; its fields, `vary` and tags are empty.
     pub times: StoredHead,
-    coding: Coding,
-    facts: Option<HitFacts>,
-    fields: &'a [u8],
+    pub coding: Coding,
+    /// See [`StoredHead::vary`].
+    #[serde(borrow)]
+    pub vary: Vec<(&'a str, Option<&'a str>)>,
+    /// The result of [`PackedFields::as_bytes`].
+    pub fields: &'a [u8],
+    #[serde(skip)]
+    facts: OnceLock<Option<Box<HitFacts>>>,
 }
 
 #[derive(Serialize, Deserialize)]
 struct Details<'a> {
     /// `None` if it can be derived from the key text.
     url: Option<Cow<'a, str>>,
-    vary: Cow<'a, [(String, Option<String>)]>,
     tags: Cow<'a, [String]>,
 }
 
 impl PackedHead<'_> {
-    /// See [`Object::hit_fields`]. A compressed sibling has none here: it is served only beside its source.
+    #[doc(hidden)]
+    #[deprecated(note = "read `fields`")]
     pub fn hit_fields(&self) -> Option<HitFields<'_>> {
-        let facts = self.facts.as_ref().filter(|_| self.coding == Coding::Identity)?;
-        Some(HitFields { packed: self.fields, facts })
+        let facts = self.facts.get_or_init(|| HitFacts::of(&self.unpack(Vec::new())).map(Box::new));
+        Some(HitFields {
+            packed: self.fields,
+            facts: facts.as_ref().filter(|_| self.coding == Coding::Identity)?,
+        })
+    }
+
+    fn unpack(&self, tags: Vec<String>) -> StoredHead {
+        let vary =
+            self.vary.iter().map(|(name, value)| ((*name).to_owned(), value.map(str::to_owned))).collect();
+        StoredHead { headers: PackedFields::from_bytes(self.fields.into()), vary, tags, ..self.times }
     }
 
     fn url(&self, details: &Details<'_>) -> String {
@@ -101,15 +115,13 @@ impl Packed {
                 ..object.head
             },
             coding: object.coding,
-            facts: HitFacts::of(&object.head),
+            vary: object.head.vary.iter().map(|(name, value)| (&**name, value.as_deref())).collect(),
+            facts: OnceLock::new(),
             fields: object.head.headers.as_bytes(),
         };
         let is_told = key::url_of(&object.key_text).is_some_and(|url| url == object.url);
-        let details = Details {
-            url: (!is_told).then(|| (&object.url).into()),
-            vary: (&object.head.vary).into(),
-            tags: (&object.head.tags).into(),
-        };
+        let details =
+            Details { url: (!is_told).then(|| (&object.url).into()), tags: (&object.head.tags).into() };
         Some(Self {
             service: Arc::clone(&object.service),
             stamp: Arc::clone(&object.stamp),
@@ -162,12 +174,7 @@ impl Packed {
             url: head.url(&details),
             key_text: String::from_utf8_lossy(head.key_text).into_owned(),
             service: Arc::clone(&self.service),
-            head: StoredHead {
-                headers: PackedFields::from_bytes(head.fields.into()),
-                vary: details.vary.into_owned(),
-                tags: details.tags.into_owned(),
-                ..head.times
-            },
+            head: head.unpack(details.tags.into_owned()),
             stamp: Arc::clone(&self.stamp),
             total: Some(self.body.len() as u64),
             from: 0,

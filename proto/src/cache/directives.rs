@@ -16,7 +16,10 @@ use http::{
 };
 use sfv::{BareItem, Dictionary, ListEntry, Parser};
 
-use super::fields::{self, CDN_CACHE_CONTROL, SURROGATE_CONTROL};
+use super::{
+    fields::{self, CDN_CACHE_CONTROL, SURROGATE_CONTROL},
+    packed::Lines,
+};
 
 /// The name this cache goes by in `Surrogate-Capability`, and thereby in targets of `Surrogate-Control`.
 pub const SURROGATE_DEVICE: &str = "starling";
@@ -257,14 +260,14 @@ pub struct RequestDirectives {
 
 impl RequestDirectives {
     /// Reads `Cache-Control`, or `Pragma` where there is none (RFC 9111 section 5.4).
-    pub fn of(headers: &HeaderMap) -> Self {
+    pub fn of(headers: &impl Lines) -> Self {
         let mut directives = Self::default();
-        if !headers.contains_key(CACHE_CONTROL) {
+        if headers.first(&CACHE_CONTROL).is_none() {
             directives.no_cache = pragma_no_cache(headers);
             return directives;
         }
-        for line in headers.get_all(CACHE_CONTROL) {
-            for member in fields::list(line.as_bytes()) {
+        for line in headers.lines(&CACHE_CONTROL) {
+            for member in fields::list(line) {
                 directives.take(&Member::parse(member));
             }
         }
@@ -290,11 +293,8 @@ impl RequestDirectives {
 }
 
 /// Whether `Pragma` says `no-cache`.
-pub(super) fn pragma_no_cache(headers: &HeaderMap) -> bool {
-    headers
-        .get_all(PRAGMA)
-        .iter()
-        .any(|line| fields::list(line.as_bytes()).any(|member| member.eq_ignore_ascii_case(b"no-cache")))
+pub(super) fn pragma_no_cache(headers: &impl Lines) -> bool {
+    headers.lines(&PRAGMA).flat_map(fields::list).any(|member| member.eq_ignore_ascii_case(b"no-cache"))
 }
 
 /// One member of a directive list.

@@ -2,15 +2,13 @@
 //! (RFC 9110 sections 8.4 and 12.5.3). The compressing itself is not done here.
 
 use http::{
-    HeaderMap, HeaderName, HeaderValue,
-    header::{
-        ACCEPT_ENCODING, ACCEPT_RANGES, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE,
-        CONTENT_TYPE, ETAG, VARY,
-    },
+    HeaderMap,
+    header::{ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE},
 };
 use serde::{Deserialize, Serialize};
 
 use super::packed::Lines;
+use crate::FieldList;
 
 /// Fields that are digests of the very bytes that compression changes (RFC 9530 and what it replaced).
 const DIGESTS: [&str; 4] = ["content-md5", "digest", "content-digest", "repr-digest"];
@@ -79,7 +77,7 @@ impl CompressionRules<'_> {
 }
 
 /// The coding for this client, out of those offered; see [`Accepted::best`].
-pub fn negotiate(request_headers: &HeaderMap, offered: &[Coding]) -> Coding {
+pub fn negotiate(request_headers: &impl Lines, offered: &[Coding]) -> Coding {
     Accepted::of(request_headers).best(offered)
 }
 
@@ -90,22 +88,30 @@ pub fn compressible(
     body_bytes: Option<u64>,
     rules: &CompressionRules<'_>,
 ) -> bool {
-    compressible_type(status, headers).is_some_and(|media_type| rules.want(media_type, body_bytes))
+    // The type decides for most responses.
+    media_type(headers).is_some_and(|media_type| rules.want(media_type, body_bytes))
+        && may_be_encoded(status, headers)
 }
 
 /// The media type of a response that may be compressed here, if that is worth it.
 pub fn compressible_type(status: u16, headers: &impl Lines) -> Option<&[u8]> {
+    media_type(headers).filter(|_| may_be_encoded(status, headers))
+}
+
+fn media_type(headers: &impl Lines) -> Option<&[u8]> {
+    Some(headers.first(&CONTENT_TYPE)?.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii())
+}
+
+fn may_be_encoded(status: u16, headers: &impl Lines) -> bool {
     // No content, or a part whose offsets are those of the identity form.
-    if status < 200 || matches!(status, 204 | 205 | 206 | 304) || headers.first(&CONTENT_RANGE).is_some() {
-        return None;
-    }
-    let value = headers.first(&CONTENT_TYPE).filter(|_| is_identity(headers) && !is_no_transform(headers))?;
-    Some(value.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii())
+    let is_whole =
+        status >= 200 && !matches!(status, 204 | 205 | 206 | 304) && headers.first(&CONTENT_RANGE).is_none();
+    is_whole && is_identity(headers) && !is_no_transform(headers)
 }
 
 /// Whether this client can be given a stored response as its origin encoded it. A response that came encoded
 /// without `Vary` is still not given to a client that did not say it could read it.
-pub fn is_acceptable(stored: &impl Lines, request_headers: &HeaderMap) -> bool {
+pub fn is_acceptable(stored: &impl Lines, request_headers: &impl Lines) -> bool {
     encoded_as(stored).is_none_or(|coding| Accepted::of(request_headers).takes(coding))
 }
 
@@ -118,56 +124,49 @@ pub fn encoded_as(stored: &impl Lines) -> Option<Coding> {
 
 /// Normalises `Accept-Encoding` for the origin to `gzip` or nothing. Otherwise each browser's spelling would create its
 /// own variant.
-pub fn origin_accept_encoding(request_headers: &HeaderMap) -> Option<&'static str> {
+pub fn origin_accept_encoding(request_headers: &impl Lines) -> Option<&'static str> {
     Accepted::of(request_headers).origin_accept_encoding()
 }
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `origin_accept_encoding`")]
-pub fn told_to_origin(request_headers: &HeaderMap) -> Option<&'static str> {
+pub fn told_to_origin(request_headers: &impl Lines) -> Option<&'static str> {
     origin_accept_encoding(request_headers)
 }
 
 /// The head of a response once its body is in `coding`. For `Identity` only `Vary` is added.
-pub fn encoded_headers(headers: &HeaderMap, coding: Coding) -> HeaderMap {
-    let mut encoded = headers.clone();
-    add_vary_accept_encoding(&mut encoded);
+pub fn mark_encoded(fields: &mut FieldList, coding: Coding) {
+    vary_by_coding(fields);
     if coding == Coding::Identity {
-        return encoded;
+        return;
     }
-    encoded.insert(CONTENT_ENCODING, HeaderValue::from_static(coding.as_str()));
-    encoded.remove(CONTENT_LENGTH);
-    encoded.remove(ACCEPT_RANGES);
-    for digest in DIGESTS {
-        encoded.remove(HeaderName::from_static(digest));
+    fields.set("content-encoding", coding.as_str());
+    DIGESTS.into_iter().chain(["content-length", "accept-ranges"]).for_each(|name| fields.remove(name));
+    // RFC 9110 section 8.8.3.3: bytes that differ need a strong tag that differs; a weak one may stay.
+    if let Some(etag) = fields.get("etag").filter(|etag| !etag.starts_with(b"W/")) {
+        fields.set("etag", [b"W/", etag].concat());
     }
-    if let Some(etag) = encoded.get(ETAG)
-        && !etag.as_bytes().starts_with(b"W/")
-    {
-        // RFC 9110 section 8.8.3.3: bytes that differ need a strong tag that differs; a weak one may stay.
-        match HeaderValue::from_bytes(&[b"W/", etag.as_bytes()].concat()) {
-            Ok(weak) => encoded.insert(ETAG, weak),
-            Err(_) => encoded.remove(ETAG),
-        };
-    }
-    encoded
 }
 
 /// Makes `Vary` name `Accept-Encoding`, unless it does or is `*`.
-pub fn add_vary_accept_encoding(headers: &mut HeaderMap) {
-    let mut line = Vec::new();
-    for value in headers.get_all(VARY) {
-        for name in value.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
-            if name == b"*" || name.eq_ignore_ascii_case(b"accept-encoding") {
-                return;
-            }
-        }
-        line.extend_from_slice(value.as_bytes());
-        line.extend_from_slice(b", ");
+pub fn vary_by_coding(fields: &mut FieldList) {
+    let mut names =
+        fields.all("vary").flat_map(|line| line.split(|byte| *byte == b',')).map(<[u8]>::trim_ascii);
+    let is_named = names.any(|name| name == b"*" || name.eq_ignore_ascii_case(b"accept-encoding"));
+    drop(names);
+    if !is_named {
+        fields.add_member("vary", b"Accept-Encoding");
     }
-    line.extend_from_slice(b"Accept-Encoding");
-    let vary = HeaderValue::try_from(line).expect("field values joined by a comma are a field value");
-    headers.insert(VARY, vary);
+}
+
+/// [`mark_encoded`] for a map.
+pub fn encoded_headers(headers: &HeaderMap, coding: Coding) -> HeaderMap {
+    FieldList::edit_map(headers, |fields| mark_encoded(fields, coding))
+}
+
+/// [`vary_by_coding`] for a map.
+pub fn add_vary_accept_encoding(headers: &mut HeaderMap) {
+    *headers = FieldList::edit_map(headers, vary_by_coding);
 }
 
 /// A client's `Accept-Encoding` weights, in thousandths.
@@ -178,8 +177,13 @@ pub struct Accepted {
 }
 
 impl Accepted {
-    pub fn of(request_headers: &HeaderMap) -> Self {
-        Self::parse(request_headers.get_all(ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok()))
+    pub fn of(request_headers: &impl Lines) -> Self {
+        let name = ACCEPT_ENCODING;
+        Self::parse(
+            request_headers
+                .lines(&name)
+                .filter_map(|line| str::from_utf8(line).ok().filter(|line| line.is_ascii())),
+        )
     }
 
     /// Parses the lines of `Accept-Encoding`.
@@ -285,6 +289,7 @@ fn is_no_transform(headers: &impl Lines) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use http::{HeaderName, HeaderValue, header::VARY};
     use proptest::prelude::*;
 
     use super::*;

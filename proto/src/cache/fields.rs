@@ -8,12 +8,13 @@ use http::{
     HeaderMap, HeaderName, HeaderValue,
     header::{
         AGE, CACHE_CONTROL, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, DATE,
-        HOST, PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, SET_COOKIE, TE, TRAILER, TRANSFER_ENCODING, UPGRADE,
+        HOST, SET_COOKIE,
     },
 };
 
 pub use super::dates::parse as parse_date;
-use crate::UnixMs;
+use super::packed::Lines;
+use crate::{FieldList, UnixMs};
 
 /// Targeted cache control for caches of a content delivery network (RFC 9213).
 pub const CDN_CACHE_CONTROL: HeaderName = HeaderName::from_static("cdn-cache-control");
@@ -32,30 +33,52 @@ pub const CACHE_GROUP_INVALIDATION: HeaderName = HeaderName::from_static("cache-
 pub const DELTA_SECONDS_MAX: u64 = 1 << 31;
 
 /// Fields of one hop that need not be named by `Connection` (RFC 9110 section 7.6.1, RFC 9111 section 3.1).
-const HOP_BY_HOP: [HeaderName; 10] = [
-    CONNECTION,
-    HeaderName::from_static("keep-alive"),
-    HeaderName::from_static("proxy-connection"),
-    TE,
-    TRAILER,
-    TRANSFER_ENCODING,
-    UPGRADE,
-    PROXY_AUTHENTICATE,
-    PROXY_AUTHORIZATION,
-    HeaderName::from_static("proxy-authentication-info"),
-];
+#[inline]
+fn is_always_of_one_hop(name: &[u8]) -> bool {
+    matches!(
+        name,
+        b"connection"
+            | b"keep-alive"
+            | b"proxy-connection"
+            | b"te"
+            | b"trailer"
+            | b"transfer-encoding"
+            | b"upgrade"
+            | b"proxy-authenticate"
+            | b"proxy-authorization"
+            | b"proxy-authentication-info"
+    )
+}
 
 /// Removes what the next hop must not see: the fixed hop-by-hop fields and whatever `Connection` names.
+pub fn remove_hop_by_hop(fields: &mut FieldList) {
+    let listed = listed_in_connection(fields);
+    fields.retain(|name| !is_of_one_hop(name, &listed));
+}
+
+/// [`remove_hop_by_hop`] for a map.
 pub fn strip_hop_by_hop(headers: &mut HeaderMap) {
-    if let Some(listed) = joined(headers, &CONNECTION) {
-        let names: Vec<_> = list(&listed).filter_map(|name| HeaderName::from_bytes(name).ok()).collect();
-        for name in names {
-            headers.remove(name);
-        }
-    }
-    for name in HOP_BY_HOP {
+    let listed = listed_in_connection(headers);
+    let names = headers.keys().filter(|name| is_of_one_hop(name.as_ref(), &listed));
+    for name in names.cloned().collect::<Vec<_>>() {
         headers.remove(name);
     }
+}
+
+/// The value of `Connection`, unless it is the usual one, which names no further field.
+fn listed_in_connection(headers: &impl Lines) -> Vec<u8> {
+    let is_usual = headers.lines(&CONNECTION).all(|line| line.eq_ignore_ascii_case(b"keep-alive"));
+    if is_usual { Vec::new() } else { joined(headers, &CONNECTION).unwrap_or_default() }
+}
+
+#[inline]
+fn is_of_one_hop(name: &[u8], listed: &[u8]) -> bool {
+    is_always_of_one_hop(name) || (!listed.is_empty() && is_listed(name, listed))
+}
+
+#[cold]
+fn is_listed(name: &[u8], listed: &[u8]) -> bool {
+    list(listed).any(|member| member.eq_ignore_ascii_case(name))
 }
 
 /// Removes fields that are not allowed in trailers (RFC 9110 section 6.5.1).
@@ -71,13 +94,13 @@ pub fn strip_trailers(trailers: &mut HeaderMap) {
 
 /// Whether the field is one of the fixed hop-by-hop fields.
 pub fn is_hop_by_hop(name: &HeaderName) -> bool {
-    HOP_BY_HOP.contains(name)
+    is_always_of_one_hop(name.as_ref())
 }
 
 /// Whether the name is a fixed hop-by-hop field if `_` is read as `-`, as some applications do.
 pub fn reads_as_hop_by_hop(name: &HeaderName) -> bool {
     let name = name.as_str().replace('_', "-");
-    HOP_BY_HOP.iter().any(|known| *known == *name)
+    is_always_of_one_hop(name.as_ref())
 }
 
 /// Removes the fields meant only for this cache: `Surrogate-Control` and the tags.
@@ -90,13 +113,19 @@ pub fn strip_for_client(headers: &mut HeaderMap) {
     }
 }
 
+/// Whether [`strip_for_client`] removes the field.
+#[inline]
+pub fn is_for_this_cache(name: &[u8]) -> bool {
+    matches!(name, b"surrogate-control" | b"surrogate-key" | b"cache-tag")
+}
+
 /// All lines of a field joined by `, ` (RFC 9110 section 5.3); `None` when there is no such field.
-pub fn joined(headers: &HeaderMap, name: &HeaderName) -> Option<Vec<u8>> {
-    let mut lines = headers.get_all(name).iter();
-    let mut value = lines.next()?.as_bytes().to_vec();
+pub fn joined(headers: &impl Lines, name: &HeaderName) -> Option<Vec<u8>> {
+    let mut lines = headers.lines(name);
+    let mut value = lines.next()?.to_vec();
     for line in lines {
         value.extend_from_slice(b", ");
-        value.extend_from_slice(line.as_bytes());
+        value.extend_from_slice(line);
     }
     Some(value)
 }
@@ -151,6 +180,7 @@ pub(super) fn quoted_end(text: &[u8], open: usize) -> Option<usize> {
 }
 
 /// The text without spaces and tabs at its ends (OWS, RFC 9110 section 5.6.3).
+#[inline]
 pub fn trim(text: &[u8]) -> &[u8] {
     let start = text.iter().position(|byte| !matches!(byte, b' ' | b'\t')).unwrap_or(text.len());
     let end = text.iter().rposition(|byte| !matches!(byte, b' ' | b'\t')).map_or(start, |at| at + 1);

@@ -1,4 +1,4 @@
-//! Facts precomputed from a stored head, so that a hit parses no field.
+//! Facts about a stored head. They are a released interface that the node does not use.
 
 use std::ops::Range;
 

@@ -10,10 +10,11 @@
 
 use std::borrow::Cow;
 
-use http::{HeaderMap, header::COOKIE};
+use http::header::COOKIE;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
 pub use super::key_rules::{KeyRules, QueryRule};
+use super::packed::Lines;
 use crate::{Authority, Key};
 
 /// ASCII characters that must be percent-encoded in a URI (RFC 3986 section 2). Square brackets are excluded because
@@ -48,7 +49,7 @@ pub fn primary_key(
     scheme: &str,
     host: &str,
     path_and_query: &str,
-    headers: &HeaderMap,
+    headers: &impl Lines,
     rules: &KeyRules,
 ) -> PrimaryKey {
     let mut key = PrimaryKey::default();
@@ -71,7 +72,7 @@ impl PrimaryKey {
         scheme: &str,
         host: &str,
         path_and_query: &str,
-        headers: &HeaderMap,
+        headers: &impl Lines,
         rules: &KeyRules,
     ) {
         let host = normal_host(host);
@@ -83,14 +84,14 @@ impl PrimaryKey {
         for name in &rules.headers {
             push_part(text, 'f', name.as_str().as_bytes());
             // An absent field gives no value part; it is not the same as an empty one.
-            for value in headers.get_all(name) {
-                push_part(text, 'v', value.as_bytes());
+            for value in headers.lines(name) {
+                push_part(text, 'v', value);
             }
         }
         for name in &rules.cookies {
             push_part(text, 'c', name.as_bytes());
             // Origins differ in which of two cookies of one name they believe: all of them count.
-            for value in cookie_values(headers, name) {
+            for value in headers.lines(&COOKIE).flat_map(|line| cookie_values(line, name)) {
                 push_part(text, 'v', value);
             }
         }
@@ -104,7 +105,8 @@ impl PrimaryKey {
 /// Appends service, scheme, host and target.
 fn push_resource(text: &mut String, parts: [&str; 4]) {
     for (kind, part) in ['s', 'p', 'h', 't'].into_iter().zip(parts) {
-        match part.contains('\\') {
+        // A normal target has no backslash.
+        match kind != 't' && part.bytes().any(|byte| byte == b'\\') {
             true => push_part(text, kind, part.as_bytes()),
             false => push_escaped(text, kind, part),
         }
@@ -139,6 +141,9 @@ pub fn normalise_url(host: &str, path_and_query: &str, rules: &KeyRules) -> Stri
 /// The request target to send to the origin: every parameter is there, whatever the rules say, in the
 /// normal form of its percent-encoding.
 pub fn origin_target(path_and_query: &str) -> Cow<'_, str> {
+    if is_normal(path_and_query) {
+        return Cow::Borrowed(path_and_query);
+    }
     let encoded = encode(path_and_query);
     // A stray `%` could join with what its neighbours decode to; such a target keeps its escapes.
     if !encoded.contains('%') || !is_well_encoded(&encoded) {
@@ -157,6 +162,21 @@ pub fn origin_target(path_and_query: &str) -> Cow<'_, str> {
         push_normal(&mut normal, query);
     }
     Cow::Owned(normal)
+}
+
+/// Whether a target has no escape and needs none.
+#[inline]
+fn is_normal(target: &str) -> bool {
+    static IS_NORMAL: [bool; 256] = {
+        let (mut table, mut byte) = ([false; 256], 0_u8);
+        while byte < 128 {
+            table[byte as usize] = byte.is_ascii_alphanumeric()
+                || matches!(byte, b'&'..=b';' | b'=' | b'?' | b'@' | b'_' | b'~');
+            byte += 1;
+        }
+        table
+    };
+    target.bytes().all(|byte| IS_NORMAL[usize::from(byte)])
 }
 
 /// Percent-encodes characters that are illegal in a URI, as browsers do. Existing escapes and a stray `%` stay.
@@ -256,9 +276,10 @@ fn decoded_name(parameter: &str) -> Cow<'_, [u8]> {
     percent_decode_str(name).into()
 }
 
+#[inline]
 pub(super) fn split_query(target: &str) -> (&str, Option<&str>) {
-    match target.split_once('?') {
-        Some((path, query)) => (path, Some(query)),
+    match memchr::memchr(b'?', target.as_bytes()) {
+        Some(at) => (&target[..at], Some(&target[at + 1..])),
         None => (target, None),
     }
 }
@@ -306,16 +327,12 @@ fn is_unreserved(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_' | b'~')
 }
 
-fn cookie_values<'a>(headers: &'a HeaderMap, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
-    headers
-        .get_all(COOKIE)
-        .into_iter()
-        .flat_map(|value| value.as_bytes().split(|byte| *byte == b';'))
-        .filter_map(move |pair| {
-            let pair = pair.trim_ascii();
-            let end = pair.iter().position(|byte| *byte == b'=')?;
-            (pair[..end].trim_ascii_end() == name.as_bytes()).then(|| pair[end + 1..].trim_ascii_start())
-        })
+fn cookie_values<'a>(line: &'a [u8], name: &'a str) -> impl Iterator<Item = &'a [u8]> {
+    line.split(|byte| *byte == b';').filter_map(move |pair| {
+        let pair = pair.trim_ascii();
+        let end = pair.iter().position(|byte| *byte == b'=')?;
+        (pair[..end].trim_ascii_end() == name.as_bytes()).then(|| pair[end + 1..].trim_ascii_start())
+    })
 }
 
 /// Appends one part as kind, length and value: no value can imitate the parts after it.
@@ -328,23 +345,17 @@ fn push_part(text: &mut String, kind: char, value: &[u8]) {
     push_escaped(text, kind, &value);
 }
 
+#[inline(always)]
 fn push_escaped(text: &mut String, kind: char, value: &str) {
     text.push(kind);
-    push_number(text, value.len());
+    text.push_str(itoa::Buffer::new().format(value.len()));
     text.push(':');
     text.push_str(value);
 }
 
-/// Several times faster than `write!`, and runs on every hit.
-fn push_number(text: &mut String, number: usize) {
-    if number > 9 {
-        push_number(text, number / 10);
-    }
-    text.push(char::from(b'0' + (number % 10) as u8));
-}
-
 #[cfg(test)]
 mod tests {
+    use http::HeaderMap;
     use http::{HeaderValue, header::ACCEPT_LANGUAGE};
     use proptest::prelude::*;
 
@@ -362,7 +373,7 @@ mod tests {
         list.iter().map(|name| (*name).to_owned()).collect()
     }
 
-    fn text(host: &str, target: &str, headers: &HeaderMap, rules: &KeyRules) -> String {
+    fn text(host: &str, target: &str, headers: &impl Lines, rules: &KeyRules) -> String {
         primary_key("s", "http", host, target, headers, rules).text
     }
 

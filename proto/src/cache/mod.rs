@@ -18,6 +18,7 @@ pub mod encoding;
 pub mod fields;
 pub mod freshness;
 mod head;
+#[doc(hidden)]
 pub mod hit;
 pub mod invalidate;
 pub mod key;

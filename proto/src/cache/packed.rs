@@ -77,6 +77,19 @@ impl Lines for HeaderMap {
     }
 }
 
+/// Lets callers pass a reference to a reference, as they could when the functions took a `&HeaderMap`.
+impl<L: Lines> Lines for &L {
+    fn lines<'a>(&'a self, name: &'a HeaderName) -> impl Iterator<Item = &'a [u8]> {
+        L::lines(self, name)
+    }
+}
+
+impl<L: Lines> Lines for &mut L {
+    fn lines<'a>(&'a self, name: &'a HeaderName) -> impl Iterator<Item = &'a [u8]> {
+        L::lines(self, name)
+    }
+}
+
 impl Lines for PackedFields {
     fn lines<'a>(&'a self, name: &'a HeaderName) -> impl Iterator<Item = &'a [u8]> {
         let wanted = name.as_str().as_bytes();
@@ -86,6 +99,7 @@ impl Lines for PackedFields {
 
 impl PackedFields {
     /// All lines: names in lower case, and values.
+    #[inline]
     pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
         lines_of(&self.0)
     }
@@ -138,7 +152,7 @@ impl PackedFields {
 
 /// The lines in the result of [`PackedFields::as_bytes`].
 #[inline]
-pub(super) fn lines_of(mut packed: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+pub fn lines_of(mut packed: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
     std::iter::from_fn(move || Some((take_name(&mut packed)?, take(&mut packed)?)))
 }
 

@@ -32,6 +32,8 @@ const STEPS: [fn(&str) -> String; 7] = [
 #[derive(Debug)]
 pub struct Readings<'a> {
     target: Cow<'a, str>,
+    /// The length of the target's path.
+    path_bytes: usize,
     /// Empty if the path of `target` is its only reading.
     paths: Vec<String>,
     is_complete: bool,
@@ -51,8 +53,10 @@ impl<'a> Readings<'a> {
     pub fn of(path_and_query: &'a str) -> Self {
         let target = key::origin_target(path_and_query);
         let (path, _) = key::split_query(&target);
-        if !(path.contains(['%', ';']) || path.contains("/.") || path.contains("//")) {
-            return Self { target, paths: Vec::new(), is_complete: true };
+        let path_bytes = path.len();
+        let is_ambiguous = |pair: &[u8]| matches!(pair, [_, b'%' | b';'] | [b'/', b'.' | b'/']);
+        if !(path.starts_with(['%', ';']) || path.as_bytes().windows(2).any(is_ambiguous)) {
+            return Self { target, path_bytes, paths: Vec::new(), is_complete: true };
         }
         let mut paths = vec![decode_text(path).into_owned()];
         let (mut done, mut bytes) = (0, 0);
@@ -66,16 +70,26 @@ impl<'a> Readings<'a> {
             }
             done += 1;
         }
-        Self { target, is_complete: done == paths.len(), paths }
+        Self { target, path_bytes, is_complete: done == paths.len(), paths }
+    }
+
+    /// The path, if all origins read it alike but for its letter case. It equals the [`resolved`] path.
+    #[inline]
+    pub fn only(&self) -> Option<&str> {
+        self.paths.is_empty().then(|| &self.target[..self.path_bytes])
     }
 
     /// Whether a condition holds for every origin.
     pub fn all(&self, mut holds: impl FnMut(Reading<'_>) -> bool) -> bool {
-        let (only, query) = key::split_query(&self.target);
-        let paths = self.paths.iter().map(String::as_str).chain(self.paths.is_empty().then_some(only));
-        let mut readings =
-            paths.flat_map(|path| [false, true].map(|ignores_case| Reading { path, query, ignores_case }));
-        self.is_complete && readings.all(&mut holds)
+        let query = self.target.get(self.path_bytes + 1..);
+        let mut holds_for = |path| {
+            holds(Reading { path, query, ignores_case: false })
+                && holds(Reading { path, query, ignores_case: true })
+        };
+        match self.only() {
+            Some(only) => holds_for(only),
+            None => self.is_complete && self.paths.iter().all(|path| holds_for(path)),
+        }
     }
 
     /// Whether a condition may hold for some origin.
@@ -94,6 +108,12 @@ impl<'a> Reading<'a> {
         self.path
     }
 
+    /// Whether both readings give the same result for every condition on the path.
+    #[inline]
+    pub fn is_read_as(self, other: Reading<'_>) -> bool {
+        self.ignores_case == other.ignores_case && self.path == other.path
+    }
+
     /// Whether this is the path that a rule names, with or without escapes.
     pub fn is(self, path: &str) -> bool {
         self.equal(self.path, &decode_text(path))
@@ -101,6 +121,20 @@ impl<'a> Reading<'a> {
 
     /// Whether the target begins with a rule's prefix, which may have escapes and the start of a query.
     pub fn starts_with(self, prefix: &str) -> bool {
+        // Most prefixes have neither, and most paths differ from them within the first letters.
+        let mut letters = self.path.bytes();
+        for wanted in prefix.bytes() {
+            match letters.next() {
+                _ if matches!(wanted, b'%' | b'?') => return self.starts_with_escaped(prefix),
+                Some(letter)
+                    if letter == wanted || (self.ignores_case && letter.eq_ignore_ascii_case(&wanted)) => {}
+                _ => return false,
+            }
+        }
+        true
+    }
+
+    fn starts_with_escaped(self, prefix: &str) -> bool {
         if let Some((path, start)) = prefix.split_once('?') {
             return self.is(path) && self.query.is_some_and(|query| query.starts_with(start));
         }

@@ -6,13 +6,12 @@
 use http::{
     HeaderMap, HeaderName, Method,
     header::{
-        CACHE_CONTROL, CONTENT_LOCATION, DATE, ETAG, EXPIRES, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH,
-        IF_RANGE, IF_UNMODIFIED_SINCE, LAST_MODIFIED, VARY,
+        DATE, ETAG, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE, LAST_MODIFIED,
     },
 };
 
 use super::{StoredHead, fields, packed::Lines};
-use crate::UnixMs;
+use crate::{FieldList, UnixMs};
 
 /// The result of evaluating a request's preconditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,26 +30,37 @@ pub enum Precondition {
 ///
 /// Conditions count only for GET and HEAD, and only where the answer would otherwise be 200
 /// (RFC 9110 section 13.2.1).
-pub fn evaluate(method: &Method, request_headers: &HeaderMap, stored: &StoredHead) -> Precondition {
+pub fn evaluate(method: &Method, request_headers: &impl Lines, stored: &StoredHead) -> Precondition {
     if !matches!(*method, Method::GET | Method::HEAD) || stored.status != 200 {
         return Precondition::Proceed;
     }
-    let etag = stored.headers.first(&ETAG);
-    if request_headers.contains_key(IF_MATCH) {
-        if !lists_tag(request_headers, IF_MATCH, |tag| etag.is_some_and(|etag| strongly_equal(tag, etag))) {
+    evaluate_fields(request_headers, &stored.headers, stored.response_ms)
+}
+
+/// The same for a GET or HEAD, and the fields of a 200 that arrived at `response_ms`.
+pub fn evaluate_fields(
+    request_headers: &impl Lines,
+    stored: &impl Lines,
+    response_ms: UnixMs,
+) -> Precondition {
+    let name = ETAG;
+    let etag = || stored.first(&name);
+    if request_headers.first(&IF_MATCH).is_some() {
+        if !lists_tag(request_headers, IF_MATCH, |tag| etag().is_some_and(|etag| strongly_equal(tag, etag))) {
             return Precondition::Failed;
         }
     } else if let Some(limit) = only_date(request_headers, IF_UNMODIFIED_SINCE)
-        && only_date(&stored.headers, LAST_MODIFIED).is_some_and(|modified| modified > limit)
+        && only_date(stored, LAST_MODIFIED).is_some_and(|modified| modified > limit)
     {
         return Precondition::Failed;
     }
-    if request_headers.contains_key(IF_NONE_MATCH) {
-        if lists_tag(request_headers, IF_NONE_MATCH, |tag| etag.is_some_and(|etag| weakly_equal(tag, etag))) {
+    if request_headers.first(&IF_NONE_MATCH).is_some() {
+        if lists_tag(request_headers, IF_NONE_MATCH, |tag| etag().is_some_and(|etag| weakly_equal(tag, etag)))
+        {
             return Precondition::NotModified;
         }
     } else if let Some(since) = only_date(request_headers, IF_MODIFIED_SINCE)
-        && modified_at(stored) <= since
+        && modified_at(stored, response_ms) <= since
     {
         return Precondition::NotModified;
     }
@@ -59,64 +69,69 @@ pub fn evaluate(method: &Method, request_headers: &HeaderMap, stored: &StoredHea
 
 /// Whether the range of a request may be answered as one (RFC 9110 section 13.1.5): there is no `If-Range`,
 /// or its validator is strong and that of the stored response. If not, the whole body is the answer.
-pub fn if_range_holds(request_headers: &HeaderMap, stored: &StoredHead) -> bool {
-    let mut values = request_headers.get_all(IF_RANGE).iter();
+pub fn if_range_holds(request_headers: &impl Lines, stored: &StoredHead) -> bool {
+    if_range_holds_for_fields(request_headers, &stored.headers)
+}
+
+/// The same for the fields of the stored response.
+pub fn if_range_holds_for_fields(request_headers: &impl Lines, stored: &impl Lines) -> bool {
+    let name = IF_RANGE;
+    let mut values = request_headers.lines(&name);
     let Some(value) = values.next() else { return true };
     if values.next().is_some() {
         return false;
     }
-    let value = value.as_bytes().trim_ascii();
+    let value = value.trim_ascii();
     if value.starts_with(b"\"") || value.starts_with(b"W/") {
-        return stored.headers.first(&ETAG).is_some_and(|etag| strongly_equal(value, etag));
+        return stored.first(&ETAG).is_some_and(|etag| strongly_equal(value, etag));
     }
-    let (Some(asked), Some(modified)) = (date(value), only_date(&stored.headers, LAST_MODIFIED)) else {
+    let (Some(asked), Some(modified)) = (date(value), only_date(stored, LAST_MODIFIED)) else {
         return false;
     };
     // RFC 9110 section 8.8.2.2: a date is strong when the response was made at least a second after it.
-    let made = only_date(&stored.headers, DATE);
+    let made = only_date(stored, DATE);
     asked == modified && made.is_some_and(|made| made >= modified + 1_000)
 }
 
 /// The fields of a 304 made from a stored response: those of RFC 9110 section 15.4.5, and RFC 9213's. The
 /// caller adds what it says of itself (`Age`, `Via`, ...).
-pub fn not_modified_headers(stored: &HeaderMap) -> HeaderMap {
-    let mut headers = picked(stored, |name| {
-        matches!(*name, CACHE_CONTROL | CONTENT_LOCATION | DATE | ETAG | EXPIRES | VARY)
-            || name.as_str() == "cdn-cache-control"
-            || is_for_scripts(name)
-    });
+pub fn reduce_to_not_modified(fields: &mut FieldList) {
     // Without an entity tag, the date is what the client's own stored response is updated by.
-    if !headers.contains_key(ETAG)
-        && let Some(modified) = stored.get(LAST_MODIFIED)
-    {
-        headers.insert(LAST_MODIFIED, modified.clone());
-    }
-    headers
+    let has_etag = fields.has("etag");
+    fields.retain(|name| match name {
+        b"cache-control" | b"cdn-cache-control" | b"content-location" | b"date" | b"etag" | b"expires"
+        | b"vary" => true,
+        b"last-modified" => !has_etag,
+        _ => is_for_scripts(name),
+    });
 }
 
 /// The fields of a 412 made from a stored response: which representation it was that did not meet the
 /// condition. No freshness: the refusal is the answer to this request alone.
+pub fn reduce_to_failed(fields: &mut FieldList) {
+    fields.retain(|name| {
+        matches!(name, b"date" | b"etag" | b"last-modified" | b"vary") || is_for_scripts(name)
+    });
+}
+
+/// [`reduce_to_not_modified`] for a map.
+pub fn not_modified_headers(stored: &HeaderMap) -> HeaderMap {
+    FieldList::edit_map(stored, reduce_to_not_modified)
+}
+
+/// [`reduce_to_failed`] for a map.
 pub fn failed_headers(stored: &HeaderMap) -> HeaderMap {
-    picked(stored, |name| matches!(*name, DATE | ETAG | LAST_MODIFIED | VARY) || is_for_scripts(name))
+    FieldList::edit_map(stored, reduce_to_failed)
 }
 
 /// CORS and related fields, without which a script cannot read the response.
-fn is_for_scripts(name: &HeaderName) -> bool {
-    name.as_str().starts_with("access-control-") || name.as_str() == "timing-allow-origin"
-}
-
-fn picked(stored: &HeaderMap, wanted: impl Fn(&HeaderName) -> bool) -> HeaderMap {
-    let mut headers = HeaderMap::new();
-    for (name, value) in stored.iter().filter(|(name, _)| wanted(name)) {
-        headers.append(name.clone(), value.clone());
-    }
-    headers
+fn is_for_scripts(name: &[u8]) -> bool {
+    name.starts_with(b"access-control-") || name == b"timing-allow-origin"
 }
 
 /// Whether the field is `*` or lists a tag that `equal` accepts. Several lines are one list.
-fn lists_tag(headers: &HeaderMap, name: HeaderName, equal: impl Fn(&[u8]) -> bool) -> bool {
-    let mut lines = headers.get_all(name).iter().map(|line| line.as_bytes().trim_ascii());
-    lines.any(|line| line == b"*" || Tags(line).any(&equal))
+fn lists_tag(headers: &impl Lines, name: HeaderName, equal: impl Fn(&[u8]) -> bool) -> bool {
+    headers.lines(&name).map(<[u8]>::trim_ascii).any(|line| line == b"*" || Tags(line).any(&equal))
 }
 
 /// The members of a list of entity tags. A comma inside the quotes belongs to the tag, and what is not
@@ -154,10 +169,8 @@ fn weakly_equal(one: &[u8], other: &[u8]) -> bool {
 }
 
 /// When the stored response was last modified, or else made, or else received (RFC 9111 section 4.3.2).
-fn modified_at(stored: &StoredHead) -> UnixMs {
-    only_date(&stored.headers, LAST_MODIFIED)
-        .or_else(|| only_date(&stored.headers, DATE))
-        .unwrap_or(stored.response_ms)
+fn modified_at(stored: &impl Lines, response_ms: UnixMs) -> UnixMs {
+    only_date(stored, LAST_MODIFIED).or_else(|| only_date(stored, DATE)).unwrap_or(response_ms)
 }
 
 /// The date in a field, when it is there once and is one: RFC 9110 sections 13.1.3 and 13.1.4 say to

@@ -4,7 +4,9 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Method, header::RANGE};
+use http::{HeaderValue, Method, header::RANGE};
+
+use super::packed::Lines;
 
 /// More ranges than this in one request are answered by the whole body.
 pub const RANGES_MAX: usize = 16;
@@ -48,7 +50,7 @@ pub enum Selected {
 }
 
 /// Parses `Range`. A repeated or malformed field is ignored.
-pub fn asked(request_headers: &HeaderMap) -> RangeRequest {
+pub fn asked(request_headers: &impl Lines) -> RangeRequest {
     match parse(request_headers).as_deref() {
         None => RangeRequest::None,
         Some([range]) => RangeRequest::One(*range),
@@ -60,7 +62,7 @@ pub fn asked(request_headers: &HeaderMap) -> RangeRequest {
 ///
 /// Malformed sets and those that cost more than they may be worth are ignored, as RFC 9110 section 14.2
 /// allows. Ranges that overlap or touch are joined.
-pub fn select(method: &Method, request_headers: &HeaderMap, total: u64) -> Selected {
+pub fn select(method: &Method, request_headers: &impl Lines, total: u64) -> Selected {
     if *method != Method::GET {
         return Selected::Whole;
     }
@@ -204,9 +206,10 @@ impl Multipart {
 }
 
 /// The ranges asked, one to [`RANGES_MAX`]; `None` where the field is to be ignored.
-fn parse(headers: &HeaderMap) -> Option<Vec<ByteRange>> {
-    let mut values = headers.get_all(RANGE).iter();
-    let value = values.next()?.to_str().ok()?;
+fn parse(headers: &impl Lines) -> Option<Vec<ByteRange>> {
+    let name = RANGE;
+    let mut values = headers.lines(&name);
+    let value = str::from_utf8(values.next()?).ok().filter(|value| value.is_ascii())?;
     if values.next().is_some() {
         return None;
     }
@@ -275,6 +278,7 @@ fn join(ranges: &[Range<u64>]) -> Vec<Range<u64>> {
 
 #[cfg(test)]
 mod tests {
+    use http::HeaderMap;
     use proptest::prelude::*;
 
     use super::*;

@@ -30,6 +30,7 @@ use http::{HeaderMap, Method, StatusCode};
 use super::{
     Policy,
     directives::RequestDirectives,
+    packed::Lines,
     storing::{StaleRule, StoredHead},
 };
 use crate::{UnixMs, purge::Purged};
@@ -296,7 +297,7 @@ pub fn decide(reuse: &Reuse<'_>) -> Decision {
 }
 
 /// Whether the request wants a stored response or 504 (RFC 9111 section 5.2.1.7).
-pub fn only_if_cached(request_headers: &HeaderMap) -> bool {
+pub fn only_if_cached(request_headers: &impl Lines) -> bool {
     RequestDirectives::of(request_headers).only_if_cached
 }
 

@@ -1,8 +1,8 @@
 //! `Cache-Status` (RFC 9211): what this cache did with the request, for whoever debugs it.
 
-use std::fmt::Write as _;
-
 use http::{HeaderMap, HeaderName, HeaderValue};
+
+use crate::FieldList;
 
 pub const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
 
@@ -37,15 +37,13 @@ impl HopStatus<'_> {
     }
 
     /// Adds the member after those of the caches nearer to the origin (RFC 9211 section 2), as one line.
+    pub fn add_to(&self, fields: &mut FieldList) {
+        fields.add_member("cache-status", self.text().as_bytes());
+    }
+
+    /// [`Self::add_to`] for a map.
     pub fn append_to(&self, headers: &mut HeaderMap) {
-        let mut line = Vec::new();
-        for upstream in headers.get_all(CACHE_STATUS).iter().filter(|value| !value.is_empty()) {
-            line.extend_from_slice(upstream.as_bytes());
-            line.extend_from_slice(b", ");
-        }
-        line.extend_from_slice(self.text().as_bytes());
-        let value = HeaderValue::try_from(line).expect("field values joined by a comma are a field value");
-        headers.insert(CACHE_STATUS, value);
+        *headers = FieldList::edit_map(headers, |fields| self.add_to(fields));
     }
 
     fn text(&self) -> String {
@@ -78,8 +76,9 @@ impl HopStatus<'_> {
     }
 }
 
+#[inline]
 fn push_integer(text: &mut String, name: &str, value: i64) {
-    write!(text, "; {name}={value}").expect("writing to a string cannot fail");
+    text.extend(["; ", name, "=", itoa::Buffer::new().format(value)]);
 }
 
 /// A token where the value is one, else a string (RFC 9651 sections 3.3.3 and 3.3.4).

@@ -13,7 +13,7 @@
 //! empty one.
 
 use http::{
-    HeaderMap, HeaderName,
+    HeaderName,
     header::{
         ACCEPT, ACCEPT_CHARSET, ACCEPT_ENCODING, ACCEPT_LANGUAGE, AUTHORIZATION, COOKIE, FROM, HOST,
         IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE, ORIGIN, REFERER, USER_AGENT, VARY,
@@ -34,17 +34,20 @@ const NO_LISTS: [HeaderName; 9] =
     [AUTHORIZATION, COOKIE, FROM, HOST, IF_MODIFIED_SINCE, IF_UNMODIFIED_SINCE, ORIGIN, REFERER, USER_AGENT];
 
 /// Whether the request selects the stored response.
-pub fn matches(stored: &StoredHead, request_headers: &HeaderMap) -> bool {
-    stored.vary.iter().all(|(name, value)| {
-        let Ok(name) = HeaderName::from_bytes(name.as_bytes()) else { return false };
-        normalised(request_headers, &name) == *value
-    })
+pub fn matches(stored: &StoredHead, request_headers: &impl Lines) -> bool {
+    stored.vary.iter().all(|(name, value)| has_value(request_headers, name, value.as_deref()))
+}
+
+/// Whether the request has the normalised value of one selecting field, or lacks the field if `value` is `None`.
+pub fn has_value(request_headers: &impl Lines, name: &str, value: Option<&str>) -> bool {
+    HeaderName::from_bytes(name.as_bytes())
+        .is_ok_and(|name| normalised(request_headers, &name).as_deref() == value)
 }
 
 /// Returns the request fields that `Vary` names, with their normalised values.
 pub fn selecting(
     response_headers: &impl Lines,
-    request_headers: &HeaderMap,
+    request_headers: &impl Lines,
 ) -> Result<Vec<(String, Option<String>)>, NoStoreReason> {
     let mut selecting: Vec<(String, Option<String>)> = Vec::new();
     for line in response_headers.lines(&VARY) {
@@ -68,7 +71,7 @@ pub fn selecting(
 }
 
 /// The value of a request field in the form in which values are compared; `None` when it is absent.
-fn normalised(headers: &HeaderMap, name: &HeaderName) -> Option<String> {
+fn normalised(headers: &impl Lines, name: &HeaderName) -> Option<String> {
     let value = fields::joined(headers, name)?;
     if NO_LISTS.contains(name) {
         return Some(latin1(fields::trim(&value)));
@@ -106,6 +109,7 @@ fn latin1(bytes: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use http::HeaderMap;
     use proptest::prelude::*;
 
     use super::*;

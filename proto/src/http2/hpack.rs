@@ -2,64 +2,29 @@
 
 use std::collections::VecDeque;
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 
-use super::{Code, require};
+use super::{Code, FieldList, require};
+use crate::field_list::{is_name, is_value};
 use crate::http3::{
-    fields::{FIELD_OVERHEAD, Field, put_integer, put_string, take_integer},
+    fields::{FIELD_OVERHEAD, put_integer, put_string, take_integer},
     huffman,
 };
 
 /// The default of SETTINGS_HEADER_TABLE_SIZE. Neither table ever gets larger.
 const TABLE_BYTES_MAX: usize = 4096;
 
+/// The positions of `:status` in the static table.
+const STATUSES: std::ops::Range<usize> = 7..14;
+
 type Pair<'a> = (&'a [u8], &'a [u8]);
-
-/// Unchecked names and values in one reusable buffer.
-#[derive(Debug, Default)]
-pub struct FieldList {
-    text: BytesMut,
-    /// The start of the name, the start of the value and the end of each field.
-    spans: Vec<[usize; 3]>,
-}
-
-impl FieldList {
-    pub fn clear(&mut self) {
-        self.text.clear();
-        self.spans.clear();
-    }
-
-    /// Appends a field whose value is the concatenation of `parts`.
-    pub fn push(&mut self, name: &[u8], parts: &[&[u8]]) {
-        let start = self.text.len();
-        self.text.extend_from_slice(name);
-        parts.iter().for_each(|part| self.text.extend_from_slice(part));
-        self.spans.push([start, start + name.len(), self.text.len()]);
-    }
-
-    pub fn iter(&self) -> impl Iterator<Item = Pair<'_>> {
-        self.spans.iter().map(|&[start, value, end]| (&self.text[start..value], &self.text[value..end]))
-    }
-
-    /// Copies the fields into one allocation that they share.
-    pub(super) fn owned(&self) -> impl Iterator<Item = Field> {
-        let text = Bytes::copy_from_slice(&self.text);
-        self.spans.iter().map(move |&[start, value, end]| Field {
-            name: text.slice(start..value),
-            value: text.slice(value..end),
-        })
-    }
-
-    /// The size that SETTINGS_MAX_HEADER_LIST_SIZE limits.
-    pub fn size(&self) -> usize {
-        self.text.len() + self.spans.len() * FIELD_OVERHEAD
-    }
-}
 
 /// The dynamic table of one direction of a connection.
 pub(super) struct Table {
     /// The length of the name, and name and value. The newest entry is the first.
     entries: VecDeque<(usize, Box<[u8]>)>,
+    /// The peer has sent a field with an invalid character, which may be in the table. Until then, only new text is checked.
+    is_tainted: bool,
     size: usize,
     capacity: usize,
     /// The encoder has yet to announce `capacity`.
@@ -68,7 +33,13 @@ pub(super) struct Table {
 
 impl Default for Table {
     fn default() -> Self {
-        Self { entries: VecDeque::new(), size: 0, capacity: TABLE_BYTES_MAX, has_shrunk: false }
+        Self {
+            entries: VecDeque::new(),
+            is_tainted: false,
+            size: 0,
+            capacity: TABLE_BYTES_MAX,
+            has_shrunk: false,
+        }
     }
 }
 
@@ -80,6 +51,7 @@ impl Table {
             self.decode_one(&mut block, fields).ok_or(Code::Compression)?;
             require(fields.size() <= size_max, Code::EnhanceYourCalm)?;
         }
+        fields.valid_lines = if self.is_tainted { 0 } else { fields.len() };
         Ok(())
     }
 
@@ -114,18 +86,26 @@ impl Table {
                     | b"authorization"
             );
         let known = match name {
-            b":status" => STATIC.iter().position(|entry| *entry == (name, value)),
+            b":status" => STATUSES.into_iter().find(|at| STATIC[*at].1 == value),
             _ if is_indexed => self
                 .entries
                 .iter()
-                .position(|(at, text)| text.split_at(*at) == (name, value))
+                .position(|(at, text)| {
+                    text.len() == name.len() + value.len() && text.split_at(*at) == (name, value)
+                })
                 .map(|at| STATIC.len() + at),
             _ => None,
         };
         if let Some(at) = known {
             return put_integer(out, 1, 7, at as u64 + 1);
         }
-        let name_index = STATIC.iter().position(|entry| entry.0 == name).map_or(0, |at| at as u64 + 1);
+        let name_index = match name {
+            // Every hit has these, so they are not searched for.
+            b"age" => 21,
+            b"content-length" => 28,
+            b"etag" => 34,
+            _ => STATIC.iter().position(|entry| entry.0 == name).map_or(0, |at| at as u64 + 1),
+        };
         if is_indexed {
             put_integer(out, 0b01, 6, name_index);
             self.insert(name.len(), [name, value].concat().into());
@@ -146,8 +126,7 @@ impl Table {
             }
             0x20..0x40 => {
                 let capacity = usize::try_from(take_integer(block, 5)?.0).ok();
-                self.capacity =
-                    capacity.filter(|bytes| *bytes <= TABLE_BYTES_MAX && fields.spans.is_empty())?;
+                self.capacity = capacity.filter(|bytes| *bytes <= TABLE_BYTES_MAX && fields.is_empty())?;
                 self.evict();
             }
             first => {
@@ -159,10 +138,14 @@ impl Table {
                 }
                 let value = text.len();
                 take_string(block, text)?;
-                fields.spans.push([start, value, text.len()]);
+                let name = &text[start..value];
+                self.is_tainted |=
+                    !is_name(name.strip_prefix(b":").unwrap_or(name)) || !is_value(&text[value..]);
                 if is_indexed {
                     self.insert(value - start, text[start..].into());
                 }
+                let end = text.len();
+                fields.note(start..value, value..end);
             }
         }
         Some(())
@@ -189,7 +172,7 @@ impl Table {
     }
 }
 
-fn take_string(block: &mut &[u8], out: &mut BytesMut) -> Option<()> {
+fn take_string(block: &mut &[u8], out: &mut Vec<u8>) -> Option<()> {
     let (length, is_huffman) = take_integer(block, 7)?;
     let text = block.split_off(..usize::try_from(length).ok()?)?;
     if is_huffman == 1 {

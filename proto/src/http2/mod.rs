@@ -18,7 +18,7 @@ mod session;
 #[cfg(test)]
 mod tests;
 
-pub use hpack::FieldList;
+pub use crate::FieldList;
 pub use output::Output;
 pub use receive::Request;
 pub use session::{Limits, Session, StreamGone};

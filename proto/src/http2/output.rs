@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, io::IoSlice};
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 
 use super::{FRAME_HEADER_BYTES, kind};
 
@@ -37,9 +37,8 @@ impl Output {
         if self.tail.capacity() < FRAME_HEADER_BYTES {
             self.tail.reserve(BUFFER_BYTES);
         }
-        self.tail.put_u32((length as u32) << 8 | u32::from(kind));
-        self.tail.put_u8(flags);
-        self.tail.put_u32(stream);
+        let ([_, a, b, c], [d, e, f, g]) = ((length as u32).to_be_bytes(), stream.to_be_bytes());
+        self.tail.extend_from_slice(&[a, b, c, kind, flags, d, e, f, g]);
         self.bytes += FRAME_HEADER_BYTES + length;
     }
 }

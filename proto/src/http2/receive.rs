@@ -7,7 +7,7 @@ use super::{
     session::{SHUTDOWN_PING, Shutdown, Stream},
     setting,
 };
-use crate::http3::request::{HeadError, RequestHead, checked};
+use crate::http3::request::{CheckedHead, HeadError, RequestHead, is_allowed};
 
 /// The limit of [`Session::wasted`].
 const WASTED_MAX: u32 = 256;
@@ -87,28 +87,33 @@ impl Session {
         self.next_request(input, fields).inspect_err(|code| self.abort(*code))
     }
 
-    /// Parses the fields of the request that [`Self::receive`] has just returned. It resets a malformed request.
+    /// Checks the fields of the request that [`Self::receive`] has just returned. It resets a malformed request.
+    pub fn checked_head(
+        &mut self,
+        id: u32,
+        fields: &FieldList,
+        fields_max: usize,
+    ) -> Result<CheckedHead, HeadError> {
+        if fields.size() > self.limits.head_bytes_max {
+            self.charge(fields);
+            return Err(HeadError::TooLarge);
+        }
+        let head = CheckedHead::of(fields.clone(), fields_max)
+            .and_then(|head| if head.path() == Some(b"") { Err(HeadError::Malformed) } else { Ok(head) });
+        if matches!(head, Err(HeadError::Malformed)) {
+            self.stream_error(id, Code::Protocol);
+        }
+        head
+    }
+
+    /// [`Self::checked_head`], with the fields in a map.
     pub fn request_head(
         &mut self,
         id: u32,
         fields: &FieldList,
         fields_max: usize,
     ) -> Result<RequestHead, HeadError> {
-        if fields.size() > self.limits.head_bytes_max {
-            self.charge(fields);
-            return Err(HeadError::TooLarge);
-        }
-        let head = RequestHead::from_fields(fields.owned().map(Ok), fields_max).and_then(|head| {
-            if head.path.as_ref().is_some_and(|path| path.is_empty()) {
-                Err(HeadError::Malformed)
-            } else {
-                Ok(head)
-            }
-        });
-        if head == Err(HeadError::Malformed) {
-            self.stream_error(id, Code::Protocol);
-        }
-        head
+        self.checked_head(id, fields, fields_max).map(RequestHead::from)
     }
 
     pub fn awaits_preface(&self) -> bool {
@@ -209,8 +214,8 @@ impl Session {
             return Ok(None);
         }
         // The caller refuses a length that is repeated or is no number.
-        let length = fields.iter().find(|(name, _)| *name == b"content-length");
-        let length = length.and_then(|(_, value)| std::str::from_utf8(value).ok()?.parse().ok());
+        let length =
+            fields.get("content-length").and_then(|value| std::str::from_utf8(value).ok()?.parse().ok());
         let mut stream = Stream::new(self.initial_send_window, length);
         if let Err(code) = stream.receive(&[], !has_body) {
             self.stream_error(id, code);
@@ -225,7 +230,7 @@ impl Session {
         let Some(stream) = self.streams.get_mut(&id) else {
             return require(self.recent_resets.contains(&id), Code::Protocol);
         };
-        let is_valid = !has_body && fields.owned().all(|field| checked(&field.name, field.value).is_ok());
+        let is_valid = !has_body && fields.iter().all(|(name, value)| is_allowed(name, value));
         if let Err(code) = stream.receive(&[], true).and(require(is_valid, Code::Protocol)) {
             self.stream_error(id, code);
         }

@@ -107,6 +107,7 @@ impl Iterator for Fields {
 }
 
 /// Reads an integer with a prefix of `bits`, and the flags before it (RFC 7541 section 5.1).
+#[inline]
 pub(crate) fn take_integer(bytes: &mut (impl Buf + AsRef<[u8]>), bits: u32) -> Option<(u64, u8)> {
     let mask = 0xff >> (8 - bits);
     let first = *bytes.as_ref().first()?;
@@ -185,19 +186,20 @@ impl Writer {
 }
 
 /// Writes an integer with a prefix of `bits`, after the flags in `before`.
+#[inline]
 pub(crate) fn put_integer(out: &mut BytesMut, before: u8, bits: u32, value: u64) {
     let mask = 0xff_u8 >> (8 - bits);
     let before = before.checked_shl(bits).unwrap_or(0);
     if value < u64::from(mask) {
-        return out.put_u8(before | value as u8);
+        return out.extend_from_slice(&[before | value as u8]);
     }
-    out.put_u8(before | mask);
+    out.extend_from_slice(&[before | mask]);
     let mut rest = value - u64::from(mask);
     while rest >= 0x80 {
-        out.put_u8(rest as u8 | 0x80);
+        out.extend_from_slice(&[rest as u8 | 0x80]);
         rest >>= 7;
     }
-    out.put_u8(rest as u8);
+    out.extend_from_slice(&[rest as u8]);
 }
 
 /// Writes a string, compressed where that makes it shorter; the last of the bits `before` its length says so.
@@ -208,6 +210,6 @@ pub(crate) fn put_string(out: &mut BytesMut, before: u8, length_bits: u32, text:
         huffman::encode(text, out);
     } else {
         put_integer(out, before, length_bits, text.len() as u64);
-        out.put_slice(text);
+        out.extend_from_slice(text);
     }
 }

@@ -3,7 +3,7 @@
 //! The code is canonical: shorter codes come first, and among those of one length smaller symbols. So the lengths tell all,
 //! and a code is found by where it lies among those of its length.
 
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
 
 /// Code lengths by symbol. The last is EOS, whose prefix is the padding.
 #[rustfmt::skip]
@@ -92,7 +92,7 @@ impl Code {
 }
 
 /// Appends the decoded string. Returns `None` if the encoding is invalid.
-pub(crate) fn decode(encoded: &[u8], out: &mut BytesMut) -> Option<()> {
+pub(crate) fn decode(encoded: &[u8], out: &mut impl Extend<u8>) -> Option<()> {
     let (mut bits, mut filled, mut rest) = (0_u64, 0_u32, encoded);
     loop {
         while filled <= 56
@@ -111,7 +111,7 @@ pub(crate) fn decode(encoded: &[u8], out: &mut BytesMut) -> Option<()> {
         if length > filled {
             return None;
         }
-        out.put_u8(symbol);
+        out.extend([symbol]);
         bits <<= length;
         filled -= length;
     }
@@ -132,10 +132,10 @@ pub(super) fn encode(text: &[u8], out: &mut BytesMut) {
         filled += length;
         while filled >= 8 {
             filled -= 8;
-            out.put_u8((bits >> filled) as u8);
+            out.extend_from_slice(&[(bits >> filled) as u8]);
         }
     }
     if filled > 0 {
-        out.put_u8((bits << (8 - filled)) as u8 | 0xff >> filled);
+        out.extend_from_slice(&[(bits << (8 - filled)) as u8 | 0xff >> filled]);
     }
 }

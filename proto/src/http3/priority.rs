@@ -1,7 +1,9 @@
 //! How soon a client wants a response (RFC 9218).
 
-use http::{HeaderMap, HeaderName};
+use http::HeaderName;
 use sfv::{BareItem, Dictionary, ListEntry, Parser};
+
+use crate::cache::packed::Lines;
 
 const PRIORITY: HeaderName = HeaderName::from_static("priority");
 /// The default urgency.
@@ -9,9 +11,9 @@ pub const DEFAULT: u8 = 3;
 const LEAST: i64 = 7;
 
 /// Returns the urgency, from 0 (highest) to 7. Malformed values are ignored (section 4).
-pub fn urgency(headers: &HeaderMap) -> u8 {
-    let urgency = headers.get(PRIORITY).and_then(|value| {
-        let members: Dictionary = Parser::new(value.as_bytes()).parse().ok()?;
+pub fn urgency(headers: &impl Lines) -> u8 {
+    let urgency = headers.first(&PRIORITY).and_then(|value| {
+        let members: Dictionary = Parser::new(value).parse().ok()?;
         match members.get("u")? {
             ListEntry::Item(item) => match item.bare_item {
                 BareItem::Integer(urgency) => Some(i64::from(urgency)),
@@ -25,7 +27,7 @@ pub fn urgency(headers: &HeaderMap) -> u8 {
 
 #[cfg(test)]
 mod tests {
-    use http::HeaderValue;
+    use http::{HeaderMap, HeaderValue};
 
     use super::*;
 

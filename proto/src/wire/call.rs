@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Found, LOOKUPS_MAX, Lookups, Refusal, WireError, bounded, codec::message, lookup};
+use super::{Found, FullLookups, LOOKUPS_MAX, Lookups, Refusal, WireError, bounded, codec::message, lookup};
 use crate::{
     NodeId, UnixMs,
     purge::{Batch, Change, EntryId, Purge, Region, Shields, Version, Versions},
@@ -58,8 +58,10 @@ pub enum Call {
     Analytics(Bytes),
     /// An operator's request that another node relays, in the encoding of `admin`.
     Admin(Bytes),
-    /// Asks an owner for objects in its memory. It needs `starling-link/4`.
+    /// Only nodes whose highest protocol is `starling-link/4` send this.
     Lookups(Lookups),
+    /// Asks an owner for objects in its memory. It needs `starling-link/5`.
+    FullLookups(FullLookups),
 }
 
 /// The reply to a [`Call`].
@@ -91,7 +93,7 @@ pub enum Reply {
     Analytics(Bytes),
     /// The answer to [`Call::Admin`].
     Admin(Bytes),
-    /// The answer to [`Call::Lookups`].
+    /// The answer to [`Call::FullLookups`].
     Found(#[serde(deserialize_with = "bounded::list::<_, _, LOOKUPS_MAX>")] Vec<Option<Found>>),
 }
 
@@ -176,7 +178,8 @@ message!(Call, BYTES_MAX, |call| match call {
         bounded::check("nodes", relay.len(), NODES_MAX)?;
         check(std::slice::from_ref(batch))
     }
-    Call::Lookups(lookups) => lookup::check_lookups(lookups),
+    Call::Lookups(lookups) => lookup::check_lookups(lookups.requests.len(), &lookups.versions),
+    Call::FullLookups(lookups) => lookup::check_lookups(lookups.requests.len(), &lookups.versions),
     Call::Missing(versions) => bounded::check_versions(versions),
     Call::Propose(proposal) => check_change(&proposal.change),
     _ => Ok(()),

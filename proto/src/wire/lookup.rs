@@ -1,10 +1,10 @@
 //! Lookups of small objects in their owner's memory, many in one call.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use super::{FIELDS_MAX, WireError, bounded};
-use crate::purge::Versions;
+use crate::{FieldList, purge::Versions};
 
 /// The most lookups in one call.
 pub const LOOKUPS_MAX: usize = 256;
@@ -12,6 +12,26 @@ pub const LOOKUPS_MAX: usize = 256;
 pub const LOOKUP_TAGS_MAX: usize = 256;
 
 /// A batch of lookups. The reply covers the first ones, in order, and the rest count as not found.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct FullLookups {
+    /// How far the requester has applied each log.
+    pub versions: Versions,
+    #[serde(deserialize_with = "bounded::list::<_, _, LOOKUPS_MAX>")]
+    pub requests: Vec<FullLookup>,
+}
+
+/// An unconditional GET with all its fields, so that the owner can apply any key and any `Vary`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct FullLookup {
+    pub is_https: bool,
+    pub authority: String,
+    /// Origin-form.
+    pub target: String,
+    /// See [`write_lines`].
+    pub fields: Bytes,
+}
+
+/// The lookups of `starling-link/4`, which lack the fields. An owner refuses them, and the requester fetches instead.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Lookups {
     /// How far the requester has applied each log.
@@ -33,7 +53,7 @@ pub struct Lookup {
 /// A fresh 200 with its whole body. Times are durations, because node clocks differ.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Found {
-    /// The client's fields as HTTP/1.1 lines, without those that the requester adds. [`Found::each_field`] checks them.
+    /// The client's fields as HTTP/1.1 lines, without those that the requester adds. [`Found::field_list`] checks them.
     pub fields: Bytes,
     pub body: Bytes,
     pub stamp: Versions,
@@ -46,26 +66,27 @@ pub struct Found {
 }
 
 impl Found {
-    /// Visits names and values. Returns `None` at a line that is malformed, affects framing, or is not the owner's to send.
+    /// Returns `None` if a line is malformed, affects framing, or is not the owner's to send.
+    pub fn field_list(&self) -> Option<FieldList> {
+        read_lines(&self.fields).filter(|fields| fields.iter().all(|(name, _)| is_relayed(name)))
+    }
+
+    /// Visits the lines of [`Self::field_list`].
     pub fn each_field(&self, mut visit: impl FnMut(&[u8], &[u8])) -> Option<()> {
-        let mut rest = &self.fields[..];
-        for _ in 0..FIELDS_MAX {
-            if rest.is_empty() {
-                return Some(());
-            }
-            let (name, after) = rest.split_at(rest.iter().position(|byte| !is_of_name(*byte))?);
-            let after = after.strip_prefix(b": ").filter(|_| is_relayed(name))?;
-            let (value, after) =
-                after.split_at(after.iter().position(|byte| byte.is_ascii_control() && *byte != b'\t')?);
-            rest = after.strip_prefix(b"\r\n")?;
-            visit(name, value);
-        }
-        None
+        self.field_list().map(|fields| fields.iter().for_each(|(name, value)| visit(name, value)))
     }
 }
 
-fn is_of_name(byte: u8) -> bool {
-    matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-') || b"!#$%&'*+.^_`|~".contains(&byte)
+/// Writes fields as HTTP/1.1 lines.
+pub fn write_lines(fields: &FieldList) -> Bytes {
+    let mut lines = BytesMut::with_capacity(fields.size());
+    fields.write_http1(&mut lines);
+    lines.freeze()
+}
+
+/// The inverse of [`write_lines`]. Returns `None` if a line is malformed, or if there are too many.
+pub fn read_lines(lines: &[u8]) -> Option<FieldList> {
+    FieldList::parse(lines).ok().filter(|fields| fields.len() <= FIELDS_MAX)
 }
 
 fn is_relayed(name: &[u8]) -> bool {
@@ -73,14 +94,12 @@ fn is_relayed(name: &[u8]) -> bool {
         name,
         b"connection" | b"keep-alive" | b"proxy-connection" | b"te" | b"transfer-encoding" | b"upgrade"
     );
-    let is_of_requester =
-        matches!(name, b"age" | b"alt-svc" | b"cache-status" | b"content-length" | b"set-cookie");
-    (1..=255).contains(&name.len()) && !is_of_connection && !is_of_requester
+    !is_of_connection && !matches!(name, b"age" | b"content-length" | b"set-cookie")
 }
 
-pub(super) fn check_lookups(lookups: &Lookups) -> Result<(), WireError> {
-    bounded::check("lookups", lookups.requests.len(), LOOKUPS_MAX)?;
-    bounded::check_versions(&lookups.versions)
+pub(super) fn check_lookups(count: usize, versions: &Versions) -> Result<(), WireError> {
+    bounded::check("lookups", count, LOOKUPS_MAX)?;
+    bounded::check_versions(versions)
 }
 
 pub(super) fn check_found(found: &[Option<Found>]) -> Result<(), WireError> {
@@ -109,6 +128,13 @@ mod tests {
             Lookup { is_https: true, authority: "a".into(), target: "/".into(), accept_encoding: None };
         let call = Call::Lookups(Lookups { versions: Versions::default(), requests: vec![lookup] });
         assert_eq!(decode(&[VERSION, 13, 0, 1, 1, 1, b'a', 1, b'/', 0]), Ok(call));
+        let fields = write_lines(&[("b", "c")].into_iter().collect());
+        let lookup = FullLookup { is_https: true, authority: "a".into(), target: "/".into(), fields };
+        let call = Call::FullLookups(FullLookups { versions: Versions::default(), requests: vec![lookup] });
+        assert_eq!(
+            decode(&[&[VERSION, 14, 0, 1, 1, 1, b'a', 1, b'/', 6], &b"b: c\r\n"[..]].concat()),
+            Ok(call)
+        );
         let reply = Reply::Found(vec![None, Some(found(""))]);
         assert_eq!(decode(&[VERSION, 14, 2, 0, 1, 0, 1, b'b', 0, 1, 1, b't', 1, 2, 3]), Ok(reply));
     }

@@ -7,7 +7,7 @@
 //! | `fetch` | [`Fetch`], its [`Answer`] or [`Refusal`] |
 //! | `head` | the heads of requests and answers to and from the types of `http` |
 //! | `call` | small RPCs: [`Call`], [`Reply`] |
-//! | `lookup` | [`Lookups`] in the memory of an owner, and what is [`Found`] |
+//! | `lookup` | [`FullLookups`] in the memory of an owner, and what is [`Found`] |
 //! | `gossip` | [`Gossip`]: heartbeats and summaries |
 //!
 //! Bytes from a peer are untrusted. Decoding never panics, and yields a message within its limits or a [`WireError`]. A
@@ -41,4 +41,6 @@ pub use fetch::{Answer, Fetch, HttpRequest, Provenance, Refusal};
 pub use gossip::Gossip;
 pub use greeting::{Hello, ROSTER_MAX};
 pub use head::{AnswerParts, FIELDS_MAX, HeadError, RequestParts};
-pub use lookup::{Found, LOOKUP_TAGS_MAX, LOOKUPS_MAX, Lookup, Lookups};
+pub use lookup::{
+    Found, FullLookup, FullLookups, LOOKUP_TAGS_MAX, LOOKUPS_MAX, Lookup, Lookups, read_lines, write_lines,
+};

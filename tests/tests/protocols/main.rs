@@ -10,4 +10,5 @@ mod http2_hostile;
 mod http3;
 mod http3_hostile;
 mod limits;
+mod pipeline;
 mod poisoning;

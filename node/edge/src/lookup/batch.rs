@@ -14,7 +14,7 @@ use starling_proto::{
     Key, NodeId,
     members::View,
     purge::Versions,
-    wire::{Found, LOOKUPS_MAX, Lookup, Lookups, Reply},
+    wire::{Found, FullLookup, FullLookups, LOOKUPS_MAX, Reply},
 };
 use tokio::{sync::oneshot, time::timeout};
 
@@ -43,7 +43,7 @@ struct Queue {
     /// Dropping a sender declines its request.
     waiting: Vec<(Key, oneshot::Sender<Found>)>,
     /// What each of them asks for.
-    requests: Vec<Lookup>,
+    requests: Vec<FullLookup>,
     has_task: bool,
     pause: Option<Pause>,
 }
@@ -60,7 +60,7 @@ impl Batches {
         shared: &Arc<Shared>,
         view: &View,
         id: NodeId,
-        (key, lookup): (Key, Lookup),
+        (key, lookup): (Key, FullLookup),
     ) -> Option<(Arc<Owner>, oneshot::Receiver<Found>)> {
         let owner = self.owner(view, id)?;
         let mut queue = owner.queue.lock();
@@ -109,7 +109,7 @@ impl Owner {
                 (std::mem::take(&mut queue.requests), std::mem::take(&mut queue.waiting))
             };
             let versions = Versions::clone(&shared.store.stamp());
-            if self.send(mesh, Lookups { versions, requests }, waiting).await.is_none() {
+            if self.send(mesh, FullLookups { versions, requests }, waiting).await.is_none() {
                 self.pause(Pause::Until(Instant::now() + PAUSE));
             }
         }
@@ -119,11 +119,11 @@ impl Owner {
     async fn send(
         &self,
         mesh: &Mesh,
-        lookups: Lookups,
+        lookups: FullLookups,
         waiting: Vec<(Key, oneshot::Sender<Found>)>,
     ) -> Option<()> {
         let view = mesh.view();
-        let mut call = mesh.peers.look_up(Peer::of(&view, self.id)?, lookups);
+        let mut call = mesh.peers.look_up_fully(Peer::of(&view, self.id)?, lookups);
         let Ok(reply) = timeout(mesh.hedge_delay(&view, self.id), &mut call).await else {
             // Requests do not wait for a slow owner.
             self.pause(Pause::UntilReply);

@@ -29,7 +29,7 @@ impl RequestContext {
     /// Fetches the object, collapsed with equivalent requests.
     pub(super) async fn fetch(&mut self, stored: Option<Arc<Object>>, reason: FetchReason) -> Step {
         let part = if stored.is_some() { Part::Whole } else { self.part() };
-        if matches!(part, Part::Range(_)) && self.request.headers.contains_key(header::IF_RANGE) {
+        if matches!(part, Part::Range(_)) && self.request.fields.has("if-range") {
             // Which part the origin sends depends on a validator that others may not have.
             return Step::Pass(FetchReason::Partial.as_fwd(), None);
         }
@@ -109,7 +109,7 @@ impl RequestContext {
                 }
             }
             Some(FetchOutcome::Object(object, answered)) => {
-                if !self.selects(&object) {
+                if !self.exchange().selects_object(&object) {
                     self.selecting = vary::selecting(&object.head.headers, &self.forwarded().headers).ok();
                     return self.missing(FetchReason::VaryMiss);
                 }
@@ -122,7 +122,7 @@ impl RequestContext {
                 self.filled(object, &answered, reason, true)
             }
             Some(FetchOutcome::Stale(object, stale, upper)) => {
-                if !self.selects(&object) {
+                if !self.exchange().selects_object(&object) {
                     return self.missing(reason);
                 }
                 self.filled_stale(object, stale_if_error(reason, stale, true, upper), reason)
@@ -245,8 +245,9 @@ impl RequestContext {
             fill.interim = None;
             // Background revalidation is on behalf of all clients.
             for name in [header::CACHE_CONTROL, header::AUTHORIZATION] {
-                fill.client_headers.remove(&name);
-                fill.forward.headers.remove(&name);
+                Arc::make_mut(&mut fill.request).fields.remove(&name);
+                Arc::make_mut(&mut fill.forward).headers.remove(&name);
+                fill.directives.remove(name);
             }
             let (nobody, _) = oneshot::channel();
             fill.lead(inflight, nobody);
@@ -274,11 +275,11 @@ impl RequestContext {
             key: Arc::clone(&self.key),
             upstream,
             request: Arc::clone(&self.request),
-            forward: self.forwarded().clone(),
-            client_headers: self.request.headers.clone(),
+            forward: Arc::clone(self.forwarded()),
+            directives: self.directives.clone(),
             stored,
             part,
-            interim: Some(self.request.interim.clone()),
+            interim: self.interim.clone(),
         }
     }
 }

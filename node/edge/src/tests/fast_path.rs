@@ -1,44 +1,38 @@
-//! Compares the fast path with the slow path.
+//! Compares the fast path with the state machine.
 
 use bytes::Bytes;
-use http::{HeaderMap, Version};
+use http::HeaderMap;
 
 use super::{
     fixture::{TestMesh, ask, content},
     origin::Page,
 };
-use crate::types::{Handler, PlainGet, Scheme};
+use crate::types::{Begun, Handler, Request, Scheme};
 
-pub fn plain<'a>(path: &'a str, codings: Option<&'a str>) -> PlainGet<'a> {
-    PlainGet {
-        scheme: Scheme::Http,
-        version: Version::HTTP_11,
-        authority: "shop.test",
-        target: path,
-        accept_encoding: codings.map(str::as_bytes),
-        logged_headers: Default::default(),
-        takes_file: false,
-        peer: "192.0.2.1:5000".parse().unwrap(),
-    }
+pub fn get(path: &str, fields: &[(&str, &str)]) -> Request {
+    let (fields, peer) = (fields.iter().copied().collect(), ([192, 0, 2, 1], 5_000).into());
+    Request::get(Scheme::Http, "shop.test".to_owned(), path.to_owned(), fields, peer)
 }
 
-/// Fields and body from the fast path, unless it declines.
+/// Fields and body from the fast path, unless the request has to wait.
 fn short(world: &TestMesh, path: &str, codings: Option<&str>) -> Option<(HeaderMap, Bytes)> {
-    let mut fields = HeaderMap::new();
-    let mut body = world.edges[0].fast_path(&plain(path, codings), &mut fields)?;
-    let whole = body.take_full().expect("what is at hand is there");
-    body.finish();
-    Some((fields, whole))
+    let fields = codings.map(|codings| ("accept-encoding", codings));
+    let Begun::Answered(mut response) = world.edges[0].begin(get(path, fields.as_slice())) else {
+        return None;
+    };
+    let whole = response.body.take_full().expect("a small body is in one piece");
+    response.body.finish();
+    Some((response.fields.to_map(), whole))
 }
 
-/// Fields and body from the slow path.
+/// Fields and body from the state machine.
 async fn long(world: &TestMesh, path: &str, codings: Option<&str>) -> (HeaderMap, Bytes) {
     let fields: Vec<_> = codings.map(|codings| ("accept-encoding", codings)).into_iter().collect();
     let got = ask(world.edges[0].clone(), http::Method::GET, path.to_owned(), &fields).await;
     (got.headers.clone(), got.whole().clone())
 }
 
-/// Named pages, and whether the fast path serves them.
+/// Named pages, and whether they are hits.
 pub fn pages() -> Vec<(&'static str, Page, bool)> {
     let text = |page: Page| page.with("content-type", "text/html; charset=utf-8");
     vec![
@@ -46,15 +40,15 @@ pub fn pages() -> Vec<(&'static str, Page, bool)> {
         ("empty", Page::new(""), true),
         ("text", text(Page::new("a".repeat(2_000))), true),
         ("varies", text(Page::new("a".repeat(2_000))).with("vary", "Accept-Encoding"), true),
-        ("by-language", Page::new("a").with("vary", "accept-language"), false),
+        ("by-language", Page::new("a").with("vary", "accept-language"), true),
         ("tagged", Page::new("a").with("surrogate-key", "a b").with("cache-tag", "c").with("age", "7"), true),
-        ("cached-before", Page::new("a").with("cache-status", "other; hit"), false),
+        ("cached-before", Page::new("a").with("cache-status", "other; hit"), true),
         ("via", Page::new("a").with("via", "1.1 other").with("x-more", "b, c"), true),
         ("stale", Page::new("a").with("cache-control", "max-age=0"), false),
         ("checked", Page::new("a").with("cache-control", "no-cache"), false),
         ("private", Page::new("a").with("cache-control", "private"), false),
-        ("undated", Page::new("a").with("cache-control", "max-age=60, no-cache=\"date\""), false),
-        ("gone", Page { status: "404 Not Found", ..Page::new("a") }, false),
+        ("undated", Page::new("a").with("cache-control", "max-age=60, no-cache=\"date\""), true),
+        ("gone", Page { status: "404 Not Found", ..Page::new("a") }, true),
     ]
 }
 

@@ -25,7 +25,7 @@ use starling_proto::{
     purge::{Catalog, Change, Entry, Mode, Purge, Region, Selector, Shield, Shields},
     ring::{Hop, Ring, ShieldRings},
     ticket::{Claim, Ticket},
-    wire::{Fetch, HttpRequest, Lookups, Refusal, Reply},
+    wire::{Fetch, FullLookups, HttpRequest, Refusal, Reply},
 };
 use starling_store::Settings;
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -131,9 +131,9 @@ impl Peers for TestPeers {
         .boxed()
     }
 
-    fn look_up(&self, to: Peer, lookups: Lookups) -> BoxFuture<'_, Result<Reply, AskError>> {
+    fn look_up_fully(&self, to: Peer, lookups: FullLookups) -> BoxFuture<'_, Result<Reply, AskError>> {
         self.0.batches.lock().push(lookups.requests.len());
-        let reply = self.0.edges.lock()[number(to.id)].look_up(&lookups);
+        let reply = self.0.edges.lock()[number(to.id)].look_up_fully(lookups);
         let fault = self.0.faults.lock().get(&number(to.id)).cloned();
         async move {
             match fault {

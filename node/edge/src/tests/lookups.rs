@@ -5,20 +5,21 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{HeaderMap, Method};
-use starling_proto::purge::Selector;
+use starling_proto::{cache::reuse::FetchReason, purge::Selector};
 use tokio::sync::Semaphore;
 
 use super::{
-    fast_path::{pages, plain},
-    fixture::{Fault, TestMesh, content, soon},
+    fast_path::{get, pages},
+    fixture::{Fault, Setup, TestMesh, content, key_of, soon},
     origin::Page,
 };
-use crate::types::Handler;
+use crate::{lookup, pipeline::select, request::RequestContext, upstream::Requester};
+
+const HOUR: Duration = Duration::from_secs(3_600);
 
 /// A mesh whose requests wait for a slow owner.
 async fn patient_mesh() -> TestMesh {
-    let hour = Duration::from_secs(3_600);
-    TestMesh::with(2, |mesh| (mesh.hedge_min, mesh.hedge_max) = (hour, hour)).await
+    TestMesh::with(2, |mesh| (mesh.hedge_min, mesh.hedge_max) = (HOUR, HOUR)).await
 }
 
 async fn at_owner(world: &TestMesh, name: &str, page: Page) -> String {
@@ -29,10 +30,22 @@ async fn at_owner(world: &TestMesh, name: &str, page: Page) -> String {
     path
 }
 
+/// Asks the owner as a request at node 1 does, but does not go on to a fetch.
+async fn look_up_with(world: &TestMesh, path: &str, fields: &[(&str, &str)]) -> Option<(HeaderMap, Bytes)> {
+    let (shared, mut request) = (&world.edges[1].0, get(path, fields));
+    let (requester, services) = (Requester::client(1, None), world.edges[1].services());
+    let (service, bypass) = select::route(&services, &request).expect("a service answers");
+    let key = select::key(service, &mut request);
+    shared.mesh.as_ref().expect("a mesh").count_request(&key.key, shared.clock.now_ms());
+    let ctx = RequestContext::new(Arc::clone(shared), (Arc::clone(service), bypass), request, key, requester);
+    let found = soon(lookup::from_owner(&ctx, FetchReason::UriMiss)).await?;
+    let entry = shared.request_log.open(&ctx.request, &ctx.requester, std::time::Instant::now());
+    let mut response = ctx.exchange().exit(&ctx.requester).deliver(found, entry);
+    Some((response.fields.to_map(), response.body.take_full().expect("the body is whole")))
+}
+
 async fn look_up(world: &TestMesh, path: &str) -> Option<(HeaderMap, Bytes)> {
-    let mut fields = HeaderMap::new();
-    let mut body = soon(world.edges[1].tiered_path(&plain(path, None), &mut fields)).await?;
-    Some((fields, body.take_full().expect("the body is whole")))
+    look_up_with(world, path, &[]).await
 }
 
 /// Removes the values that change every second, and returns the sum of age and TTL.
@@ -40,7 +53,7 @@ fn take_lifetime(fields: &mut HeaderMap) -> u64 {
     let mut take = |name| fields.remove(name).unwrap().to_str().unwrap().to_owned();
     let (age, status) = (take("age"), take("cache-status"));
     let (members, ttls): (Vec<_>, Vec<_>) =
-        status.split(", ").map(|hop| hop.split_once("ttl=").unwrap()).unzip();
+        status.split(", ").filter_map(|hop| hop.split_once("ttl=")).unzip();
     fields.insert("cache-status", members.concat().try_into().unwrap());
     age.parse::<u64>().unwrap() + ttls[1].parse::<u64>().unwrap()
 }
@@ -48,10 +61,11 @@ fn take_lifetime(fields: &mut HeaderMap) -> u64 {
 #[tokio::test]
 async fn a_lookup_answers_as_a_fetch_does() {
     let world = patient_mesh().await;
-    for (name, page, is_plain) in pages() {
+    for (name, page, is_hit) in pages() {
+        let is_found = is_hit && page.status == "200 OK";
         let path = at_owner(&world, name, page).await;
         let found = look_up(&world, &path).await;
-        assert_eq!(found.is_some(), is_plain, "{name}");
+        assert_eq!(found.is_some(), is_found, "{name}");
         let Some((mut fields, body)) = found else { continue };
         let mut fetched = world.get(1, &path).await;
         assert!(take_lifetime(&mut fields).abs_diff(take_lifetime(&mut fetched.headers)) <= 1, "{name}");
@@ -63,12 +77,55 @@ async fn a_lookup_answers_as_a_fetch_does() {
 }
 
 #[tokio::test]
+async fn a_lookup_gets_the_variant_and_the_key_of_its_own_fields() {
+    let mut setup = Setup::at([("eu", "lon"); 2]);
+    (setup.mesh.hedge_min, setup.mesh.hedge_max) = (HOUR, HOUR);
+    setup.service = |service| service.key.cookies = vec!["shop".to_owned()];
+    let world = TestMesh::of(setup).await;
+    let (language, cookie) = (("accept-language", "de"), ("cookie", "shop=1"));
+    let mut found = 0;
+    // The cookie is part of the key, so it also decides the owner.
+    for number in 0..30 {
+        let path = format!("/{number}");
+        world.origin.put(&path, Page::new("German").with("vary", "accept-language"));
+        world.ask(0, Method::GET, &path, &[language, cookie]).await;
+        world.stores[0].flush().await;
+        assert_eq!(look_up_with(&world, &path, &[("accept-language", "fr"), cookie]).await, None);
+        assert_eq!(look_up_with(&world, &path, &[language, ("cookie", "shop=2")]).await, None);
+        found += usize::from(look_up_with(&world, &path, &[language, cookie]).await.is_some());
+    }
+    assert!(found >= 5, "{found} of 30");
+    world.close().await;
+}
+
+#[tokio::test]
+async fn the_owner_compresses_a_body_once_for_its_peers() {
+    let world = patient_mesh().await;
+    let path = at_owner(&world, "a", Page::new("a".repeat(2_000)).with("content-type", "text/css")).await;
+    let gzip = ("accept-encoding", "gzip");
+    assert_eq!(look_up_with(&world, &path, &[gzip]).await, None);
+    let is_ready = || {
+        let variants = world.stores[0].peek(&key_of(&path)).expect("the source is stored");
+        variants.objects.len() == 2 && variants.objects.iter().all(|object| object.body.is_whole())
+    };
+    soon(async {
+        while !is_ready() {
+            tokio::task::yield_now().await;
+        }
+    })
+    .await;
+    let (fields, body) = look_up_with(&world, &path, &[gzip]).await.expect("the owner has it now");
+    let at_owner = world.ask(0, Method::GET, &path, &[gzip]).await;
+    assert_eq!((&body, &fields["etag"]), (at_owner.whole(), &at_owner.headers["etag"]));
+    assert_eq!(fields["content-encoding"], "gzip");
+    world.close().await;
+}
+
+#[tokio::test]
 async fn concurrent_lookups_share_a_call_that_has_each_key_once() {
     let (world, mut paths) = (patient_mesh().await, Vec::new());
     for number in 0..20 {
         paths.push(at_owner(&world, &format!("p{number}"), Page::new(content(3_900 + number))).await);
-        // The disk would spread the requests over time.
-        world.stores[1].load(&super::fixture::key_of(&paths[number])).await;
     }
     let mut found = join_all(paths.iter().chain(&paths[..1]).map(|path| look_up(&world, path))).await;
     assert_eq!(found.pop(), Some(None));

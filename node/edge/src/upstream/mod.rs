@@ -180,7 +180,8 @@ impl Upstream {
                 self.candidates.first().copied().filter(|candidate| *candidate != Candidate::Origin)
             {
                 self.count_failover(mesh);
-                match self.ask_peer(mesh, candidate, upstream_request).await {
+                // The box keeps the future of a request to the origin small.
+                match Box::pin(self.ask_peer(mesh, candidate, upstream_request)).await {
                     Ok(reply) => return Ok(reply),
                     // Skipping this peer would cost an extra origin request.
                     Err(UpstreamError::Outdated) if hop_of(candidate) != Hop::Origin && pauses.len() > 0 => {
@@ -222,10 +223,7 @@ impl Upstream {
         // Stamp before sending, so that a later purge is not mistaken for an earlier one.
         let stamp = self.requester.stamped(self.shared.store.stamp());
         let request = upstream_request.forward.request(upstream_request.interim.clone());
-        let fetched = self
-            .shared
-            .ask_source(&self.requester, &self.service, upstream_request.forward, request, stamp)
-            .await;
+        let fetched = self.shared.ask_source(&self.requester, &self.service, request, stamp).await;
         if let Some(counters) = counters {
             if fetched.is_ok() { counters.answered.increment() } else { counters.failed.increment() }
         }

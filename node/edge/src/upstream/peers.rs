@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{
-    future::{BoxFuture, FutureExt},
+    future::{BoxFuture, FutureExt, ready},
     stream::{self, BoxStream, StreamExt},
 };
 use starling_link::{AskError, Link, Peer};
@@ -16,7 +16,19 @@ pub trait Peers: Send + Sync + 'static {
     fn ask(&self, to: Peer, fetch: wire::Fetch) -> BoxFuture<'static, Result<Accepted, AskError>>;
 
     /// Sends lookups to their owner. It resolves within the time that a peer has to accept a request.
-    fn look_up(&self, to: Peer, lookups: wire::Lookups) -> BoxFuture<'_, Result<wire::Reply, AskError>>;
+    fn look_up_fully(
+        &self,
+        _to: Peer,
+        _lookups: wire::FullLookups,
+    ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
+        ready(Ok(wire::Reply::Refused(wire::Refusal::NotServed))).boxed()
+    }
+
+    /// A released method that the edge does not call.
+    #[doc(hidden)]
+    fn look_up(&self, _to: Peer, _lookups: wire::Lookups) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
+        ready(Ok(wire::Reply::Refused(wire::Refusal::NotServed))).boxed()
+    }
 
     /// The peer's usual time to accept a request; `None` before the first one.
     fn usual_ack(&self, peer: NodeId) -> Option<Duration>;
@@ -50,8 +62,12 @@ impl Peers for Link {
         .boxed()
     }
 
-    fn look_up(&self, to: Peer, lookups: wire::Lookups) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
-        self.call(to, wire::Call::Lookups(lookups), self.accept_timeout()).boxed()
+    fn look_up_fully(
+        &self,
+        to: Peer,
+        lookups: wire::FullLookups,
+    ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
+        self.call(to, wire::Call::FullLookups(lookups), self.accept_timeout()).boxed()
     }
 
     fn usual_ack(&self, peer: NodeId) -> Option<Duration> {

@@ -18,7 +18,7 @@ use starling_proto::{
 };
 
 use super::{PeerAnswer, PeerBody, error_label};
-use crate::source::BUCKET;
+use crate::pipeline::source::BUCKET;
 
 /// The `Cache-Status` members of upstream nodes, if any.
 pub type UpstreamCacheStatus = Option<Arc<str>>;

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use super::super::{
     Shared,
     forward::{self, Forward},
-    types::{ClientHead, Interim, Scheme},
+    types::{Interim, Request, Scheme},
 };
 
 /// The client or peer on whose behalf a fetch is made.
@@ -43,9 +43,7 @@ impl Requester {
 
 pub struct UpstreamRequest<'a> {
     /// The client's request.
-    pub request: &'a ClientHead,
-    /// The fields to send to peers.
-    pub headers: &'a HeaderMap,
+    pub request: &'a Request,
     /// The request as the origin sees it, with its conditions and its range.
     pub forward: &'a Forward,
     /// Whether the response may end at the shard boundary.
@@ -60,24 +58,23 @@ pub struct UpstreamRequest<'a> {
 impl UpstreamRequest<'_> {
     /// Builds the peer request: the client's request with this node's conditions.
     pub(super) fn wire(&self, shared: &Shared, span: Option<SpanContext>) -> HttpRequest {
-        let mut headers = self.headers.clone();
+        let mut fields = self.request.fields.clone();
         for name in forward::CONDITIONS {
-            headers.remove(&name);
-            if let Some(value) =
-                self.forward.headers.get(&name).filter(|_| !(self.resumes && name == header::IF_RANGE))
-            {
-                headers.insert(name, value.clone());
+            match self.forward.headers.get(name).filter(|_| !(self.resumes && name == "if-range")) {
+                Some(value) => fields.set(name, value),
+                None => fields.remove(name),
             }
         }
+        forward::mark(shared, self.request.version, &mut fields);
+        let mut headers = fields.to_map();
         if let Some(span) = span {
             span.inject(&mut headers);
         }
-        forward::mark(shared, self.request.version, &mut headers);
         HttpRequest::of(RequestParts {
             method: self.forward.method.clone(),
             is_https: self.request.scheme == Scheme::Https,
             authority: self.request.authority.clone(),
-            path_and_query: self.request.path_and_query.clone(),
+            path_and_query: self.request.target.clone(),
             version: self.request.version,
             headers,
             client: self.request.peer,

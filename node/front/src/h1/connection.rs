@@ -11,21 +11,17 @@
 //!          closed               └────────────────────────────────┘
 //! ```
 
-mod fast_path;
-
 use std::{
     future::{Future, poll_fn},
-    pin::{Pin, pin},
+    pin::Pin,
     sync::Arc,
     task::Poll,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use bytes::{Buf, Bytes};
 use http::{Method, StatusCode, Version};
-use starling_base::handler::{
-    ClientBody, ClientHead, ClientRequest, ClientResponse, ConnectionOptions, Handler, Interim, Tunnel,
-};
+use starling_base::handler::{Begun, ClientBody, Interim, RequestBody, Response, Resume, Tunnel};
 use starling_proto::http2::PREFACE as HTTP2_PREFACE;
 use tokio::sync::mpsc;
 use tokio_util::sync::WaitForCancellationFutureOwned;
@@ -41,7 +37,6 @@ use super::{
 };
 use crate::{
     client::{Client, Shared},
-    forwarded,
     refusal::Refusal,
     slow_reader::SlowReaderGuard,
     timer::Timer,
@@ -68,7 +63,7 @@ pub(crate) enum Ended<T> {
 }
 
 /// Serves a connection to its end.
-pub(crate) async fn serve<T: Transport, H: Handler>(io: T, client: Arc<Client>, handler: &H) -> Ended<T> {
+pub(crate) async fn serve<T: Transport>(io: T, client: Arc<Client>) -> Ended<T> {
     let drain = Box::pin(client.shared.drain.clone().cancelled_owned());
     let mut connection = Connection {
         wire: Wire::new(io),
@@ -78,43 +73,15 @@ pub(crate) async fn serve<T: Transport, H: Handler>(io: T, client: Arc<Client>, 
         drain,
         is_drain_watched: false,
         served: 0,
-        is_last: false,
     };
     loop {
-        let (mut next, mut arrived) = (connection.head(handler).await, None);
-        if let Next::Plain(bytes) = next {
-            arrived = Some(Instant::now());
-            next = Box::pin(connection.tiered_path(bytes, handler)).await.unwrap_or(Next::Head(bytes));
-        }
-        let head = match next {
-            Next::Head(bytes) | Next::Plain(bytes) => {
-                head::parse(&connection.wire.input.split_to(bytes).freeze(), &connection.client)
-            }
-            Next::FastPath(body) => match connection.hand_over(body).await {
-                After::Reset => {
-                    connection.wire.io.reset_on_drop();
-                    return Ended::Closed;
-                }
-                After::Linger => {
-                    connection.linger().await;
-                    return Ended::Closed;
-                }
-                _ => continue,
-            },
+        let after = match connection.head().await {
+            Next::Head(bytes) => connection.exchange(bytes).await,
             Next::Closed => return Ended::Closed,
             Next::Http2 => return Ended::Http2(connection.wire.io, connection.wire.input.freeze()),
-            Next::Refused(refusal) => Err(refusal),
+            Next::Refused(refusal) => connection.refuse(refusal, false).await,
         };
-        let head = match head {
-            Ok(head) => head,
-            Err(refusal) => {
-                connection.refuse(refusal, false).await;
-                connection.linger().await;
-                return Ended::Closed;
-            }
-        };
-        // On the heap, so that a connection that waits for a request does not pay for its size.
-        match Box::pin(connection.exchange(head, arrived.unwrap_or_else(Instant::now), handler)).await {
+        match after {
             After::GoOn => {}
             After::Switch(tunnel, body) => {
                 let shared = connection.client.shared.clone();
@@ -143,17 +110,11 @@ struct Connection<T> {
     drain: Pin<Box<WaitForCancellationFutureOwned>>,
     is_drain_watched: bool,
     served: u64,
-    /// The head of a hit says `Connection: close`.
-    is_last: bool,
 }
 
 enum Next {
     /// The input starts with a head of this length.
     Head(usize),
-    /// The same for a plain GET that the fast path declined.
-    Plain(usize),
-    /// The response head is already written.
-    FastPath(ClientBody),
     Http2,
     Closed,
     Refused(Refusal),
@@ -169,7 +130,7 @@ enum After {
 
 #[allow(clippy::large_enum_variant, reason = "there is one at a time, and mostly it is the largest")]
 enum Answer {
-    Response(ClientResponse),
+    Response(Response),
     Refused(Refusal),
     Gone,
 }
@@ -180,7 +141,7 @@ impl<T: Transport> Connection<T> {
     }
 
     /// Waits for the head of the next request.
-    async fn head<H: Handler>(&mut self, handler: &H) -> Next {
+    async fn head(&mut self) -> Next {
         let mut scanner = Scanner::default();
         let mut may_skip_line = true;
         self.timer.clear();
@@ -193,7 +154,7 @@ impl<T: Transport> Connection<T> {
             }
             let may_be_empty_line = may_skip_line && self.wire.input[..] == *b"\r";
             if !self.wire.input.is_empty() && !may_be_empty_line {
-                match self.parse_head(&mut scanner, handler) {
+                match self.find_head(&mut scanner) {
                     Ok(Some(next)) => return next,
                     Ok(None) => {}
                     Err(refusal) => return Next::Refused(refusal),
@@ -205,12 +166,8 @@ impl<T: Transport> Connection<T> {
         }
     }
 
-    /// Reads a head from the input, once it is complete.
-    fn parse_head<H: Handler>(
-        &mut self,
-        scanner: &mut Scanner,
-        handler: &H,
-    ) -> Result<Option<Next>, Refusal> {
+    /// Looks for a complete head in the input.
+    fn find_head(&self, scanner: &mut Scanner) -> Result<Option<Next>, Refusal> {
         let input = &self.wire.input;
         if self.served == 0 && self.client.is_cleartext && input.starts_with(b"PRI ") {
             let length = input.len().min(HTTP2_PREFACE.len());
@@ -228,8 +185,7 @@ impl<T: Transport> Connection<T> {
                 Refusal::RequestLine
             });
         }
-        let Some(bytes) = scanner.scan(input, &self.client.shared.limits)? else { return Ok(None) };
-        Ok(Some(self.fast_path(bytes, handler).unwrap_or(Next::Head(bytes))))
+        Ok(scanner.scan(input, &self.client.shared.limits)?.map(Next::Head))
     }
 
     /// Reads once. The first connection's head must arrive in `head_timeout`; a connection that served a
@@ -291,75 +247,46 @@ impl<T: Transport> Connection<T> {
         }
     }
 
-    /// Answers one request.
-    async fn exchange<H: Handler>(&mut self, head: Head, arrived: Instant, handler: &H) -> After {
+    /// Answers the request whose head has the first `head_bytes` of the input.
+    async fn exchange(&mut self, head_bytes: usize) -> After {
         self.served += 1;
         // The head is complete. The edge enforces response timeouts.
         self.timer.clear();
-        if let Err(refusal) = self.check(&head) {
-            self.refuse(refusal, head.method == Method::HEAD).await;
-            return After::Linger;
-        }
-        let limits = &self.client.shared.limits;
-        let asked = RequestInfo {
-            is_head: head.method == Method::HEAD,
-            is_http11: head.is_http11,
-            keep_alive: head.keep_alive && self.served < limits.requests_per_connection_max,
-        };
-        let (mut pump, body) = incoming::of(&head);
-        let (interim_sender, mut interim) = match self.interim.take() {
-            Some(pair) => pair,
-            None => mpsc::channel(INTERIM_QUEUE),
-        };
-        let counters = &self.client.shared.counters;
-        let version = match head.is_http11 {
-            true => {
-                counters.requests_http11.increment();
-                Version::HTTP_11
+        let (begun, port, asked, (mut pump, body)) = {
+            let head = head::parse(&self.wire.input[..head_bytes], &self.client);
+            self.wire.input.advance(head_bytes);
+            let mut head = match head {
+                Ok(head) => head,
+                Err(refusal) => return self.refuse(refusal, false).await,
+            };
+            let asked = RequestInfo {
+                is_head: head.request.method == Method::HEAD,
+                is_http11: head.request.version == Version::HTTP_11,
+                keep_alive: head.keep_alive && self.served < self.shared().limits.requests_per_connection_max,
+            };
+            if let Err(refusal) = self.check(&head) {
+                return self.refuse(refusal, asked.is_head).await;
             }
-            false => {
-                counters.requests_http10.increment();
-                Version::HTTP_10
-            }
+            head.request.takes_file = self.wire.io.as_cleartext().is_some();
+            let (begun, port) = self.client.begin(head.request);
+            (begun, port, asked, incoming::of(head.length, head.expects_continue))
         };
-        let mut headers = head.headers;
-        let Client { peer, scheme, shared, .. } = &*self.client;
-        let (peer, scheme) = forwarded::of(*peer, *scheme, &mut headers, &shared.trusted_proxies);
-        let body_bytes = match head.length {
-            Length::Known(bytes) => Some(bytes),
-            Length::Chunked => None,
+        let mut response = match begun {
+            Begun::Answered(response) => response,
+            Begun::Waits(resume) => match self.answer(resume, body, &mut pump, &asked).await {
+                Answer::Response(response) => response,
+                Answer::Refused(refusal) => return self.refuse(refusal, asked.is_head).await,
+                Answer::Gone => {
+                    self.shared().counters.client_aborts.increment();
+                    return After::Reset;
+                }
+            },
         };
-        let options = ConnectionOptions::of(&headers, version, body_bytes);
-        let head = ClientHead {
-            method: head.method,
-            scheme,
-            authority: head.authority,
-            path_and_query: head.path_and_query,
-            version,
-            headers,
-            body_bytes,
-            peer,
-            interim: interim_sender.clone(),
-            options,
-        };
-        let request = ClientRequest { head, body, arrived };
-        let answer = self.answer(handler.handle(request), &mut pump, &mut interim, &asked).await;
-        let mut response = match answer {
-            Answer::Response(response) => response,
-            Answer::Refused(refusal) => {
-                self.refuse(refusal, asked.is_head).await;
-                return After::Linger;
-            }
-            Answer::Gone => {
-                self.shared().counters.client_aborts.increment();
-                return After::Reset;
-            }
-        };
-        if let Some(tunnel) = response.body.take_tunnel() {
-            return self.switch(response, tunnel).await;
-        }
-        if interim.sender_strong_count() == 1 && interim.is_empty() {
-            self.interim = Some((interim_sender, interim));
+        self.client.complete(&mut response.fields, port);
+        if response.status == StatusCode::SWITCHING_PROTOCOLS
+            && let Some(tunnel) = response.body.take_tunnel()
+        {
+            return Box::pin(self.switch(response, tunnel)).await;
         }
         let responder = Responder {
             wire: &mut self.wire,
@@ -369,9 +296,10 @@ impl<T: Transport> Connection<T> {
             rate_guard: SlowReaderGuard::default(),
             is_input_broken: false,
         };
-        let responded = responder.run(&asked, response).await;
+        let responded = responder.run(&asked, &mut response).await;
         match responded {
             Ok(may_go_on) => {
+                response.body.finish();
                 let goes_on = may_go_on && self.discard(&mut pump).await;
                 if goes_on { After::GoOn } else { After::Linger }
             }
@@ -385,19 +313,21 @@ impl<T: Transport> Connection<T> {
     fn check(&self, head: &Head) -> Result<(), Refusal> {
         match head.length {
             Length::Known(bytes) if bytes > self.shared().limits.body_bytes_max => Err(Refusal::BodyTooLarge),
-            _ => self.client.check_directed(&head.authority),
+            _ => self.client.check_directed(&head.request.authority),
         }
     }
 
     /// Waits for the handler, carrying the request's body to it and interim responses from it.
     async fn answer(
         &mut self,
-        handling: impl Future<Output = ClientResponse>,
+        resume: Resume,
+        body: RequestBody,
         pump: &mut Pump,
-        interim: &mut mpsc::Receiver<Interim>,
         asked: &RequestInfo,
     ) -> Answer {
-        let mut handling = pin!(handling);
+        let (interim_sender, mut interim) =
+            self.interim.take().unwrap_or_else(|| mpsc::channel(INTERIM_QUEUE));
+        let mut handling = resume(body, interim_sender.clone());
         let shared = &self.client.shared;
         let wire = &mut self.wire;
         let timer = &mut self.timer;
@@ -434,12 +364,16 @@ impl<T: Transport> Connection<T> {
         })
         .await;
         timer.clear();
+        drop(handling);
+        if interim.sender_strong_count() == 1 && interim.is_empty() {
+            self.interim = Some((interim_sender, interim));
+        }
         answer
     }
 
     /// Sends the 101 that switches protocols.
-    async fn switch(&mut self, response: ClientResponse, tunnel: Tunnel) -> After {
-        write::switch(&mut self.wire.output, &response.headers, &tunnel.protocol);
+    async fn switch(&mut self, response: Response, tunnel: Tunnel) -> After {
+        write::switch(&mut self.wire.output, &response.fields, &tunnel.protocol);
         self.timer.set(self.client.shared.limits.write_idle_timeout);
         let mut taken = 0;
         let sent =
@@ -483,8 +417,8 @@ impl<T: Transport> Connection<T> {
         }
     }
 
-    /// Sends a refusal. The caller must close the connection.
-    async fn refuse(&mut self, refusal: Refusal, is_head: bool) {
+    /// Sends a refusal, which ends the connection.
+    async fn refuse(&mut self, refusal: Refusal, is_head: bool) -> After {
         self.shared().counters.refuse(refusal);
         write::refusal(&mut self.wire.output, refusal, is_head);
         self.timer.set(LINGER_TIME);
@@ -495,6 +429,7 @@ impl<T: Transport> Connection<T> {
         })
         .await;
         self.shared().counters.bytes_out.add(taken as u64);
+        After::Linger
     }
 
     /// Half-closes and waits for the client to close. Closing with unread input would send a reset, which can discard

@@ -6,12 +6,14 @@
 //! Field names may contain underscores. CGI-like servers confuse them with hyphens, so the edge also removes
 //! look-alikes of the fields it strips.
 
-use bytes::Bytes;
-use http::{
-    HeaderMap, HeaderName, HeaderValue, Method,
-    header::{CONNECTION, CONTENT_LENGTH, EXPECT, HOST, TRANSFER_ENCODING},
+use http::{Method, Version};
+use memchr::{memchr, memchr_iter};
+use starling_base::handler::{ConnectionOptions, Request, Scheme};
+use starling_proto::{
+    FieldList,
+    cache::fields::trim,
+    field_list::{self, LineError},
 };
-use starling_base::handler::Scheme;
 
 use crate::{client::Client, refusal::Refusal, settings::Limits, target};
 
@@ -26,8 +28,9 @@ pub(crate) struct Scanner {
 impl Scanner {
     /// The length of the head, once `input` holds all of it. `input` may only grow between calls.
     pub(crate) fn scan(&mut self, input: &[u8], limits: &Limits) -> Result<Option<usize>, Refusal> {
-        while let Some(offset) = input[self.at..].iter().position(|byte| *byte == b'\n') {
-            let line_feed = self.at + offset;
+        let start = self.at;
+        for offset in memchr_iter(b'\n', &input[start..]) {
+            let line_feed = start + offset;
             if line_feed == self.line_start || input[line_feed - 1] != b'\r' {
                 return Err(Refusal::LineEnd);
             }
@@ -67,13 +70,8 @@ pub(crate) enum Length {
 /// A validated, unambiguous request head.
 #[derive(Debug)]
 pub(crate) struct Head {
-    pub(crate) method: Method,
-    pub(crate) authority: String,
-    pub(crate) path_and_query: String,
-    /// False for HTTP/1.0.
-    pub(crate) is_http11: bool,
     /// Without `Host` and `Expect`.
-    pub(crate) headers: HeaderMap,
+    pub(crate) request: Request,
     pub(crate) length: Length,
     /// The client waits for `100 Continue` before it sends the body.
     pub(crate) expects_continue: bool,
@@ -82,49 +80,63 @@ pub(crate) struct Head {
 }
 
 /// Reads a head whose end a [`Scanner`] found.
-pub(crate) fn parse(head: &Bytes, client: &Client) -> Result<Head, Refusal> {
-    let line_end = line_end(head, 0)?;
-    let (method, target, is_http11) = request_line(&head[..line_end])?;
-    let mut headers = fields(head, line_end + 2)?;
+pub(crate) fn parse(head: &[u8], client: &Client) -> Result<Head, Refusal> {
+    let (line, rest) = line(head)?;
+    let (method, target, is_http11) = request_line(line)?;
+    let lines = rest.strip_suffix(b"\r\n").ok_or(Refusal::LineEnd)?;
+    let mut fields = FieldList::parse(lines).map_err(|error| match error {
+        LineError::LineEnd => Refusal::LineEnd,
+        LineError::Field => Refusal::Field,
+    })?;
 
-    let authority = match single(&headers, HOST, Refusal::Host)? {
-        Some(host) => target::authority(host.as_bytes())?.into_owned(),
+    let authority = match single(&fields, "host", Refusal::Host)? {
+        Some(host) => target::authority(host)?.into_owned(),
         // RFC 9112 section 3.2 demands it of HTTP/1.1.
         None if !is_http11 => client.default_authority(),
         None => return Err(Refusal::Host),
     };
-    let path_and_query = origin_form(&method, target, &authority, client.scheme)?;
-    headers.remove(HOST);
+    let target = origin_form(&method, target, &authority, client.scheme)?;
+    fields.remove("host");
 
-    let length = length(&headers, is_http11)?;
-    let expects_continue = match headers.remove(EXPECT) {
+    let length = length(&fields, is_http11)?;
+    let expects_continue = match fields.get("expect") {
         // RFC 9110 section 10.1.1: a 100-continue expectation in HTTP/1.0 is ignored.
         _ if !is_http11 => false,
         None => false,
-        Some(value) if value.as_bytes().eq_ignore_ascii_case(b"100-continue") => length != Length::Known(0),
+        Some(value) if value.eq_ignore_ascii_case(b"100-continue") => length != Length::Known(0),
         Some(_) => return Err(Refusal::Expectation),
     };
-    let keep_alive = keep_alive(&headers, is_http11)?;
-    Ok(Head { method, authority, path_and_query, is_http11, headers, length, expects_continue, keep_alive })
+    fields.remove("expect");
+    let keep_alive = keep_alive(&fields, is_http11)?;
+    let request = Request {
+        method,
+        scheme: client.scheme,
+        authority,
+        target,
+        version: if is_http11 { Version::HTTP_11 } else { Version::HTTP_10 },
+        fields,
+        body_bytes: if let Length::Known(bytes) = length { Some(bytes) } else { None },
+        peer: client.peer,
+        options: ConnectionOptions::default(),
+        takes_file: false,
+    };
+    Ok(Head { request, length, expects_continue, keep_alive })
 }
 
-/// The position of the CR that ends the line at `start`.
-fn line_end(head: &[u8], start: usize) -> Result<usize, Refusal> {
-    let offset = head[start..].iter().position(|byte| *byte == b'\r').ok_or(Refusal::LineEnd)?;
-    match head.get(start + offset + 1) {
-        Some(b'\n') => Ok(start + offset),
-        _ => Err(Refusal::LineEnd),
-    }
+/// The text up to the next line end, and what follows that.
+#[inline]
+fn line(text: &[u8]) -> Result<(&[u8], &[u8]), Refusal> {
+    let (line, rest) = text.split_at(memchr(b'\r', text).ok_or(Refusal::LineEnd)?);
+    Ok((line, rest.strip_prefix(b"\r\n").ok_or(Refusal::LineEnd)?))
 }
 
 /// RFC 9112 section 3: exactly one space between the parts.
 fn request_line(line: &[u8]) -> Result<(Method, &[u8], bool), Refusal> {
-    let mut parts = line.split(|byte| *byte == b' ');
-    let (Some(method), Some(target), Some(version), None) =
-        (parts.next(), parts.next(), parts.next(), parts.next())
-    else {
+    let mut spaces = memchr_iter(b' ', line);
+    let (Some(first), Some(second), None) = (spaces.next(), spaces.next(), spaces.next()) else {
         return Err(Refusal::RequestLine);
     };
+    let (method, target, version) = (&line[..first], &line[first + 1..second], &line[second + 1..]);
     let is_http11 = match version {
         b"HTTP/1.1" => true,
         b"HTTP/1.0" => false,
@@ -143,39 +155,14 @@ fn request_line(line: &[u8]) -> Result<(Method, &[u8], bool), Refusal> {
     }
 }
 
-/// RFC 9112 section 5: `name ":" OWS value OWS`, nothing folded.
-fn fields(head: &Bytes, mut start: usize) -> Result<HeaderMap, Refusal> {
-    let mut headers = HeaderMap::with_capacity(16);
-    loop {
-        let end = line_end(head, start)?;
-        if end == start {
-            return Ok(headers);
-        }
-        let line = &head[start..end];
-        let colon = line.iter().position(|byte| *byte == b':').ok_or(Refusal::Field)?;
-        let name = HeaderName::from_bytes(&line[..colon]).map_err(|_| Refusal::Field)?;
-        let value = trim(&line[colon + 1..]);
-        let value = HeaderValue::from_maybe_shared(head.slice_ref(value)).map_err(|_| Refusal::Field)?;
-        headers.try_append(name, value).map_err(|_| Refusal::HeadTooLarge)?;
-        start = end + 2;
-    }
-}
-
-/// Removes optional whitespace, which is space and tab and nothing else that a library may call whitespace.
-fn trim(mut text: &[u8]) -> &[u8] {
-    while let [b' ' | b'\t', rest @ ..] | [rest @ .., b' ' | b'\t'] = text {
-        text = rest;
-    }
-    text
-}
-
 /// The value of a field that may occur only once.
-fn single(
-    headers: &HeaderMap,
-    name: HeaderName,
+#[inline(always)]
+fn single<'a>(
+    fields: &'a FieldList,
+    name: &'static str,
     otherwise: Refusal,
-) -> Result<Option<&HeaderValue>, Refusal> {
-    let mut values = headers.get_all(name).iter();
+) -> Result<Option<&'a [u8]>, Refusal> {
+    let mut values = fields.all(name);
     match (values.next(), values.next()) {
         (value, None) => Ok(value),
         _ => Err(otherwise),
@@ -213,25 +200,26 @@ fn origin_form(method: &Method, target: &[u8], host: &str, scheme: Scheme) -> Re
 }
 
 /// RFC 9112 section 6.3. The ambiguous cases that it allows a server to resolve are rejected.
-fn length(headers: &HeaderMap, is_http11: bool) -> Result<Length, Refusal> {
-    let content_length = single(headers, CONTENT_LENGTH, Refusal::ContentLength)?;
-    let Some(coding) = single(headers, TRANSFER_ENCODING, Refusal::TransferEncoding)? else {
+fn length(headers: &FieldList, is_http11: bool) -> Result<Length, Refusal> {
+    let content_length = single(headers, "content-length", Refusal::ContentLength)?;
+    let Some(coding) = single(headers, "transfer-encoding", Refusal::TransferEncoding)? else {
         return match content_length {
             None => Ok(Length::Known(0)),
-            Some(value) => decimal(value.as_bytes()).map(Length::Known).ok_or(Refusal::ContentLength),
+            Some(value) => decimal(value).map(Length::Known).ok_or(Refusal::ContentLength),
         };
     };
     if content_length.is_some() || !is_http11 {
         return Err(Refusal::TransferEncoding);
     }
-    if coding.as_bytes().eq_ignore_ascii_case(b"chunked") {
+    if coding.eq_ignore_ascii_case(b"chunked") {
         return Ok(Length::Chunked);
     }
     // Report an unknown coding only if the final coding is `chunked`.
-    let mut codings = coding.as_bytes().split(|byte| *byte == b',').map(trim);
+    let mut codings = coding.split(|byte| *byte == b',').map(trim);
     let ends_chunked = codings.next_back().is_some_and(|last| last.eq_ignore_ascii_case(b"chunked"));
-    let is_other =
-        |name: &[u8]| HeaderName::from_bytes(name).is_ok() && !name.eq_ignore_ascii_case(b"chunked");
+    let is_other = |name: &[u8]| {
+        field_list::is_name(&name.to_ascii_lowercase()) && !name.eq_ignore_ascii_case(b"chunked")
+    };
     let mut others = codings.peekable();
     match ends_chunked && others.peek().is_some() && others.all(is_other) {
         true => Err(Refusal::UnknownCoding),
@@ -249,10 +237,10 @@ fn decimal(digits: &[u8]) -> Option<u64> {
 
 /// RFC 9112 section 9.3. Listing a framing field or `Host` in `Connection` makes the request ambiguous (RFC 9110
 /// section 7.6.1).
-fn keep_alive(headers: &HeaderMap, is_http11: bool) -> Result<bool, Refusal> {
+fn keep_alive(headers: &FieldList, is_http11: bool) -> Result<bool, Refusal> {
     let (mut keep_alive, mut close) = (is_http11, false);
-    for value in headers.get_all(CONNECTION) {
-        for option in value.as_bytes().split(|byte| *byte == b',') {
+    for value in headers.all("connection") {
+        for option in value.split(|byte| *byte == b',') {
             let option = trim(option);
             let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
             if is("content-length") || is("transfer-encoding") || is("host") {

@@ -22,19 +22,20 @@ use tokio::sync::mpsc;
 
 use super::{
     body::{Decoder, Piece},
-    head::{Head, Length},
+    head::Length,
     wire::Wire,
 };
 use crate::{
     client::Shared, refusal::Refusal, slow_reader::SlowReaderGuard, timer::Timer, transport::Transport,
 };
 
+type PieceSender = mpsc::Sender<Result<Bytes, Refusal>>;
+
 /// The connection's end of a request body.
 pub(super) struct Pump {
     decoder: Decoder,
     /// `None` once the body is complete, has failed, or has no reader.
-    sender: Option<mpsc::Sender<Result<Bytes, Refusal>>>,
-    demand: Arc<Demand>,
+    reader: Option<(PieceSender, Arc<Demand>)>,
     timer: Timer,
     rate_guard: SlowReaderGuard,
     bytes: u64,
@@ -59,44 +60,27 @@ struct Reader {
 }
 
 /// Both ends of the body of a request.
-pub(super) fn of(head: &Head) -> (Pump, RequestBody) {
-    let demand = Arc::new(Demand::default());
-    let decoder = Decoder::new(head.length);
+#[inline]
+pub(super) fn of(length: Length, expects_continue: bool) -> (Pump, RequestBody) {
     let mut pump = Pump {
-        decoder,
-        sender: None,
-        demand,
+        decoder: Decoder::new(length),
+        reader: None,
         timer: Timer::default(),
         rate_guard: SlowReaderGuard::default(),
         bytes: 0,
-        is_complete: head.length == Length::Known(0),
-        owes_continue: head.expects_continue,
+        is_complete: length == Length::Known(0),
+        owes_continue: expects_continue,
     };
     if pump.is_complete {
         return (pump, Empty::new().map_err(|never| match never {}).boxed_unsync());
     }
-    let (sender, receiver) = mpsc::channel(1);
-    let bytes_left = pump.decoder.bytes_left();
-    pump.sender = Some(sender);
-    let reader = Reader { receiver, demand: pump.demand.clone(), bytes_left, is_over: false };
+    let ((sender, receiver), demand) = (mpsc::channel(1), Arc::<Demand>::default());
+    pump.reader = Some((sender, Arc::clone(&demand)));
+    let reader = Reader { receiver, demand, bytes_left: pump.decoder.bytes_left(), is_over: false };
     (pump, reader.boxed_unsync())
 }
 
 impl Pump {
-    /// For a request without a body.
-    pub(super) fn none() -> Self {
-        Self {
-            decoder: Decoder::new(Length::Known(0)),
-            sender: None,
-            demand: Arc::default(),
-            timer: Timer::default(),
-            rate_guard: SlowReaderGuard::default(),
-            bytes: 0,
-            is_complete: true,
-            owes_continue: false,
-        }
-    }
-
     /// Whether the whole body was taken from the connection.
     pub(super) fn is_complete(&self) -> bool {
         self.is_complete
@@ -121,11 +105,9 @@ impl Pump {
         shared: &Shared,
         may_continue: bool,
     ) -> Poll<Refusal> {
-        if self.sender.is_none() {
-            return Poll::Pending;
-        }
-        self.demand.waker.register(cx.waker());
-        if !self.demand.wanted.load(Ordering::Acquire) {
+        let Some((_, demand)) = &self.reader else { return Poll::Pending };
+        demand.waker.register(cx.waker());
+        if !demand.wanted.load(Ordering::Acquire) {
             return Poll::Pending;
         }
         if std::mem::take(&mut self.owes_continue) && may_continue {
@@ -135,16 +117,17 @@ impl Pump {
             match self.decode(wire, shared) {
                 Ok(Piece::Data(bytes)) => {
                     self.timer.clear();
-                    self.demand.wanted.store(false, Ordering::Release);
                     // The channel is empty on demand, so this fails only if the reader is gone.
-                    if self.sender.as_ref().is_none_or(|sender| sender.try_send(Ok(bytes)).is_err()) {
-                        self.sender = None;
-                    }
+                    self.reader.take_if(|(sender, demand)| {
+                        demand.wanted.store(false, Ordering::Release);
+                        sender.try_send(Ok(bytes)).is_err()
+                    });
                     return Poll::Pending;
                 }
                 Ok(Piece::End) => {
-                    self.demand.complete.store(true, Ordering::Release);
-                    self.sender = None;
+                    if let Some((_sender, demand)) = self.reader.take() {
+                        demand.complete.store(true, Ordering::Release);
+                    }
                     return Poll::Pending;
                 }
                 Ok(Piece::More) => match wire.poll_read(cx, shared) {
@@ -176,7 +159,7 @@ impl Pump {
         wire: &mut Wire<T>,
         shared: &Shared,
     ) -> Result<Piece, Refusal> {
-        self.sender = None;
+        self.reader = None;
         self.decode(wire, shared)
     }
 
@@ -195,7 +178,7 @@ impl Pump {
     }
 
     fn fail(&mut self, refusal: Refusal) -> Refusal {
-        if let Some(sender) = self.sender.take() {
+        if let Some((sender, _)) = self.reader.take() {
             // A full channel means that the reader is behind; the closed channel will tell it.
             let _ = sender.try_send(Err(refusal));
         }

@@ -4,12 +4,13 @@ use std::{
     fs::File,
     future::Future,
     io,
+    ops::Range,
     pin::pin,
     task::{Context, Poll},
 };
 
 use bytes::Bytes;
-use starling_base::handler::{BodyError, ClientBody, ClientResponse};
+use starling_base::handler::{BodyError, ClientBody, Response};
 use tokio::time::Instant;
 
 use super::{
@@ -56,12 +57,8 @@ pub(super) struct Responder<'a, T> {
 
 impl<T: Transport> Responder<'_, T> {
     /// Writes the response. Returns whether the connection can be reused.
-    pub(super) async fn run(
-        mut self,
-        asked: &RequestInfo,
-        mut response: ClientResponse,
-    ) -> Result<bool, Abort> {
-        let bytes = body_bytes(&response);
+    pub(super) async fn run(mut self, asked: &RequestInfo, response: &mut Response) -> Result<bool, Abort> {
+        let bytes = body_bytes(response);
         let status = response.status;
         let framing = Framing::of(asked.is_head, asked.is_http11, status, bytes);
         let keep_alive = asked.keep_alive
@@ -73,9 +70,8 @@ impl<T: Transport> Responder<'_, T> {
             true if asked.is_http11 => Persistence::Default,
             true => Persistence::KeepAlive,
         };
-        write::head(&mut self.wire.output, status, &response.headers, framing, persistence);
+        write::head(&mut self.wire.output, status, &mut response.fields, framing, persistence);
         self.body(framing, &mut response.body).await?;
-        response.body.finish();
         Ok(keep_alive && !self.is_input_broken)
     }
 
@@ -88,6 +84,9 @@ impl<T: Transport> Responder<'_, T> {
     async fn body(&mut self, framing: Framing, body: &mut ClientBody) -> Result<(), Abort> {
         if framing == Framing::Bodyless {
             return self.send(Bytes::new(), b"").await;
+        }
+        if let Some((file, part)) = body.as_file_part() {
+            return self.file(&file, part, body).await;
         }
         let mut left = if let Framing::Length(bytes) = framing { Some(bytes) } else { None };
         if let (Some(bytes), Some(whole)) = (left, body.take_full()) {
@@ -123,7 +122,7 @@ impl<T: Transport> Responder<'_, T> {
     }
 
     /// Writes an in-memory body.
-    pub(super) async fn whole(&mut self, whole: Bytes, body: &mut ClientBody) -> Result<(), Abort> {
+    async fn whole(&mut self, whole: Bytes, body: &mut ClientBody) -> Result<(), Abort> {
         let length = whole.len();
         let mut rest = whole;
         if length <= COPIED_BYTES_MAX {
@@ -135,11 +134,11 @@ impl<T: Transport> Responder<'_, T> {
         Ok(())
     }
 
-    /// Writes all of a body that is a file of this many bytes.
-    pub(super) async fn file(&mut self, file: &File, bytes: u64, body: &mut ClientBody) -> Result<(), Abort> {
-        let mut rest = 0..bytes;
+    /// Writes a body that is a part of a file.
+    async fn file(&mut self, file: &File, part: Range<u64>, body: &mut ClientBody) -> Result<(), Abort> {
+        let mut rest = part.clone();
         let sent = self.drive(|wire, cx, taken| wire.poll_send_file(cx, file, &mut rest, taken)).await;
-        body.sent(rest.start as usize);
+        body.sent((rest.start - part.start) as usize);
         sent
     }
 

@@ -3,11 +3,15 @@
 use bytes::{BufMut, BytesMut};
 use http::{
     HeaderMap, HeaderValue, StatusCode,
-    header::{CONNECTION, CONTENT_LENGTH, DATE, TRANSFER_ENCODING, UPGRADE},
+    header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING, UPGRADE},
 };
+use starling_proto::FieldList;
 
 use super::date;
-use crate::{refusal::Refusal, respond::is_connection_field};
+use crate::{
+    refusal::Refusal,
+    respond::{declare_length, is_connection_field},
+};
 
 /// How the client finds the end of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,77 +46,53 @@ pub(super) enum Persistence {
     Default,
 }
 
-/// Writes the head of a final response.
+/// Writes the head of a final response, whose fields are [complete](crate::client::Client::complete).
 pub(super) fn head(
     output: &mut BytesMut,
     status: StatusCode,
-    headers: &HeaderMap,
+    fields: &mut FieldList,
     framing: Framing,
     persistence: Persistence,
 ) {
-    start(output, status);
-    let writes_length = match framing {
-        // A HEAD response or a 304 may tell the length that the body would have had; a 204 has none.
-        Framing::Bodyless => status == StatusCode::NO_CONTENT,
-        Framing::Length(_) | Framing::Chunked | Framing::UntilClose => true,
-    };
-    for (name, value) in headers {
-        if is_connection_field(name) || (writes_length && name == CONTENT_LENGTH) {
-            continue;
-        }
-        field(output, name.as_str().as_bytes(), value.as_bytes());
-    }
-    if !headers.contains_key(DATE) {
-        field(output, b"date", date::now().as_bytes());
-    }
     match framing {
-        Framing::Length(bytes) => {
-            output.put_slice(CONTENT_LENGTH.as_str().as_bytes());
-            output.put_slice(b": ");
-            decimal(output, bytes);
-            output.put_slice(b"\r\n");
-        }
-        Framing::Chunked => field(output, TRANSFER_ENCODING.as_str().as_bytes(), b"chunked"),
-        Framing::Bodyless | Framing::UntilClose => {}
+        Framing::Length(bytes) => declare_length(fields, bytes),
+        // A HEAD response or a 304 may tell the length that the body would have had; a 204 has none.
+        Framing::Bodyless if status != StatusCode::NO_CONTENT => {}
+        Framing::Bodyless | Framing::Chunked | Framing::UntilClose => fields.remove("content-length"),
+    }
+    start(output, status);
+    fields.write_http1(output);
+    if framing == Framing::Chunked {
+        field(output, TRANSFER_ENCODING.as_str().as_bytes(), b"chunked");
     }
     match persistence {
         Persistence::Close => field(output, CONNECTION.as_str().as_bytes(), b"close"),
         Persistence::KeepAlive => field(output, CONNECTION.as_str().as_bytes(), b"keep-alive"),
         Persistence::Default => {}
     }
-    output.put_slice(b"\r\n");
-}
-
-/// Starts the head of a 200. The caller writes the fields.
-pub(super) fn begin(output: &mut BytesMut) {
-    start(output, StatusCode::OK);
-}
-
-/// Ends a response head.
-pub(super) fn end(output: &mut BytesMut) {
     output.extend_from_slice(b"\r\n");
 }
 
 /// Writes the head of a 101: the connection goes on in `protocol` (RFC 9110 section 15.2.2).
-pub(super) fn switch(output: &mut BytesMut, headers: &HeaderMap, protocol: &HeaderValue) {
+pub(super) fn switch(output: &mut BytesMut, fields: &FieldList, protocol: &HeaderValue) {
     start(output, StatusCode::SWITCHING_PROTOCOLS);
-    for (name, value) in headers {
-        if !is_connection_field(name) && name != CONTENT_LENGTH {
-            field(output, name.as_str().as_bytes(), value.as_bytes());
+    for (name, value) in fields.iter() {
+        if name != b"content-length" {
+            field(output, name, value);
         }
     }
     field(output, CONNECTION.as_str().as_bytes(), b"upgrade");
     field(output, UPGRADE.as_str().as_bytes(), protocol.as_bytes());
-    output.put_slice(b"\r\n");
+    output.extend_from_slice(b"\r\n");
 }
 
 /// Writes what follows the last chunk: fields, if there are any (RFC 9112 section 7.1.2).
 pub(super) fn last_chunk(output: &mut BytesMut, trailers: Option<&HeaderMap>) {
-    output.put_slice(b"0\r\n");
+    output.extend_from_slice(b"0\r\n");
     for (name, value) in trailers.into_iter().flatten() {
         field(output, name.as_str().as_bytes(), value.as_bytes());
     }
-    output.put_slice(b"\r\n");
+    output.extend_from_slice(b"\r\n");
 }
 
 /// Writes an interim response (RFC 9110 section 15.2). `101` is not one: it ends HTTP on the connection.
@@ -122,11 +102,11 @@ pub(super) fn interim(output: &mut BytesMut, status: StatusCode, headers: &Heade
     }
     start(output, status);
     for (name, value) in headers {
-        if !is_connection_field(name) && name != CONTENT_LENGTH && name != UPGRADE {
+        if !is_connection_field(name.as_ref()) && name != CONTENT_LENGTH {
             field(output, name.as_str().as_bytes(), value.as_bytes());
         }
     }
-    output.put_slice(b"\r\n");
+    output.extend_from_slice(b"\r\n");
 }
 
 /// Writes a whole response to a request that was refused.
@@ -141,9 +121,9 @@ pub(super) fn refusal(output: &mut BytesMut, refusal: Refusal, is_head: bool) {
         field(output, b"allow", b"GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS");
     }
     field(output, b"connection", b"close");
-    output.put_slice(b"\r\n");
+    output.extend_from_slice(b"\r\n");
     if !is_head {
-        output.put_slice(text.as_bytes());
+        output.extend_from_slice(text.as_bytes());
     }
 }
 
@@ -159,44 +139,29 @@ pub(super) fn chunk_size(output: &mut BytesMut, bytes: usize) {
             break;
         }
     }
-    output.put_slice(&digits[at..]);
-    output.put_slice(b"\r\n");
+    output.extend_from_slice(&digits[at..]);
+    output.extend_from_slice(b"\r\n");
 }
 
 fn start(output: &mut BytesMut, status: StatusCode) {
     output.reserve(512);
     if status == StatusCode::OK {
-        output.put_slice(b"HTTP/1.1 200 OK\r\n");
+        output.extend_from_slice(b"HTTP/1.1 200 OK\r\n");
         return;
     }
-    output.put_slice(b"HTTP/1.1 ");
-    output.put_slice(status.as_str().as_bytes());
+    output.extend_from_slice(b"HTTP/1.1 ");
+    output.extend_from_slice(status.as_str().as_bytes());
     output.put_u8(b' ');
-    output.put_slice(status.canonical_reason().unwrap_or_default().as_bytes());
-    output.put_slice(b"\r\n");
+    output.extend_from_slice(status.canonical_reason().unwrap_or_default().as_bytes());
+    output.extend_from_slice(b"\r\n");
 }
 
+#[inline]
 fn field(output: &mut BytesMut, name: &[u8], value: &[u8]) {
-    output.reserve(name.len() + value.len() + 4);
-    output.put_slice(name);
-    output.put_slice(b": ");
-    output.put_slice(value);
-    output.put_slice(b"\r\n");
-}
-
-fn decimal(output: &mut BytesMut, number: u64) {
-    let mut digits = [0; 20];
-    let mut at = digits.len();
-    let mut rest = number;
-    loop {
-        at -= 1;
-        digits[at] = b'0' + (rest % 10) as u8;
-        rest /= 10;
-        if rest == 0 {
-            break;
-        }
-    }
-    output.put_slice(&digits[at..]);
+    output.extend_from_slice(name);
+    output.extend_from_slice(b": ");
+    output.extend_from_slice(value);
+    output.extend_from_slice(b"\r\n");
 }
 
 #[cfg(test)]
@@ -217,20 +182,10 @@ mod tests {
     }
 
     #[test]
-    fn a_head_has_one_length_and_no_fields_of_another_connection() {
-        let mut headers = HeaderMap::new();
-        for (name, value) in [
-            ("content-length", "99"),
-            ("transfer-encoding", "gzip"),
-            ("connection", "x"),
-            ("keep-alive", "timeout=5"),
-            ("date", "D"),
-            ("etag", "E"),
-        ] {
-            headers.insert(name, HeaderValue::from_static(value));
-        }
+    fn a_head_has_one_length() {
+        let mut headers = [("content-length", "99"), ("date", "D"), ("etag", "E")].into_iter().collect();
         let mut output = BytesMut::new();
-        head(&mut output, StatusCode::OK, &headers, Framing::Length(1234567890), Persistence::Close);
+        head(&mut output, StatusCode::OK, &mut headers, Framing::Length(1234567890), Persistence::Close);
         let expected = "HTTP/1.1 200 OK\r\ndate: D\r\netag: E\r\ncontent-length: 1234567890\r\nconnection: close\r\n\r\n";
         assert_eq!(std::str::from_utf8(&output), Ok(expected));
     }

@@ -12,11 +12,12 @@ use std::{
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::task::AtomicWaker;
+use http::Version;
 use parking_lot::Mutex;
-use starling_base::handler::{ClientBody, Handler};
+use starling_base::handler::{ClientBody, Response};
 use starling_proto::{
     http2::{Code, FieldList, Limits, Output, Request, Session},
-    http3::request::{HeadError, RequestHead},
+    http3::request::{CheckedHead, HeadError},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -25,11 +26,14 @@ use tokio::{
 };
 use tokio_util::io::{poll_read_buf, poll_write_buf};
 
-use super::{
-    fast_path,
-    stream::{self, SharedSession, StreamRef},
+use super::stream::{self, SharedSession, StreamRef};
+use crate::{
+    client::Client,
+    refusal::Refusal,
+    stream::{Started, lines},
+    timer::Timer,
+    transport::Transport,
 };
-use crate::{client::Client, timer::Timer, transport::Transport};
 
 const READ_BYTES: usize = 16 << 10;
 /// The interval of the check for idle and stalled connections.
@@ -45,7 +49,7 @@ thread_local! {
 }
 
 /// Serves a connection to its end. The caller has already read `unread` from it.
-pub(crate) async fn serve<T: Transport, H: Handler>(io: T, unread: Bytes, client: Arc<Client>, handler: &H) {
+pub(crate) async fn serve<T: Transport>(io: T, unread: Bytes, client: Arc<Client>) {
     let limits = &client.shared.limits;
     let session = Session::new(Limits {
         streams_max: limits.streams_max,
@@ -64,7 +68,7 @@ pub(crate) async fn serve<T: Transport, H: Handler>(io: T, unread: Bytes, client
         served: 0,
         has_failed: false,
     };
-    if connection.run(handler).await.is_ok() {
+    if connection.run().await.is_ok() {
         // The connection ends either way.
         let _ = timeout(LINGER_TIME, connection.close()).await;
     }
@@ -87,14 +91,16 @@ struct Connection<T> {
 
 /// The reason why a stream needs a task.
 enum Work {
-    /// The head is `None` if it is too large.
-    Serve(Option<RequestHead>),
+    /// A body may follow the head.
+    Receive(Result<CheckedHead, Refusal>),
+    /// The response is not all there.
+    Serve(Started),
     /// A hit waits until this many bytes of its body are sent.
     Finish(ClientBody, usize),
 }
 
 impl<T: Transport> Connection<T> {
-    async fn run<H: Handler>(&mut self, handler: &H) -> io::Result<()> {
+    async fn run(&mut self) -> io::Result<()> {
         let mut drain = pin!(self.shared.client.graceful_close.clone().cancelled_owned());
         let mut is_drain_watched = false;
         let mut timer = Timer::default();
@@ -112,18 +118,18 @@ impl<T: Transport> Connection<T> {
                 }
                 timer.set(CHECK_INTERVAL);
             }
-            self.poll_io(cx, handler)
+            self.poll_io(cx)
         })
         .await
     }
 
     /// Alternates between one read and one write, so neither direction starves the other.
-    fn poll_io<H: Handler>(&mut self, cx: &mut Context<'_>, handler: &H) -> Poll<io::Result<()>> {
+    fn poll_io(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             ready!(coop::poll_proceed(cx)).made_progress();
             self.reap_tasks();
             if !self.input.is_empty() {
-                REQUEST.with_borrow_mut(|fields| self.dispatch(fields, handler));
+                REQUEST.with_borrow_mut(|fields| self.dispatch(fields));
             }
             let mut session = self.shared.session.lock();
             let may_read = !session.is_finished() && !session.is_congested();
@@ -169,16 +175,14 @@ impl<T: Transport> Connection<T> {
     }
 
     /// Handles the frames that have arrived. Tasks start afterwards, so a request that is reset at once costs none.
-    fn dispatch<H: Handler>(&mut self, fields: &mut FieldList, handler: &H) {
+    fn dispatch(&mut self, fields: &mut FieldList) {
         let (client, mut session) = (&self.shared.client, self.shared.session.lock());
         let (served_before, mut pending) = (self.served, Vec::new());
         while let Some(received) = session.receive(&mut self.input, fields).transpose() {
             match received {
                 Ok(request) => {
                     self.served += 1;
-                    pending.extend(
-                        accept(&mut session, request, fields, client, handler).map(|work| (request, work)),
-                    );
+                    pending.extend(accept(&mut session, request, fields, client).map(|work| (request, work)));
                 }
                 Err(code) => {
                     tracing::debug!(?code, peer = %client.peer, "an HTTP/2 connection failed");
@@ -193,10 +197,11 @@ impl<T: Transport> Connection<T> {
         if pending.len() < accepted {
             client.shared.counters.client_aborts.add((accepted - pending.len()) as u64);
         }
-        for (Request { id, has_body }, work) in pending {
+        for (Request { id, .. }, work) in pending {
             let stream = StreamRef { shared: Arc::clone(&self.shared), id };
             match work {
-                Work::Serve(head) => self.tasks.spawn(stream::serve(stream, head, has_body, handler.clone())),
+                Work::Receive(head) => self.tasks.spawn(stream::serve_with_body(stream, head)),
+                Work::Serve(started) => self.tasks.spawn(stream::serve(stream, started)),
                 Work::Finish(body, unsent) => self.tasks.spawn(stream::finish(stream, body, unsent)),
             };
         }
@@ -262,23 +267,33 @@ impl<T> Drop for Connection<T> {
     }
 }
 
+/// Takes a request as far as it gets without a task.
 fn accept(
     session: &mut Session,
     Request { id, has_body }: Request,
     fields: &FieldList,
     client: &Client,
-    handler: &impl Handler,
 ) -> Option<Work> {
-    if !has_body && let Some((body, unsent)) = fast_path::answer(session, id, fields, client, handler) {
-        if unsent > 0 {
-            return Some(Work::Finish(body, unsent));
-        }
-        body.finish();
-        session.release(id);
-        return None;
+    let head = match session.checked_head(id, fields, client.shared.limits.headers_max) {
+        Err(HeadError::Malformed) => return None,
+        head => head.map_err(|_| Refusal::HeadTooLarge),
+    };
+    if has_body {
+        return Some(Work::Receive(head));
     }
-    match session.request_head(id, fields, client.shared.limits.headers_max) {
-        Err(HeadError::Malformed) => None,
-        head => Some(Work::Serve(head.ok())),
+    let (Response { status, fields, mut body }, data) =
+        match Started::new(head, false, Version::HTTP_2, client).into_whole(client) {
+            Ok(whole) => whole,
+            Err(started) => return Some(Work::Serve(started)),
+        };
+    let length = data.len();
+    session.send_fields(id, lines(Some(&status), &fields), length == 0).ok()?;
+    let unsent = if length == 0 { 0 } else { session.send_data(id, data, true).ok()? };
+    body.sent(length - unsent);
+    if unsent > 0 {
+        return Some(Work::Finish(body, unsent));
     }
+    body.finish();
+    session.release(id);
+    None
 }

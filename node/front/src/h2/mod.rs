@@ -2,12 +2,10 @@
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | [`connection`] | reads, writes, starts streams and closes |
-//! | [`fast_path`] | answers cache hits without a task |
-//! | [`stream`] | serves any other request in a task |
+//! | [`connection`] | reads, writes, answers what need not wait, and closes |
+//! | [`stream`] | serves a request that has to wait, in a task |
 
 mod connection;
-mod fast_path;
 mod stream;
 
 pub(crate) use connection::serve;

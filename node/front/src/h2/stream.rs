@@ -8,12 +8,13 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
-use http::{HeaderMap, Method, StatusCode, Version};
+use http::{StatusCode, Version};
 use parking_lot::Mutex;
-use starling_base::handler::{ClientBody, Handler};
+use starling_base::handler::ClientBody;
 use starling_proto::{
+    FieldList,
     http2::{Code, Session, StreamGone},
-    http3::request::RequestHead,
+    http3::request::CheckedHead,
 };
 
 use crate::{
@@ -22,9 +23,8 @@ use crate::{
     respond::Abort,
     slow_reader::SlowReaderGuard,
     stream::{
-        self, Wire,
+        self, Started, Wire,
         body::{ChunkSource, Truncated},
-        request::{self, Pseudo},
     },
     timer::Timer,
 };
@@ -43,31 +43,20 @@ pub(super) struct StreamRef {
     pub id: u32,
 }
 
-/// Serves one request. `head` is `None` if it is too large.
-pub(super) async fn serve<H: Handler>(
-    stream: StreamRef,
-    head: Option<RequestHead>,
-    has_body: bool,
-    handler: H,
-) {
+/// Serves a request whose head did not end its stream.
+pub(super) async fn serve_with_body(stream: StreamRef, head: Result<CheckedHead, Refusal>) {
     let stream = Arc::new(stream);
     let client = &stream.shared.client;
-    let has_body = has_body && !stream.with(|session, id| session.is_body_read(id));
-    let is_head = head.as_ref().is_some_and(|head| head.method == Method::HEAD);
-    let head = head.ok_or(Refusal::HeadTooLarge).and_then(|mut head| {
-        let headers = std::mem::take(&mut head.headers);
-        request::read(head.method.clone(), Pseudo::of(&head), headers, has_body, client)
-    });
+    let has_body = !stream.with(|session, id| session.is_body_read(id));
+    let started = Started::new(head, has_body, Version::HTTP_2, client);
     let body = has_body.then(|| RequestBody(Arc::clone(&stream)));
-    stream::serve(
-        head,
-        is_head,
-        body,
-        (&mut ResponseSender::new(&stream), Version::HTTP_2),
-        client,
-        &handler,
-    )
-    .await;
+    stream::serve(started, body, &mut ResponseSender::new(&stream), client).await;
+}
+
+/// Serves a request without a body, whose response has to wait.
+pub(super) async fn serve(stream: StreamRef, started: Started) {
+    stream::serve(started, None::<RequestBody>, &mut ResponseSender::new(&stream), &stream.shared.client)
+        .await;
 }
 
 /// Waits until the session has sent the last `unsent` bytes of a hit.
@@ -98,11 +87,11 @@ impl StreamRef {
     fn send_fields(
         &self,
         status: Option<StatusCode>,
-        headers: &HeaderMap,
+        fields: &FieldList,
         is_last: bool,
     ) -> Result<(), Abort> {
-        let status = status.iter().map(|status| (&b":status"[..], status.as_str().as_bytes()));
-        Ok(self.with(|session, id| session.send_fields(id, status.chain(stream::pairs(headers)), is_last))?)
+        Ok(self
+            .with(|session, id| session.send_fields(id, stream::lines(status.as_ref(), fields), is_last))?)
     }
 }
 
@@ -180,16 +169,16 @@ impl<'a> ResponseSender<'a> {
 }
 
 impl Wire for ResponseSender<'_> {
-    fn inform(&mut self, status: StatusCode, headers: HeaderMap) {
+    fn inform(&mut self, status: StatusCode, fields: &FieldList) {
         let is_awaited = status == StatusCode::CONTINUE && !std::mem::replace(&mut self.has_continued, true);
         // Flow control does not cover heads, so an origin could pile them up behind a client that does not read.
         if is_awaited || !self.stream.with(|session, _| session.is_congested()) {
-            let _ = self.stream.send_fields(Some(status), &headers, false);
+            let _ = self.stream.send_fields(Some(status), fields, false);
         }
     }
 
-    async fn head(&mut self, status: StatusCode, headers: HeaderMap, is_last: bool) -> Result<(), Abort> {
-        self.stream.send_fields(Some(status), &headers, is_last)
+    async fn head(&mut self, status: StatusCode, fields: &FieldList, is_last: bool) -> Result<(), Abort> {
+        self.stream.send_fields(Some(status), fields, is_last)
     }
 
     async fn piece(&mut self, piece: Bytes, is_last: bool) -> Result<(), Abort> {
@@ -198,7 +187,7 @@ impl Wire for ResponseSender<'_> {
         self.drain(length, unsent).await
     }
 
-    async fn end(&mut self, trailers: Option<HeaderMap>) -> Result<(), Abort> {
+    async fn end(&mut self, trailers: Option<FieldList>) -> Result<(), Abort> {
         match trailers {
             Some(trailers) => self.stream.send_fields(None, &trailers, true),
             None => self.piece(Bytes::new(), true).await,

@@ -6,7 +6,6 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use quinn::{ConnectionError, RecvStream, SendStream, VarInt};
-use starling_base::handler::Handler;
 use starling_proto::http3::{Code, control};
 use tokio::{
     task::JoinSet,
@@ -32,7 +31,7 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 const GOODBYE_TIME: Duration = Duration::from_secs(5);
 
 /// Serves a connection to its end; `first` is a request that came already.
-pub(super) async fn serve<H: Handler>(link: Link, first: Option<(SendStream, RecvStream)>, handler: &H) {
+pub(super) async fn serve(link: Link, first: Option<(SendStream, RecvStream)>) {
     let link = Arc::new(link);
     let limits = &link.client.shared.limits;
     match timeout(limits.head_timeout, greet(&link)).await {
@@ -48,7 +47,7 @@ pub(super) async fn serve<H: Handler>(link: Link, first: Option<(SendStream, Rec
                 served: 0,
                 cancelled: 0,
             };
-            connection.run(first, handler).await;
+            connection.run(first).await;
         }
         Ok(None) => {}
         // The client allows no control stream (section 6.2).
@@ -81,20 +80,20 @@ struct Connection {
 }
 
 impl Connection {
-    async fn run<H: Handler>(mut self, first: Option<(SendStream, RecvStream)>, handler: &H) {
+    async fn run(mut self, first: Option<(SendStream, RecvStream)>) {
         let link = Arc::clone(&self.link);
         let mut streams = JoinSet::new();
         let (control_streams, mut hearing) = (Arc::<ControlStreams>::default(), JoinSet::new());
         let mut graceful_close = std::pin::pin!(link.client.graceful_close.clone().cancelled_owned());
         self.timer.set(LOOK_EVERY);
         if let Some((send, receive)) = first {
-            self.request(send, receive, handler, &mut streams).await;
+            self.request(send, receive, &mut streams).await;
         }
         // Returning drops the sets, which cancels the remaining work.
         loop {
             tokio::select! {
                 accepted = link.quic.accept_bi() => match accepted {
-                    Ok((send, receive)) => self.request(send, receive, handler, &mut streams).await,
+                    Ok((send, receive)) => self.request(send, receive, &mut streams).await,
                     Err(error) => return self.note_end(&error),
                 },
                 accepted = link.quic.accept_uni() => match accepted {
@@ -117,26 +116,21 @@ impl Connection {
         }
     }
 
-    async fn request<H: Handler>(
-        &mut self,
-        send: SendStream,
-        receive: RecvStream,
-        handler: &H,
-        streams: &mut JoinSet<End>,
-    ) {
+    async fn request(&mut self, send: SendStream, receive: RecvStream, streams: &mut JoinSet<End>) {
         if self.goodbye.is_some_and(|since| since.elapsed() >= GOODBYE_TIME) {
             return self.send_back(send, receive).await;
         }
         self.served += 1;
         let sender = ResponseSender::new(send, Arc::clone(&self.link));
-        match stream::answer_fast_path(sender, RequestReader::new(receive, Arc::clone(&self.link)), handler) {
+        match stream::begin(sender, RequestReader::new(receive, Arc::clone(&self.link))) {
             Answer::Ended(end) => {
                 self.note(end);
                 self.idle_since = Instant::now();
             }
             Answer::Waits(sender, pieces, body) => drop(streams.spawn(stream::finish(sender, pieces, body))),
-            Answer::None(sender, arriving, head) => {
-                streams.spawn(stream::serve(sender, arriving, head, handler.clone()));
+            Answer::Started(sender, started) => drop(streams.spawn(stream::resume(sender, started))),
+            Answer::Incomplete(sender, arriving, head) => {
+                drop(streams.spawn(stream::serve(sender, arriving, head)))
             }
         }
         if self.served >= self.link.client.shared.limits.requests_per_connection_max {

@@ -9,7 +9,7 @@ use quinn::{
     crypto::rustls::{HandshakeData, QuicServerConfig},
 };
 use starling_base::{
-    handler::{Handler, Scheme},
+    handler::Scheme,
     listen::{self, ConnectionLimiter, Drained},
 };
 use starling_proto::http3::Code;
@@ -22,8 +22,8 @@ use tokio_util::sync::CancellationToken;
 use super::{Handshake, Link, SEND_WINDOW, connection, number};
 use crate::{
     accept::admit,
-    alt_svc::{Offer, WithAltSvc},
-    client::{Client, Shared},
+    alt_svc::Offer,
+    client::{Begin, Client, Shared},
     settings::Limits,
     tls::{Tls, TlsError},
 };
@@ -91,8 +91,8 @@ fn transport(limits: &Limits) -> TransportConfig {
 }
 
 /// Accepts QUIC connections and serves them.
-pub(crate) struct QuicAcceptor<H> {
-    pub(crate) handler: H,
+pub(crate) struct QuicAcceptor {
+    pub(crate) handler: Begin,
     pub(crate) tls: Tls,
     pub(crate) shared: Arc<Shared>,
     pub(crate) limiter: ConnectionLimiter,
@@ -100,7 +100,7 @@ pub(crate) struct QuicAcceptor<H> {
     pub(crate) closing: CancellationToken,
 }
 
-impl<H: Handler> QuicAcceptor<H> {
+impl QuicAcceptor {
     /// Serves until `closing`, then until the remaining clients are gone or the drain times out.
     pub(crate) async fn run(self: Arc<Self>, listener: Listener) -> Drained {
         let Listener { endpoint, address } = listener;
@@ -174,9 +174,10 @@ impl<H: Handler> QuicAcceptor<H> {
         let local = SocketAddr::new(quic.local_ip().unwrap_or(address.ip()), address.port());
         let data = quic.handshake_data().and_then(|data| data.downcast::<HandshakeData>().ok());
         let shown = data.and_then(|data| data.server_name).and_then(|name| self.tls.shown(&name));
-        let client = Client::new(Arc::clone(&self.shared), (peer, local), (Scheme::Https, false), shown);
+        let handler = (self.handler.clone(), Offer::Made);
+        let client =
+            Client::new(Arc::clone(&self.shared), handler, (peer, local), (Scheme::Https, false), shown);
         let client = Arc::new(client);
-        let handler = WithAltSvc::new(self.handler.clone(), Arc::clone(&client), Offer::Made);
         let whole = async {
             if timeout_at(deadline, handshake.clone()).await.is_err() {
                 counters.timeout_handshake.increment();
@@ -185,7 +186,7 @@ impl<H: Handler> QuicAcceptor<H> {
             drop(turn);
         };
         let link = Link::new(quic.clone(), client, handshake.clone());
-        tokio::join!(whole, connection::serve(link, first, &handler));
+        tokio::join!(whole, connection::serve(link, first));
     }
 }
 

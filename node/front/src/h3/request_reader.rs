@@ -12,7 +12,7 @@ use quinn::RecvStream;
 use starling_proto::http3::{
     Code,
     frames::{Frame, Frames},
-    request::{HeadError, RequestHead, check_trailers},
+    request::{CheckedHead, HeadError, check_trailers},
 };
 
 use super::{Link, number};
@@ -55,14 +55,14 @@ impl RequestReader {
         self.stream.is_0rtt()
     }
 
-    pub(super) fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Result<RequestHead, Fault>> {
+    pub(super) fn poll_head(&mut self, cx: &mut Context<'_>) -> Poll<Result<CheckedHead, Fault>> {
         let limits = &self.link.client.shared.limits;
         let (bytes_max, fields_max) = (limits.head_bytes_max, limits.headers_max);
         // The first frame that is not skipped must be HEADERS.
         let Some(Frame::Headers(section)) = ready!(self.poll_frame(cx))? else {
             return Poll::Ready(Err(Fault::Refused(Refusal::HeadTooLarge)));
         };
-        Poll::Ready(RequestHead::read(section, bytes_max, fields_max).map_err(|error| self.fault(error)))
+        Poll::Ready(CheckedHead::read(section, bytes_max, fields_max).map_err(|error| self.fault(error)))
     }
 
     /// Whether nothing follows what was read.

@@ -10,10 +10,13 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version, header::CONTENT_LENGTH};
+use http::{Method, StatusCode, Version};
 use quinn::SendStream;
-use starling_base::handler::{ClientBody, Handler};
-use starling_proto::http3::{Code, fields::Writer, priority, request::RequestHead};
+use starling_base::handler::{ClientBody, Response};
+use starling_proto::{
+    FieldList,
+    http3::{Code, fields::Writer, priority, request::CheckedHead},
+};
 use tokio::time::{Instant, timeout};
 
 use super::{
@@ -21,89 +24,73 @@ use super::{
     request_reader::{Fault, RequestReader},
 };
 use crate::{
-    client::Client,
     refusal::Refusal,
     respond::Abort,
     slow_reader::SlowReaderGuard,
-    stream::{
-        self, End, Wire, fast_path,
-        request::{self, Pseudo},
-    },
+    stream::{self, End, Started, Wire},
     timer::Timer,
 };
 
-const EARLY_DATA: HeaderName = HeaderName::from_static("early-data");
-
 /// A request head, or why there is none.
-type Head = Result<RequestHead, Fault>;
+type Head = Result<CheckedHead, Fault>;
 
-/// The result of trying the fast path.
+/// How far a stream got without a task.
 #[allow(clippy::large_enum_variant, reason = "it is taken apart at once")]
 pub(super) enum Answer {
     /// The response was sent or cancelled.
     Ended(End),
     /// The response is partly sent, and the rest waits for the client.
     Waits(ResponseSender, [Bytes; 2], ClientBody),
-    /// The fast path declined, or the request is incomplete.
-    None(ResponseSender, RequestReader, Option<Head>),
+    /// The response is not all there.
+    Started(ResponseSender, Started),
+    /// The request has not all arrived, or must wait for the handshake.
+    Incomplete(ResponseSender, RequestReader, Option<Head>),
 }
 
-/// Tries the fast path, if the whole request has arrived.
-pub(super) fn answer_fast_path<H: Handler>(
-    mut sender: ResponseSender,
-    mut arriving: RequestReader,
-    handler: &H,
-) -> Answer {
+/// Takes a stream as far as it gets without waiting.
+pub(super) fn begin(mut sender: ResponseSender, mut arriving: RequestReader) -> Answer {
     // The task that continues the stream polls again with a real waker.
     let mut cx = Context::from_waker(Waker::noop());
-    let head = match arriving.poll_head(&mut cx) {
+    let mut head = match arriving.poll_head(&mut cx) {
         Poll::Ready(Ok(head)) => head,
-        Poll::Ready(fault) => return Answer::None(sender, arriving, Some(fault)),
-        Poll::Pending => return Answer::None(sender, arriving, None),
+        Poll::Ready(fault) => return Answer::Incomplete(sender, arriving, Some(fault)),
+        Poll::Pending => return Answer::Incomplete(sender, arriving, None),
     };
-    if arriving.poll_is_over(&mut cx) != Poll::Ready(true) {
-        return Answer::None(sender, arriving, Some(Ok(head)));
+    if !head.method.is_safe() || arriving.poll_is_over(&mut cx) != Poll::Ready(true) {
+        return Answer::Incomplete(sender, arriving, Some(Ok(head)));
     }
     let link = Arc::clone(&sender.link);
-    let mut writer = Writer::default();
-    writer.begin();
-    writer.field(b":status", b"200");
-    let asked = (&head.method, Version::HTTP_3);
-    let found = fast_path::find(
-        asked,
-        Pseudo::of(&head),
-        stream::pairs(&head.headers),
-        &link.client,
-        handler,
-        &mut writer,
-    );
-    let Some(mut body) = found else { return Answer::None(sender, arriving, Some(Ok(head))) };
-    writer.end();
-    let counters = &link.client.shared.counters;
-    counters.count_request(Version::HTTP_3);
     if arriving.is_early() {
-        counters.http3_early.increment();
+        mark_early(&mut head, &link);
     }
-    sender.prefer(&head.headers);
-    let bytes = body.take_full().unwrap_or_default();
-    if !bytes.is_empty() {
-        writer.begin_data(bytes.len());
+    sender.prefer(&head.fields);
+    let started = Started::new(Ok(head), false, Version::HTTP_3, &link.client);
+    let (Response { status, fields, body }, data) = match started.into_whole(&link.client) {
+        Ok(whole) => whole,
+        Err(started) => return Answer::Started(sender, started),
+    };
+    let mut writer = headers_frame(Some(status), &fields);
+    if !data.is_empty() {
+        writer.begin_data(data.len());
     }
-    let mut pieces = [writer.take(), bytes];
+    let mut pieces = [writer.take(), data];
     match sender.poll_write(&mut cx, &mut pieces) {
         Poll::Ready(Ok(())) => {
             sender.finish(body);
             Answer::Ended(End::Answered)
         }
-        Poll::Ready(Err(_)) => {
-            counters.client_aborts.increment();
-            Answer::Ended(End::Cancelled)
-        }
+        Poll::Ready(Err(abort)) => Answer::Ended(stream::ended(Err(abort), &link.client.shared)),
         Poll::Pending => Answer::Waits(sender, pieces, body),
     }
 }
 
-/// Sends the rest of a fast-path response.
+/// Serves a request without a body, whose response has to wait.
+pub(super) async fn resume(mut sender: ResponseSender, started: Started) -> End {
+    let link = Arc::clone(&sender.link);
+    stream::serve(started, None::<RequestReader>, &mut sender, &link.client).await
+}
+
+/// Sends the rest of a response from memory.
 pub(super) async fn finish(mut sender: ResponseSender, mut pieces: [Bytes; 2], body: ClientBody) -> End {
     let sent = sender.write(&mut pieces).await;
     match sent {
@@ -114,11 +101,10 @@ pub(super) async fn finish(mut sender: ResponseSender, mut pieces: [Bytes; 2], b
 }
 
 /// Serves one stream, whose head may have been read.
-pub(super) async fn serve<H: Handler>(
+pub(super) async fn serve(
     mut sender: ResponseSender,
     mut arriving: RequestReader,
     head: Option<Head>,
-    handler: H,
 ) -> End {
     let link = Arc::clone(&sender.link);
     let head_timeout = link.client.shared.limits.head_timeout;
@@ -128,60 +114,60 @@ pub(super) async fn serve<H: Handler>(
             .await
             .unwrap_or(Err(Fault::Refused(Refusal::HeadTimeout))),
     };
-    let version = Version::HTTP_3;
-    let (is_head, has_body, read) = match head {
+    let (started, has_body) = match head {
         Ok(mut head) => {
-            if arriving.is_early() && !heed_early(&mut head, &link).await {
+            if arriving.is_early() && !mark_early(&mut head, &link) && !link.is_proven().await {
                 return End::Cancelled;
             }
-            sender.prefer(&head.headers);
-            let is_head = head.method == Method::HEAD;
+            sender.prefer(&head.fields);
             match has_body(&mut arriving, &head, head_timeout).await {
-                Ok(has_body) => (is_head, has_body, check(head, has_body, &link.client)),
-                Err(refusal) => (is_head, false, Err(refusal)),
+                Ok(has_body) => (Started::new(Ok(head), has_body, Version::HTTP_3, &link.client), has_body),
+                Err(refusal) => (Started::refused(refusal, head.method == Method::HEAD), false),
             }
         }
-        Err(Fault::Refused(refusal)) => (false, false, Err(refusal)),
+        Err(Fault::Refused(refusal)) => (Started::refused(refusal, false), false),
         Err(Fault::Stream(code)) => {
             sender.end_with(code);
             return End::Cancelled;
         }
         Err(Fault::Gone) => return End::Cancelled,
     };
-    let pieces = has_body.then_some(arriving);
-    stream::serve(read, is_head, pieces, (&mut sender, version), &link.client, &handler).await
+    stream::serve(started, has_body.then_some(arriving), &mut sender, &link.client).await
 }
 
-/// 0-RTT data may be a replay (RFC 8470). Safe requests proceed at once, marked with `Early-Data`. Others wait for the
-/// handshake. Returns false if that fails.
+/// 0-RTT data may be a replay (RFC 8470). Safe requests proceed at once, marked with `Early-Data`. Returns false
+/// for the others, which must wait for the handshake.
 ///
 /// Origins that ignore `Early-Data` get these requests too. A ticket is valid once and at one node, so only the client
 /// can repeat them, as it may with any GET.
-async fn heed_early(head: &mut RequestHead, link: &Link) -> bool {
+fn mark_early(head: &mut CheckedHead, link: &Link) -> bool {
     link.client.shared.counters.http3_early.increment();
     if head.method.is_safe() {
-        head.headers.insert(EARLY_DATA, HeaderValue::from_static("1"));
-        return true;
+        head.fields.set("early-data", "1");
     }
-    link.is_proven().await
+    head.method.is_safe()
 }
 
 /// Some clients end the stream shortly after the head. That must not be mistaken for a body of unknown length.
 async fn has_body(
     arriving: &mut RequestReader,
-    head: &RequestHead,
+    head: &CheckedHead,
     time_limit: Duration,
 ) -> Result<bool, Refusal> {
     let is_over = poll_fn(|cx| arriving.poll_is_over(cx));
-    if head.method.is_safe() && !head.headers.contains_key(CONTENT_LENGTH) {
+    if head.method.is_safe() && !head.fields.has("content-length") {
         return timeout(time_limit, is_over).await.map(|is_over| !is_over).map_err(|_| Refusal::HeadTimeout);
     }
     Ok(is_over.now_or_never() != Some(true))
 }
 
-fn check(mut head: RequestHead, has_body: bool, client: &Client) -> Result<request::Head, Refusal> {
-    let headers = std::mem::take(&mut head.headers);
-    request::read(head.method.clone(), Pseudo::of(&head), headers, has_body, client)
+/// Encodes a head, or trailers if there is no status.
+fn headers_frame(status: Option<StatusCode>, fields: &FieldList) -> Writer {
+    let mut writer = Writer::default();
+    writer.begin();
+    stream::lines(status.as_ref(), fields).for_each(|(name, value)| writer.field(name, value));
+    writer.end();
+    writer
 }
 
 /// The sending half of a stream. Dropping it early resets the stream, so that a truncated response does not look
@@ -206,8 +192,8 @@ impl ResponseSender {
     }
 
     /// Applies the client's priority (RFC 9218).
-    fn prefer(&self, headers: &HeaderMap) {
-        let urgency = priority::urgency(headers);
+    fn prefer(&self, fields: &FieldList) {
+        let urgency = priority::urgency(fields);
         if urgency != priority::DEFAULT {
             // This fails only if the stream has ended, which the next write reports.
             let _ = self.stream.set_priority(i32::from(priority::DEFAULT) - i32::from(urgency));
@@ -265,7 +251,7 @@ impl ResponseSender {
         }
     }
 
-    /// Ends a fast-path response.
+    /// Ends a response from memory.
     fn finish(&mut self, mut body: ClientBody) {
         self.finish_stream();
         body.sent(body.bytes().unwrap_or_default() as usize);
@@ -282,31 +268,19 @@ impl ResponseSender {
         self.is_over = true;
         let _ = self.stream.reset(number(code));
     }
-
-    /// Encodes a HEADERS frame.
-    fn fields(status: Option<StatusCode>, headers: &HeaderMap) -> Bytes {
-        let mut writer = Writer::default();
-        writer.begin();
-        if let Some(status) = status {
-            writer.field(b":status", status.as_str().as_bytes());
-        }
-        headers.iter().for_each(|(name, value)| writer.field(name.as_str().as_bytes(), value.as_bytes()));
-        writer.end();
-        writer.take()
-    }
 }
 
 impl Wire for ResponseSender {
-    fn inform(&mut self, status: StatusCode, headers: HeaderMap) {
+    fn inform(&mut self, status: StatusCode, fields: &FieldList) {
         if self.unsent.is_empty() {
-            let mut pieces = [Self::fields(Some(status), &headers)];
+            let mut pieces = [headers_frame(Some(status), fields).take()];
             let _ = self.poll_write(&mut Context::from_waker(Waker::noop()), &mut pieces);
             [self.unsent] = pieces;
         }
     }
 
-    async fn head(&mut self, status: StatusCode, headers: HeaderMap, is_last: bool) -> Result<(), Abort> {
-        let mut pieces = [std::mem::take(&mut self.unsent), Self::fields(Some(status), &headers)];
+    async fn head(&mut self, status: StatusCode, fields: &FieldList, is_last: bool) -> Result<(), Abort> {
+        let mut pieces = [std::mem::take(&mut self.unsent), headers_frame(Some(status), fields).take()];
         self.write(&mut pieces).await?;
         if is_last {
             self.finish_stream();
@@ -326,9 +300,9 @@ impl Wire for ResponseSender {
         Ok(())
     }
 
-    async fn end(&mut self, trailers: Option<HeaderMap>) -> Result<(), Abort> {
+    async fn end(&mut self, trailers: Option<FieldList>) -> Result<(), Abort> {
         if let Some(trailers) = trailers {
-            self.write(&mut [Self::fields(None, &trailers)]).await?;
+            self.write(&mut [headers_frame(None, &trailers).take()]).await?;
         }
         self.finish_stream();
         Ok(())

@@ -7,38 +7,30 @@
 //! | --- | --- |
 //! | [`request`] | checks a request head |
 //! | [`body`] | a request body |
-//! | [`fast_path`] | answers that need no task of their own |
 
 pub(super) mod body;
-pub(super) mod fast_path;
-pub(super) mod request;
+mod request;
 
 use std::{
     future::{Future, poll_fn},
     pin::pin,
     sync::Arc,
     task::{Context, Poll},
-    time::Instant,
 };
 
 use bytes::Bytes;
-use http::{
-    HeaderMap, HeaderValue, StatusCode, Version,
-    header::{CONTENT_LENGTH, CONTENT_TYPE, DATE},
-};
+use http::{HeaderMap, Method, StatusCode, Version};
 use http_body_util::{BodyExt, Empty};
-use starling_base::handler::{
-    BodyError, ClientBody, ClientHead, ClientRequest, ClientResponse, ConnectionOptions, Handler, Interim,
-};
+use starling_base::handler::{Begun, BodyError, ClientBody, Interim, Response, Resume};
+use starling_proto::{FieldList, http3::request::CheckedHead};
 use tokio::sync::mpsc;
 
 use self::body::{BodySignals, ChunkSource, StreamBody};
 use super::{
     client::{Client, Shared},
-    forwarded,
     h1::date_now,
     refusal::Refusal,
-    respond::{Abort, body_bytes, remove_connection_fields},
+    respond::{Abort, body_bytes, declare_length, is_connection_field},
 };
 
 /// Interim responses that may wait; more are dropped.
@@ -47,13 +39,13 @@ const INTERIM_QUEUE: usize = 8;
 /// The sending half of a stream.
 pub(super) trait Wire: Send {
     /// Sends an interim response. A failure surfaces on the next send.
-    fn inform(&mut self, status: StatusCode, headers: HeaderMap);
+    fn inform(&mut self, status: StatusCode, fields: &FieldList);
 
     /// Sends the head of the response; `is_last` if nothing follows it.
     fn head(
         &mut self,
         status: StatusCode,
-        headers: HeaderMap,
+        fields: &FieldList,
         is_last: bool,
     ) -> impl Future<Output = Result<(), Abort>> + Send;
 
@@ -61,7 +53,7 @@ pub(super) trait Wire: Send {
     fn piece(&mut self, piece: Bytes, is_last: bool) -> impl Future<Output = Result<(), Abort>> + Send;
 
     /// Ends a response that was not ended with `is_last`.
-    fn end(&mut self, trailers: Option<HeaderMap>) -> impl Future<Output = Result<(), Abort>> + Send;
+    fn end(&mut self, trailers: Option<FieldList>) -> impl Future<Output = Result<(), Abort>> + Send;
 
     /// Ready when the client does not want the response any more.
     fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()>;
@@ -78,22 +70,78 @@ pub(super) enum End {
     Cancelled,
 }
 
-/// Serves one stream, whose request has a body if `pieces` are there.
-pub(super) async fn serve<W: Wire, P: ChunkSource, H: Handler>(
-    head: Result<request::Head, Refusal>,
+/// A request that the handler has seen, or that is refused.
+pub(super) struct Started {
     is_head: bool,
-    pieces: Option<P>,
-    (wire, version): (&mut W, Version),
+    state: Result<Accepted, Refusal>,
+}
+
+struct Accepted {
+    begun: Begun,
+    /// See [`Client::begin`].
+    port: Option<u16>,
+    body_bytes: Option<u64>,
+    expects_continue: bool,
+}
+
+impl Started {
+    /// Checks a head and hands it to the handler.
+    pub(super) fn new(
+        head: Result<CheckedHead, Refusal>,
+        has_body: bool,
+        version: Version,
+        client: &Client,
+    ) -> Self {
+        let is_head = head.as_ref().is_ok_and(|head| head.method == Method::HEAD);
+        let read = head.and_then(|head| request::read(head, has_body, version, client));
+        let state = read.map(|(request, expects_continue)| {
+            let body_bytes = request.body_bytes;
+            let (begun, port) = client.begin(request);
+            Accepted { begun, port, body_bytes, expects_continue }
+        });
+        Self { is_head, state }
+    }
+
+    pub(super) fn refused(refusal: Refusal, is_head: bool) -> Self {
+        Self { is_head, state: Err(refusal) }
+    }
+
+    /// Returns the response and all that follows its head, if they are in memory. Such a stream needs no task.
+    #[allow(clippy::result_large_err, reason = "it is taken apart at once")]
+    #[inline]
+    pub(super) fn into_whole(self, client: &Client) -> Result<(Response, Bytes), Self> {
+        match self.state {
+            Ok(Accepted { begun: Begun::Answered(mut response), port, .. }) if response.body.is_full() => {
+                let bytes = complete(&mut response, self.is_head, port, client);
+                let data = response.body.take_full().filter(|_| bytes != Some(0));
+                Ok((response, data.unwrap_or_default()))
+            }
+            _ => Err(self),
+        }
+    }
+}
+
+/// Serves one stream, whose request has a body if `pieces` are there.
+pub(super) async fn serve(
+    Started { is_head, state }: Started,
+    pieces: Option<impl ChunkSource>,
+    wire: &mut impl Wire,
     client: &Client,
-    handler: &H,
 ) -> End {
     let shared = &client.shared;
-    let answered = match head {
-        Ok(head) => answer(head, pieces, (&mut *wire, version), client, handler).await,
+    let answered = match state {
+        Ok(Accepted { begun: Begun::Answered(response), port, .. }) => Ok((response, port)),
+        Ok(Accepted { begun: Begun::Waits(resume), port, body_bytes, expects_continue }) => {
+            let pieces = pieces.map(|pieces| (pieces, body_bytes));
+            answer(resume, pieces, expects_continue, wire, client).await.map(|response| (response, port))
+        }
         Err(refusal) => Err(Some(refusal)),
     };
     match answered {
-        Ok(response) => ended(send(response, wire, is_head).await, shared),
+        Ok((mut response, port)) => {
+            let bytes = complete(&mut response, is_head, port, client);
+            ended(send(response, bytes, wire).await.inspect_err(|cut| wire.reset(*cut)), shared)
+        }
         Err(Some(refusal)) => {
             refuse(wire, refusal, shared, is_head).await;
             End::Answered
@@ -105,8 +153,12 @@ pub(super) async fn serve<W: Wire, P: ChunkSource, H: Handler>(
     }
 }
 
-pub(super) fn pairs(headers: &HeaderMap) -> impl Iterator<Item = (&[u8], &[u8])> {
-    headers.iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes()))
+/// The lines of a head, or of trailers if there is no status.
+pub(super) fn lines<'a>(
+    status: Option<&'a StatusCode>,
+    fields: &'a FieldList,
+) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+    status.map(|status| (&b":status"[..], status.as_str().as_bytes())).into_iter().chain(fields.iter())
 }
 
 pub(super) fn ended(sent: Result<(), Abort>, shared: &Shared) -> End {
@@ -116,49 +168,23 @@ pub(super) fn ended(sent: Result<(), Abort>, shared: &Shared) -> End {
     }
 }
 
-/// Runs the handler. Returns `Err(None)` if the client cancelled.
-async fn answer<W: Wire, P: ChunkSource, H: Handler>(
-    head: request::Head,
-    pieces: Option<P>,
-    (wire, version): (&mut W, Version),
+/// Waits for the handler. `pieces` come with their length, if that is known. Returns `Err(None)` if the client cancelled.
+async fn answer(
+    resume: Resume,
+    pieces: Option<(impl ChunkSource, Option<u64>)>,
+    mut owes_continue: bool,
+    wire: &mut impl Wire,
     client: &Client,
-    handler: &H,
-) -> Result<ClientResponse, Option<Refusal>> {
-    let arrived = Instant::now();
-    client.shared.counters.count_request(version);
-    if pieces.is_none() {
-        tokio::select! {
-            biased;
-            hit = fast_path::tiered(&head, version, client, handler) => if let Some(hit) = hit { return Ok(hit) },
-            () = poll_fn(|cx| wire.poll_gone(cx)) => return Err(None),
-        }
-    }
+) -> Result<Response, Option<Refusal>> {
     let news = Arc::new(BodySignals::default());
     let body = match pieces {
-        Some(pieces) => {
-            StreamBody::new(pieces, head.body_bytes, news.clone(), client.shared.clone()).boxed_unsync()
+        Some((pieces, bytes)) => {
+            StreamBody::new(pieces, bytes, news.clone(), client.shared.clone()).boxed_unsync()
         }
         None => Empty::new().map_err(|never| match never {}).boxed_unsync(),
     };
     let (interim_sender, mut interim) = mpsc::channel(INTERIM_QUEUE);
-    let mut owes_continue = head.expects_continue;
-    let mut headers = head.headers;
-    let (peer, scheme) =
-        forwarded::of(client.peer, client.scheme, &mut headers, &client.shared.trusted_proxies);
-    let options = ConnectionOptions::of(&headers, version, head.body_bytes);
-    let head = ClientHead {
-        method: head.method,
-        scheme,
-        authority: head.authority,
-        path_and_query: head.path_and_query,
-        version,
-        headers,
-        body_bytes: head.body_bytes,
-        peer,
-        interim: interim_sender,
-        options,
-    };
-    let mut handling = pin!(handler.handle(ClientRequest { head, body, arrived }));
+    let mut handling = resume(body, interim_sender);
     let response = loop {
         tokio::select! {
             biased;
@@ -185,56 +211,46 @@ async fn answer<W: Wire, P: ChunkSource, H: Handler>(
 }
 
 /// Sends an interim response (RFC 9113 section 8.1, RFC 9114 section 4.1). `101` exists in neither version.
-fn inform(wire: &mut impl Wire, Interim { status, mut headers }: Interim) {
+fn inform(wire: &mut impl Wire, Interim { status, headers }: Interim) {
     if status.is_informational() && status != StatusCode::SWITCHING_PROTOCOLS {
-        remove_connection_fields(&mut headers);
-        wire.inform(status, headers);
+        wire.inform(
+            status,
+            &headers.iter().filter(|(name, _)| !is_connection_field(name.as_ref())).collect(),
+        );
     }
 }
 
 async fn refuse(wire: &mut impl Wire, refusal: Refusal, shared: &Shared, is_head: bool) {
     shared.counters.refuse(refusal);
     let text = format!("{refusal}\n");
-    let mut headers = HeaderMap::new();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-    headers.insert(CONTENT_LENGTH, text.len().into());
-    headers.insert(DATE, date_now());
+    let mut fields = FieldList::default();
+    fields.add("content-type", "text/plain; charset=utf-8");
+    fields.set_number("content-length", text.len() as u64);
+    fields.add("date", date_now());
     // Failing means that the client has reset the stream, and is not waiting for a reason.
-    if wire.head(refusal.status(), headers, is_head).await.is_ok() && !is_head {
+    if wire.head(refusal.status(), &fields, is_head).await.is_ok() && !is_head {
         let _ = wire.piece(text.into(), true).await;
     }
 }
 
-async fn send<W: Wire>(mut response: ClientResponse, wire: &mut W, is_head: bool) -> Result<(), Abort> {
-    let bytes = body_bytes(&response);
-    let status = response.status;
-    let has_no_body = is_head || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
-    let mut headers = std::mem::take(&mut response.headers);
-    remove_connection_fields(&mut headers);
-    headers.entry(DATE).or_insert_with(date_now);
-    match bytes {
-        _ if status == StatusCode::NO_CONTENT => drop(headers.remove(CONTENT_LENGTH)),
-        Some(bytes) if !has_no_body => drop(headers.insert(CONTENT_LENGTH, bytes.into())),
-        _ => {}
+/// Completes the head of a response, and returns the number of bytes that follow it, if that is known.
+fn complete(response: &mut Response, is_head: bool, port: Option<u16>, client: &Client) -> Option<u64> {
+    client.complete(&mut response.fields, port);
+    if response.status == StatusCode::NO_CONTENT {
+        response.fields.remove("content-length");
     }
-    let is_empty = has_no_body || bytes == Some(0);
-    if let Err(cut) = wire.head(status, headers, is_empty).await {
-        wire.reset(cut);
-        return Err(cut);
+    if is_head || matches!(response.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
+        return Some(0);
     }
-    if is_empty {
-        response.body.finish();
-        return Ok(());
-    }
-    send_body(wire, bytes, response.body).await
+    body_bytes(response).inspect(|bytes| declare_length(&mut response.fields, *bytes))
 }
 
-async fn send_body<W: Wire>(wire: &mut W, bytes: Option<u64>, mut body: ClientBody) -> Result<(), Abort> {
-    if let Err(cut) = send_pieces(wire, bytes, &mut body).await {
-        wire.reset(cut);
-        return Err(cut);
+async fn send(mut response: Response, bytes: Option<u64>, wire: &mut impl Wire) -> Result<(), Abort> {
+    wire.head(response.status, &response.fields, bytes == Some(0)).await?;
+    if bytes != Some(0) {
+        send_pieces(wire, bytes, &mut response.body).await?;
     }
-    body.finish();
+    response.body.finish();
     Ok(())
 }
 
@@ -256,7 +272,7 @@ async fn send_pieces<W: Wire>(wire: &mut W, bytes: Option<u64>, body: &mut Clien
     if left.is_some_and(|left| left > 0) {
         return Err(Abort::Source);
     }
-    wire.end(body.take_trailers()).await
+    wire.end(body.take_trailers().as_ref().map(FieldList::from)).await
 }
 
 /// The next piece of the body, unless the client resets the stream meanwhile.

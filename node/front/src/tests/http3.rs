@@ -174,7 +174,7 @@ async fn a_request_reaches_the_handler_in_the_form_it_has_in_http1() {
     // Unknown frames are skipped.
     let response = pair.ask(&[&frame(0x21, b"grease"), &fields(&sent)[..]].concat()).await.unwrap();
     assert_eq!(response.status, 200);
-    assert_eq!(response.body, "GET a.example /x?y\ncookie: a=1; b=2\npriority: u=0, i\n");
+    assert_eq!(response.body, "GET a.example /x?y\npriority: u=0, i\ncookie: a=1; b=2\n");
     assert!(response.fields.contains("alt-svc: h3=\":443\"; ma=86400\n"), "{response:?}");
     assert_eq!(pair.front.counters.requests_http3.get(), 1);
 }
@@ -184,7 +184,7 @@ async fn a_fast_path_response_skips_the_state_machine() {
     let pair = pair(limits()).await;
     let response = pair.ask(&get("/at-hand/7")).await.unwrap();
     assert_eq!((response.status, &response.body[..]), (200, "xxxxxxx"));
-    assert_eq!(response.fields, "x-hand: left\nalt-svc: h3=\":443\"; ma=86400\n");
+    assert_eq!(response.fields, "x-hand: left\ndate: D\nalt-svc: h3=\":443\"; ma=86400\ncontent-length: 7\n");
     assert_eq!(pair.front.requests(), 0);
 }
 

@@ -22,7 +22,7 @@ use futures_util::{StreamExt, stream};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use http_body_util::BodyExt;
 use starling_base::handler::{
-    BodyError, ClientBody, ClientRequest, ClientResponse, FieldSink, Handler, Interim, PlainGet,
+    Begun, BodyError, ClientBody, ClientRequest, ClientResponse, Handler, Interim, Request, Response,
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -118,11 +118,28 @@ impl Handler for TestHandler {
         pending.1 = true;
         ClientResponse { status, headers: HeaderMap::new(), body: answer }
     }
+}
 
-    fn fast_path(&self, request: &PlainGet<'_>, fields: &mut impl FieldSink) -> Option<ClientBody> {
-        let bytes = request.target.strip_prefix("/at-hand/")?.parse().ok()?;
-        fields.put(b"x-hand", b"left");
-        Some(ClientBody::full(vec![b'x'; bytes].into()))
+/// Answers `/at-hand/LENGTH` without waiting, and leaves other requests to the [`TestHandler`].
+#[derive(Clone)]
+struct Immediate(TestHandler);
+
+impl Handler for Immediate {
+    async fn handle(&self, _: ClientRequest) -> ClientResponse {
+        unreachable!("the front calls only `begin`")
+    }
+
+    fn begin(&self, request: Request) -> Begun {
+        let Some(bytes) = request.target.strip_prefix("/at-hand/").and_then(|length| length.parse().ok())
+        else {
+            return self.0.begin(request);
+        };
+        let fields = [("x-hand", "left"), ("keep-alive", "timeout=5"), ("date", "D")].into_iter().collect();
+        Begun::Answered(Response {
+            status: StatusCode::OK,
+            fields,
+            body: ClientBody::full(vec![b'x'; bytes].into()),
+        })
     }
 }
 
@@ -165,7 +182,7 @@ fn begin(front: Front) -> (Running, super::Certificates) {
     let (counters, certificates, graceful_close) =
         (front.counters(), front.certificates(), front.graceful_close());
     let (seen, stop) = (teller.0.clone(), CancellationToken::new());
-    let ended = tokio::task::spawn(front.run(teller, stop.clone()));
+    let ended = tokio::task::spawn(front.run(Immediate(teller), stop.clone()));
     (Running { address, seen, counters, graceful_close, stop, ended }, certificates)
 }
 

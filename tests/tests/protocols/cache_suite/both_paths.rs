@@ -1,7 +1,6 @@
 //! Compares the fast path with the general path, for every response of the suite and for mixtures of them.
 //!
-//! A request with a field that the front does not know takes the general path. The suite's own requests all have such
-//! fields, so its responses are played here once more.
+//! A request with `Starling-Debug` takes the general path.
 
 use starling_tests::{Node, RawConn, Received, Reply, Request, TestOrigin};
 
@@ -46,7 +45,7 @@ async fn both_paths_send_the_same_bytes() {
         let mut client = node.connect().await;
         for codings in ["identity", "gzip, br"] {
             let plain = || Request::get(&format!("/{number}")).header("accept-encoding", codings);
-            let general = || plain().header("x-unknown", "1");
+            let general = || plain().header("starling-debug", "1");
             ask(&mut client, plain()).await;
             // The first finds the object packed, and the general path unpacks it for the second.
             let packed = ask(&mut client, plain()).await;
@@ -92,6 +91,7 @@ impl Answer {
 
 async fn ask(client: &mut RawConn, request: Request) -> Answer {
     let mut response = client.send(&request).await.expect("is answered");
+    response.headers.retain(|(name, _)| name != "starling-debug");
     // Only the order of lines with the same name has a meaning (RFC 9110 section 5.3).
     response.headers.sort_by(|one, other| one.0.cmp(&other.0));
     let is_hit = response.is_hit() && !response.cache_status().contains("stale-while-revalidate");

@@ -10,7 +10,7 @@ mod paths;
 mod private;
 mod ranges;
 mod responses;
-mod spellings;
+pub mod spellings;
 mod unkeyed;
 mod variants;
 

@@ -16,7 +16,7 @@ const RULES: [(&str, &str); 2] = [
 ];
 
 /// Kinds of origin, by the first label of the host.
-const ORIGINS: [&str; 6] = ["literal", "nginx", "tomcat", "iis", "whatwg", "chained"];
+pub const ORIGINS: [&str; 6] = ["literal", "nginx", "tomcat", "iis", "whatwg", "chained"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_spelling_of_a_path_shares_a_personal_page() {
@@ -62,11 +62,11 @@ fn page(request: &Received) -> Reply {
     }
 }
 
-fn is_personal(path: &str) -> bool {
+pub fn is_personal(path: &str) -> bool {
     path.starts_with("/account") || path.starts_with("/cart")
 }
 
-fn spellings() -> Vec<String> {
+pub fn spellings() -> Vec<String> {
     const SEPARATORS: &[&str] = &["/", "//", "%2f", "%5c", ";a/"];
     let parts: [&[&str]; 5] = [
         &["/static", "/x", "/cart", "/account", "/"],
@@ -81,7 +81,7 @@ fn spellings() -> Vec<String> {
 }
 
 /// The path that an origin of this kind serves for a target.
-fn read(kind: &str, target: &str) -> String {
+pub fn read(kind: &str, target: &str) -> String {
     let replace =
         |text: &str, escape: &str, plain| text.replace(escape, plain).replace(&escape.to_uppercase(), plain);
     let decode = |text: &str| {

@@ -2,18 +2,38 @@
 
 use std::sync::Arc;
 
-use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use starling_proto::{cache::purging, purge::Purge};
 
-use super::{Shared, service::Service, synthetic::Synthetic, types::ClientHead};
+use crate::{
+    ServiceSettings, Shared,
+    pipeline::{Answer, Filter},
+    synthetic::Synthetic,
+    types::Request,
+};
 
 /// Says whether the fields of a request carry a token that may purge a service.
 pub type PurgeGuard = Arc<dyn Fn(&HeaderMap, &str) -> bool + Send + Sync>;
 
+struct PurgeMethods(Arc<ServiceSettings>);
+
+pub(in crate::pipeline) fn compile(settings: &Arc<ServiceSettings>) -> Option<Box<dyn Filter>> {
+    Some(Box::new(PurgeMethods(Arc::clone(settings))))
+}
+
+impl Filter for PurgeMethods {
+    fn request(&self, shared: &Arc<Shared>, request: &Request) -> Option<Answer> {
+        (request.method != Method::GET && purging::is_purge(request.method.as_str())).then(|| {
+            let (shared, settings, request) = (Arc::clone(shared), Arc::clone(&self.0), request.clone());
+            Answer::Later(Box::pin(async move { purge(&shared, &settings, &request).await.into() }))
+        })
+    }
+}
+
 /// Executes the request as [`purging`] interprets it. Requires a token or an allowed address.
-pub async fn purge(shared: &Shared, service: &Service, request: &ClientHead) -> Synthetic {
-    let settings = &service.settings;
-    if !may_purge_by_address(service, request) && !(shared.purge_guard)(&request.headers, &settings.name) {
+async fn purge(shared: &Shared, settings: &ServiceSettings, request: &Request) -> Synthetic {
+    let headers = request.fields.to_map();
+    if !may_purge_by_address(settings, request) && !(shared.purge_guard)(&headers, &settings.name) {
         let text = "a purge needs `Authorization: Bearer TOKEN` with a token of scope `purge`, or an address of the service's `purge_from`";
         let mut answer = Synthetic::new(StatusCode::UNAUTHORIZED, "purge-refused", text);
         answer.headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"purge\""));
@@ -22,8 +42,8 @@ pub async fn purge(shared: &Shared, service: &Service, request: &ClientHead) -> 
     let asked = purging::Request {
         method: request.method.as_str(),
         authority: &request.authority,
-        path_and_query: &request.path_and_query,
-        headers: &request.headers,
+        path_and_query: &request.target,
+        headers: &headers,
         hosts: &settings.hosts,
     };
     let (selectors, mode) = match purging::asked(&asked, &settings.key, &settings.policy.tag_headers) {
@@ -48,10 +68,9 @@ pub async fn purge(shared: &Shared, service: &Service, request: &ClientHead) -> 
 
 /// Whether the client is in the service's `purge_from`. Requests marked as proxied do not qualify, because the address
 /// is the proxy's.
-fn may_purge_by_address(service: &Service, request: &ClientHead) -> bool {
+fn may_purge_by_address(settings: &ServiceSettings, request: &Request) -> bool {
     let address = request.peer.ip().to_canonical();
-    let is_passed_on = ["forwarded", "via", "x-forwarded-for", "x-real-ip"]
-        .iter()
-        .any(|name| request.headers.contains_key(*name));
-    !is_passed_on && service.settings.purge_from.iter().any(|network| network.contains(&address))
+    let is_passed_on =
+        ["forwarded", "via", "x-forwarded-for", "x-real-ip"].iter().any(|name| request.fields.has(name));
+    !is_passed_on && settings.purge_from.iter().any(|network| network.contains(&address))
 }

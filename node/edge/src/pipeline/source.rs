@@ -12,40 +12,38 @@ use starling_proto::{
     purge::{Purged, Stamp, Subject},
 };
 
-use super::{
+use crate::{
     Freshness, Shared,
-    forward::Forward,
     service::Service,
     upstream::{Reply, Requester},
 };
 
 /// Names a bucket where logs and errors name an origin.
-pub(super) const BUCKET: &str = "bucket";
+pub(crate) const BUCKET: &str = "bucket";
 /// An entry that a peer has applied arrives within this time, unless this node has a problem.
 const APPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// A lookup that a commit overtook is repeated up to this often.
 const LOOKUPS_MAX: usize = 4;
 
 impl Shared {
-    /// Asks the source. `request` is `forward` with its body, and `stamp` was taken before this call.
-    pub(super) async fn ask_source(
+    /// Asks the source. `stamp` was taken before this call.
+    pub(crate) async fn ask_source(
         &self,
         requester: &Requester,
         service: &Service,
-        forward: &Forward,
         request: Request,
         mut stamp: Stamp,
     ) -> Result<Reply, FetchError> {
         let request_ms = self.clock.now_ms();
         let mut tags = None;
         if let Some((buckets, settings)) = self.buckets.as_ref().zip(service.settings.bucket.as_ref()) {
-            buckets.caught_up().await;
+            buckets.caught_up().boxed().await;
             let has_origin = !service.settings.pool.origins.is_empty();
-            if matches!(forward.method, Method::GET | Method::HEAD) {
+            if matches!(request.method, Method::GET | Method::HEAD) {
                 let asked = SiteRequest {
-                    method: &forward.method,
-                    target: &forward.path_and_query,
-                    headers: &forward.headers,
+                    method: &request.method,
+                    target: &request.path_and_query,
+                    headers: &request.headers,
                     has_origin,
                     is_strict: service.settings.freshness == Freshness::Strict,
                 };
@@ -65,15 +63,16 @@ impl Shared {
                     }
                 }
             } else if !has_origin {
-                let mut response = SiteResponse::plain(StatusCode::METHOD_NOT_ALLOWED, &forward.method);
+                let mut response = SiteResponse::plain(StatusCode::METHOD_NOT_ALLOWED, &request.method);
                 response.headers.insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
                 return Ok(Reply::of_bucket(response, stamp, request_ms, request_ms));
             }
         }
+        let is_head = request.method == Method::HEAD;
         let mut response = self.recorder.fetch_origin(requester, service, request).await?;
         if let Some(tags) = tags {
             // An update without the field keeps the stored one, which has the origin's tags as well as these.
-            let is_update = response.status == StatusCode::NOT_MODIFIED || forward.method == Method::HEAD;
+            let is_update = response.status == StatusCode::NOT_MODIFIED || is_head;
             if !is_update || response.headers.contains_key(SURROGATE_KEY) {
                 response.headers.append(SURROGATE_KEY, tags);
             }
@@ -83,7 +82,7 @@ impl Shared {
 
     /// Whether this node has applied all that a peer's response is stamped with, after a short wait. Until it has, the
     /// response may be a page of a new release, while the scripts in this node's cache are of the old one.
-    pub(super) async fn applies_soon(&self, stamp: &Stamp) -> bool {
+    pub(crate) async fn applies_soon(&self, stamp: &Stamp) -> bool {
         if !self.has_applied(stamp) && self.trust.is_fenced(self.clock.up_ms()) {
             self.wait_for_stamp(|own| own.covers(stamp)).await;
         }

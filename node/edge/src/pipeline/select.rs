@@ -1,0 +1,117 @@
+//! Which service, route, key and variant a request selects. Every hop comes to the same result.
+
+use std::{cell::OnceCell, sync::Arc};
+
+use http::{HeaderMap, Method, header};
+use starling_proto::{
+    FieldList,
+    cache::{
+        encoding::{self, Accepted, Coding},
+        fields,
+        key::{self, PrimaryKey},
+        packed::Lines,
+        path::Readings,
+        reuse::FetchReason,
+        vary,
+    },
+};
+use starling_store::{Object, Variants};
+
+use super::deliver::Exit;
+use crate::{Service, Services, Shared, forward, types::Request, upstream::Requester};
+
+/// Why a request bypasses the cache, as an RFC 9211 `fwd` token.
+pub type Bypass = Option<&'static str>;
+
+/// The request's service, with its route applied.
+pub fn route<'a>(services: &'a Services, request: &Request) -> Option<(&'a Arc<Service>, Bypass)> {
+    let path = Readings::of(&request.target);
+    let service = services.for_authority(&request.authority)?;
+    let (route, has_bypassed_reading) = service.route_for(request, &path);
+    let service = route.unwrap_or(service);
+    let bypass = if !matches!(request.method, Method::GET | Method::HEAD) {
+        Some(FetchReason::Method.as_fwd())
+    } else if request.options.upgrade.is_some() || request.body_bytes != Some(0) {
+        // The body is not part of the key, so the response cannot be shared.
+        Some("request")
+    } else {
+        let by_filter = || service.pipeline.0.iter().any(|filter| filter.bypasses(request, &path));
+        (has_bypassed_reading || by_filter()).then_some(FetchReason::Bypass.as_fwd())
+    };
+    Some((service, bypass))
+}
+
+/// The request's key. It removes the hop-by-hop fields, which must affect neither key nor variant.
+pub fn key(service: &Service, request: &mut Request) -> PrimaryKey {
+    fields::remove_hop_by_hop(&mut request.fields);
+    let Request { scheme, authority, target, fields, .. } = request;
+    key::primary_key(&service.name, scheme.as_str(), authority, target, fields, &service.settings.key)
+}
+
+/// The request's cache directives, if the service obeys them.
+pub fn directives(service: &Service, request: &Request) -> HeaderMap {
+    if !service.settings.policy.honour_request_directives {
+        return HeaderMap::new();
+    }
+    let lines = request.fields.iter().filter(|(name, _)| matches!(*name, b"cache-control" | b"pragma"));
+    lines.collect::<FieldList>().to_map()
+}
+
+/// A request with its service and key, as the later stages read it. It owns nothing, so a hit counts no references.
+#[derive(Clone, Copy)]
+pub struct Exchange<'a> {
+    pub shared: &'a Shared,
+    pub service: &'a Service,
+    pub request: &'a Request,
+    pub key: &'a PrimaryKey,
+}
+
+impl<'a> Exchange<'a> {
+    pub fn new(shared: &'a Shared, service: &'a Service, request: &'a Request, key: &'a PrimaryKey) -> Self {
+        Self { shared, service, request, key }
+    }
+
+    pub fn exit(self, requester: &'a Requester) -> Exit<'a> {
+        let Self { shared, service, request, key } = self;
+        Exit { shared, service: Some(service), request, requester, key: Some(key) }
+    }
+
+    pub fn accepted(&self) -> Accepted {
+        Accepted::of(&self.request.fields)
+    }
+
+    /// Whether the request selects a variant of its key, regardless of freshness (RFC 9111 section 4.1).
+    pub fn selects<'v>(
+        &self,
+        vary: impl IntoIterator<Item = (&'v str, Option<&'v str>)>,
+        stored: &impl Lines,
+    ) -> bool {
+        let forwarded = OnceCell::new();
+        let edits = &self.service.settings.request_headers;
+        let matches = |(name, value): (&str, Option<&str>)| {
+            // Most pages vary only by this field, so avoid building the forwarded request.
+            if name == "accept-encoding" && edits.iter().all(|edit| *edit.name() != header::ACCEPT_ENCODING) {
+                return value == self.accepted().origin_accept_encoding();
+            }
+            let fields = forwarded
+                .get_or_init(|| forward::storable_fields(self.shared, self.service, self.request, false));
+            vary::has_value(fields, name, value)
+        };
+        vary.into_iter().all(matches)
+            && encoding::encoded_as(stored).is_none_or(|coding| self.accepted().takes(coding))
+    }
+
+    /// The same for an unpacked object.
+    pub fn selects_object(&self, object: &Object) -> bool {
+        let vary = object.head.vary.iter().map(|(name, value)| (&**name, value.as_deref()));
+        object.key_text == self.key.text && self.selects(vary, &object.head.headers)
+    }
+
+    /// The newest variant that the request selects.
+    pub fn choose<'v>(&self, variants: &'v Variants) -> Option<&'v Arc<Object>> {
+        variants
+            .objects
+            .iter()
+            .find(|object| object.coding == Coding::Identity && self.selects_object(object))
+    }
+}

@@ -1,0 +1,152 @@
+//! Turns the results of the state machine into responses, whose bodies may still have to arrive.
+
+use std::{ops::Range, sync::Arc};
+
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, StreamExt};
+use http::{HeaderMap, Method, StatusCode};
+use starling_proto::{
+    FieldList,
+    cache::{
+        encoding::{self, Coding},
+        fields, precondition,
+        range::{Multipart, Piece},
+    },
+};
+use starling_store::Object;
+use tokio::sync::oneshot;
+
+use super::{
+    cache_result::CacheResult,
+    compress, fill, hit,
+    pipeline::{
+        Delivery,
+        body::{Content, client_fields},
+        deliver,
+    },
+    request::RequestContext,
+    stream::{FillingReader, Refill},
+    types::{BodyError, ClientBody},
+    upstream::{Reply, ReplyBody},
+};
+
+type Stream = BoxStream<'static, Result<Bytes, BodyError>>;
+
+/// The first bytes of this stored body could not be read. Nothing was sent.
+pub struct Unreadable(pub Arc<Object>);
+
+/// Builds the client's response from a stored object.
+pub async fn object(
+    ctx: &RequestContext,
+    object: &Arc<Object>,
+    result: CacheResult,
+) -> Result<Delivery, Unreadable> {
+    let (exchange, now) = (ctx.exchange(), ctx.shared.clock.now_ms());
+    let mut response = Delivery::stored(&object.head, client_fields(object.head.headers.iter()), result, now);
+    if let Some(coding) = exchange.negotiate(&mut response, object.body.total(), object.head.response_ms) {
+        let sibling = if coding == Coding::Identity {
+            None
+        } else {
+            Box::pin(compress::choose(ctx, object, coding)).await
+        };
+        sibling.iter().for_each(|sibling| response.use_sibling(&sibling.head, now));
+        let object = sibling.as_ref().unwrap_or(object);
+        deliver::describe(exchange, object, &mut response.fields);
+        match exchange.content(&mut response, object.body.total()) {
+            Content::None => {}
+            Content::Part(part) => response.body = read(ctx, object, part).await?,
+            Content::Parts(multipart) => response.body = read_parts(ctx, object, &multipart),
+        }
+    }
+    ctx.personalise(&mut response.fields);
+    Ok(response)
+}
+
+fn read_parts(ctx: &RequestContext, object: &Arc<Object>, multipart: &Multipart) -> ClientBody {
+    let pieces: Vec<Stream> = multipart
+        .pieces()
+        .map(|piece| match piece {
+            Piece::Frame(bytes) => stream::once(async move { Ok(bytes) }).boxed(),
+            Piece::Body(part) => filling(ctx, object, part).into_stream(Vec::new()),
+        })
+        .collect();
+    ClientBody::stream(stream::iter(pieces).flatten().boxed(), Some(multipart.content_length()))
+}
+
+/// Reads part of the body. If it may have gaps, the first bytes are read before the head is sent, so that a damaged
+/// object can still become a miss.
+async fn read(
+    ctx: &RequestContext,
+    object: &Arc<Object>,
+    range: Range<u64>,
+) -> Result<ClientBody, Unreadable> {
+    let bytes = (range.end != u64::MAX).then(|| range.end - range.start);
+    if let Some(body) = bytes.and_then(|_| hit::from_memory(&object.body, range.clone())) {
+        return Ok(body);
+    }
+    match Box::pin(filling(ctx, object, range).start(object.body.is_arriving())).await {
+        Ok(stream) => Ok(ClientBody::stream(stream, bytes)),
+        Err(error) => {
+            tracing::debug!(%error, url = %object.url, request_id = ctx.requester.request_id, "a stored object cannot be read");
+            Err(Unreadable(Arc::clone(object)))
+        }
+    }
+}
+
+fn filling(ctx: &RequestContext, object: &Arc<Object>, range: Range<u64>) -> FillingReader {
+    FillingReader::new(Arc::clone(object), range, Some(Refill::of(ctx)))
+}
+
+/// Builds a response that is for this client only.
+pub fn uncacheable(ctx: &RequestContext, reply: Reply, mut result: CacheResult) -> Delivery {
+    let age_ms = reply.shared().map(|_| reply.age_ms(ctx.shared.clock.now_ms()));
+    let Reply { status, headers, mut body, source, upper, .. } = reply;
+    (result.fwd_status, result.origin, result.upper) = (Some(status.as_u16()), Some(source), upper);
+    let mut fields: FieldList =
+        headers.iter().filter(|(name, _)| !fields::is_for_this_cache(name.as_ref())).collect();
+    if let Some(age_ms) = age_ms {
+        // A peer sends all stored fields and no `Age`.
+        if status == StatusCode::NOT_MODIFIED {
+            precondition::reduce_to_not_modified(&mut fields);
+            headers.get_all("set-cookie").iter().for_each(|cookie| fields.add("set-cookie", cookie));
+        }
+        fields.set_number("age", age_ms / 1_000);
+    }
+    fields::remove_hop_by_hop(&mut fields);
+    let mut bytes = fill::content_length(&headers);
+    // A failed gRPC call has no length and no body, and its client expects the head to end the stream.
+    let is_over = bytes.is_none() && body.is_over();
+    let body = if let Some(tunnel) = body.take_tunnel() {
+        ClientBody::tunnel(tunnel)
+    } else if is_over || ctx.request.method == Method::HEAD || matches!(status.as_u16(), 204 | 304) {
+        ClientBody::empty()
+    } else {
+        let (trailers, receiver) = ctx.request.options.trailers.then(oneshot::channel).unzip();
+        let mut stream = body_stream(body, trailers);
+        if let Some(coding) = compress::for_pass(ctx.exchange(), status, &fields, bytes) {
+            encoding::mark_encoded(&mut fields, coding);
+            (stream, bytes) = (compress::encode(stream, coding), None);
+        }
+        receiver.into_iter().fold(ClientBody::stream(stream, bytes), ClientBody::with_trailers)
+    };
+    Delivery { status, fields, body, result, ttl_s: None }
+}
+
+/// Streams a body, and then sends its trailers to `trailers`.
+pub fn body_stream(body: ReplyBody, trailers: Option<oneshot::Sender<HeaderMap>>) -> Stream {
+    let stream = stream::unfold(Some((Box::new(body), trailers)), |state| async move {
+        let (mut body, sender) = state?;
+        match body.next().await {
+            Some(Ok(chunk)) => Some((Ok(chunk), Some((body, sender)))),
+            Some(Err(error)) => Some((Err(BodyError(error.to_string().into())), None)),
+            None => {
+                let (sender, mut trailers) = sender.zip(body.trailers())?;
+                fields::strip_trailers(&mut trailers);
+                // The client may have left.
+                let _ = sender.send(trailers);
+                None
+            }
+        }
+    });
+    stream.boxed()
+}
