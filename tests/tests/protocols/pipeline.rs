@@ -72,31 +72,44 @@ async fn both_ways_give_the_same_bytes_for_any_service() {
     let (spellings, mut compared) = (spellings::spellings(), 0);
     for (number, service) in services.iter().enumerate() {
         let host = format!("literal.s{number}.test");
-        for _ in 0..60 {
-            let (request, is_http2) = (request(&mut random).host(&host), random.random());
-            let general = request.clone().header("starling-debug", "1");
-            // The first request stores what the others get. A small object stays packed until the third.
+        for round in 0..60 {
+            // Every other target is new, because only a key's first object is packed.
+            let path = PATHS.choose(&mut random).expect("there are paths");
+            let target =
+                format!("{path}{}n={}", if path.contains('?') { '&' } else { '?' }, round % 2 * round);
+            let (earlier, request) =
+                (request(&target, &mut random).host(&host), request(&target, &mut random).host(&host));
+            let (general, is_http2) = (request.clone().header("starling-debug", "1"), random.random());
             let mut responses = Vec::new();
-            for request in [&request, &request, &general, &request] {
+            for request in [&earlier, &request, &request, &general, &request] {
                 responses.push(clients.send(request, is_http2).await);
             }
-            let expected = &responses[2];
-            for response in [&responses[1], &responses[3]]
+            let (expected, sent) =
+                (&responses[3], String::from_utf8_lossy(&request.encode(&host)).into_owned());
+            for response in [&responses[1], &responses[2], &responses[4]]
                 .into_iter()
-                .filter(|response| is_settled(response) && is_settled(expected))
+                .filter(|response| is_settled(response))
             {
-                let context = format!("{}\n{service}", String::from_utf8_lossy(&request.encode(&host)));
-                assert_eq!(head(response), head(expected), "{context}");
-                assert!(response.body == expected.body, "{context}");
-                compared += 1;
+                if let Some(seen) =
+                    response.header("x-seen-language").filter(|_| !service.contains("'accept-language'"))
+                {
+                    let language = sent.lines().find_map(|line| line.strip_prefix("accept-language: "));
+                    assert_eq!(
+                        seen,
+                        language.unwrap_or("none"),
+                        "the response is another variant's:\n{sent}"
+                    );
+                }
+                if is_settled(expected) {
+                    assert_eq!(head(response), head(expected), "{sent}\n{service}");
+                    assert!(response.body == expected.body, "{sent}\n{service}");
+                    compared += 1;
+                }
             }
-            if let Some(seen) =
-                expected.header("x-seen-language").filter(|_| !service.contains("'accept-language'"))
-            {
-                let sent = String::from_utf8_lossy(&request.encode(&host)).into_owned();
-                let language = sent.lines().find_map(|line| line.strip_prefix("accept-language: "));
-                assert_eq!(seen, language.unwrap_or("none"), "the response is another variant's:\n{sent}");
-            }
+            assert!(
+                !responses[2].is_hit() || expected.is_hit(),
+                "only the fast path has a hit:\n{sent}\n{service}"
+            );
         }
         for kind in ORIGINS {
             let personal: Vec<_> = spellings
@@ -167,9 +180,9 @@ fn service(number: usize, origin: &str, random: &mut StdRng) -> String {
     )
 }
 
-fn request(random: &mut StdRng) -> Request {
+fn request(target: &str, random: &mut StdRng) -> Request {
     let method = if random.random_ratio(1, 8) { "HEAD" } else { "GET" };
-    let mut request = Request::new(method, PATHS.choose(random).expect("there are paths"));
+    let mut request = Request::new(method, target);
     for (fields, chance) in [(FIELDS, 0.4), (CONDITIONS, 0.15)] {
         for (name, values) in fields {
             if random.random_bool(chance) {
