@@ -1,7 +1,8 @@
 //! Hits through the owner: a GET for a small object in the owner's memory.
 //!
-//! The owner chooses the response as for a hit of its own, and never waits or fetches. The requester checks the stamp against its own
-//! purges (P1) and keeps no copy. Whatever either side declines becomes an ordinary fetch, with its hedges and failovers.
+//! The owner chooses the response as for a hit of its own, and never waits or fetches. The requester checks the stamp
+//! against its own purges (P1) and keeps no copy. Whatever either side declines becomes an ordinary fetch, with its hedges
+//! and failovers.
 
 mod batch;
 

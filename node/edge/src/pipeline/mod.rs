@@ -33,7 +33,6 @@ use futures_util::future::BoxFuture;
 use http::StatusCode;
 use starling_proto::{FieldList, cache::path::Readings};
 
-use self::filters::{bypass, challenges, header_edits, hsts, https, loops, purge, redirect};
 pub use self::{
     deliver::Delivery,
     filters::{challenges::ChallengeAnswers, https::to_https, loops::is_loop, purge::PurgeGuard},
@@ -46,14 +45,14 @@ type Compile = fn(&Arc<ServiceSettings>) -> Option<Box<dyn Filter>>;
 
 /// The order of the filters in each stage.
 const ORDER: &[Compile] = &[
-    challenges::compile,
-    loops::compile,
-    purge::compile,
-    https::compile,
-    redirect::compile,
-    bypass::compile,
-    header_edits::compile,
-    hsts::compile,
+    filters::challenges::compile,
+    filters::loops::compile,
+    filters::purge::compile,
+    filters::https::compile,
+    filters::redirect::compile,
+    filters::bypass::compile,
+    filters::header_edits::compile,
+    filters::hsts::compile,
 ];
 
 /// One feature of a service. No method may block.

@@ -16,8 +16,9 @@ use http::StatusCode;
 use starling_proto::cache::reuse::FetchReason;
 
 use super::{
-    Answer, Delivery, Exchange, challenges,
+    Answer, Delivery, Exchange,
     deliver::{self, Exit},
+    filters::challenges,
     select,
 };
 use crate::{

@@ -8,7 +8,7 @@
 
 use http::{Method, Version};
 use memchr::{memchr, memchr_iter};
-use starling_base::handler::{ConnectionOptions, Request, Scheme};
+use starling_base::handler::{Request, Scheme};
 use starling_proto::{
     FieldList,
     cache::fields::trim,
@@ -108,17 +108,13 @@ pub(crate) fn parse(head: &[u8], client: &Client) -> Result<Head, Refusal> {
     };
     fields.remove("expect");
     let keep_alive = keep_alive(&fields, is_http11)?;
+    let version = if is_http11 { Version::HTTP_11 } else { Version::HTTP_10 };
+    let body_bytes = if let Length::Known(bytes) = length { Some(bytes) } else { None };
     let request = Request {
         method,
-        scheme: client.scheme,
-        authority,
-        target,
-        version: if is_http11 { Version::HTTP_11 } else { Version::HTTP_10 },
-        fields,
-        body_bytes: if let Length::Known(bytes) = length { Some(bytes) } else { None },
-        peer: client.peer,
-        options: ConnectionOptions::default(),
-        takes_file: false,
+        version,
+        body_bytes,
+        ..Request::get(client.scheme, authority, target, fields, client.peer)
     };
     Ok(Head { request, length, expects_continue, keep_alive })
 }

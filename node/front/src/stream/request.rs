@@ -1,11 +1,11 @@
 //! Checks a request head that came by HTTP/2 or HTTP/3 (RFC 9113 section 8.3, RFC 9114 section 4.3), and brings it into
 //! the same form as one that came by HTTP/1.1.
 //!
-//! The decoder has already refused invalid fields, upper-case names, unknown or misplaced pseudo-fields, connection-specific fields,
-//! and `TE` other than `trailers`.
+//! The decoder has already refused invalid fields, upper-case names, unknown or misplaced pseudo-fields,
+//! connection-specific fields, and `TE` other than `trailers`.
 
 use http::{Method, Version};
-use starling_base::handler::{ConnectionOptions, Request};
+use starling_base::handler::Request;
 use starling_proto::{FieldList, http3::request::CheckedHead};
 
 use crate::{client::Client, forwarded, refusal::Refusal, target};
@@ -60,18 +60,11 @@ pub(super) fn read(
     fields.remove("host");
     fields.remove("expect");
     join_cookies(&mut fields);
-    let (scheme, peer, options) = (client.scheme, client.peer, ConnectionOptions::default());
     let request = Request {
         method,
-        scheme,
-        authority,
-        target,
         version,
-        fields,
         body_bytes,
-        peer,
-        options,
-        takes_file: false,
+        ..Request::get(client.scheme, authority, target, fields, client.peer)
     };
     Ok((request, expects_continue))
 }

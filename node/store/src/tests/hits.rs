@@ -1,4 +1,4 @@
-//! The forms in which plain hits get objects: packed, and as files.
+//! The forms in which hits get objects: packed, and as files.
 
 use std::os::unix::fs::FileExt;
 
