@@ -44,6 +44,8 @@ pub fn run(plan: &Plan) {
     }
     let joiner = nodes - 1;
     let mut cluster = SimCluster::settled(plan.seed, &plan.cluster, &[joiner]);
+    // Each node greets all of its PoP, some dozens a second.
+    cluster.run(u64::from(plan.cluster.pop_size) / 50);
     let phases: [Phase; 10] = [quiet, kill, power_off, stop, join, loss, lossy_node, cut, restart, part];
     for (name, phase) in PHASES.iter().zip(phases) {
         if plan.phases.is_empty() || plan.phases.iter().any(|wanted| wanted == name) {

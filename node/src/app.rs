@@ -134,6 +134,9 @@ impl Running {
         if let Some((mesh, unstarted)) = core.mesh.as_ref().zip(unstarted) {
             let calls = Calls::new(&core, mesh, shared_certificates, analytics.clone(), admin_state.clone());
             mesh.start(unstarted, local, core.edge.clone(), calls.into_handler());
+            if let Some(roster) = core.roster.clone() {
+                mesh.spawn_while_member(roster.run());
+            }
         }
 
         let addresses = listeners.addresses(&config, core.mesh.as_ref(), &routing);

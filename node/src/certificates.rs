@@ -1,6 +1,11 @@
 //! Connects the ACME orderer to the services, the other nodes and the admin API.
 
-use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::future::{BoxFuture, FutureExt};
 use http::StatusCode;
@@ -130,6 +135,18 @@ impl admin::Certificates for AdminCertificates {
             }
         };
         self.shown.validity().into_iter().map(status).collect()
+    }
+
+    fn hand_over(&self) -> BoxFuture<'_, bool> {
+        self.uploads.hand_over().boxed()
+    }
+
+    fn export(&self) -> BTreeMap<String, String> {
+        self.uploads.export()
+    }
+
+    fn import(&self, records: BTreeMap<String, String>) -> BoxFuture<'_, Result<usize, ApiError>> {
+        async move { self.uploads.import(records).await.map_err(refused) }.boxed()
     }
 
     fn set(&self, name: String, pem: Option<String>) -> BoxFuture<'static, Result<Vec<String>, ApiError>> {

@@ -20,7 +20,7 @@ pub use starling_base::{
     tracer, trust,
 };
 pub use starling_bucket as bucket;
-pub use starling_cluster::{gossip, purges, region};
+pub use starling_cluster::{gossip, purges, region, roster};
 pub use starling_edge as edge;
 pub use starling_front as front;
 pub use starling_link as link;

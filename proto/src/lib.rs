@@ -15,6 +15,7 @@ mod node;
 pub mod popularity;
 pub mod purge;
 pub mod ring;
+pub mod roster;
 pub mod settings;
 pub mod sim;
 pub mod ticket;

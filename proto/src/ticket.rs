@@ -85,6 +85,9 @@ pub enum TicketError {
     NotOurs { name: String },
     #[error("the ticket of {name} expired on {}", date(*expires_ms))]
     Expired { name: String, expires_ms: UnixMs },
+    /// An operator has shut the node's key out of the mesh.
+    #[error("the ticket of {name} is revoked")]
+    Revoked { name: String },
     /// The ticket was issued to a different node.
     #[error("the ticket is that of {claimed}, but {shown_by} shows it")]
     OtherNode {

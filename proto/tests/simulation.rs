@@ -43,9 +43,9 @@ fn ms(ms: u64) -> Micros {
 
 const NONE: Errors = Errors { dead: 0, suspected: 0 };
 
-/// Heartbeats come every 500 ms; the last one may have come just before, and time is looked at once in that time.
-const PASSED_OVER_WITHIN: Micros = 2_000_000 + 2 * 500_000;
-const DEAD_WITHIN: Micros = 6_000_000 + 2 * 500_000;
+/// The timeouts, plus the time for a watcher's report and for each node's own probes.
+const PASSED_OVER_WITHIN: Micros = 2_000_000 + 5 * 500_000;
+const DEAD_WITHIN: Micros = 6_000_000 + 5 * 500_000;
 
 #[test]
 fn all_know_all_a_few_seconds_after_the_start() {
@@ -126,7 +126,7 @@ fn the_dead_are_passed_over_and_dead_to_their_whole_pop_within_the_bounds() {
             let mut cluster = cluster(seed);
             let since = cluster.sim.now();
             dies(&mut cluster, node);
-            cluster.run(8);
+            cluster.run(9);
             let within = |status, bound: Micros| {
                 cluster
                     .times_to(status, node, since)
@@ -139,7 +139,7 @@ fn the_dead_are_passed_over_and_dead_to_their_whole_pop_within_the_bounds() {
                 cluster.times_to(Status::Suspect, node, since)
             );
             assert!(within(Status::Dead, DEAD_WITHIN), "{:?}", cluster.times_to(Status::Dead, node, since));
-            let too_soon = |took: &Option<Micros>| took.is_some_and(|took| took < ms(6_000 - 500));
+            let too_soon = |took: &Option<Micros>| took.is_some_and(|took| took < ms(6_000 - 1_000));
             assert!(!cluster.times_to(Status::Dead, node, since).iter().any(too_soon));
             assert_eq!(cluster.errors(since), NONE, "and nobody else is");
         }
@@ -274,4 +274,23 @@ fn one_seed_is_one_run() {
         (cluster.sim.trace(), cluster.sim.events())
     };
     assert_eq!(run(), run());
+}
+
+#[test]
+fn in_a_pop_of_100_a_node_sends_little_and_a_death_is_known_within_ten_seconds() {
+    let settings = ClusterSettings { nodes: 100, pop_size: 100, regions: 1, ..ClusterSettings::default() };
+    let mut cluster = SimCluster::settled(1, &settings, &[]);
+    // The greetings of so many nodes take longer.
+    cluster.run(5);
+    cluster.sim.traffic_mut().clear();
+    cluster.run(5);
+    let sent = cluster.sim.traffic().spread(|second| second.bytes_out);
+    assert!(sent.mean < 60_000.0, "{sent:?}");
+
+    let since = cluster.sim.now();
+    cluster.unplug(7);
+    cluster.run(10);
+    let times = cluster.times_to(Status::Dead, 7, since);
+    assert!(times.iter().all(Option::is_some), "{times:?}");
+    assert_eq!(cluster.errors(since), NONE);
 }

@@ -7,26 +7,44 @@ use tokio::time::Instant;
 
 /// Wall time as it was at start, carried on by the monotonic clock.
 ///
-/// A step of the machine's clock while the node runs changes no age and no lifetime; it is seen at the
-/// next start.
+/// A step of the machine's clock changes no age and no lifetime. Whatever is compared with the time of another
+/// machine uses [`wall_ms`](Self::wall_ms), which follows such a step.
 ///
 /// It follows tokio's clock, so a test with `start_paused` advances it together with all timers.
 #[derive(Clone, Copy, Debug)]
 pub struct Clock {
     started: Instant,
     started_ms: UnixMs,
+    /// Like `started`, but tests do not advance it.
+    really_started: std::time::Instant,
 }
 
 impl Clock {
     /// Reads the machine's clocks.
     pub fn start() -> Self {
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Self { started: Instant::now(), started_ms: millis(since_epoch) }
+        Self {
+            started: Instant::now(),
+            started_ms: millis(since_epoch),
+            really_started: std::time::Instant::now(),
+        }
     }
 
     /// Milliseconds since the Unix epoch.
     pub fn now_ms(&self) -> UnixMs {
         self.started_ms + self.up_ms()
+    }
+
+    /// How far the machine's clock has been set since the start. Less than a second counts as 0.
+    pub fn step_ms(&self) -> i64 {
+        let expected_ms = self.started_ms + millis(self.really_started.elapsed());
+        let step_ms = unix_ms().wrapping_sub(expected_ms).cast_signed();
+        if step_ms.abs() < 1_000 { 0 } else { step_ms }
+    }
+
+    /// Like [`now_ms`](Self::now_ms), but follows the machine's clock when that is set.
+    pub fn wall_ms(&self) -> UnixMs {
+        self.now_ms().saturating_add_signed(self.step_ms())
     }
 
     /// Milliseconds since the node started.

@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use starling_proto::{
     NodeId,
-    purge::{Catalog, Change, EntryId, Hlc, Purge, Record},
+    purge::{Catalog, Change, EntryId, Hlc, Purge, Record, ServiceChange},
 };
 use tokio::sync::watch;
 
@@ -85,13 +85,22 @@ impl Records {
         let catalog = self.catalog();
         let at = {
             let mut last = self.last.lock();
-            *last = catalog.latest().max(*last).next(self.me, self.clock.now_ms());
+            *last = catalog.latest().max(*last).next(self.me, self.clock.wall_ms());
             *last
         };
         let change = Change::Record(Record { kind: kind.to_owned(), key: key.to_owned(), at, value }, purge);
         within("bytes with its purge", change.text_bytes(), Change::TEXT_BYTES_MAX)?;
         catalog.admits(&change).map_err(CommitError::Refused)?;
         (self.commit)(change).await
+    }
+
+    /// Commits a service or record from a backup with its original time, unless the catalog has a later one. Returns
+    /// whether it did.
+    pub async fn restore(&self, saved: ServiceChange) -> Result<bool, CommitError> {
+        if !self.catalog().lacks(&saved) {
+            return Ok(false);
+        }
+        (self.commit)(saved.into()).await.map(|_| true)
     }
 
     /// Records that are applied at once and stored nowhere.

@@ -42,10 +42,16 @@ pub(super) enum Operation {
     Create,
     Put(Space, String, Box<File>, Condition),
     Delete(Space, Vec<String>),
-    Release { tree: Tree, message: String, kept: usize },
+    Release {
+        tree: Tree,
+        message: String,
+        kept: usize,
+    },
     Rollback(u64),
     Clear,
     MoveHome,
+    /// Gives a bucket without releases those of this head, which is JSON.
+    Restore(String),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -101,8 +107,8 @@ impl Bucket {
         let (topology, me) = (self.shared.topology(), self.me());
         let home = match (operation, &head) {
             (Operation::MoveHome, _) => &me.region,
-            (_, Some(head)) => &head.home,
-            (_, None) => topology.first_region(),
+            (_, Some(head)) if !self.shared.is_closed(&head.home) => &head.home,
+            _ => topology.first_region(),
         };
         let mut nodes: Vec<_> =
             topology.live.iter().enumerate().filter(|(_, node)| node.region == home).collect();
@@ -182,7 +188,9 @@ impl Bucket {
     async fn commit_batch(&self, batch: &[Waiting], deadline: Instant) -> Result<Vec<Outcome>, BucketError> {
         self.reconcile_if_alone().await?;
         loop {
-            let old = self.head()?.unwrap_or_else(|| Head::new(&self.me().region));
+            let parts = &self.shared.parts;
+            let new = || Head::new(&self.me().region, parts.mesh.is_none(), parts.clock.wall_ms());
+            let old = self.head()?.unwrap_or_else(new);
             let mut draft = Draft { bucket: self, head: old.clone(), edits: BTreeMap::new() };
             let mut releases = Vec::new();
             let prepare = async {
@@ -251,7 +259,10 @@ impl Draft<'_> {
         operation: &Operation,
     ) -> Result<Result<Option<u64>, BucketError>, BucketError> {
         let parts = &self.bucket.shared.parts;
-        if matches!(operation, Operation::MoveHome) || parts.mesh.is_none() {
+        if matches!(operation, Operation::MoveHome)
+            || parts.mesh.is_none()
+            || self.bucket.shared.is_closed(&self.head.home)
+        {
             self.head.move_home(&parts.me.region);
         }
         if self.head.home != parts.me.region {
@@ -286,6 +297,13 @@ impl Draft<'_> {
                 }
                 self.head.current = *number;
                 return Ok(Ok(Some(*number)));
+            }
+            Operation::Restore(saved) => {
+                self.flush().await?;
+                if self.head.current != 0 {
+                    return Ok(Err(BucketError::Precondition("the bucket has releases already".to_owned())));
+                }
+                self.head.restore(Head::parse(saved)?);
             }
             Operation::Clear => {
                 self.edits.clear();

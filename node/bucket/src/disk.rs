@@ -92,16 +92,18 @@ impl Disk {
         self.0.damaged.get()
     }
 
-    /// Which of the blocks are here, and how many more bytes fit. The grace period of each starts again.
+    /// Which of the blocks are here, and how many more fit if `spare` bytes are freed. The grace period of each starts
+    /// again.
     pub async fn confirm(
         &self,
         bucket: &Arc<str>,
         ids: Vec<BlockId>,
         kind: Kind,
+        spare: u64,
     ) -> io::Result<(Vec<bool>, u64)> {
         let bucket = Arc::clone(bucket);
         self.modify(move |disk| {
-            Ok((ids.iter().map(|id| disk.confirm(&bucket, id)).collect(), disk.room(kind)))
+            Ok((ids.iter().map(|id| disk.confirm(&bucket, id)).collect(), disk.room(kind, spare)))
         })
         .await
     }
@@ -245,14 +247,20 @@ impl Inner {
         if self.confirm(bucket, id) && self.open(bucket, id).is_ok() {
             return Ok(false);
         }
-        if self.room(kind) >= id.bytes() {
+        if self.room(kind, 0) >= id.bytes() {
             return Ok(true);
         }
-        let why = match self.quota(kind) < id.bytes() {
-            true => format!("`buckets.disk_bytes_max` is {}", self.settings.disk_bytes_max),
-            false => format!("{} has no free space beyond its reserve", self.settings.dir.display()),
+        let (kind, why) = match self.quota(kind) < id.bytes() {
+            true => (
+                ErrorKind::QuotaExceeded,
+                format!("`buckets.disk_bytes_max` is {}", self.settings.disk_bytes_max),
+            ),
+            false => (
+                ErrorKind::StorageFull,
+                format!("{} has no free space beyond its reserve", self.settings.dir.display()),
+            ),
         };
-        Err(io::Error::new(ErrorKind::StorageFull, why))
+        Err(io::Error::new(kind, why))
     }
 
     fn quota(&self, kind: Kind) -> u64 {
@@ -262,12 +270,15 @@ impl Inner {
         }
     }
 
-    fn room(&self, kind: Kind) -> u64 {
+    fn room(&self, kind: Kind, spare: u64) -> u64 {
         // If the query fails, the next write detects a full disk.
         let free = statvfs(&self.settings.dir).map_or(u64::MAX, |disk| {
             let reserve = RESERVE_BYTES.min(disk.blocks().saturating_mul(disk.fragment_size()) / 3);
             let reserve = if kind == Kind::Data { reserve } else { reserve / 2 };
-            disk.blocks_available().saturating_mul(disk.fragment_size()).saturating_sub(reserve)
+            disk.blocks_available()
+                .saturating_mul(disk.fragment_size())
+                .saturating_add(spare)
+                .saturating_sub(reserve)
         });
         free.min(self.quota(kind))
     }

@@ -12,7 +12,7 @@ use starling_proto::{
 
 use super::{BucketError, codec, tree::Tree};
 
-const KIND: &str = "bucket";
+const KIND: &str = Record::BUCKET;
 const FORMAT: u32 = 1;
 const COMMITS_KEPT: usize = 8;
 /// A new home skips this many generations, so that its heads win over those that the old home still writes.
@@ -21,7 +21,7 @@ const MOVE_GENERATIONS: u64 = 1 << 24;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Head {
     format: u32,
-    /// Random. It tells apart buckets of one name that were created independently.
+    /// It tells apart buckets of one name that were created independently. The catalog keeps the lowest.
     #[serde(default)]
     history: u64,
     pub generation: u64,
@@ -56,8 +56,13 @@ pub(super) enum Space {
 }
 
 impl Head {
-    pub fn new(home: &str) -> Self {
-        Self { format: FORMAT, history: rand::random(), home: home.to_owned(), ..Self::default() }
+    /// The history ranks a bucket of a mesh before that of a lone node, and then the older one first. Earlier releases chose
+    /// it at random, so twelve set bits rank it after nearly all of theirs.
+    pub fn new(home: &str, is_alone: bool, now_ms: u64) -> Self {
+        let seconds = (now_ms / 1_000).min(u32::MAX.into());
+        let history =
+            0xfff << 52 | u64::from(is_alone) << 51 | seconds << 19 | rand::random_range(0..1 << 19);
+        Self { format: FORMAT, history, home: home.to_owned(), ..Self::default() }
     }
 
     pub fn of(catalog: &Catalog, bucket: &str) -> Result<Option<Self>, BucketError> {
@@ -116,6 +121,12 @@ impl Head {
             self.generation += MOVE_GENERATIONS;
             self.commits.clear();
         }
+    }
+
+    /// Takes the releases of a head from a backup.
+    pub fn restore(&mut self, saved: Self) {
+        (self.current, self.latest, self.releases) =
+            (saved.current, self.latest.max(saved.latest), saved.releases);
     }
 
     pub fn tree(&self, space: Space) -> Tree {

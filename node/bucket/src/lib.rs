@@ -22,6 +22,7 @@
 //! | `disk` | the blocks of this node |
 //! | `backup` | the copy of the head beside them |
 //! | `repair` | re-replication and garbage collection |
+//! | `handover`, `export` | the blocks of a node that is taken away; a whole bucket in a backup |
 //! | `site`, `rules` | a bucket as a web site; `_redirects` and `_headers` |
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -33,8 +34,10 @@ mod commit;
 mod content;
 mod disk;
 mod error;
+mod export;
 mod file;
 mod handle;
+mod handover;
 mod head;
 mod metrics;
 mod placement;
@@ -49,7 +52,7 @@ mod site;
 mod tests;
 mod tree;
 
-use std::{io, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -58,7 +61,8 @@ use starling_link::Link;
 use starling_proto::{
     NodeId,
     members::View,
-    purge::{Catalog, Change, EntryId, Stamp},
+    purge::{Catalog, Change, EntryId, Region, Stamp},
+    roster::Roster,
 };
 use tokio::{sync::watch, time::Instant};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -67,6 +71,7 @@ pub use self::{
     block::{BLOCK_BYTES, BlockId},
     content::{ByteStream, Content},
     error::BucketError,
+    export::Inventory,
     file::{Condition, File, check_key, content_type},
     handle::{Bucket, Holder, Progress, Receipt},
     placement::Member,
@@ -80,6 +85,8 @@ use self::{disk::Disk, placement::Topology};
 
 /// Requests wait this long for a node that has started, or returned, to catch up with the logs.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// On a full disk the cache gives way in steps of this size.
+const SHRINK_BYTES: u64 = 64 << 20;
 
 /// The buckets of all services, as this node reaches them; a cheap handle.
 #[derive(Clone)]
@@ -115,6 +122,16 @@ pub trait Host: Send + Sync {
     fn commit(&self, change: Change, deadline: Instant) -> BoxFuture<'_, Result<EntryId, BucketError>>;
     /// Waits, for a bounded time, until all live nodes have applied an entry.
     fn progress(&self, id: EntryId) -> BoxFuture<'_, Progress>;
+
+    /// The bytes that the cache holds on the disk of the buckets.
+    fn cache_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Has the cache delete about so many bytes.
+    fn shrink_cache(&self, _bytes: u64) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
 }
 
 struct Shared {
@@ -132,6 +149,8 @@ struct Shared {
     counters: metrics::Counters,
     /// When a request first found this node behind the logs.
     behind_since: Mutex<Option<Instant>>,
+    /// Why the last repair pass of a bucket failed.
+    failures: Mutex<BTreeMap<String, String>>,
 }
 
 impl Buckets {
@@ -148,6 +167,7 @@ impl Buckets {
             queues: commit::Queues::default(),
             counters: metrics::Counters::default(),
             behind_since: Mutex::default(),
+            failures: Mutex::default(),
             parts,
         }))
     }
@@ -175,6 +195,16 @@ impl Buckets {
         Bucket { shared: Arc::clone(&self.0), name: service.into(), settings, space: head::Space::Live }
     }
 
+    /// The buckets that cannot be repaired, for the operator.
+    pub fn problems(&self) -> Vec<String> {
+        self.0
+            .failures
+            .lock()
+            .iter()
+            .map(|(name, why)| format!("the bucket of {name} is not repaired: {why}"))
+            .collect()
+    }
+
     /// Whether this node has caught up with the logs. It waits if the node has only just fallen behind.
     pub async fn caught_up(&self) -> bool {
         self.0.caught_up().await
@@ -197,6 +227,30 @@ impl Shared {
         let Some((_, view)) = &self.parts.mesh else { return Topology::alone(self.parts.me.clone()) };
         let voters = self.parts.catalog.borrow().shields().map(|(.., shields)| shields.0.len()).sum();
         Topology::of(&view.borrow(), voters)
+    }
+
+    /// Whether a bucket's home will never commit again, as that of a lone node that has joined a mesh.
+    fn is_closed(&self, home: &str) -> bool {
+        let Some((_, view)) = &self.parts.mesh else { return false };
+        view.borrow().members.values().all(|member| member.profile.ticket.claim.region != home)
+            && Roster::of(&self.parts.catalog.borrow()).is_closed(&Region::new(home))
+    }
+
+    /// Runs a write, and repeats it while the cache can make room. The cache can be fetched again, and a bucket cannot.
+    async fn with_room<T, F: Future<Output = io::Result<T>>>(
+        &self,
+        write: impl Fn() -> F,
+    ) -> Result<T, BucketError> {
+        let host = &self.parts.host;
+        for _ in 0..host.cache_bytes().div_ceil(SHRINK_BYTES) {
+            match write().await {
+                Err(error) if error.kind() == io::ErrorKind::StorageFull => {
+                    host.shrink_cache(SHRINK_BYTES).await
+                }
+                written => return written.map_err(|error| self.disk_error(&error)),
+            }
+        }
+        write().await.map_err(|error| self.disk_error(&error))
     }
 
     fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {

@@ -57,11 +57,11 @@ struct Pass {
 
 /// The blocks that a head names.
 #[derive(Default)]
-struct Reachable {
-    index: HashSet<BlockId>,
-    data: HashSet<BlockId>,
+pub(super) struct Reachable {
+    pub index: HashSet<BlockId>,
+    pub data: HashSet<BlockId>,
     /// Why a part of the index could not be read.
-    error: Option<BucketError>,
+    pub error: Option<BucketError>,
 }
 
 impl Buckets {
@@ -85,6 +85,7 @@ impl Buckets {
             if generations.is_empty() || !self.caught_up().await {
                 continue;
             }
+            self.evacuate_if_draining().await;
             let now = self.0.topology().without_suspicion();
             if now != members {
                 passes.clear();
@@ -96,9 +97,14 @@ impl Buckets {
                 }
                 let began = Instant::now();
                 let short = async { self.open_retained(&name)?.repair().await }.await;
-                let short = short
-                    .inspect_err(|error| tracing::warn!(bucket = name, %error, "a repair pass failed"))
-                    .ok();
+                match &short {
+                    Ok(_) => self.0.failures.lock().remove(&name),
+                    Err(error) => {
+                        tracing::warn!(bucket = name, %error, "a repair pass failed");
+                        self.0.failures.lock().insert(name.clone(), error.to_string())
+                    }
+                };
+                let short = short.ok();
                 passes.insert(name, Pass { generation, ended: Instant::now(), took: began.elapsed(), short });
             }
             self.0.counters.under_replicated.set(passes.values().filter_map(|pass| pass.short).sum());
@@ -143,7 +149,8 @@ impl Bucket {
         let Some(head) = self.head()? else { return Ok(0) };
         let is_recent = is_fenced
             && (parts.mesh.is_none()
-                || self.shared.topology().live.iter().any(|node| node.region == head.home));
+                || self.shared.topology().live.iter().any(|node| node.region == head.home)
+                || self.shared.is_closed(&head.home));
         let listed = disk.list(&self.name).await.map_err(|error| self.shared.disk_error(&error))?;
         let local: HashSet<BlockId> = listed.iter().copied().collect();
         let Reachable { index, mut data, error } = self.reachable(&head, |id| local.contains(id)).await;
@@ -211,7 +218,7 @@ impl Bucket {
     }
 
     /// All index blocks of a head, and the data blocks that are wanted.
-    async fn reachable(&self, head: &Head, is_wanted: impl Fn(&BlockId) -> bool) -> Reachable {
+    pub(super) async fn reachable(&self, head: &Head, is_wanted: impl Fn(&BlockId) -> bool) -> Reachable {
         let mut found = Reachable::default();
         let trees: Vec<_> = head.releases.iter().map(|release| release.tree).chain([head.staging]).collect();
         for tree in trees {

@@ -130,13 +130,17 @@ impl Bucket {
         if node != self.me().id {
             return self.call(node, Request::Confirm(ids, kind)).await;
         }
-        self.shared.disk.confirm(&self.name, ids, kind).await.map_err(|error| self.shared.disk_error(&error))
+        let spare = self.shared.parts.host.cache_bytes();
+        self.shared
+            .disk
+            .confirm(&self.name, ids, kind, spare)
+            .await
+            .map_err(|error| self.shared.disk_error(&error))
     }
 
     pub(super) async fn store_at(&self, node: NodeId, block: &Block, kind: Kind) -> Result<(), BucketError> {
         if node == self.me().id {
-            let written = self.shared.disk.write(&self.name, block.clone(), kind).await;
-            return written.map_err(|error| self.shared.disk_error(&error));
+            return self.shared.with_room(|| self.shared.disk.write(&self.name, block.clone(), kind)).await;
         }
         if block.bytes.len() <= SMALL_BYTES_MAX {
             return self.call(node, Request::Store(block.bytes.clone(), kind)).await;
@@ -211,7 +215,7 @@ impl Bucket {
 
     async fn pull(&self, from: NodeId, id: BlockId, kind: Kind) -> Result<(), BucketError> {
         let shared = &self.shared;
-        if !shared.disk.wants(&self.name, id, kind).await.map_err(|error| shared.disk_error(&error))? {
+        if !shared.with_room(|| shared.disk.wants(&self.name, id, kind)).await? {
             return Ok(());
         }
         let buffer = shared.transfers.pulling.buffer(id.bytes()).await;

@@ -180,7 +180,7 @@ async fn a_confirmation_saves_a_block_from_a_sweep_that_had_found_it_unneeded() 
 
 #[test]
 fn the_release_that_a_rollback_chose_outlives_newer_ones() {
-    let mut head = Head::new("eu");
+    let mut head = Head::new("eu", false, 0);
     let add = |head: &mut Head, files| {
         head.add_release(tree::Tree { files, ..Default::default() }, String::new(), 0, 2)
     };
@@ -208,4 +208,22 @@ async fn version_1_of_the_format_is_read() {
     }
     assert_eq!(found, ["empty= []", "joined=onetwo []", r#"typed=one [("content-type", "text/x-one")]"#]);
     assert_eq!(Head::parse(&head.replace("\"format\":1", "\"format\":2")), Err(codec::too_new()));
+}
+
+#[test]
+fn a_head_never_replaces_that_of_an_older_bucket_or_of_a_mesh() {
+    let change = |is_alone, now_ms, generation| {
+        let mut head = Head::new("eu", is_alone, now_ms);
+        head.generation = generation;
+        let change = Change::Record(head.record("site"), None);
+        (head, Entry { region: Region::new("eu"), version: Version::default(), at_ms: 0, key: 0, change })
+    };
+    let (head, kept) = change(false, 50_000, 1);
+    for (_, other) in [change(false, 60_000, 9), change(true, 1_000, 9)] {
+        for order in [[&kept, &other], [&other, &kept]] {
+            let mut catalog = Catalog::default();
+            order.into_iter().for_each(|entry| _ = catalog.apply(entry));
+            assert_eq!(Head::of(&catalog, "site").unwrap().as_ref(), Some(&head));
+        }
+    }
 }

@@ -4,3 +4,4 @@
 pub mod gossip;
 pub mod purges;
 pub mod region;
+pub mod roster;

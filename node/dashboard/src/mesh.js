@@ -86,7 +86,9 @@ export function complaintsOf(status) {
   const unfenced = !status.fence_valid && 'no fence: services with strict freshness revalidate every hit';
   const leaderless =
     status.group && status.group.role !== 'none' && !status.group.leader && `region ${status.region} has no leader`;
-  return [...status.problems, status.group?.problem, leaderless, unfenced].filter(Boolean);
+  // A dead node is listed by itself.
+  const problems = status.problems.filter((text) => !/^the node .* is dead:/.test(text));
+  return [...problems, status.group?.problem, leaderless, unfenced].filter(Boolean);
 }
 
 /** The gravest come first. */
@@ -109,7 +111,8 @@ export function problemsOf({ nodes, gone, statuses, origins, pops, recent }) {
   for (const node of nodes.filter((node) => !node.report && node.state !== 'left')) {
     const [what, detail] =
       node.state === 'alive' ? ['sends no report', node.error] : [`is ${node.state}`, `in ${node.region}/${node.pop}`];
-    add(healthOf(node).tone, `Node ${node.node} ${what}`, detail, link('network'));
+    const remedy = node.state === 'dead' ? `; start it, replace it, or run starling peers remove ${node.node}` : '';
+    add(healthOf(node).tone, `Node ${node.node} ${what}`, detail + remedy, link('network'));
   }
   for (const name of gone) add('warn', `Node ${name} is gone`, 'it had traffic within the last hour', link('network'));
   const complaints = statuses.flatMap((status) => complaintsOf(status).map((text) => ({ text, node: status.node })));

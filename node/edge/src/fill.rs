@@ -445,7 +445,7 @@ impl Fill {
             response_ms: reply.response_ms,
             status: reply.status,
             headers: &reply.headers,
-            initial_age_ms: reply.shared().map(|shared| shared.initial_age_ms),
+            initial_age_ms: reply.given_age_ms(),
         }
     }
 

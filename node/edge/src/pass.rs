@@ -68,7 +68,7 @@ pub async fn pass(
         response_ms: reply.response_ms,
         status: reply.status,
         headers: &reply.headers,
-        initial_age_ms: reply.shared().map(|shared| shared.initial_age_ms),
+        initial_age_ms: reply.given_age_ms(),
     };
     if let Some(object) = stored {
         Box::pin(update_by_head(ctx, &object, &fetched(), Arc::clone(&reply.stamp))).await;

@@ -41,6 +41,7 @@ use super::{
     recorder::PeerRecord,
     request::{End, RequestContext},
     respond::{self, Unreadable},
+    service::Service,
     stream::{FillingReader, Refill},
     types::{BodyError, Request, Scheme},
     upstream::{Reply, Requester},
@@ -171,6 +172,7 @@ async fn reply(
     let mut request = request_of(request).ok_or(Refusal::NotServed)?;
     let routed = select::route(&shared.services.load(), &request)
         .map(|(service, bypass)| (Arc::clone(service), bypass));
+    let routed = routed.filter(|(service, _)| is_meant(service, &mut request));
     let routed = routed.ok_or(Refusal::NotServed)?;
     if hop == Hop::Client {
         // Fetches may only come from a lower hop.
@@ -216,6 +218,14 @@ async fn reply(
             }
         }
     }
+}
+
+/// Whether the peer means this service, which need not be so while the nodes' files differ. It removes the field that
+/// says so. An earlier release sends none.
+pub(super) fn is_meant(service: &Service, request: &mut Request) -> bool {
+    let is_meant = request.fields.get(wire::SERVICE_FIELD).is_none_or(|name| name == service.name.as_bytes());
+    request.fields.remove(wire::SERVICE_FIELD);
+    is_meant
 }
 
 /// The request behind a fetch, if it is one that peers may make.

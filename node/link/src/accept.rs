@@ -262,7 +262,7 @@ impl Inner {
     /// Answers one request. An error closes the connection.
     async fn answer(&self, framed: &mut Framed, admitted: &Admitted, request: Frame) -> Result<(), Cut> {
         let Admitted { peer, address, .. } = admitted;
-        if self.auth.is_expired(peer.admitted_ms.load(Relaxed)) {
+        if self.auth.is_expired(peer.admitted_ms.load(Relaxed)) || self.auth.is_revoked(peer.id) {
             return Err(Cut::Expired);
         }
         if !self.peers.is_within_rate(peer) {

@@ -1,6 +1,7 @@
 //! Admission and greetings.
 
 use std::{
+    collections::BTreeSet,
     net::SocketAddr,
     sync::{
         Arc,
@@ -8,6 +9,7 @@ use std::{
     },
 };
 
+use parking_lot::RwLock;
 use starling_base::{clock::Clock, identity::Identity, metrics::Counter};
 use starling_proto::{NodeId, UnixMs, purge::Versions, ticket::TicketError, wire};
 use tokio::sync::watch;
@@ -23,6 +25,7 @@ pub(super) struct Authenticator {
     /// When a rejection was last logged, or 0. It throttles the log.
     warned_ms: AtomicU64,
     pub(super) strangers: Counter,
+    pub(super) revoked: RwLock<BTreeSet<NodeId>>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +52,7 @@ impl Authenticator {
             clock: Clock::start(),
             warned_ms: AtomicU64::new(0),
             strangers: Counter::default(),
+            revoked: RwLock::default(),
         }
     }
 
@@ -83,7 +87,10 @@ impl Authenticator {
         address: SocketAddr,
     ) -> Result<UnixMs, TicketError> {
         let ticket = &hello.state.profile.ticket;
-        self.identity.admission.check(ticket, shown_by, address.ip(), self.clock.now_ms())?;
+        self.identity.admission.check(ticket, shown_by, address.ip(), self.clock.wall_ms())?;
+        if self.is_revoked(shown_by) {
+            return Err(TicketError::Revoked { name: ticket.claim.name.clone() });
+        }
         Ok(ticket.claim.expires_ms)
     }
 
@@ -108,11 +115,19 @@ impl Authenticator {
     }
 
     pub(super) fn is_expired(&self, expires_ms: UnixMs) -> bool {
-        self.clock.now_ms() >= expires_ms
+        self.clock.wall_ms() >= expires_ms
+    }
+
+    pub(super) fn is_revoked(&self, node: NodeId) -> bool {
+        self.revoked.read().contains(&node)
     }
 
     /// Counts a rejection, and logs at most one per second.
     pub(super) fn log_rejection(&self, address: SocketAddr, id: Option<NodeId>, why: &HandshakeError) {
+        // The name of a seed may include this node's own address.
+        if id == Some(self.identity.id) {
+            return;
+        }
         self.strangers.add(1);
         let id = id.map_or_else(|| "unknown".to_owned(), |id| id.to_string());
         let now_ms = self.clock.up_ms().max(1);

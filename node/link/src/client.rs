@@ -204,6 +204,7 @@ impl Inner {
             call,
             wire::Call::Analytics(_)
                 | wire::Call::Admin(_)
+                | wire::Call::Catalog
                 | wire::Call::Telemetry(_)
                 | wire::Call::Lookups(_)
                 | wire::Call::FullLookups(_)
@@ -391,5 +392,6 @@ fn protocol_of(call: &wire::Call) -> u8 {
         wire::Call::Telemetry(_) | wire::Call::Analytics(_) | wire::Call::Admin(_) => 3,
         wire::Call::Lookups(_) => 4,
         wire::Call::FullLookups(_) => 5,
+        wire::Call::Compare(..) | wire::Call::Catalog => 6,
     }
 }

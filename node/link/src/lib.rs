@@ -38,7 +38,7 @@ mod tests;
 mod tls;
 mod transport;
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use starling_base::{
@@ -136,6 +136,11 @@ impl Link {
             settings,
         };
         Ok((Self(Arc::new(inner)), events))
+    }
+
+    /// Refuses these nodes from now on, also on open connections.
+    pub fn revoke(&self, nodes: BTreeSet<NodeId>) {
+        *self.0.auth.revoked.write() = nodes;
     }
 
     /// The TCP and the QUIC address.

@@ -53,9 +53,10 @@ starling_proto::settings! {
     pub struct Settings {
         /// The node listens for other nodes on this address, on both TCP and UDP. Without it, the node runs alone.
         listen as "/node.mesh": SocketAddr = address().default("127.0.0.1:0").shown("").flag("mesh", "ADDR"),
-        /// The node listens for nodes of other PoPs on this UDP address, and advertises the port.
+        /// The node listens for nodes of other PoPs on this UDP address, and advertises the port. With port 0 it takes
+        /// the port of `node.mesh` plus 100. On loopback, or if that one is in use, it takes any.
         listen_quic as "link_quic": SocketAddr =
-            address().default("127.0.0.1:0").shown("any port at the address of `node.mesh`"),
+            address().default("127.0.0.1:0").shown("`node.mesh`, with the port plus 100"),
         /// A connection to a peer, with its handshake, may take this long.
         connect_timeout as "connect_timeout_ms": Duration = duration().default("2s"),
         /// A peer must accept a request within this time.

@@ -30,6 +30,7 @@ use starling_proto::NodeId;
 ///
 /// | protocol | what is special about it |
 /// | --- | --- |
+/// | `starling-link/6` | a node knows `Call::Compare` and `Call::Catalog` |
 /// | `starling-link/5` | a node knows `Call::FullLookups` |
 /// | `starling-link/4` | a node knows `Call::Lookups` |
 /// | `starling-link/3` | a node knows the calls for telemetry, analytics and the admin API |
@@ -37,8 +38,14 @@ use starling_proto::NodeId;
 /// | `starling-link/1` | nothing may follow a message: the first release speaks this alone |
 ///
 /// A release that changes the messages adds a protocol and keeps the previous one.
-pub(super) const PROTOCOLS: [&[u8]; 5] =
-    [b"starling-link/5", b"starling-link/4", b"starling-link/3", b"starling-link/2", b"starling-link/1"];
+pub(super) const PROTOCOLS: [&[u8]; 6] = [
+    b"starling-link/6",
+    b"starling-link/5",
+    b"starling-link/4",
+    b"starling-link/3",
+    b"starling-link/2",
+    b"starling-link/1",
+];
 
 /// The number of a protocol that was agreed on.
 pub(super) fn number_of(protocol: Option<&[u8]>) -> u8 {

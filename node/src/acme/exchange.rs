@@ -11,6 +11,7 @@ use futures_util::{
     future::{BoxFuture, ready},
     stream,
 };
+use rand::seq::SliceRandom;
 use serde::{Deserialize, Serialize};
 use starling_proto::{NodeId, UnixMs};
 
@@ -29,8 +30,9 @@ const PURPOSE: &str = "certificates";
 const RECORDS_BYTES_MAX: usize = 1 << 20;
 /// Concurrent sends.
 const SENDS_MAX: usize = 32;
-/// Peers per anti-entropy pass, nearest first.
+/// Peers per anti-entropy pass. The first ones are the nearest, and the rest are random, to reach other PoPs.
 const COMPARED_MAX: usize = 5;
+const NEAREST: usize = 2;
 /// Rounds per peer in one pass. The next pass continues.
 const ROUNDS_MAX: usize = 64;
 /// Time for a peer to process and persist a message.
@@ -66,7 +68,7 @@ pub struct Exchange {
 struct SyncMessage {
     answers: Vec<Answer>,
     records: BTreeMap<String, String>,
-    /// The timestamps of the sender's records. The receiver replies with newer ones.
+    /// The timestamps of the sender's records. The receiver sends newer ones in its next message.
     has: Option<BTreeMap<String, UnixMs>>,
     /// Backoff deadlines for names whose orders failed at the sender. A CA counts the failures of all nodes together.
     rests: BTreeMap<String, UnixMs>,
@@ -89,9 +91,12 @@ impl Acme {
         let has = message.has.clone();
         self.unpack(message).await;
         let message = match has {
-            Some(has) => {
-                SyncMessage { records: self.later_than(&has), rests: self.rests(), ..SyncMessage::default() }
-            }
+            Some(has) => SyncMessage {
+                records: self.later_than(&has),
+                rests: self.rests(),
+                has: Some(self.has()),
+                ..SyncMessage::default()
+            },
             None => SyncMessage::default(),
         };
         secret.seal(PURPOSE, &serde_json::to_vec(&message).ok()?)
@@ -120,15 +125,19 @@ impl Acme {
         told.buffer_unordered(SENDS_MAX).filter_map(ready).collect().await
     }
 
-    /// Fetches newer records from peers. Returns whether any peer replied.
+    /// Exchanges newer records with some peers, in both directions. Returns whether any peer replied.
     pub(super) async fn compare(&self, exchange: &Exchange) -> bool {
-        let nodes = exchange.peers.alive().into_iter().take(COMPARED_MAX);
+        let mut nodes = exchange.peers.alive();
+        nodes.get_mut(NEAREST..).unwrap_or_default().shuffle(&mut rand::rng());
+        nodes.truncate(COMPARED_MAX);
         let compared = stream::iter(nodes).map(async |(node, name)| {
+            let mut records = BTreeMap::new();
             for _ in 0..ROUNDS_MAX {
-                let message = SyncMessage { has: Some(self.has()), ..SyncMessage::default() };
+                let message = SyncMessage { has: Some(self.has()), records, ..SyncMessage::default() };
                 match exchange.send(node, &message).await {
                     Ok(answer) => {
-                        if !self.unpack(answer).await {
+                        records = answer.has.as_ref().map(|has| self.later_than(has)).unwrap_or_default();
+                        if !self.unpack(answer).await && (records.is_empty() || records == message.records) {
                             break;
                         }
                     }
@@ -142,7 +151,9 @@ impl Acme {
         });
         let answered: Vec<Result<(), Option<String>>> =
             compared.buffer_unordered(COMPARED_MAX).collect().await;
-        self.0.state.lock().stranger = answered.iter().find_map(|one| one.clone().err()?);
+        let mut state = self.0.state.lock();
+        state.stranger = answered.iter().find_map(|one| one.clone().err()?);
+        state.awaits_peers &= answered.is_empty();
         answered.contains(&Ok(()))
     }
 
@@ -170,7 +181,7 @@ impl Acme {
     }
 
     fn rests(&self) -> BTreeMap<String, UnixMs> {
-        let (state, now) = (self.0.state.lock(), self.0.clock.now_ms());
+        let (state, now) = (self.0.state.lock(), self.0.clock.wall_ms());
         let failing = state.names.iter().filter(|(_, about)| about.failures > 0 && about.rests_until > now);
         failing.map(|(name, about)| (name.clone(), about.rests_until)).collect()
     }
@@ -181,7 +192,7 @@ impl Acme {
     }
 
     fn later_than(&self, has: &BTreeMap<String, UnixMs>) -> BTreeMap<String, String> {
-        let (state, now) = (self.0.state.lock(), self.0.clock.now_ms());
+        let (state, now) = (self.0.state.lock(), self.0.clock.wall_ms());
         let is_later = |(name, kept): &(&String, &StoredRecord)| {
             has.get(*name).is_none_or(|at_ms| *at_ms < kept.record.at_ms) && !kept.is_forgotten(now)
         };

@@ -12,7 +12,7 @@ counters! {
 
 impl Collector for Acme {
     fn collect(&self, out: &mut Scrape) {
-        let (now, state) = (self.0.clock.now_ms(), self.0.state.lock());
+        let (now, state) = (self.0.clock.wall_ms(), self.0.state.lock());
         let leaves = state.names.keys().filter_map(|name| state.records.get(name)?.leaf.as_ref());
         let valid = leaves.filter(|(_, validity)| validity.contains(&now)).count();
         self.0.counters.expose(out);

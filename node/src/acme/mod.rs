@@ -98,6 +98,8 @@ struct State {
     is_idle: bool,
     /// A node that seals with another secret.
     stranger: Option<String>,
+    /// The node shares certificates with a mesh, and has not asked any peer yet.
+    awaits_peers: bool,
     records: BTreeMap<String, StoredRecord>,
     /// Records that are not on disk yet.
     unwritten: BTreeSet<String>,
@@ -142,7 +144,7 @@ impl Acme {
     ) -> Result<Self, AcmeError> {
         let failed = |source| AcmeError::Disk { data: data.to_owned(), source };
         let store = RecordStore::of(data);
-        let records = store.read(clock.now_ms()).map_err(failed)?;
+        let records = store.read(clock.wall_ms()).map_err(failed)?;
         let this = Self(Arc::new(Inner {
             directory: settings.map(|settings| settings.directory.clone()),
             store,
@@ -172,6 +174,11 @@ impl Acme {
             (name.rests_until, name.is_asked_again) = (0, name.is_busy);
         }
         self.0.changed.notify_one();
+    }
+
+    /// Whether the node has asked its peers for their certificates, if it shares any.
+    pub fn has_compared(&self) -> bool {
+        !self.0.state.lock().awaits_peers
     }
 
     /// Lists names that have no certificate or whose renewal is failing.
@@ -233,7 +240,7 @@ impl Acme {
 
     /// Replaces the set of names that need certificates.
     fn expect(&self, names: &BTreeSet<String>) {
-        let now = self.0.clock.now_ms();
+        let now = self.0.clock.wall_ms();
         self.0.front.expect(names);
         let mut state = self.0.state.lock();
         state.names.retain(|name, _| names.contains(name));
@@ -295,7 +302,7 @@ impl Acme {
 
     /// Whether the name has a currently valid certificate.
     fn has_valid(&self, name: &str) -> bool {
-        let now = self.0.clock.now_ms();
+        let now = self.0.clock.wall_ms();
         let state = self.0.state.lock();
         let leaf = state.records.get(name).and_then(|kept| kept.leaf.as_ref());
         leaf.is_some_and(|(_, valid)| valid.contains(&now))
@@ -323,7 +330,7 @@ impl Acme {
     /// Creates a record that is newer than its predecessor, regardless of clock skew.
     fn next_record(&self, name: &str, directory: String, secret: String) -> Record {
         let former_ms = self.record(name).map_or(0, |former| former.at_ms);
-        Record { directory, at_ms: self.0.clock.now_ms().max(former_ms.saturating_add(1)), secret }
+        Record { directory, at_ms: self.0.clock.wall_ms().max(former_ms.saturating_add(1)), secret }
     }
 
     fn record(&self, name: &str) -> Option<Record> {

@@ -34,7 +34,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The check interval until a peer has replied.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The anti-entropy interval when no certificate is missing.
-const COMPARE_EVERY: Duration = Duration::from_secs(60);
+const COMPARE_EVERY: Duration = Duration::from_secs(15);
 /// Bounds on the CA's polling interval for renewal info (RFC 9773 section 4.3.2).
 const ASK_WINDOW_MS: Range<u64> = 3_600_000..24 * 3_600_000;
 
@@ -67,6 +67,7 @@ impl Orderer {
 
     /// Enables replication, and ordering in turn with other nodes.
     pub fn among(self, exchange: Option<Exchange>) -> Self {
+        self.acme.0.state.lock().awaits_peers = exchange.is_some();
         Self { exchange, ..self }
     }
 
@@ -111,7 +112,7 @@ impl Orderer {
             {
                 // At its start a node may not know the others yet.
                 let is_new = began.elapsed() < COMPARE_EVERY;
-                if self.acme.compare(exchange).await || !is_new {
+                if self.acme.compare(exchange).await || (!is_new && self.acme.has_compared()) {
                     compared = Some(Instant::now());
                 }
             }
@@ -152,7 +153,7 @@ impl Orderer {
     }
 
     async fn order_if_due(&self, name: &str, authority: &AcmeClient) -> Result<(), Failure> {
-        let now = self.acme.0.clock.now_ms();
+        let now = self.acme.0.clock.wall_ms();
         let known = {
             let state = self.acme.0.state.lock();
             let kept = self.acme.current(&state.records, name);
@@ -258,7 +259,7 @@ impl Acme {
     /// Sets whether this node orders, by its [rank](Peers::place). Returns whether anything needs ordering or fetching.
     fn take_place(&self, place: Option<usize>) -> bool {
         let after = place.map(|place| plan::stand_in_after(place).as_millis());
-        let now = self.0.clock.now_ms();
+        let now = self.0.clock.wall_ms();
         let mut state = self.0.state.lock();
         state.orders_after_ms = after.map(|after| u64::try_from(after).unwrap_or(u64::MAX));
         let State { names, records, .. } = &*state;
@@ -269,7 +270,7 @@ impl Acme {
 
     /// Returns up to `max` due names and marks them busy.
     fn begin_due(&self, max: usize) -> Vec<String> {
-        let now = self.0.clock.now_ms();
+        let now = self.0.clock.wall_ms();
         let mut state = self.0.state.lock();
         let State { records, names, orders_after_ms, .. } = &mut *state;
         let Some(after) = *orders_after_ms else { return Vec::new() };
@@ -298,7 +299,7 @@ impl Acme {
     fn is_due(&self, name: &str) -> bool {
         let state = self.0.state.lock();
         let kept = self.current(&state.records, name);
-        let (after, now) = (state.orders_after_ms.unwrap_or_default(), self.0.clock.now_ms());
+        let (after, now) = (state.orders_after_ms.unwrap_or_default(), self.0.clock.wall_ms());
         state.names.get(name).is_some_and(|about| about.due_at(name, kept).saturating_add(after) <= now)
     }
 
@@ -315,7 +316,7 @@ impl Acme {
 
     /// Records the outcome of an attempt.
     fn end(&self, name: &str, failure: Option<Failure>) {
-        let now = self.0.clock.now_ms();
+        let now = self.0.clock.wall_ms();
         let mut state = self.0.state.lock();
         let Some(about) = state.names.get_mut(name) else { return };
         about.is_busy = false;

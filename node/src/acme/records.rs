@@ -21,6 +21,9 @@ use crate::{identity, pem, text};
 pub const ACCOUNT: &str = "account";
 /// The name prefix of uploaded certificates. No host starts with it.
 pub const UPLOADED: char = '@';
+/// The `directory` of an uploaded certificate.
+pub const UPLOAD: &str = "uploaded";
+
 /// Record size limit. A chain has a few certificates of 2 to 3 KiB.
 const BYTES_MAX: usize = 128 << 10;
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -88,9 +91,10 @@ impl StoredRecord {
         self.record.secret.is_empty()
     }
 
-    /// Whether the record is old enough to drop.
+    /// Whether the record is old enough to drop. An upload never is, since the clock may be wrong and nothing can replace it.
     pub fn is_forgotten(&self, now: UnixMs) -> bool {
         match &self.leaf {
+            Some(_) if self.record.directory == UPLOAD => false,
             Some((_, valid)) => valid.end.saturating_add(FORGOTTEN_AFTER_MS) < now,
             None => self.is_deleted() && self.record.at_ms.saturating_add(DELETED_FOR_MS) < now,
         }

@@ -1,6 +1,6 @@
 //! Certificates uploaded at run time. They are replicated and stored like ordered ones.
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
 use super::{Acme, Exchange, records};
 
@@ -38,6 +38,38 @@ impl Uploads {
         Self { acme, exchange, is_alone }
     }
 
+    /// Exchanges records with peers. Returns false if this node has some, and none of its peers answers.
+    pub async fn hand_over(&self) -> bool {
+        let Some(exchange) = &self.exchange else { return true };
+        let is_alone = exchange.peers.alive().is_empty() && exchange.peers.away().is_empty();
+        is_alone || self.acme.compare(exchange).await || self.acme.0.state.lock().records.is_empty()
+    }
+
+    pub fn export(&self) -> BTreeMap<String, String> {
+        let state = self.acme.0.state.lock();
+        state.records.iter().map(|(name, kept)| (name.clone(), kept.record.to_string())).collect()
+    }
+
+    /// Installs the records of a backup on all nodes, unless later ones exist. Returns how many it installed.
+    pub async fn import(&self, saved: BTreeMap<String, String>) -> Result<usize, UploadError> {
+        if self.exchange.is_none() && !self.is_alone && !saved.is_empty() {
+            return Err(UploadError::NoSecret);
+        }
+        let mut installed = 0;
+        for (name, text) in saved {
+            let record = records::Record::parse(&text).filter(|_| records::is_name(&name));
+            let record =
+                record.ok_or_else(|| UploadError::Unusable(format!("{name:?} is not a certificate")))?;
+            if self.acme.take_in(&name, record).await {
+                installed += 1;
+                if let Some(exchange) = &self.exchange {
+                    self.acme.hand_out(exchange, &name).await;
+                }
+            }
+        }
+        Ok(installed)
+    }
+
     /// Installs the chain and key in `pem` on all nodes, or deletes the upload if `None`. Returns the unreachable
     /// nodes, which catch up later.
     pub async fn set(&self, name: &str, pem: Option<String>) -> Result<Vec<String>, UploadError> {
@@ -64,7 +96,7 @@ impl Uploads {
             // Sync first, so that this record supersedes recent uploads to other nodes.
             self.acme.compare(exchange).await;
         }
-        let record = self.acme.next_record(&record_name, "uploaded".to_owned(), pem.unwrap_or_default());
+        let record = self.acme.next_record(&record_name, records::UPLOAD.to_owned(), pem.unwrap_or_default());
         if !record.secret.is_empty() {
             if !record.fits() {
                 return Err(UploadError::Unusable("it is longer than a chain and its key can be".to_owned()));

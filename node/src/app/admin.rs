@@ -43,7 +43,13 @@ impl Deps<'_> {
         let Self { config, core, listeners, reconciler, routing, .. } = *self;
         let Core { store, purges, mesh, tasks, stop, .. } = core;
         let (reporter, edge, telemetry) = (self.reporter(), core.edge.clone(), core.telemetry.clone());
-        let observe = status::observer(edge.clone(), store.clone(), purges.clone(), listeners.certificates());
+        let observe = status::observer(
+            edge.clone(),
+            store.clone(),
+            purges.clone(),
+            listeners.certificates(),
+            core.roster.clone(),
+        );
         let peers = telemetry::Peers { view: Arc::clone(&view), link: core.link() };
         let following = telemetry.start(peers, observe, stop.child_token());
         let routes = Arc::new(routing.reporter(config.node.name.clone(), core.clock));
@@ -55,7 +61,6 @@ impl Deps<'_> {
                 edge: edge.clone(),
                 draining: core.draining.clone(),
                 routes: routing.routes(),
-                group: mesh.as_ref().map(|mesh| mesh.replication.group.clone()),
                 reload: Arc::clone(self.reload),
             }),
             operations: Operations::new(tasks.clone(), stop.child_token()),
@@ -65,6 +70,8 @@ impl Deps<'_> {
             follow: Arc::new(move |filter, services| following.follow(filter, services)),
             alerts: Arc::new(move || telemetry.alerts()),
             buckets: core.buckets.clone(),
+            records: core.records.clone(),
+            roster: core.roster.clone(),
             routes: Arc::new(move || routes.report()),
             adverts: Arc::new(move || adverts.adverts()),
             view,
@@ -98,6 +105,11 @@ impl Deps<'_> {
                 leases: mesh.replication.leases.clone(),
             }),
             routes: self.routing.routes(),
+            roster: core.roster.clone(),
+            buckets: core.buckets.clone(),
+            file: self.reconciler.of_file(),
+            are_services_settled: Box::new(self.reconciler.is_settled()),
+            was_ready: false.into(),
         }
     }
 
@@ -117,6 +129,7 @@ impl Deps<'_> {
         metrics.register(routing.routes());
         metrics.register(routing.bgp());
         metrics.register(routing.dns_counters());
+        metrics.register(core.roster.clone());
         if let Some(mesh) = &core.mesh {
             metrics.register(LinkMetrics(mesh.link.clone(), mesh.gossip.view()));
             metrics.register(mesh.gossip.clone());

@@ -1,6 +1,6 @@
 //! Wires buckets to the services and the region's log.
 
-use std::{sync::Arc, time::Duration};
+use std::{os::unix::fs::MetadataExt, path::Path, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
 use starling_proto::{
@@ -15,6 +15,7 @@ use crate::{
     purges::{Purges, Wait},
     records::CommitError,
     services::ServiceViews,
+    store::Store,
 };
 
 /// A write waits this long for all live nodes.
@@ -25,6 +26,14 @@ pub struct BucketHost {
     pub services: watch::Receiver<Arc<ServiceViews>>,
     /// Writes to the region's log.
     pub purges: Purges,
+    /// The cache, if it lies on the same file system.
+    pub cache: Option<Store>,
+}
+
+/// Whether the buckets' directory is not a mount of its own.
+pub fn shares_disk(dir: &Path, data: &Path) -> bool {
+    let device = |dir: &Path| dir.metadata().map(|metadata| metadata.dev()).ok();
+    device(dir).is_none_or(|own| Some(own) == device(data))
 }
 
 impl Host for BucketHost {
@@ -53,6 +62,19 @@ impl Host for BucketHost {
                 CommitError::Refused(why) => BucketError::Invalid(why),
                 other => BucketError::Unavailable(other.to_string()),
             })
+        }
+        .boxed()
+    }
+
+    fn cache_bytes(&self) -> u64 {
+        self.cache.as_ref().map_or(0, |store| store.counters().disk_bytes.get())
+    }
+
+    fn shrink_cache(&self, bytes: u64) -> BoxFuture<'_, ()> {
+        async move {
+            if let Some(store) = &self.cache {
+                store.give_back(bytes).await;
+            }
         }
         .boxed()
     }

@@ -30,7 +30,9 @@ fn class(call: &Call) -> (&'static str, usize) {
         Call::Group(_) => ("raft", 512),
         Call::Propose(_) => ("proposals", 512),
         Call::Head => ("heads", 256),
-        Call::Push { .. } | Call::Missing(_) => ("replication", 256),
+        Call::Push { .. } | Call::Missing(_) | Call::Compare(..) => ("replication", 256),
+        // Each answer holds the whole catalog.
+        Call::Catalog => ("catalogs", 4),
         Call::Receipt { .. } => ("receipts", 256),
         // A peer must not be able to make this node flood a third one.
         Call::PingFor(_) => ("probes", 32),
@@ -110,7 +112,9 @@ impl Calls {
             Call::Ping | Call::Leases => self.answer_now(&call),
             Call::PingFor(node) => self.prober.answer(node).await,
             Call::Group(_) | Call::Propose(_) | Call::Head => group.answer(from, call).await,
-            Call::Push { .. } | Call::Missing(_) => replicator.answer(from, call).await,
+            Call::Push { .. } | Call::Missing(_) | Call::Compare(..) | Call::Catalog => {
+                replicator.answer(from, call).await
+            }
             Call::Receipt { id, wait_ms } => acks.answer(from, id, wait_ms).await,
             Call::Certificates(sealed) => match &self.certificates {
                 Some(certificates) => certificates.answer(&sealed).await,

@@ -1,6 +1,6 @@
 //! Connects the operations of the admin API to the modules that perform them.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use futures_util::FutureExt;
 use starling_proto::purge::EntryId;
@@ -8,27 +8,21 @@ use tokio::sync::watch;
 
 use super::reload::Reload;
 use crate::{
-    admin::{
-        Control, ControlError, DrainBody, DrainStatus, Operation, REMOVE_TIMEOUT, TargetUrl, WarmResult,
-    },
+    admin::{Control, ControlError, DrainBody, DrainStatus, Operation, TargetUrl, WarmResult},
     anycast::Routes,
     edge::Edge,
     records::CommitError,
-    region::Group,
     routing,
     services::Setter,
     warm::warm,
 };
-
-/// A removal gives up this much earlier than its caller, so that the caller learns the reason.
-const MARGIN: Duration = Duration::from_secs(1);
 
 pub struct NodeControl {
     pub services: Arc<Setter>,
     pub edge: Edge,
     pub draining: watch::Sender<bool>,
     pub routes: Option<Routes>,
-    pub group: Option<Group>,
+
     pub reload: Arc<Reload>,
 }
 
@@ -36,14 +30,6 @@ impl Control for NodeControl {
     fn set_service(&self, name: String, definition: Option<String>) -> Operation<EntryId, CommitError> {
         let services = Arc::clone(&self.services);
         async move { services.set(name, definition).await }.boxed()
-    }
-
-    fn remove_peer(&self, node: String) -> Operation<bool> {
-        let group = self.group.clone();
-        Box::pin(async move {
-            let Some(group) = group else { return Ok(false) };
-            group.remove(&node, REMOVE_TIMEOUT - MARGIN).await.map_err(ControlError::Unavailable)
-        })
     }
 
     fn warm(&self, urls: Vec<TargetUrl>) -> Operation<Vec<WarmResult>> {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use starling_proto::{members::View, traffic::PopName};
+use starling_proto::{members::View, purge::Region, traffic::PopName};
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -22,6 +22,8 @@ use crate::{
     mesh::{self, Mesh, Unstarted},
     purges::{self, Purges},
     records::Records,
+    region,
+    roster::{self, RosterManager},
     routing::{Announcers, Deps, Routing},
     services::{Reconciler, ServiceViews, limits},
     store::Store,
@@ -44,6 +46,10 @@ pub struct Core {
     pub mesh: Option<Mesh>,
     pub trust: Trust,
     pub purges: Purges,
+    pub records: Records,
+    pub roster: Option<RosterManager>,
+    /// A reload updates it.
+    pub services_digest: watch::Sender<u64>,
     pub tokens: Tokens,
     pub buckets: Buckets,
     pub edge: Edge,
@@ -96,7 +102,19 @@ impl Core {
         let records = Records::new(store.catalog(), identity.id, clock, purges.committer());
         let secret =
             config.front.secret.clone().or_else(|| tokens::default_secret(&identity, config.mesh.as_ref()));
-        let tokens = Tokens::new(config.admin.tokens.clone()).and(IssuedTokens::new(records, secret));
+        let tokens = Tokens::new(config.admin.tokens.clone()).and(IssuedTokens::new(records.clone(), secret));
+        let services_digest = watch::Sender::new(config.services_digest);
+        let roster = mesh.as_ref().zip(config.mesh.as_ref()).map(|(mesh, settings)| {
+            RosterManager::new(roster::Parts {
+                replication: mesh.replication.clone(),
+                gossip: mesh.gossip.clone(),
+                purges: purges.clone(),
+                records: records.clone(),
+                settings: region::Settings { region: Region::new(&node.region), ..settings.region.clone() },
+                seeds: settings.gossip.peers.clone(),
+                services: services_digest.subscribe(),
+            })
+        });
 
         let buckets = Buckets::new(bucket::Parts {
             settings: config.buckets.clone(),
@@ -106,7 +124,11 @@ impl Core {
             catalog: store.catalog(),
             stamps: store.stamps(),
             mesh: mesh.as_ref().map(|mesh| (mesh.link.clone(), mesh.gossip.view())),
-            host: Arc::new(buckets::BucketHost { services: views, purges: purges.clone() }),
+            host: Arc::new(buckets::BucketHost {
+                services: views,
+                purges: purges.clone(),
+                cache: buckets::shares_disk(&config.buckets.dir, &node.data).then(|| store.clone()),
+            }),
             tasks: tasks.clone(),
             stop: stop.child_token(),
         });
@@ -144,6 +166,9 @@ impl Core {
             mesh,
             trust,
             purges,
+            records,
+            roster,
+            services_digest,
             tokens,
             buckets,
             edge,

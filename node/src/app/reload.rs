@@ -29,6 +29,7 @@ pub type Started = (Sources, BTreeMap<&'static str, String>);
 pub struct Reload {
     sources: Option<Sources>,
     services: FileServices,
+    services_digest: tokio::sync::watch::Sender<u64>,
     certificates: Certificates,
     admin_certificates: Certificates,
     acme: Acme,
@@ -76,6 +77,7 @@ impl Reload {
         Self {
             sources,
             services: services.of_file(),
+            services_digest: core.services_digest.clone(),
             certificates: listeners.front.certificates(),
             admin_certificates: listeners.admin_certificates.clone(),
             acme: acme.clone(),
@@ -133,6 +135,8 @@ impl Reload {
         let mut notes = self.routes.run(config.anycast, config.dns.as_ref());
         self.telemetry.configure(&config.telemetry);
         self.services.replace(config.services);
+        self.services_digest.send_replace(config.services_digest);
+        notes.extend([true, false].into_iter().flat_map(|is_deleted| self.services.overridden(is_deleted)));
         let changed = now.iter().filter(|(section, text)| before.get(*section) != Some(*text));
         notes.extend(changed.map(|(section, _)| format!("[{section}] has changed, which needs a restart")));
         *before = now;

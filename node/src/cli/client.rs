@@ -57,6 +57,8 @@ pub(super) enum ClientError {
     Malformed { base: String, reason: String },
     #[error("{path} cannot be read: {source}")]
     File { path: String, source: std::io::Error },
+    #[error("{path}: {why}")]
+    Backup { path: String, why: String },
     #[error(transparent)]
     Push(#[from] crate::bucket::BucketError),
     #[error("the runtime cannot start: {0}")]
@@ -74,6 +76,7 @@ impl ClientError {
             | Self::Unreachable { .. }
             | Self::NoNode { .. }
             | Self::File { .. }
+            | Self::Backup { .. }
             | Self::Push(_)
             | Self::Runtime(_) => false,
         }
@@ -128,6 +131,10 @@ impl Client {
 
     pub async fn get(&self, path: &str, timeout: Duration) -> Result<Value, ClientError> {
         self.ask(Method::GET, path, None, timeout).await
+    }
+
+    pub async fn get_bytes(&self, path: &str, timeout: Duration) -> Result<Bytes, ClientError> {
+        self.within(timeout, async { self.read(self.send(Method::GET, path, None).await?).await }).await
     }
 
     /// Sends a request to another server, with the same trust in certificates.

@@ -3,6 +3,7 @@
 //! Exit codes are a contract: 0 done, 1 failed, 2 usage, 3 timed out.
 
 mod analytics;
+mod backup;
 mod certificates;
 mod client;
 mod cluster;
@@ -13,6 +14,7 @@ mod node;
 mod peers;
 mod purge;
 mod push;
+mod regions;
 mod routes;
 mod services;
 mod show;
@@ -30,6 +32,7 @@ use clap_complete::Shell;
 use self::client::{Client, ClientError, escape};
 pub use self::{
     analytics::{StatsOptions, TopOptions},
+    backup::{BackupOptions, RestoreOptions},
     certificates::{CertificatesCommand, CertificatesOptions},
     cluster::{AdmitOptions, ClusterCommand, Expiry, InitOptions},
     events::log_to_stderr,
@@ -38,6 +41,7 @@ pub use self::{
     peers::{PeersCommand, PeersOptions},
     purge::{PurgeOptions, ReceiptWait, ReceiptsOptions, WaitFor},
     push::PushOptions,
+    regions::{RegionsCommand, RegionsOptions},
     routes::{DrainOptions, RoutesOptions, UndrainOptions},
     services::{ServicesCommand, ServicesOptions},
     tokens::{TokensCommand, TokensOptions},
@@ -77,8 +81,10 @@ pub enum Command {
     Stats(StatsOptions),
     /// Show the most requested URLs, the most frequent misses and the last errors of the whole mesh
     Top(TopOptions),
-    /// List the nodes of the mesh, or remove a permanently dead one
+    /// List the nodes of the mesh, remove an absent one, or revoke a ticket
     Peers(PeersOptions),
+    /// List the regions, retire one, or recover one that has lost its quorum
+    Regions(RegionsOptions),
     /// Show the ring of a node's PoP, and the owner of an object
     Ring(RingOptions),
     /// Show the requests of all nodes as they end
@@ -89,6 +95,10 @@ pub enum Command {
     Tokens(TokensOptions),
     /// List certificates, or upload and delete them on all nodes
     Certificates(CertificatesOptions),
+    /// Write the services, tokens and certificates of the mesh, and on request its buckets, to a file
+    Backup(BackupOptions),
+    /// Bring what a backup holds into a running mesh
+    Restore(RestoreOptions),
     /// Fill the cache before clients come: from URLs, lists, sitemaps, buckets, or by popularity in access logs
     Warm(WarmOptions),
     /// Show a node's announcements and their reasons, or run the health-check sidecar for BIRD or ExaBGP
@@ -271,6 +281,9 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         Command::Stats(options) => analytics::stats(options).await,
         Command::Top(options) => analytics::top(options).await,
         Command::Peers(options) => peers::run(options).await,
+        Command::Regions(options) => regions::run(options).await,
+        Command::Backup(options) => backup::backup(options).await,
+        Command::Restore(options) => backup::restore(options).await,
         Command::Ring(options) => {
             let path = ring_path(options.object.as_deref());
             get_and_print(&options.client, &path, show::ring).await

@@ -1,6 +1,7 @@
-//! `starling peers`: lists the nodes of the mesh, and removes dead ones.
+//! `starling peers`: lists the nodes of the mesh, removes absent ones, and revokes tickets.
 
 use clap::{Args, Subcommand};
+use serde_json::json;
 
 use super::{
     ClientOptions, DONE, NETWORK_TIMEOUT, WatchOptions,
@@ -22,9 +23,16 @@ pub struct PeersOptions {
 
 #[derive(Debug, Subcommand)]
 pub enum PeersCommand {
-    /// Remove a permanently dead node from its region's Raft group; --admin must name a node of that region
+    /// Remove a node that will not return from the roster and from its region's Raft group
     Remove {
         /// The name or id of the dead node
+        node: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Shut a node's key out of the mesh for good, even if the node is running
+    Revoke {
+        /// The name or id of the node
         node: String,
         #[command(flatten)]
         client: ClientOptions,
@@ -32,11 +40,19 @@ pub enum PeersCommand {
 }
 
 pub(super) async fn run(options: PeersOptions) -> Result<u8, ClientError> {
-    let Some(PeersCommand::Remove { node, client }) = options.command else {
-        return watch::get_and_print(&options.watch, "/v1/peers", show::peers).await;
-    };
-    let path = format!("/v1/peers/{}", escape(&node));
-    let answer = Client::new(&client)?.delete(&path, 2 * NETWORK_TIMEOUT).await?;
-    show::print(&answer, client.json, |_| format!("the region's group goes on without {node}"));
+    let path = |node: &str| format!("/v1/peers/{}", escape(node));
+    match options.command {
+        None => return watch::get_and_print(&options.watch, "/v1/peers", show::peers).await,
+        Some(PeersCommand::Remove { node, client }) => {
+            let answer = Client::new(&client)?.delete(&path(&node), 3 * NETWORK_TIMEOUT).await?;
+            show::print(&answer, client.json, |_| format!("the region's group goes on without {node}"));
+        }
+        Some(PeersCommand::Revoke { node, client }) => {
+            let answer = Client::new(&client)?
+                .post(&(path(&node) + "/revoke"), &json!({}), 2 * NETWORK_TIMEOUT)
+                .await?;
+            show::print(&answer, client.json, |_| format!("the ticket of {node} is revoked"));
+        }
+    }
     Ok(DONE)
 }

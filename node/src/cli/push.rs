@@ -1,6 +1,6 @@
 //! `starling push`: releases a directory, and manages the releases of a bucket.
 
-mod progress;
+pub(super) mod progress;
 mod scan;
 
 use std::{
@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use clap::{ArgGroup, Args};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::StatusCode;
@@ -27,7 +28,7 @@ use crate::{
     output::complain,
 };
 
-const TIMEOUT: Duration = Duration::from_secs(600);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(600);
 /// Block ids in one request.
 const IDS_MAX: usize = 8_000;
 const RETRIES_MAX: u32 = 4;
@@ -71,20 +72,19 @@ pub struct PushOptions {
 }
 
 /// The API of one bucket.
-struct Remote {
-    client: Client,
-    base: String,
+pub(super) struct Remote {
+    pub client: Client,
+    pub base: String,
 }
 
 #[derive(Default, Deserialize)]
-struct Missing {
-    missing: Vec<BlockId>,
-    renew_ms: u64,
+pub(super) struct Missing {
+    pub missing: Vec<BlockId>,
+    pub renew_ms: u64,
 }
 
 pub(super) async fn run(options: PushOptions) -> Result<u8, ClientError> {
-    let remote =
-        Remote { client: Client::new(&options.client)?, base: format!("/v1/buckets/{}", options.service) };
+    let remote = Remote::new(&options.client, &options.service)?;
     let (Remote { client, base }, json) = (&remote, options.client.json);
     if options.check {
         let copies = client.get(&format!("{base}/copies"), TIMEOUT).await?;
@@ -111,6 +111,15 @@ pub(super) async fn run(options: PushOptions) -> Result<u8, ClientError> {
 }
 
 impl Remote {
+    pub fn new(options: &ClientOptions, service: &str) -> Result<Self, ClientError> {
+        Ok(Self { client: Client::new(options)?, base: format!("/v1/buckets/{service}") })
+    }
+
+    pub async fn put_block(&self, id: BlockId, bytes: Bytes) -> Result<u64, ClientError> {
+        let body = Body { kind: "application/octet-stream", bytes };
+        self.client.put(&format!("{}/blocks/{id}", self.base), body, TIMEOUT).await.map(|_| id.bytes())
+    }
+
     async fn release(&self, dir: &Path, options: &PushOptions) -> Result<Value, ClientError> {
         let (files, blocks) = scan::scan(dir, options.hidden)?;
         let count = files.len();
@@ -120,7 +129,7 @@ impl Remote {
         // Each step is idempotent, and an attempt sends only what the ones before it did not.
         let (failures, mut left_bytes) = (Cell::new(0), u64::MAX);
         let answer = retrying(&failures, async || {
-            let Missing { missing, renew_ms } = self.missing(&blocks).await?;
+            let Missing { missing, renew_ms } = self.missing(blocks.ids()).await?;
             let bytes: u64 = missing.iter().map(BlockId::bytes).sum();
             // A long upload may meet any number of failures, as long as it advances.
             if bytes < left_bytes {
@@ -131,7 +140,7 @@ impl Remote {
             if !options.dry_run && !missing.is_empty() {
                 tokio::select! {
                     sent = self.upload(&blocks, missing, options.concurrency.into()) => sent?,
-                    () = self.renew(&blocks, Duration::from_millis(renew_ms)) => {}
+                    () = self.renew(blocks.ids(), Duration::from_millis(renew_ms)) => {}
                 }
             }
             let released = self.client.post(&format!("{}/releases", self.base), &manifest, TIMEOUT).await;
@@ -148,9 +157,9 @@ impl Remote {
         Ok(answer)
     }
 
-    async fn missing(&self, blocks: &Blocks) -> Result<Missing, ClientError> {
+    pub async fn missing(&self, blocks: &[BlockId]) -> Result<Missing, ClientError> {
         let mut all = Missing::default();
-        for ids in blocks.ids().chunks(IDS_MAX) {
+        for ids in blocks.chunks(IDS_MAX) {
             let answer = self
                 .client
                 .post(&format!("{}/missing", self.base), &json!({ "blocks": ids }), TIMEOUT)
@@ -173,10 +182,7 @@ impl Remote {
         concurrency: usize,
     ) -> Result<(), ClientError> {
         let mut progress = Progress::new("uploading", ids.iter().map(BlockId::bytes).sum());
-        let uploads = stream::iter(ids).map(async |id| {
-            let body = Body { kind: "application/octet-stream", bytes: blocks.read(&id)? };
-            self.client.put(&format!("{}/blocks/{id}", self.base), body, TIMEOUT).await.map(|_| id.bytes())
-        });
+        let uploads = stream::iter(ids).map(async |id| self.put_block(id, blocks.read(&id)?).await);
         let mut uploads = uploads.buffer_unordered(concurrency);
         while let Some(bytes) = uploads.try_next().await? {
             progress.add(bytes);
@@ -186,7 +192,7 @@ impl Remote {
     }
 
     /// Keeps uploaded blocks from being collected before the release names them. It never returns.
-    async fn renew(&self, blocks: &Blocks, every: Duration) {
+    pub async fn renew(&self, blocks: &[BlockId], every: Duration) {
         loop {
             tokio::time::sleep(every).await;
             // The release reports a block that was lost for want of this.
@@ -195,7 +201,7 @@ impl Remote {
     }
 }
 
-async fn retrying<T>(
+pub(super) async fn retrying<T>(
     failures: &Cell<u32>,
     mut attempt: impl AsyncFnMut() -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {

@@ -10,6 +10,7 @@ use std::{
 };
 
 use clap::Args;
+use http::StatusCode;
 use serde_json::{Value, json};
 use starling_proto::traffic::Advert;
 use tokio::{fs::File, sync::watch};
@@ -32,6 +33,9 @@ use crate::{
 
 /// The interval at which `drain --wait` polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+const QUIET_TIMEOUT: Duration = Duration::from_secs(10);
+/// The check looks at every block of the node.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Args, Debug)]
 #[command(
@@ -56,7 +60,7 @@ pub struct RoutesOptions {
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Exit codes: 0 it drains (with --wait: its routes are withdrawn), 1 refused or staged, 2 usage, 3 not drained in time."
+    after_help = "Exit codes: 0 it drains (with --wait: it may be taken away), 1 refused or staged, 2 usage, 3 not drained in time."
 )]
 pub struct DrainOptions {
     /// Drain the node's whole PoP
@@ -65,7 +69,7 @@ pub struct DrainOptions {
     /// Drain even if the neighbours lack the capacity; the mesh's last route is still kept
     #[arg(long)]
     pub force: bool,
-    /// Wait until traffic is gone and the routes are withdrawn
+    /// Wait until traffic is gone, the routes are withdrawn, and the mesh can do without the node
     #[arg(long)]
     pub wait: bool,
     /// The longest wait
@@ -101,8 +105,8 @@ pub(super) async fn drain(options: DrainOptions) -> Result<u8, ClientError> {
             routes => routes?,
         };
         if routes["decider"].as_str().is_none_or(str::is_empty) {
-            complain("starling: this node announces no routes: it cannot detect when its traffic has gone");
-            return Ok(FAILED);
+            await_quiet(&client).await?;
+            break;
         }
         answer = routes[field].clone();
         if state(&answer) == DrainState::Off {
@@ -110,8 +114,48 @@ pub(super) async fn drain(options: DrainOptions) -> Result<u8, ClientError> {
             return Ok(FAILED);
         }
     }
+    let is_needed =
+        options.wait && !options.pop && !await_removable(&client, begun + options.timeout).await?;
     show::print(&answer, options.client.json, |answer| show::drain(answer, options.pop));
-    Ok(if state(&answer) == DrainState::Staged { FAILED } else { DONE })
+    Ok(match state(&answer) {
+        DrainState::Staged => FAILED,
+        _ if is_needed => TIMED_OUT,
+        _ => DONE,
+    })
+}
+
+/// Without routes, a load balancer must notice `/readyz`. Its own checks may be requests, so this waits only briefly.
+async fn await_quiet(client: &Client) -> Result<(), ClientError> {
+    let (begun, mut before) = (Instant::now(), Value::Null);
+    while begun.elapsed() < QUIET_TIMEOUT {
+        let requests = client.get("/v1/status", NETWORK_TIMEOUT).await?["cache"]["requests"].take();
+        if std::mem::replace(&mut before, requests) == before {
+            break;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Returns false if the mesh still needs the node at the deadline. It prints each new reason.
+async fn await_removable(client: &Client, deadline: Instant) -> Result<bool, ClientError> {
+    let mut reason = String::new();
+    loop {
+        match client.get("/v1/removable", CHECK_TIMEOUT).await {
+            Err(error) if error.is_transient() => {
+                if std::mem::replace(&mut reason, error.to_string()) != reason {
+                    complain(format_args!("starling: {reason}"));
+                }
+            }
+            // An earlier release has no such check.
+            Ok(_) | Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => return Ok(true),
+            Err(error) => return Err(error),
+        }
+        if Instant::now() >= deadline {
+            return Ok(false);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 pub(super) async fn undrain(options: UndrainOptions) -> Result<u8, ClientError> {

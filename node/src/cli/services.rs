@@ -1,12 +1,15 @@
 //! `starling services`: lists services, and changes them on all nodes.
 
-use std::path::PathBuf;
+use std::{
+    io::{IsTerminal, stdin},
+    path::PathBuf,
+};
 
 use clap::{Args, Subcommand};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{
-    ClientOptions, DONE, NETWORK_TIMEOUT, TIMED_OUT,
+    ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT,
     client::{Body, Client, ClientError, escape, read_file},
     get_and_print, show,
 };
@@ -49,6 +52,13 @@ pub enum ServicesCommand {
         #[command(flatten)]
         client: ClientOptions,
     },
+    /// Undo all run-time changes of a service, so that each node serves what its file says
+    Reset {
+        /// The name
+        name: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
 }
 
 pub(super) async fn run(options: ServicesOptions) -> Result<u8, ClientError> {
@@ -65,11 +75,34 @@ pub(super) async fn run(options: ServicesOptions) -> Result<u8, ClientError> {
                 Client::new(&client)?.put(&path_of(&name), body_of(definition), 2 * NETWORK_TIMEOUT).await;
             changed(&name, answer, &client)
         }
+        ServicesCommand::Reset { name, client } => {
+            let answer = Client::new(&client)?
+                .post(&(path_of(&name) + "/reset"), &json!({}), 2 * NETWORK_TIMEOUT)
+                .await;
+            changed(&name, answer, &client)
+        }
         ServicesCommand::Delete { name, client } => {
+            if !may_delete(&name, &client).await? {
+                return Ok(FAILED);
+            }
             let answer = Client::new(&client)?.delete(&path_of(&name), 2 * NETWORK_TIMEOUT).await;
             changed(&name, answer, &client)
         }
     }
+}
+
+/// Asks before it deletes a service of the file, if a person is there to answer.
+async fn may_delete(name: &str, client: &ClientOptions) -> Result<bool, ClientError> {
+    if !stdin().is_terminal()
+        || Client::new(client)?.get(&path_of(name), NETWORK_TIMEOUT).await?["source"] != "file"
+    {
+        return Ok(true);
+    }
+    complain(format_args!(
+        "{name} is defined in the node's file. Delete it on all nodes until `starling services reset`? [y/N]"
+    ));
+    let mut answer = String::new();
+    Ok(stdin().read_line(&mut answer).is_ok() && answer.trim().starts_with(['y', 'Y']))
 }
 
 /// Prints the result of a change. An unknown outcome exits with 3, because the change may be committed.

@@ -17,7 +17,7 @@ use serde_json::Value;
 pub(super) use self::{
     analytics::{stats, top},
     certificates::{certificate_set, certificates},
-    mesh::{peers, ring},
+    mesh::{peers, recovery, regions, ring},
     purge::{receipt, receipts},
     push::{copies, released, releases, rolled_back},
     routes::{drain, routes},

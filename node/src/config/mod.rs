@@ -132,7 +132,9 @@ fn parse(name: &str, text: &str, sources: &Sources) -> Result<Config, ConfigErro
     let notes = overrides::apply(&mut document.root, sources);
     document.problems.extend(overrides::unknown_flags(sources));
     let catch_all = services::catch_all(&sources.origins, &mut document);
+    let services_digest = services::digest(&document, &sources.origins);
     let mut config = document.read(|root| Config::read(root).complete(root, catch_all))?;
+    config.services_digest = services_digest;
     config.notes.extend(notes.into_iter().chain(overrides::unknown_variables(sources)));
     Ok(config)
 }

@@ -36,6 +36,8 @@ starling_proto::settings! {
         capacity: anycast::Capacity = internal(anycast::Capacity::default),
         /// Warnings about settings that are valid but probably unintended.
         notes: Vec<String> = internal(Vec::new),
+        /// A hash of the services as they are written, by which nodes compare their files.
+        services_digest: u64 = internal(|| 0),
     }
 
     /// The certificate that `front` loads for the listeners of `admin`.

@@ -1,10 +1,10 @@
 //! The three sources of services: the file, `--origin`, and definitions that are set at run time.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use starling_proto::{
     Authority,
-    settings::{Declared, Section, formats::NAME_RULE},
+    settings::{Content, Declared, Section, Value, formats::NAME_RULE},
 };
 
 use super::{ConfigError, Place, Problem, document::Document, is_name};
@@ -94,6 +94,25 @@ pub(super) fn catch_all(urls: &[String], document: &mut Document<'_>) -> Option<
     }
     pool.host_header = named_host(&pool.origins);
     Some(ServiceSettings { is_given: true, ..ServiceSettings::catch_all("default", pool) })
+}
+
+/// A hash of the file's services and of `--origin`. Comments, layout and the order of keys do not count.
+pub(super) fn digest(document: &Document<'_>, origins: &[String]) -> u64 {
+    fn written(value: &Value) -> String {
+        match &value.content {
+            Content::Text(text) | Content::Bare(text) => format!("{text:?}"),
+            Content::Date => String::new(),
+            Content::List(items) => format!("[{}]", items.iter().map(written).collect::<Vec<_>>().join(",")),
+            Content::Table(entries) => {
+                let entries =
+                    entries.iter().map(|entry| format!("{:?}={}", entry.name, written(&entry.value)));
+                format!("{{{}}}", Vec::from_iter(BTreeSet::from_iter(entries)).join(","))
+            }
+        }
+    }
+    let services = document.root.entry("services").map(|services| written(&services.value));
+    let hash = blake3::hash(format!("{} {}", services.unwrap_or_default(), origins.join(" ")).as_bytes());
+    u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
 }
 
 /// The host name that all origins share, if there is one. Most sites answer only to their own name, while a first trial

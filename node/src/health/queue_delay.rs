@@ -15,6 +15,10 @@ use tokio_util::sync::CancellationToken;
 
 /// The sampling interval.
 const EVERY: Duration = Duration::from_millis(20);
+
+/// The interval while the delay is below [`IDLE_NS`], so that an idle node wakes less often.
+const IDLE_EVERY: Duration = Duration::from_millis(250);
+const IDLE_NS: u64 = 50_000;
 /// The smoothing window in samples, because a single sample may be an outlier.
 const SMOOTH: u64 = 16;
 
@@ -33,7 +37,7 @@ impl QueueDelay {
         let mut smoothed_ns = 0;
         loop {
             tokio::select! {
-                () = tokio::time::sleep(EVERY) => {}
+                () = tokio::time::sleep(if smoothed_ns < IDLE_NS { IDLE_EVERY } else { EVERY }) => {}
                 () = stop.cancelled() => return,
             }
             let ready = Instant::now();

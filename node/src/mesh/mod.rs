@@ -110,7 +110,11 @@ impl Mesh {
         // No handshake happens before the real ports replace these.
         let unbound = Addresses { mesh: settings.link.listen, link_quic: settings.link.listen_quic };
         let (hello, is_hello) = watch::channel(Arc::new(greeting(me(unbound))));
-        let (link, events) = Link::bind(settings.link.clone(), Arc::clone(identity), is_hello).await?;
+        let bind = |link| Link::bind(link, Arc::clone(identity), is_hello.clone());
+        let (link, events) = match bind(settings.with_usual_quic_port()).await {
+            Ok(bound) => bound,
+            Err(_) => bind(settings.link.clone()).await?,
+        };
         let (listen, listen_quic) = link.addresses();
         let addresses = settings.addresses(listen, listen_quic);
         hello.send_replace(Arc::new(greeting(me(addresses))));
@@ -183,9 +187,15 @@ impl Mesh {
         self.link_tasks.tasks.spawn(self.stop_serving.clone().run_until_cancelled_owned(serve));
     }
 
+    /// Runs a task until the node leaves.
+    pub fn spawn_while_member(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.gossip_tasks.spawn_until_stopped(task);
+    }
+
     /// Hands leadership over, then tells the peers to take this node out of the ring. The node still answers them.
     pub async fn leave(&self) {
         self.replication.group.hand_over(HAND_OVER_TIMEOUT).await;
+        self.replication.leases.resign();
         if timeout(LEAVE_TIMEOUT, self.gossip_tasks.stop()).await.is_err() {
             tracing::warn!("the node could not send its leave message in time");
         }

@@ -15,6 +15,8 @@ use starling_proto::{
 
 use crate::{clock::Clock, edge, gossip, identity::NodeSettings, link, region, text};
 
+const QUIC_PORT_OFFSET: u16 = 100;
+
 starling_proto::settings! {
     /// These keys control how nodes monitor each other and exchange requests. All nodes of a mesh should agree on them,
     /// above all on `shard_bytes`.
@@ -44,6 +46,16 @@ impl MeshSettings {
     /// Whether the node admits whoever reaches its listener.
     pub fn is_open(&self) -> bool {
         matches!(self.admission, Admission::Open)
+    }
+
+    /// The link's settings, with a QUIC port that a firewall can know unless the operator has chosen one. Nodes that share
+    /// loopback would take each other's ports.
+    pub(super) fn with_usual_quic_port(&self) -> link::Settings {
+        let mut link = self.link.clone();
+        if link.listen_quic.port() == 0 && link.listen.port() != 0 && !link.listen.ip().is_loopback() {
+            link.listen_quic.set_port(link.listen.port().checked_add(QUIC_PORT_OFFSET).unwrap_or(0));
+        }
+        link
     }
 
     /// The addresses that the node advertises for these listeners.

@@ -3,7 +3,13 @@
 mod observation;
 mod problems;
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+};
 
 use starling_proto::{
     NodeId,
@@ -16,6 +22,7 @@ use crate::{
     acme::Acme,
     admin::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, ServiceViews, StatusReport, StoreStatus},
     anycast::Routes,
+    bucket::Buckets,
     clock::Clock,
     edge::{
         Edge,
@@ -25,10 +32,15 @@ use crate::{
     front,
     purges::Leases,
     region::GroupStatus,
+    roster::RosterManager,
+    services::FileServices,
     store::Store,
     telemetry::{NodeLabels, Telemetry},
     trust::Trust,
 };
+
+/// A node that has data but reaches no peer serves after this time, and revalidates its cache.
+const ISOLATED_READY_MS: u64 = 60_000;
 
 pub struct Reporter {
     pub labels: NodeLabels,
@@ -46,6 +58,11 @@ pub struct Reporter {
     pub trust: Trust,
     pub mesh: Option<MeshReporter>,
     pub routes: Option<Routes>,
+    pub roster: Option<RosterManager>,
+    pub buckets: Buckets,
+    pub file: FileServices,
+    pub are_services_settled: Box<dyn Fn() -> bool + Send + Sync>,
+    pub was_ready: AtomicBool,
 }
 
 pub struct MeshReporter {
@@ -103,7 +120,7 @@ impl Reporter {
             pop: self.labels.pop.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             uptime_ms: self.clock.up_ms(),
-            ready: !draining,
+            ready: !draining && self.has_started(),
             draining,
             versions: stats
                 .versions
@@ -131,6 +148,16 @@ impl Reporter {
             problems: self.problems(&stats),
             group: self.mesh.as_ref().map(|mesh| mesh.group(self.trust.is_caught_up())),
         }
+    }
+
+    /// Whether the node has had all services and certificates of the mesh. Losing the mesh later does not undo that, or a
+    /// partition would take all nodes out of their load balancers.
+    fn has_started(&self) -> bool {
+        let Some(mesh) = self.mesh.as_ref().filter(|_| !self.was_ready.load(Relaxed)) else { return true };
+        let has_certificates = self.acme.has_compared() || mesh.view.borrow().reachable().next().is_none();
+        let is_ready = (self.trust.is_caught_up() && (self.are_services_settled)() && has_certificates)
+            || (self.clock.up_ms() > ISOLATED_READY_MS && !self.store.stamp().is_empty());
+        self.was_ready.fetch_or(is_ready, Relaxed) || is_ready
     }
 
     fn cache(&self) -> CacheStatus {

@@ -1,12 +1,13 @@
 //! The input of the alert rules.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     clock::unix_ms,
     edge::{Edge, Services},
     front::Certificates,
     purges::Purges,
+    roster::{Problem, RosterManager},
     store::Store,
     telemetry::alerts::{Observation, Observe, OriginId, OriginState, Traffic},
 };
@@ -14,7 +15,13 @@ use crate::{
 /// An alert names a certificate by at most this many hosts.
 const HOSTS_MAX: usize = 3;
 
-pub fn observer(edge: Edge, store: Store, purges: Purges, certificates: Vec<Certificates>) -> Observe {
+pub fn observer(
+    edge: Edge,
+    store: Store,
+    purges: Purges,
+    certificates: Vec<Certificates>,
+    roster: Option<RosterManager>,
+) -> Observe {
     Box::new(move |watched| {
         let certificates = certificates.iter().flat_map(Certificates::validity);
         let ending = certificates
@@ -22,10 +29,16 @@ pub fn observer(edge: Edge, store: Store, purges: Purges, certificates: Vec<Cert
         Observation {
             certificates: ending.collect(),
             purged: purges.latest(),
+            problems: roster.iter().flat_map(RosterManager::problems).map(alert).collect(),
             applied: (*store.stamp()).clone(),
             ..of_services(&edge.services(), watched)
         }
     })
+}
+
+fn alert(Problem { kind, subject, text }: Problem) -> (BTreeMap<String, String>, String) {
+    let labels = subject.into_iter().chain([("alertname", kind.to_owned())]);
+    (labels.map(|(label, value)| (label.to_owned(), value)).collect(), text)
 }
 
 fn of_services(services: &Services, watched: &BTreeSet<OriginId>) -> Observation {

@@ -6,7 +6,8 @@ use starling_proto::{NodeId, members::View};
 
 use super::Reporter;
 use crate::{
-    anycast::Routes, front::Certificates, identity::warning_of_ticket, services::limits, store::Stats,
+    anycast::Routes, front::Certificates, identity::warning_of_ticket, roster::RosterManager,
+    services::limits, store::Stats,
 };
 
 impl Reporter {
@@ -18,11 +19,14 @@ impl Reporter {
                 format!("this node is out of the group of region {region}, and tries again: {problem}")
             }));
         }
+        problems.extend(self.roster.iter().flat_map(RosterManager::problems).map(|problem| problem.text));
+        problems.extend(self.buckets.problems());
+        problems.extend(self.file.overridden(true));
         problems.extend(limits::warnings(&self.store));
         if let Some(mesh) = &self.mesh {
             let view = mesh.view.borrow().clone();
             let expires_ms = view.members.get(&view.me).map(|me| me.profile.ticket.claim.expires_ms);
-            problems.extend(expires_ms.and_then(|ms| warning_of_ticket(ms, self.clock.now_ms())));
+            problems.extend(expires_ms.and_then(|ms| warning_of_ticket(ms, self.clock.wall_ms())));
             problems.extend(shared_name(&view));
         }
         for certificate in self.certificates.iter().flat_map(Certificates::validity) {

@@ -24,12 +24,18 @@ pub enum OpenError {
         path.display()
     )]
     Later { path: PathBuf },
+    /// The disk has no room for the index's files.
+    #[error("the disk of {} is full: free some space, and start the node again; nothing is damaged ({detail})", path.display())]
+    Full {
+        path: PathBuf,
+        /// RocksDB's message.
+        detail: String,
+    },
     /// The index cannot be read.
     #[error(
-        "the index {} is damaged: {detail}; move {} away to start with an empty cache (cached bodies are fetched \
-         again; the purges that no other node has are lost with it)",
-        path.display(),
-        path.parent().unwrap_or(path).display()
+        "the index {0} is damaged: {detail}; move {0} away, and nothing else, to start with an empty cache (cached bodies \
+         are fetched again; the purges, services and tokens that no other node has are lost with it)",
+        path.display()
     )]
     Damaged {
         path: PathBuf,

@@ -20,7 +20,7 @@
 //! while its body still arrives; it is recorded on disk when the body is complete. Whether it may be used is
 //! not decided here: the store says whether a purge names it, `proto::cache` says the rest.
 //!
-//! The store uses no sockets or HTTP, and only the sweeper reads the clock. Any damage on disk costs a fetch, and never
+//! The store uses no sockets or HTTP, and reads no wall clock. Any damage on disk costs a fetch, and never
 //! yields a wrong byte.
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
@@ -59,7 +59,10 @@ use std::{
 use starling_proto::{
     Key, UnixMs,
     cache::storing::StoredHead,
-    purge::{Batch, Catalog, Change, Entry, EntryId, Purged, Region, Stamp, Subject, Version, Versions},
+    purge::{
+        Batch, Catalog, Change, Entry, EntryId, Purged, Record, Region, ServiceChange, Stamp, Subject,
+        Version, Versions,
+    },
 };
 use tokio::sync::{oneshot, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -131,7 +134,7 @@ impl Store {
         let purges = Arc::new(purges);
         tiers.memory.leave(purges.bytes());
         let sweeper = Sweeper { tiers: tiers.clone(), purges: purges.clone() };
-        tasks.spawn(sweeper.run(stop.clone()));
+        tasks.spawn(sweeper.run(now, stop.clone()));
         let recovery = IndexRecovery { tiers: tiers.clone(), purges: purges.clone() };
         tasks.spawn(recovery.run(stop.clone()));
         let files = Arc::new(HotFiles::new(tiers.clone()));
@@ -322,7 +325,39 @@ impl Store {
         before_ms: UnixMs,
         keep: impl Fn(&str) -> bool + Send + 'static,
     ) -> Result<(), StoreError> {
-        self.step(move |purges, index| purges.forget_deletions(index, before_ms, keep)).await
+        let forget = move |catalog: &mut Catalog| catalog.forget_deletions(before_ms, keep);
+        self.step(move |purges, index| purges.edit_catalog(index, forget)).await
+    }
+
+    /// The catalog, with the positions of exactly the entries that it contains.
+    pub async fn snapshot(&self) -> Result<(Stamp, Arc<Catalog>), StoreError> {
+        self.unless_stalled(self.step(|purges, _| Ok((purges.stamp(), purges.catalog().borrow().clone()))))
+            .await
+    }
+
+    /// Merges another node's catalog, durably. Returns the buckets whose head it replaced.
+    pub async fn merge_catalog(&self, encoded: Vec<ServiceChange>) -> Result<Vec<String>, StoreError> {
+        let merge = move |purges: &Purges, index: &Index| {
+            let before = purges.catalog().borrow().clone();
+            purges.edit_catalog(index, |catalog| catalog.merge(&encoded))?;
+            let after = purges.catalog().borrow().clone();
+            Ok(after.changed_records(&before, Record::BUCKET).into_iter().map(str::to_owned).collect())
+        };
+        self.unless_stalled(self.step(merge)).await
+    }
+
+    /// Whether the disk has stopped answering, so that no entry is applied.
+    pub fn is_stalled(&self) -> bool {
+        self.0.health.logs.stalled().is_some()
+    }
+
+    /// Deletes about so many bytes of the oldest bodies, to make room on the disk.
+    pub async fn give_back(&self, bytes: u64) {
+        if let Some(disk) = &self.0.tiers.disk
+            && disk.send(Job::GiveBack(bytes)).await
+        {
+            self.flush().await;
+        }
     }
 
     /// Appends a change to a standalone node's own log. It is durable and applied on success, and not applied on error.

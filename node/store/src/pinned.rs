@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use starling_proto::{
     UnixMs,
-    purge::{Change, Entry, Mode, Purge, Region, Selector},
+    purge::{Change, Entry, Mode, Purge, Region, Selector, Versions},
 };
 
 /// Purges of whole services that stand for dropped entries.
@@ -20,6 +20,8 @@ pub(super) struct PinnedEntries {
     pub unmarked: WholeServices,
     /// For all selectors.
     pub all: WholeServices,
+    /// The last purge of each log that was dropped for its age. It acts as a floor, because a clock may be wrong.
+    pub expired: Versions,
 }
 
 /// One purge per region, epoch, service and mode.
@@ -37,12 +39,14 @@ impl PinnedEntries {
         });
         let foreign = all.0.iter().filter(|(key, entry)| noted.0.get(key) != Some(entry));
         foreign.for_each(|(_, entry)| unmarked.remember(entry));
-        Self { unmarked, all }
+        Self { unmarked, all, expired: Versions::default() }
     }
 
     /// Drops purges that predate every usable object.
     pub fn sweep(&mut self, oldest_ms: UnixMs) {
         for whole in [&mut self.unmarked, &mut self.all] {
+            let expired = whole.0.values().filter(|entry| entry.at_ms < oldest_ms);
+            expired.for_each(|entry| self.expired.raise(&entry.region, entry.version));
             whole.0.retain(|_, entry| entry.at_ms >= oldest_ms);
         }
     }

@@ -74,7 +74,9 @@ struct Budget {
 impl Purges {
     /// Rebuilds the state from the index; blocks.
     pub fn restore(settings: &Settings, index: &Index, startup: &StartupState) -> Result<Self, IndexError> {
-        let mut table = PurgeTable::new(startup.applied.clone(), startup.floors.clone());
+        let mut floors = startup.floors.clone();
+        startup.pinned.expired.iter().for_each(|(region, at)| floors.raise(region, at));
+        let mut table = PurgeTable::new(startup.applied.clone(), floors);
         let mut recent = RecentEntries::default();
         let merged = Counter::default();
         let bytes_max = usize::try_from(settings.memory_bytes_max / MEMORY_PART).unwrap_or(usize::MAX);
@@ -293,17 +295,16 @@ impl Purges {
         Ok(gone)
     }
 
-    /// See [`Catalog::forget_deletions`]; blocks.
-    pub fn forget_deletions(
+    /// Changes the catalog without an entry; blocks. `edit` returns whether it changed anything.
+    pub fn edit_catalog(
         &self,
         index: &Index,
-        before_ms: UnixMs,
-        keep: impl Fn(&str) -> bool,
+        edit: impl FnOnce(&mut Catalog) -> bool,
     ) -> Result<(), StoreError> {
         let _writing = self.writing.lock();
         let before = self.catalog.borrow().clone();
         let mut after = Catalog::clone(&before);
-        if after.forget_deletions(before_ms, keep) {
+        if edit(&mut after) {
             index.replace_catalog(&before, &after).map_err(StoreError::NotDurable)?;
             self.catalog.send_replace(Arc::new(after));
         }

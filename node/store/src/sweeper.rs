@@ -6,7 +6,7 @@
 
 use std::{
     sync::Arc,
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
 use starling_proto::{
@@ -35,7 +35,9 @@ pub(super) struct Sweeper {
 }
 
 impl Sweeper {
-    pub async fn run(self, stop: CancellationToken) {
+    /// Time counts on from `opened_ms`, like the times of objects, even if the machine's clock is set.
+    pub async fn run(self, opened_ms: UnixMs, stop: CancellationToken) {
+        let opened = Instant::now();
         let work = async {
             let mut seen = self.purges.seq();
             let mut walked_at = Instant::now();
@@ -46,7 +48,7 @@ impl Sweeper {
                     continue;
                 }
                 (seen, walked_at) = (seq, Instant::now());
-                if let Err(error) = self.walk(now_ms(), PAUSE).await {
+                if let Err(error) = self.walk(opened_ms + opened.elapsed().as_millis() as u64, PAUSE).await {
                     tracing::warn!(%error, "a sweep stopped early; the next one starts from the beginning");
                 }
             }
@@ -99,8 +101,4 @@ type Found = (Vec<(Key, u64)>, Option<Vec<u8>>);
 /// Runs blocking work; `None` if the runtime is stopping.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     tokio::task::spawn_blocking(work).await.ok()
-}
-
-fn now_ms() -> UnixMs {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_millis() as UnixMs)
 }

@@ -4,7 +4,7 @@ use core::net::SocketAddr;
 use std::sync::Arc;
 
 use super::{NodeState, PopSummary, RosterEntry, Status};
-use crate::NodeId;
+use crate::{NodeId, roster::Roster};
 
 /// Something that happened. Tickets in it have been checked, and authors are who they claim to be.
 #[derive(Clone, Debug, PartialEq)]
@@ -49,6 +49,10 @@ pub enum Input {
     Expelled(NodeId),
     /// Time went by. At least once in every heartbeat.
     Tick,
+    /// A neighbour reports that these nodes do not answer it.
+    Silent(Vec<NodeId>),
+    /// The roster of the catalog has changed.
+    Expected(Arc<Roster>),
 }
 
 /// Something to do.
@@ -79,6 +83,8 @@ pub enum Output {
     Forgotten(NodeId),
     /// Something an operator should read.
     Notice(Notice),
+    /// Report to the PoP that these watched nodes do not answer.
+    Silent(Vec<NodeId>),
 }
 
 /// A non-fatal problem in the mesh.

@@ -49,12 +49,14 @@ impl Members {
 
     /// Evaluates all nodes, probes doubtful ones and drops expired ones.
     pub(super) fn tick(&mut self, now: UnixMs, out: &mut Vec<Output>) {
+        self.watch(now, out);
         let all: Vec<NodeId> = self.near.keys().chain(self.met.keys()).copied().collect();
         for node in all {
             self.ask_its_pop(node, now);
             self.settle(node, now, out);
             self.greet_or_forget(node, now, out);
         }
+        self.report_silent(out);
         let change = self.remote_pops.tick(&self.settings, now);
         self.apply(change, out);
         self.has_changed |= self.hot.tick(self.settings.heartbeat_ms, now);
@@ -105,7 +107,7 @@ impl Members {
 
     /// Picks three reachable intermediaries, which vary by round and by prober. Neighbours are probed through this PoP,
     /// and remote nodes through other PoPs too.
-    fn vias(&self, target: NodeId, round: u32) -> Vec<NodeId> {
+    pub(super) fn vias(&self, target: NodeId, round: u32) -> Vec<NodeId> {
         let place = self.met.get(&target).map(|record| record.profile().place());
         let is_of_use = |(node, record): &(&NodeId, &Record)| {
             let is_beside_it = place.as_ref().is_some_and(|place| record.profile().stands_in(place));

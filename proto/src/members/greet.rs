@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Members, Profile, Status, failure_detector::mix, profile::Place};
 use crate::{NodeId, UnixMs};
 
-/// Nodes of the own PoP that this one connects to: all of a PoP of usual size.
-const NEAR_MAX: usize = 64;
+/// A node dials neighbours until it has this many connections in its PoP. Gossip reaches the others through these.
+const NEAR_TARGET: usize = 6;
 
 impl Members {
-    /// The nodes that should be connected to and are not, most wanted first: all of the own PoP (64 of a greater
-    /// one), and of others so many that `target` of them are connected, spread over PoPs, the own region first.
+    /// The nodes that should be connected to and are not, most wanted first: a few of the own PoP, and of others so many
+    /// that `target` of them are connected, spread over PoPs, the own region first.
     ///
     /// Dead nodes are not among them; those of the own PoP come as [`Output::Greet`](super::Output::Greet).
     pub fn greet_candidates(
@@ -26,8 +26,13 @@ impl Members {
             .filter(|(_, record)| !record.is_out())
             .map(|(node, record)| (node, record.profile()))
             .collect();
-        near.sort_unstable_by_key(|(node, _)| mix(self.me(), **node));
-        let wanted = near.into_iter().take(NEAR_MAX).filter(|(node, _)| !connected.contains(*node));
+        // The connections to the next node by id form a circle, so that no part of the PoP is closed in itself.
+        let next = self.successors().next().map(|(node, _)| *node);
+        near.sort_unstable_by_key(|(node, _)| (Some(**node) != next, mix(self.me(), **node)));
+        let missing =
+            NEAR_TARGET.saturating_sub(near.iter().filter(|(node, _)| connected.contains(*node)).count());
+        let missing = missing.max(next.is_some_and(|next| !connected.contains(&next)).into());
+        let wanted = near.into_iter().filter(|(node, _)| !connected.contains(*node)).take(missing);
         let mut candidates: Vec<(NodeId, SocketAddr)> =
             wanted.map(|(node, profile)| (*node, profile.addresses.mesh)).collect();
         candidates.extend(self.remote_candidates(connected, target, now));

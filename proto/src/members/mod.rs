@@ -17,11 +17,13 @@
 //! probes. The node stays in the ring while any path shows it alive.
 //!
 //! Every node of this PoP has a record. Other PoPs are known from their speakers' summaries, and their nodes get a
-//! record only when contacted or sought.
+//! record only when contacted or sought. In a large PoP a node applies the timeouts only to the few neighbours that it
+//! watches: see `watch`.
 //!
 //! Invariants:
 //! - A node is dead only if it was silent on every path for `dead_after_ms` while this node ran, its ticket expired, or
-//!   it was expelled. Third-party reports neither kill a node of this PoP nor keep it alive.
+//!   it was expelled. In a large PoP, the first part of that time may rest on its watcher's report. Reports alone
+//!   neither kill a node of this PoP nor keep it alive.
 //! - At most `members_max` nodes are known. Second-hand entries never displace a live node of this PoP.
 //! - Equal inputs at equal times make equal machines: whom to ask for a probe follows from the node ids.
 
@@ -41,6 +43,7 @@ mod settings;
 mod summarise;
 mod summary;
 mod view;
+mod watch;
 
 pub use event::{Input, Notice, Output};
 pub use hot::HOT_SET_MAX;
@@ -49,14 +52,12 @@ pub use settings::Settings;
 pub use summary::{PopSummary, ROSTER_MAX, RosterEntry};
 pub use view::{Member, Status, View};
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     NodeId, UnixMs,
     members::{hot::Hot, profile::Place, record::Record, remote_pops::RemotePops, rings::Rings},
+    roster::Roster,
     ticket::Ticket,
     traffic::{FailoverTarget, Pops},
 };
@@ -83,6 +84,8 @@ pub struct Members {
     remote_pops: RemotePops,
     rings: Rings,
     hot: Hot,
+    expected: Arc<Roster>,
+    pace: watch::HeartbeatPace,
     last_sent: summarise::LastSent,
     /// The failover PoPs that this node advertises.
     failover_pops: Vec<FailoverTarget>,
@@ -112,6 +115,8 @@ impl Members {
             remote_pops: RemotePops::default(),
             rings: Rings::default(),
             hot: Hot::default(),
+            expected: Arc::default(),
+            pace: watch::HeartbeatPace::default(),
             last_sent: summarise::LastSent::default(),
             failover_pops: Vec::new(),
             notices: receive::Notices::default(),
@@ -138,6 +143,8 @@ impl Members {
             Input::Roster(entries) => self.on_roster(&entries, now, &mut outputs),
             Input::LinkOk { node, took_us } => self.answered(node, Some(took_us), now, &mut outputs),
             Input::LinkFailed { node, refused } => self.failed(node, refused, now, &mut outputs),
+            // A routine ping stands in for a heartbeat, whose loss proves nothing either.
+            Input::Probed { target, via: None, took_us: None } if self.is_only_pinged(&target) => {}
             Input::Probed { target, via: None, took_us: None } => {
                 self.failed(target, true, now, &mut outputs)
             }
@@ -150,6 +157,8 @@ impl Members {
             Input::Admitted(node) => self.expel(node, false, now, &mut outputs),
             Input::Expelled(node) => self.expel(node, true, now, &mut outputs),
             Input::Tick => self.tick(now, &mut outputs),
+            Input::Silent(nodes) => self.on_silent(&nodes, now, &mut outputs),
+            Input::Expected(roster) => (self.expected, self.has_changed) = (roster, true),
         }
         self.update_ring(now);
         if std::mem::take(&mut self.has_changed) {
@@ -198,6 +207,7 @@ impl Members {
         let records = self.met.iter().chain(&self.near);
         members.extend(records.map(|(node, record)| (*node, record.member())));
         members.insert(self.me(), self.own_member(now));
+        self.expected.complete(&mut members, self.me());
         View {
             me: self.me(),
             members,
@@ -252,8 +262,10 @@ impl Members {
             for record in self.near.values_mut().chain(self.met.values_mut()) {
                 let later = |at_ms: UnixMs| at_ms.saturating_add(slept_ms).min(now);
                 (record.heard_ms, record.missed_ms) = (later(record.heard_ms), record.missed_ms.map(later));
+                record.trusted_ms = record.trusted_ms.map(later);
             }
             self.remote_pops.slept(slept_ms, now);
+            self.hasten_heartbeat();
         }
         now
     }
@@ -285,13 +297,6 @@ impl Members {
         }
         places.sort_unstable_by_key(|place| place.node);
         self.has_changed |= self.rings.set(&places, now);
-    }
-
-    /// The live nodes of this PoP, including this one.
-    fn living(&self) -> BTreeSet<NodeId> {
-        let living = self.near.iter().filter(|(_, record)| record.status == Status::Alive);
-        let me = (!self.own.leaving).then(|| self.me());
-        living.map(|(node, _)| *node).chain(me).collect()
     }
 }
 

@@ -9,7 +9,7 @@ use super::{
 use crate::{NodeId, UnixMs};
 
 /// The limit on nodes of this PoP known only second-hand, since each enters the ring.
-const ADVERTISED_MAX: usize = 256;
+const ADVERTISED_MAX: usize = super::ROSTER_MAX;
 
 /// The limit on reported duplicate names.
 const SHARED_MAX: usize = 256;
@@ -206,7 +206,7 @@ impl Members {
             return false;
         }
         let is_of_region = record.profile().ticket.claim.region == self.place.region;
-        if is_of_region {
+        if is_of_region && !record.is_out() {
             let name = record.profile().name().to_owned();
             self.notice_shared_name(node, &name, out);
         }

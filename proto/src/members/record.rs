@@ -20,6 +20,12 @@ pub(super) struct Record {
     pub(super) missed_ms: Option<UnixMs>,
     /// The last sign of life by any path.
     pub(super) heard_ms: UnixMs,
+    /// Silence before this time does not count, because this node did not watch it.
+    pub(super) trusted_ms: Option<UnixMs>,
+    /// When a neighbour last reported it silent.
+    pub(super) reported_ms: Option<UnixMs>,
+    /// The status that this node last reported as its watcher.
+    pub(super) announced: Status,
     /// The status by silence alone, regardless of the path.
     pub(super) status: Status,
     /// When the status last changed.
@@ -29,6 +35,8 @@ pub(super) struct Record {
     pub(super) path: Path,
     pub(super) probes: Attempts,
     pub(super) greetings: Attempts,
+    /// The pings that stand in for its heartbeats.
+    pub(super) pings: Attempts,
     /// When it joined or rejoined.
     pub(super) came_ms: UnixMs,
     /// It was in the ring before this node joined.
@@ -44,6 +52,10 @@ impl Record {
             is_gone: false,
             missed_ms: None,
             heard_ms: now,
+            trusted_ms: None,
+            reported_ms: None,
+            announced: Status::Alive,
+            pings: Attempts::default(),
             status: Status::Alive,
             since_ms: now,
             shown: Status::Alive,
@@ -80,7 +92,7 @@ impl Record {
 
     /// Applies the timeouts. Returns whether the status changed.
     pub(super) fn evaluate(&mut self, suspect_after_ms: u64, dead_after_ms: u64, now: UnixMs) -> bool {
-        let silent_ms = now.saturating_sub(self.heard_ms);
+        let silent_ms = self.silent_ms(now);
         let status = match () {
             () if self.is_expelled || self.profile().ticket.has_expired(now) => Status::Dead,
             () if self.state.leaving => Status::Left,
@@ -101,6 +113,10 @@ impl Record {
             self.probes.begin_again();
         }
         was_shown != shown
+    }
+
+    pub(super) fn silent_ms(&self, now: UnixMs) -> u64 {
+        now.saturating_sub(self.heard_ms.max(self.trusted_ms.unwrap_or(0)))
     }
 
     pub(super) fn needs_probes(&self) -> bool {

@@ -11,6 +11,8 @@ const SPEAKERS: usize = 2;
 
 /// Every Nth summary includes the roster even if it is unchanged.
 const ROSTER_EVERY: u64 = 10;
+/// That interval grows by its length for each so many nodes, so that the repeats cost the same in any PoP.
+const NODES_PER_INTERVAL: usize = 25;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct LastSent {
@@ -47,7 +49,8 @@ impl Members {
 
     /// Whether this node speaks for its PoP.
     pub fn is_speaker(&self) -> bool {
-        self.living().iter().take(SPEAKERS).any(|node| *node == self.me())
+        let before = self.near.range(..self.me()).filter(|(_, record)| record.status == Status::Alive);
+        !self.own.leaving && before.take(SPEAKERS).count() < SPEAKERS
     }
 
     /// Builds the PoP's summary. It includes the roster if that changed, every tenth time, and if `to_newcomers` is
@@ -56,7 +59,10 @@ impl Members {
         let roster = self.own_roster();
         let roster_hash = RosterEntry::hash_of(&roster);
         let is_new = self.last_sent.roster_hash.replace(roster_hash) != Some(roster_hash);
-        let is_due = self.last_sent.summaries.is_multiple_of(ROSTER_EVERY);
+        let is_due = self
+            .last_sent
+            .summaries
+            .is_multiple_of(ROSTER_EVERY * roster.len().div_ceil(NODES_PER_INTERVAL) as u64);
         self.last_sent.summaries += 1;
         let near = self.near.values().filter(|record| record.status == Status::Alive);
         let report = self.own_pop();

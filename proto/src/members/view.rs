@@ -35,7 +35,7 @@ pub struct Member {
     pub status: Status,
     /// Whether requests go elsewhere now: it is not alive, draining, or the path from here to it is bad.
     pub passed_over: bool,
-    /// When it was last heard from, directly or indirectly.
+    /// When it was last heard from, directly or indirectly; 0 if only the roster knows it.
     pub heard_ms: UnixMs,
     /// Unknown for nodes of other PoPs.
     pub load: Load,
@@ -53,7 +53,7 @@ pub struct Member {
 #[derive(Clone, Debug)]
 pub struct View {
     pub me: NodeId,
-    /// Every node known, this one included, by id. The dead are among them until they are forgotten.
+    /// Every node known, this one included, by id. The dead are among them while the roster expects them.
     pub members: BTreeMap<NodeId, Member>,
     /// The ring of this PoP.
     pub ring: Arc<Ring>,
@@ -73,6 +73,11 @@ impl Status {
 }
 
 impl Member {
+    /// Whether it stopped gracefully so long ago that it holds no lease.
+    pub fn has_stopped(&self) -> bool {
+        self.status == Status::Left && self.heard_ms == 0
+    }
+
     /// Creates a member with defaults for all other fields.
     pub fn new(profile: Profile, status: Status) -> Self {
         Self {

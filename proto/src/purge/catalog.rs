@@ -182,6 +182,18 @@ impl Catalog {
         is_new
     }
 
+    /// A hash of all services and records. Nodes whose digests differ [`merge`](Self::merge) their catalogs.
+    pub fn digest(&self) -> u64 {
+        let tables = self.tables.iter().filter(|(_, table)| table.digest() != 0);
+        table::hash(&tables.map(|(kind, table)| (kind, table.digest())).collect::<Vec<_>>())
+    }
+
+    /// Whether this change of a service or record is later than what the catalog has.
+    pub fn lacks(&self, change: &ServiceChange) -> bool {
+        let item = Item::decode(change);
+        self.item(item.kind(), item.name()).is_none_or(|known| item.rank(known).is_gt())
+    }
+
     /// Forgets deletions from before a time in each kind that is half full, except those of the services to `keep`. The caller
     /// must have applied every region's changes up to that time. Returns whether anything was forgotten.
     pub fn forget_deletions(&mut self, before_ms: UnixMs, keep: impl Fn(&str) -> bool) -> bool {

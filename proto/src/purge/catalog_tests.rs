@@ -216,3 +216,24 @@ proptest! {
         prop_assert!(next > at && next.ms >= now);
     }
 }
+
+proptest! {
+    /// Each catalog has seen some of the changes, as after the loss of a log.
+    #[test]
+    fn catalogs_that_merge_agree_and_only_equal_ones_share_a_digest(
+        changes in prop::collection::vec((0..4_u8, any::<bool>(), any::<[bool; 2]>()), 0..16),
+    ) {
+        let entries = changes.iter().zip(1..).map(|((name, is_set, seen_by), ms)| {
+            let change = service(&name.to_string(), Hlc { ms, count: 0, node: node(1) }, is_set.then_some("a"));
+            (entry(&Region::new("eu"), ms, change), seen_by)
+        });
+        let entries: Vec<_> = entries.collect();
+        let [mut one, mut other] =
+            [0, 1].map(|side| catalog(entries.iter().filter(|(_, seen_by)| seen_by[side]).map(|(entry, _)| entry)));
+        prop_assert_eq!(one.digest() == other.digest(), one.services().eq(other.services()));
+        one.merge(&Vec::from_iter(other.encoded()));
+        other.merge(&Vec::from_iter(one.encoded()));
+        let all = catalog(entries.iter().filter(|(_, seen_by)| seen_by.contains(&true)).map(|(entry, _)| entry));
+        prop_assert_eq!([one.digest(), other.digest()], [all.digest(); 2]);
+    }
+}

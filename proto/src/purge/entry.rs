@@ -62,12 +62,19 @@ impl<'de> Deserialize<'de> for Change {
         Ok(match Encoded::deserialize(deserializer)? {
             Encoded::Nothing => Self::Nothing,
             Encoded::Purge(purge) => Self::Purge(purge.into_owned()),
-            Encoded::Service(change) => match Record::decode(&change) {
-                Some((record, purge)) => Self::Record(record, purge),
-                None => Self::Service(change.into_owned()),
-            },
+            Encoded::Service(change) => change.into_owned().into(),
             Encoded::Shields(shields) => Self::Shields(shields.into_owned()),
         })
+    }
+}
+
+impl From<ServiceChange> for Change {
+    /// Decodes the record that the change may stand for.
+    fn from(change: ServiceChange) -> Self {
+        match Record::decode(&change) {
+            Some((record, purge)) => Self::Record(record, purge),
+            None => Self::Service(change),
+        }
     }
 }
 

@@ -33,6 +33,16 @@ impl Record {
     /// The longest value, in bytes.
     pub const VALUE_BYTES_MAX: usize = 256 << 10;
 
+    /// The kind of a bucket's head. Its key is the service whose content it decides.
+    pub const BUCKET: &str = "bucket";
+
+    /// The number that all heads of one bucket share. Buckets that were created independently differ in it.
+    pub(super) fn history(&self) -> Option<u64> {
+        let head = self.value.as_deref().filter(|_| self.kind == Self::BUCKET)?;
+        let (_, rest) = head.split_once("\"history\":")?;
+        rest.split([',', '}']).next()?.parse().ok()
+    }
+
     pub(super) fn text_bytes(&self) -> usize {
         self.key.len() + self.value.as_ref().map_or(0, String::len)
     }

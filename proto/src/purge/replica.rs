@@ -80,6 +80,8 @@ pub enum Input {
     },
     /// Time went by; at least ten times a second.
     Tick,
+    /// This node has the same logs as the peer, but another catalog.
+    Differs(NodeId),
 }
 
 /// Something to do.
@@ -119,7 +121,7 @@ pub struct Replica {
     comparing: BTreeMap<NodeId, Compared>,
     /// Nodes that were heard to be ahead of this one, and may be still.
     ahead: BTreeSet<NodeId>,
-    /// Nodes that came back, to be compared with.
+    /// Nodes that came back or have another catalog, to be compared with.
     returned: VecDeque<NodeId>,
     /// When the next periodic comparison is due, and whether it is with a neighbour.
     compare_at_ms: u64,
@@ -212,6 +214,12 @@ impl Replica {
             }
             Input::Compared { with, level } => {
                 self.compared(with, level);
+                self.compare(now_ms, &mut out);
+            }
+            Input::Differs(node) => {
+                if self.returned.len() < compare::RETURNED_MAX && !self.returned.contains(&node) {
+                    self.returned.push_back(node);
+                }
                 self.compare(now_ms, &mut out);
             }
             Input::Tick => {

@@ -5,8 +5,8 @@
 //! Invariants:
 //! - Entries of a region are applied in order, once; a gap or another epoch is an [`ApplyError`].
 //! - `seq` grows by one with every applied entry, so an object checked at the present `seq` needs no look.
-//! - A mark is dropped only when every object it could match is older than any object may be, or when one of the
-//!   whole service takes its place: what is purged stays purged.
+//! - A mark is dropped only when the floor of its region, or a mark of the whole service, takes its place. So purged
+//!   content stays purged whatever a clock says (P10).
 
 use std::{
     borrow::Cow,
@@ -216,10 +216,12 @@ impl PurgeTable {
     }
 
     /// Drops purges committed before `oldest_ms`, the fetch time of the oldest usable object. Returns the number of
-    /// selectors removed.
+    /// selectors removed. The floors rise over these purges, because the time may be wrong.
     pub fn sweep(&mut self, oldest_ms: UnixMs) -> usize {
         let before = self.len();
         for service in self.services.values_mut() {
+            let expired = service.narrow().chain(&service.whole.0).filter(|mark| mark.at_ms < oldest_ms);
+            expired.for_each(|mark| self.floors.raise(&mark.region, mark.version));
             service.sweep(oldest_ms);
         }
         self.services.retain(|_, service| service.len() > 0);

@@ -75,6 +75,13 @@ impl Versions {
         self.0.insert(region, version);
     }
 
+    /// Like [`set`](Self::set), but never lowers a position.
+    pub fn raise(&mut self, region: &Region, version: Version) {
+        if self.get(region) < Some(version) {
+            self.set(region.clone(), version);
+        }
+    }
+
     /// Removes a region and returns its position.
     pub fn take(&mut self, region: &Region) -> Option<Version> {
         self.0.remove(region)

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::{Found, FullLookups, LOOKUPS_MAX, Lookups, Refusal, WireError, bounded, codec::message, lookup};
 use crate::{
     NodeId, UnixMs,
-    purge::{Batch, Change, EntryId, Purge, Region, Shields, Version, Versions},
+    purge::{Batch, Change, EntryId, Purge, Region, ServiceChange, Shields, Version, Versions},
 };
 
 /// Logs per message.
@@ -62,6 +62,10 @@ pub enum Call {
     Lookups(Lookups),
     /// Asks an owner for objects in its memory. It needs `starling-link/5`.
     FullLookups(FullLookups),
+    /// Like [`Call::Missing`], with the requester's [digest](crate::purge::Catalog::digest). It needs `starling-link/6`.
+    Compare(Versions, u64),
+    /// Requests all services and records. It needs `starling-link/6`.
+    Catalog,
 }
 
 /// The reply to a [`Call`].
@@ -95,6 +99,25 @@ pub enum Reply {
     Admin(Bytes),
     /// The answer to [`Call::FullLookups`].
     Found(#[serde(deserialize_with = "bounded::list::<_, _, LOOKUPS_MAX>")] Vec<Option<Found>>),
+    /// The answer to [`Call::Compare`].
+    Compared(Comparison),
+    /// The encoded catalog, and the positions of the logs whose changes it contains.
+    Catalog(Versions, Vec<ServiceChange>),
+}
+
+/// How a node differs from the one that asks it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Comparison {
+    /// As in [`Reply::Batches`].
+    pub batches: Vec<Batch>,
+    /// The digest of its catalog.
+    pub digest: u64,
+    /// Whether it has every entry that the requester has.
+    pub has_all: bool,
+    /// Whether it knows no log at all, as on a new disk.
+    pub is_empty: bool,
+    /// The time of its machine.
+    pub now_ms: UnixMs,
 }
 
 /// A node's self-reported position in a log; `None` if it does not know the log.
@@ -180,12 +203,14 @@ message!(Call, BYTES_MAX, |call| match call {
     }
     Call::Lookups(lookups) => lookup::check_lookups(lookups.requests.len(), &lookups.versions),
     Call::FullLookups(lookups) => lookup::check_lookups(lookups.requests.len(), &lookups.versions),
-    Call::Missing(versions) => bounded::check_versions(versions),
+    Call::Missing(versions) | Call::Compare(versions, _) => bounded::check_versions(versions),
     Call::Propose(proposal) => check_change(&proposal.change),
     _ => Ok(()),
 });
 message!(Reply, BYTES_MAX, |reply| match reply {
-    Reply::Batches(batches) => check(batches),
+    Reply::Batches(batches) | Reply::Compared(Comparison { batches, .. }) => check(batches),
+    Reply::Catalog(versions, catalog) =>
+        bounded::check_versions(versions).and(bounded::check("services", catalog.len(), SERVICES_MAX)),
     Reply::Found(found) => lookup::check_found(found),
     Reply::Reached(nodes) => bounded::check("nodes", nodes.len(), NODES_MAX),
     Reply::Leases(leases) => bounded::check("leases", leases.len(), BATCHES_MAX),

@@ -8,6 +8,10 @@ use serde::{Deserialize, Serialize};
 use super::{FIELDS_MAX, bounded, codec::message};
 use crate::{purge::Versions, ring::Hop};
 
+/// The field in which a request between nodes names the service that the requester chose. A peer that would choose another
+/// one refuses. Earlier releases do not send it, and forward it like any other field.
+pub const SERVICE_FIELD: &str = "starling-service";
+
 /// A fetch of an object from a peer.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Fetch {

@@ -35,9 +35,9 @@ mod samples;
 #[cfg(test)]
 mod tests;
 
-pub use call::{Call, Committed, Lease, NotCommitted, Proposal, Reach, Receipt, Reply};
+pub use call::{Call, Committed, Comparison, Lease, NotCommitted, Proposal, Reach, Receipt, Reply};
 pub use codec::{Message, VERSION, WireError, decode, encode};
-pub use fetch::{Answer, Fetch, HttpRequest, Provenance, Refusal};
+pub use fetch::{Answer, Fetch, HttpRequest, Provenance, Refusal, SERVICE_FIELD};
 pub use gossip::Gossip;
 pub use greeting::{Hello, ROSTER_MAX};
 pub use head::{AnswerParts, FIELDS_MAX, HeadError, RequestParts};

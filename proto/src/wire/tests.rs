@@ -57,6 +57,13 @@ fn every_kind_of_message_is_written_as_it_always_was() {
     is_written_as(&summary(), include_bytes!("../../fuzz/seeds/gossip/summary"));
     is_written_as(&Call::Certificates(Bytes::from_static(b"ab")), &[VERSION, 9, 2, b'a', b'b']);
     is_written_as(&Reply::Certificates(Bytes::from_static(b"ab")), &[VERSION, 10, 2, b'a', b'b']);
+    is_written_as(&Call::Compare(Default::default(), 7), &[VERSION, 15, 0, 7]);
+    is_written_as(&Call::Catalog, &[VERSION, 16]);
+    let compared =
+        super::Comparison { batches: vec![], digest: 7, has_all: true, is_empty: false, now_ms: 9 };
+    is_written_as(&Reply::Compared(compared), &[VERSION, 15, 0, 7, 1, 0, 9]);
+    is_written_as(&Reply::Catalog(Default::default(), vec![]), &[VERSION, 16, 0, 0]);
+    is_written_as(&Gossip::Silent(vec![]), &[VERSION, 2, 0]);
     is_written_as(&Call::Ping, &[VERSION, 0]);
     is_written_as(&Reply::Pong, &[VERSION, 0]);
     let refusals = [Refusal::NotStored, Refusal::Busy, Refusal::Draining, Refusal::NotServed];

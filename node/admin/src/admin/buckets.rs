@@ -14,8 +14,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::access_log::timestamp;
 use starling_bucket::{
-    BlockId, Bucket, BucketError, Condition, Copies, File, Receipt, Released, SiteResponse, Summary,
-    check_key,
+    BlockId, Bucket, BucketError, Condition, Copies, File, Inventory, Receipt, Released, SiteResponse,
+    Summary, check_key,
 };
 use tokio::sync::Semaphore;
 
@@ -207,6 +207,27 @@ pub(super) async fn missing(
 pub(super) async fn upload_block(Authorised(bucket, id): Authorised, body: Body) -> Answer<Json<Empty>> {
     bucket.upload_block(id.parse()?, body.into_data_stream()).await?;
     Ok(Json(Empty {}))
+}
+
+pub(super) async fn download_block(Authorised(bucket, id): Authorised) -> Answer {
+    Ok(Box::pin(bucket.block(id.parse()?)).await?.into_response())
+}
+
+pub(super) async fn inventory(Authorised(bucket, _): Authorised) -> Answer<Json<Inventory>> {
+    Ok(Json(Box::pin(bucket.inventory()).await?))
+}
+
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct RestoreBody {
+    /// The `head` of the inventory.
+    head: String,
+}
+
+pub(super) async fn restore(
+    Authorised(bucket, _): Authorised,
+    JsonBody(body): JsonBody<RestoreBody>,
+) -> Answer<Written> {
+    Ok(acknowledged(Box::pin(bucket.restore(body.head)).await?))
 }
 
 pub(super) async fn release(

@@ -1,5 +1,7 @@
 //! `/v1/certificates`: lists certificates, and uploads them to all nodes. No response contains a private key.
 
+use std::collections::BTreeMap;
+
 use axum::{
     Json,
     extract::{Path, Request, State},
@@ -18,6 +20,15 @@ pub trait Certificates: Send + Sync {
     /// Uploads a chain with its key to all nodes, or deletes the upload if `pem` is `None`. Returns the nodes that it
     /// could not reach, each with the reason.
     fn set(&self, name: String, pem: Option<String>) -> BoxFuture<'static, Result<Vec<String>, ApiError>>;
+
+    /// Exchanges certificates with other nodes. Returns whether one of them now has all of this node's, if it needs to.
+    fn hand_over(&self) -> BoxFuture<'_, bool>;
+
+    /// All stored records with their keys, for a backup.
+    fn export(&self) -> BTreeMap<String, String>;
+
+    /// Gives the records of a backup to all nodes. Returns how many were newer than the present ones.
+    fn import(&self, records: BTreeMap<String, String>) -> BoxFuture<'_, Result<usize, ApiError>>;
 }
 
 /// The source of a certificate.
@@ -51,7 +62,7 @@ pub struct CertificateStatus {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CertificateSet {
     pub name: String,
-    /// The nodes that could not be reached, each with the reason. They catch up within about a minute.
+    /// The nodes that could not be reached, each with the reason. They catch up by themselves once they are reachable.
     pub missed: Vec<String>,
 }
 

@@ -2,11 +2,8 @@
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
-use axum::{
-    Json,
-    extract::{Path, State},
-};
-use http::StatusCode;
+use axum::{Json, extract::State};
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_proto::{
@@ -15,11 +12,7 @@ use starling_proto::{
     ticket::Claim,
 };
 
-use super::{
-    Answer, Api, ApiError,
-    extract::{Empty, Params},
-    target_url,
-};
+use super::{Answer, Api, ApiError, extract::Params, target_url};
 
 /// The number of nodes that are listed for a key, including its owner.
 const REPLICAS: usize = 3;
@@ -52,7 +45,7 @@ pub struct PeerStatus {
     pub address: Option<SocketAddr>,
     /// The address for nodes of other PoPs.
     pub link_quic: Option<SocketAddr>,
-    /// The time since the last direct or relayed message from the node.
+    /// The time since the last direct or relayed message from the node, or since this node began to miss it.
     pub heard_ms_ago: u64,
     /// The latest round-trip time over the link.
     pub rtt_us: Option<u32>,
@@ -142,16 +135,6 @@ pub(super) struct RingQuery {
     url: Option<String>,
 }
 
-pub(super) async fn remove_peer(State(api): State<Api>, Path(node): Path<String>) -> Answer<Json<Empty>> {
-    let is_known = is_removable(&(api.state.view)(), &node)?;
-    let was_member = api.remove_peer(node.clone()).await?;
-    if !is_known && !was_member {
-        let message = format!("no node {node:?} is known here, and the region's group has no such member");
-        return Err(ApiError::not_found(message));
-    }
-    Ok(Json(Empty {}))
-}
-
 pub(super) async fn ring(
     State(api): State<Api>,
     Params(query): Params<RingQuery>,
@@ -190,7 +173,16 @@ pub(super) async fn peers(State(api): State<Api>) -> Json<PeersReport> {
             is_self: *id == view.me,
             address: reached(mesh),
             link_quic: reached(link_quic),
-            heard_ms_ago: if *id == view.me { 0 } else { now.saturating_sub(member.heard_ms) },
+            heard_ms_ago: match member.heard_ms {
+                _ if *id == view.me => 0,
+                0 => api
+                    .state
+                    .roster
+                    .as_ref()
+                    .and_then(|roster| roster.absent_for(id))
+                    .map_or(0, |time| time.as_millis() as u64),
+                heard_ms => now.saturating_sub(heard_ms),
+            },
             rtt_us: member.rtt_us,
             weight: member.profile.weight,
             in_ring: view.ring.contains(*id),
@@ -251,23 +243,4 @@ fn claim_of<'a>(view: &'a View, id: &NodeId) -> Option<&'a Claim> {
 /// A standalone node has the port 0.
 fn reached(address: SocketAddr) -> Option<SocketAddr> {
     (address.port() != 0).then_some(address)
-}
-
-/// Whether a dead node of this region has this name or id. Fails for a live node, and for a node of another region,
-/// because only a node's own Raft group can remove it.
-pub(super) fn is_removable(view: &View, node: &str) -> Result<bool, ApiError> {
-    let conflict = |code, message| Err(ApiError::new(StatusCode::CONFLICT, code, message));
-    let is_meant = |id: &NodeId, member: &Member| member.profile.name() == node || id.to_string() == node;
-    let mine = claim_of(view, &view.me).map(|claim| &claim.region);
-    let known = view.members.iter().filter(|(id, member)| is_meant(id, member)).map(|(_, member)| member);
-    let (near, far): (Vec<_>, Vec<_>) =
-        known.partition(|member| Some(&member.profile.ticket.claim.region) == mine);
-    if near.iter().any(|member| member.status.is_in_ring()) {
-        return conflict("alive", format!("{node} is alive: stop it, and it leaves the mesh by itself"));
-    }
-    if let (true, Some(member)) = (near.is_empty(), far.first()) {
-        let region = &member.profile.ticket.claim.region;
-        return conflict("region", format!("{node} belongs to the region {region}: ask a node there"));
-    }
-    Ok(!near.is_empty())
 }

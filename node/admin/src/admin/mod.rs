@@ -8,6 +8,7 @@ mod analytics;
 mod announce;
 mod api;
 mod auth;
+mod backup;
 mod buckets;
 mod certificates;
 mod connections;
@@ -20,6 +21,7 @@ mod openapi;
 mod operations;
 mod overview;
 mod purge;
+mod roster;
 mod router;
 mod routes;
 mod s3;
@@ -41,9 +43,9 @@ use std::{
     time::Duration,
 };
 
-use starling_base::{clock::Clock, metrics::Metrics, tokens::Tokens};
+use starling_base::{clock::Clock, metrics::Metrics, records::Records, tokens::Tokens};
 use starling_bucket::Buckets;
-use starling_cluster::purges::Purger;
+use starling_cluster::{purges::Purger, roster::RosterManager};
 use starling_proto::{Key, members::View, traffic::Advert};
 use tokio::{net::TcpListener, sync::watch, task::JoinSet};
 use tokio_rustls::TlsAcceptor;
@@ -54,11 +56,13 @@ pub use self::settings::Settings;
 pub use aliases::add_route_aliases;
 pub use announce::{DrainBody, DrainState, DrainStatus, PopStatus, RoutesReport};
 pub use api::{PurgeBody, PurgesReport, WarmBody, WarmResult};
+pub use backup::{Backup, Restored, SavedRecord};
 pub use certificates::{CertificateSet, CertificateSource, CertificateStatus, Certificates};
 pub use error::{ApiError, ErrorBody};
 pub use mesh::{PeerState, PeerStatus, PeersReport, RingNode, RingReport};
 pub use operations::{Control, ControlError, Operation, Operations};
 pub use purge::names::target_url;
+pub use roster::{Recovery, Regions};
 pub use services::{ServiceSet, ServiceStatus};
 pub use status::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, StatusReport, StoreStatus};
 pub use tokens::{TokenChange, TokenStatus};
@@ -103,6 +107,9 @@ pub struct AdminState {
     /// The alerts that fire or ended lately.
     pub alerts: Arc<dyn Fn() -> Vec<starling_telemetry::alerts::AlertReport> + Send + Sync>,
     pub buckets: Buckets,
+    pub records: Records,
+    /// A standalone node has none.
+    pub roster: Option<RosterManager>,
     /// The current view of the mesh. A standalone node sees only itself.
     pub view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
     /// The result is `None` if no service has the URL's host.

@@ -10,8 +10,8 @@ use tokio::sync::Semaphore;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
-    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, PurgeReceipt, PurgeRequest, REMOVE_TIMEOUT,
-    TargetUrl, WARM_TIMEOUT, Wait, WarmResult,
+    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, PurgeReceipt, PurgeRequest, TargetUrl,
+    WARM_TIMEOUT, Wait, WarmResult,
 };
 
 /// The limit of concurrent operations, including those whose client has gone.
@@ -29,8 +29,7 @@ const SET_TIMEOUT: Duration = Duration::from_secs(10);
 pub trait Control: Send + Sync {
     /// Commits a validated definition in TOML. `None` deletes the service.
     fn set_service(&self, name: String, definition: Option<String>) -> Operation<EntryId, CommitError>;
-    /// Removes a dead node, given by name or id, from the Raft group. Returns whether it was a member.
-    fn remove_peer(&self, node: String) -> Operation<bool>;
+
     fn warm(&self, urls: Vec<TargetUrl>) -> Operation<Vec<WarmResult>>;
     fn set_draining(&self, draining: bool, body: DrainBody) -> Operation<DrainStatus>;
     /// Returns notes on the changes that need a restart.
@@ -67,10 +66,6 @@ impl Api {
         self.state.operations.commit(SET_TIMEOUT, self.state.control.set_service(name, definition)).await
     }
 
-    pub async fn remove_peer(&self, node: String) -> Answer<bool> {
-        self.state.operations.run(REMOVE_TIMEOUT, self.state.control.remove_peer(node)).await
-    }
-
     pub async fn warm(&self, urls: Vec<TargetUrl>) -> Answer<Vec<WarmResult>> {
         self.state.operations.run(WARM_TIMEOUT, self.state.control.warm(urls)).await
     }
@@ -101,7 +96,7 @@ impl Operations {
     }
 
     /// Runs an operation that is safe to repeat.
-    async fn run<T: Send + 'static, E: Into<ApiError> + Send + 'static>(
+    pub(super) async fn run<T: Send + 'static, E: Into<ApiError> + Send + 'static>(
         &self,
         timeout: Duration,
         operation: impl Future<Output = Result<T, E>> + Send + 'static,

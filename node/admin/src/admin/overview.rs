@@ -34,8 +34,9 @@ const ROWS_MAX: usize = 100;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Relayed {
+pub(super) enum Relayed {
     Report,
+    Recover,
     Drain { draining: bool, body: DrainBody },
 }
 
@@ -146,7 +147,7 @@ impl AdminState {
         Ok(self.execute(request).await?.to_string().into_bytes())
     }
 
-    async fn relay(
+    pub(super) async fn relay(
         &self,
         view: &View,
         node: NodeId,
@@ -165,8 +166,14 @@ impl AdminState {
     }
 
     async fn execute(&self, request: Relayed) -> Result<Value, String> {
-        let Relayed::Drain { draining, body } = request else { return Ok(self.report()) };
-        Ok(json!(self.set_draining(draining, body).await.map_err(|error| error.message)?))
+        let answer = match request {
+            Relayed::Report => Ok(self.report()),
+            Relayed::Recover => self.recover().await.map(|recovery| json!(recovery)),
+            Relayed::Drain { draining, body } => {
+                self.set_draining(draining, body).await.map(|status| json!(status))
+            }
+        };
+        answer.map_err(|error| error.message)
     }
 
     /// The size of a report depends neither on the number of services nor on that of PoPs.

@@ -9,9 +9,9 @@ use starling_base::tokens::Scope::{Admin, Purge, Read, Upload};
 use starling_bucket::Manifest;
 
 use super::{
-    analytics, announce, buckets, certificates, dashboard, mesh, node,
+    analytics, announce, backup, buckets, certificates, dashboard, mesh, node,
     openapi::{self, BODY_ERRORS, JSON, opaque, schema},
-    overview, purge,
+    overview, purge, roster,
     router::{
         Access::{Global, PerService, Public, Vendor},
         Route, VendorApi, route,
@@ -59,7 +59,11 @@ fn this_node() -> Vec<Route> {
             )
             .note("Otherwise a fault of shared storage would take out all nodes at once.")
             .status(200, "The node is ready.")
-            .status(503, "The node is starting or draining."),
+            .status(503, "The node is draining, or has not caught up with the mesh since its start."),
+        route(Method::GET, "/v1/removable", Global(&[Read]), roster::removable)
+            .named("checkRemovable", "Check that the mesh can do without this node")
+            .status(200, "Other nodes have its log, its catalog, its certificates and its blocks.")
+            .status(503, "The mesh still needs the node. The message says why."),
         route(Method::GET, "/metrics", Global(&[Read]), node::metrics)
             .named("getMetrics", "Get the node's metrics")
             .note("A client that accepts only `text/plain` gets the older Prometheus text format.")
@@ -119,15 +123,37 @@ fn membership() -> Vec<Route> {
         route(Method::GET, "/v1/peers", Global(&[Read]), mesh::peers)
             .named("listPeers", "List the nodes of the mesh, as this node sees them")
             .status(200, "All known nodes, including this one."),
-        route(Method::DELETE, "/v1/peers/{node}", Global(&[Admin]), mesh::remove_peer)
-            .named("removePeer", "Remove a permanently dead node from the region's Raft group")
+        route(Method::DELETE, "/v1/peers/{node}", Global(&[Admin]), roster::remove_peer)
+            .named(
+                "removePeer",
+                "Remove a permanently absent node from the roster and its region's Raft group",
+            )
             .note("A silent voter stays a member until then, because a smaller group survives fewer losses.")
             .note("A removed node that returns is added again.")
             .parameter("node", "The node's name or id.")
-            .status(200, "The group no longer has this member.")
+            .status(200, "The mesh no longer expects the node.")
             .status(404, "The node is unknown.")
-            .status(409, "The node is alive, or belongs to another region.")
-            .status(503, "The group has not removed the node yet. A retry may help."),
+            .status(409, "The node is alive.")
+            .status(503, "The node is not removed yet. A retry may help."),
+        route(Method::POST, "/v1/peers/{node}/revoke", Global(&[Admin]), roster::revoke)
+            .named("revokePeer", "Shut a node's key out of the mesh for good")
+            .parameter("node", "The node's name or id.")
+            .status(200, "The revocation is committed.")
+            .statuses(ROSTER_ERRORS),
+        route(Method::GET, "/v1/regions", Global(&[Read]), roster::regions)
+            .named("listRegions", "List the regions, as this node sees them")
+            .status(200, "The regions, by name."),
+        route(Method::DELETE, "/v1/regions/{region}", Global(&[Admin]), roster::retire)
+            .named("retireRegion", "Retire a region that has no live node")
+            .note("Its purges stay in effect. A node that starts there reopens it.")
+            .parameter("region", "The region's name.")
+            .status(200, "Nodes no longer need a lease on the region.")
+            .statuses(ROSTER_ERRORS),
+        route(Method::POST, "/v1/regions/{region}/recover", Global(&[Admin]), roster::recover)
+            .named("recoverRegion", "Form a new Raft group from the live nodes of a region without a quorum")
+            .parameter("region", "The region's name.")
+            .status(200, "The new group has a leader.")
+            .statuses(ROSTER_ERRORS),
         route(Method::GET, "/v1/ring", Global(&[Read]), mesh::ring)
             .named("getRing", "Get the ring of this PoP, and the owner of an object")
             .status(200, "The nodes of the ring, and the object's owner and replicas."),
@@ -202,6 +228,22 @@ fn catalog() -> Vec<Route> {
             .note("Its objects stay cached, and a new service of the same name finds them. Purge it first.")
             .status(200, "The deletion is committed.")
             .status(404, "There is no such service.")
+            .statuses(COMMIT_ERRORS),
+        route(Method::POST, "/v1/services/{name}/reset", Global(&[Admin]), services::reset)
+            .named("resetService", "Undo all run-time changes of a service, so that each node's file applies")
+            .parameter("name", "The service's name.")
+            .status(200, "The change is committed.")
+            .status(404, "The service was never changed at run time.")
+            .statuses(COMMIT_ERRORS),
+        route(Method::GET, "/v1/backup", Global(&[Admin]), backup::backup)
+            .named("getBackup", "Get all services, tokens and certificates, with their private keys")
+            .status(200, "The state of the mesh.")
+            .status(503, "The node has not caught up with the mesh."),
+        route(Method::POST, "/v1/backup", Global(&[Admin]), backup::restore)
+            .named("restoreBackup", "Restore a backup, or a part of one")
+            .note("Whatever the mesh has changed since the backup stays as it is, so a retry does no harm.")
+            .accepts(JSON, schema::<backup::Backup>)
+            .status(200, "All of it is committed.")
             .statuses(COMMIT_ERRORS),
         route(Method::GET, "/v1/certificates", Global(&[Read]), certificates::list)
             .named("listCertificates", "List the certificates that this node presents")
@@ -292,6 +334,24 @@ fn pushed_content() -> Vec<Route> {
             .named("putBlock", "Upload a block")
             .accepts("*/*", opaque)
             .status(200, "The promised copies are on disk."),
+        route(
+            Method::GET,
+            "/v1/buckets/{service}/blocks/{id}",
+            PerService(&[Admin]),
+            buckets::download_block,
+        )
+        .named("getBlock", "Download a block")
+        .produces("application/octet-stream", opaque)
+        .status(200, "Its bytes."),
+        route(Method::GET, "/v1/buckets/{service}/inventory", PerService(&[Admin]), buckets::inventory)
+            .named("getInventory", "List the blocks of all kept releases, for a backup")
+            .status(200, "The head and its blocks."),
+        route(Method::POST, "/v1/buckets/{service}/inventory", PerService(&[Admin]), buckets::restore)
+            .named(
+                "restoreBucket",
+                "Give a bucket without releases those of a backup, whose blocks are uploaded",
+            )
+            .statuses(BUCKET_WRITE),
         route(Method::POST, "/v1/buckets/{service}/releases", PerService(&[Upload]), buckets::release)
             .named("createRelease", "Replace all files at once")
             .note("A dry run has no receipt.")
@@ -434,6 +494,11 @@ const NODE_ERRORS: &[(u16, &str)] = &[
     (500, "The node cannot do it. The message says why."),
     (503, "The node is busy or stopping. A retry may help."),
     (504, "The node did not answer in time."),
+];
+const ROSTER_ERRORS: &[(u16, &str)] = &[
+    (404, "The node or region is unknown."),
+    (409, "The command does not fit the state of the mesh. The message says why."),
+    (503, "The change is not known to be committed. A retry does no harm."),
 ];
 const COMMIT_ERRORS: &[(u16, &str)] = &[
     (500, "The change cannot be committed, and nothing was changed."),

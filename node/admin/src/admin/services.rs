@@ -18,8 +18,9 @@ use starling_base::tokens::Scope;
 use super::{
     Answer, Api, ApiError, ServiceSource, ServiceView,
     auth::Permit,
-    extract::{body_of, demand_type, json},
+    extract::{Empty, JsonBody, body_of, demand_type, json},
 };
+use crate::services::FROM_FILE;
 
 #[cfg(test)]
 mod tests;
@@ -102,6 +103,15 @@ pub(super) async fn put(
 pub(super) async fn delete(State(api): State<Api>, Path(name): Path<String>) -> Answer<Changed> {
     find(&api, &name).ok_or_else(|| none(&name))?;
     change(&api, name, None, StatusCode::OK).await
+}
+
+pub(super) async fn reset(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    _: JsonBody<Empty>,
+) -> Answer<Changed> {
+    api.state.records.catalog().service(&name).ok_or_else(|| none(&name))?;
+    change(&api, name, Some(FROM_FILE.to_owned()), StatusCode::OK).await
 }
 
 fn may_set(api: &Api, headers: &HeaderMap) -> bool {

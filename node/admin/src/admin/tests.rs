@@ -50,6 +50,7 @@ fn receipt(id: Option<&str>) -> PurgeReceipt {
         fenced: false,
         applied: vec![Applied { node: "lon-1".to_owned(), after_ms: 3 }],
         missing: vec!["ams-1".to_owned()],
+        dead: Vec::new(),
     }
 }
 
@@ -74,32 +75,13 @@ pub(super) fn token(name: &str, scope: Scope, services: Option<&str>) -> Token {
 }
 
 #[tokio::test]
-async fn only_who_is_gone_is_given_up() {
+async fn a_live_or_unknown_node_is_not_removed() {
     let node = Node::start(vec![]).await;
-    for (name, status, code) in [
-        ("ams-1", 200, json!(null)),
-        // Only the region's group remembers it.
-        ("old-1", 200, json!(null)),
-        ("lon-2", 409, json!("alive")),
-        ("lon-9", 404, json!("not-found")),
-    ] {
+    for (name, status, code) in [("lon-2", 409, json!("alive")), ("lon-9", 404, json!("not-found"))] {
         let (answered, answer) = node.send("DELETE", &format!("/v1/peers/{name}"), &[], "").await;
         assert_eq!((answered.as_u16(), &answer["error"]["code"]), (status, &code), "{name}: {answer}");
     }
     node.stop().await;
-}
-
-#[test]
-fn a_namesake_in_another_region_keeps_nobody() {
-    let mut view = view();
-    let mut far = view.members[&view.me].clone();
-    let near = &far.profile.ticket.claim;
-    let claim = Claim { region: "us".to_owned(), name: "ams-1".to_owned(), ..near.clone() };
-    far.profile.ticket = Ticket::open(claim).unwrap();
-    view.members.insert(NodeId::from_bytes([9; 32]), far);
-    assert!(super::mesh::is_removable(&view, "ams-1").unwrap());
-    let id = NodeId::from_bytes([9; 32]).to_string();
-    assert_eq!(super::mesh::is_removable(&view, &id).unwrap_err().code, "region");
 }
 
 /// The view has this node and a suspect in London, and a node elsewhere that has left.
@@ -127,7 +109,7 @@ fn view() -> View {
             },
             status,
             passed_over: status != Status::Alive,
-            heard_ms: 0,
+            heard_ms: 1,
             load: Load { requests_per_s: 7, ..Load::default() },
             health: Health::default(),
             versions,
@@ -340,6 +322,21 @@ impl super::Certificates for NoCertificates {
         _: Option<String>,
     ) -> BoxFuture<'static, Result<Vec<String>, super::ApiError>> {
         ready(Err(super::ApiError::new(StatusCode::NOT_FOUND, "no-certificate", name))).boxed()
+    }
+
+    fn hand_over(&self) -> BoxFuture<'_, bool> {
+        ready(true).boxed()
+    }
+
+    fn export(&self) -> std::collections::BTreeMap<String, String> {
+        Default::default()
+    }
+
+    fn import(
+        &self,
+        _: std::collections::BTreeMap<String, String>,
+    ) -> BoxFuture<'_, Result<usize, super::ApiError>> {
+        ready(Ok(0)).boxed()
     }
 }
 

@@ -42,6 +42,9 @@ pub use self::views::{ServiceSource, ServiceView, ServiceViews};
 /// The longest wait for a committed change to reach the local edge before the caller gets its response.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// This definition stands for that of each node's file. Earlier releases cannot parse it, and use the file after a restart.
+pub(crate) const FROM_FILE: &str = "from_file = true\n";
+
 /// Validates a service's name and TOML. The error is a message for the operator.
 pub type CheckService = Arc<dyn Fn(&str, &str) -> Result<(), String> + Send + Sync>;
 
@@ -66,6 +69,17 @@ pub struct FileServices {
 impl FileServices {
     pub fn names(&self) -> HashSet<String> {
         self.registry.lock().file().keys().cloned().collect()
+    }
+
+    /// Explains each of the file's services that the mesh has deleted, or else each that it has redefined.
+    pub fn overridden(&self, is_deleted: bool) -> Vec<String> {
+        let what = if is_deleted { "deleted" } else { "set" };
+        let explain = |name| {
+            format!(
+                "the file's service {name} was {what} at run time; `starling services reset {name}` returns to the file"
+            )
+        };
+        self.registry.lock().overridden(is_deleted).map(explain).collect()
     }
 
     /// Replaces the file's services. They are served as soon as they are built.
@@ -107,6 +121,12 @@ pub fn begin(
 impl Reconciler {
     pub fn views(&self) -> watch::Receiver<Arc<ServiceViews>> {
         self.views.subscribe()
+    }
+
+    /// Returns a check of whether the edge serves all services of the catalog.
+    pub fn is_settled(&self) -> impl Fn() -> bool + Send + Sync + use<> {
+        let (catalog, settled) = (self.catalog.clone(), self.settled.subscribe());
+        move || catalog.borrow().changed_services(&settled.borrow()).is_empty()
     }
 
     pub fn of_file(&self) -> FileServices {

@@ -14,6 +14,8 @@ use std::{
 use starling_edge::ServiceSettings;
 use starling_proto::purge::{Catalog, Hlc, ServiceChange};
 
+use super::FROM_FILE;
+
 /// Parses a definition. The error is a message for the operator.
 pub type Parse = Box<dyn Fn(&str, &str) -> Result<ServiceSettings, String> + Send>;
 
@@ -66,6 +68,15 @@ impl Registry {
         &self.file
     }
 
+    /// The file's services that the mesh has deleted, or else those that it has redefined.
+    pub fn overridden(&self, is_deleted: bool) -> impl Iterator<Item = &String> {
+        let is_overridden = move |name: &&String| {
+            !self.file[*name].is_given
+                && self.overrides.get(*name).is_some_and(|set| set.definition.is_none() == is_deleted)
+        };
+        self.file.keys().filter(is_overridden).collect::<BTreeSet<_>>().into_iter()
+    }
+
     /// Replaces the file's services after a reload.
     pub fn replace_file(&mut self, file: Vec<ServiceSettings>) {
         let mut gone: BTreeSet<String> = self.file.keys().cloned().collect();
@@ -87,7 +98,9 @@ impl Registry {
         for name in catalog.changed_services(&before) {
             self.edit(name, |registry| {
                 let parsed = registry.overrides.remove(name).and_then(|overrides| overrides.parsed);
-                if let Some(change) = catalog.service(name) {
+                if let Some(change) =
+                    catalog.service(name).filter(|change| change.definition.as_deref() != Some(FROM_FILE))
+                {
                     registry.overrides.insert(name.to_owned(), registry.read(change, parsed));
                 }
             });

@@ -49,6 +49,7 @@ use starling_proto::{
     Key, NodeId,
     members::{Addresses, Health, Load, View},
     purge::Versions,
+    roster::Roster,
     ticket::{Ticket, TicketError},
     traffic::{FailoverTarget, RouteStatus},
     wire,
@@ -133,9 +134,18 @@ pub struct Gossip {
     view: watch::Receiver<Arc<View>>,
     counts: Arc<Counters>,
     listening: SocketAddr,
-    heartbeat_now: Arc<AtomicBool>,
-    missed: Arc<Mutex<BTreeSet<NodeId>>>,
-    renewed: Arc<Mutex<Option<Ticket>>>,
+    requests: Arc<Requests>,
+}
+
+/// What the handles leave for the task's next tick.
+#[derive(Default)]
+struct Requests {
+    heartbeat_now: AtomicBool,
+    /// Nodes that a caller is waiting for.
+    missed: Mutex<BTreeSet<NodeId>>,
+    /// A ticket to replace the current one.
+    renewed: Mutex<Option<Ticket>>,
+    roster: Mutex<Option<Arc<Roster>>>,
 }
 
 /// Why gossip cannot start.
@@ -160,25 +170,34 @@ impl Gossip {
         wires: Channels,
     ) -> Result<(Self, Task), GossipError> {
         let (task, view) = Task::new(settings, identity, wires)?;
-        let (counts, listening, heartbeat_now) = (task.counts(), task.listening(), task.heartbeat_now());
-        let (missed, renewed) = (task.missed(), task.renewed());
-        let gossip = Self { view, counts, listening, heartbeat_now, missed, renewed };
+        let gossip =
+            Self { view, counts: task.counts(), listening: task.listening(), requests: task.requests() };
         Ok((gossip, task))
     }
 
     /// Sends the next heartbeat immediately, for changes that other nodes act on.
     pub fn heartbeat_now(&self) {
-        self.heartbeat_now.store(true, Relaxed);
+        self.requests.heartbeat_now.store(true, Relaxed);
     }
 
     /// Switches to a renewed ticket, which must be verified and name the same node and PoP.
     pub fn renew_ticket(&self, ticket: Ticket) {
-        *self.renewed.lock() = Some(ticket);
+        *self.requests.renewed.lock() = Some(ticket);
+    }
+
+    /// Sets the nodes that are expected, and those that are revoked.
+    pub fn expect(&self, roster: Arc<Roster>) {
+        *self.requests.roster.lock() = Some(roster);
+    }
+
+    /// Whether any gossip connection is open.
+    pub fn is_connected(&self) -> bool {
+        self.counts.connections.get() > 0
     }
 
     /// Probes these nodes if there is no recent news of them. Call it repeatedly while waiting for them.
     pub fn seek(&self, nodes: &[NodeId]) {
-        let mut missed = self.missed.lock();
+        let mut missed = self.requests.missed.lock();
         let room = MISSED_MAX.saturating_sub(missed.len());
         missed.extend(nodes.iter().take(room));
     }

@@ -20,6 +20,8 @@ pub(super) enum DialReason {
     Seed(usize),
     /// A node that is wanted as a neighbour.
     Peer(NodeId),
+    /// The last known address of an absent node.
+    Absent,
 }
 
 pub(super) enum ProbeResult {
@@ -71,7 +73,7 @@ impl Probes {
     pub fn greet(&mut self, reason: DialReason, address: SocketAddr) -> bool {
         let expected = match reason {
             DialReason::Peer(node) => Some(node),
-            DialReason::Seed(_) => None,
+            DialReason::Seed(_) | DialReason::Absent => None,
         };
         let (reply, replied) = oneshot::channel::<Result<VerifiedHello, String>>();
         let done = async move {

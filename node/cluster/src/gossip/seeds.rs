@@ -1,4 +1,5 @@
-//! The configured seed peers. Each is greeted until it answers, and again if that node is lost.
+//! The configured seed peers. Each is greeted until it answers, and again if that node is lost. All addresses
+//! behind a name are greeted in turn while any node is missing.
 
 use std::net::SocketAddr;
 
@@ -26,6 +27,9 @@ struct Seed {
     next_ms: UnixMs,
     /// The node that last answered there.
     found: Option<NodeId>,
+    /// How many addresses the name had when it was last resolved.
+    addresses: usize,
+    greetings: usize,
 }
 
 impl Seeds {
@@ -36,6 +40,8 @@ impl Seeds {
             failures: 0,
             next_ms: 0,
             found: None,
+            addresses: 0,
+            greetings: 0,
         };
         Self { me, seeds: names.iter().map(seed).collect() }
     }
@@ -45,13 +51,15 @@ impl Seeds {
     pub fn due(
         &mut self,
         is_alone: bool,
+        lacks_any: bool,
         is_there: impl Fn(NodeId) -> bool,
         now: UnixMs,
     ) -> Vec<(usize, String)> {
         let longest = if is_alone { RETRY_MAX_MS } else { RETRY_IN_COMPANY_MAX_MS };
         let mut due = Vec::new();
         for (index, seed) in self.seeds.iter_mut().enumerate() {
-            let is_found = seed.found.is_some_and(|node| node == self.me || is_there(node));
+            let is_found = seed.found.is_some_and(|node| node == self.me || is_there(node))
+                && !(lacks_any && seed.addresses > 1);
             let at = seed.next_ms.min(now + longest);
             if !seed.is_asked && !is_found && now >= at {
                 seed.is_asked = true;
@@ -61,9 +69,11 @@ impl Seeds {
         due
     }
 
-    /// Picks one of the seed's addresses, rotating after each failure.
-    pub fn pick(&self, index: usize, found: &[SocketAddr]) -> SocketAddr {
-        found[self.seeds[index].failures as usize % found.len()]
+    /// Picks the seed's next address.
+    pub fn pick(&mut self, index: usize, found: &[SocketAddr]) -> SocketAddr {
+        let seed = &mut self.seeds[index];
+        (seed.addresses, seed.greetings) = (found.len(), seed.greetings + 1);
+        found[(seed.greetings - 1) % found.len()]
     }
 
     /// Records a successful greeting. Returns whether the seed is this node itself.
@@ -117,9 +127,9 @@ mod tests {
         let mut seeds = Seeds::new(node(1), &["a:1".to_owned()]);
         let mut tries = Vec::new();
         for now in (0..10_000).step_by(10) {
-            for (index, name) in seeds.due(true, |_| false, now) {
+            for (index, name) in seeds.due(true, true, |_| false, now) {
                 assert_eq!(name, "a:1");
-                assert!(seeds.due(true, |_| false, now).is_empty(), "it is being asked");
+                assert!(seeds.due(true, true, |_| false, now).is_empty(), "it is being asked");
                 seeds.failed(index, true, now);
                 tries.push(now);
             }
@@ -130,17 +140,28 @@ mod tests {
     #[test]
     fn a_seed_that_was_found_is_asked_again_only_when_it_is_lost() {
         let mut seeds = Seeds::new(node(1), &["a:1".to_owned()]);
-        assert_eq!(seeds.due(true, |_| false, 0).len(), 1);
+        assert_eq!(seeds.due(true, true, |_| false, 0).len(), 1);
         assert!(!seeds.answered(0, node(2), 0));
-        assert!(seeds.due(false, |id| id == node(2), 60_000).is_empty());
-        assert_eq!(seeds.due(true, |_| false, 60_000).len(), 1);
+        assert!(seeds.due(false, false, |id| id == node(2), 60_000).is_empty());
+        assert_eq!(seeds.due(true, true, |_| false, 60_000).len(), 1);
     }
 
     #[test]
     fn a_seed_that_is_this_node_is_left_alone() {
         let mut seeds = Seeds::new(node(1), &["a:1".to_owned()]);
-        assert_eq!(seeds.due(true, |_| false, 0).len(), 1);
+        assert_eq!(seeds.due(true, true, |_| false, 0).len(), 1);
         assert!(seeds.answered(0, node(1), 0));
-        assert!(seeds.due(true, |_| false, 1_000_000).is_empty());
+        assert!(seeds.due(true, true, |_| false, 1_000_000).is_empty());
+    }
+
+    #[test]
+    fn all_addresses_of_a_name_are_greeted_while_a_node_is_missing() {
+        let mut seeds = Seeds::new(node(1), &["a:1".to_owned()]);
+        let found: [SocketAddr; 2] = ["10.0.0.1:1", "10.0.0.2:1"].map(|text| text.parse().unwrap());
+        assert_eq!(seeds.pick(0, &found), found[0]);
+        seeds.answered(0, node(2), 0);
+        assert!(seeds.due(false, false, |_| true, 60_000).is_empty());
+        assert_eq!(seeds.due(false, true, |_| true, 60_000).len(), 1);
+        assert_eq!(seeds.pick(0, &found), found[1]);
     }
 }

@@ -64,12 +64,17 @@ pub(super) struct Behaviour {
     pub ping: ping::Behaviour,
 }
 
-/// The two topics of a node.
+/// The topics of a node.
+#[derive(Clone)]
 pub(super) struct Topics {
     /// Heartbeats of its PoP.
     pub pop: IdentTopic,
     /// Summaries of all PoPs.
     pub world: IdentTopic,
+    /// Reports of silent nodes in its PoP. A neighbour that does not subscribe runs an earlier release.
+    pub watch: IdentTopic,
+    /// Graceful stops in all PoPs.
+    pub departures: IdentTopic,
 }
 
 impl Topics {
@@ -77,7 +82,13 @@ impl Topics {
         Self {
             pop: IdentTopic::new(format!("pop/{}/{}", claim.region, claim.pop)),
             world: IdentTopic::new("world"),
+            watch: IdentTopic::new(format!("watch/{}/{}", claim.region, claim.pop)),
+            departures: IdentTopic::new("departures"),
         }
+    }
+
+    fn all(&self) -> [&IdentTopic; 4] {
+        [&self.pop, &self.world, &self.watch, &self.departures]
     }
 }
 
@@ -95,7 +106,7 @@ pub(super) fn build(
         .with_quic_config(|mut quic| {
             quic.handshake_timeout = HANDSHAKE_TIMEOUT;
             quic.max_idle_timeout = u32::try_from(idle_ms).expect("clamped to 30 s");
-            quic.keep_alive_interval = Duration::from_millis(idle_ms / 4);
+            quic.keep_alive_interval = Duration::from_millis(idle_ms / 3);
             quic.max_concurrent_stream_limit = 64;
             quic.max_stream_data = 1 << 20;
             quic.max_connection_data = 4 << 20;
@@ -138,7 +149,7 @@ fn gossip(
     settings: &Settings,
 ) -> Result<gossipsub::Behaviour<gossipsub::IdentityTransform, OwnTopics>, String> {
     let filter = MaxCountSubscriptionFilter {
-        filter: WhitelistSubscriptionFilter(HashSet::from([topics.pop.hash(), topics.world.hash()])),
+        filter: WhitelistSubscriptionFilter(HashSet::from(topics.all().map(IdentTopic::hash))),
         max_subscribed_topics: TOPICS_PER_PEER_MAX,
         max_subscriptions_per_request: TOPICS_PER_PEER_MAX,
     };
@@ -146,7 +157,7 @@ fn gossip(
     let config = config(settings.members.heartbeat_ms)?;
     let mut gossip = gossipsub::Behaviour::new_with_subscription_filter(signed, config, filter)?;
     gossip.with_peer_score(score(topics), thresholds())?;
-    for topic in [&topics.pop, &topics.world] {
+    for topic in topics.all() {
         gossip.subscribe(topic).map_err(|error| error.to_string())?;
     }
     Ok(gossip)
@@ -159,8 +170,8 @@ fn config(heartbeat_ms: u64) -> Result<gossipsub::Config, String> {
         .validate_messages()
         .message_id_fn(message_id)
         .max_transmit_size(wire::Gossip::BYTES_MAX + ENVELOPE_BYTES_MAX)
-        // A heartbeat goes directly to every neighbour, and again over the topic mesh. The indirect copy distinguishes
-        // a lossy path from a dead node. A PoP is small enough for both.
+        // A heartbeat goes directly to every connected neighbour, and again over the topic mesh. The indirect copy
+        // distinguishes a lossy path from a dead node.
         .flood_publish(true)
         .heartbeat_initial_delay(Duration::from_millis(heartbeat_ms / 2))
         .heartbeat_interval(Duration::from_millis(heartbeat_ms))
@@ -188,7 +199,7 @@ fn score(topics: &Topics) -> PeerScoreParams {
         ..TopicScoreParams::default()
     };
     PeerScoreParams {
-        topics: [&topics.pop, &topics.world].map(|name| (name.hash(), topic.clone())).into(),
+        topics: topics.all().map(|name| (name.hash(), topic.clone())).into(),
         ip_colocation_factor_weight: 0.0,
         behaviour_penalty_weight: -1.0,
         behaviour_penalty_threshold: 6.0,

@@ -1,6 +1,10 @@
 //! Caches verified tickets until they expire.
 
-use std::{collections::HashMap, net::IpAddr, sync::Arc};
+use std::{
+    collections::{HashMap, HashSet},
+    net::IpAddr,
+    sync::Arc,
+};
 
 use starling_base::identity::Identity;
 use starling_proto::{
@@ -14,6 +18,7 @@ pub(super) struct TicketCache {
     /// Tickets remembered at most.
     good_max: usize,
     good: HashMap<NodeId, VerifiedTicket>,
+    revoked: HashSet<NodeId>,
 }
 
 /// A different ticket for the same node is verified again.
@@ -25,12 +30,20 @@ struct VerifiedTicket {
 
 impl TicketCache {
     pub fn new(identity: Arc<Identity>, good_max: usize) -> Self {
-        Self { identity, good_max, good: HashMap::new() }
+        Self { identity, good_max, good: HashMap::new(), revoked: HashSet::new() }
+    }
+
+    /// Refuses the node from now on. Returns whether that is new.
+    pub fn revoke(&mut self, node: NodeId) -> bool {
+        self.revoked.insert(node)
     }
 
     /// Whether `profile` shows that `node`, which is where the profile says, belongs to this mesh.
     pub fn check(&mut self, profile: &Profile, node: NodeId, now: UnixMs) -> Result<(), TicketError> {
         let (ticket, ip) = (&profile.ticket, profile.addresses.mesh.ip());
+        if self.revoked.contains(&node) {
+            return Err(TicketError::Revoked { name: ticket.claim.name.clone() });
+        }
         let is_known = self
             .good
             .get(&node)
@@ -60,7 +73,7 @@ impl TicketCache {
         for entry in entries {
             match self.check(&entry.profile, entry.profile.ticket.claim.node, now) {
                 Ok(()) => good.push(entry),
-                Err(TicketError::Expired { .. }) => {}
+                Err(TicketError::Expired { .. } | TicketError::Revoked { .. }) => {}
                 Err(error) => return Err(error),
             }
         }

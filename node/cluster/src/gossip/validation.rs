@@ -3,7 +3,7 @@
 //! The swarm has verified the author's signature. This module checks that the author belongs to the mesh, and reports
 //! only on itself or its own PoP.
 
-use libp2p::gossipsub::{self, MessageAcceptance, TopicHash};
+use libp2p::gossipsub::{self, MessageAcceptance};
 use starling_proto::{
     NodeId, UnixMs,
     members::{self, NodeState, PopSummary, RosterEntry},
@@ -11,7 +11,7 @@ use starling_proto::{
     wire::{self, WireError},
 };
 
-use super::{flood::FloodControl, ticket_cache::TicketCache};
+use super::{flood::FloodControl, swarm::Topics, ticket_cache::TicketCache};
 
 /// Why a message is not accepted or relayed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,23 +50,26 @@ impl Rejection {
             Self::TooMany | Self::Unknown | Self::Wire(WireError::Version { .. }) => {
                 MessageAcceptance::Ignore
             }
-            Self::Ticket(TicketError::Expired { .. }) => MessageAcceptance::Ignore,
+            Self::Ticket(TicketError::Expired { .. } | TicketError::Revoked { .. }) => {
+                MessageAcceptance::Ignore
+            }
             _ => MessageAcceptance::Reject,
         }
     }
 }
 
 pub(super) enum ValidMessage {
-    /// A heartbeat of a node of this PoP.
+    /// A heartbeat of a node of this PoP, or the departure of any node.
     State(Box<NodeState>),
     /// A summary by a node of the PoP it is about.
     Summary(NodeId, Box<PopSummary>),
+    /// A neighbour's report of nodes that do not answer.
+    Silent(Vec<NodeId>),
 }
 
 pub(super) struct MessageValidator {
     pub home: Claim,
-    pub pop: TopicHash,
-    pub world: TopicHash,
+    pub topics: Topics,
 }
 
 impl MessageValidator {
@@ -84,11 +87,11 @@ impl MessageValidator {
             return Err(Rejection::TooMany);
         }
         match wire::decode::<wire::Gossip>(&message.data)? {
-            wire::Gossip::State(state) if message.topic == self.pop => {
+            wire::Gossip::State(state) if message.topic == self.topics.pop.hash() => {
                 self.state(&state, author, tickets, now)?;
                 Ok(ValidMessage::State(state))
             }
-            wire::Gossip::Summary(mut summary) if message.topic == self.world => {
+            wire::Gossip::Summary(mut summary) if message.topic == self.topics.world.hash() => {
                 if summary.roster.len() > members::ROSTER_MAX {
                     return Err(Rejection::Roster);
                 }
@@ -108,6 +111,17 @@ impl MessageValidator {
                     .retain(|entry| is_of(&entry.profile.ticket.claim, &summary.region, &summary.pop));
                 summary.roster = tickets.sift(summary.roster, now)?;
                 Ok(ValidMessage::Summary(author, summary))
+            }
+            wire::Gossip::State(state) if state.leaving && message.topic == self.topics.departures.hash() => {
+                tickets.check(&state.profile, author, now)?;
+                Ok(ValidMessage::State(state))
+            }
+            wire::Gossip::Silent(nodes) if message.topic == self.topics.watch.hash() => {
+                let watcher = tickets.claim(author).ok_or(Rejection::Unknown)?;
+                watcher
+                    .shares_pop(&self.home)
+                    .then_some(ValidMessage::Silent(nodes))
+                    .ok_or(Rejection::OtherPop)
             }
             _ => Err(Rejection::WrongTopic),
         }

@@ -45,6 +45,10 @@ impl Log for StoreLog {
         self.store.catalog().borrow().clone()
     }
 
+    fn is_stalled(&self) -> bool {
+        self.store.is_stalled()
+    }
+
     fn catch_up(&self, to: Version) -> BoxFuture<'static, ()> {
         let (replicator, region) = (self.replicator.clone(), self.region.clone());
         let mut nodes = self.view.borrow().nearest(|_| true);

@@ -1,53 +1,36 @@
 //! Step 4: a node pulls the entries that no push has brought.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 
-use starling_link::{Incoming, Peer};
+use starling_link::{AskError, AskErrorKind, Incoming, Peer};
 use starling_proto::{
     NodeId,
-    purge::{Region, Stamp, Versions},
-    wire::{Call, Reply},
+    purge::{Stamp, Versions},
+    wire::{Call, Comparison, Refusal, Reply},
 };
 use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 
 use super::{
     push::last,
-    replicate::{CALL_TIMEOUT, IGNORED, ROUNDS_MAX, Replicator},
+    replicate::{CALL_TIMEOUT, ROUNDS_MAX, Replicator},
 };
 
 /// The limit of fetches that wait for one peer's entries.
 const WAITING_MAX: usize = 1_024;
 
 impl Replicator {
-    /// Pulls and applies the entries that this node lacks. Returns whether it caught up with the peer.
-    pub async fn anti_entropy(&self, with: NodeId) -> bool {
-        // The peer learns which logs this node ignores, so that it sends the others.
-        let mut ignored = BTreeSet::new();
+    /// Pulls and applies the entries that this node lacks. If it has caught up with the peer, returns their last comparison.
+    pub async fn anti_entropy(&self, with: NodeId) -> Option<Comparison> {
         for _ in 0..ROUNDS_MAX {
-            let Some(peer) = Peer::of(&self.0.parts.view.borrow(), with) else { return false };
-            let mut here = Versions::clone(&self.0.parts.store.stamp());
-            ignored.iter().for_each(|region: &Region| here.set(region.clone(), IGNORED));
-            let batches = match self.0.parts.link.call(peer, Call::Missing(here), CALL_TIMEOUT).await {
-                Ok(Reply::Batches(batches)) => batches,
-                Ok(other) => {
-                    tracing::debug!(?other, node = %with, "an anti-entropy request failed");
-                    return false;
-                }
-                Err(error) => {
-                    tracing::debug!(%error, node = %with, "an anti-entropy request failed");
-                    return false;
-                }
-            };
+            let mut comparison = self.compare(with).await?;
+            let batches = std::mem::take(&mut comparison.batches);
             if batches.is_empty() {
-                return true;
+                return Some(comparison);
             }
             let mut progressed = false;
             for batch in batches {
                 let (region, at) = (batch.region.clone(), last(&batch));
                 if !self.accepts(&region) {
-                    // The leases must know of the region before this node can count as caught up.
-                    self.0.parts.leases.require(&region);
-                    progressed |= ignored.insert(region);
                     continue;
                 }
                 match self.0.parts.store.apply(batch).await {
@@ -64,10 +47,38 @@ impl Replicator {
                 }
             }
             if !progressed {
-                return false;
+                return None;
             }
         }
-        false
+        None
+    }
+
+    /// Asks how a peer differs. An earlier release sends only entries, and counts as having the same catalog.
+    pub(crate) async fn compare(&self, with: NodeId) -> Option<Comparison> {
+        let parts = &self.0.parts;
+        let peer = Peer::of(&parts.view.borrow(), with)?;
+        let (here, digest) = (Versions::clone(&parts.store.stamp()), parts.store.catalog().borrow().digest());
+        let asked_ms = parts.clock.up_ms();
+        let reply = match parts.link.call(peer, Call::Compare(here.clone(), digest), CALL_TIMEOUT).await {
+            Err(AskError { kind: AskErrorKind::Refused(Refusal::NotServed), .. }) => {
+                parts.link.call(peer, Call::Missing(here.clone()), CALL_TIMEOUT).await
+            }
+            reply => reply,
+        };
+        match reply {
+            Ok(Reply::Compared(comparison)) => {
+                self.note_clock(with, comparison.now_ms, asked_ms);
+                Some(comparison)
+            }
+            Ok(Reply::Batches(batches)) => {
+                let has_all = here.iter().all(|(region, at)| self.reached(&with, region) >= Some(at));
+                Some(Comparison { batches, digest, has_all, is_empty: false, now_ms: 0 })
+            }
+            other => {
+                tracing::debug!(?other, node = %with, "an anti-entropy request failed");
+                None
+            }
+        }
     }
 
     /// Calls `serve` for each fetch of a peer. If the peer has applied more than this node, the fetch first waits for

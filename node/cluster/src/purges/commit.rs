@@ -79,7 +79,7 @@ impl Purges {
             return Err(Failure::Busy);
         };
         let key = key.filter(|key| *key != 0).unwrap_or_else(|| rand::random::<u128>().max(1));
-        let at_ms = clock.now_ms();
+        let at_ms = clock.wall_ms();
         let outcome = match replication {
             Some(replication) => {
                 propose::commit(replication, &PendingChange { key, at_ms, change, deadline, regions }).await

@@ -11,7 +11,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -25,6 +25,7 @@ use starling_proto::{
     fence::{Fence, named},
     members::{Status, View},
     purge::{Region, Stamp, Version},
+    roster::Roster,
     wire::{Call, Lease, Reply},
 };
 use tokio::{
@@ -60,6 +61,7 @@ pub(super) struct Parts {
     pub trust: Trust,
     pub view: watch::Receiver<Arc<View>>,
     pub stamps: watch::Receiver<Stamp>,
+    pub roster: watch::Receiver<Arc<Roster>>,
     pub region: Region,
     /// The longest time for which a lease is trusted.
     pub fence: Duration,
@@ -76,6 +78,7 @@ struct Inner {
     /// The rotation of each region's candidates. Each failure advances it by one.
     failed: Mutex<BTreeMap<Region, usize>>,
     until_ms: AtomicU64,
+    has_resigned: AtomicBool,
 }
 
 impl Leases {
@@ -86,6 +89,7 @@ impl Leases {
             fence: Mutex::default(),
             failed: Mutex::default(),
             until_ms: AtomicU64::default(),
+            has_resigned: AtomicBool::default(),
         }))
     }
 
@@ -142,11 +146,17 @@ impl Leases {
         self.0.until_ms.load(Relaxed).saturating_sub(self.0.parts.clock.up_ms())
     }
 
-    /// Registers a region whose head is unknown. The node is unfenced until it has a lease on it.
-    pub(super) fn require(&self, region: &Region) {
-        if self.0.fence.lock().regions().all(|known| known != region) {
-            self.granted(self.0.parts.clock.up_ms(), vec![named(region.clone())]);
-        }
+    /// Takes no further lease, so that others can rely on the departure of this node once the present ones expire.
+    pub fn resign(&self) {
+        self.0.has_resigned.store(true, Relaxed);
+    }
+
+    /// Each region on which the node needs a lease, and whether it has one.
+    pub(crate) fn held(&self) -> BTreeMap<Region, bool> {
+        let Parts { clock, stamps, .. } = &self.0.parts;
+        let (applied, fence) = (stamps.borrow().clone(), self.0.fence.lock());
+        let is_held = |region: &Region| fence.until_ms(&applied, [region].into_iter()) > Some(clock.up_ms());
+        self.regions(&fence).into_iter().map(|region| (region.clone(), is_held(&region))).collect()
     }
 
     /// The interval between the starts of two rounds.
@@ -216,6 +226,9 @@ impl Leases {
         if nodes.is_empty() {
             return false;
         }
+        // In its own region only the leader answers a node.
+        let voters = self.0.parts.roster.borrow().voters_of(own).to_vec();
+        nodes.sort_by_key(|node| !voters.contains(node));
         // The nearest nodes may all be partitioned from their region, so failed nodes go last.
         let failed = self.0.failed.lock().get(&region).copied().unwrap_or_default();
         let count = nodes.len();
@@ -236,6 +249,9 @@ impl Leases {
     }
 
     fn granted(&self, asked_ms: u64, mut leases: Vec<Lease>) {
+        if self.0.has_resigned.load(Relaxed) {
+            return;
+        }
         let fence_ms = millis(self.0.parts.fence);
         for lease in &mut leases {
             // The shorter of the granted and the configured period applies.
@@ -246,7 +262,7 @@ impl Leases {
     }
 
     /// Publishes the time until which the node may trust its cache.
-    fn publish(&self) {
+    pub(super) fn publish(&self) {
         let Parts { trust, stamps, .. } = &self.0.parts;
         // The lock keeps an older result from overwriting a newer one.
         let fence = self.0.fence.lock();
@@ -256,12 +272,16 @@ impl Leases {
         trust.fence(until_ms);
     }
 
-    /// All regions known from any source. Each needs a lease.
+    /// All regions known from any source, except closed ones. Each needs a lease.
     fn regions(&self, fence: &Fence) -> BTreeSet<Region> {
-        let Parts { view, stamps, region, .. } = &self.0.parts;
+        let Parts { view, stamps, region, roster, .. } = &self.0.parts;
+        let (applied, roster) = (stamps.borrow().clone(), Arc::clone(&roster.borrow()));
         let mut regions: BTreeSet<Region> = fence.regions().cloned().collect();
+        regions.extend(applied.iter().map(|(region, _)| region.clone()));
+        // The roster says nothing about a region whose log has not arrived.
+        let is_known = |region: &Region| applied.get(region).is_some() || roster.retired.contains(region);
+        regions.retain(|region| !(is_known(region) && roster.is_closed(region)));
         regions.insert(region.clone());
-        regions.extend(stamps.borrow().iter().map(|(region, _)| region.clone()));
         for member in view.borrow().members.values() {
             let claimed = &member.profile.ticket.claim.region;
             if !regions.iter().any(|region| region.as_str() == claimed) {

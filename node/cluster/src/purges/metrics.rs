@@ -26,6 +26,8 @@ counters! {
     counter starling_log_comparisons_total { comparisons(level = "yes"), comparisons_failed(level = "no") }
     /// Batches of log entries from other nodes, by whether they were applied.
     counter starling_log_batches_total { batches_applied(taken = "yes"), batches_refused(taken = "no") }
+    /// Times that the catalog gained services or records by a merge with another node's, and not from a log.
+    counter starling_catalog_merges_total { catalogs_merged }
     /// Attempts to renew a lease, by the node that answered: the PoP's `delegate`, one of the `region`, or `nobody`.
     counter starling_fence_renewals_total {
         by_delegate(from = "delegate"), by_regions(from = "region"), unanswered(from = "nobody"),

@@ -7,7 +7,7 @@
 //! | 1 commit | `commit`, `propose`, `apply` | A region's Raft group commits the entry, and its members apply it to their stores. |
 //! | 2 replicate | `replicate` | One task on each node decides which nodes to push to and which to pull from. |
 //! | 3 push | `push` | The leader sends the entry to every PoP, where a node relays it to the others. |
-//! | 4 catch up | `catch_up` | A node pulls what it missed, periodically and before it serves a peer that is ahead. |
+//! | 4 catch up | `catch_up`, `converge` | A node pulls the entries that it missed, and merges a catalog that differs. |
 //! | 5 acknowledge | `acknowledge`, `ack_log` | The leader records which nodes have applied the entry. |
 //! | 6 lease | `lease` | A node that cannot confirm every region's head stops trusting its cache. |
 //! | 7 respond | `receipt`, `recent_purges` | The caller gets a receipt once the purge is committed, applied or fenced. |
@@ -24,6 +24,7 @@ mod acknowledge;
 mod apply;
 mod catch_up;
 mod commit;
+mod converge;
 mod lease;
 mod metrics;
 mod propose;

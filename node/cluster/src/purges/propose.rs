@@ -1,8 +1,9 @@
 //! Step 1, in a mesh: chooses the region that commits a change.
 //!
-//! The node asks its own region first and gives it half of the time. Then it asks the other regions, nearest first. It
-//! repeats this until the deadline, because an election ends quickly. All attempts carry the same key, so a region commits
-//! the change once. Two regions may both commit it if the first does not respond, which is harmless.
+//! The node asks its own region first and gives it half of the time. Then it asks the other regions, nearest first. Its
+//! own comes last if most voters are dead. It repeats this until the deadline, because an election ends quickly. All
+//! attempts carry the same key, so a region commits the change once. Two regions may both commit it if the first does
+//! not respond, which is harmless.
 
 use std::time::Duration;
 
@@ -32,6 +33,11 @@ pub trait Proposer: Send + Sync + 'static {
     fn name(&self) -> String;
     /// Proposes to the local region.
     fn local(&self, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>>;
+    /// Whether most voters of the local region may be alive.
+    fn may_have_quorum(&self) -> bool {
+        true
+    }
+
     /// Nodes of other regions: one of each, the nearest first, then a second of each.
     fn others(&self) -> Vec<NodeId>;
     /// Asks a node of another region.
@@ -101,9 +107,10 @@ pub async fn commit(
     loop {
         let others_max = if pending.regions == Regions::Any { OTHERS_MAX } else { 0 };
         let others: Vec<NodeId> = proposer.others().into_iter().take(others_max).collect();
-        let tries = std::iter::once(None).chain(others.into_iter().map(Some));
-        let count = tries.size_hint().0;
-        for (tried, whom) in tries.enumerate() {
+        let mut tries: Vec<_> = std::iter::once(None).chain(others.into_iter().map(Some)).collect();
+        tries.rotate_left(usize::from(!proposer.may_have_quorum()));
+        let count = tries.len();
+        for (tried, whom) in tries.into_iter().enumerate() {
             let left = pending.left();
             // The last attempt gets all remaining time, and each earlier one gets half.
             let slice = if tried + 1 == count { left } else { left / 2 };
@@ -202,6 +209,14 @@ impl Proposer for Replication {
 
     fn local(&self, proposal: Proposal) -> BoxFuture<'_, Result<Committed, NotCommitted>> {
         self.group.propose(proposal).boxed()
+    }
+
+    fn may_have_quorum(&self) -> bool {
+        let voters = self.group.status().borrow().voters.clone();
+        let view = self.view.borrow();
+        let is_live =
+            |voter: &&NodeId| view.members.get(voter).is_some_and(|member| member.status.is_in_ring());
+        voters.is_empty() || 2 * voters.iter().filter(is_live).count() > voters.len()
     }
 
     fn others(&self) -> Vec<NodeId> {

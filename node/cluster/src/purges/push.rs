@@ -91,11 +91,8 @@ impl Replicator {
     }
 
     async fn apply_pushed(&self, from: NodeId, batch: Batch) {
-        if is_probe(&batch) {
+        if is_probe(&batch) || !self.accepts(&batch.region) {
             return;
-        }
-        if !self.accepts(&batch.region) {
-            return self.0.parts.leases.require(&batch.region);
         }
         let counters = &self.0.parts.counters;
         match self.0.parts.store.apply(batch).await {

@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use starling_base::access_log::timestamp;
 use starling_proto::{
     NodeId,
-    members::View,
+    members::{Status, View},
     purge::EntryId,
     wire::{Committed, Receipt},
 };
@@ -132,7 +132,8 @@ impl Purges {
         missing.sort();
         let Committed { id, at_ms, .. } = &commit.committed;
         let committed_at = (*at_ms > 0).then(|| timestamp(*at_ms));
-        PurgeReceipt { id: Some(id.to_string()), committed_at, complete, fenced, applied, missing }
+        let dead = view.map_or_else(Vec::new, |view| dead(&view, &applied));
+        PurgeReceipt { id: Some(id.to_string()), committed_at, complete, fenced, applied, missing, dead }
     }
 
     pub(super) fn remember(&self, number: u64, commit: &Commit) {
@@ -161,6 +162,7 @@ impl Purges {
             let has_it = |name: &String| purge.receipt.applied.iter().any(|told| told.node == *name);
             let missing = known.missing.iter().map(|node| view.name_of(node));
             purge.receipt.missing = missing.filter(|name| !has_it(name)).collect();
+            purge.receipt.dead = dead(&view, &purge.receipt.applied);
             purge.receipt.complete = purge.receipt.missing.is_empty();
             purge.receipt.fenced |=
                 all_have(&view, &known) || purge.fenced_at.is_some_and(|at| at <= Instant::now());
@@ -173,5 +175,13 @@ impl Purges {
 /// alive and hold a lease.
 pub(super) fn all_have(view: &View, receipt: &Receipt) -> bool {
     let has_it: BTreeSet<&NodeId> = receipt.applied.iter().map(|(node, _)| node).collect();
-    receipt.missing.is_empty() && view.members.keys().all(|id| has_it.contains(id))
+    receipt.missing.is_empty()
+        && view.members.iter().all(|(id, member)| has_it.contains(id) || member.has_stopped())
+}
+
+/// The names of the dead nodes that lack the purge.
+fn dead(view: &View, applied: &[Applied]) -> Vec<String> {
+    let dead = view.members.values().filter(|member| member.status == Status::Dead);
+    let names: BTreeSet<&str> = dead.map(|member| member.profile.name()).collect();
+    names.into_iter().filter(|name| applied.iter().all(|at| at.node != *name)).map(str::to_owned).collect()
 }

@@ -12,7 +12,7 @@
 //! Invariants:
 //! - Only the store applies entries, in log order. A push that leaves a gap changes nothing, and the sender learns
 //!   where to resume.
-//! - An unknown log is accepted only if its region has a node in the mesh.
+//! - The roster follows the catalog before the node counts as caught up.
 //! - A push is relayed once, inside the PoP, so it cannot loop.
 
 use std::sync::Arc;
@@ -23,7 +23,8 @@ use starling_link::Link;
 use starling_proto::{
     NodeId,
     members::View,
-    purge::{Input, Output, Region, Replica, ReplicaSettings, Stamp, Version},
+    purge::{Batch, Catalog, Input, Output, Region, Replica, ReplicaSettings, Stamp, Version, Versions},
+    roster::Roster,
     wire::{Call, Reach, Refusal, Reply},
 };
 use starling_store::Store;
@@ -34,8 +35,8 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Leases, ack_log::AckLog, metrics::Counters};
-use crate::region::GroupStatus;
+use super::{Leases, ack_log::AckLog, converge::Convergence, metrics::Counters};
+use crate::{gossip::Gossip, region::GroupStatus};
 
 /// The tick interval of [`Replica`].
 const TICK: Duration = Duration::from_millis(100);
@@ -48,13 +49,14 @@ const LOGS_MAX: usize = 2_048;
 /// The limit of queued position reports. Peers repeat dropped ones.
 const REPORTS_MAX: usize = 4_096;
 
-/// Marks an ignored log in [`Call::Missing`]. It exceeds every epoch, so the peer sends nothing. It is not an applied
-/// position.
-pub(super) const IGNORED: Version = Version { epoch: u64::MAX, index: u64::MAX };
+/// Earlier releases mark a log that they ignore with this position in [`Call::Missing`].
+const IGNORED: Version = Version { epoch: u64::MAX, index: u64::MAX };
 
 pub(super) struct Parts {
     pub store: Store,
     pub link: Link,
+    pub gossip: Gossip,
+    pub roster: watch::Sender<Arc<Roster>>,
     pub view: watch::Receiver<Arc<View>>,
     pub clock: Clock,
     pub ack_log: AckLog,
@@ -72,6 +74,7 @@ pub struct Replicator(pub(super) Arc<Inner>);
 pub(super) struct Inner {
     pub parts: Parts,
     pub me: NodeId,
+    pub convergence: Convergence,
     own: Region,
     replica: Mutex<Replica>,
     report: mpsc::Sender<Input>,
@@ -91,7 +94,26 @@ impl Replicator {
         let (report, reports) = mpsc::channel(REPORTS_MAX);
         let replica = Mutex::new(Replica::new(me, ReplicaSettings::default()));
         let reports = Mutex::new(Some(reports));
-        Self(Arc::new(Inner { parts, me, own, replica, report, reports }))
+        let this = Self(Arc::new(Inner {
+            parts,
+            me,
+            own,
+            replica,
+            report,
+            reports,
+            convergence: Convergence::default(),
+        }));
+        let catalog = this.0.parts.store.catalog().borrow().clone();
+        this.publish_roster(&catalog);
+        this
+    }
+
+    fn publish_roster(&self, catalog: &Catalog) {
+        let (parts, roster) = (&self.0.parts, Arc::new(Roster::of(catalog)));
+        parts.link.revoke(roster.revoked.iter().copied().filter(|node| *node != self.0.me).collect());
+        parts.gossip.expect(Arc::clone(&roster));
+        parts.roster.send_replace(roster);
+        parts.leases.publish();
     }
 
     /// Runs pushes and anti-entropy until `stop`. `status` shows whether this node leads its region. Call it once.
@@ -99,6 +121,7 @@ impl Replicator {
         let Some(mut reports) = self.0.reports.lock().take() else { return };
         let parts = &self.0.parts;
         let (mut stamps, mut view) = (parts.store.stamps(), parts.view.clone());
+        let (mut catalogs, mut catalog) = (parts.store.catalog(), Arc::<Catalog>::default());
         let mut ticks = interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut under_way: JoinSet<Outcome> = JoinSet::new();
@@ -114,10 +137,15 @@ impl Replicator {
                     under_way.spawn(self.clone().execute(decision));
                 }
             }
+            let before = std::mem::replace(&mut catalog, Arc::clone(&catalogs.borrow_and_update()));
+            if !Arc::ptr_eq(&catalog, &before) && Roster::differs(&catalog, &before) {
+                self.publish_roster(&catalog);
+            }
             parts.trust.set_caught_up(self.is_caught_up());
             tokio::select! {
                 () = stop.cancelled() => return,
                 Ok(()) = stamps.changed() => inputs.push(Input::Applied(stamps.borrow_and_update().clone())),
+                Ok(()) = catalogs.changed() => {}
                 Ok(()) = view.changed() => inputs.push(Input::View(view.borrow_and_update().clone())),
                 Ok(()) = status.changed() => inputs.push(self.leads(&status.borrow_and_update())),
                 Some(Ok(outcome)) = under_way.join_next() => inputs.extend(self.inputs_after(outcome)),
@@ -127,24 +155,33 @@ impl Replicator {
         }
     }
 
-    /// Answers [`Call::Push`] and [`Call::Missing`].
+    /// Answers [`Call::Push`], [`Call::Missing`], [`Call::Compare`] and [`Call::Catalog`].
     pub async fn answer(&self, from: NodeId, call: Call) -> Reply {
         match call {
             Call::Push { batch, relay } => self.on_push(from, batch, relay).await,
             Call::Missing(there) => {
-                // The request also reports the requester's positions.
-                let has = there.iter().filter(|(_, at)| *at != IGNORED);
-                has.for_each(|(region, at)| self.report_position(from, region, Some(at)));
-                match self.0.parts.store.missing(Stamp::new(there)).await {
-                    Ok(batches) => Reply::Batches(batches),
-                    Err(error) => {
-                        tracing::error!(%error, "the entries that a peer lacks could not be read");
-                        Reply::Refused(Refusal::Failed(error.to_string()))
-                    }
-                }
+                self.missing(from, there).await.map_or_else(Reply::Refused, Reply::Batches)
             }
+            Call::Compare(there, digest) => match self.missing(from, there.clone()).await {
+                Ok(batches) => Reply::Compared(self.comparison(from, &there, digest, batches)),
+                Err(refusal) => Reply::Refused(refusal),
+            },
+            Call::Catalog => self.whole_catalog().await,
             _ => Reply::Refused(Refusal::NotServed),
         }
+    }
+
+    async fn missing(&self, from: NodeId, there: Versions) -> Result<Vec<Batch>, Refusal> {
+        // The request also reports the requester's positions.
+        let has = there.iter().filter(|(_, at)| *at != IGNORED);
+        has.for_each(|(region, at)| self.report_position(from, region, Some(at)));
+        if there.covers(&self.0.parts.store.stamp()) {
+            return Ok(Vec::new());
+        }
+        self.0.parts.store.missing(Stamp::new(there)).await.map_err(|error| {
+            tracing::error!(%error, "the entries that a peer lacks could not be read");
+            Refusal::Failed(error.to_string())
+        })
     }
 
     /// A node's applied position in a log, from its own reports or from gossip.
@@ -198,7 +235,7 @@ impl Replicator {
                 Outcome::Push { to, region, reached }
             }
             Output::Compare { with } => {
-                let level = self.anti_entropy(with).await;
+                let level = self.converge(with).await;
                 Outcome::Compare { with, level }
             }
         }
@@ -224,32 +261,35 @@ impl Replicator {
         }
     }
 
-    /// Queues a position report. A full queue drops it, and gossip or the next push repeats it.
     pub(super) fn report_position(&self, node: NodeId, region: &Region, at: Option<Version>) {
-        let _ = self.0.report.try_send(Input::Told { node, region: region.clone(), at });
+        self.report(Input::Told { node, region: region.clone(), at });
     }
 
-    /// Guarantee P4. A node waits for peers only if its configuration or its logs name some.
+    /// A full queue drops the report, and gossip or the next call repeats it.
+    pub(super) fn report(&self, input: Input) {
+        let _ = self.0.report.try_send(input);
+    }
+
+    /// Guarantee P4. Only a node that is the whole mesh, by its configuration and its roster, waits for no peer.
     pub fn is_caught_up(&self) -> bool {
-        let Parts { store, view, has_peers, .. } = &self.0.parts;
-        self.0.replica.lock().is_caught_up()
-            || (!has_peers
-                && view.borrow().members.keys().all(|id| *id == self.0.me)
-                && store.stamp().iter().all(|(region, _)| *region == self.0.own)
-                && store
-                    .catalog()
-                    .borrow()
-                    .shields()
-                    .all(|(_, _, shields)| shields.0.iter().all(|shield| shield.node == self.0.me)))
+        let Parts { store, view, has_peers, roster, .. } = &self.0.parts;
+        if self.0.replica.lock().is_caught_up() {
+            return true;
+        }
+        let (roster, me, own) = (Arc::clone(&roster.borrow()), self.0.me, &self.0.own);
+        let had_peers =
+            !(roster.removed.is_empty() && roster.retired.is_empty() && roster.revoked.is_empty());
+        (!has_peers || had_peers)
+            && view.borrow().members.keys().all(|id| *id == me)
+            && roster.nodes.values().all(|node| {
+                node.claim.node == me || roster.retired.contains(&Region::new(&node.claim.region))
+            })
+            && store.stamp().iter().all(|(region, _)| region == own || roster.is_closed(region))
+            && roster.voters_of(own) == [me]
     }
 
-    /// Whether the log is known here or belongs to a region of the mesh.
     pub(super) fn accepts(&self, region: &Region) -> bool {
         let stamp = self.0.parts.store.stamp();
-        let is_of_mesh = || {
-            let view = self.0.parts.view.borrow();
-            view.members.values().any(|member| member.profile.ticket.claim.region == region.as_str())
-        };
-        stamp.get(region).is_some() || (stamp.len() < LOGS_MAX && is_of_mesh())
+        stamp.get(region).is_some() || stamp.len() < LOGS_MAX
     }
 }

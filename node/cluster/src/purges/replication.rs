@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use starling_base::{clock::Clock, trust::Trust};
 use starling_link::Link;
-use starling_proto::members::View;
+use starling_proto::{members::View, roster::Roster};
 use starling_store::Store;
 use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -28,7 +28,8 @@ pub struct Replication {
     /// The replicator and the leases publish here whether the cache may be used.
     pub trust: Trust,
     pub(super) link: Link,
-    pub(super) view: watch::Receiver<Arc<View>>,
+    pub(crate) view: watch::Receiver<Arc<View>>,
+    pub roster: watch::Receiver<Arc<Roster>>,
     pub(super) counters: Arc<Counters>,
 }
 
@@ -43,12 +44,14 @@ impl Replication {
     ) -> Result<Self, OpenError> {
         let (region, view) = (settings.region.clone(), gossip.view());
         let (trust, counters) = (Trust::default(), Arc::<Counters>::default());
+        let (roster_sender, roster) = watch::channel(Arc::default());
         let ack_log = AckLog::new(view.clone());
         let leases = Leases::new(lease::Parts {
             clock,
             trust: trust.clone(),
             view: view.clone(),
             stamps: store.stamps(),
+            roster: roster.clone(),
             region: region.clone(),
             fence: settings.fence,
             counters: Arc::clone(&counters),
@@ -63,6 +66,8 @@ impl Replication {
             trust: trust.clone(),
             counters: Arc::clone(&counters),
             has_peers: settings.has_peers,
+            gossip: gossip.clone(),
+            roster: roster_sender,
         });
         let log = Arc::new(StoreLog {
             store: store.clone(),
@@ -70,8 +75,11 @@ impl Replication {
             view: view.clone(),
             region: region.clone(),
         });
-        let group =
-            Group::open(settings, region::Parts { link: link.clone(), view: view.clone(), log }).await?;
+        let group = Group::open(
+            settings,
+            region::Parts { link: link.clone(), view: view.clone(), log, roster: roster.clone() },
+        )
+        .await?;
         let acks = AckTracker::new(acknowledge::Parts {
             ack_log,
             replicator: replicator.clone(),
@@ -82,7 +90,7 @@ impl Replication {
             region,
             counters: Arc::clone(&counters),
         });
-        Ok(Self { group, replicator, acks, leases, trust, link, view, counters })
+        Ok(Self { group, replicator, acks, leases, trust, link, view, roster, counters })
     }
 
     /// Replicates and renews leases until `stop`. The caller runs the group, because the group must stop earlier.

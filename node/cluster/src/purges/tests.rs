@@ -40,7 +40,7 @@ pub(super) fn view_of<'a>(me: u8, all: impl Iterator<Item = (u8, &'a str, Status
             addresses: Addresses { mesh: nowhere, link_quic: nowhere },
             weight: 100,
         };
-        (node(seed), Member::new(profile, status))
+        (node(seed), Member { heard_ms: 1, ..Member::new(profile, status) })
     };
     View {
         me: node(me),

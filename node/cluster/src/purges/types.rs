@@ -63,6 +63,9 @@ pub struct PurgeReceipt {
     pub applied: Vec<Applied>,
     /// The names of the live nodes that have not acknowledged the purge.
     pub missing: Vec<String>,
+    /// The names of the dead nodes that have not acknowledged it. They apply it when they return.
+    #[serde(default)]
+    pub dead: Vec<String>,
 }
 
 /// One node's acknowledgement of a purge.

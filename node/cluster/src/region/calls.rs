@@ -128,6 +128,10 @@ impl Member {
                 Ok(()) => self.mark_released(running, node).map(|()| Response::Yes),
                 Err(response) => Ok(response),
             },
+            Request::Abandon(group_id) => {
+                self.abandon(group_id);
+                Ok(Response::Yes)
+            }
             Request::Elect(_) if self.is_leaving() => Err("the node is leaving too".to_owned()),
             Request::Elect(group_id) => match self.admit(running, group_id).await {
                 Ok(()) => self.campaign(running).await.map(|()| Response::Yes),

@@ -63,6 +63,8 @@ pub(super) enum Name {
     Newcomer,
     /// The [`Checkpoint`].
     Checkpoint,
+    /// The name of the region. It survives a reset.
+    Region,
 }
 
 /// A summary of the writes, which reveals lost ones.
@@ -277,6 +279,16 @@ impl Disk {
         writes.batch.delete_range_cf(self.family(LOG), from.to_be_bytes(), to.to_be_bytes());
     }
 
+    /// Discards the log of another region, from which the node has moved.
+    pub fn assign_to(&self, region: &str) -> io::Result<()> {
+        match self.get::<String>(Name::Region)? {
+            Some(known) if known == region => return Ok(()),
+            Some(_) => self.reset(Retained { group_id: 0, promised: 0 })?,
+            None => {}
+        }
+        self.put(Name::Region, &region)
+    }
+
     /// The state that keeps this node out of superseded groups.
     pub fn retained(&self) -> io::Result<Retained> {
         Ok(Retained {
@@ -417,6 +429,7 @@ impl Name {
             Self::GroupId => b"birth",
             Self::Newcomer => b"newcomer",
             Self::Checkpoint => b"tally",
+            Self::Region => b"region",
         }
     }
 }

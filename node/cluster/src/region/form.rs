@@ -66,12 +66,13 @@ impl Member {
         let response = states.iter().filter_map(|state| state.applied);
         let known = response.chain(self.known_head()).max();
         let has_entries = known.is_some_and(|known| known.index > 0);
-        if has_entries && ungrouped_since.elapsed() < self.tuning.new_epoch_after {
+        if has_entries && ungrouped_since.elapsed() < self.tuning.new_epoch_after && !self.is_group_lost(&ids)
+        {
             return;
         }
         let promised = states.iter().map(|state| state.promised).max().unwrap_or_default();
         let promised = promised.max(running.promised.load(Relaxed)).max(running.group_id_min);
-        let epoch = self.clock.now_ms().max(known.map_or(0, |known| known.epoch).max(promised) + 1);
+        let epoch = self.clock.wall_ms().max(known.map_or(0, |known| known.epoch).max(promised) + 1);
         let promise = Promise { by: me, epoch, set: ids.clone() };
         *self.forming.lock() = Some(epoch);
         if self.store_promise(running, Some(promise.clone())).await.is_ok()
@@ -104,12 +105,13 @@ impl Member {
     fn unseen(&self, there: usize) -> Option<String> {
         let region = &self.settings.region;
         match self.settings.expect {
+            _ if self.abandoned.lock().is_some() => None,
             Some(expected) => (there < expected).then(|| {
                 format!(
                     "{there} of the {expected} nodes of region {region} that are to form its group are seen"
                 )
             }),
-            None if there > 1 || !self.settings.has_peers => None,
+            None if there > 1 || (!self.settings.has_peers && self.region().len() <= 1) => None,
             // A group formed alone would supersede an older one that the peers may have.
             None => {
                 let view = self.view.borrow();
@@ -139,7 +141,7 @@ impl Member {
     /// How long the set of nodes must be stable before a group forms.
     fn settle_time(&self, there: usize) -> Duration {
         match self.settings.expect {
-            _ if there == 1 && !self.settings.has_peers => Duration::ZERO,
+            _ if there == 1 && !self.settings.has_peers => self.tuning.founding_after,
             Some(expected) if expected > 1 => Duration::ZERO,
             _ if there > 1 => self.tuning.stable,
             _ => self.tuning.alone_after,
@@ -169,7 +171,10 @@ impl Member {
             return Err("the node has promised to join a later group".to_owned());
         }
         let alone = self.ungrouped_since.lock().map_or(Duration::ZERO, |since| since.elapsed());
-        if known.is_some_and(|known| known.index > 0) && alone < self.tuning.new_epoch_after / 2 {
+        if known.is_some_and(|known| known.index > 0)
+            && alone < self.tuning.new_epoch_after / 2
+            && !self.is_group_lost(&promise.set)
+        {
             return Err("the region's log is known, and its group may come back".to_owned());
         }
         keep(running, &mut held, Some(promise)).await.map_err(|error| error.to_string())

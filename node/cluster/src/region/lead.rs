@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::{
+    HAND_OVER_TIMEOUT,
     member::{Member, Running},
     types::{MemberInfo, Membership, Metrics, end, id_and_epoch},
 };
@@ -59,6 +60,12 @@ struct Changing {
 impl Member {
     /// Begins one change at most, and none while another is under way.
     pub async fn lead(&self, running: &Running, leading: &mut Leading) {
+        let is_voter = running.metrics().membership_config.voter_ids().any(|voter| voter == self.settings.me);
+        if self.log.is_stalled() || !is_voter {
+            // A leader acknowledges only what it has applied.
+            self.hand_over(HAND_OVER_TIMEOUT).await;
+            self.stay();
+        }
         if let Some(changing) = leading.changing.take() {
             if changing.task.is_finished() {
                 let is_done = changing.task.await.unwrap_or(false);
@@ -106,7 +113,9 @@ impl Member {
             replace_after_ms: millis(self.tuning.replace_after),
             release_after_ms: millis(RELEASE_AFTER),
         };
-        let Some(step) = next_change(self.settings.me, &voters, &learners, &seen, bounds) else { return };
+        let step = self.successor(&voters, &learners, &seen).map(|node| Step::SetVoters([node].into()));
+        let step = step.or_else(|| next_change(self.settings.me, &voters, &learners, &seen, bounds));
+        let Some(step) = step.filter(|_| is_voter) else { return };
         tracing::info!(region = %self.settings.region, ?step, "the group changes");
         let change = match step {
             Step::SetVoters(voters) => ChangeMembers::ReplaceAllVoters(voters),
@@ -120,13 +129,29 @@ impl Member {
         self.change(running, leading, change, false);
     }
 
+    /// The learner that takes over if the only voter drains.
+    fn successor(
+        &self,
+        voters: &BTreeSet<NodeId>,
+        learners: &BTreeSet<NodeId>,
+        seen: &BTreeMap<NodeId, Observed>,
+    ) -> Option<NodeId> {
+        let view = self.view.borrow();
+        let drains = view.members.get(&view.me).is_some_and(|me| me.health.draining);
+        let is_fit = |node: &NodeId| {
+            seen.get(node).is_some_and(|seen| seen.caught_up)
+                && view.members.get(node).is_some_and(|member| !member.passed_over)
+        };
+        learners.iter().copied().find(|node| drains && voters.len() == 1 && is_fit(node))
+    }
+
     /// The quorum's log lacks applied entries, so it was rolled back. A new epoch keeps new entries distinct from the
     /// lost ones.
     fn begin_epoch(&self, running: &Running, metrics: &Metrics, leading: &mut Leading) {
         let membership = metrics.membership_config.membership();
         let Some((group_id, known)) = id_and_epoch(membership) else { return };
         let known_head = self.known_head().map_or(0, |known_head| known_head.epoch);
-        let epoch = self.clock.now_ms().max(known.max(known_head).saturating_add(1));
+        let epoch = self.clock.wall_ms().max(known.max(known_head).saturating_add(1));
         tracing::error!(region = %self.settings.region, epoch, "entries of the region's log are lost, so a new epoch begins");
         let member_infos = membership.nodes().map(|(id, member_info)| {
             let mut member_info = member_info.clone();
@@ -149,7 +174,7 @@ impl Member {
     }
 
     /// Records that this group exists. It supersedes older ones.
-    fn observe_group(&self, group_id: u64) {
+    pub(super) fn observe_group(&self, group_id: u64) {
         self.superseded.send_if_modified(|known| std::mem::replace(known, group_id.max(*known)) < group_id);
     }
 
@@ -204,7 +229,7 @@ impl Member {
                     self.released.lock().remove(&id);
                     liveness
                 }
-                _ if self.released.lock().contains(&id) => Liveness::Left(u64::MAX),
+                _ if self.released.lock().contains(&id) || self.is_removed(&id) => Liveness::Left(u64::MAX),
                 _ => liveness,
             };
             (id, Observed { pop, liveness, caught_up: has(&id) })
@@ -222,6 +247,7 @@ impl Member {
         let lacks = self.lacks(known, metrics);
         let may_campaign = !running.is_newcomer.load(Relaxed)
             && !self.is_leaving()
+            && !self.log.is_stalled()
             && (!lacks || self.is_lost.load(Relaxed));
         running.raft.runtime_config().elect(may_campaign);
         let is_heard = running.led.lock().is_some_and(|led| led.elapsed() < self.settings.election);
@@ -283,14 +309,14 @@ impl Member {
         }
     }
 
-    /// Abandons the group if too many voters lost their disks for an election, since they vote only after a leader has
-    /// refilled them. A later group can then form.
+    /// Abandons the group if too many voters were replaced or lost their disks for an election, since they vote only
+    /// after a leader has refilled them. A later group can then form.
     async fn abandon_if_unelectable(&self, running: &Running, metrics: &Metrics) {
         let Some(group_id) = running.group_id() else { return };
         let membership = metrics.membership_config.membership();
         let mut empty = BTreeSet::new();
         for voter in membership.voter_ids().filter(|voter| *voter != self.settings.me) {
-            if self.state(voter).await.is_some_and(|state| state.group_id.is_none()) {
+            if self.is_gone(&voter) || self.state(voter).await.is_some_and(|state| state.group_id.is_none()) {
                 empty.insert(voter);
             }
         }
@@ -303,7 +329,7 @@ impl Member {
         }
     }
 
-    async fn state(&self, node: NodeId) -> Option<super::wire::State> {
+    pub(super) async fn state(&self, node: NodeId) -> Option<super::wire::State> {
         self.states(&[node]).await?.pop()
     }
 }

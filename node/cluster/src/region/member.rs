@@ -18,6 +18,7 @@ use starling_proto::{
     NodeId,
     members::{Member as Node, Status, View},
     purge::Version,
+    roster::Roster,
 };
 use tokio::{
     sync::{Semaphore, watch},
@@ -65,6 +66,8 @@ pub(super) struct Tuning {
     pub stable: Duration,
     /// A node that may form a group alone first waits this long for others of its region.
     pub alone_after: Duration,
+    /// A node without peers waits this long for a mesh that remembers its address.
+    pub founding_after: Duration,
     /// A group without remaining members is abandoned after this.
     pub new_epoch_after: Duration,
     /// Silent members are replaced after this.
@@ -80,6 +83,9 @@ pub(super) struct Member {
     pub wire: Arc<dyn Wire>,
     pub view: watch::Receiver<Arc<View>>,
     pub log: Arc<dyn Log>,
+    pub roster: watch::Receiver<Arc<Roster>>,
+    /// The id of a group that an operator has given up, until a new one has formed.
+    pub abandoned: Mutex<Option<u64>>,
     pub clock: Clock,
     pub status: watch::Sender<GroupStatus>,
     /// The disk, opened and not yet in use.
@@ -149,6 +155,7 @@ impl Default for Tuning {
             retry: RETRY_MIN,
             stable: Duration::from_secs(3),
             alone_after: Duration::from_secs(5),
+            founding_after: Duration::from_millis(3_500),
             new_epoch_after: Duration::from_secs(30),
             replace_after: Duration::from_secs(5),
             lost_after: Duration::from_secs(30),
@@ -442,6 +449,7 @@ impl Member {
             forming = Forming::default();
             *self.forming.lock() = None;
             *self.ungrouped_since.lock() = None;
+            self.abandoned.lock().take_if(|abandoned| running.group_id() > Some(*abandoned));
             match metrics.state {
                 ServerState::Leader => {
                     self.lead(&running, &mut leading).await;
@@ -522,7 +530,11 @@ pub(super) fn election_timeout_ms(heartbeat_ms: u64, silence_ms: u64) -> Range<u
 
 /// Opens the disk, off the async threads.
 pub(super) async fn open(settings: &Settings) -> io::Result<Arc<Disk>> {
-    let dir = settings.dir.clone();
-    let opening = tokio::task::spawn_blocking(move || Disk::open(&dir).map(Arc::new));
+    let (dir, region) = (settings.dir.clone(), settings.region.clone());
+    let opening = tokio::task::spawn_blocking(move || {
+        let disk = Disk::open(&dir)?;
+        disk.assign_to(region.as_str())?;
+        Ok(Arc::new(disk))
+    });
     opening.await.map_err(io::Error::other)?
 }

@@ -8,7 +8,7 @@
 //! | [`member`] | runs Raft, and restarts it after a failure |
 //! | [`form`], [`lead`] | bootstrap; periodic work of leaders and followers |
 //! | [`propose`], [`heads`], [`calls`] | proposals; the read index; calls from members |
-//! | [`release`] | removal of permanently lost members |
+//! | [`release`], [`recover`] | removal of members; a new group from survivors |
 //! | [`types`] | the openraft types |
 //! | [`disk`], [`storage`], [`syncing`], [`machine`] | RocksDB, the log store, group commit, the state machine |
 //! | [`wire`], [`network`], [`pieces`], [`codec`] | messages, transport, chunking, encoding |
@@ -25,6 +25,7 @@ mod metrics;
 mod network;
 mod pieces;
 mod propose;
+mod recover;
 mod release;
 mod settings;
 mod storage;
@@ -45,6 +46,7 @@ use starling_proto::{
     NodeId, UnixMs,
     members::View,
     purge::{Batch, Catalog, Version},
+    roster::Roster,
     wire::{Call, Committed, NotCommitted, Proposal, Reply},
 };
 use tokio::sync::{Semaphore, watch};
@@ -68,6 +70,11 @@ pub trait Log: Send + Sync + 'static {
     /// The local region's entry with this key, if it is still retained.
     fn find(&self, key: u128) -> Option<(Version, UnixMs)>;
     fn catalog(&self) -> Arc<Catalog>;
+    /// Whether the disk has stopped answering.
+    fn is_stalled(&self) -> bool {
+        false
+    }
+
     /// Tries briefly to fetch the local region's entries up to `to` from peers.
     fn catch_up(&self, to: Version) -> BoxFuture<'static, ()>;
 }
@@ -78,6 +85,7 @@ pub struct Parts {
     pub view: watch::Receiver<Arc<View>>,
     /// The logs of this node.
     pub log: Arc<dyn Log>,
+    pub roster: watch::Receiver<Arc<Roster>>,
 }
 
 /// This node's view of the group.
@@ -116,9 +124,9 @@ pub struct Group(Arc<Member>);
 impl Group {
     /// Opens what is on disk. Nothing is sent before [`run`](Self::run).
     pub async fn open(settings: Settings, parts: Parts) -> Result<Self, OpenError> {
-        let Parts { link, view, log } = parts;
+        let Parts { link, view, log, roster } = parts;
         let wire = Arc::new(Linked { link, view: view.clone() });
-        Self::open_tuned(settings, Tuning::default(), wire, view, log).await
+        Self::open_tuned(settings, Tuning::default(), wire, view, log, roster).await
     }
 
     async fn open_tuned(
@@ -127,6 +135,7 @@ impl Group {
         wire: Arc<dyn Wire>,
         view: watch::Receiver<Arc<View>>,
         log: Arc<dyn Log>,
+        roster: watch::Receiver<Arc<Roster>>,
     ) -> Result<Self, OpenError> {
         let disk = member::open(&settings)
             .await
@@ -136,6 +145,8 @@ impl Group {
             wire,
             view,
             log,
+            roster,
+            abandoned: Mutex::default(),
             clock: Clock::start(),
             status: watch::Sender::new(GroupStatus { role: "none", ..GroupStatus::default() }),
             opened: Mutex::new(Some(disk)),
@@ -193,6 +204,16 @@ impl Group {
             Some((id, _)) => self.release(*id, timeout).await.map(|()| true),
             None => Ok(false),
         }
+    }
+
+    /// Forms a new group from the region's live nodes, unless the present one has a quorum.
+    pub async fn recover(&self, timeout: Duration) -> Result<(), String> {
+        self.0.recover(timeout).await
+    }
+
+    /// Explains why the group cannot do without this node now. `None` means that it can.
+    pub async fn need(&self) -> Option<String> {
+        self.0.need().await
     }
 
     /// Answers [`Call::Group`], [`Call::Propose`] and [`Call::Head`].

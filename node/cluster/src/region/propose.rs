@@ -144,9 +144,19 @@ impl Member {
         }
     }
 
+    /// A node outside the group knows the voters from the log.
+    pub(super) fn voters(&self) -> Vec<NodeId> {
+        let voters = self.status.borrow().voters.clone();
+        if voters.is_empty() {
+            self.roster.borrow().voters_of(&self.settings.region).to_vec()
+        } else {
+            voters
+        }
+    }
+
     /// Picks another eligible node of the region by the key, and prefers voters.
     pub(super) fn another(&self, attempts: usize, key: u128) -> Option<NodeId> {
-        let voters = self.status.borrow().voters.clone();
+        let voters = self.voters();
         let mut others: Vec<NodeId> = self.live().iter().map(|(id, _)| *id).collect();
         others.retain(|id| *id != self.settings.me);
         // Voters come first. A non-leader refuses at once, and the next attempt moves on.
@@ -194,7 +204,7 @@ impl Member {
         }
         let Proposal { key, at_ms, ref change, .. } = *proposal;
         // Purges expire by this time, so a proposer's slow clock must not shorten their retention.
-        let at_ms = at_ms.max(self.clock.now_ms());
+        let at_ms = at_ms.max(self.clock.wall_ms());
         let setting = match change {
             Change::Service(_) | Change::Record(..) => match self.make_room(change, deadline).await {
                 Ok(setting) => Some(setting),

@@ -14,8 +14,8 @@ starling_proto::settings! {
         /// `region_expect` matters only at the first start of a region and must be the same on all its nodes. An
         /// existing group admits later nodes regardless. If the value exceeds the number of nodes, the group never
         /// forms: the region serves requests but accepts no purge, and `starling status` says what it waits for.
-        /// Without the key, a node that has no `peers` forms a group at once, and a node that has some waits until it
-        /// meets another; `1` lets it begin alone. If the key is missing or too small, nodes that cannot reach each
+        /// Without the key, a node that has no `peers` forms a group after 3.5 s, and a node that has some waits until
+        /// it meets another; `1` lets it begin alone. If the key is missing or too small, nodes that cannot reach each
         /// other may form two groups. When these meet, one log is discarded and the objects fetched under it are
         /// revalidated.
         expect as "/node.region_expect": Option<usize> = number(1..=65_535).optional().flag("region-expect", "N"),
@@ -34,6 +34,8 @@ starling_proto::settings! {
         /// for `fenced` waits no longer. A node that is cut off for longer revalidates hits of services with `freshness
         /// = "strict"`. If nodes differ in this value, one may count as fenced while it still trusts its cache.
         fence as "fence_ms": Duration = duration().default("5s"),
+        /// A node that has been absent for this long leaves the [roster](mesh.md#the-roster), and its place as a voter.
+        absent_max as "absent_max_ms": Duration = duration().default("7d"),
         /// This directory holds log, vote and snapshots.
         dir: PathBuf = internal(PathBuf::new),
         region: Region = internal(|| Region::new("")),

@@ -40,6 +40,8 @@ pub(super) enum Request {
     AppendHeld(u64, AppendEntriesRequest<Types>, u64),
     /// To the leader of the group with this id: this node will not come back.
     Release(u64, NodeId),
+    /// An operator has given up the group with this id, and all earlier ones.
+    Abandon(u64),
 }
 
 #[derive(Serialize, Deserialize)]

@@ -139,7 +139,7 @@ function Confirm({ purge, recent, onClose }) {
 
 function Receipt({ id, purge, pops }) {
   const { data, error } = usePoll(id && `v1/purge/${encodeURIComponent(id)}`, 1000);
-  const { applied = [], missing = [] } = data ?? {};
+  const { applied = [], missing = [], dead = [] } = data ?? {};
   const slowest = Math.max(1, ...applied.map((node) => node.after_ms));
   const times = new Map(applied.map(({ node, after_ms }) => [node, after_ms]));
   const delayOf = (pop) => Math.max(...pop.nodes.map(({ node }) => times.get(node) ?? 0)) / slowest;
@@ -147,7 +147,7 @@ function Receipt({ id, purge, pops }) {
     const hasIt = pop.live.length > 0 && pop.live.every(({ node }) => times.has(node));
     return { ...pop, health: hasIt ? { tone: 'accent', text: 'applied' } : { tone: 'warn', text: 'waiting' } };
   });
-  const text = `${applied.length} of ${plural(applied.length + missing.length, 'node')}`;
+  const text = `${applied.length} of ${plural(applied.length + missing.length + dead.length, 'node')}`;
   return (
     <Card
       title="Receipt"
@@ -158,11 +158,11 @@ function Receipt({ id, purge, pops }) {
       {!id && <p class="empty">A receipt shows when each node applied a purge.</p>}
       {data && pops.length > 1 && <WorldMap pops={reached} delayOf={delayOf} />}
       <ol class="wave">
-        {missing.map((node) => (
+        {[...missing, ...dead].map((node) => (
           <li key={node} class="toned warn">
             <span>{node}</span>
             <i />
-            <span>waiting</span>
+            <span>{dead.includes(node) ? 'dead' : 'waiting'}</span>
           </li>
         ))}
         {applied.map(({ node, after_ms }) => (

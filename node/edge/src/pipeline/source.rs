@@ -77,7 +77,7 @@ impl Shared {
                 response.headers.append(SURROGATE_KEY, tags);
             }
         }
-        Ok(Reply::of_origin(response, stamp, request_ms, self.clock.now_ms()))
+        Ok(Reply::of_origin(response, stamp, request_ms, &self.clock))
     }
 
     /// Whether this node has applied all that a peer's response is stamped with, after a short wait. Until it has, the

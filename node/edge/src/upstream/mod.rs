@@ -358,8 +358,11 @@ impl Upstream {
 
     fn fetch(&self, upstream_request: &UpstreamRequest<'_>, hop: Hop, stored_only: bool) -> wire::Fetch {
         let timeout = self.shared.mesh.as_ref().map_or(Duration::ZERO, |mesh| mesh.settings.answer_timeout);
+        let mut request = upstream_request.wire(&self.shared, self.requester.span);
+        request.headers.retain(|(name, _)| name != wire::SERVICE_FIELD);
+        request.headers.push((wire::SERVICE_FIELD.to_owned(), self.service.name.as_bytes().to_vec().into()));
         wire::Fetch {
-            request: upstream_request.wire(&self.shared, self.requester.span),
+            request,
             hop,
             stored_only,
             until: (upstream_request.may_be_cut && self.shard_end != u64::MAX).then_some(self.shard_end),

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use http::{HeaderMap, StatusCode, header};
 use parking_lot::Mutex;
+use starling_base::clock::Clock;
 use starling_bucket::{ByteStream, SiteResponse};
 use starling_link::AskError;
 use starling_origin::{Response, ResponseBody, Tunnel};
@@ -46,7 +47,8 @@ pub struct Reply {
 }
 
 enum ReplySource {
-    ByOrigin,
+    /// With the step that the machine's clock has taken since the start.
+    ByOrigin(i64),
     /// `None` if the peer marked the response as unshareable.
     ByPeer(Option<Shared>),
 }
@@ -81,7 +83,7 @@ pub enum ReplyBody {
 }
 
 impl Reply {
-    pub fn of_origin(response: Response, stamp: Stamp, request_ms: UnixMs, response_ms: UnixMs) -> Self {
+    pub fn of_origin(response: Response, stamp: Stamp, request_ms: UnixMs, clock: &Clock) -> Self {
         Self {
             status: response.status,
             headers: response.headers,
@@ -90,9 +92,9 @@ impl Reply {
             upper: None,
             stamp,
             request_ms,
-            response_ms,
+            response_ms: clock.now_ms(),
             fed_by: Hop::Origin,
-            given: ReplySource::ByOrigin,
+            given: ReplySource::ByOrigin(clock.step_ms()),
         }
     }
 
@@ -100,7 +102,7 @@ impl Reply {
     pub fn of_bucket(response: SiteResponse, stamp: Stamp, request_ms: UnixMs, response_ms: UnixMs) -> Self {
         let SiteResponse { status, headers, body } = response;
         let (body, source) = (ReplyBody::Bucket(Mutex::new(body)), BUCKET.into());
-        let (fed_by, given) = (Hop::Origin, ReplySource::ByOrigin);
+        let (fed_by, given) = (Hop::Origin, ReplySource::ByOrigin(0));
         Self { status, headers, body, source, upper: None, stamp, request_ms, response_ms, fed_by, given }
     }
 
@@ -163,16 +165,28 @@ impl Reply {
     pub fn shared(&self) -> Option<&Shared> {
         match &self.given {
             ReplySource::ByPeer(shared) => shared.as_ref(),
-            ReplySource::ByOrigin => None,
+            ReplySource::ByOrigin(_) => None,
         }
     }
 
     /// The age on arrival from the origin.
     pub fn initial_age_ms(&self) -> u64 {
-        match self.shared() {
-            Some(shared) => shared.initial_age_ms,
-            None => freshness::initial_age_ms(&self.headers, self.request_ms, self.response_ms),
+        self.given_age_ms().unwrap_or_else(|| self.age_by_clock_ms(0))
+    }
+
+    /// That age, unless it follows from the fields and the two times alone.
+    pub fn given_age_ms(&self) -> Option<u64> {
+        match &self.given {
+            ReplySource::ByPeer(shared) => shared.as_ref().map(|shared| shared.initial_age_ms),
+            ReplySource::ByOrigin(0) => None,
+            ReplySource::ByOrigin(step_ms) => Some(self.age_by_clock_ms(*step_ms)),
         }
+    }
+
+    fn age_by_clock_ms(&self, step_ms: i64) -> u64 {
+        let [request_ms, response_ms] =
+            [self.request_ms, self.response_ms].map(|ms| ms.saturating_add_signed(step_ms));
+        freshness::initial_age_ms(&self.headers, request_ms, response_ms)
     }
 
     pub fn age_ms(&self, now: UnixMs) -> u64 {

@@ -84,7 +84,9 @@ async fn end(nodes: impl IntoIterator<Item = Node>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_entry_that_was_not_pushed_is_found_by_comparing_positions() {
     let eu = Node::start("lon-1", "eu", "lon", &[]).await;
-    assert!(eu.replicator().is_caught_up(), "nobody was named to it, and it knows of nobody");
+    let mut stamps = eu.running.core.store.stamps();
+    let has_founded = seen(&mut stamps, |stamp: &Stamp| !stamp.is_empty());
+    timeout(TEST_TIMEOUT, has_founded).await.expect("it comes").expect("the store is there");
     let early = eu.write().await;
     let us = Node::start("nyc-1", "us", "nyc", &[&eu]).await;
     us.applies("eu", early).await;

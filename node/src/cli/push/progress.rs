@@ -10,7 +10,7 @@ use crate::{cli::show::size, output::complain};
 /// Moves the cursor up, and clears that line.
 const REWRITE: &str = "\x1b[A\x1b[2K";
 
-pub(super) struct Progress {
+pub(in crate::cli) struct Progress {
     verb: &'static str,
     total: u64,
     done: u64,

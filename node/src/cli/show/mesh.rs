@@ -1,4 +1,4 @@
-//! Formats peers, rings and the mesh's status.
+//! Formats peers, regions, rings and the mesh's status.
 
 use serde_json::Value;
 
@@ -6,7 +6,13 @@ use super::{
     read, size,
     table::{Column, table},
 };
-use crate::admin::{MeshStatus, PeerState, PeerStatus, PeersReport, RegionStatus, RingReport, StatusReport};
+use crate::{
+    admin::{
+        MeshStatus, PeerState, PeerStatus, PeersReport, Recovery, RegionStatus, Regions, RingReport,
+        StatusReport,
+    },
+    roster::{RegionReport, RegionState},
+};
 
 /// Every node, one line each; `*` marks the one that was asked.
 pub(in crate::cli) fn peers(answer: &Value) -> String {
@@ -58,6 +64,41 @@ fn ago(ms: u64) -> String {
         1_000..120_000 => format!("{:.1} s", ms as f64 / 1000.0),
         _ => format!("{} min", ms / 60_000),
     }
+}
+
+pub(in crate::cli) fn regions(answer: &Value) -> String {
+    read(answer, |Regions { regions }| {
+        let row = |region: RegionReport| {
+            let state = match region.state {
+                RegionState::Available => "available",
+                RegionState::Unavailable => "unavailable",
+                RegionState::Retired => "retired",
+            };
+            let applied = region.applied.unwrap_or_else(|| "-".to_owned());
+            [
+                region.region,
+                state.to_owned(),
+                format!("{} of {}", region.alive, region.nodes),
+                applied,
+                region.voters.join(", "),
+            ]
+        };
+        let columns = ["REGION", "STATE", "ALIVE", "LOG", "VOTERS"].map(Column::Left);
+        table(columns, &regions.into_iter().map(row).collect::<Vec<_>>())
+    })
+}
+
+/// Says what a recovery may have lost.
+pub(in crate::cli) fn recovery(answer: &Value) -> String {
+    read(answer, |Recovery { before }| match before {
+        Some(RegionReport { region, voters, applied: Some(applied), .. }) => format!(
+            "region {region} has a new group, and all nodes revalidate their caches once\n\
+             its former voters were {}, and its log is kept up to {applied}\n\
+             later changes of services, tokens and buckets that only absent voters had are missing until one of them returns",
+            voters.join(", ")
+        ),
+        _ => "the region has a new group".to_owned(),
+    })
 }
 
 /// The PoP's ring, and the owner of the requested object.

@@ -24,7 +24,8 @@ pub(in crate::cli) fn receipt(answer: &Value) -> String {
         text.push_str(if receipt.fenced { ", fenced\n" } else { "\n" });
         let applied = receipt.applied.iter().map(|at| [at.node.clone(), format!("{} ms", at.after_ms)]);
         let missing = receipt.missing.iter().map(|node| [node.clone(), "not yet".to_owned()]);
-        let rows: Vec<_> = applied.chain(missing).collect();
+        let dead = receipt.dead.iter().map(|node| [node.clone(), "dead".to_owned()]);
+        let rows: Vec<_> = applied.chain(missing).chain(dead).collect();
         if !rows.is_empty() {
             text.push_str(&table([Column::Left("NODE"), Column::Right("APPLIED AFTER")], &rows));
         }
@@ -45,7 +46,9 @@ pub(in crate::cli) fn receipts(answer: &Value) -> String {
                 receipt.committed_at.clone().unwrap_or_else(none),
                 Some(nodes(receipt)).filter(|nodes| !nodes.is_empty()).unwrap_or_else(none),
                 if receipt.fenced { "yes".to_owned() } else { none() },
-                Some(receipt.missing.join(", ")).filter(|missing| !missing.is_empty()).unwrap_or_else(none),
+                Some([&receipt.missing[..], &receipt.dead].concat().join(", "))
+                    .filter(|missing| !missing.is_empty())
+                    .unwrap_or_else(none),
             ]
         };
         let rows: Vec<_> = report.purges.iter().map(row).collect();
@@ -62,7 +65,7 @@ pub(in crate::cli) fn receipts(answer: &Value) -> String {
 
 /// `8 of 9 nodes`; empty when no node is known to be asked.
 fn nodes(receipt: &PurgeReceipt) -> String {
-    match receipt.applied.len() + receipt.missing.len() {
+    match receipt.applied.len() + receipt.missing.len() + receipt.dead.len() {
         0 => String::new(),
         1 => format!("{} of 1 node", receipt.applied.len()),
         all => format!("{} of {all} nodes", receipt.applied.len()),

@@ -45,6 +45,8 @@ pub(super) enum Job {
     Remove { key: Key, body: u64, done: Option<oneshot::Sender<()>> },
     /// Signal when all earlier jobs are done.
     Flush(oneshot::Sender<()>),
+    /// Delete this many bytes of the oldest segments.
+    GiveBack(u64),
 }
 
 /// The disk tier of a store whose bodies are kept on disk.

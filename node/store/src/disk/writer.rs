@@ -155,6 +155,10 @@ impl DiskWriter {
     fn execute(&mut self, job: Job) {
         self.next_step();
         match job {
+            Job::GiveBack(bytes) => match self.delete_oldest(bytes) {
+                Ok(_) => self.disk.free_space.settle(),
+                Err(error) => tracing::warn!(%error, "the cache could not make room on the disk"),
+            },
             Job::Slice { body, start, buf, keep, permit } => {
                 let written =
                     (!self.disk.is_resting()).then(|| self.append(body.id(), start, buf.as_slice()));

@@ -6,7 +6,7 @@
 //! | `applied` | [`Versions`]: how far each log is applied |
 //! | `floors` | [`Versions`]: up to where each log's entries were skipped |
 //! | `own` | the epoch of the log that this node started in standalone mode |
-//! | `remains`, `unmarked`, `mark/` | purges of entries that were dropped early: see [`marks`](super::marks) |
+//! | `remains`, `unmarked`, `expired`, `mark/` | purges of entries that were dropped: see [`marks`](super::marks) |
 //! | `shields/` and a region | its shields, and the entry that set them |
 //! | `service/` and a name | the latest value of a service, or a record encoded as one |
 //! | `oldest_segment` | the first segment that may be named |
@@ -228,6 +228,9 @@ impl Index {
             } else if entry.at_ms >= oldest_ms {
                 dropped.early += 1;
                 marks.add(&entry, pinned, is_in_table)?;
+            }
+            if entry.at_ms < oldest_ms && entry.purge().is_some() {
+                pinned.expired.raise(region, entry.version);
             }
             dropped.entries += undated + 1;
             undated = 0;

@@ -5,6 +5,7 @@
 //! | `mark/` and a hash | the last dropped purge of one selector, region, epoch and mode, as an [`Entry`] |
 //! | `remains` | [`PinnedEntries::all`], which earlier releases read and write too |
 //! | `unmarked` | a copy of that, and [`PinnedEntries::unmarked`] |
+//! | `expired` | [`PinnedEntries::expired`] |
 
 use std::collections::HashMap;
 
@@ -27,6 +28,7 @@ use super::{
 const MARK: &[u8] = b"mark/";
 const PINNED: &[u8] = b"remains";
 const UNMARKED: &[u8] = b"unmarked";
+const EXPIRED: &[u8] = b"expired";
 
 /// Whether the purge table has a selector of a service.
 pub(super) type IsInTable<'a> = &'a dyn Fn(&str, &Selector) -> bool;
@@ -83,6 +85,8 @@ impl Index {
                     return;
                 }
                 pinned.unmarked.remember(&mark);
+            } else {
+                pinned.expired.raise(&mark.region, mark.version);
             }
             batch.delete_cf(db.family(META), name);
         })?;
@@ -101,6 +105,7 @@ pub(super) fn put_pinned(
 ) -> Result<(), IndexError> {
     let all = pinned.all.entries();
     batch.put_cf(db.family(META), PINNED, codec::encode(&all)?);
+    batch.put_cf(db.family(META), EXPIRED, codec::encode(&pinned.expired)?);
     batch.put_cf(db.family(META), UNMARKED, codec::encode(&(all, pinned.unmarked.entries()))?);
     Ok(())
 }
@@ -108,7 +113,8 @@ pub(super) fn put_pinned(
 pub(super) fn pinned(db: &Opened) -> Result<PinnedEntries, IndexError> {
     let all: Vec<Entry> = meta(db, PINNED)?.unwrap_or_default();
     let (noted, unmarked): (Vec<Entry>, Vec<Entry>) = meta(db, UNMARKED)?.unwrap_or_default();
-    Ok(PinnedEntries::restore(&all, &noted, &unmarked))
+    let expired = meta(db, EXPIRED)?.unwrap_or_default();
+    Ok(PinnedEntries { expired, ..PinnedEntries::restore(&all, &noted, &unmarked) })
 }
 
 fn each(db: &Opened, mut take: impl FnMut(&[u8], Entry)) -> Result<(), IndexError> {

@@ -196,6 +196,9 @@ fn refused(path: &Path, error: &IndexError) -> OpenError {
     {
         return OpenError::Later { path };
     }
+    if ["No space left", "quota exceeded"].iter().any(|text| detail.contains(text)) {
+        return OpenError::Full { path, detail };
+    }
     match detail.contains("lock") && detail.contains("LOCK") {
         true => OpenError::Locked { path, detail },
         false => OpenError::Damaged { path, detail },

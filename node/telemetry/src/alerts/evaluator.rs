@@ -64,7 +64,7 @@ impl<'a> Evaluator<'a> {
 
     /// A node with a lower id that does not answer keeps its turn until the mesh declares it dead.
     async fn is_elected(&self, view: &View) -> bool {
-        if self.peers.link.is_some() && view.members.len() == 1 && self.started.elapsed() < JOIN_TIMEOUT {
+        if self.peers.link.is_some() && others(view).is_empty() && self.started.elapsed() < JOIN_TIMEOUT {
             return false;
         }
         for node in others(view).into_iter().take_while(|node| *node < view.me) {

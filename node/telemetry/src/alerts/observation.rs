@@ -28,6 +28,8 @@ pub struct Observation {
     pub applied: Versions,
     /// The latest purge in each region's log that was sent to this node.
     pub purged: Versions,
+    /// Problems of the mesh: the labels of the alert, and its summary.
+    pub problems: Vec<(BTreeMap<String, String>, String)>,
 }
 
 /// One origin, as one node sees it.

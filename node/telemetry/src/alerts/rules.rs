@@ -123,6 +123,7 @@ impl<Id: Ord + Copy> Rules<Id> {
             .into_iter()
             .chain(self.certificates())
             .chain(self.purges())
+            .chain(self.living().flat_map(|(_, seen)| seen.problems.clone()))
             .chain(ratios.iter().filter_map(|(labels, problem)| Some((labels.clone(), problem.clone()?))))
             .collect();
         let firing: BTreeSet<Labels> = history.firing().map(|alert| alert.labels.clone()).collect();

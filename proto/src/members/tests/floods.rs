@@ -106,5 +106,5 @@ fn hot_keys_are_bounded_by_node_and_together() {
 fn no_more_nodes_are_in_the_ring_on_hearsay_than_could_be_greeted() {
     let mut fixture = Fixture::begins();
     fixture.feed(Input::Roster((100..2_000).map(|number| entry(profile(number), Status::Alive)).collect()));
-    assert_eq!(fixture.ring().len(), 257);
+    assert_eq!(fixture.ring().len(), crate::members::ROSTER_MAX + 1);
 }

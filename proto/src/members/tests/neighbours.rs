@@ -47,8 +47,12 @@ fn silence_is_suspected_then_judged_then_forgotten() {
 fn a_suspect_is_probed_directly_and_through_three_others_that_change() {
     let mut fixture = Fixture::among(&[1, 2, 3, 4, 5, 6, 7]);
     let others = [2, 3, 4, 5, 6, 7];
-    fixture.passes(2_500, &others);
-    let first = fixture.probes();
+    let mut probes_after = |ms| {
+        fixture.passes(ms, &others);
+        Vec::from_iter(fixture.probes().into_iter().filter(|(target, _)| *target == id(1)))
+    };
+    assert!(!probes_after(2_000).is_empty(), "its watcher pings it before it suspects it");
+    let first = probes_after(500);
     assert_eq!(first.len(), 4);
     assert_eq!(first[0], (id(1), None));
     let vias = |probes: &[(NodeId, Option<NodeId>)]| -> BTreeSet<NodeId> {
@@ -56,12 +60,10 @@ fn a_suspect_is_probed_directly_and_through_three_others_that_change() {
     };
     assert_eq!(vias(&first).len(), 3, "three different ones");
     assert!(vias(&first).iter().all(|via| *via != id(1) && *via != id(ME)));
-    fixture.passes(500, &others);
-    let second = fixture.probes();
+    let second = probes_after(500);
     assert_eq!(second.len(), 4);
     assert!(vias(&first).is_disjoint(&vias(&second)), "others in the next round");
-    fixture.passes(500, &others);
-    assert_eq!(fixture.probes(), [], "the next round waits longer");
+    assert_eq!(probes_after(500), [], "the next round waits longer");
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! that is half full forgets old tombstones and moves its *horizon* past them. The horizon then stands for all of them: a name
 //! that was set before it, and that the table does not list, is deleted.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{cmp::Ordering, collections::HashSet, sync::Arc};
 
 use super::{Hlc, Record, ServiceChange};
 use crate::{CowMap, UnixMs};
@@ -24,6 +24,8 @@ pub(super) struct Table {
     pub text_bytes: usize,
     /// 0 until a tombstone is forgotten.
     pub horizon_ms: UnixMs,
+    /// The XOR of the items' hashes.
+    digest: u64,
 }
 
 impl Item {
@@ -60,7 +62,20 @@ impl Item {
         name.len() + value.map_or(0, str::len)
     }
 
-    fn name(&self) -> &str {
+    /// The later change wins. Of two buckets with one name, the one with the lower history wins, however many changes the
+    /// other has had.
+    pub fn rank(&self, other: &Self) -> Ordering {
+        let history = |item: &Self| item.record()?.history();
+        let by_history = history(other).zip(history(self)).map(|(theirs, mine)| theirs.cmp(&mine));
+        by_history.unwrap_or(Ordering::Equal).then(self.at().cmp(&other.at()))
+    }
+
+    /// Tombstones behind the horizon count as absent, since each node forgets them in its own time.
+    fn hash(&self, horizon_ms: UnixMs) -> u64 {
+        if self.is_deleted() && self.at().ms < horizon_ms { 0 } else { hash(&self.parts()) }
+    }
+
+    pub fn name(&self) -> &str {
         self.parts().0
     }
 
@@ -80,16 +95,35 @@ impl Table {
     /// Returns whether the item won.
     pub fn set(&mut self, item: Item) -> bool {
         let wins = match self.items.get(item.name()) {
-            Some(known) => known.at() < item.at(),
+            Some(known) => item.rank(known).is_gt(),
             None => item.is_deleted() || item.at().ms >= self.horizon_ms,
         };
         if wins {
-            let item = Arc::new(item);
-            self.text_bytes += item.text_bytes();
-            self.text_bytes -=
-                self.items.insert(item.name(), Arc::clone(&item)).map_or(0, |old| old.text_bytes());
+            self.insert(item);
         }
         wins
+    }
+
+    /// Tables with the same effect have the same digest.
+    pub fn digest(&self) -> u64 {
+        self.digest ^ self.horizon_ms
+    }
+
+    fn insert(&mut self, item: Item) {
+        let item = Arc::new(item);
+        self.text_bytes += item.text_bytes();
+        self.digest ^= item.hash(self.horizon_ms);
+        if let Some(old) = self.items.insert(item.name(), Arc::clone(&item)) {
+            self.text_bytes -= old.text_bytes();
+            self.digest ^= old.hash(self.horizon_ms);
+        }
+    }
+
+    fn raise_horizon(&mut self, horizon_ms: UnixMs) {
+        if horizon_ms > self.horizon_ms {
+            self.horizon_ms = horizon_ms;
+            self.digest = self.items.values().fold(0, |digest, item| digest ^ item.hash(horizon_ms));
+        }
     }
 
     /// Merges the whole table of another node. Returns whether anything changed.
@@ -99,9 +133,16 @@ impl Table {
             |item: &Item| item.at().ms < horizon_ms && !item.is_deleted() && !listed.contains(item.name());
         let mut is_new = self.remove(is_gone).is_some() || horizon_ms > self.horizon_ms;
         for item in items {
-            is_new |= self.set(item);
+            // Two epochs of a log can give one generation of a bucket two values. All nodes must choose the same.
+            let wins_tie = |known: &Arc<Item>| item.rank(known).is_eq() && item.parts() > known.parts();
+            if self.items.get(item.name()).is_some_and(wins_tie) {
+                self.insert(item);
+                is_new = true;
+            } else {
+                is_new |= self.set(item);
+            }
         }
-        self.horizon_ms = self.horizon_ms.max(horizon_ms);
+        self.raise_horizon(horizon_ms);
         is_new
     }
 
@@ -109,7 +150,7 @@ impl Table {
     pub fn forget(&mut self, before_ms: UnixMs, keep: impl Fn(&str) -> bool) -> bool {
         let latest_ms =
             self.remove(|item| item.is_deleted() && item.at().ms < before_ms && !keep(item.name()));
-        self.horizon_ms = self.horizon_ms.max(latest_ms.map_or(0, |ms| ms + 1));
+        self.raise_horizon(latest_ms.map_or(0, |ms| ms + 1));
         latest_ms.is_some()
     }
 
@@ -119,6 +160,7 @@ impl Table {
         for item in &gone {
             self.items.remove(item.name());
             self.text_bytes -= item.text_bytes();
+            self.digest ^= item.hash(self.horizon_ms);
         }
         gone.iter().map(|item| item.at().ms).max()
     }
@@ -133,4 +175,10 @@ impl Table {
     pub fn decode_horizon(change: &ServiceChange) -> Option<&str> {
         change.name.strip_suffix('/').filter(|kind| !kind.contains('/'))
     }
+}
+
+/// Nodes compare these hashes, so the function is a part of the protocol.
+pub(super) fn hash(value: &impl serde::Serialize) -> u64 {
+    let hash = blake3::hash(&crate::codec::encode_bare(value));
+    u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
 }

@@ -267,7 +267,8 @@ fn the_sweep_takes_what_is_older_than_any_object() {
     assert_eq!(check(&table, &stamp(1, 0)), Purged::Hard);
     assert_eq!(table.sweep(1000), all - 2);
     assert!(table.is_empty());
-    assert_eq!(check(&table, &stamp(1, 0)), Purged::No);
+    assert_eq!(check(&table, &stamp(1, 0)), Purged::Unknown, "the time may have been wrong");
+    assert_eq!(check(&table, &stamp(1, all as u64)), Purged::No);
     assert_eq!(table.applied(), &stamp(1, all as u64), "how far the log is applied is not forgotten");
 }
 
@@ -484,7 +485,8 @@ proptest! {
         // The sweep may leave a purge, and takes none that is young enough.
         restored.sweep(oldest_ms);
         let swept = restored.check(subject, &stamp);
-        prop_assert!(swept <= expected && swept >= model.expected(subject, &stamp, oldest_ms));
+        prop_assert!(swept <= expected.max(Purged::Unknown) && swept >= model.expected(subject, &stamp, oldest_ms));
+        prop_assert!(swept >= expected.min(Purged::Unknown), "what was purged is at least revalidated");
     }
 
     /// What is purged stays purged, as hard as it was, however little room there is.

@@ -19,6 +19,8 @@ pub enum PeerMessage {
     /// A request and its id, which the reply repeats.
     Call(u32, Call),
     Reply(u32, Reply),
+    /// A watcher's report to its PoP.
+    Silent(Vec<NodeId>),
 }
 
 /// What a greeting is for.

@@ -10,7 +10,7 @@ use crate::{
     NodeId, UnixMs,
     members::{self, Health, Load, Members, NodeState, Output, Own, Status},
     sim::{Effect, Input, Machine, Micros, Node, Rng},
-    wire::{Call, Hello, Reply},
+    wire::{Call, Gossip, Hello, Reply},
 };
 
 /// A simulated node's behaviour.
@@ -153,7 +153,9 @@ impl Peer {
             let health =
                 Health { ready: true, draining: false, origins_ok: true, disk_ok: true, fenced: true };
             let state = self.members.heartbeat(Own { load, health, ..Own::default() }, now_ms);
-            self.publish_state(state, out);
+            if self.members.is_heartbeat_due() {
+                self.publish_state(state, out);
+            }
         }
         if now_ms >= self.next_summary_ms && self.members.is_speaker() {
             self.next_summary_ms = now_ms + self.settings.members.summary_ms;
@@ -238,6 +240,11 @@ impl Peer {
             Output::Forgotten(node) => {
                 self.directory.node(&node).map(|node| self.shown.remove(&node));
             }
+            Output::Silent(nodes) => {
+                let (topic, bytes) =
+                    (self.directory.pop_topic(self.me), bytes_of(&Gossip::Silent(nodes.clone())));
+                out.push(Effect::Publish { topic, message: Rc::new(PeerMessage::Silent(nodes)), bytes });
+            }
             Output::Changed | Output::Notice(_) => {}
         }
     }
@@ -276,6 +283,7 @@ impl Peer {
     fn on_message(&mut self, from: Node, payload: &PeerMessage, now: Micros, out: &mut Effects) {
         match payload {
             PeerMessage::State(state) => self.feed(members::Input::Heard(state.clone()), now, out),
+            PeerMessage::Silent(nodes) => self.feed(members::Input::Silent(nodes.clone()), now, out),
             PeerMessage::Summary(by, summary) => {
                 if self.settings.hears_world {
                     self.feed(members::Input::Summary { from: *by, summary: summary.clone() }, now, out);

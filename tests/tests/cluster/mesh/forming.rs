@@ -114,6 +114,7 @@ async fn a_node_alone_in_its_mesh_owns_all_and_serves() {
     let site = Site::new(0);
     let origin = site.origin().await;
     let mesh = Mesh::builder().node("lon-1", "eu", "lon").origin(origin.url()).start().await;
+    mesh.converged().await;
     let ring = mesh.ring_at("lon-1", &Site::url("/1k/1")).await;
     assert_eq!((ring.owner.as_deref(), ring.replicas.len()), (Some("lon-1"), 1));
     for expected_hit in [false, true] {

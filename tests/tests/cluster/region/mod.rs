@@ -8,9 +8,11 @@ mod everything;
 mod forming;
 mod hanging;
 mod leader;
+mod machines;
 mod old_content;
 mod old_disk;
 mod receipts;
+mod roster;
 mod services;
 mod tokens;
 

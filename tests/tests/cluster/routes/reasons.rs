@@ -117,8 +117,7 @@ async fn a_node_without_anycast_reports_no_routes_and_drains_by_its_readiness() 
     assert!(pop.stderr.contains("no [anycast]"), "{pop:?}");
     node.admin_get("/readyz").await.expect_status(200);
     let waited = ask(&node, &["drain", "--wait"]).await;
-    assert_eq!(waited.code, FAILED, "nothing tells when its traffic is gone");
-    assert!(waited.stderr.contains("announces no routes"), "{waited:?}");
+    assert_eq!(waited.code, DONE, "{waited:?}");
     assert!(node.admin_get("/readyz").await.expect_status(503).text().contains("draining"));
     node.get("/a").await.expect_status(200);
     let undrained = ask(&node, &["undrain"]).await;

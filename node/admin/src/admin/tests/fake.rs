@@ -33,6 +33,13 @@ impl FakeNode {
         };
         let state = AdminState {
             buckets: no_buckets(),
+            roster: None,
+            records: starling_base::records::Records::new(
+                watch::channel(Arc::default()).1,
+                Default::default(),
+                Clock::start(),
+                Arc::new(|_| lost()),
+            ),
             purges: node.clone(),
             control: node.clone(),
             operations: Operations::new(Default::default(), stop.clone()),
@@ -93,10 +100,6 @@ impl Control for FakeNode {
             "full" => Err(CommitError::Refused("the disk is full".to_owned())),
             _ => Ok(EntryId { region: Region::new("eu"), version: Version { epoch: 0x19a, index: 7 } }),
         }))
-    }
-
-    fn remove_peer(&self, node: String) -> Operation<bool> {
-        ready(Ok(node == "old-1")).boxed()
     }
 
     fn warm(&self, urls: Vec<TargetUrl>) -> Operation<Vec<WarmResult>> {

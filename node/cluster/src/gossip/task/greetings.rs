@@ -48,14 +48,20 @@ impl Task {
         match (reason, peer_hello) {
             (DialReason::Seed(seed), Ok(peer_hello)) => {
                 let node = peer_hello.from;
+                let is_new =
+                    !self.view.borrow().members.get(&node).is_some_and(|known| known.status.is_in_ring());
                 if self.seeds.answered(seed, node, now) {
-                    info!(peer = self.seeds.name(seed), "this peer is the node itself");
+                    debug!(peer = self.seeds.name(seed), "this peer is the node itself");
                 } else if self.take_in(*peer_hello) {
                     let (peer, name) = (self.seeds.name(seed), self.tickets.name(node));
-                    info!(peer, node = name, id = %node, "a seed peer answered");
+                    if is_new {
+                        info!(peer, node = name, id = %node, "a seed peer answered");
+                    }
                     self.peers.greeted(node, now);
                 }
             }
+            (DialReason::Absent, Ok(peer_hello)) => self.on_greeting(*peer_hello),
+            (DialReason::Absent, Err(why)) => debug!(%address, why, "an absent node does not answer"),
             (DialReason::Seed(seed), Err(why)) => self.seed_failed(seed, why),
             (DialReason::Peer(node), Ok(peer_hello)) if peer_hello.from == node => {
                 self.throttle.over("greet", &node.to_string());
@@ -157,7 +163,8 @@ impl Task {
         let is_there = |node| {
             view.members.get(&node).is_some_and(|m| matches!(m.status, Status::Alive | Status::Suspect))
         };
-        for (seed, name) in self.seeds.due(is_alone, is_there, now) {
+        let lacks_any = is_alone || view.members.values().any(|member| member.status == Status::Dead);
+        for (seed, name) in self.seeds.due(is_alone, lacks_any, is_there, now) {
             self.probes.resolve(seed, name);
         }
         for step in self.peers.due(self.probes.room(), now) {

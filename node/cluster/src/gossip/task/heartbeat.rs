@@ -47,13 +47,16 @@ impl Task {
             self.feed(Input::Tick);
         }
         self.renew_ticket(now);
-        if self.heartbeat_now.swap(false, Relaxed) {
+        if self.requests.heartbeat_now.swap(false, Relaxed) {
+            self.members.hasten_heartbeat();
             self.beats.heartbeat_ms = now;
         }
         if is_due(&mut self.beats.heartbeat_ms, heartbeat_ms, now) {
             let own = Self::own(local());
             let state = self.members.heartbeat(own, now);
-            self.publish(self.topics.pop.clone(), &wire::Gossip::State(Box::new(state)));
+            if self.members.is_heartbeat_due() || self.has_earlier_neighbour() {
+                self.publish(self.topics.pop.clone(), &wire::Gossip::State(Box::new(state)));
+            }
             self.publish_hello();
             if self.members.is_speaker() && self.members.has_turned() {
                 self.beats.summary_ms = now;
@@ -66,6 +69,7 @@ impl Task {
         }
         if is_due(&mut self.beats.chores_ms, CHORES_MS, now) {
             self.housekeeping(now);
+            self.greet_absent();
         }
         if is_due(&mut self.beats.own_ticket_ms, OWN_TICKET_MS, now) {
             self.look_at_own_ticket(now);
@@ -77,10 +81,18 @@ impl Task {
         Own { load, health, versions, hot, routes, failover_pops }
     }
 
-    /// Announces this node's departure to the PoP.
+    /// Whether a neighbour runs a release that needs every heartbeat.
+    fn has_earlier_neighbour(&self) -> bool {
+        let (pop, watch) = (self.topics.pop.hash(), self.topics.watch.hash());
+        let mut peers = self.swarm.behaviour().gossip.all_peers();
+        peers.any(|(_, topics)| topics.contains(&&pop) && !topics.contains(&&watch))
+    }
+
+    /// Announces this node's departure to the PoP, and to all other nodes.
     pub(super) fn good_bye(&mut self) {
-        let state = self.members.leave();
-        self.publish(self.topics.pop.clone(), &wire::Gossip::State(Box::new(state)));
+        let state = wire::Gossip::State(Box::new(self.members.leave()));
+        self.publish(self.topics.pop.clone(), &state);
+        self.publish(self.topics.departures.clone(), &state);
     }
 
     /// Updates this node's greeting.
@@ -89,7 +101,7 @@ impl Task {
         self.hello.send_replace(Arc::new(hello));
     }
 
-    fn publish(&mut self, topic: IdentTopic, message: &wire::Gossip) {
+    pub(super) fn publish(&mut self, topic: IdentTopic, message: &wire::Gossip) {
         let bytes = match wire::encode(message) {
             Ok(bytes) => bytes,
             Err(error) => return error!(%error, %topic, "gossip of this node cannot be sent"),
@@ -144,9 +156,10 @@ impl Task {
 
     /// Switches to the reloaded ticket, which has been verified.
     fn renew_ticket(&mut self, now: UnixMs) {
-        let Some(ticket) = self.renewed.lock().take() else { return };
+        let Some(ticket) = self.requests.renewed.lock().take() else { return };
         info!(expires_ms = ticket.claim.expires_ms, "this node has a new ticket");
         self.members.renew_ticket(ticket);
+        self.members.hasten_heartbeat();
         if let Err(error) = self.tickets.check(self.members.profile(), self.identity.id, now) {
             error!(%error, "the new ticket is invalid");
         }

@@ -1,25 +1,21 @@
 //! The one task of gossip: waits for an event, handles it, carries out the outputs.
 
+mod absent;
 mod greetings;
 mod heartbeat;
 mod leaving;
 mod network;
 
-use std::{
-    collections::BTreeSet,
-    net::SocketAddr,
-    sync::{Arc, atomic::AtomicBool},
-    time::Duration,
-};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use futures_util::StreamExt;
 use libp2p::Swarm;
-use parking_lot::Mutex;
+
 use starling_base::{clock::Clock, identity::Identity};
 use starling_proto::{
     NodeId, UnixMs,
     members::{Input, Members, Notice, Output, Profile, RosterEntry, Status, View},
-    ticket::Ticket,
+    roster::Roster,
     wire,
 };
 use tokio::{
@@ -30,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::{
-    Channels, GossipError, LinkUpdate, Local, ReadLocal, Settings, VerifiedHello,
+    Channels, GossipError, LinkUpdate, Local, ReadLocal, Requests, Settings, VerifiedHello,
     flood::FloodControl,
     log_throttle::LogThrottle,
     metrics::Counters,
@@ -72,12 +68,9 @@ pub struct Task {
     /// The members or connections changed since neighbours were chosen.
     is_changed: bool,
     beats: heartbeat::Schedule,
-    /// Requests an immediate heartbeat.
-    heartbeat_now: Arc<AtomicBool>,
-    /// Nodes that a caller is waiting for.
-    missed: Arc<Mutex<BTreeSet<NodeId>>>,
-    /// A ticket to replace the current one.
-    renewed: Arc<Mutex<Option<Ticket>>>,
+    requests: Arc<Requests>,
+    /// The node after which the greetings of absent nodes continue.
+    last_absent: NodeId,
 }
 
 /// The queues that others fill.
@@ -111,7 +104,7 @@ impl Task {
         let Channels { greetings, link_news, probes, hello } = wires;
         let members_max = settings.members.members_max;
         let mut task = Self {
-            validator: MessageValidator { home, pop: topics.pop.hash(), world: topics.world.hash() },
+            validator: MessageValidator { home, topics: topics.clone() },
             tickets: TicketCache::new(identity.clone(), members_max),
             flood: FloodControl::new(settings.messages_per_s_max, members_max),
             seeds: Seeds::new(identity.id, &settings.peers),
@@ -124,9 +117,8 @@ impl Task {
             has_newcomers: false,
             is_changed: true,
             beats: heartbeat::Schedule::default(),
-            heartbeat_now: Arc::default(),
-            missed: Arc::default(),
-            renewed: Arc::default(),
+            requests: Arc::default(),
+            last_absent: identity.id,
             settings,
             identity,
             clock,
@@ -143,16 +135,8 @@ impl Task {
         Ok((task, watched))
     }
 
-    pub fn heartbeat_now(&self) -> Arc<AtomicBool> {
-        self.heartbeat_now.clone()
-    }
-
-    pub fn missed(&self) -> Arc<Mutex<BTreeSet<NodeId>>> {
-        self.missed.clone()
-    }
-
-    pub fn renewed(&self) -> Arc<Mutex<Option<Ticket>>> {
-        self.renewed.clone()
+    pub(super) fn requests(&self) -> Arc<Requests> {
+        Arc::clone(&self.requests)
     }
 
     pub(super) fn counts(&self) -> Arc<Counters> {
@@ -201,6 +185,9 @@ impl Task {
                 Output::Turned { node, from, to } => self.on_turned(node, from, to),
                 Output::Forgotten(node) => self.disallow(node),
                 Output::Notice(notice) => self.on_notice(&notice, now),
+                Output::Silent(nodes) => {
+                    self.publish(self.topics.watch.clone(), &wire::Gossip::Silent(nodes))
+                }
             }
         }
         if let Some(view) = view {
@@ -269,8 +256,12 @@ impl Task {
 
     fn on_tick(&mut self, local: &ReadLocal) {
         let now = self.clock.now_ms();
+        let roster = self.requests.roster.lock().take();
+        if let Some(roster) = roster {
+            self.expect(roster);
+        }
         self.beat(now, local);
-        let missed = std::mem::take(&mut *self.missed.lock());
+        let missed = std::mem::take(&mut *self.requests.missed.lock());
         missed.into_iter().for_each(|node| self.feed(Input::Missed(node)));
         if std::mem::take(&mut self.is_changed) {
             let connected = self.peers.all_connected();
@@ -280,6 +271,17 @@ impl Task {
             self.publish_hello();
         }
         self.greet_and_dial(now);
+    }
+
+    fn expect(&mut self, roster: Arc<Roster>) {
+        for &node in &roster.revoked {
+            if node != self.identity.id && self.tickets.revoke(node) {
+                warn!(id = %node, "a node is expelled because its ticket is revoked");
+                self.disallow(node);
+                self.feed(Input::Expelled(node));
+            }
+        }
+        self.feed(Input::Expected(roster));
     }
 
     /// Lets `node` in from now on.

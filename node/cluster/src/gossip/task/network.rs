@@ -173,6 +173,7 @@ impl Task {
                 self.allow(node);
                 self.feed(Input::Heard(state));
             }
+            ValidMessage::Silent(nodes) => self.feed(Input::Silent(nodes)),
             ValidMessage::Summary(from, summary) => {
                 for entry in &summary.roster {
                     self.allow(entry.profile.ticket.claim.node);

@@ -71,6 +71,13 @@ impl World {
             trust: trust.clone(),
             view: is_view,
             stamps,
+            roster: watch::channel(Arc::new(Roster {
+                voters: ["eu", "us", "ap"]
+                    .map(|region| (Region::new(region), vec![NodeId::default()]))
+                    .into(),
+                ..Roster::default()
+            }))
+            .1,
             region: Region::new("eu"),
             fence: Duration::from_millis(FENCE_MS),
         });
@@ -218,16 +225,15 @@ async fn a_region_that_the_delegate_cannot_ask_is_named_to_a_node_that_does_not_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_region_whose_log_is_passed_over_ends_the_fence() {
-    let world = World::new(&[], &[("eu", 1)]);
+async fn the_log_of_a_standalone_node_needs_no_lease_and_that_of_an_absent_region_does() {
+    let world = World::new(&[], &[("eu", 1), ("local", 1)]);
     *world.script.own.lock() = Some(at(1));
     world.renew().await;
-    world.fence.require(&Region::new("eu"));
     assert!(world.is_fenced());
-    world.fence.require(&Region::new("ap"));
-    assert!(!world.is_fenced());
+    world.apply(&[("eu", 1), ("local", 1), ("ap", 1)]);
     world.renew().await;
-    assert!(!world.is_fenced(), "and it is not forgotten");
+    world.fence.publish();
+    assert!(!world.is_fenced());
 }
 
 /// Fast retries by every node would flood the region.

@@ -231,6 +231,7 @@ impl World {
             retry: short,
             stable: short,
             alone_after: short,
+            founding_after: short,
             new_epoch_after: short,
             replace_after: short,
             ..Tuning::default()
@@ -273,6 +274,7 @@ impl World {
             expect: self.expect,
             has_peers: self.has_peers,
             voters_max: 5,
+            absent_max: Duration::MAX,
             heartbeat: Duration::from_millis(150),
             election: self.election,
             fence: Duration::from_secs(5),
@@ -288,8 +290,16 @@ impl World {
         let view = self.views[&number].subscribe();
         let wire = Arc::new(End { me: id(number), net: Arc::clone(&self.net) });
         let (settings, tuning) = (self.settings(number), self.tuning.clone());
-        let group =
-            Group::open_tuned(settings, tuning, wire, view, Arc::new(Logs(log))).await.expect("opened");
+        let group = Group::open_tuned(
+            settings,
+            tuning,
+            wire,
+            view,
+            Arc::new(Logs(log)),
+            watch::channel(Arc::default()).1,
+        )
+        .await
+        .expect("opened");
         self.net.groups.lock().insert(id(number), group.clone());
         let stop = CancellationToken::new();
         let task = {

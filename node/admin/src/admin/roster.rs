@@ -1,0 +1,136 @@
+//! The handlers that take nodes and regions out of the mesh, and the check that says when a node may go.
+
+use std::time::Duration;
+
+use axum::{
+    Json,
+    extract::{Path, State},
+};
+use futures_util::FutureExt;
+use http::StatusCode;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_cluster::roster::{CommandError, RegionReport, RosterManager};
+
+use super::{
+    AdminState, Answer, Api, ApiError, REMOVE_TIMEOUT,
+    extract::{Empty, JsonBody},
+    overview::Relayed,
+};
+
+/// A change of the roster is one commit.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+const RECOVER_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Regions {
+    pub regions: Vec<RegionReport>,
+}
+
+/// The result of a recovery.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Recovery {
+    /// The region before it. Changes after `applied`, which only absent voters had, are missing until one of them returns.
+    pub before: Option<RegionReport>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Revoked {
+    /// The id of the node.
+    id: String,
+}
+
+impl AdminState {
+    fn roster(&self) -> Answer<RosterManager> {
+        self.roster.clone().ok_or_else(|| ApiError::not_found("this node is not part of a mesh"))
+    }
+
+    pub(super) async fn recover(&self) -> Answer<Recovery> {
+        let roster = self.roster()?;
+        let recover = async move { roster.recover(RECOVER_TIMEOUT).await }.boxed();
+        Ok(Recovery { before: self.operations.run(RECOVER_TIMEOUT + COMMIT_TIMEOUT, recover).await? })
+    }
+}
+
+pub(super) async fn remove_peer(State(api): State<Api>, Path(node): Path<String>) -> Answer<Json<Empty>> {
+    let view = (api.state.view)();
+    let mut named =
+        view.members.iter().filter(|(id, member)| member.profile.name() == node || id.to_string() == node);
+    if named.clone().next().is_some() && named.all(|(_, member)| member.status.is_in_ring()) {
+        let message = format!("{node} is alive: stop it first");
+        return Err(ApiError::new(StatusCode::CONFLICT, "alive", message));
+    }
+    let unknown = ApiError::not_found(format!(
+        "no node {node:?} is known here, and the region's group has no such member"
+    ));
+    let Some(roster) = api.state.roster.clone() else { return Err(unknown) };
+    let remove = async move { roster.remove(&node, REMOVE_TIMEOUT).await };
+    let was_known = api.state.operations.run(REMOVE_TIMEOUT + COMMIT_TIMEOUT, remove).await?;
+    was_known.then_some(Json(Empty {})).ok_or(unknown)
+}
+
+pub(super) async fn revoke(
+    State(api): State<Api>,
+    Path(node): Path<String>,
+    _: JsonBody<Empty>,
+) -> Answer<Json<Revoked>> {
+    let roster = api.state.roster()?;
+    let id = api.state.operations.run(COMMIT_TIMEOUT, async move { roster.revoke(&node).await }).await?;
+    Ok(Json(Revoked { id: id.to_string() }))
+}
+
+pub(super) async fn regions(State(api): State<Api>) -> Json<Regions> {
+    Json(Regions { regions: api.state.roster.iter().flat_map(RosterManager::regions).collect() })
+}
+
+pub(super) async fn retire(State(api): State<Api>, Path(region): Path<String>) -> Answer<Json<Empty>> {
+    let roster = api.state.roster()?;
+    api.state.operations.run(COMMIT_TIMEOUT, async move { roster.retire(&region).await }).await?;
+    Ok(Json(Empty {}))
+}
+
+pub(super) async fn recover(
+    State(api): State<Api>,
+    Path(region): Path<String>,
+    _: JsonBody<Empty>,
+) -> Answer<Json<Recovery>> {
+    let view = (api.state.view)();
+    if view.members.get(&view.me).is_some_and(|me| me.profile.ticket.claim.region == region) {
+        return api.state.recover().await.map(Json);
+    }
+    let nodes = view.nearest(|claim| claim.region == region);
+    let node =
+        nodes.first().ok_or_else(|| ApiError::not_found(format!("region {region:?} has no live node")))?;
+    let relayed = api.state.relay(&view, *node, Relayed::Recover, RECOVER_TIMEOUT + 2 * COMMIT_TIMEOUT).await;
+    let recovery =
+        relayed.and_then(|answer| serde_json::from_value(answer).map_err(|error| error.to_string()));
+    recovery.map(Json).map_err(|why| ApiError::new(StatusCode::CONFLICT, "conflict", why))
+}
+
+pub(super) async fn removable(State(api): State<Api>) -> Answer<Json<Empty>> {
+    let Some(roster) = &api.state.roster else { return Ok(Json(Empty {})) };
+    let (mut needs, of_buckets, has_handed_over) = tokio::join!(
+        roster.needs().boxed(),
+        api.state.buckets.needs().boxed(),
+        api.state.certificates.hand_over()
+    );
+    needs.extend(of_buckets);
+    needs.extend((!has_handed_over).then(|| "no other node has its certificates yet".to_owned()));
+    if needs.is_empty() {
+        return Ok(Json(Empty {}));
+    }
+    let message = format!("the mesh still needs this node: {}", needs.join("; "));
+    Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "needed", message))
+}
+
+impl From<CommandError> for ApiError {
+    fn from(error: CommandError) -> Self {
+        let message = error.to_string();
+        match error {
+            CommandError::Unknown(_) => Self::not_found(message),
+            CommandError::Conflict(_) => Self::new(StatusCode::CONFLICT, "conflict", message),
+            CommandError::Unfinished(_) => Self::unavailable(message),
+            CommandError::Commit(error) => Self { message, ..error.into() },
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! Keeps the [`Roster`] true, and reports where the mesh differs from it.
+//!
+//! | file | what it does |
+//! | --- | --- |
+//! | `maintain` | enrols this node; as a leader, records departures and removes nodes by rule |
+//! | `commands` | what an operator asks for: remove, revoke, retire, recover |
+//! | `problems` | the states that need an operator, each with its remedy |
+
+mod commands;
+mod maintain;
+mod problems;
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use starling_base::records::Records;
+use starling_proto::{
+    NodeId,
+    members::{Status, View},
+    roster::Roster,
+};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
+
+pub use self::{
+    commands::{CommandError, RegionReport, RegionState},
+    problems::Problem,
+};
+use crate::{
+    gossip::Gossip,
+    purges::{Purges, Replication},
+    region,
+};
+
+const TICK: Duration = Duration::from_secs(1);
+
+pub struct Parts {
+    pub replication: Replication,
+    pub gossip: Gossip,
+    pub purges: Purges,
+    pub records: Records,
+    pub settings: region::Settings,
+    /// The configured peers.
+    pub seeds: Vec<String>,
+    /// A hash of the services in this node's configuration.
+    pub services: watch::Receiver<u64>,
+}
+
+/// Clones share their state.
+#[derive(Clone)]
+pub struct RosterManager(Arc<Inner>);
+
+struct Inner {
+    parts: Parts,
+    /// Since when this node has seen each absent member in its present status.
+    absent: Mutex<BTreeMap<NodeId, (Status, Instant)>>,
+    /// The problems of the last tick, and when each began.
+    problems: Mutex<Vec<(Problem, Instant)>>,
+}
+
+impl RosterManager {
+    pub fn new(parts: Parts) -> Self {
+        Self(Arc::new(Inner { parts, absent: Mutex::default(), problems: Mutex::default() }))
+    }
+
+    /// Runs until it is dropped.
+    pub async fn run(self) {
+        let observe = async {
+            loop {
+                self.note_absences();
+                self.find_problems().await;
+                sleep(TICK).await;
+            }
+        };
+        tokio::join!(observe, self.maintain());
+    }
+
+    /// For how long this node has seen a member dead or stopped.
+    pub fn absent_for(&self, node: &NodeId) -> Option<Duration> {
+        self.0.absent.lock().get(node).map(|(_, since)| since.elapsed())
+    }
+
+    fn note_absences(&self) {
+        let (view, mut absent) = (self.view(), self.0.absent.lock());
+        absent.retain(|node, (status, _)| view.members.get(node).is_some_and(|now| now.status == *status));
+        for (node, member) in view.members.iter().filter(|(_, member)| !member.status.is_in_ring()) {
+            absent.entry(*node).or_insert_with(|| (member.status, Instant::now()));
+        }
+    }
+
+    fn view(&self) -> Arc<View> {
+        Arc::clone(&self.0.parts.replication.view.borrow())
+    }
+
+    fn roster(&self) -> Arc<Roster> {
+        Arc::clone(&self.0.parts.replication.roster.borrow())
+    }
+}
+
+/// Whether a live node belongs to the region.
+fn has_live_node(view: &View, region: &str) -> bool {
+    view.members
+        .values()
+        .any(|member| member.status.is_in_ring() && member.profile.ticket.claim.region == region)
+}

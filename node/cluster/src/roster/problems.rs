@@ -1,0 +1,189 @@
+//! The states of the mesh that need an operator.
+
+use std::time::Duration;
+
+use starling_base::metrics::{By, Collector, Scrape, expose};
+use starling_link::{Carrier, Peer};
+use starling_proto::{
+    NodeId,
+    members::{Status, View},
+    purge::Region,
+    roster::Roster,
+};
+use tokio::time::Instant;
+
+use super::{Parts, RosterManager, has_live_node};
+
+/// Starts, elections and reloads cause these states briefly, so they are reported only after this time.
+const LASTING: Duration = Duration::from_secs(8);
+const SKEW_MAX_MS: u64 = 5_000;
+/// The limit of problems of one kind, and of names in one problem.
+const LISTED_MAX: usize = 10;
+
+const NODE_DOWN: &str = "NodeDown";
+const NODE_UNREACHABLE: &str = "NodeUnreachable";
+const NODE_ISOLATED: &str = "NodeIsolated";
+const REGION_UNAVAILABLE: &str = "RegionUnavailable";
+const FILES_DIFFER: &str = "FilesDiffer";
+const CLOCKS_DIFFER: &str = "ClocksDiffer";
+const KINDS: [&str; 6] =
+    [NODE_DOWN, NODE_UNREACHABLE, NODE_ISOLATED, REGION_UNAVAILABLE, FILES_DIFFER, CLOCKS_DIFFER];
+
+#[derive(Clone, Debug)]
+pub struct Problem {
+    /// The name of its alert.
+    pub kind: &'static str,
+    /// The alert's label, such as `("node", "lon-1")`.
+    pub subject: Option<(&'static str, String)>,
+    /// The state and its remedy.
+    pub text: String,
+}
+
+impl RosterManager {
+    pub fn problems(&self) -> Vec<Problem> {
+        let problems = self.0.problems.lock();
+        problems
+            .iter()
+            .filter(|(_, since)| since.elapsed() >= LASTING)
+            .map(|(problem, _)| problem.clone())
+            .collect()
+    }
+
+    pub(super) async fn find_problems(&self) {
+        let (view, roster) = (self.view(), self.roster());
+        let unleased = self.0.parts.replication.leases.held().into_iter().filter(|(_, is_held)| !is_held);
+        let mut found: Vec<Problem> =
+            unleased.take(LISTED_MAX).map(|(region, _)| self.of_region(&view, &roster, &region)).collect();
+        found.extend(self.isolation(&view, &roster));
+        found.extend(of_nodes(&view, Status::Dead).chain(of_nodes(&view, Status::Suspect)));
+        found.extend(of_files(&view, &roster));
+        found.extend(self.of_clocks(&view).await);
+        let mut problems = self.0.problems.lock();
+        let with_start = |new: Problem| {
+            let known = problems.iter().find(|(old, _)| (old.kind, &old.subject) == (new.kind, &new.subject));
+            let since = known.map_or_else(Instant::now, |(_, since)| *since);
+            (new, since)
+        };
+        *problems = found.into_iter().map(with_start).collect();
+    }
+
+    fn of_region(&self, view: &View, roster: &Roster, region: &Region) -> Problem {
+        let Parts { replication, settings, .. } = &self.0.parts;
+        let voters = roster.voters_of(region);
+        let is_absent =
+            |voter: &&NodeId| view.members.get(voter).is_none_or(|member| !member.status.is_in_ring());
+        let absent: Vec<NodeId> = voters.iter().filter(is_absent).copied().collect();
+        let waiting =
+            replication.group.status().borrow().problem.clone().filter(|_| *region == settings.region);
+        let why = if !has_live_node(view, region.as_str()) {
+            format!("none of its nodes is alive: start one, or run `starling regions retire {region}`")
+        } else if !absent.is_empty() && 2 * absent.len() >= voters.len() {
+            let names = names(view, &absent);
+            format!(
+                "it has no quorum without {names}: start them, or run `starling regions recover {region}`"
+            )
+        } else if let Some(waiting) = waiting {
+            waiting
+        } else {
+            format!(
+                "it has no leader that this node reaches: look for closed ports in `starling status` at its nodes; if its \
+                 voters have lost their disks, run `starling regions recover {region}`"
+            )
+        };
+        let text =
+            format!("region {region} grants no lease, so {} is unfenced: {why}", view.name_of(&view.me));
+        Problem { kind: REGION_UNAVAILABLE, subject: Some(("region", region.to_string())), text }
+    }
+
+    fn isolation(&self, view: &View, roster: &Roster) -> Option<Problem> {
+        let Parts { replication, gossip, seeds, .. } = &self.0.parts;
+        let (name, is_alone) = (view.name_of(&view.me), view.reachable().next().is_none());
+        let text = if roster.revoked.contains(&view.me) {
+            format!("the ticket of {name} is revoked: give it a new key and ticket")
+        } else if is_alone && !replication.trust.is_caught_up() {
+            let seeds = if seeds.is_empty() { "none".to_owned() } else { seeds.join(", ") };
+            format!(
+                "{name} reaches no other node, so it revalidates its cache: check its peers ({seeds}), their TCP ports and \
+                 the tickets; its log has the errors"
+            )
+        } else if !is_alone && !gossip.is_connected() {
+            let address = view.members.get(&view.me)?.profile.addresses.mesh;
+            format!("{name} has no gossip connection: open UDP {address}, and the same port of its peers")
+        } else {
+            return None;
+        };
+        Some(Problem { kind: NODE_ISOLATED, subject: Some(("node", name)), text })
+    }
+
+    async fn of_clocks(&self, view: &View) -> Option<Problem> {
+        let replicator = &self.0.parts.replication.replicator;
+        let mut skewed = replicator.skews_ms();
+        skewed.retain(|(_, skew_ms)| skew_ms.unsigned_abs() > SKEW_MAX_MS);
+        let seconds = skewed.iter().map(|(_, skew_ms)| skew_ms.unsigned_abs() / 1_000).max()?;
+        let nodes: Vec<NodeId> = skewed.into_iter().map(|(node, _)| node).collect();
+        // In a large mesh the next comparison with one of them may be far off.
+        replicator.compare(nodes[rand::random_range(0..nodes.len())]).await;
+        let text = format!(
+            "the clock of {} differs by up to {seconds} s from that of {}: set the wrong one, for example by NTP",
+            view.name_of(&view.me),
+            names(view, &nodes)
+        );
+        Some(Problem { kind: CLOCKS_DIFFER, subject: None, text })
+    }
+}
+
+/// A node stays suspect only while others reach it and this node does not.
+fn of_nodes(view: &View, status: Status) -> impl Iterator<Item = Problem> {
+    let members = view.members.iter().filter(move |(_, member)| member.status == status);
+    members.take(LISTED_MAX).filter_map(move |(id, member)| {
+        let (name, claim) = (member.profile.name(), &member.profile.ticket.claim);
+        let (kind, text) = if status == Status::Dead {
+            let place = format!("{}/{}, {}", claim.region, claim.pop, member.profile.addresses.mesh);
+            let remedy =
+                format!("start it, replace it under the same name, or run `starling peers remove {name}`");
+            (NODE_DOWN, format!("the node {name} ({place}) is dead: {remedy}"))
+        } else {
+            let Peer { address, carrier, .. } = Peer::of(view, *id)?;
+            let (protocol, me) =
+                (if carrier == Carrier::Tcp { "TCP" } else { "UDP" }, view.name_of(&view.me));
+            (
+                NODE_UNREACHABLE,
+                format!("the node {name} does not answer {me} at {protocol} {address}: open that port"),
+            )
+        };
+        Some(Problem { kind, subject: Some(("node", name.to_owned())), text })
+    })
+}
+
+fn of_files(view: &View, roster: &Roster) -> Option<Problem> {
+    let own = roster.nodes.get(&view.me)?.services;
+    let differs = |id: &NodeId| roster.nodes.get(id).is_some_and(|node| node.services != own);
+    let others: Vec<NodeId> = view.reachable().map(|(id, _)| *id).filter(differs).collect();
+    if others.is_empty() {
+        return None;
+    }
+    let text = format!(
+        "the services in the configuration of {} differ from those of {}: give all nodes the same, and run `starling reload`",
+        view.name_of(&view.me),
+        names(view, &others)
+    );
+    Some(Problem { kind: FILES_DIFFER, subject: None, text })
+}
+
+fn names(view: &View, nodes: &[NodeId]) -> String {
+    let mut names: Vec<String> = nodes.iter().take(LISTED_MAX).map(|node| view.name_of(node)).collect();
+    names.sort();
+    names.extend((nodes.len() > LISTED_MAX).then(|| format!("{} more", nodes.len() - LISTED_MAX)));
+    names.join(", ")
+}
+
+impl Collector for RosterManager {
+    fn collect(&self, out: &mut Scrape) {
+        let problems = self.problems();
+        let counts = KINDS.map(|kind| (kind, problems.iter().filter(|problem| problem.kind == kind).count()));
+        expose! { out;
+            /// Problems of the mesh that this node reports, by the name of their alert.
+            gauge starling_mesh_problems = By("kind", counts);
+        }
+    }
+}

@@ -1,0 +1,255 @@
+//! `starling backup` and `starling restore`.
+//!
+//! A backup is the line `starling backup 1`, a line with the BLAKE3 hash of the next one, a line of JSON ([`Contents`]), and
+//! then the bytes of all blocks in the order of their inventories.
+
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, HashSet},
+    fs::{self, File},
+    io::{self, BufRead, BufReader, Read, Seek, Write},
+    os::unix::fs::{FileExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use clap::Args;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use http::StatusCode;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+
+use super::{
+    ClientOptions, DONE,
+    client::{Client, ClientError},
+    push::{Missing, Remote, TIMEOUT, progress::Progress, retrying},
+    show,
+};
+use crate::{
+    admin::{Backup, Restored},
+    bucket::{BlockId, Inventory},
+    output::complain,
+};
+
+const FIRST_LINE: &str = "starling backup 1\n";
+const TRANSFERS_MAX: usize = 8;
+/// The number of records, or of certificates, in one request.
+const PART: usize = 100;
+
+#[derive(Args, Debug)]
+#[command(
+    after_help = "The file holds private keys, and only its owner can read it.\n\nExamples:\n  starling backup mesh.backup\n  starling backup mesh.backup --buckets"
+)]
+pub struct BackupOptions {
+    /// The file to write; an existing one is replaced when the new one is complete
+    pub file: PathBuf,
+    /// Include the kept releases of all buckets
+    #[arg(long)]
+    pub buckets: bool,
+    #[command(flatten)]
+    pub client: ClientOptions,
+}
+
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Whatever the mesh has changed since the backup stays as it is, and so does a bucket that has releases. A restore can be repeated."
+)]
+pub struct RestoreOptions {
+    /// A file from `starling backup`
+    pub file: PathBuf,
+    #[command(flatten)]
+    pub client: ClientOptions,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Contents {
+    mesh: Backup,
+    buckets: BTreeMap<String, Inventory>,
+}
+
+pub(super) async fn backup(options: BackupOptions) -> Result<u8, ClientError> {
+    let (client, path) = (Client::new(&options.client)?, &options.file);
+    let mesh: Backup = parse(path, client.get("/v1/backup", TIMEOUT).await?)?;
+    let mut buckets = BTreeMap::new();
+    for name in mesh.buckets.iter().filter(|_| options.buckets) {
+        match client.get(&format!("/v1/buckets/{name}/inventory"), TIMEOUT).await {
+            // It has no releases.
+            Err(ClientError::Refused { status: StatusCode::NOT_FOUND, .. }) => {}
+            inventory => drop(buckets.insert(name.clone(), parse(path, inventory?)?)),
+        }
+    }
+    if !options.buckets && !mesh.buckets.is_empty() {
+        complain("starling: note: the buckets are left out; --buckets includes them");
+    }
+    let contents = Contents { mesh, buckets };
+    let partial = path.with_file_name(format!("{}.partial", path.file_name().unwrap_or_default().display()));
+    // An interrupted backup may have left it.
+    let _ = fs::remove_file(&partial);
+    let written = write(&options, &contents, &partial)
+        .await
+        .and_then(|()| fs::rename(&partial, path).map_err(at(path)));
+    written.inspect_err(|_| drop(fs::remove_file(&partial)))?;
+    let Contents { mesh, buckets } = &contents;
+    report(
+        &options.client,
+        &format!("wrote {}", path.display()),
+        [mesh.catalog.len(), mesh.certificates.len(), buckets.len()],
+    )
+}
+
+async fn write(options: &BackupOptions, contents: &Contents, path: &Path) -> Result<(), ClientError> {
+    let mut file = File::options().write(true).create_new(true).mode(0o600).open(path).map_err(at(path))?;
+    let line = format!("{}\n", json!(contents));
+    file.write_all(format!("{FIRST_LINE}{}\n{line}", blake3::hash(line.as_bytes())).as_bytes())
+        .map_err(at(path))?;
+    for (name, Inventory { blocks, .. }) in &contents.buckets {
+        let remote = Remote::new(&options.client, name)?;
+        let renew_every = Duration::from_millis(remote.missing(blocks).await?.renew_ms);
+        let copy = async {
+            let mut progress = Progress::new("downloading", bytes_of(blocks));
+            let downloads = stream::iter(blocks).map(async |id| {
+                let url = format!("{}/blocks/{id}", remote.base);
+                let bytes =
+                    retrying(&Cell::new(0), async || remote.client.get_bytes(&url, TIMEOUT).await).await?;
+                (BlockId::of(&bytes) == *id)
+                    .then_some(bytes)
+                    .ok_or_else(|| at(path)(format!("the block {id} arrived damaged")))
+            });
+            let mut downloads = downloads.buffered(TRANSFERS_MAX);
+            while let Some(bytes) = downloads.try_next().await? {
+                file.write_all(&bytes).map_err(at(path))?;
+                progress.add(bytes.len() as u64);
+            }
+            Ok::<_, ClientError>(())
+        };
+        tokio::select! {
+            copied = copy => copied?,
+            () = remote.renew(blocks, renew_every) => {}
+        }
+    }
+    file.sync_all().map_err(at(path))
+}
+
+pub(super) async fn restore(options: RestoreOptions) -> Result<u8, ClientError> {
+    let (client, path) = (Client::new(&options.client)?, &options.file);
+    let (file, Contents { mesh, buckets }, mut offset) = open(path).map_err(at(path))?;
+    let certificates = Vec::from_iter(mesh.certificates);
+    let parts =
+        mesh.catalog.chunks(PART).map(|part| Backup { catalog: part.to_vec(), ..Backup::default() }).chain(
+            certificates
+                .chunks(PART)
+                .map(|part| Backup { certificates: part.iter().cloned().collect(), ..Backup::default() }),
+        );
+    let mut counts = [0; 3];
+    for part in parts {
+        let answer =
+            retrying(&Cell::new(0), async || client.post("/v1/backup", &json!(part), TIMEOUT).await).await?;
+        let Restored { records, certificates } = parse(path, answer)?;
+        (counts[0], counts[1]) = (counts[0] + records, counts[1] + certificates);
+    }
+    for (name, inventory) in &buckets {
+        let remote = Remote::new(&options.client, name)?;
+        let restore = async || restore_bucket(&remote, inventory, (&file, offset), path).await;
+        match retrying(&Cell::new(0), restore).await? {
+            true => counts[2] += 1,
+            false => complain(format_args!("starling: note: the bucket of {name} has releases, which stay")),
+        }
+        offset += bytes_of(&inventory.blocks);
+    }
+    report(&options.client, "restored what the mesh lacked", counts)
+}
+
+/// Returns false if the bucket has releases. Its blocks begin at `offset` of the file.
+async fn restore_bucket(
+    remote: &Remote,
+    inventory: &Inventory,
+    (file, mut offset): (&File, u64),
+    path: &Path,
+) -> Result<bool, ClientError> {
+    let summary = remote.client.get(&remote.base, TIMEOUT).await;
+    // The node may not serve a service yet that was restored just now.
+    let summary = summary.map_err(|error| match error {
+        ClientError::Refused { status: StatusCode::NOT_FOUND, code, message, field } => {
+            ClientError::Refused { status: StatusCode::SERVICE_UNAVAILABLE, code, message, field }
+        }
+        error => error,
+    })?;
+    if summary["releases"].as_array().is_some_and(|releases| !releases.is_empty()) {
+        return Ok(false);
+    }
+    let Missing { missing, renew_ms } = remote.missing(&inventory.blocks).await?;
+    let (mut progress, missing) =
+        (Progress::new("uploading", bytes_of(&missing)), HashSet::<_>::from_iter(missing));
+    let places = inventory.blocks.iter().map(|id| {
+        offset += id.bytes();
+        (*id, offset - id.bytes())
+    });
+    let uploads = stream::iter(places.filter(|(id, _)| missing.contains(id))).map(async |(id, offset)| {
+        let mut bytes = vec![0; id.bytes() as usize];
+        file.read_exact_at(&mut bytes, offset).map_err(at(path))?;
+        if BlockId::of(&bytes) != id {
+            return Err(at(path)(format!("the block {id} is damaged")));
+        }
+        remote.put_block(id, bytes.into()).await
+    });
+    let upload = uploads.buffer_unordered(TRANSFERS_MAX).try_for_each(|bytes| {
+        progress.add(bytes);
+        std::future::ready(Ok(()))
+    });
+    tokio::select! {
+        uploaded = upload => uploaded?,
+        () = remote.renew(&inventory.blocks, Duration::from_millis(renew_ms)) => {}
+    }
+    remote
+        .client
+        .post(&format!("{}/inventory", remote.base), &json!({ "head": inventory.head }), TIMEOUT)
+        .await?;
+    Ok(true)
+}
+
+/// Checks a backup's lines and length. Also returns where its blocks begin.
+fn open(path: &Path) -> io::Result<(File, Contents, u64)> {
+    let mut reader = BufReader::new(File::open(path)?);
+    let mut line = |bytes_max| {
+        let mut line = Vec::new();
+        reader.by_ref().take(bytes_max).read_until(b'\n', &mut line).map(|_| line)
+    };
+    if line(FIRST_LINE.len() as u64)? != FIRST_LINE.as_bytes() {
+        return Err(io::Error::other("it is not a backup that this release can read"));
+    }
+    let (hash, json) = (line(100)?, line(u64::MAX)?);
+    if hash != format!("{}\n", blake3::hash(&json)).as_bytes() {
+        return Err(io::Error::other("the backup is damaged"));
+    }
+    let (contents, offset): (Contents, _) = (serde_json::from_slice(&json)?, reader.stream_position()?);
+    let length = offset + contents.buckets.values().map(|inventory| bytes_of(&inventory.blocks)).sum::<u64>();
+    if reader.get_ref().metadata()?.len() != length {
+        return Err(io::Error::other(format!("the backup is damaged: it should have {length} bytes")));
+    }
+    Ok((reader.into_inner(), contents, offset))
+}
+
+fn report(
+    client: &ClientOptions,
+    what: &str,
+    [records, certificates, buckets]: [usize; 3],
+) -> Result<u8, ClientError> {
+    let answer = json!({ "records": records, "certificates": certificates, "buckets": buckets });
+    show::print(&answer, client.json, |_| {
+        format!("{what}: {records} services and tokens, {certificates} certificates, {buckets} buckets")
+    });
+    Ok(DONE)
+}
+
+fn bytes_of(blocks: &[BlockId]) -> u64 {
+    blocks.iter().map(BlockId::bytes).sum()
+}
+
+fn parse<T: DeserializeOwned>(path: &Path, answer: Value) -> Result<T, ClientError> {
+    serde_json::from_value(answer)
+        .map_err(|error| at(path)(format!("the node sent an unexpected response: {error}")))
+}
+
+fn at<E: ToString>(path: &Path) -> impl Fn(E) -> ClientError {
+    move |why| ClientError::Backup { path: path.display().to_string(), why: why.to_string() }
+}

@@ -1,0 +1,58 @@
+//! `starling regions`: lists regions, retires them, and recovers their Raft groups.
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use super::{
+    ClientOptions, DONE, NETWORK_TIMEOUT,
+    client::{Client, ClientError, escape},
+    get_and_print, show,
+};
+
+#[derive(Args, Debug)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "Examples:\n  starling regions\n  starling regions retire ap\n  starling regions recover eu"
+)]
+pub struct RegionsOptions {
+    #[command(subcommand)]
+    pub command: Option<RegionsCommand>,
+    #[command(flatten)]
+    pub client: ClientOptions,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum RegionsCommand {
+    /// Retire a region whose nodes are all stopped; its purges stay in effect
+    Retire {
+        /// The region's name
+        region: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Form a new Raft group from the live nodes of a region; changes that only its absent voters had may be lost
+    Recover {
+        /// The region's name
+        region: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+}
+
+pub(super) async fn run(options: RegionsOptions) -> Result<u8, ClientError> {
+    let path = |region: &str| format!("/v1/regions/{}", escape(region));
+    match options.command {
+        None => return get_and_print(&options.client, "/v1/regions", show::regions).await,
+        Some(RegionsCommand::Retire { region, client }) => {
+            let answer = Client::new(&client)?.delete(&path(&region), 2 * NETWORK_TIMEOUT).await?;
+            show::print(&answer, client.json, |_| format!("region {region} is retired"));
+        }
+        Some(RegionsCommand::Recover { region, client }) => {
+            let answer = Client::new(&client)?
+                .post(&(path(&region) + "/recover"), &json!({}), 5 * NETWORK_TIMEOUT)
+                .await?;
+            show::print(&answer, client.json, show::recovery);
+        }
+    }
+    Ok(DONE)
+}

@@ -1,0 +1,209 @@
+//! The roster: which nodes and regions the mesh expects. Gossip only says which of them are alive.
+//!
+//! It consists of three kinds of records in the catalog:
+//!
+//! | kind | key | value |
+//! | --- | --- | --- |
+//! | `node` | a node's id | words such as `name=lon-1`; readers skip those that they do not know |
+//! | `revoked` | a node's id | its name |
+//! | `retired` | a region | empty |
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use crate::{
+    NodeId,
+    members::{Addresses, Member, Profile, Status},
+    purge::{Catalog, Record, Region},
+    ticket::{Claim, Ticket},
+};
+
+pub const NODE: &str = "node";
+pub const REVOKED: &str = "revoked";
+pub const RETIRED: &str = "retired";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Roster {
+    pub nodes: BTreeMap<NodeId, Expected>,
+    /// Nodes that were removed and have not returned.
+    pub removed: BTreeSet<NodeId>,
+    /// Keys that no node admits.
+    pub revoked: BTreeSet<NodeId>,
+    pub retired: BTreeSet<Region>,
+    /// The last known voters of every region that ever had a group.
+    pub voters: BTreeMap<Region, Vec<NodeId>>,
+}
+
+/// A node as it last described itself.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Expected {
+    pub claim: Claim,
+    pub addresses: Addresses,
+    /// A hash of the services in its configuration.
+    pub services: u64,
+    /// It stopped gracefully, and its leases have expired.
+    pub has_left: bool,
+}
+
+impl Expected {
+    fn parse(node: NodeId, text: &str) -> Option<Self> {
+        let words: BTreeMap<&str, &str> = text.split(' ').filter_map(|word| word.split_once('=')).collect();
+        let word = |name: &str| words.get(name).copied();
+        let claim = Claim {
+            node,
+            name: word("name")?.to_owned(),
+            region: word("region")?.to_owned(),
+            pop: word("pop")?.to_owned(),
+            may_shield: word("shield")?.parse().ok()?,
+            expires_ms: word("expires")?.parse().ok()?,
+        };
+        let addresses =
+            Addresses { mesh: word("mesh")?.parse().ok()?, link_quic: word("quic")?.parse().ok()? };
+        let (services, has_left) = (word("services")?.parse().ok()?, word("left")?.parse().ok()?);
+        claim.check_names().ok().map(|()| Self { claim, addresses, services, has_left })
+    }
+
+    /// The node as a member of which gossip knows nothing.
+    fn absent(&self) -> Member {
+        let ticket = Ticket { claim: self.claim.clone(), signature: None };
+        let profile = Profile { ticket, incarnation: 0, addresses: self.addresses, weight: 100 };
+        Member::new(profile, if self.has_left { Status::Left } else { Status::Dead })
+    }
+}
+
+impl fmt::Display for Expected {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { claim, addresses: Addresses { mesh, link_quic }, services, has_left } = self;
+        let Claim { name, region, pop, may_shield, expires_ms, .. } = claim;
+        write!(out, "name={name} region={region} pop={pop} shield={may_shield} expires={expires_ms} ")?;
+        write!(out, "mesh={mesh} quic={link_quic} services={services} left={has_left}")
+    }
+}
+
+impl Roster {
+    pub fn of(catalog: &Catalog) -> Self {
+        let id = |record: &Record| record.key.parse::<NodeId>().ok();
+        let set = |kind| catalog.records(kind).filter(|record| record.value.is_some());
+        let expected = |record: &Record| Expected::parse(id(record)?, record.value.as_deref()?);
+        let voters = catalog.shields().map(|(region, _, shields)| {
+            (region.clone(), shields.0.iter().map(|shield| shield.node).collect())
+        });
+        Self {
+            nodes: set(NODE).filter_map(expected).map(|node| (node.claim.node, node)).collect(),
+            removed: catalog.records(NODE).filter(|record| record.value.is_none()).filter_map(id).collect(),
+            revoked: set(REVOKED).filter_map(id).collect(),
+            retired: set(RETIRED).map(|record| Region::new(&record.key)).collect(),
+            voters: voters.collect(),
+        }
+    }
+
+    /// Whether two states of a catalog may have different rosters.
+    pub fn differs(now: &Catalog, earlier: &Catalog) -> bool {
+        [NODE, REVOKED, RETIRED].iter().any(|kind| !now.changed_records(earlier, kind).is_empty())
+            || now.shields().ne(earlier.shields())
+    }
+
+    /// Whether the log of this region can get no further entries, unless one of its nodes returns. That holds for a
+    /// retired region, for one whose voters have all moved to other regions, and for the log of a standalone node.
+    pub fn is_closed(&self, region: &Region) -> bool {
+        let has_nodes = || self.nodes.values().any(|node| node.claim.region == region.as_str());
+        let have_moved = || self.voters_of(region).iter().all(|voter| self.nodes.contains_key(voter));
+        self.retired.contains(region) || (!has_nodes() && have_moved())
+    }
+
+    pub fn voters_of(&self, region: &Region) -> &[NodeId] {
+        self.voters.get(region).map_or(&[], Vec::as_slice)
+    }
+
+    /// Adds the expected nodes that gossip has forgotten. Drops the absent ones that are no longer expected: those that were
+    /// removed, whose region is retired, or whose name a live node of their region has taken over.
+    pub fn complete(&self, members: &mut BTreeMap<NodeId, Member>, me: NodeId) {
+        for (id, node) in self.nodes.iter().filter(|(id, _)| **id != me) {
+            if members.get(id).is_none_or(|member| node.has_left && member.status == Status::Left) {
+                members.insert(*id, node.absent());
+            }
+        }
+        let is_unexpected = |id: &NodeId, claim: &Claim| {
+            let is_successor = |other: &Member| {
+                let other_claim = &other.profile.ticket.claim;
+                other.status.is_in_ring()
+                    && (&other_claim.name, &other_claim.region) == (&claim.name, &claim.region)
+            };
+            self.removed.contains(id)
+                || self.revoked.contains(id)
+                || self.retired.iter().any(|region| region.as_str() == claim.region)
+                || members.values().any(is_successor)
+        };
+        let absent = members.iter().filter(|(id, member)| **id != me && !member.status.is_in_ring());
+        let unexpected: Vec<NodeId> = absent
+            .filter(|(id, member)| is_unexpected(id, &member.profile.ticket.claim))
+            .map(|(id, _)| *id)
+            .collect();
+        members.retain(|id, _| !unexpected.contains(id));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn id(number: u8) -> NodeId {
+        NodeId::from_bytes([number; 32])
+    }
+
+    /// The format of `node` records, which later releases must read.
+    const FIXTURE: &str = "name=lon-1 region=eu pop=lon shield=true expires=99 mesh=10.0.0.1:7000 \
+                           quic=[::1]:7100 services=5 left=false";
+
+    fn node(number: u8, name: &str, region: &str) -> Expected {
+        let text = FIXTURE.replace("lon-1", name).replace("=eu", &format!("={region}"));
+        Expected::parse(id(number), &text).expect("it is valid")
+    }
+
+    fn roster(nodes: &[Expected]) -> Roster {
+        let nodes = nodes.iter().map(|node| (node.claim.node, node.clone())).collect();
+        Roster { nodes, ..Roster::default() }
+    }
+
+    #[test]
+    fn a_record_keeps_its_format_and_may_gain_words() {
+        let parsed = Expected::parse(id(1), &format!("{FIXTURE} colour=blue")).expect("it is valid");
+        assert_eq!(parsed.to_string(), FIXTURE);
+        assert_eq!(Expected::parse(id(1), "name=lon-1"), None);
+    }
+
+    #[test]
+    fn an_absent_node_is_listed_until_it_is_removed_retired_or_replaced() {
+        let nodes = [node(1, "me", "eu"), node(2, "a", "eu"), node(3, "b", "us"), node(4, "c", "eu")];
+        let mut roster = roster(&nodes);
+        let listed = |roster: &Roster, successor: &str| {
+            let alive =
+                |node: &Expected| (node.claim.node, Member { status: Status::Alive, ..node.absent() });
+            let mut members = [alive(&nodes[0]), alive(&node(9, successor, "eu"))].into();
+            roster.complete(&mut members, id(1));
+            members.retain(|_, member| member.status == Status::Dead);
+            members.values().map(|member| member.profile.name().to_owned()).collect::<Vec<_>>()
+        };
+        assert_eq!(listed(&roster, "b"), ["a", "b", "c"], "the name counts only inside a region");
+        assert_eq!(listed(&roster, "a"), ["b", "c"]);
+        roster.retired.insert(Region::new("us"));
+        roster.revoked.insert(id(4));
+        assert_eq!(listed(&roster, "z"), ["a"]);
+    }
+
+    #[test]
+    fn only_a_command_or_a_move_closes_a_region() {
+        let (mut roster, us) = (roster(&[node(1, "a", "eu")]), Region::new("us"));
+        assert!(roster.is_closed(&us), "a standalone node wrote that log");
+        roster.voters.insert(us.clone(), vec![id(1), id(2)]);
+        assert!(!roster.is_closed(&us), "one voter is unaccounted for");
+        roster.voters.insert(us.clone(), vec![id(1)]);
+        assert!(roster.is_closed(&us));
+        roster.nodes.insert(id(3), node(3, "c", "us"));
+        assert!(!roster.is_closed(&us));
+        roster.retired.insert(us.clone());
+        assert!(roster.is_closed(&us));
+    }
+}
