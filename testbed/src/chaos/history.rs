@@ -2,7 +2,7 @@
 //!
 //! In every event, `at_us` is taken before the request is sent, and `done_us` after it has finished or failed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -41,6 +41,14 @@ pub enum Event {
         at_us: Micros,
         /// The release that each file is of.
         releases: Vec<u64>,
+    },
+    /// A service, token or certificate was created or deleted.
+    Record(RecordChange),
+    /// After healing, a node listed its services, tokens and certificates.
+    Records {
+        node: String,
+        at_us: Micros,
+        names: BTreeSet<String>,
     },
     /// A node reported how far it has applied the logs.
     Knows {
@@ -186,6 +194,17 @@ pub enum Ended {
     Refused { why: String },
     /// The purge may or may not be committed.
     Unknown { why: String },
+}
+
+/// One attempt to change a record. It is never repeated.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RecordChange {
+    pub node: String,
+    /// The kind and a number, such as `token-7`.
+    pub name: String,
+    pub is_deleted: bool,
+    /// Why it was not acknowledged. It may have taken effect all the same.
+    pub error: Option<String>,
 }
 
 /// How many files each release has.

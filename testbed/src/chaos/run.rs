@@ -9,6 +9,7 @@ mod pollers;
 mod purgers;
 mod pushes;
 mod recorder;
+mod records;
 mod requests;
 mod steps;
 #[cfg(test)]
@@ -16,7 +17,10 @@ mod tests;
 
 use std::{
     path::PathBuf,
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -31,6 +35,7 @@ use tokio::{
 use crate::{
     cluster::{Cluster, Progress, State},
     faults::{Faults, Nodes},
+    topology::Topology,
     versioned::Host,
 };
 
@@ -42,7 +47,8 @@ use super::{
 
 use mesh::Mesh;
 use pushes::Publisher;
-pub use pushes::add_buckets;
+
+use records::Registrar;
 use requests::{Objects, PurgePlan, Purges, Request, Requests};
 use steps::Steps;
 
@@ -70,8 +76,11 @@ pub struct Workload {
     pub reads_per_s: f64,
     /// Each purge follows the publication of a new version.
     pub purges_per_s: f64,
-    /// Releases and single files per second, at most. The topology needs [`add_buckets`] for them.
+    /// Releases and single files per second, at most.
     pub pushes_per_s: f64,
+    /// New services, tokens and certificates per second, at most.
+    #[serde(default)]
+    pub records_per_s: f64,
     pub hosts: Vec<Host>,
     /// Groups of objects per host.
     pub groups: u32,
@@ -90,12 +99,25 @@ pub struct Workload {
     pub moves: bool,
 }
 
+impl Workload {
+    /// Adds what the workload needs to the nodes' configuration.
+    pub fn prepare(&self, topology: &mut Topology) {
+        if self.pushes_per_s > 0.0 {
+            pushes::add_buckets(topology);
+        }
+        if self.records_per_s > 0.0 {
+            records::allow_certificates(topology);
+        }
+    }
+}
+
 impl Default for Workload {
     fn default() -> Self {
         Self {
             reads_per_s: 60.0,
             purges_per_s: 3.0,
             pushes_per_s: 0.0,
+            records_per_s: 0.0,
             hosts: Host::ALL.to_vec(),
             groups: 4,
             names: 8,
@@ -141,18 +163,34 @@ pub async fn run(
         (on_progress.lock())(&format!("{seconds:6.1} s  {text}"));
     };
     let publisher = Publisher::new(&mesh, workload.pushes_per_s);
+    let registrar = Registrar::new(&mesh, workload.records_per_s);
+    // A schedule may take longer than planned.
+    let is_over = AtomicBool::new(false);
     let pushes = async {
         if let Some(publisher) = &publisher {
-            publisher.run(settings.time).await;
+            publisher.run(&|| is_over.load(Relaxed)).await;
+        }
+        Ok(())
+    };
+    let records = async {
+        if let Some(registrar) = &registrar {
+            registrar.run(|| is_over.load(Relaxed)).await;
         }
         Ok(())
     };
     let whole = async {
-        tokio::try_join!(during(&mesh, &faults, schedule, settings, &say), pushes)?;
+        let faulty = async {
+            during(&mesh, &faults, schedule, settings, &say).await.map(|()| is_over.store(true, Relaxed))
+        };
+        tokio::try_join!(faulty, pushes, records)?;
         let crashed = after::settle(&mesh, cluster, &faults, settings.settle, &say).await?;
         if let Some(publisher) = &publisher {
             say("reading all that was pushed");
             publisher.read_everything().await?;
+        }
+        if let Some(registrar) = &registrar {
+            say("listing services, tokens and certificates");
+            registrar.list_everything().await?;
         }
         anyhow::Ok(crashed)
     };

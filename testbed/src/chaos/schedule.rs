@@ -1,6 +1,7 @@
 //! The timed steps of a run.
 
 mod incidents;
+mod machines;
 mod plan;
 #[cfg(test)]
 mod tests;
@@ -14,6 +15,7 @@ use crate::{
     faults::{Fault, Faults, Nodes},
 };
 
+pub use machines::of_machines;
 use plan::{Place, Plan};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -32,6 +32,7 @@ Examples:
   testbed/chaos --seed 7 --topology three-regions
   testbed/chaos --seed 1 --runs 60               seeds 1 to 60
   testbed/chaos --pushes-per-s 4                 with releases and uploads, and their rules
+  testbed/chaos --machines                       with lost disks, replaced machines and a retired region
   testbed/chaos --hours 8 --netns                a soak, in a network of namespaces (as root)
   testbed/chaos --history FILE                   check a recorded history";
 
@@ -52,7 +53,12 @@ pub struct Chaos {
     #[arg(long, default_value_t = 60, value_name = "N", value_parser = clap::value_parser!(u64).range(5..=86_400))]
     seconds: u64,
     /// The topology: a name in `cluster-configs/topologies`, or a file
-    #[arg(long, default_value = "laptop", value_name = "NAME")]
+    #[arg(
+        long,
+        default_value = "laptop",
+        default_value_if("machines", "true", "two-regions"),
+        value_name = "NAME"
+    )]
     topology: String,
     /// Use network namespaces, with link delays and network faults (needs root)
     #[arg(long)]
@@ -64,8 +70,14 @@ pub struct Chaos {
     #[arg(long, default_value_t = 3.0, value_name = "N", value_parser = rate)]
     purges_per_s: f64,
     /// Releases and single files per second, pushed to two buckets
-    #[arg(long, default_value_t = 0.0, value_name = "N", value_parser = rate)]
+    #[arg(long, default_value_t = 0.0, default_value_if("machines", "true", "2"), value_name = "N", value_parser = rate)]
     pushes_per_s: f64,
+    /// New services, tokens and certificates per second
+    #[arg(long, default_value_t = 0.0, default_value_if("machines", "true", "2"), value_name = "N", value_parser = rate)]
+    records_per_s: f64,
+    /// Inject the faults of machines instead of those of processes and links, by default in `two-regions` with pushes and records
+    #[arg(long)]
+    machines: bool,
     /// Run this many consecutive seeds
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     runs: u64,
@@ -105,9 +117,7 @@ impl Chaos {
             return self.judge_only(history);
         }
         let mut topology = Topology::load(&self.topology)?;
-        if self.pushes_per_s > 0.0 {
-            run::add_buckets(&mut topology);
-        }
+        self.workload().prepare(&mut topology);
         // A testbed started by `up` may be using `dir` itself.
         let mut name = dir.file_name().context("`--dir` names no directory")?.to_owned();
         name.push("-chaos");
@@ -161,6 +171,11 @@ impl Chaos {
         Ok(code(judged.judgement))
     }
 
+    fn workload(&self) -> run::Workload {
+        let Self { reads_per_s, purges_per_s, pushes_per_s, records_per_s, .. } = *self;
+        run::Workload { reads_per_s, purges_per_s, pushes_per_s, records_per_s, ..run::Workload::default() }
+    }
+
     /// The command that does the same again.
     fn again(&self, seed: u64) -> String {
         let mut again = format!("testbed/chaos --seed {seed} --seconds {}", self.seconds);
@@ -168,7 +183,8 @@ impl Chaos {
         let (reads, purges) = (self.reads_per_s, self.purges_per_s);
         again +=
             &format!(" --reads-per-s {reads} --purges-per-s {purges} --pushes-per-s {}", self.pushes_per_s);
-        for (flag, is_on) in [("--netns", self.netns), ("--calm", self.calm)] {
+        again += &format!(" --records-per-s {}", self.records_per_s);
+        for (flag, is_on) in [("--machines", self.machines), ("--netns", self.netns), ("--calm", self.calm)] {
             if is_on {
                 again += " ";
                 again += flag;

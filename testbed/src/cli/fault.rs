@@ -17,7 +17,7 @@ const COMMANDS: &str = "\
 Commands (quote each one to give several):
   kill NODES                   kill -9
   stop NODES                   send SIGTERM and wait for the drain
-  restart NODES                restart each in turn and wait until it is ready
+  restart NODES                restart each in turn and wait until it listens
   upgrade NODES                restart with the testbed's binary
   downgrade NODES              restart with the previous release's binary (d)
   start NODES                  start stopped nodes on their existing data
@@ -26,6 +26,10 @@ Commands (quote each one to give several):
   power-cut NODES              kill -9 and discard unsynced data (b)
   keep-disk NODES              take a snapshot of their data
   old-disk NODES               kill -9 and restore the snapshot
+  roll NODES                   in turn: drain, wait until it may go, restart, wait until it is ready
+  replace NODES                the same, but an empty machine with a new key and address takes its place
+  wipe NODES                   in turn: wait until it may go, kill -9, start with only its key and no peers
+  retire REGION                stop its nodes and retire it; `start` reopens it
   clock NODES +1h|-90s|right   shift or reset the wall clock (b)
   disk NODES full|failing|hanging|healthy
                                fail writes, fail syncs, block both, or repair (b)

@@ -32,6 +32,11 @@ impl Admin {
         self.client.ask(&ask).await
     }
 
+    /// Sends a request that began as [`ask`](Self::ask).
+    pub async fn send(&self, ask: &HttpRequest) -> Result<HttpResponse, RequestError> {
+        self.client.ask(ask).await
+    }
+
     /// `GET path` of a node that may be dead, or paused.
     pub(super) async fn look(&self, path: &str) -> anyhow::Result<HttpResponse> {
         self.get_in(path, LOOK_TIMEOUT).await

@@ -36,8 +36,9 @@ pub fn node<'a>(testbed: &'a Path, state: &'a State, node: &'a Node) -> Launch<'
         ("--region-expect", count.min(REGION_EXPECT_MAX).to_string()),
         ("--log-level", state.log_level.clone()),
     ];
-    arguments.extend(node.mesh_flags(&peers(&state.nodes, &node.name)).into_iter().map(OsString::from));
-    for (flag, value) in named {
+    let peers = if node.is_first { Vec::new() } else { peers(&state.nodes, &node.name) };
+    arguments.extend(node.mesh_flags(&peers).into_iter().map(OsString::from));
+    for (flag, value) in named.into_iter().filter(|(flag, _)| !node.is_first || *flag != "--region-expect") {
         arguments.extend([flag.into(), value.into()]);
     }
     let mut environment = BTreeMap::new();
@@ -145,7 +146,8 @@ pub fn provision(testbed: &Path, state: &State, node: &Node) -> anyhow::Result<(
 /// Runs `starling config check` on a node's configuration.
 pub fn check_config(state: &State, node: &Node) -> anyhow::Result<()> {
     let file = node.dir.join("node.toml");
-    let checked = run(Command::new(binary_of(state, node)).args(["config", "check"]).arg(file));
+    let checked =
+        run(Command::new(binary_of(state, node)).args(["config", "check"]).arg(file).current_dir(&node.dir));
     checked
         .with_context(|| format!("`node` of topology {} is not a valid configuration", state.topology.name))
 }

@@ -46,7 +46,19 @@ impl Node {
     pub fn new(name: &str, region: &str, pop: &str, [http, admin, mesh]: [SocketAddr; 3]) -> Self {
         let [name, region, pop] = [name, region, pop].map(str::to_owned);
         let dir = PathBuf::new();
-        Self { name, region, pop, http, admin, mesh, dir, namespace: None, binary: None, process: None }
+        Self {
+            name,
+            region,
+            pop,
+            http,
+            admin,
+            mesh,
+            dir,
+            namespace: None,
+            binary: None,
+            is_first: false,
+            process: None,
+        }
     }
 
     pub fn on_free_ports(name: &str, region: &str, pop: &str, ip: IpAddr) -> Self {

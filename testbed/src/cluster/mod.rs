@@ -118,6 +118,9 @@ pub struct Node {
     /// This overrides the testbed's binary.
     #[serde(default)]
     pub binary: Option<PathBuf>,
+    /// Whether it starts without peers, like the first node of a mesh.
+    #[serde(default)]
+    pub is_first: bool,
     /// This is `None` after the node was killed or stopped on purpose.
     pub process: Option<Process>,
 }
@@ -189,11 +192,25 @@ impl Cluster {
         self.state().nodes.into_iter().filter(Node::is_alive).map(|node| node.name).collect()
     }
 
-    /// Starts a node that does not run, with the data it has, and waits until it is ready.
+    /// Starts a node that does not run, with the data it has, and waits until it listens. It is ready only once it reaches a peer.
     pub async fn start(&self, name: &str) -> anyhow::Result<()> {
         self.node(name)?;
         self.launch(name)?;
-        self.ready(name, READY_TIMEOUT).await
+        self.answers(name, "/healthz", READY_TIMEOUT).await
+    }
+
+    /// Prepares a stopped node with an empty disk. A new machine gets a ticket and another mesh port, and any other loses its peers.
+    pub fn reinstall(&self, name: &str, is_new: bool) -> anyhow::Result<()> {
+        self.inner.state_dir.change(|state| {
+            for node in state.nodes.iter_mut().filter(|node| node.name == name) {
+                node.is_first = !is_new;
+                // The node's ports lie within ten, and the mesh has the last eight of them.
+                let turn = (node.mesh.port().wrapping_sub(node.admin.port() + 1) + u16::from(is_new)) % 8;
+                node.mesh.set_port(if is_new { node.admin.port() + 1 + turn } else { node.mesh.port() });
+            }
+            Ok(())
+        })?;
+        launch::provision(self.dir(), &self.state(), &self.node(name)?)
     }
 
     /// Chooses what a node runs from its next start on: this binary, or that of the testbed.
@@ -226,10 +243,14 @@ impl Cluster {
 
     /// Waits until a node is ready; fails at once when its process ends, with the end of its log.
     pub async fn ready(&self, name: &str, time_limit: Duration) -> anyhow::Result<()> {
+        self.answers(name, "/readyz", time_limit).await
+    }
+
+    async fn answers(&self, name: &str, path: &str, time_limit: Duration) -> anyhow::Result<()> {
         let (node, admin) = (self.node(name)?, self.admin(name)?);
         let begun = Instant::now();
         loop {
-            let answer = admin.look("/readyz").await;
+            let answer = admin.look(path).await;
             if answer.as_ref().is_ok_and(|answer| answer.status.is_success()) {
                 return Ok(());
             }
@@ -240,7 +261,7 @@ impl Cluster {
             );
             if begun.elapsed() >= time_limit {
                 let told = match answer {
-                    Ok(answer) => format!("/readyz said {}", answer.status),
+                    Ok(answer) => format!("{path} said {}", answer.status),
                     Err(error) => format!("{error}"),
                 };
                 bail!(

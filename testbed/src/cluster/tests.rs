@@ -21,6 +21,7 @@ pub fn state(topology: &str) -> State {
             mesh: address(10 * number + 12),
             namespace: None,
             binary: None,
+            is_first: false,
             process: None,
         })
         .collect();

@@ -146,6 +146,16 @@ pub fn put_back(node_dir: &Path) -> anyhow::Result<()> {
     }
 }
 
+/// Empties a dead node's data directory, except for its key if that is to stay.
+pub fn wipe(node_dir: &Path, keeps_key: bool) -> anyhow::Result<()> {
+    let (data, key, beside) =
+        (node_dir.join(DATA), node_dir.join(DATA).join("node.key"), node_dir.join("node.key"));
+    fs::rename(&key, &beside).context("cannot move the key")?;
+    remove_all(&data)?;
+    fs::create_dir(&data).context("cannot make the data directory")?;
+    if keeps_key { fs::rename(beside, key).context("cannot move the key") } else { Ok(()) }
+}
+
 /// Identifies a file by inode and creation time, because inodes are reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Identity {

@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 use super::{
     DiskState, Done, Fault, Faults, Impairment, Nodes, OriginState, between,
     disk::{self, FaultFile, TAKES_EFFECT},
+    machines::Successor,
     nodes::NodeState,
 };
 use crate::{
@@ -23,7 +24,7 @@ use crate::{
 };
 
 /// This exceeds the time that a node needs to drain and flush.
-const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// A marker file in the directory of a frozen node.
 const FROZEN: &str = "frozen";
 /// A thread that waits for a slow disk stops only after the call returns.
@@ -60,6 +61,10 @@ impl Faults {
             Fault::PowerCut(nodes) => self.power_cut(nodes).await,
             Fault::KeepDisk(nodes) => self.keep_disk(nodes).await,
             Fault::OldDisk(nodes) => self.old_disk(nodes).await,
+            Fault::Roll(nodes) => self.in_turn(nodes, Successor::Same).await,
+            Fault::Wipe(nodes) => self.in_turn(nodes, Successor::Wiped).await,
+            Fault::Replace(nodes) => self.in_turn(nodes, Successor::New).await,
+            Fault::Retire(nodes) => self.retire(nodes).await,
             Fault::Clock(nodes, offset_ms) => {
                 let done = self.set_faults(nodes, |wrong| wrong.clock_ms = *offset_ms).await?;
                 let (message, offset) = (done.join(", "), super::text::Offset(*offset_ms));
@@ -90,7 +95,7 @@ impl Faults {
         }
     }
 
-    async fn meant(&self, nodes: &Nodes) -> anyhow::Result<Vec<Node>> {
+    pub(super) async fn meant(&self, nodes: &Nodes) -> anyhow::Result<Vec<Node>> {
         let names = self.resolve(nodes).await?;
         names.iter().map(|name| self.cluster.node(name)).collect()
     }
@@ -476,12 +481,14 @@ impl Impairment {
     }
 }
 
-fn names<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Vec<String> {
+pub(super) fn names<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Vec<String> {
     nodes.into_iter().map(|node| node.name.clone()).collect()
 }
 
 /// Runs the futures concurrently, and reports every failure.
-async fn all(work: impl Iterator<Item = impl Future<Output = anyhow::Result<()>>>) -> anyhow::Result<()> {
+pub(super) async fn all(
+    work: impl Iterator<Item = impl Future<Output = anyhow::Result<()>>>,
+) -> anyhow::Result<()> {
     let failed: Vec<String> =
         join_all(work).await.into_iter().filter_map(Result::err).map(|error| format!("{error:#}")).collect();
     ensure!(failed.is_empty(), "{}", failed.join("; "));

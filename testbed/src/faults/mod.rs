@@ -3,6 +3,7 @@
 mod disk;
 mod flap;
 mod inflict;
+mod machines;
 mod nodes;
 #[cfg(test)]
 mod tests;
@@ -35,6 +36,11 @@ pub enum Fault {
     PowerCut(Nodes),
     KeepDisk(Nodes),
     OldDisk(Nodes),
+    Roll(Nodes),
+    Wipe(Nodes),
+    Replace(Nodes),
+    /// The nodes make up whole regions.
+    Retire(Nodes),
     /// The clock's offset in milliseconds.
     Clock(Nodes, i64),
     Disk(Nodes, DiskState),
@@ -79,6 +85,10 @@ impl Fault {
             | Self::PowerCut(nodes)
             | Self::KeepDisk(nodes)
             | Self::OldDisk(nodes)
+            | Self::Roll(nodes)
+            | Self::Wipe(nodes)
+            | Self::Replace(nodes)
+            | Self::Retire(nodes)
             | Self::Clock(nodes, _)
             | Self::Disk(nodes, _) => vec![nodes],
             Self::Cut { from, to, .. } => vec![from, to],
@@ -95,6 +105,16 @@ impl Fault {
             Self::Uplink { pop, .. } => vec![pop],
             _ => Vec::new(),
         }
+    }
+
+    /// Whether the nodes return with less than they had on disk.
+    pub fn loses_data(&self) -> bool {
+        matches!(self, Self::OldDisk(_) | Self::Wipe(_) | Self::Replace(_))
+    }
+
+    /// Whether it is an operator's procedure, which a sound mesh always lets finish.
+    pub fn is_procedure(&self) -> bool {
+        matches!(self, Self::Roll(_) | Self::Wipe(_) | Self::Replace(_) | Self::Retire(_))
     }
 
     /// Whether it needs a testbed of `up --netns`.

@@ -7,7 +7,7 @@ use crate::aliases;
 
 /// The list of commands for error messages.
 const KNOWN: &str = "kill, stop, restart, upgrade, downgrade, start, pause, resume, freeze, thaw, power-cut, keep-disk, old-disk, \
-                     clock, disk, cut, link, flap, uplink, heal, origin";
+                     roll, wipe, replace, retire, clock, disk, cut, link, flap, uplink, heal, origin";
 const KNOWN_WORSE: &str = "delay, jitter, loss, reorder, rate";
 const MS_PER: [(&str, i64); 5] =
     [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
@@ -66,6 +66,10 @@ impl<'a> Words<'a> {
             "power-cut" => Fault::PowerCut(self.nodes()?),
             "keep-disk" => Fault::KeepDisk(self.nodes()?),
             "old-disk" => Fault::OldDisk(self.nodes()?),
+            "roll" => Fault::Roll(self.nodes()?),
+            "wipe" => Fault::Wipe(self.nodes()?),
+            "replace" => Fault::Replace(self.nodes()?),
+            "retire" => Fault::Retire(self.nodes()?),
             "clock" => {
                 let nodes = self.nodes()?;
                 Fault::Clock(nodes, offset_ms(self.next("+1h, -1h or right")?)?)
@@ -275,6 +279,10 @@ impl fmt::Display for Fault {
             Self::PowerCut(nodes) => write!(out, "power-cut {nodes}"),
             Self::KeepDisk(nodes) => write!(out, "keep-disk {nodes}"),
             Self::OldDisk(nodes) => write!(out, "old-disk {nodes}"),
+            Self::Roll(nodes) => write!(out, "roll {nodes}"),
+            Self::Wipe(nodes) => write!(out, "wipe {nodes}"),
+            Self::Replace(nodes) => write!(out, "replace {nodes}"),
+            Self::Retire(nodes) => write!(out, "retire {nodes}"),
             Self::Clock(nodes, offset_ms) => write!(out, "clock {nodes} {}", Offset(*offset_ms)),
             Self::Disk(nodes, how) => write!(out, "disk {nodes} {how}"),
             Self::Cut { from, to, one_way } => {

@@ -48,7 +48,9 @@ impl Condition {
             (Self::OriginDead, F::Origin(how)) => (*how == OriginState::Dead, false),
             (Self::OriginSlow, F::Origin(how)) => (matches!(how, OriginState::Slow(_)), false),
             (Self::OriginFails, F::Origin(how)) => (*how == OriginState::Errors, false),
-            (Self::NodesDead, F::Kill(_) | F::Stop(_) | F::PowerCut(_) | F::OldDisk(_)) => (true, true),
+            (Self::NodesDead, F::Kill(_) | F::Stop(_) | F::PowerCut(_) | F::OldDisk(_) | F::Retire(_)) => {
+                (true, true)
+            }
             (Self::NodesDead, F::Start(_) | F::Restart(_) | F::Upgrade(_) | F::Downgrade(_)) => (false, true),
             (Self::NodesPaused, F::Pause(_) | F::Freeze(_)) => (true, true),
             (Self::NodesPaused, F::Resume(_) | F::Thaw(_)) => (false, true),

@@ -182,6 +182,13 @@ impl<'a> Observations<'a> {
                     count.take(is_one, || read_text(read));
                 }
             }
+            Counted::IncompletePurges => {
+                for purge in self.purges.iter().filter(|purge| within(purge.at_us) && at(&purge.node)) {
+                    if let Ended::Acknowledged { complete, .. } = purge.ended {
+                        count.take(!complete, || purge_text(purge));
+                    }
+                }
+            }
             Counted::Purges | Counted::AcknowledgedPurges | Counted::FencedPurges => {
                 for attempts in self.keys().values() {
                     let is_asked = |purge: &&&Purge| within(purge.at_us) && at(&purge.node);

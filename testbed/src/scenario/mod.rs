@@ -117,6 +117,8 @@ pub enum Counted {
     AcknowledgedPurges,
     /// Purges that were acknowledged as fenced; part of all purges.
     FencedPurges,
+    /// Acknowledgements that say `complete: false`; part of all acknowledgements.
+    IncompletePurges,
 }
 
 /// The period in which events are counted, relative to the start of the run.

@@ -12,7 +12,7 @@ use crate::{
 use super::{Amount, Bound, Condition, Counted, Expect, Fixture, Per, Scenario, When, words};
 
 /// These lists of valid forms appear in error messages.
-const LINES: &str = "scenario, topology, pop, former, link, set, network, reads, purges, pushes, clients, at, lasts, settles, expect";
+const LINES: &str = "scenario, topology, pop, former, link, set, network, reads, purges, pushes, records, clients, at, lasts, settles, expect";
 
 const READS: &str = "\"hosts available+strict+stale\", \"up to 64KiB\", \"zipf 0.9\", \"30% over h2\", \
                      \"10% ranges\", \"10% conditional\", \"through NODES\"";
@@ -60,6 +60,7 @@ pub(super) fn workload() -> Workload {
         reads_per_s: 0.0,
         purges_per_s: 0.0,
         pushes_per_s: 0.0,
+        records_per_s: 0.0,
         hosts: Host::ALL.to_vec(),
         groups: 10,
         names: 10,
@@ -189,6 +190,10 @@ impl Parser {
             "pushes" => {
                 self.once("pushes")?;
                 self.scenario.workload.pushes_per_s = words::rate(rest)?;
+            }
+            "records" => {
+                self.once("records")?;
+                self.scenario.workload.records_per_s = words::rate(rest)?;
             }
             "clients" if rest == "move" => {
                 self.once("clients")?;
@@ -396,7 +401,7 @@ fn storm(text: &str) -> Result<Step, String> {
 
 impl Counted {
     /// The plural and singular name of each kind.
-    pub(super) const ALL: [(Self, &'static str, &'static str); 8] = [
+    pub(super) const ALL: [(Self, &'static str, &'static str); 9] = [
         (Self::FailedRequests, "failed requests", "failed request"),
         (Self::Errors, "errors", "error"),
         (Self::Answers, "answers", "answer"),
@@ -405,6 +410,7 @@ impl Counted {
         (Self::Purges, "purges", "purge"),
         (Self::AcknowledgedPurges, "acknowledged purges", "acknowledged purge"),
         (Self::FencedPurges, "fenced purges", "fenced purge"),
+        (Self::IncompletePurges, "incomplete purges", "incomplete purge"),
     ];
 
     /// Parses a name, and returns the remaining text.

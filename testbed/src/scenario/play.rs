@@ -106,9 +106,7 @@ impl Runner {
         std::fs::create_dir_all(&out).with_context(|| format!("cannot make {}", out.display()))?;
         self.keep(scenario, "scenario.txt", &scenario.to_string(), tell);
         let mut topology = scenario.topology()?;
-        if scenario.workload.pushes_per_s > 0.0 {
-            run::add_buckets(&mut topology);
-        }
+        scenario.workload.prepare(&mut topology);
         for pop in topology.pops.iter_mut().filter(|pop| scenario.fixture.former.contains(&pop.name)) {
             pop.binary.clone_from(&self.former_binary);
         }

@@ -44,6 +44,9 @@ impl Display for Scenario {
         if workload.pushes_per_s > 0.0 {
             writeln!(out, "pushes {}/s", workload.pushes_per_s)?;
         }
+        if workload.records_per_s > 0.0 {
+            writeln!(out, "records {}/s", workload.records_per_s)?;
+        }
         if workload.moves {
             writeln!(out, "clients move")?;
         }

@@ -45,8 +45,13 @@ fn every_file_of_the_repository_loads() {
         names.push((stem, topology.nodes().count(), topology.pops.len(), topology.regions().len()));
     }
     names.sort();
-    let expected =
-        [("anycast", 5, 3, 1), ("laptop", 3, 1, 1), ("thirty-nodes", 30, 9, 3), ("three-regions", 9, 4, 3)];
+    let expected = [
+        ("anycast", 5, 3, 1),
+        ("laptop", 3, 1, 1),
+        ("thirty-nodes", 30, 9, 3),
+        ("three-regions", 9, 4, 3),
+        ("two-regions", 6, 3, 2),
+    ];
     assert_eq!(names, expected.map(|(name, nodes, pops, regions)| (name.to_owned(), nodes, pops, regions)));
 }
 

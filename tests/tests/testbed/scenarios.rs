@@ -6,7 +6,8 @@ use super::*;
 
 #[tokio::test]
 async fn the_scenarios_hold() {
-    run(&["--default", "--sample", "3"]).await;
+    run(&["--default", "--sample", "1"]).await;
+    run(&["machines-replaced"]).await;
 }
 
 #[tokio::test]

@@ -59,7 +59,11 @@ pub fn count(events: &[Event], index: &Index<'_>) -> Coverage {
                 counts.add("faults", u64::from(is_harm));
                 counts.one(&format!("faults_{kind}"));
             }
-            Event::Push(_) | Event::PushRead(_) | Event::PushListing { .. } => {}
+            Event::Push(_)
+            | Event::PushRead(_)
+            | Event::PushListing { .. }
+            | Event::Record(_)
+            | Event::Records { .. } => {}
             Event::Logged { .. } => counts.one("logged"),
             Event::Run(_) | Event::Healed { .. } | Event::End { .. } => {}
         }
@@ -143,6 +147,10 @@ pub fn kind(fault: &Fault) -> (&'static str, bool) {
         Fault::PowerCut(_) => ("power_cut", true),
         Fault::KeepDisk(_) => ("keep_disk", false),
         Fault::OldDisk(_) => ("old_disk", true),
+        Fault::Roll(_) => ("roll", true),
+        Fault::Wipe(_) => ("wipe", true),
+        Fault::Replace(_) => ("replace", true),
+        Fault::Retire(_) => ("retire", true),
         Fault::Clock(_, 0) => ("clock_right", false),
         Fault::Clock(..) => ("clock", true),
         Fault::Disk(_, DiskState::Full) => ("disk_full", true),

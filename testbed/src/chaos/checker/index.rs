@@ -25,6 +25,8 @@ pub struct Index<'a> {
     pub logged: HashMap<(&'a str, &'a str), (u16, &'a [String])>,
     pub healed_us: Option<Micros>,
     pub ended_us: Option<Micros>,
+    /// Some clock was off by more than a day.
+    pub has_wrong_date: bool,
     /// The reasons why nodes did not converge after healing.
     pub unconverged: Vec<(Micros, &'a str)>,
     /// Ids and versions that cannot be parsed.
@@ -103,9 +105,11 @@ impl<'a> Index<'a> {
                 Event::Fault { at_us, done_us, fault, nodes, .. } => {
                     // A failed fault counts too, because it may have been partly applied.
                     let span = Span { from_us: *at_us, to_us: *done_us };
+                    index.has_wrong_date |=
+                        matches!(fault, Fault::Clock(_, off_ms) if off_ms.abs() > 86_400_000);
                     match fault {
-                        Fault::OldDisk(_) if nodes.is_empty() => disks_of_all.push(span),
-                        Fault::OldDisk(_) => {
+                        _ if fault.loses_data() && nodes.is_empty() => disks_of_all.push(span),
+                        _ if fault.loses_data() => {
                             nodes.iter().for_each(|node| disks.entry(node).or_default().push(span));
                         }
                         Fault::PowerCut(_) => {
@@ -117,7 +121,11 @@ impl<'a> Index<'a> {
                     }
                 }
                 Event::Healed { at_us } => index.healed_us = Some(*at_us),
-                Event::Push(_) | Event::PushRead(_) | Event::PushListing { .. } => {}
+                Event::Push(_)
+                | Event::PushRead(_)
+                | Event::PushListing { .. }
+                | Event::Record(_)
+                | Event::Records { .. } => {}
                 Event::Logged { node, id, status, selectors } => {
                     index.logged.insert((id, node), (*status, selectors));
                 }

@@ -73,6 +73,8 @@ pub fn judge(events: &[Event]) -> CheckReport {
     rules::logged(&index, &mut findings, &mut coverage);
     rules::fresh_at_last(&index, &mut findings);
     rules::pushed(events, &mut findings, &mut coverage);
+    rules::outlived(events, &mut findings, &mut coverage);
+    rules::procedures_finish(events, &mut findings);
     coverage::lacks(&index, &mut coverage);
     let violations = findings.into_sorted(&mut coverage.counts);
     let judgement = match (violations.is_empty(), coverage.lacks.is_empty()) {

@@ -57,9 +57,8 @@ impl<'a> Publisher<'a> {
         Some(Self { mesh, client, every, acknowledged: Mutex::default() })
     }
 
-    /// Pushes and reads for `time`, then finishes the pushes in flight.
-    pub async fn run(&self, time: Duration) {
-        let end = Instant::now() + time;
+    /// Pushes and reads until the end, then finishes the pushes in flight.
+    pub async fn run(&self, end: &(dyn Fn() -> bool + Sync)) {
         let readers =
             self.mesh.nodes.iter().map(|node| repeat(READ_EVERY, end, move |turn| self.browse(node, turn)));
         tokio::join!(
@@ -179,11 +178,16 @@ impl<'a> Publisher<'a> {
 }
 
 /// Runs `step` with the numbers from 1, one at a time and at most once in `every`.
-async fn repeat<F: Future<Output = ()>>(every: Duration, end: Instant, step: impl Fn(u64) -> F) {
+async fn repeat<F: Future<Output = ()>>(
+    every: Duration,
+    is_over: &(dyn Fn() -> bool + Sync),
+    step: impl Fn(u64) -> F,
+) {
     let mut ticks = interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut number = 0;
-    while Instant::now() < end && tokio::time::timeout_at(end, ticks.tick()).await.is_ok() {
+    while !is_over() {
+        ticks.tick().await;
         number += 1;
         step(number).await;
     }

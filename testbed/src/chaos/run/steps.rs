@@ -22,7 +22,7 @@ use crate::{
 use super::{Rates, mesh::Mesh, purgers, requests::PurgePlan};
 
 /// A fault that takes longer is recorded as failed.
-const FAULT_TIMEOUT: Duration = Duration::from_secs(120);
+const FAULT_TIMEOUT: Duration = Duration::from_secs(300);
 const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 const WARM_AT_ONCE: usize = 16;
 

@@ -78,6 +78,10 @@ fn states(fault: &Fault) -> Vec<(String, bool)> {
         | Fault::Upgrade(_)
         | Fault::Downgrade(_)
         | Fault::KeepDisk(_)
+        | Fault::Roll(_)
+        | Fault::Wipe(_)
+        | Fault::Replace(_)
+        | Fault::Retire(_)
         | Fault::Uplink { .. } => Vec::new(),
     }
 }

@@ -52,6 +52,9 @@ impl One<'_> {
         };
         let schedule = match chaos.calm {
             true => Schedule::new(),
+            false if chaos.machines => {
+                schedule::of_machines(&cluster.state().nodes, *seed, Duration::from_secs(chaos.seconds))
+            }
             false => schedule::by_seed(&cluster, *seed, Duration::from_secs(chaos.seconds)),
         };
         let told = schedule::describe(&schedule);
@@ -102,12 +105,7 @@ impl One<'_> {
         run::Settings {
             seed: self.seed,
             time: Duration::from_secs(chaos.seconds),
-            workload: run::Workload {
-                reads_per_s: chaos.reads_per_s,
-                purges_per_s: chaos.purges_per_s,
-                pushes_per_s: chaos.pushes_per_s,
-                ..run::Workload::default()
-            },
+            workload: chaos.workload(),
             settle: Duration::from_secs(chaos.settle),
             again: self.again.clone(),
             history: history.to_owned(),

@@ -26,6 +26,7 @@ fn state(netns: bool, faulty: bool) -> State {
         node: toml::Table::new(),
     };
     let nodes = topology.nodes().map(|(name, pop)| Node {
+        is_first: false,
         process: (name != "nyc-1").then_some(Process { pid: 0, began: 0 }),
         name,
         region: pop.region.clone(),

@@ -174,7 +174,8 @@ pub fn converged(index: &Index<'_>, findings: &mut Findings) {
 /// **Logged.** After healing, every node has every acknowledged purge, with the same selectors.
 ///
 /// A correct mesh cannot break this, because an acknowledged purge survives every fault of the testbed. A purge from an
-/// earlier epoch, or one that was never looked up, counts as missing coverage.
+/// earlier epoch, or one that was never looked up, counts as missing coverage. A wrong date expires entries
+/// early, and then only the rules for content apply (P10).
 pub fn logged(index: &Index<'_>, findings: &mut Findings, coverage: &mut Coverage) {
     let names = index.names();
     let epochs: HashMap<&str, BTreeMap<&str, u64>> = names
@@ -195,6 +196,9 @@ pub fn logged(index: &Index<'_>, findings: &mut Findings, coverage: &mut Coverag
                 unasked += 1;
                 continue;
             };
+            if *status == 404 && index.has_wrong_date {
+                continue;
+            }
             if *status != 200 {
                 let stands = epochs.get(name).and_then(|epochs| epochs.get(id.region));
                 if stands.is_some_and(|epoch| *epoch != id.place.epoch) {

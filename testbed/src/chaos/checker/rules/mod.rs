@@ -4,10 +4,12 @@ mod content;
 mod demands;
 mod logs;
 mod pushed;
+mod records;
 
 pub use content::{fenced_everywhere, fresh_at_last, of_its_time, purged_at_the_node, shown, undamaged};
 pub use logs::{converged, in_order, logged, one_purge, recorded};
 pub use pushed::pushed;
+pub use records::{outlived, procedures_finish};
 
 use crate::chaos::history::Micros;
 

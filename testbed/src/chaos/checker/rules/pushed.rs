@@ -6,12 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::seconds;
-use crate::{
-    chaos::{
-        checker::{Coverage, findings::Findings},
-        history::{Event, Found, Micros, Push, PushRead, Pushed, RELEASE_FILES},
-    },
-    faults::Fault,
+use crate::chaos::{
+    checker::{Coverage, findings::Findings},
+    history::{Event, Found, Micros, Push, PushRead, Pushed, RELEASE_FILES},
 };
 
 /// A run with pushes is inconclusive with fewer acknowledged ones.
@@ -67,7 +64,9 @@ impl<'a> Pushes<'a> {
     fn new(events: &'a [Event]) -> Self {
         let mut pushes = Self::default();
         for event in events {
-            if let Event::Fault { fault: Fault::OldDisk(_), nodes, at_us, done_us, .. } = event {
+            if let Event::Fault { fault, nodes, at_us, done_us, .. } = event
+                && fault.loses_data()
+            {
                 for node in nodes {
                     pushes.applied.entry(node).or_default().insert(*at_us, 0);
                     pushes.old_disks.entry(node).or_default().push((*at_us, *done_us));
@@ -118,6 +117,7 @@ impl<'a> Pushes<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::faults::Fault;
     use crate::{chaos::checker::judge, faults::Nodes};
 
     fn release(version: u64, error: Option<&str>) -> Event {

@@ -99,8 +99,16 @@ fn close(open: &mut Open, bars: &mut Vec<Bar>, to_us: Micros, is_it: impl Fn(&st
 /// The colour of the bar that a fault opens, and the colours of those that it closes.
 fn change(fault: &Fault) -> (Option<&'static str>, &'static [&'static str]) {
     match fault {
-        Fault::Kill(_) | Fault::Stop(_) | Fault::PowerCut(_) | Fault::OldDisk(_) => (Some("down"), &["slow"]),
-        Fault::Start(_) | Fault::Restart(_) | Fault::Upgrade(_) | Fault::Downgrade(_) => (None, &["down"]),
+        Fault::Kill(_) | Fault::Stop(_) | Fault::PowerCut(_) | Fault::OldDisk(_) | Fault::Retire(_) => {
+            (Some("down"), &["slow"])
+        }
+        Fault::Start(_)
+        | Fault::Restart(_)
+        | Fault::Upgrade(_)
+        | Fault::Downgrade(_)
+        | Fault::Roll(_)
+        | Fault::Wipe(_)
+        | Fault::Replace(_) => (None, &["down"]),
         Fault::Pause(_) | Fault::Freeze(_) => (Some("slow"), &[]),
         Fault::Resume(_) | Fault::Thaw(_) => (None, &["slow"]),
         Fault::Clock(_, 0) => (None, &["clock"]),
