@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use starling_link::{Link, Peer};
 use starling_proto::{
     NodeId,
-    members::View,
+    members::{Status, View},
     purge::{EntryId, Region},
     wire::{Call, Receipt, Reply},
 };
@@ -65,6 +65,8 @@ impl AckTracker {
             };
             self.add_unnamed(id, &mut receipt, at_most_ms());
             self.add_me(id, &mut receipt, at_most_ms());
+            let view = Arc::clone(&self.0.parts.view.borrow());
+            receipt.missing.retain(|node| !is_predecessor(&view, node));
             self.0.parts.gossip.seek(&receipt.missing);
             if receipt.missing.is_empty() || Instant::now() >= deadline {
                 return receipt;
@@ -194,6 +196,14 @@ impl AckTracker {
 }
 
 /// The nodes that the receipt omits although they have neither died nor left.
+/// Whether this node has taken the name of one that does not answer. A replacement can learn of that node from a summary
+/// that predates its departure, and would wait for it until it counts as dead.
+fn is_predecessor(view: &View, node: &NodeId) -> bool {
+    let (Some(me), Some(other)) = (view.members.get(&view.me), view.members.get(node)) else { return false };
+    let (own, its) = (&me.profile.ticket.claim, &other.profile.ticket.claim);
+    *node != view.me && other.status != Status::Alive && (&own.name, &own.region) == (&its.name, &its.region)
+}
+
 fn unnamed(view: &View, receipt: &Receipt) -> Vec<NodeId> {
     let named: BTreeSet<NodeId> =
         receipt.applied.iter().map(|(node, _)| *node).chain(receipt.missing.iter().copied()).collect();
@@ -206,7 +216,6 @@ fn unnamed(view: &View, receipt: &Receipt) -> Vec<NodeId> {
 mod tests {
     use super::*;
     use crate::purges::tests::{node, view};
-    use starling_proto::members::Status;
 
     #[test]
     fn a_node_that_is_alive_locally_is_awaited_though_the_leader_considers_it_dead() {
@@ -223,5 +232,15 @@ mod tests {
         let mut named = unnamed(&view, &by_leader);
         named.sort();
         assert_eq!(named, [node(1), node(3), node(7)]);
+    }
+
+    #[test]
+    fn only_a_silent_node_with_the_own_name_is_a_predecessor() {
+        let all = [(1, Status::Alive), (2, Status::Suspect), (3, Status::Alive), (4, Status::Suspect)];
+        let mut view = Arc::unwrap_or_clone(view(&all));
+        for seed in [2, 3] {
+            view.members.get_mut(&node(seed)).expect("a member").profile.ticket.claim.name = "n1".to_owned();
+        }
+        assert_eq!([1, 2, 3, 4].map(|seed| is_predecessor(&view, &node(seed))), [false, true, false, false]);
     }
 }
