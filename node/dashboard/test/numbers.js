@@ -34,7 +34,10 @@ await withPage(async (page) => {
   await compare('the mesh', given.total, (title) => page.locator(`dt:text-is("${title}") + dd`));
   await compareRows(card(page, 'Busiest services'), given.services);
   await page.getByText(new RegExp(`${given.dead.join('.*')}.* come from replicas`)).waitFor();
-  for (const node of given.dead) await card(page, 'Problems').getByText(`Node ${node}`).waitFor();
+  for (const node of given.dead)
+    await card(page, 'Problems')
+      .getByText(new RegExp(`^Node ${node} `))
+      .waitFor();
   await visit(page, 'Traffic');
   await compareRows(card(page, 'By PoP'), given.pops);
 });

@@ -148,7 +148,9 @@ fn of_nodes(view: &View, status: Status) -> impl Iterator<Item = Problem> {
                 (if carrier == Carrier::Tcp { "TCP" } else { "UDP" }, view.name_of(&view.me));
             (
                 NODE_UNREACHABLE,
-                format!("the node {name} does not answer {me} at {protocol} {address}: open that port"),
+                format!(
+                    "the node {name} does not answer {me} at {protocol} {address}: if it runs, open that port"
+                ),
             )
         };
         Some(Problem { kind, subject: Some(("node", name.to_owned())), text })
