@@ -154,7 +154,9 @@ impl Leases {
     /// Each region on which the node needs a lease, and whether it has one.
     pub(crate) fn held(&self) -> BTreeMap<Region, bool> {
         let Parts { clock, stamps, .. } = &self.0.parts;
-        let (applied, fence) = (stamps.borrow().clone(), self.0.fence.lock());
+        // The borrow must end first: whoever holds the fence borrows too, and a waiting writer would block both.
+        let applied = stamps.borrow().clone();
+        let fence = self.0.fence.lock();
         let is_held = |region: &Region| fence.until_ms(&applied, [region].into_iter()) > Some(clock.up_ms());
         self.regions(&fence).into_iter().map(|region| (region.clone(), is_held(&region))).collect()
     }
@@ -275,7 +277,8 @@ impl Leases {
     /// All regions known from any source, except closed ones. Each needs a lease.
     fn regions(&self, fence: &Fence) -> BTreeSet<Region> {
         let Parts { view, stamps, region, roster, .. } = &self.0.parts;
-        let (applied, roster) = (stamps.borrow().clone(), Arc::clone(&roster.borrow()));
+        let applied = stamps.borrow().clone();
+        let roster = Arc::clone(&roster.borrow());
         let mut regions: BTreeSet<Region> = fence.regions().cloned().collect();
         regions.extend(applied.iter().map(|(region, _)| region.clone()));
         // The roster says nothing about a region whose log has not arrived.

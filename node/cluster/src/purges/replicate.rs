@@ -279,8 +279,9 @@ impl Replicator {
         let (roster, me, own) = (Arc::clone(&roster.borrow()), self.0.me, &self.0.own);
         let had_peers =
             !(roster.removed.is_empty() && roster.retired.is_empty() && roster.revoked.is_empty());
+        let is_alone = view.borrow().members.keys().all(|id| *id == me);
         (!has_peers || had_peers)
-            && view.borrow().members.keys().all(|id| *id == me)
+            && is_alone
             && roster.nodes.values().all(|node| {
                 node.claim.node == me || roster.retired.contains(&Region::new(&node.claim.region))
             })

@@ -34,7 +34,8 @@ impl Member {
         let (catalog, region) = (self.log.catalog(), &self.settings.region);
         let mut voters =
             catalog.shields().filter(|(of, ..)| *of == region).flat_map(|(.., shields)| &shields.0);
-        self.abandoned.lock().is_some()
+        let is_abandoned = self.abandoned.lock().is_some();
+        is_abandoned
             || (self.log.applied() >= self.known_head()
                 && voters.all(|voter| founders.contains(&voter.node) || self.is_gone(&voter.node)))
     }
