@@ -126,11 +126,8 @@ impl Roster {
             }
         }
         let is_unexpected = |id: &NodeId, claim: &Claim| {
-            let is_successor = |other: &Member| {
-                let other_claim = &other.profile.ticket.claim;
-                other.status.is_in_ring()
-                    && (&other_claim.name, &other_claim.region) == (&claim.name, &claim.region)
-            };
+            let is_successor =
+                |other: &Member| other.status.is_in_ring() && other.profile.ticket.claim.shares_name(claim);
             self.removed.contains(id)
                 || self.revoked.contains(id)
                 || self.retired.iter().any(|region| region.as_str() == claim.region)

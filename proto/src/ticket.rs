@@ -55,6 +55,11 @@ impl Claim {
     pub fn shares_pop(&self, other: &Self) -> bool {
         (&self.region, &self.pop) == (&other.region, &other.pop)
     }
+
+    /// Whether both have one name in one region, as a machine and its replacement do.
+    pub fn shares_name(&self, other: &Self) -> bool {
+        (&self.region, &self.name) == (&other.region, &other.name)
+    }
 }
 
 /// A claim signed by the cluster key.

@@ -2,7 +2,10 @@
 
 mod queue_delay;
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::LazyLock,
+    time::{Duration, Instant},
+};
 
 use parking_lot::Mutex;
 use starling_proto::{
@@ -28,6 +31,10 @@ const SAMPLE_MIN: Duration = Duration::from_millis(250);
 const DISK_ERROR_WINDOW: Duration = Duration::from_secs(30);
 /// Ticks of a second in `/proc/self/stat`: `USER_HZ`, which Linux keeps at 100 for all programs.
 const TICKS_PER_S: u64 = 100;
+
+/// Each question would read several files of the cgroup.
+static PROCESSORS: LazyLock<u64> =
+    LazyLock::new(|| std::thread::available_parallelism().map_or(1, |count| count.get() as u64));
 
 /// The sources of the node's load and health.
 pub struct NodeStats {
@@ -164,10 +171,10 @@ impl Sample {
     fn next(&self, totals: Totals, now: Instant) -> Self {
         let ms = u64::try_from((now - self.at).as_millis()).unwrap_or(u64::MAX).max(1);
         let per_s = |now: u64, before: u64| now.saturating_sub(before).saturating_mul(1000) / ms;
-        let processors = std::thread::available_parallelism().map_or(1, |count| count.get() as u64);
+
         let before = &self.totals;
         let rates = Rates {
-            cpu_permille: permille(per_s(totals.cpu_ticks, before.cpu_ticks), TICKS_PER_S * processors),
+            cpu_permille: permille(per_s(totals.cpu_ticks, before.cpu_ticks), TICKS_PER_S * *PROCESSORS),
             requests: clamped(per_s(totals.requests, before.requests)),
             sent_bytes: per_s(totals.sent_bytes, before.sent_bytes),
         };

@@ -100,6 +100,13 @@ impl View {
         self.members.get(node).map_or_else(|| node.to_string(), |member| member.profile.name().to_owned())
     }
 
+    /// The members with this name or id.
+    pub fn named<'a>(&'a self, node: &'a str) -> impl Iterator<Item = (&'a NodeId, &'a Member)> + Clone {
+        self.members
+            .iter()
+            .filter(move |(id, member)| member.profile.name() == node || id.to_string() == node)
+    }
+
     /// Whether this node is in the ring of this PoP.
     pub fn is_in_ring(&self, node: &NodeId) -> bool {
         let Some(me) = self.members.get(&self.me) else { return false };

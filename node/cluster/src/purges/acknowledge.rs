@@ -195,15 +195,15 @@ impl AckTracker {
     }
 }
 
-/// The nodes that the receipt omits although they have neither died nor left.
 /// Whether this node has taken the name of one that does not answer. A replacement can learn of that node from a summary
 /// that predates its departure, and would wait for it until it counts as dead.
 fn is_predecessor(view: &View, node: &NodeId) -> bool {
     let (Some(me), Some(other)) = (view.members.get(&view.me), view.members.get(node)) else { return false };
     let (own, its) = (&me.profile.ticket.claim, &other.profile.ticket.claim);
-    *node != view.me && other.status != Status::Alive && (&own.name, &own.region) == (&its.name, &its.region)
+    *node != view.me && other.status != Status::Alive && own.shares_name(its)
 }
 
+/// The nodes that the receipt omits although they have neither died nor left.
 fn unnamed(view: &View, receipt: &Receipt) -> Vec<NodeId> {
     let named: BTreeSet<NodeId> =
         receipt.applied.iter().map(|(node, _)| *node).chain(receipt.missing.iter().copied()).collect();

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use starling_base::records::CommitError;
 use starling_proto::{
     NodeId,
-    members::{Member, View},
     purge::Region,
     roster::{RETIRED, REVOKED},
 };
@@ -60,12 +59,12 @@ impl RosterManager {
     pub async fn remove(&self, node: &str, timeout: Duration) -> Result<bool, CommandError> {
         let (view, group) = (self.view(), &self.0.parts.replication.group);
         let absent: Vec<NodeId> =
-            named(&view, node).filter(|(_, member)| !member.status.is_in_ring()).map(|(id, _)| *id).collect();
+            view.named(node).filter(|(_, member)| !member.status.is_in_ring()).map(|(id, _)| *id).collect();
         for id in &absent {
             self.write(*id, None).await?;
         }
         let is_in_group = !group.status().borrow().names.is_empty();
-        let is_alive = named(&view, node).any(|(_, member)| member.status.is_in_ring());
+        let is_alive = view.named(node).any(|(_, member)| member.status.is_in_ring());
         let was_member = is_in_group
             && !is_alive
             && group.remove(node, timeout).await.map_err(CommandError::Unfinished)?;
@@ -75,7 +74,7 @@ impl RosterManager {
     /// Shuts the key of the node with this name or id out of the mesh for good. Returns its id.
     pub async fn revoke(&self, node: &str) -> Result<NodeId, CommandError> {
         let (view, roster) = (self.view(), self.roster());
-        let ids: Vec<NodeId> = named(&view, node).map(|(id, _)| *id).collect();
+        let ids: Vec<NodeId> = view.named(node).map(|(id, _)| *id).collect();
         let id = match (node.parse(), &ids[..]) {
             (Ok(id), _) | (_, &[id]) => id,
             (_, []) => return Err(CommandError::Unknown(format!("no node is called {node:?}: give its id"))),
@@ -155,8 +154,4 @@ impl RosterManager {
         }
         needs
     }
-}
-
-fn named<'a>(view: &'a View, node: &'a str) -> impl Iterator<Item = (&'a NodeId, &'a Member)> {
-    view.members.iter().filter(move |(id, member)| member.profile.name() == node || id.to_string() == node)
 }

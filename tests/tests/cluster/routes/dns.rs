@@ -52,10 +52,13 @@ fn builder(origin: &TestOrigin, capacity: u64) -> MeshBuilder {
 }
 
 /// Runs `dig` against this node.
-async fn dig(node: &Node, arguments: &[&str]) -> String {
+///
+/// `dig` draws a source port for each query, and shares it if it is taken. From the server's address it would sometimes
+/// draw the server's port, and read its own query.
+pub(super) async fn dig(node: &Node, arguments: &[&str]) -> String {
     let port = node.dns().port().to_string();
     let mut dig = Command::new("dig");
-    dig.args(["@127.0.0.1", "-p", &port, "+norec", "+tries=1", "+time=20"])
+    dig.args(["@127.0.0.1", "-b", "127.0.0.9", "-p", &port, "+norec", "+tries=1", "+time=20"])
         .args(arguments)
         .kill_on_drop(true);
     let output = timeout(TEST_TIMEOUT, dig.output()).await.expect("dig ends").expect("dig runs");
@@ -123,6 +126,10 @@ async fn dig_is_steered_to_the_right_pop_and_gets_correct_answers_for_other_name
     assert!(dig(node, &["www.cdn.example", "AXFR"]).await.contains("Transfer failed"));
 
     // Unmapped clients are spread by weight, with a stable answer per client.
+    routes(node, "that both nodes of ams count", |routes| {
+        routes["weights"].to_string().contains("\"capacity 1000\"")
+    })
+    .await;
     let subnets: Vec<String> = (0..200).map(|number| format!("+subnet=172.16.{number}.0/24")).collect();
     let queries = subnets.iter().flat_map(|subnet| ["www.cdn.example", "A", "+short", subnet.as_str()]);
     let queries: Vec<&str> = queries.collect();

@@ -42,11 +42,10 @@ async fn prefixes_routers_and_names_change_without_a_restart() {
         router.has(OTHER, |_| true).await;
         router.has(PREFIX, |_| true).await;
     }
-    let port = node.dns().port().to_string();
+
     for (name, address) in [("new", "203.0.113.1\n"), ("nope", "")] {
         let name = format!("{name}.cdn.example");
-        let said = Command::new("dig").args(["@127.0.0.1", "-p", &port, "+short", &name]).output().await;
-        assert_eq!(String::from_utf8_lossy(&said.expect("dig runs").stdout), address, "{name}");
+        assert_eq!(dns::dig(&node, &["+short", &name]).await, address, "{name}");
     }
 
     // Changes that need a restart are reported, and the rest are applied.

@@ -9,10 +9,11 @@ use super::{
     *,
 };
 
+/// From the server's address, `dig` would sometimes draw the server's port too, and read its own query.
 async fn dig(address: SocketAddr, args: &[&str]) -> String {
     let port = address.port().to_string();
     let output = Command::new("dig")
-        .args(["@127.0.0.1", "-p", &port, "+norec", "+tries=1", "+time=10"])
+        .args(["@127.0.0.1", "-b", "127.0.0.9", "-p", &port, "+norec", "+tries=1", "+time=10"])
         .args(args)
         .output()
         .await
