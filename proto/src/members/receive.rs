@@ -125,7 +125,13 @@ impl Members {
         for entry in entries {
             let node = entry.profile.node();
             let is_known = node == self.me() || self.near.contains_key(&node) || self.met.contains_key(&node);
-            if is_known || !entry.status.is_in_ring() || entry.profile.ticket.has_expired(now) {
+            // A list may predate the departure of the machine that this one replaces. A namesake that lives speaks for itself.
+            let is_predecessor = entry.profile.ticket.claim.shares_name(&self.own.profile.ticket.claim);
+            if is_known
+                || is_predecessor
+                || !entry.status.is_in_ring()
+                || entry.profile.ticket.has_expired(now)
+            {
                 continue;
             }
             if !entry.profile.stands_in(&self.place) {

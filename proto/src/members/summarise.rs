@@ -119,7 +119,11 @@ impl Members {
     fn remote_entries(&self, now: UnixMs) -> Vec<RosterEntry> {
         let mut entries = std::collections::BTreeMap::new();
         self.remote_pops.each_spoken(&self.settings, now, |node, listed| {
-            if listed.status.is_in_ring() {
+            // The last summary of a speaker that has left still lists it, and those that left with it.
+            let has_left = self.met.get(&node).is_some_and(|record| {
+                record.status == Status::Left && record.profile().incarnation >= listed.profile.incarnation
+            });
+            if listed.status.is_in_ring() && !has_left {
                 entries.insert(node, RosterEntry { profile: listed.profile.clone(), status: listed.status });
             }
         });

@@ -101,7 +101,7 @@ impl View {
     }
 
     /// The members with this name or id.
-    pub fn named<'a>(&'a self, node: &'a str) -> impl Iterator<Item = (&'a NodeId, &'a Member)> + Clone {
+    pub fn named<'a>(&'a self, node: &'a str) -> impl Iterator<Item = (&'a NodeId, &'a Member)> {
         self.members
             .iter()
             .filter(move |(id, member)| member.profile.name() == node || id.to_string() == node)

@@ -126,8 +126,7 @@ pub(super) async fn set_draining<const DRAINING: bool>(
 
 /// The live node with this name or id.
 fn find(view: &View, node: &str) -> Result<NodeId, ApiError> {
-    let live = view.members.iter().filter(|(_, member)| member.status.is_in_ring());
-    let mut found = live.filter(|(id, member)| member.profile.name() == node || id.to_string() == node);
+    let mut found = view.named(node).filter(|(_, member)| member.status.is_in_ring());
     let (status, code, message) = match (found.next(), found.next()) {
         (Some((id, _)), None) => return Ok(*id),
         (None, _) => (StatusCode::NOT_FOUND, "not-found", format!("no live node is called {node:?}")),

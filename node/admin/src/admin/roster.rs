@@ -54,8 +54,7 @@ impl AdminState {
 
 pub(super) async fn remove_peer(State(api): State<Api>, Path(node): Path<String>) -> Answer<Json<Empty>> {
     let view = (api.state.view)();
-    let mut named = view.named(&node);
-    if named.clone().next().is_some() && named.all(|(_, member)| member.status.is_in_ring()) {
+    if view.named(&node).next().is_some() && view.named(&node).all(|(_, member)| member.status.is_in_ring()) {
         let message = format!("{node} is alive: stop it first");
         return Err(ApiError::new(StatusCode::CONFLICT, "alive", message));
     }

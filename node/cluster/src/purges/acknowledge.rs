@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use starling_link::{Link, Peer};
 use starling_proto::{
     NodeId,
-    members::{Status, View},
+    members::View,
     purge::{EntryId, Region},
     wire::{Call, Receipt, Reply},
 };
@@ -65,8 +65,7 @@ impl AckTracker {
             };
             self.add_unnamed(id, &mut receipt, at_most_ms());
             self.add_me(id, &mut receipt, at_most_ms());
-            let view = Arc::clone(&self.0.parts.view.borrow());
-            receipt.missing.retain(|node| !is_predecessor(&view, node));
+
             self.0.parts.gossip.seek(&receipt.missing);
             if receipt.missing.is_empty() || Instant::now() >= deadline {
                 return receipt;
@@ -195,14 +194,6 @@ impl AckTracker {
     }
 }
 
-/// Whether this node has taken the name of one that does not answer. A replacement can learn of that node from a summary
-/// that predates its departure, and would wait for it until it counts as dead.
-fn is_predecessor(view: &View, node: &NodeId) -> bool {
-    let (Some(me), Some(other)) = (view.members.get(&view.me), view.members.get(node)) else { return false };
-    let (own, its) = (&me.profile.ticket.claim, &other.profile.ticket.claim);
-    *node != view.me && other.status != Status::Alive && own.shares_name(its)
-}
-
 /// The nodes that the receipt omits although they have neither died nor left.
 fn unnamed(view: &View, receipt: &Receipt) -> Vec<NodeId> {
     let named: BTreeSet<NodeId> =
@@ -214,6 +205,8 @@ fn unnamed(view: &View, receipt: &Receipt) -> Vec<NodeId> {
 
 #[cfg(test)]
 mod tests {
+    use starling_proto::members::Status;
+
     use super::*;
     use crate::purges::tests::{node, view};
 
@@ -232,15 +225,5 @@ mod tests {
         let mut named = unnamed(&view, &by_leader);
         named.sort();
         assert_eq!(named, [node(1), node(3), node(7)]);
-    }
-
-    #[test]
-    fn only_a_silent_node_with_the_own_name_is_a_predecessor() {
-        let all = [(1, Status::Alive), (2, Status::Suspect), (3, Status::Alive), (4, Status::Suspect)];
-        let mut view = Arc::unwrap_or_clone(view(&all));
-        for seed in [2, 3] {
-            view.members.get_mut(&node(seed)).expect("a member").profile.ticket.claim.name = "n1".to_owned();
-        }
-        assert_eq!([1, 2, 3, 4].map(|seed| is_predecessor(&view, &node(seed))), [false, true, false, false]);
     }
 }

@@ -383,3 +383,28 @@ fn a_ticket_that_was_shown_is_known_and_another_is_not() {
     assert!(!fixture.members.knows_ticket(&forged));
     assert!(!fixture.members.knows_ticket(&profile(3).ticket));
 }
+
+/// A newcomer took such a node for alive, and its purges stayed incomplete until it counted as dead.
+#[test]
+fn a_node_that_has_left_is_not_named_to_newcomers_though_its_last_summary_lists_it() {
+    let mut fixture = Fixture::begins();
+    fixture.par_publishes(1, 1, &[entry(par(1), Status::Alive), entry(par(2), Status::Alive)]);
+    fixture.receives_state(NodeState { leaving: true, ..state(par(1), 9) });
+    let named = |fixture: &Fixture| {
+        fixture.members.roster(10, fixture.now).iter().map(|entry| entry.profile.node()).collect::<Vec<_>>()
+    };
+    assert_eq!(named(&fixture), ids(&[2]));
+    let restarted = Profile { incarnation: START + 1, ..par(1) };
+    fixture.par_publishes(2, 2, &[entry(restarted, Status::Alive), entry(par(2), Status::Alive)]);
+    assert_eq!(named(&fixture), ids(&[1, 2]));
+}
+
+#[test]
+fn a_replacement_believes_no_hearsay_about_its_predecessor() {
+    let (mut fixture, mut before) = (Fixture::begins(), profile(1));
+    before.ticket.claim.name = profile(ME).ticket.claim.name;
+    fixture.feed(Input::Roster(vec![entry(before.clone(), Status::Alive), entry(profile(2), Status::Alive)]));
+    assert_eq!(fixture.ring(), ids(&[2, ME]));
+    fixture.receives_state(state(before, 1));
+    assert_eq!(fixture.status(1), Some(Status::Alive));
+}
