@@ -118,6 +118,8 @@ pub struct Comparison {
     pub is_empty: bool,
     /// The time of its machine.
     pub now_ms: UnixMs,
+    /// How far it has applied each log. An earlier release does not say.
+    pub versions: Option<Versions>,
 }
 
 /// A node's self-reported position in a log; `None` if it does not know the log.

@@ -59,9 +59,15 @@ fn every_kind_of_message_is_written_as_it_always_was() {
     is_written_as(&Reply::Certificates(Bytes::from_static(b"ab")), &[VERSION, 10, 2, b'a', b'b']);
     is_written_as(&Call::Compare(Default::default(), 7), &[VERSION, 15, 0, 7]);
     is_written_as(&Call::Catalog, &[VERSION, 16]);
-    let compared =
-        super::Comparison { batches: vec![], digest: 7, has_all: true, is_empty: false, now_ms: 9 };
-    is_written_as(&Reply::Compared(compared), &[VERSION, 15, 0, 7, 1, 0, 9]);
+    let compared = super::Comparison {
+        batches: vec![],
+        digest: 7,
+        has_all: true,
+        is_empty: false,
+        now_ms: 9,
+        versions: None,
+    };
+    is_written_as(&Reply::Compared(compared), &[VERSION, 15, 0, 7, 1, 0, 9, 0]);
     is_written_as(&Reply::Catalog(Default::default(), vec![]), &[VERSION, 16, 0, 0]);
     is_written_as(&Gossip::Silent(vec![]), &[VERSION, 2, 0]);
     is_written_as(&Call::Ping, &[VERSION, 0]);

@@ -11,6 +11,7 @@ use starling_proto::{
 use tokio::{sync::mpsc, task::JoinSet, time::timeout};
 
 use super::{
+    converge::has_passed,
     push::last,
     replicate::{CALL_TIMEOUT, ROUNDS_MAX, Replicator},
 };
@@ -20,13 +21,17 @@ const WAITING_MAX: usize = 1_024;
 
 impl Replicator {
     /// Pulls and applies the entries that this node lacks. If it has caught up with the peer, returns their last comparison.
+    ///
+    /// It is enough to have what the peer had at first. If entries come faster than a round trip, there are always more.
     pub async fn anti_entropy(&self, with: NodeId) -> Option<Comparison> {
+        let mut goal = None;
         for _ in 0..ROUNDS_MAX {
             let mut comparison = self.compare(with).await?;
             let batches = std::mem::take(&mut comparison.batches);
             if batches.is_empty() {
                 return Some(comparison);
             }
+            goal = goal.or(comparison.versions.take());
             let mut progressed = false;
             for batch in batches {
                 let (region, at) = (batch.region.clone(), last(&batch));
@@ -37,7 +42,7 @@ impl Replicator {
                     Ok(new) => {
                         self.0.parts.counters.batches_applied.add(u64::from(new));
                         // Entries that arrived by another path meanwhile also count as progress.
-                        progressed |= new || self.0.parts.store.stamp().get(&region) == Some(at);
+                        progressed |= new || self.0.parts.store.stamp().get(&region) >= Some(at);
                     }
                     Err(error) => {
                         self.0.parts.counters.batches_refused.increment();
@@ -45,6 +50,9 @@ impl Replicator {
                         self.report_position(with, &region, Some(at));
                     }
                 }
+            }
+            if goal.as_ref().is_some_and(|goal| has_passed(&self.0.parts.store.stamp(), goal)) {
+                return Some(comparison);
             }
             if !progressed {
                 return None;
@@ -72,7 +80,7 @@ impl Replicator {
             }
             Ok(Reply::Batches(batches)) => {
                 let has_all = here.iter().all(|(region, at)| self.reached(&with, region) >= Some(at));
-                Some(Comparison { batches, digest, has_all, is_empty: false, now_ms: 0 })
+                Some(Comparison { batches, digest, has_all, is_empty: false, now_ms: 0, versions: None })
             }
             other => {
                 tracing::debug!(?other, node = %with, "an anti-entropy request failed");
@@ -82,18 +90,32 @@ impl Replicator {
     }
 
     /// Calls `serve` for each fetch of a peer. If the peer has applied more than this node, the fetch first waits for
-    /// one round of anti-entropy with that peer (P2). All waiting fetches of a peer share the round.
+    /// one round of anti-entropy with that peer (P2). The fetches that arrive during a round share the next.
     pub async fn catch_up(self, mut fetches: mpsc::Receiver<Incoming>, serve: impl Fn(Incoming)) {
         let store = &self.0.parts.store;
         let mut pulls = JoinSet::new();
+        let pull = |from, fetches: usize| {
+            let this = self.clone();
+            async move {
+                // After a timeout, the next round brings the rest.
+                let _ = timeout(CALL_TIMEOUT, this.anti_entropy(from)).await;
+                (from, fetches)
+            }
+        };
         let mut waiting: HashMap<NodeId, Vec<Incoming>> = HashMap::new();
         // The versions of both sides after a round that left this node behind. Until one changes, a retry is useless.
         let mut stuck: HashMap<NodeId, (Versions, Stamp)> = HashMap::new();
         loop {
             tokio::select! {
-                Some(Ok(from)) = pulls.join_next() => {
-                    let ready = waiting.remove(&from).unwrap_or_default();
+                Some(Ok((from, fetches))) = pulls.join_next() => {
+                    let mut ready = waiting.remove(&from).unwrap_or_default();
                     let stamp = store.stamp();
+                    let is_ahead = |later: &mut Incoming| !stamp.covers(&later.fetch.versions);
+                    let ahead: Vec<Incoming> = ready.extract_if(fetches.., is_ahead).collect();
+                    if !ahead.is_empty() {
+                        pulls.spawn(pull(from, ahead.len()));
+                        waiting.insert(from, ahead);
+                    }
                     match ready.last().filter(|last| !stamp.covers(&last.fetch.versions)) {
                         Some(last) => stuck.insert(from, (last.fetch.versions.clone(), stamp)),
                         None => stuck.remove(&from),
@@ -110,12 +132,7 @@ impl Replicator {
                     }
                     let parked = waiting.entry(from).or_default();
                     if parked.is_empty() {
-                        let this = self.clone();
-                        pulls.spawn(async move {
-                            // After a timeout, the next round brings the rest.
-                            let _ = timeout(CALL_TIMEOUT, this.anti_entropy(from)).await;
-                            from
-                        });
+                        pulls.spawn(pull(from, 1));
                     }
                     // The link refuses a fetch that is dropped.
                     if parked.len() < WAITING_MAX {

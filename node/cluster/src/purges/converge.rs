@@ -104,7 +104,8 @@ impl Replicator {
             self.report(Input::Differs(from));
         }
         let now_ms = self.0.parts.clock.wall_ms();
-        Comparison { batches, digest: own_digest, has_all, is_empty: stamp.is_empty(), now_ms }
+        let (is_empty, versions) = (stamp.is_empty(), Some(Versions::clone(&stamp)));
+        Comparison { batches, digest: own_digest, has_all, is_empty, now_ms, versions }
     }
 
     /// Answers [`Call::Catalog`].
@@ -155,6 +156,6 @@ impl Replicator {
 }
 
 /// Whether each log has reached that position or a later epoch.
-fn has_passed(here: &Versions, there: &Versions) -> bool {
+pub(super) fn has_passed(here: &Versions, there: &Versions) -> bool {
     there.iter().all(|(region, at)| here.get(region) >= Some(at))
 }

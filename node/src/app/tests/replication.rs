@@ -96,6 +96,31 @@ async fn an_entry_that_was_not_pushed_is_found_by_comparing_positions() {
     end([eu, us]).await;
 }
 
+/// It waited for a round without new entries, so a replacement in a busy mesh never became ready.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_catches_up_with_a_peer_that_writes_without_pause() {
+    let eu = Node::start("lon-1", "eu", "lon", &[]).await;
+    let mut stamps = eu.running.core.store.stamps();
+    let has_founded = seen(&mut stamps, |stamp: &Stamp| !stamp.is_empty());
+    timeout(TEST_TIMEOUT, has_founded).await.expect("it comes").expect("the store is there");
+    let us = Node::start("nyc-1", "us", "nyc", &[&eu]).await;
+    us.applies("eu", eu.write().await).await;
+    let (before, is_done) = (eu.write().await, std::cell::Cell::new(false));
+    let write = async {
+        while !is_done.get() {
+            eu.write().await;
+        }
+    };
+    let compare = async {
+        let comparison = us.replicator().anti_entropy(eu.id()).await;
+        is_done.set(true);
+        comparison
+    };
+    assert!(tokio::join!(write, compare).1.is_some());
+    assert!(us.replicator().applied(&Region::new("eu")) >= Some(before));
+    end([eu, us]).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_push_reaches_a_relay_and_its_targets_and_is_acknowledged() {
     let eu = Node::start("lon-1", "eu", "lon", &[]).await;
