@@ -1,9 +1,12 @@
 //! The one clock of a node: wall time for HTTP dates and ages, which never runs backwards.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::{
+    sync::LazyLock,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use starling_proto::UnixMs;
-use tokio::time::Instant;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 /// Wall time as it was at start, carried on by the monotonic clock.
 ///
@@ -51,6 +54,17 @@ impl Clock {
     pub fn up_ms(&self) -> u64 {
         millis(self.started.elapsed())
     }
+}
+
+/// Ticks at once, and then at each multiple of `period` since a moment that the whole process shares. Periodic tasks thus
+/// wake an idle node together. A tick that was missed is skipped.
+pub fn ticks(period: Duration) -> Interval {
+    static FIRST: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let (first, now) = (*FIRST, Instant::now());
+    let late_ns = now.saturating_duration_since(first).as_nanos() % period.as_nanos();
+    let mut ticks = interval_at(now - Duration::from_nanos(late_ns as u64), period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    ticks
 }
 
 /// The machine's time since the Unix epoch, which may step. Logs, traces and alerts carry it.

@@ -7,13 +7,14 @@ use std::{
 };
 
 use quinn::Connection;
+use starling_base::clock;
 use starling_base::listen::{self, ConnectionLimiter, ConnectionPermit, log_panic};
 use starling_proto::UnixMs;
 use tokio::{
     io::BufReader,
     net::{TcpListener, TcpStream},
     task::JoinSet,
-    time::{MissedTickBehavior, interval, timeout},
+    time::timeout,
 };
 use tokio_rustls::{TlsAcceptor, TlsStream};
 use tokio_util::sync::CancellationToken;
@@ -67,8 +68,7 @@ impl Inner {
     }
 
     async fn prune(&self) {
-        let mut ticks = interval(PRUNE_EVERY);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = clock::ticks(PRUNE_EVERY);
         loop {
             ticks.tick().await;
             self.peers.prune(self.settings.idle_timeout);

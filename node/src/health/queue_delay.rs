@@ -18,7 +18,7 @@ const EVERY: Duration = Duration::from_millis(20);
 
 /// The interval while the delay is below [`IDLE_NS`], so that an idle node wakes less often.
 const IDLE_EVERY: Duration = Duration::from_millis(250);
-const IDLE_NS: u64 = 50_000;
+const IDLE_NS: u64 = 250_000;
 /// The smoothing window in samples, because a single sample may be an outlier.
 const SMOOTH: u64 = 16;
 

@@ -18,10 +18,8 @@ use std::{
 
 use parking_lot::Mutex;
 use starling_base::channels::seen;
-use tokio::{
-    sync::watch,
-    time::{MissedTickBehavior, interval},
-};
+use starling_base::clock;
+use tokio::sync::watch;
 
 /// The interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -170,8 +168,7 @@ impl DiskHealth {
 
 /// Runs checks and probe writes until `health` is dropped.
 async fn monitor(health: Weak<DiskHealth>) {
-    let mut ticker = interval(CHECK_INTERVAL);
-    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticker = clock::ticks(CHECK_INTERVAL);
     let (mut checks, mut probe) = (0_u64, None);
     let (mut logged_at, mut was_stalled): (Option<Instant>, bool) = (None, false);
     loop {

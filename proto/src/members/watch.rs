@@ -14,7 +14,7 @@ const SMALL_POP: usize = 6;
 /// In a larger one, so many nodes send a heartbeat in each interval.
 const SENDERS: usize = 3;
 /// A node with nothing new waits this many times as long.
-const IDLE_FACTOR: u64 = 2;
+const IDLE_FACTOR: u64 = 8;
 const WATCHED: usize = 2;
 /// A node that misses this many of its slowest heartbeats is watched by all, in case a report was lost.
 const MISSED_MAX: u64 = 3;

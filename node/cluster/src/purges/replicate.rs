@@ -18,7 +18,10 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use starling_base::{clock::Clock, trust::Trust};
+use starling_base::{
+    clock::{self, Clock},
+    trust::Trust,
+};
 use starling_link::Link;
 use starling_proto::{
     NodeId,
@@ -31,7 +34,7 @@ use starling_store::Store;
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
-    time::{Duration, MissedTickBehavior, interval},
+    time::Duration,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -122,8 +125,7 @@ impl Replicator {
         let parts = &self.0.parts;
         let (mut stamps, mut view) = (parts.store.stamps(), parts.view.clone());
         let (mut catalogs, mut catalog) = (parts.store.catalog(), Arc::<Catalog>::default());
-        let mut ticks = interval(TICK);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = clock::ticks(TICK);
         let mut under_way: JoinSet<Outcome> = JoinSet::new();
         // These inputs give the initial state.
         let mut inputs = vec![

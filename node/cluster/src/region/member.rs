@@ -13,7 +13,7 @@ use std::{
 
 use openraft::{Config, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
-use starling_base::clock::Clock;
+use starling_base::clock::{self, Clock};
 use starling_proto::{
     NodeId,
     members::{Member as Node, Status, View},
@@ -22,7 +22,7 @@ use starling_proto::{
 };
 use tokio::{
     sync::{Semaphore, watch},
-    time::{Instant, MissedTickBehavior, interval, sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -437,8 +437,7 @@ impl Member {
     async fn work(self: &Arc<Self>, running: Running) {
         let (mut forming, mut leading) = (Forming::default(), Leading::default());
         let mut known = None;
-        let mut tick = interval(TICK);
-        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut tick = clock::ticks(TICK);
         loop {
             tick.tick().await;
             let metrics = running.metrics();

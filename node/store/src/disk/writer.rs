@@ -24,6 +24,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use starling_base::clock;
 use starling_proto::Key;
 use tokio::sync::mpsc;
 
@@ -115,8 +116,7 @@ impl DiskWriter {
 
     /// Works until `stop`, then finishes what was queued before it.
     pub async fn run(mut self, mut queue: mpsc::Receiver<Job>, stop: tokio_util::sync::CancellationToken) {
-        let mut look = tokio::time::interval(LOOK_EVERY);
-        look.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut look = clock::ticks(LOOK_EVERY);
         loop {
             let mut jobs = Vec::with_capacity(BATCH);
             tokio::select! {

@@ -19,12 +19,16 @@ const CHORES_MS: u64 = 1_000;
 /// The interval between warnings that the node's ticket is expiring or has expired.
 const OWN_TICKET_MS: u64 = 24 * 3_600_000;
 
+/// A PoP that knows no other one sends its summaries so much less often. They then only help its own nodes to find each other.
+const LONE_FACTOR: u64 = 5;
+
 /// The next deadline of each periodic job.
 #[derive(Default)]
 pub(super) struct Schedule {
     members_ms: UnixMs,
     heartbeat_ms: UnixMs,
     summary_ms: UnixMs,
+    lone_summary_ms: UnixMs,
     chores_ms: UnixMs,
     own_ticket_ms: UnixMs,
 }
@@ -62,7 +66,12 @@ impl Task {
                 self.beats.summary_ms = now;
             }
         }
-        if self.members.is_speaker() && is_due(&mut self.beats.summary_ms, summary_ms, now) {
+        if self.members.is_speaker()
+            && is_due(&mut self.beats.summary_ms, summary_ms, now)
+            && (self.has_newcomers
+                || self.has_other_pops()
+                || is_due(&mut self.beats.lone_summary_ms, LONE_FACTOR * summary_ms, now))
+        {
             let to_newcomers = std::mem::take(&mut self.has_newcomers);
             let summary = self.members.summary(to_newcomers);
             self.publish(self.topics.world.clone(), &wire::Gossip::Summary(Box::new(summary)));
@@ -79,6 +88,11 @@ impl Task {
     fn own(local: Local) -> Own {
         let Local { load, health, versions, hot, routes, failover_pops } = local;
         Own { load, health, versions, hot, routes, failover_pops }
+    }
+
+    fn has_other_pops(&self) -> bool {
+        let own = &self.identity.ticket.claim;
+        self.view.borrow().members.values().any(|member| !member.profile.ticket.claim.shares_pop(own))
     }
 
     /// Whether a neighbour runs a release that needs every heartbeat.

@@ -11,17 +11,17 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 use futures_util::StreamExt;
 use libp2p::Swarm;
 
-use starling_base::{clock::Clock, identity::Identity};
+use starling_base::{
+    clock::{self, Clock},
+    identity::Identity,
+};
 use starling_proto::{
     NodeId, UnixMs,
     members::{Input, Members, Notice, Output, Profile, RosterEntry, Status, View},
     roster::Roster,
     wire,
 };
-use tokio::{
-    sync::watch,
-    time::{MissedTickBehavior, interval},
-};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -150,8 +150,7 @@ impl Task {
     /// Runs until `stop`.
     pub async fn run(mut self, local: ReadLocal, stop: CancellationToken) {
         let mut ticks =
-            interval(Duration::from_millis((self.settings.members.heartbeat_ms / 5).clamp(10, 100)));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            clock::ticks(Duration::from_millis((self.settings.members.heartbeat_ms / 5).clamp(10, 100)));
         let mut greetings_open = true;
         let mut news_open = true;
         loop {
