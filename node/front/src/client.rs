@@ -127,10 +127,15 @@ impl Client {
     pub(crate) fn begin(&self, mut request: Request) -> (Begun, Option<u16>) {
         let Request { fields, version, body_bytes, peer, scheme, .. } = &mut request;
         self.shared.counters.count_request(*version);
-        (*peer, *scheme) = forwarded::of(self.peer, self.scheme, fields, &self.shared.trusted_proxies);
+        (*peer, *scheme) = forwarded::of(self.peer, self.scheme, fields, self.trusted_proxies(*version));
         request.options = ConnectionOptions::of(fields, *version, *body_bytes);
         let port = if self.offer == Offer::None { None } else { Authority::split(&request.authority).port() };
         ((self.begin)(request), port)
+    }
+
+    /// A load balancer relays QUIC without reading it, so the fields that arrive from its address are the visitor's own.
+    pub(crate) fn trusted_proxies(&self, version: http::Version) -> &[IpNet] {
+        if version == http::Version::HTTP_3 { &[] } else { &self.shared.trusted_proxies }
     }
 
     /// Gives the handler's response the fields that are the front's in all HTTP versions.

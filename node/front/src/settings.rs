@@ -30,7 +30,8 @@ starling_proto::settings! {
         /// the origin then see the client's address and scheme, and `limits.connections_per_address_max` does not apply
         /// to the proxy. The proxy must set or extend these fields; if it only passes them on, clients can impersonate
         /// anybody. A TCP load balancer may send version 1 or 2 of the PROXY protocol on any listener without further
-        /// settings (HAProxy: `send-proxy`, or `send-proxy-v2-ssl` if it terminates TLS).
+        /// settings (HAProxy: `send-proxy`, or `send-proxy-v2-ssl` if it terminates TLS). Over HTTP/3 the node believes
+        /// none of this, since a balancer that relays UDP cannot edit the visitor's fields.
         trusted_proxies as "node.trusted_proxies": Vec<IpNet> = network().list(),
         /// This file holds the cluster secret, one line of at least 32 characters that `starling cluster init` creates.
         /// All nodes have the same one. It encrypts [certificates](certificates.md) between nodes, and lets clients

@@ -12,6 +12,7 @@ use super::{
     Code, FRAME_HEADER_BYTES, Output, PAYLOAD_BYTES_MAX, U31_MAX, flag, hpack::Table, kind,
     receive::Expected, setting,
 };
+use crate::{FieldList, http3::priority};
 
 /// A client may send this many bytes of one body before they are read.
 const STREAM_WINDOW: u32 = 256 << 10;
@@ -48,7 +49,7 @@ pub struct Session {
     pub(super) streams: BTreeMap<u32, Stream>,
     pub(super) last_id: u32,
     pub(super) recent_resets: VecDeque<u32>,
-    /// Each stream that the client abandons or breaks adds one. Each complete response subtracts one.
+    /// Each stream that the client abandons or breaks adds one. Each complete response subtracts one, as does time.
     pub(super) wasted: u32,
     pub(super) send_window: i64,
     pub(super) initial_send_window: i64,
@@ -82,6 +83,8 @@ pub(super) struct Stream {
     pub reader: Waiter,
     pub send_window: i64,
     unsent: Bytes,
+    /// From 0, the most urgent, to 7 (RFC 9218).
+    urgency: u8,
     ends_with_unsent: bool,
     pub is_response_complete: bool,
     sender: Waiter,
@@ -93,6 +96,7 @@ impl Stream {
             send_window,
             length_left,
             receive_window: ReceiveWindow::new(STREAM_WINDOW),
+            urgency: priority::DEFAULT,
             ..Self::default()
         }
     }
@@ -217,6 +221,11 @@ impl Session {
         matches!(self.shutdown, Shutdown::After(_)) && self.is_idle()
     }
 
+    /// Forgets this many abandoned streams. A page that often cancels requests, as a map does, is no attack.
+    pub fn forgive(&mut self, streams: u32) {
+        self.wasted = self.wasted.saturating_sub(streams);
+    }
+
     /// Begins a graceful shutdown.
     pub fn go_away(&mut self) {
         if self.shutdown == Shutdown::No {
@@ -258,11 +267,14 @@ impl Session {
         self.output.frame(kind::GOAWAY, 0, 0, [last, code as u32].map(u32::to_be_bytes).as_flattened());
     }
 
-    /// Lets the streams send one frame each in turn, as far as windows and space allow.
+    /// Lets the most urgent streams send one frame each in turn, as far as windows and space allow.
     pub(super) fn schedule(&mut self) {
         while self.data_room() > 0 {
+            let ready = self.streams.values().filter(|stream| stream.can_send());
+            let Some(urgency) = ready.map(|stream| stream.urgency).min() else { return };
+            let is_next = |stream: &Stream| stream.can_send() && stream.urgency == urgency;
             let next = [self.round.clone(), 0..self.last_id + 1].into_iter().find_map(|round| {
-                let (id, _) = self.streams.range(round.clone()).find(|(_, stream)| stream.can_send())?;
+                let (id, _) = self.streams.range(round.clone()).find(|(_, stream)| is_next(stream))?;
                 Some((*id, round.end))
             });
             let Some((id, end)) = next else { return };
@@ -324,6 +336,13 @@ impl Session {
         (stream.unsent, stream.ends_with_unsent) = (data, is_last);
         while self.frame_data(id) {}
         Ok(self.stream(id)?.unsent.len())
+    }
+
+    /// Reads the `priority` of a request whose response has to wait for others.
+    pub fn prioritise(&mut self, id: u32, request: &FieldList) {
+        if let Ok(stream) = self.stream(id) {
+            stream.urgency = priority::urgency(request);
+        }
     }
 
     /// Returns the number of bytes that still wait, once it is lower than `known`.

@@ -77,6 +77,36 @@ fn waiting_streams_take_turns() {
 }
 
 #[test]
+fn an_urgent_stream_goes_first() {
+    let mut client = Client::new();
+    for (id, priority) in [(1, "u=5"), (3, "u=5, i"), (5, "u=0")] {
+        client.get(id);
+        client.session.prioritise(id, &[("priority", priority)].into_iter().collect());
+        client.session.send_data(id, vec![0; 65_535].into(), true).unwrap();
+        client.read(kind::DATA);
+    }
+    client.send(kind::WINDOW_UPDATE, 0, 0, &70_000_u32.to_be_bytes()).unwrap();
+    let order: Vec<u32> = client.read(kind::DATA).iter().map(|(id, _)| *id).collect();
+    assert_eq!(
+        order.split_last().map(|(last, before)| (*last, before.iter().all(|id| *id == 5))),
+        Some((3, true))
+    );
+}
+
+#[test]
+fn all_cookies_count_as_one_field() {
+    let mut client = Client::new();
+    for (id, name, refusal) in
+        [(1, "cookie", None), (3, "accept", Some(crate::http3::request::HeadError::TooLarge))]
+    {
+        client.get(id);
+        let pseudo = [(":method", "GET"), (":scheme", "http"), (":path", "/")];
+        let fields: FieldList = pseudo.into_iter().chain([(name, "a=1"); 70]).collect();
+        assert_eq!(client.session.checked_head(id, &fields, 50).err(), refusal, "{name}");
+    }
+}
+
+#[test]
 fn new_streams_do_not_starve_an_old_one() {
     let mut client = Client::new();
     client.get(1);

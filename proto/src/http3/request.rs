@@ -82,10 +82,13 @@ impl CheckedHead {
         fields.lines.drain(..count);
         let is_fine =
             |(name, value)| if has_valid_text { is_regular(name, value) } else { is_allowed(name, value) };
-        if !fields.iter().take(fields_max).all(is_fine) {
+        // Browsers send each cookie as a field (RFC 9113 section 8.2.3), and together they count as one.
+        let is_too_many =
+            fields.len() > fields_max && fields.len() - fields.all("cookie").skip(1).count() > fields_max;
+        if !fields.iter().take(if is_too_many { fields_max } else { usize::MAX }).all(is_fine) {
             return Err(HeadError::Malformed);
         }
-        if fields.len() > fields_max {
+        if is_too_many {
             return Err(HeadError::TooLarge);
         }
         let [method, scheme, authority, path] = pseudo;

@@ -30,7 +30,7 @@ use super::stream::{self, SharedSession, StreamRef};
 use crate::{
     client::Client,
     refusal::Refusal,
-    stream::{Started, lines},
+    stream::{Started, allowance::CancelAllowance, lines},
     timer::Timer,
     transport::Transport,
 };
@@ -66,11 +66,12 @@ pub(crate) async fn serve<T: Transport>(io: T, unread: Bytes, client: Arc<Client
         stalled_since: None,
         goaway_sent: None,
         served: 0,
+        allowance: CancelAllowance::new(),
         has_failed: false,
     };
     if connection.run().await.is_ok() {
         // The connection ends either way.
-        let _ = timeout(LINGER_TIME, connection.close()).await;
+        let _ = timeout(connection.linger_time(), connection.close()).await;
     }
 }
 
@@ -85,6 +86,7 @@ struct Connection<T> {
     stalled_since: Option<Instant>,
     goaway_sent: Option<Instant>,
     served: u64,
+    allowance: CancelAllowance,
     /// The client caused a connection error.
     has_failed: bool,
 }
@@ -178,11 +180,15 @@ impl<T: Transport> Connection<T> {
     fn dispatch(&mut self, fields: &mut FieldList) {
         let (client, mut session) = (&self.shared.client, self.shared.session.lock());
         let (served_before, mut pending) = (self.served, Vec::new());
+        session.forgive(self.allowance.take());
         while let Some(received) = session.receive(&mut self.input, fields).transpose() {
             match received {
                 Ok(request) => {
                     self.served += 1;
-                    pending.extend(accept(&mut session, request, fields, client).map(|work| (request, work)));
+                    if let Some(work) = accept(&mut session, request, fields, client) {
+                        session.prioritise(request.id, fields);
+                        pending.push((request, work));
+                    }
                 }
                 Err(code) => {
                     tracing::debug!(?code, peer = %client.peer, "an HTTP/2 connection failed");
@@ -251,6 +257,12 @@ impl<T: Transport> Connection<T> {
             _ => {}
         }
         false
+    }
+
+    /// After a download the kernel may still hold most of a megabyte for a slow client, which closes once it has read all.
+    fn linger_time(&self) -> Duration {
+        let may_be_reading = !self.has_failed && self.shared.session.lock().data_bytes() > LINGER_BYTES_MAX;
+        if may_be_reading { self.shared.client.shared.limits.write_idle_timeout } else { LINGER_TIME }
     }
 
     async fn close(&mut self) -> io::Result<u64> {

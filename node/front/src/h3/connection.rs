@@ -19,7 +19,10 @@ use super::{
     request_reader::RequestReader,
     stream::{self, Answer, ResponseSender},
 };
-use crate::{stream::End, timer::Timer};
+use crate::{
+    stream::{End, allowance::CancelAllowance},
+    timer::Timer,
+};
 
 /// How far cancelled requests may outnumber completed ones.
 const CANCELLED_MAX: u32 = 256;
@@ -46,6 +49,7 @@ pub(super) async fn serve(link: Link, first: Option<(SendStream, RecvStream)>) {
                 is_closed: false,
                 served: 0,
                 cancelled: 0,
+                allowance: CancelAllowance::new(),
             };
             connection.run(first).await;
         }
@@ -77,6 +81,7 @@ struct Connection {
     is_closed: bool,
     served: u64,
     cancelled: u32,
+    allowance: CancelAllowance,
 }
 
 impl Connection {
@@ -166,7 +171,7 @@ impl Connection {
     fn note(&mut self, end: End) {
         match end {
             End::Answered => self.cancelled = self.cancelled.saturating_sub(1),
-            End::Cancelled => self.cancelled += 1,
+            End::Cancelled => self.cancelled = self.cancelled.saturating_sub(self.allowance.take()) + 1,
         }
         if self.cancelled == CANCELLED_MAX {
             self.link.fail(Code::ExcessiveLoad);

@@ -8,6 +8,7 @@
 //! | [`request`] | checks a request head |
 //! | [`body`] | a request body |
 
+pub(crate) mod allowance;
 pub(super) mod body;
 mod request;
 

@@ -24,7 +24,7 @@ pub(super) fn read(
         _ => {}
     }
     // A proxy that ended TLS may name the visitor's scheme.
-    let is_proxy = forwarded::is_trusted(client.peer.ip(), &client.shared.trusted_proxies);
+    let is_proxy = forwarded::is_trusted(client.peer.ip(), client.trusted_proxies(version));
     let is_ours = |scheme: &[u8]| scheme.eq_ignore_ascii_case(client.scheme.as_str().as_bytes());
     if !head.scheme().is_none_or(is_ours) && !is_proxy {
         return Err(Refusal::Target);

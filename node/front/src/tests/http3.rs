@@ -40,9 +40,13 @@ struct Pair {
 }
 
 async fn pair(limits: Limits) -> Pair {
+    pair_behind(limits, Vec::new()).await
+}
+
+async fn pair_behind(limits: Limits, trusted_proxies: Vec<ipnet::IpNet>) -> Pair {
     let directory = TempDir::new().unwrap();
     let (pair, der) = tls::certificate(directory.path(), "a", &[NAME]);
-    let (front, _) = run_with(Settings { limits, ..tls::settings(vec![pair]) }).await;
+    let (front, _) = run_with(Settings { limits, trusted_proxies, ..tls::settings(vec![pair]) }).await;
     let mut roots = RootCertStore::empty();
     roots.add(der).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -177,6 +181,18 @@ async fn a_request_reaches_the_handler_in_the_form_it_has_in_http1() {
     assert_eq!(response.body, "GET a.example /x?y\npriority: u=0, i\ncookie: a=1; b=2\n");
     assert!(response.fields.contains("alt-svc: h3=\":443\"; ma=86400\n"), "{response:?}");
     assert_eq!(pair.front.counters.requests_http3.get(), 1);
+}
+
+/// The front takes the field that it believes. The edge drops one that is left.
+#[tokio::test]
+async fn a_relay_of_udp_does_not_vouch_for_the_visitors_fields() {
+    let pair = pair_behind(limits(), vec!["127.0.0.1/32".parse().unwrap()]).await;
+    let mut sent = request("GET", "/x");
+    sent.push(("x-forwarded-for", "10.0.0.20"));
+    assert_eq!(
+        pair.ask(&fields(&sent)).await.unwrap().body,
+        "GET a.example /x\nx-forwarded-for: 10.0.0.20\n"
+    );
 }
 
 #[tokio::test]
