@@ -165,9 +165,20 @@ impl Bucket {
         Ok(Released { changes, receipt: Some(self.write(operation, data, &index).await?) })
     }
 
-    /// Serves a kept release again: the one with this number, or else the one before the current one.
+    /// Serves a kept release again: the one with this number, or else the one before the current one. It must be whole.
     pub async fn rollback(&self, number: Option<u64>) -> Result<Receipt, BucketError> {
-        let number = self.current_head().await?.unwrap_or_default().rollback_target(number)?.number;
+        let mut head = self.current_head().await?.unwrap_or_default();
+        let number = head.rollback_target(number)?.number;
+        head.releases.retain(|release| release.number == number);
+        head.staging = Tree::default();
+        let reachable = self.reachable(&head, |_| true).await;
+        reachable.error.map_or(Ok(()), Err)?;
+        let missing = self.missing(&Vec::from_iter(reachable.data)).await.len();
+        if missing > 0 {
+            return Err(BucketError::Unavailable(format!(
+                "no live node has {missing} of the blocks of release {number}: choose another release, or push its files again"
+            )));
+        }
         self.write(Operation::Rollback(number), Vec::new(), &[]).await
     }
 

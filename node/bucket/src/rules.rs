@@ -3,6 +3,7 @@
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use starling_base::text;
+use starling_proto::{Authority, cache::key};
 
 use super::{BucketError, file::field};
 
@@ -24,6 +25,8 @@ pub(super) struct Rules {
     headers: Vec<(Pattern, Vec<FieldEdit>)>,
     /// The number of edits in `headers`.
     fields: usize,
+    /// The first line that does not do what its author meant. Stored releases may have one, and new ones may not.
+    mistake: Option<String>,
 }
 
 /// A field to set, or without a value, to remove.
@@ -39,6 +42,8 @@ struct Redirect {
 
 /// A decoded path. `:name` stands for one segment, and one `*` for any text.
 struct Pattern {
+    /// The scheme and host, if the pattern is a URL.
+    site: Option<String>,
     before: String,
     /// The text after the `*`, if there is one.
     after: Option<String>,
@@ -52,7 +57,7 @@ pub fn check_rules<E: From<BucketError>>(
 ) -> Result<(), E> {
     if FILES.contains(&key) {
         check_length(key, length)?;
-        Rules::parse(key, read()?)?;
+        Rules::parse(key, read()?)?.check()?;
     }
     Ok(())
 }
@@ -76,16 +81,23 @@ impl Rules {
                 line.split('\r').map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'))
             {
                 let added = if key == REDIRECTS { rules.add_redirect(line) } else { rules.add_header(line) };
-                added.map_err(|why| BucketError::Invalid(format!("{key}, line {}: {why}", at + 1)))?;
+                let located = |why: &str| format!("{key}, line {}: {why}", at + 1);
+                added.map_err(|why| BucketError::Invalid(located(&why)))?;
+                rules.mistake = rules.mistake.or_else(|| mistake_in(key, line).map(located));
             }
         }
         Ok(rules)
     }
 
-    /// The status and the target, as a URL, of the first rule for a path.
-    pub fn redirect(&self, path: &str, has_file: bool) -> Option<(StatusCode, String)> {
+    /// Refuses rules that a new release must not have.
+    pub fn check(self) -> Result<(), BucketError> {
+        self.mistake.map_or(Ok(()), |why| Err(BucketError::Invalid(why)))
+    }
+
+    /// The status and the target, as a URL, of the first rule for a path. `site` is the request's scheme and host.
+    pub fn redirect(&self, site: &str, path: &str, has_file: bool) -> Option<(StatusCode, String)> {
         self.redirects.iter().filter(|rule| rule.is_forced || !has_file).find_map(|rule| {
-            let captures = rule.from.captures(path)?;
+            let captures = rule.from.captures(site, path)?;
             let mut pieces = rule.to.split(':');
             let mut target = pieces.next()?.to_owned();
             for piece in pieces {
@@ -100,9 +112,9 @@ impl Rules {
     }
 
     /// Applies all rules for a path. They replace the file's own fields, and add to each other's.
-    pub fn edit(&self, path: &str, headers: &mut HeaderMap) {
+    pub fn edit(&self, site: &str, path: &str, headers: &mut HeaderMap) {
         let mut set = HeaderMap::new();
-        let rules = self.headers.iter().filter(|(pattern, _)| pattern.captures(path).is_some());
+        let rules = self.headers.iter().filter(|(pattern, _)| pattern.captures(site, path).is_some());
         for (name, value) in rules.flat_map(|(_, edits)| edits) {
             headers.remove(name);
             match value {
@@ -127,10 +139,13 @@ impl Rules {
                 format!("found {code:?}, but a status is 200, 301, 302, 303, 307, 308, 404 or 410")
             })?;
         let is_url = status.is_redirection() && (to.starts_with("https://") || to.starts_with("http://"));
-        if !is_url && (!to.starts_with('/') || to.starts_with("//")) {
-            return Err(format!("found {to:?}, but a target is a path, or for a status 3xx a URL"));
+        if !is_url && (to.contains("://") || to.starts_with("//")) {
+            return Err(format!(
+                "found {to:?}, but a target is a path, or for a status 3xx a URL; to proxy, give the service a route with `origins`"
+            ));
         }
-        let to = utf8_percent_encode(to, CONTROLS).to_string();
+        let slash = if is_url || to.starts_with('/') { "" } else { "/" };
+        let to = format!("{slash}{}", utf8_percent_encode(to, CONTROLS));
         self.redirects.push(Redirect {
             from: Pattern::parse(from)?,
             to,
@@ -147,6 +162,7 @@ impl Rules {
         }
         let edit = match (line.strip_prefix('!'), line.split_once(':')) {
             (Some(name), _) => (field(name.trim(), "")?.0, None),
+            (None, Some(_)) if is_password(line) => return Ok(()),
             (None, Some((name, value))) => {
                 field(name.trim(), value.trim()).map(|(name, value)| (name, Some(value)))?
             }
@@ -161,20 +177,53 @@ impl Rules {
     }
 }
 
+/// Why a line that can be read would not do what it does at other hosts.
+fn mistake_in(key: &str, line: &str) -> Option<&'static str> {
+    let pattern = line.split_whitespace().next().filter(|word| {
+        key == REDIRECTS
+            || word.starts_with('/')
+            || word.starts_with("http://")
+            || word.starts_with("https://")
+    });
+    match pattern {
+        Some(pattern) if pattern.contains('?') => {
+            Some("a pattern cannot match the query; write `%3F` for a `?` in a name")
+        }
+        Some(pattern) if pattern.contains('{') => Some("a pattern has no `{a,b}`: write one rule for each"),
+        None if is_password(line) => Some("`Basic-Auth` is not supported, so these pages would be public"),
+        _ => None,
+    }
+}
+
+/// Netlify asks for this password, and never sends the field.
+fn is_password(line: &str) -> bool {
+    line.split_once(':').is_some_and(|(name, _)| name.trim().eq_ignore_ascii_case("basic-auth"))
+}
+
 impl Pattern {
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(written: &str) -> Result<Self, String> {
+        let (site, text) = match written.split_once("://") {
+            Some((scheme @ ("http" | "https"), rest)) => {
+                let (host, path) = rest.find('/').map_or((rest, "/"), |at| rest.split_at(at));
+                Authority::parse(host)
+                    .ok_or_else(|| format!("found {written:?}, but a host has no wildcard or placeholder"))?;
+                (Some(format!("{scheme}://{}", key::normalise_host(host))), path)
+            }
+            _ => (None, written),
+        };
         if !text.starts_with('/') || text.matches('*').count() > 1 {
-            return Err(format!("found {text:?}, but a pattern begins with `/` and has at most one `*`"));
+            return Err(format!("found {written:?}, but a pattern is a path or a URL with at most one `*`"));
         }
         let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
         Ok(match text.split_once('*') {
-            Some((before, after)) => Self { before: decode(before), after: Some(decode(after)) },
-            None => Self { before: decode(text.trim_end_matches('/')), after: None },
+            Some((before, after)) => Self { site, before: decode(before), after: Some(decode(after)) },
+            None => Self { site, before: decode(text.trim_end_matches('/')), after: None },
         })
     }
 
     /// The values of the placeholders, if the path matches. A trailing slash makes no difference.
-    fn captures<'a>(&'a self, path: &'a str) -> Option<Vec<(&'a str, &'a str)>> {
+    fn captures<'a>(&'a self, site: &str, path: &'a str) -> Option<Vec<(&'a str, &'a str)>> {
+        self.site.as_ref().is_none_or(|wanted| wanted == site).then_some(())?;
         let (mut rest, mut captures) = (path, Vec::new());
         for segment in self.before.split('/').skip(1) {
             // `/blog/*` matches `/blog`.

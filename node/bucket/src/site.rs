@@ -36,7 +36,7 @@ pub struct SiteRequest<'a> {
     pub method: &'a Method,
     /// The path and the query.
     pub target: &'a str,
-    /// The fields, for conditions and ranges.
+    /// The fields, for conditions, ranges, and the scheme and host in `X-Forwarded-*`.
     pub headers: &'a HeaderMap,
     /// Whether an origin answers for what is not in the bucket.
     pub has_origin: bool,
@@ -97,7 +97,10 @@ impl Bucket {
         let path = percent_decode_str(path).decode_utf8_lossy();
         let mut site =
             Site { bucket: self, tree: head.unwrap_or_default().tree(Space::Live), tags: Vec::new() };
-        let mut response = match site.resolve(&path, request.has_origin).await? {
+        let forwarded =
+            |name| request.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let address = format!("{}://{}", forwarded("x-forwarded-proto"), forwarded("x-forwarded-host"));
+        let mut response = match site.resolve(&address, &path, request.has_origin).await? {
             Resolved::Origin => return Ok(Lookup::Absent(site.tags())),
             Resolved::File(StatusCode::OK, (key, file)) => {
                 self.respond(&key, &file, request.method, request.headers).await?
@@ -116,7 +119,7 @@ impl Bucket {
             }
         };
         let (status, headers) = (response.status, &mut response.headers);
-        site.rules(rules::HEADERS).await?.edit(&path, headers);
+        site.rules(rules::HEADERS).await?.edit(&address, &path, headers);
         if status.is_client_error() {
             // A lifetime for `/assets/*` is meant for the files, and a browser must not keep their absence.
             headers.remove(header::CACHE_CONTROL);
@@ -194,7 +197,7 @@ impl Bucket {
     /// Refuses a rule file that cannot be used, before it is committed.
     pub(super) async fn check_rules(&self, key: &str, blocks: &[BlockId]) -> Result<(), BucketError> {
         if rules::FILES.contains(&key) {
-            self.load_rules(key, blocks).await?;
+            self.load_rules(key, blocks).await?.check()?;
         }
         Ok(())
     }
@@ -224,11 +227,19 @@ enum Resolved {
 }
 
 impl Site<'_> {
-    async fn resolve(&mut self, path: &str, has_origin: bool) -> Result<Resolved, BucketError> {
+    async fn resolve(
+        &mut self,
+        address: &str,
+        path: &str,
+        has_origin: bool,
+    ) -> Result<Resolved, BucketError> {
         let page = self.page(path).await?;
         let directory = format!("{path}/");
         let is_directory = page.is_none() && !path.ends_with('/') && self.page(&directory).await?.is_some();
-        match (self.rules(rules::REDIRECTS).await?.redirect(path, page.is_some() || is_directory), page) {
+        match (
+            self.rules(rules::REDIRECTS).await?.redirect(address, path, page.is_some() || is_directory),
+            page,
+        ) {
             (Some((status, target)), _) if status.is_redirection() => {
                 return Ok(Resolved::Redirect(status, target));
             }

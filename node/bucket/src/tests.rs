@@ -178,6 +178,24 @@ async fn a_confirmation_saves_a_block_from_a_sweep_that_had_found_it_unneeded() 
     assert_eq!(bucket.missing(&ids).await, ids[1..]);
 }
 
+#[tokio::test]
+async fn a_rollback_refuses_a_release_that_has_lost_a_block() {
+    let dir = tempfile::tempdir().unwrap();
+    let bucket = bucket(dir.path(), &Arc::default());
+    for text in ["lost", "whole", "current"] {
+        upload(&bucket, text).await;
+        let files = vec![ManifestFile { path: "a".to_owned(), blocks: vec![BlockId::of(text.as_bytes())] }];
+        bucket.release(Manifest { files, message: String::new(), dry_run: false }).await.unwrap();
+    }
+    for later in [Duration::ZERO, GRACE] {
+        let lost = vec![(BlockId::of(b"lost"), false)];
+        bucket.shared.disk.sweep(&bucket.name, lost, Instant::now() + later).await.unwrap();
+    }
+    bucket.rollback(None).await.unwrap();
+    let error = bucket.rollback(None).await.unwrap_err().to_string();
+    assert!(error.contains("1 of the blocks of release 1"), "{error}");
+}
+
 #[test]
 fn the_release_that_a_rollback_chose_outlives_newer_ones() {
     let mut head = Head::new("eu", false, 0);

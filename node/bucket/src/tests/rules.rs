@@ -7,10 +7,13 @@ use crate::rules::{HEADERS, REDIRECTS, Rules};
 #[test]
 fn the_first_redirect_that_matches_applies() {
     let text = "\u{feff}# moved\r\n/ /en/ 302\r\n/old/ /new # why\r\n\r\n/news/:year/:y\t/:y/:year.html 308!\r\n\
-                /blog/* https://b.example:8443/:splat\r\n/caf%C3%A9 /thé";
+                /blog/* https://b.example:8443/:splat\r\n/caf%C3%A9 /thé\n\
+                https://old.example/* /never\nhttp://a.example/* /never\nhttps://A.example/here/* index.html 200";
     let rules = Rules::parse(REDIRECTS, text.into()).unwrap();
     let to = |path, has_file| {
-        rules.redirect(path, has_file).map(|(status, to)| format!("{} {to}", status.as_u16()))
+        rules
+            .redirect("https://a.example", path, has_file)
+            .map(|(status, to)| format!("{} {to}", status.as_u16()))
     };
     for (path, has_file, wanted) in [
         ("/", false, Some("302 /en/")),
@@ -22,6 +25,7 @@ fn the_first_redirect_that_matches_applies() {
         ("/blog", false, Some("301 https://b.example:8443/")),
         ("/blog/a/\r\n", false, Some("301 https://b.example:8443/a/%0D%0A")),
         ("/blogs", false, None),
+        ("/here/a", false, Some("200 /index.html")),
         ("/café", false, Some("301 /th%C3%A9")),
     ] {
         assert_eq!(to(path, has_file).as_deref(), wanted, "{path}");
@@ -32,7 +36,7 @@ fn the_first_redirect_that_matches_applies() {
 fn all_header_rules_that_match_apply() {
     let text = "/*\n  Link: <a>\n  X-Frame-Options: DENY\n/*.svg\n  Link: <b>\n  ! X-Frame-Options\n";
     let mut headers = HeaderMap::from_iter([(http::header::LINK, "<own>".parse().unwrap())]);
-    Rules::parse(HEADERS, text.into()).unwrap().edit("/img/a.svg", &mut headers);
+    Rules::parse(HEADERS, text.into()).unwrap().edit("https://a.example", "/img/a.svg", &mut headers);
     assert_eq!(format!("{headers:?}"), r#"{"link": "<a>", "link": "<b>"}"#);
 }
 
@@ -44,10 +48,25 @@ fn a_wrong_rule_is_refused_with_its_line() {
         (REDIRECTS, "/a https://b.example/ 200"),
         (REDIRECTS, "/a /b 302 Country=de"),
         (REDIRECTS, "/*/* /b"),
+        (REDIRECTS, "/old?id=1 /new 301"),
+        (REDIRECTS, "https://*.example/* /b"),
+        (HEADERS, "/*.{js,css}"),
+        (HEADERS, "Basic-Auth: anna:secret"),
         (HEADERS, "X-Before: any path"),
         (HEADERS, "Content-Length: 1"),
     ] {
-        let error = Rules::parse(file, format!("\n{line}").into()).err().expect(line).to_string();
+        let error = Rules::parse(file, format!("\n{line}").into())
+            .and_then(Rules::check)
+            .expect_err(line)
+            .to_string();
         assert!(error.starts_with(&format!("{file}, line 2: ")), "{error}");
     }
+}
+
+#[test]
+fn a_stored_release_with_a_password_is_served_without_it() {
+    let mut headers = HeaderMap::new();
+    let rules = Rules::parse(HEADERS, "/*\n  Basic-Auth: anna:secret\n  A: b".into()).unwrap();
+    rules.edit("https://a.example", "/", &mut headers);
+    assert_eq!(format!("{headers:?}"), r#"{"a": "b"}"#);
 }
