@@ -97,7 +97,7 @@ impl Endpoint {
             return Ok(());
         }
         let body = body.ok().and_then(Result::ok).unwrap_or_default().to_bytes();
-        let excerpt: String = String::from_utf8_lossy(&body).trim().chars().take(200).collect();
+        let excerpt = excerpt(&body, self.url.path_and_query().map_or("", |target| target.as_str()));
         let seconds =
             head.headers.get(header::RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
         Err(PostError {
@@ -106,6 +106,13 @@ impl Endpoint {
             ..failed(format!("answers {} {excerpt:?}", head.status))
         })
     }
+}
+
+/// The start of an error page, without the longer words of the target. Many pages repeat it, escaped in their own way.
+fn excerpt(body: &[u8], target: &str) -> String {
+    let words = target.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| word.len() >= 4);
+    let text = words.fold(String::from_utf8_lossy(body).into_owned(), |text, word| text.replace(word, "*"));
+    text.trim().chars().take(200).collect()
 }
 
 /// Shows host and port alone: the path and the fields often hold secrets.
@@ -158,5 +165,14 @@ impl Health {
 
     pub fn problem(&self) -> Option<String> {
         self.problem.lock().clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn an_error_page_does_not_repeat_the_secrets_in_the_url() {
+        let page = b" Cannot POST /in/T0KEN?key=s3cret&amp;a=1 ";
+        assert_eq!(super::excerpt(page, "/in/T0KEN?key=s3cret&a=1"), "Cannot POST /in/*?key=*&amp;a=1");
     }
 }

@@ -51,6 +51,13 @@ pub(super) async fn status(
 ) -> Json<StatusReport> {
     let mut report = (api.state.status)();
     report.origins.retain(|origin| permit.covers(&origin.service));
+    // The node's own problems name the hosts and receivers of all services.
+    if let Some(services) = permit.services() {
+        report.problems.retain(|problem| {
+            let about = problem.strip_prefix("service ").and_then(|rest| rest.split([' ', ':']).next());
+            about.is_some_and(|name| services.contains(name))
+        });
+    }
     Json(report)
 }
 
