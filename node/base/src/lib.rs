@@ -13,6 +13,7 @@ pub mod pem;
 pub mod per_core;
 pub mod records;
 pub mod secret;
+pub mod sigv4;
 pub mod text;
 pub mod tokens;
 pub mod tracer;

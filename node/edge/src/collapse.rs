@@ -8,6 +8,7 @@
 //! two nodes whose rings disagree cannot deadlock.
 //!
 //! A key whose last response was unshareable is remembered briefly, so that its requests are not collapsed in vain.
+//! One whose request had to be repeated is remembered longer, so that the next is sent only once.
 
 use std::{
     collections::HashMap,
@@ -33,6 +34,8 @@ use tokio::sync::watch;
 use super::upstream::UpstreamCacheStatus;
 
 const UNSHAREABLE_MS: u64 = 2_000;
+/// The first response that could be stored ends this time early.
+const PASSED_MS: u64 = 3_600_000;
 const UNSHAREABLE_KEYS_MAX: usize = 65_536;
 
 /// Requests for one object can share a fetch if their collapse keys are equal.
@@ -114,6 +117,7 @@ pub enum Joined {
 pub struct InFlightFetches {
     fetches: Mutex<HashMap<Key, Vec<Arc<InFlightFetch>>>>,
     unshareable: Cache<Key, UnixMs>,
+    passed: Cache<Key, (UnixMs, NoStoreReason)>,
     /// The number of fetches started.
     begun: AtomicU64,
 }
@@ -123,6 +127,7 @@ impl Default for InFlightFetches {
         Self {
             fetches: Mutex::default(),
             unshareable: Cache::new(UNSHAREABLE_KEYS_MAX),
+            passed: Cache::new(UNSHAREABLE_KEYS_MAX),
             begun: AtomicU64::new(0),
         }
     }
@@ -199,6 +204,18 @@ impl InFlightFetches {
     /// Whether requests for `key` should skip collapsing.
     pub fn is_unshareable(&self, key: &Key, now: UnixMs) -> bool {
         self.unshareable.get(key).is_some_and(|until| now < until)
+    }
+
+    /// Notes why the last response for `key` could not be stored, or that it could.
+    pub fn remember_pass(&self, key: Key, reason: Option<NoStoreReason>, now: UnixMs) {
+        match reason {
+            Some(reason) => self.passed.insert(key, (now + PASSED_MS, reason)),
+            None => drop(self.passed.remove(&key)),
+        }
+    }
+
+    pub fn passed(&self, key: &Key, now: UnixMs) -> Option<NoStoreReason> {
+        self.passed.get(key).filter(|(until, _)| now < *until).map(|(_, reason)| reason)
     }
 
     /// The number of keys with an in-flight fetch.

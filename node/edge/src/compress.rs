@@ -113,6 +113,7 @@ async fn make(ctx: &RequestContext, object: &Arc<Object>, coding: Coding, is_sto
 async fn fill(mut encoded: Stream, mut writer: BodyWriter) {
     while let Some(chunk) = encoded.next().await {
         match chunk {
+            Ok(_) if writer.is_abandoned() => return writer.abort("abandoned"),
             Ok(chunk) => {
                 if writer.push(chunk).await.is_err() {
                     return;

@@ -255,7 +255,7 @@ impl Fill {
 
     async fn receive(
         &self,
-        reply: Reply,
+        mut reply: Reply,
         stored: Option<&Arc<Object>>,
         upstream: &Upstream,
         inflight: &InFlightFetch,
@@ -270,6 +270,7 @@ impl Fill {
         match self.admit(&reply, upstream) {
             Ok((head, part, total)) => {
                 let fields = personal::fields_of(&head, &reply.headers);
+                reply.verify_digest();
                 FillResult::Shared(self.store(head, part, total, reply, upstream, inflight).await, fields)
             }
             Err(reason) => {
@@ -289,20 +290,24 @@ impl Fill {
     fn admit(&self, reply: &Reply, upstream: &Upstream) -> Result<Admitted, NoStoreReason> {
         let fetched = self.fetched(reply);
         let policy = &self.service.settings.policy;
-        let (head, part, total) = if reply.status == StatusCode::PARTIAL_CONTENT && self.part != Part::Whole {
-            let (head, content) = storing::admit_partial(&fetched, policy)?;
-            (head, content.range, content.total)
-        } else {
-            let head = storing::admit(&fetched, policy)?;
-            let total = content_length(&reply.headers);
-            let part = match reply.shared() {
-                Some(shared) => shared.range.clone(),
-                // Later shards are fetched by their owners.
-                None if is_cut_at(&head, total, upstream.shard_end()) => 0..upstream.shard_end(),
-                None => 0..u64::MAX,
+        let (head, part, total) =
+            if let (StatusCode::PARTIAL_CONTENT, Part::Range(range)) = (reply.status, &self.part) {
+                let mut asked = self.forward.headers.clone();
+                asked.insert(header::RANGE, range.clone());
+                let (head, content) =
+                    storing::admit_partial(&Fetched { request_headers: &asked, ..fetched }, policy)?;
+                (head, content.range, content.total)
+            } else {
+                let head = storing::admit(&fetched, policy)?;
+                let total = content_length(&reply.headers);
+                let part = match reply.shared() {
+                    Some(shared) => shared.range.clone(),
+                    // Later shards are fetched by their owners.
+                    None if is_cut_at(&head, total, upstream.shard_end()) => 0..upstream.shard_end(),
+                    None => 0..u64::MAX,
+                };
+                (head, part, total)
             };
-            (head, part, total)
-        };
         match () {
             () if reply.is_private() => Err(NoStoreReason::Private),
             () if forward::is_per_client(&head) => Err(NoStoreReason::VaryAny),
@@ -479,6 +484,7 @@ pub async fn pump(mut body: ReplyBody, mut writer: BodyWriter, is_cut: bool, req
         && let Some(chunk) = body.next().await
     {
         let pushed = match chunk {
+            Ok(_) if writer.is_abandoned() => return writer.abort("abandoned"),
             Ok(mut chunk) => {
                 if is_cut {
                     chunk.truncate(usize::try_from(end - writer.position()).unwrap_or(usize::MAX));

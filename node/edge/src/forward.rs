@@ -12,7 +12,7 @@ use http_body_util::{BodyExt, Empty};
 use starling_origin as origin;
 use starling_proto::{
     FieldList,
-    cache::{StoredHead, encoding, fields, key},
+    cache::{StoredHead, encoding, fields, key, precondition},
 };
 use tokio::sync::mpsc;
 
@@ -143,6 +143,7 @@ fn origin_fields(shared: &Shared, service: &Service, request: &Request, is_bypas
         .iter()
         .filter(|(name, _)| !is_dropped(name))
         .for_each(|(name, value)| fields.add(name, value));
+    precondition::restore_etags(&mut fields);
     fields.add("x-forwarded-for", request.peer.ip().to_string());
     fields.add("x-forwarded-host", key::normalise_host(&request.authority));
     fields.add("x-forwarded-proto", request.scheme.as_str());
@@ -157,7 +158,7 @@ fn origin_fields(shared: &Shared, service: &Service, request: &Request, is_bypas
     } else if request.options.trailers {
         fields.set("te", "trailers");
     }
-    service.pipeline.edit_origin_request(&mut fields);
+    service.pipeline.edit_origin_request(&mut fields, is_bypassed);
     fields
 }
 
@@ -174,7 +175,7 @@ pub fn storable_fields(
 }
 
 /// Keeps the target's spelling, which a signature may cover, except for characters that are illegal in a request line.
-fn spelled(target: &str) -> String {
+pub fn spelled(target: &str) -> String {
     let goes_out = target.parse::<PathAndQuery>().is_ok_and(|parsed| parsed.as_str() == target);
     if goes_out { target.to_owned() } else { key::encode(target).into_owned() }
 }

@@ -93,6 +93,7 @@ pub use self::{
     mesh::{MeshParts, MeshSettings},
     metrics::Counters,
     peer::PeerReply,
+    pipeline::error_page::ErrorPage,
     pipeline::{ChallengeAnswers, PurgeGuard},
     routes::{Matcher, Pattern, Redirect, Route},
     sampling::{Sample, Samples},

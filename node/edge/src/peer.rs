@@ -296,10 +296,14 @@ fn part_for(
     status: &mut StatusCode,
     headers: &mut FieldList,
 ) -> Option<Range<u64>> {
+    if let Some(part) = ctx.exchange().growing_part(*status, headers, &object.body) {
+        *status = body::partial_head(headers, &part, None);
+        return Some(part);
+    }
     let total = object.body.total();
     match (ctx.exchange().ranges(*status, headers, total), total) {
         (Selected::One(part), Some(total)) => {
-            *status = body::partial_head(headers, &part, total);
+            *status = body::partial_head(headers, &part, Some(total));
             Some(part)
         }
         (Selected::Unsatisfiable, Some(total)) => {

@@ -5,13 +5,15 @@
 //!    │           ▲         │
 //!    │           │         ├────► Fetch ──► Deliver      equivalent requests share one fetch
 //!    │           └─ retry ─│────────┼─────► Uncacheable  the response is for this client only
-//!    │                     ▼        └─────► FetchAlone ──► Deliver | Uncacheable
+//!    │                     │        ├─────► AsSent ──► Uncacheable   the same, if the fetch changed the request
+//!    │                     ▼        └─────► FetchAlone ──► Deliver | Uncacheable | AsSent
 //!    └──────────────────► Pass ──► Uncacheable           bypass the cache
 //! ```
 //!
 //! Each arrow is one step, and any step may end in a `Synthetic` error. `retry` happens, at most [`LOOKUPS_MAX`]
 //! times, when a collapsed fetch returns an object that this request cannot use (another variant, or purged meanwhile).
 
+mod as_sent;
 mod fetch;
 
 use std::{
@@ -19,11 +21,11 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use starling_proto::{
     FieldList,
     cache::{
-        Decision,
+        Decision, NoStoreReason,
         encoding::Coding,
         key::PrimaryKey,
         range::{self, ByteRange, RangeRequest},
@@ -63,6 +65,9 @@ const GAPS_MAX: usize = 4;
 /// A fill this far behind the first byte a client wants is not waited for.
 const WAIT_BYTES_MAX: u64 = 256 << 10;
 
+/// A range of a body that is still growing is served from its fill if it ends within this distance.
+const GROWING_BYTES_MAX: u64 = 4 << 20;
+
 pub enum Step {
     Lookup,
     /// Decide whether the stored object can be served.
@@ -71,12 +76,16 @@ pub enum Step {
     Fetch(Option<Arc<Object>>, FetchReason),
     /// Fetch without collapsing.
     FetchAlone(Option<Arc<Object>>, FetchReason),
+    /// Send the request to the origin as the client sent it, since its response is not stored for this reason.
+    AsSent(FetchReason, NoStoreReason),
     /// Bypass the cache.
     Pass(&'static str, Option<Arc<Object>>),
     /// Serve a stored response.
     Deliver(Arc<Object>, CacheResult),
     /// Start a second fill far ahead in an arriving body, and serve from it.
     Skip(Arc<Object>, CacheResult, Range<u64>),
+    /// Wait until a body of unknown length has this byte or ends, and then serve it.
+    Await(Arc<Object>, CacheResult, u64),
     /// Serve an answer that is for this request only.
     Uncacheable(Box<Reply>, CacheResult),
     Synthetic(Synthetic),
@@ -175,6 +184,14 @@ impl RequestContext {
                         false => Step::Pass(FetchReason::Partial.as_fwd(), None),
                     }
                 }
+                Step::Await(object, result, last) => {
+                    let mut reader = object.body.reader_at(last..last + 1, self.requester.hop);
+                    match Box::pin(reader.next()).await {
+                        Ok(_) => Step::Deliver(object, result),
+                        Err(_) => Step::Pass(FetchReason::Partial.as_fwd(), None),
+                    }
+                }
+                Step::AsSent(reason, no_store) => Box::pin(self.pass_as_sent(reason, no_store)).await,
                 Step::Deliver(object, result) => return End::Object(object, result),
                 Step::Uncacheable(reply, result) => return End::Uncacheable(reply, result),
                 Step::Synthetic(answer) => return End::Synthetic(answer),
@@ -301,9 +318,16 @@ impl RequestContext {
     /// the first one ends there. A range that is short, not resumable, or not the whole remainder is fetched
     /// separately.
     fn deliver_or_skip(&self, object: Arc<Object>, result: CacheResult) -> Step {
+        if object.body.total().is_none() {
+            return self.deliver_growing(object, result);
+        }
         let Some(part) = self.part_of(&object) else { return Step::Deliver(object, result) };
         let far = object.body.bytes_before(part.start);
-        if far.is_none_or(|far| far <= WAIT_BYTES_MAX) {
+        // An origin without ranges would send all of it again. Pieces have no `Content-Length`.
+        let fields = &object.head.headers;
+        let lacks_ranges =
+            fields.has(&header::CONTENT_LENGTH) && fields.sole(&header::ACCEPT_RANGES) != Some(b"bytes");
+        if lacks_ranges || far.is_none_or(|far| far <= WAIT_BYTES_MAX) {
             return Step::Deliver(object, result);
         }
         if let Some(refusal) = self.only_if_cached() {
@@ -315,6 +339,22 @@ impl RequestContext {
         match is_rest && is_long && fill::is_cut_at(&object.head, object.body.total(), part.start) {
             true => Step::Skip(object, result, part),
             false => Step::Pass(FetchReason::Partial.as_fwd(), None),
+        }
+    }
+
+    /// Delivers a body of unknown length, such as a live segment. Only the origin can answer a range without a near end.
+    fn deliver_growing(&self, object: Arc<Object>, result: CacheResult) -> Step {
+        let is_near = |last| {
+            last < u64::MAX && object.body.bytes_before(last).is_none_or(|far| far <= GROWING_BYTES_MAX)
+        };
+        match self.asked() {
+            RangeRequest::One(ByteRange::FromTo(_, last)) if is_near(last) => {
+                Step::Await(object, result, last)
+            }
+            RangeRequest::One(range) if range != ByteRange::From(0) && result.fwd.is_none() => {
+                self.only_if_cached().unwrap_or(Step::Pass(FetchReason::Partial.as_fwd(), None))
+            }
+            _ => Step::Deliver(object, result),
         }
     }
 
@@ -358,6 +398,9 @@ impl RequestContext {
     pub fn missing(&self, reason: FetchReason) -> Step {
         if let Some(refusal) = self.only_if_cached() {
             return refusal;
+        }
+        if let Some(no_store) = self.expected_no_store() {
+            return Step::AsSent(reason, no_store);
         }
         let is_unshareable = self.shared.fills.is_unshareable(&self.key.key, self.shared.clock.now_ms());
         // Otherwise a HEAD fetches the whole object, since a GET usually follows.

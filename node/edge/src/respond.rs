@@ -21,7 +21,7 @@ use super::{
     compress, fill, hit,
     pipeline::{
         Delivery,
-        body::{Content, client_fields},
+        body::{Content, client_fields, partial_head},
         deliver,
     },
     request::RequestContext,
@@ -52,7 +52,14 @@ pub async fn object(
         sibling.iter().for_each(|sibling| response.use_sibling(&sibling.head, now));
         let object = sibling.as_ref().unwrap_or(object);
         deliver::describe(exchange, object, &mut response.fields);
-        match exchange.content(&mut response, object.body.total()) {
+        let content = match exchange.growing_part(response.status, &response.fields, &object.body) {
+            Some(part) => {
+                response.status = partial_head(&mut response.fields, &part, None);
+                Content::Part(part)
+            }
+            None => exchange.content(&mut response, object.body.total()),
+        };
+        match content {
             Content::None => {}
             Content::Part(part) => response.body = read(ctx, object, part).await?,
             Content::Parts(multipart) => response.body = read_parts(ctx, object, &multipart),
@@ -111,6 +118,11 @@ pub fn uncacheable(ctx: &RequestContext, reply: Reply, mut result: CacheResult) 
             headers.get_all("set-cookie").iter().for_each(|cookie| fields.add("set-cookie", cookie));
         }
         fields.set_number("age", age_ms / 1_000);
+    }
+    if status == StatusCode::NOT_MODIFIED
+        && precondition::lists_weakened(&ctx.request.fields, "if-none-match")
+    {
+        precondition::weaken_etag(&mut fields);
     }
     fields::remove_hop_by_hop(&mut fields);
     let mut bytes = fill::content_length(&headers);

@@ -56,8 +56,11 @@ starling_proto::settings! {
         pool: Option<PoolSettings> = flatten().convert(|pool, section| PoolSettings::is_set(section).then_some(pool)),
         /// The requests bypass the cache.
         bypass: bool = boolean().default(false),
-        /// Cacheable responses are fresh for this long, whatever lifetime the origin gives them.
+        /// Cacheable responses are fresh for this long after they arrive, whatever lifetime the origin gives them.
+        /// Errors keep their own.
         ttl_ms: Option<u64> = millis(..).optional(),
+        /// `ttl_ms` also holds for responses with `no-cache`, such as live playlists. Clients still get that directive.
+        ignore_no_cache: bool = boolean().default(false),
         redirect: Option<Redirect> = flatten().convert(RedirectKeys::build),
         /// These edits follow those of the service.
         request_headers: Vec<HeaderEdit> = tables_of(EditKeys::build),
@@ -163,6 +166,11 @@ impl Route {
         let conditions = ["path", "path_prefix", "path_endings", "path_pattern", "scheme"];
         let message = format!("the route has no condition: set one of {}", conditions.join(", "));
         section.ensure(conditions.iter().any(|key| section.is_set(key)), "path_prefix", message);
+        section.needs(
+            "ignore_no_cache",
+            "ttl_ms",
+            "`ttl_ms` is missing: it says how long `no-cache` is ignored",
+        );
         if let Some(pool) = &self.pool {
             pool.require_origins(section);
         }
@@ -187,8 +195,12 @@ impl Route {
         }
         if let Some(ttl_ms) = self.ttl_ms {
             let spares_visitors = !self.matcher.path_endings.is_empty();
-            let line =
-                TtlOverride { path_prefix: "/".to_owned(), statuses: Vec::new(), ttl_ms, spares_visitors };
+            let line = TtlOverride {
+                ttl_ms,
+                ignore_no_cache: self.ignore_no_cache,
+                spares_visitors,
+                ..TtlOverride::default()
+            };
             settings.policy.ttl_override.insert(0, line);
         }
         settings.redirect.clone_from(&self.redirect);

@@ -11,7 +11,10 @@ use starling_proto::{
     settings::{Format, Section, formats},
 };
 
-use super::routes::{Redirect, Route};
+use super::{
+    pipeline::error_page::ErrorPage,
+    routes::{Redirect, Route},
+};
 
 /// These fields belong to one connection or to the framing, which an edit could only break.
 const FRAMING: [&str; 7] =
@@ -32,13 +35,21 @@ starling_proto::settings! {
         policy: Policy = table(),
         bypass: Vec<BypassRule> = tables(),
         /// The node applies these edits, in order, to requests to the origin. Each has exactly one of `set`, `add` and
-        /// `remove`.
+        /// `remove`. An `Authorization` or `Cookie` that they add does not make a response personal.
         request_headers: Vec<HeaderEdit> = tables_of(EditKeys::build),
         /// The node applies these edits, in order, to responses to clients, including its own redirects and errors. Its
         /// errors keep `Cache-Control: no-store`. Stored responses stay as the origin sent them.
         response_headers: Vec<HeaderEdit> = tables_of(EditKeys::build),
         compression: CompressionSettings = table(),
         routes: Vec<Route> = tables(),
+        error_pages: Vec<ErrorPage> = tables(),
+        /// The node answers all visitors with 503 and its error page. Purges and certificate orders still work.
+        maintenance: bool = boolean().default(false),
+        /// These clients are served as usual during `maintenance`.
+        maintenance_allow: Vec<IpNet> = network().list(),
+        /// The origin sees one `User-Agent` for all phones, one for tablets and one for all others, so that
+        /// `Vary: User-Agent` makes three variants. Requests that bypass the cache keep their own.
+        device_classes: bool = boolean().default(false),
         /// `"redirect"` sends clients from `http://` to the same URL with `https://` and the default port. The status
         /// is 301 for GET and HEAD, and 308 otherwise. Paths below `/.well-known/acme-challenge/` are exempt.
         https_only as "https": bool = choice(&[("optional", false), ("redirect", true)]).default("optional"),
@@ -106,7 +117,8 @@ starling_proto::settings! {
         types: Vec<String> = media_type().list_or(&[
             "text/*", "application/json", "application/ld+json", "application/javascript", "application/manifest+json",
             "application/xml", "application/rss+xml", "application/atom+xml", "application/xhtml+xml",
-            "application/wasm", "image/svg+xml", "font/ttf", "font/otf",
+            "application/wasm", "image/svg+xml", "font/ttf", "font/otf", "application/vnd.apple.mpegurl",
+            "application/x-mpegurl", "audio/mpegurl", "application/dash+xml",
         ]),
     }
 }

@@ -27,7 +27,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    net::TcpStream,
+    net::{TcpStream, UnixStream},
     time::{Instant, timeout},
 };
 use tokio_rustls::client::TlsStream;
@@ -196,8 +196,15 @@ impl Connections {
 
     async fn connect(&self, name: Name, is_alone: bool) -> Result<Connection, ConnectError> {
         let made = Instant::now();
-        let stream = match (&self.tls, &name) {
-            (Some(tls), Some(name)) => Stream::tls(self.secure(tls, name, is_alone).await?),
+        let stream = match (&self.place.socket, &self.tls, &name) {
+            (Some(socket), ..) => {
+                let connected = UnixStream::connect(socket).await;
+                Stream::plain(
+                    connected.map_err(|error| (FetchErrorKind::Connect, Some(error.into())))?,
+                    false,
+                )
+            }
+            (_, Some(tls), Some(name)) => Stream::tls(self.secure(tls, name, is_alone).await?),
             _ => Stream::plain(self.dial().await?, self.place.is_h2c && !is_alone),
         };
         self.counters.connects.increment();

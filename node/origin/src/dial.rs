@@ -1,8 +1,13 @@
 //! Opens TCP connections with Happy Eyeballs (RFC 8305). The name is resolved for each connection, so DNS changes take
-//! effect.
+//! effect. Connections begin at each of its addresses in turn, which spreads them over replicas.
 
 use parking_lot::Mutex;
-use std::{io, net::SocketAddr, time::Duration};
+use std::{
+    io,
+    net::SocketAddr,
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    time::Duration,
+};
 use tokio::{
     net::{TcpStream, lookup_host},
     task::JoinSet,
@@ -13,6 +18,8 @@ use tokio::{
 const HEAD_START: Duration = Duration::from_millis(250);
 /// Addresses tried for one connection.
 const ADDRESSES_MAX: usize = 16;
+/// Addresses among which connections are spread.
+const RESOLVED_MAX: usize = 256;
 
 /// Connects to one name, and remembers its addresses.
 #[derive(Default)]
@@ -20,13 +27,14 @@ pub(super) struct Dialer {
     /// The last resolved addresses. They are used while resolution fails (RFC 8767), so that a resolver outage does not
     /// cut off the origin.
     known: Mutex<Vec<SocketAddr>>,
+    dialed: AtomicUsize,
 }
 
 impl Dialer {
     /// Connects to the first address that answers. The caller bounds the time.
     pub(super) async fn dial(&self, host: &str, port: u16) -> io::Result<TcpStream> {
         let addresses = match lookup_host((host, port)).await {
-            Ok(found) => alternate(found.take(ADDRESSES_MAX)),
+            Ok(found) => found.take(RESOLVED_MAX).collect(),
             Err(error) => {
                 let known = self.known.lock().clone();
                 if known.is_empty() {
@@ -36,8 +44,19 @@ impl Dialer {
             }
         };
         self.known.lock().clone_from(&addresses);
-        connect(addresses).await
+        let turn = self.dialed.fetch_add(1, Relaxed);
+        connect(alternate(rotate(addresses, turn).take(ADDRESSES_MAX))).await
     }
+}
+
+/// The family that the resolver prefers comes first, and begins at another address in each turn.
+fn rotate(mut addresses: Vec<SocketAddr>, turn: usize) -> impl Iterator<Item = SocketAddr> {
+    let prefers_v6 = addresses.first().is_some_and(SocketAddr::is_ipv6);
+    // A resolver that rotates too would cancel the turns.
+    addresses.sort_unstable_by_key(|address| (address.is_ipv6() != prefers_v6, *address));
+    let preferred = addresses.partition_point(|address| address.is_ipv6() == prefers_v6);
+    addresses[..preferred].rotate_left(turn.checked_rem(preferred).unwrap_or(0));
+    addresses.into_iter()
 }
 
 async fn connect(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
@@ -73,7 +92,7 @@ async fn connect(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     }
 }
 
-/// The families in turn, the resolver's order within each (RFC 8305 section 4).
+/// The families in turn, in the given order within each (RFC 8305 section 4).
 fn alternate(addresses: impl Iterator<Item = SocketAddr>) -> Vec<SocketAddr> {
     let mut addresses: Vec<_> = addresses.collect();
     let Some(first_is_v6) = addresses.first().map(SocketAddr::is_ipv6) else { return addresses };
@@ -101,6 +120,19 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn connections_are_spread_over_the_addresses_of_a_name() {
+        let listeners = [(); 3].map(|()| std::net::TcpListener::bind("127.0.0.1:0").expect("bound"));
+        let addresses = listeners.each_ref().map(|listener| listener.local_addr().expect("bound"));
+        let dialer = Dialer { known: Mutex::new(addresses.to_vec()), ..Dialer::default() };
+        let mut reached = Vec::new();
+        for _ in addresses {
+            reached
+                .push(dialer.dial("no\0name", 0).await.expect("connected").peer_addr().expect("connected"));
+        }
+        assert!(addresses.iter().all(|address| reached.contains(address)), "{reached:?}");
+    }
+
+    #[tokio::test]
     async fn a_dead_address_does_not_hide_a_living_one() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let port = listener.local_addr().expect("bound").port();
@@ -112,7 +144,7 @@ mod tests {
     async fn the_last_addresses_serve_while_a_name_cannot_be_resolved() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bound");
         let address = listener.local_addr().expect("bound");
-        let dialer = Dialer { known: Mutex::new(vec![address]) };
+        let dialer = Dialer { known: Mutex::new(vec![address]), ..Dialer::default() };
         // This name fails without a DNS query.
         dialer.dial("no\0name", address.port()).await.expect("connected");
     }

@@ -81,6 +81,8 @@ pub enum BadResponse {
     /// An unrequested protocol switch.
     #[error("the origin switched protocols unexpectedly")]
     Upgrade,
+    #[error("the body differs from its digest")]
+    Digest,
 }
 
 impl FetchErrorKind {
@@ -171,7 +173,7 @@ impl FetchError {
 /// Why a pool could not be built from its settings.
 #[derive(Debug, thiserror::Error)]
 pub enum PoolError {
-    #[error("origin `{0}` is not http://host[:port][/path] (or https://, or h2c://)")]
+    #[error("origin `{0}` is not http://host[:port][/path] (or https://, h2c:// or unix:/path)")]
     Url(String),
     #[error("host_header `{0}` is not a host")]
     HostHeader(String),
@@ -183,6 +185,8 @@ pub enum PoolError {
     /// The file of certificates to trust cannot be used.
     #[error("ca_file {path}: {why}")]
     CaFile { path: String, why: String },
+    #[error("client certificate {path}: {why}")]
+    ClientCertificate { path: String, why: String },
     /// TLS cannot be set up.
     #[error("TLS: {0}")]
     Tls(#[from] rustls::Error),

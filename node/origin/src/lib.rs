@@ -27,7 +27,9 @@
 //!   connection (RFC 9110 section 9.2.2). Others fail, without counting against the circuit.
 //! - *The same on a new connection*: that is a failure. A safe method goes on to another origin, while the retry
 //!   budget lasts.
-//! - After a timeout, or after the first byte of an answer: never.
+//! - *The origin answered 502, 503 or 504*: the same. That counts against its circuit only while another origin could take
+//!   over, so visitors still get the maintenance page of the last one.
+//! - After a timeout, or after the first byte of any other answer: never.
 //!
 //! To make failures on reused connections rare, an idle connection is retired shortly before the origin's `Keep-Alive:
 //! timeout=N`, or when its close is seen.
@@ -35,7 +37,8 @@
 //! ## Edges
 //!
 //! The caller strips hop-by-hop fields and adds `Via`, `CDN-Loop` and `X-Forwarded-*`. This crate sets `Host` and the
-//! framing fields, and returns response fields as received. It knows nothing of caching.
+//! framing fields, and returns response fields as received, except for the origin's own name (`relocate`). It knows
+//! nothing of caching.
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
@@ -43,6 +46,7 @@ mod breaker;
 mod budget;
 mod connections;
 mod dial;
+mod digest;
 mod error;
 mod exchange;
 mod framing;
@@ -54,8 +58,11 @@ mod member;
 mod metrics;
 mod pool;
 mod queue;
+mod redirects;
+mod relocate;
 mod request;
 mod response;
+mod s3;
 mod selection;
 mod settings;
 mod stream;
@@ -70,5 +77,6 @@ pub use metrics::{Usage, UsageMeter};
 pub use pool::{OriginHealth, Pool};
 pub use request::Request;
 pub use response::{Response, ResponseBody};
+pub use s3::S3Credentials;
 pub use settings::{HealthSettings, OriginSettings, PoolSettings, Sni};
 pub use starling_base::handler::{BoxError, Interim, RequestBody, Tunnel};

@@ -13,13 +13,21 @@ use super::{
     last_error::LastError,
     metrics::Counters,
     queue::{FairQueue, Permit},
+    relocate::Names,
     request::{Progress, TrackedBody, empty},
     response::{Open, Response, ResponseBody},
+    s3::S3Credentials,
     target::Outgoing,
 };
 use http::{StatusCode, header};
 use parking_lot::Mutex;
-use std::{net::IpAddr, pin::pin, sync::Arc, time::Duration};
+use std::{
+    borrow::Cow,
+    net::IpAddr,
+    pin::pin,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 use tokio::{
     sync::mpsc,
     time::{Instant, timeout_at},
@@ -41,6 +49,8 @@ pub(super) struct Member {
     pub(super) head_timeout: Duration,
     pub(super) body_idle_timeout: Duration,
     pub(super) keep_alive: Duration,
+    pub(super) s3: Option<S3Credentials>,
+    pub(super) has_host_header: bool,
 }
 
 /// A request's state across retries.
@@ -52,6 +62,8 @@ pub(super) struct Attempt<'a> {
     pub(super) client: IpAddr,
     pub(super) interim: Option<mpsc::Sender<Interim>>,
     pub(super) budget: &'a Mutex<Budget>,
+    /// Whether another origin could take over from the one that is asked.
+    pub(super) has_alternative: bool,
 }
 
 /// A failure at one origin.
@@ -98,11 +110,14 @@ impl ActiveRequest {
         self.member.failed(error);
     }
 
-    /// Records a response head. Any status counts as a success and completes a probe.
-    fn answered(&mut self, after: Duration) {
+    /// Records a response head, which completes a probe.
+    fn answered(&mut self, after: Duration, is_failure: bool) {
         self.member.counters.answered(after);
         self.member.last_error.over();
-        self.member.breaker.lock().succeeded(self.admission);
+        match is_failure {
+            true => self.member.breaker.lock().failed(self.admission, Instant::now()),
+            false => self.member.breaker.lock().succeeded(self.admission),
+        }
         self.admission = Admission::Pass;
     }
 }
@@ -121,6 +136,19 @@ impl Member {
         self.queue.inside() + self.queue.waiting()
     }
 
+    /// The request as this origin gets it: below its base path, and signed if it is a private bucket.
+    pub(super) fn address<'a>(&self, outgoing: &'a Outgoing) -> Result<Cow<'a, Outgoing>, FetchErrorKind> {
+        let place = &self.connections.place;
+        let mut outgoing = outgoing.below(&place.base)?;
+        let Some(credentials) = &self.s3 else { return Ok(outgoing) };
+        // A store may take the bucket from `Host`, which visitors must not choose.
+        if !self.has_host_header {
+            outgoing.to_mut().authority = place.authority.clone();
+        }
+        let unix_s = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
+        Ok(credentials.sign(&outgoing, unix_s).map_or(outgoing, Cow::Owned))
+    }
+
     /// Sends the request to this origin and waits for the response head.
     pub(super) async fn visit(self: &Arc<Self>, attempt: &mut Attempt<'_>) -> Result<Response, Failed> {
         let mut visit = self.enter(attempt.client).await.map_err(|kind| {
@@ -129,8 +157,7 @@ impl Member {
             Failed { error, reach: SendState::Unsent }
         })?;
         self.counters.asked();
-        let place = &self.connections.place;
-        let outgoing = attempt.outgoing.below(&place.base).map_err(|kind| {
+        let outgoing = self.address(attempt.outgoing).map_err(|kind| {
             let error = FetchError::new(kind, &self.url);
             Failed { error, reach: SendState::Sent }
         })?;
@@ -155,11 +182,14 @@ impl Member {
             let started = Instant::now();
             let lost = match self.ask(&mut connection, &outgoing, attempt).await {
                 Ok(response) if is_alone && response.status() == StatusCode::SWITCHING_PROTOCOLS => {
-                    visit.answered(started.elapsed());
+                    visit.answered(started.elapsed(), false);
                     return self.switch(response, connection, visit);
                 }
                 Ok(response) => {
-                    visit.answered(started.elapsed());
+                    visit.answered(
+                        started.elapsed(),
+                        attempt.has_alternative && is_unavailable(response.status()),
+                    );
                     return self.accept(response, &outgoing, connection, visit);
                 }
                 Err(lost) => lost,
@@ -276,7 +306,7 @@ impl Member {
         if let Incoming::Http1(body) = &mut incoming {
             body.frame(framing);
         }
-        self.connections.place.relocate(&mut head.headers);
+        Names::of(&self.connections.place, outgoing).relocate(&mut head.headers);
         let idle_max = framing::keep_alive(&head.headers, self.keep_alive);
         let open = Open { connection, idle_max, visit };
         Ok(Response {
@@ -287,6 +317,11 @@ impl Member {
             complete_by_close: framing == Framing::Close,
         })
     }
+}
+
+/// Whether a web server says that the application behind it does not work.
+pub(super) fn is_unavailable(status: StatusCode) -> bool {
+    matches!(status.as_u16(), 502..=504)
 }
 
 /// Waits for the response head. `head_timeout` counts from the origin's last progress.

@@ -1,16 +1,17 @@
 //! The pool of a service's origins.
 
 use super::{
-    breaker::Breaker,
+    breaker::{Breaker, Circuit},
     budget::Budget,
     connections::Connections,
     error::{FetchError, FetchErrorKind, PoolError},
     exchange::SendState,
     health_check::{self, HealthState},
     last_error::LastError,
-    member::{Attempt, Failed, Member},
+    member::{Attempt, Failed, Member, is_unavailable},
     metrics::Counters,
     queue::FairQueue,
+    redirects::Redirects,
     request::{Request, empty, take_in},
     response::Response,
     selection::{self, Candidate},
@@ -39,6 +40,7 @@ struct Inner {
     budget: Mutex<Budget>,
     host_header: Option<Authority>,
     health: Option<HealthSettings>,
+    redirects: Option<Redirects>,
 }
 
 #[derive(Clone, Debug, serde::Serialize)]
@@ -96,15 +98,28 @@ impl Pool {
                 head_timeout: settings.head_timeout,
                 body_idle_timeout: settings.body_idle_timeout,
                 keep_alive: settings.keep_alive,
+                s3: settings.s3.clone(),
+                has_host_header: host_header.is_some(),
             }));
         }
         let budget = Mutex::new(Budget::new(settings.retry_percent));
-        Ok(Pool(Arc::new(Inner { members, budget, host_header, health: settings.health })))
+        let redirects = Redirects::of(&settings);
+        Ok(Pool(Arc::new(Inner { members, budget, host_header, health: settings.health, redirects })))
     }
 
     /// Sends a request, with failover where that is safe (see the module docs). Resolves at the response head. Dropping
     /// the future cancels the request.
-    pub async fn fetch(&self, mut request: Request) -> Result<Response, FetchError> {
+    pub async fn fetch(&self, request: Request) -> Result<Response, FetchError> {
+        let client = request.client;
+        let (response, outgoing) = self.ask(request).await?;
+        match &self.0.redirects {
+            Some(redirects) => Box::pin(redirects.follow(response, &outgoing, client)).await,
+            None => Ok(response),
+        }
+    }
+
+    /// The same without following redirects. It also returns what was sent.
+    pub(super) async fn ask(&self, mut request: Request) -> Result<(Response, Outgoing), FetchError> {
         let inner = &*self.0;
         let nobody = Arc::<str>::default;
         let outgoing = Outgoing::new(&mut request, inner.host_header.as_ref())
@@ -120,13 +135,14 @@ impl Pool {
             client: listen::client(request.client),
             interim: request.interim,
             budget: &inner.budget,
+            has_alternative: false,
         };
         inner.budget.lock().earn();
         let mut tried = vec![false; inner.members.len()];
-        let mut failed: Option<Failed> = None;
+        let mut last: Option<Result<Response, Failed>> = None;
         while let Some(chosen) = inner.choose(&tried) {
-            if let Some(failed) = &failed {
-                if !may_go_on(failed, &attempt) {
+            if let Some(last) = &last {
+                if !may_go_on(last, &attempt) {
                     break;
                 }
                 if attempt.body.is_none() {
@@ -135,16 +151,22 @@ impl Pool {
                 inner.members[chosen].counters.retries.increment();
             }
             tried[chosen] = true;
+            attempt.has_alternative = inner.has_alternative(chosen);
             match inner.members[chosen].visit(&mut attempt).await {
-                Ok(response) => return Ok(response),
-                Err(lost) => failed = Some(lost),
+                Ok(response) if !is_unavailable(response.status) => return Ok((response, outgoing)),
+                // An origin's own error page is better than none.
+                Err(_) if matches!(last, Some(Ok(_))) => {}
+                visited => last = Some(visited),
             }
         }
-        Err(match failed {
-            Some(failed) => failed.error,
-            None if inner.members.is_empty() => FetchError::new(FetchErrorKind::NoHealthyOrigin, &nobody()),
-            None => FetchError::new(FetchErrorKind::CircuitOpen, &inner.members[0].url),
-        })
+        match last {
+            Some(Ok(response)) => Ok((response, outgoing)),
+            Some(Err(failed)) => Err(failed.error),
+            None if inner.members.is_empty() => {
+                Err(FetchError::new(FetchErrorKind::NoHealthyOrigin, &nobody()))
+            }
+            None => Err(FetchError::new(FetchErrorKind::CircuitOpen, &inner.members[0].url)),
+        }
     }
 
     /// Adds the load on its origins to `meter` from now on.
@@ -187,6 +209,9 @@ impl Pool {
 
     /// Starts the background tasks: health checks, if configured, and pruning of idle connections.
     pub fn spawn_health_checks(&self, tracker: &TaskTracker, stop: CancellationToken) {
+        if self.0.redirects.is_some() {
+            tracker.spawn(stop.clone().run_until_cancelled_owned(prune_redirects(self.clone())));
+        }
         for member in &self.0.members {
             tracker.spawn(stop.clone().run_until_cancelled_owned(prune(member.clone())));
             if let Some(health) = self.0.health.clone() {
@@ -198,6 +223,15 @@ impl Pool {
 }
 
 impl Inner {
+    /// Whether another origin than this one is in good order.
+    fn has_alternative(&self, chosen: usize) -> bool {
+        let is_well = |member: &Member| {
+            member.health_state.lock().healthy()
+                && matches!(member.breaker.lock().circuit(), Circuit::Closed { .. })
+        };
+        self.members.iter().enumerate().any(|(index, member)| index != chosen && is_well(member))
+    }
+
     fn choose(&self, tried: &[bool]) -> Option<usize> {
         let now = Instant::now();
         let candidate = |(member, tried): (&Arc<Member>, &bool)| Candidate {
@@ -213,8 +247,9 @@ impl Inner {
 }
 
 /// Whether a failed request may fail over to another origin.
-fn may_go_on(failed: &Failed, attempt: &Attempt<'_>) -> bool {
+fn may_go_on(last: &Result<Response, Failed>, attempt: &Attempt<'_>) -> bool {
     let another_time = || attempt.budget.lock().spend();
+    let Err(failed) = last else { return attempt.outgoing.is_safe_and_bodyless() && another_time() };
     match failed.reach {
         SendState::Unsent => failed.error.kind != FetchErrorKind::QueueTimeout,
         SendState::Refused | SendState::Dropped => another_time(),
@@ -232,14 +267,24 @@ async fn prune(member: Arc<Member>) {
     }
 }
 
+async fn prune_redirects(pool: Pool) {
+    loop {
+        tokio::time::sleep(PRUNE_EVERY).await;
+        for other in pool.0.redirects.iter().flat_map(Redirects::pools) {
+            other.0.members.iter().for_each(|member| member.connections.prune(Instant::now()));
+        }
+    }
+}
+
 async fn watch(member: Arc<Member>, host: Option<String>, settings: HealthSettings) {
-    let own = member.url.split_once("://").and_then(|(_, rest)| rest.split('/').next()).unwrap_or("");
+    let own = member.connections.place.authority.as_str();
     let Some(outgoing) = check_request(&settings.path, host.as_deref().unwrap_or(own)) else { return };
-    let Ok(outgoing) = outgoing.below(&member.connections.place.base) else { return };
+
     let mut ticks = interval(settings.interval.max(Duration::from_millis(10)));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
+        let Ok(outgoing) = member.address(&outgoing) else { return };
         let found = health_check::check(&member, &outgoing, &settings).await;
         let cause = found.as_ref().err().cloned();
         if member.health_state.lock().record(found, &settings) {

@@ -2,7 +2,8 @@
 
 use super::{
     BoxError, Tunnel,
-    error::{FetchError, FetchErrorKind},
+    digest::DigestCheck,
+    error::{BadResponse, FetchError, FetchErrorKind},
     exchange::{Connection, Incoming},
     member::ActiveRequest,
 };
@@ -32,6 +33,7 @@ pub struct ResponseBody {
     idle_timeout: Duration,
     origin: Arc<str>,
     trailers: Option<HeaderMap>,
+    digest: Option<Box<DigestCheck>>,
     state: State,
 }
 
@@ -61,14 +63,19 @@ impl ResponseBody {
     pub(super) fn new(incoming: Incoming, idle_timeout: Duration, open: Open) -> Self {
         let origin = open.visit.origin().clone();
         let state = State::Open(Box::new(open));
-        let mut body = Self { incoming, idle_timeout, origin, trailers: None, state };
+        let mut body = Self { incoming, idle_timeout, origin, trailers: None, digest: None, state };
         body.end_if_over();
         body
     }
 
     pub(super) fn switched(incoming: Incoming, origin: Arc<str>, tunnel: Tunnel) -> Self {
         let state = State::Switched(Box::new(Mutex::new(tunnel)));
-        Self { incoming, idle_timeout: Duration::ZERO, origin, trailers: None, state }
+        Self { incoming, idle_timeout: Duration::ZERO, origin, trailers: None, digest: None, state }
+    }
+
+    /// Makes the body end in an error, instead of its last bytes, if it differs from a digest in its head.
+    pub fn verify_digest(&mut self, status: StatusCode, headers: &HeaderMap) {
+        self.digest = DigestCheck::of(status, headers).map(Box::new);
     }
 
     /// Whether it ended with the head, and nothing is to come.
@@ -93,10 +100,18 @@ impl ResponseBody {
             match timeout(self.idle_timeout, self.incoming.frame(&mut open.connection)).await {
                 Err(_) => return Some(Err(self.fail(FetchErrorKind::BodyIdleTimeout, None))),
                 Ok(Some(Err((kind, error)))) => return Some(Err(self.fail(kind, Some(error)))),
-                Ok(None) => self.end(),
+                Ok(None) => {
+                    if let Err(error) = self.check(&[], true) {
+                        return Some(Err(error));
+                    }
+                    self.end();
+                }
                 Ok(Some(Ok(frame))) => match frame.into_data() {
                     Ok(bytes) => {
                         open.visit.received(bytes.len());
+                        if let Err(error) = self.check(&bytes, self.incoming.is_end_stream()) {
+                            return Some(Err(error));
+                        }
                         self.end_if_over();
                         if !bytes.is_empty() {
                             return Some(Ok(bytes));
@@ -112,6 +127,13 @@ impl ResponseBody {
     /// The trailer fields, once the body has ended.
     pub fn trailers(&mut self) -> Option<HeaderMap> {
         self.trailers.take()
+    }
+
+    fn check(&mut self, bytes: &[u8], is_end: bool) -> Result<(), FetchError> {
+        match self.digest.as_mut().is_none_or(|digest| digest.accepts(bytes, is_end)) {
+            true => Ok(()),
+            false => Err(self.fail(FetchErrorKind::BadResponse(BadResponse::Digest), None)),
+        }
     }
 
     fn end_if_over(&mut self) {

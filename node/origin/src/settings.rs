@@ -5,7 +5,13 @@ use std::{path::PathBuf, time::Duration};
 use http::Uri;
 use starling_proto::settings::{Format, Section, formats};
 
-const ORIGIN: &str = "`http://host:port`, `https://host:port` or `h2c://host:port`, perhaps with a path";
+use super::{redirects, s3::S3Credentials};
+
+const ORIGIN: &str =
+    "`http://host:port`, `https://host:port` or `h2c://host:port`, perhaps with a path, or `unix:/path`";
+
+const NO_FILES: &str = "a service of the whole mesh names no files: other nodes do not have them";
+pub(super) const UNIX: &str = "unix:";
 
 starling_proto::settings! {
     /// The origins of a service or route, and the connections to them.
@@ -33,12 +39,17 @@ starling_proto::settings! {
         queue_timeout as "origin.queue_timeout_ms": Duration = duration().default("30s"),
         /// Retries may make up this share of the recent requests.
         retry_percent as "origin.retry_percent": u32 = percent().default(20),
-        /// This many consecutive failures open an origin's circuit breaker.
+        /// This many consecutive failures open an origin's circuit breaker. While another origin is available, 502, 503
+        /// and 504 count as failures.
         breaker_failures as "origin.breaker_failures": u32 = number(1..=1_000_000).default(10),
         /// An open circuit breaker refuses requests for this long, and then lets one through as a probe.
         breaker_open as "origin.breaker_open_ms": Duration = duration().default("2s"),
         /// The node trusts these PEM certificates in addition to those of the system.
         ca_file as "origin.ca_file": Option<PathBuf> = file().optional(),
+        /// The node presents this PEM certificate chain to origins that ask for one.
+        client_cert_file as "origin.client_cert_file": Option<PathBuf> = file().optional(),
+        /// This is the private key of that certificate.
+        client_key_file as "origin.client_key_file": Option<PathBuf> = file().optional().shown("`client_cert_file`"),
         /// The node verifies the origin's certificate. `false` is meant for tests and causes a warning.
         tls_verify as "origin.tls_verify": bool = boolean().default(true),
         /// The node sends this as `Host`. An `--origin` that is given by name sets it to that name.
@@ -49,6 +60,10 @@ starling_proto::settings! {
         sni as "origin.sni": Sni = Format::new("`host`, `origin`, or a name", Sni::parse).default("host"),
         /// The node refuses a larger response head.
         head_bytes_max as "origin.head_bytes_max": usize = bytes(1 << 10..16 << 20).default("64KiB"),
+        /// The node follows the origin's redirects to these hosts, such as `"*.s3.amazonaws.com"` or
+        /// `"storage.internal:9000"`, and [stores the result](origins.md#redirects-to-storage) under the first URL.
+        follow_redirects as "origin.follow_redirects": Vec<String> = text().try_map(redirects::host_pattern).list(),
+        s3 as "origin.s3": Option<S3Credentials> = optional_table(),
         health: Option<HealthSettings> = optional_table(),
     }
     then Self::check;
@@ -58,8 +73,8 @@ starling_proto::settings! {
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct OriginSettings {
         /// The origin is at `http://host:port` (HTTP/1.1), `https://host:port` (HTTP/2 if it offers that) or
-        /// `h2c://host:port` (cleartext HTTP/2, as for gRPC). A path, as in `http://s3.example/bucket`, is prepended to
-        /// all targets, including health checks, and is removed from redirects.
+        /// `h2c://host:port` (cleartext HTTP/2, as for gRPC), or at the socket `unix:/run/app.sock`. A path, as in
+        /// `http://s3.example/bucket`, is prepended to all targets, including health checks, and is removed from redirects.
         url: String = text().try_map(|url| origin_url(&url)).required(),
         /// The healthy origins with the lowest number get all requests.
         priority: u32 = number(0..=1000).default(0),
@@ -114,13 +129,29 @@ impl PoolSettings {
             section
                 .problem("health.status_min", "the status is larger than `status_max`, so none is healthy");
         }
-        let Some(file) = &self.ca_file else { return };
-        if !section.allows_files() {
-            let message = "a service of the whole mesh names no files: other nodes do not have them; a service \
-                           with a `ca_file` is set in the file of each node";
-            section.problem("origin.ca_file", message);
-        } else if let Err(error) = std::fs::File::open(file) {
-            section.problem("origin.ca_file", format!("{file:?} cannot be read: {error}"));
+        section.needs("origin.client_key_file", "origin.client_cert_file", "`client_cert_file` is missing");
+        let is_local = |origin: &OriginSettings| origin.url.starts_with(UNIX);
+        if !section.allows_files() && self.origins.iter().any(is_local) {
+            section.problem(
+                "origins",
+                format!("{NO_FILES}; a service with a socket is set in the file of each node"),
+            );
+        }
+        for (key, file) in [
+            ("ca_file", &self.ca_file),
+            ("client_cert_file", &self.client_cert_file),
+            ("client_key_file", &self.client_key_file),
+        ] {
+            let Some(file) = file else { continue };
+            let path = format!("origin.{key}");
+            if !section.allows_files() {
+                section.problem(
+                    &path,
+                    format!("{NO_FILES}; a service with a `{key}` is set in the file of each node"),
+                );
+            } else if let Err(error) = std::fs::File::open(file) {
+                section.problem(&path, format!("{file:?} cannot be read: {error}"));
+            }
         }
     }
 }
@@ -153,6 +184,12 @@ fn origin_url(url: &str) -> Result<String, String> {
 
 /// Returns scheme, authority, and a path that does not end with `/`.
 fn normalise(url: &str) -> Result<String, &'static str> {
+    if let Some(path) = url.strip_prefix(UNIX) {
+        return match path.trim_start_matches('/') {
+            rest if rest.is_empty() || rest == path => Err("the socket needs an absolute path"),
+            rest => Ok(format!("{UNIX}/{rest}")),
+        };
+    }
     let uri: Uri = url.parse().map_err(|_| "this is not a URL")?;
     let scheme = uri.scheme_str().ok_or("the scheme is missing")?;
     if !matches!(scheme, "http" | "https" | "h2c") {

@@ -3,6 +3,7 @@
 use super::{
     error::{FetchErrorKind, PoolError},
     request::Request,
+    settings::UNIX,
 };
 use bytes::BytesMut;
 use http::{
@@ -10,9 +11,9 @@ use http::{
     uri::{self, PathAndQuery, Scheme},
 };
 use starling_proto::Authority;
-use std::borrow::Cow;
+use std::{borrow::Cow, path::PathBuf};
 
-/// An origin's address, parsed from `scheme://host[:port][/path]`.
+/// An origin's address, parsed from `scheme://host[:port][/path]` or `unix:/path`.
 #[derive(Clone, Debug)]
 pub(super) struct OriginUrl {
     pub(super) tls: bool,
@@ -23,10 +24,17 @@ pub(super) struct OriginUrl {
     pub(super) port: u16,
     /// The prefix of all targets: empty, or a path without a trailing `/`.
     pub(super) base: String,
+    /// The Unix socket that stands in for host and port.
+    pub(super) socket: Option<PathBuf>,
+    /// Host and port as they were written.
+    pub(super) authority: uri::Authority,
 }
 
 impl OriginUrl {
     pub(super) fn parse(url: &str) -> Result<Self, PoolError> {
+        if let Some(path) = url.strip_prefix(UNIX) {
+            return Ok(Self { socket: Some(path.into()), ..Self::parse("http://localhost")? });
+        }
         let refused = || PoolError::Url(url.to_owned());
         let uri: Uri = url.parse().map_err(|_| refused())?;
         let tls = match uri.scheme_str() {
@@ -50,38 +58,9 @@ impl OriginUrl {
             host: Authority::split(authority.host()).unbracketed_host().to_owned(),
             port,
             base,
+            socket: None,
+            authority: authority.clone(),
         })
-    }
-
-    /// Strips the base path, which clients do not see, from a response's locations.
-    pub(super) fn relocate(&self, headers: &mut HeaderMap) {
-        if self.base.is_empty() {
-            return;
-        }
-        for name in [header::LOCATION, header::CONTENT_LOCATION] {
-            let found = headers.get(&name).and_then(|value| value.to_str().ok());
-            let outside = found.and_then(|found| self.outside(found)).and_then(|path| path.parse().ok());
-            if let Some(outside) = outside {
-                headers.insert(name, outside);
-            }
-        }
-    }
-
-    /// Maps an origin location to its public path; `None` if it is relative or points elsewhere.
-    fn outside<'a>(&self, location: &'a str) -> Option<&'a str> {
-        let path = match location.parse::<Uri>().ok()?.into_parts() {
-            parts if parts.scheme.is_none() => location,
-            parts => {
-                let authority = parts.authority?;
-                let is_tls = parts.scheme == Some(Scheme::HTTPS);
-                let port = authority.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
-                let is_here = is_tls == self.tls
-                    && port == self.port
-                    && Authority::split(authority.host()).unbracketed_host().eq_ignore_ascii_case(&self.host);
-                location.split_once("://").filter(|_| is_here)?.1.strip_prefix(authority.as_str())?
-            }
-        };
-        path.strip_prefix(self.base.as_str()).filter(|rest| rest.starts_with('/') && !rest.starts_with("//"))
     }
 }
 
@@ -100,9 +79,11 @@ fn is_host(authority: &uri::Authority) -> bool {
 #[derive(Clone, Debug)]
 pub(super) struct Outgoing {
     pub(super) method: Method,
-    target: PathAndQuery,
+    pub(super) target: PathAndQuery,
     pub(super) authority: uri::Authority,
-    headers: HeaderMap,
+    /// The host that the client asked for.
+    pub(super) public_host: String,
+    pub(super) headers: HeaderMap,
     body_bytes: Option<u64>,
     /// The protocol to upgrade to.
     pub(super) upgrade: Option<HeaderValue>,
@@ -133,6 +114,7 @@ impl Outgoing {
             method: request.method.clone(),
             target,
             authority,
+            public_host: std::mem::take(&mut request.host),
             headers,
             body_bytes: request.body_bytes,
             upgrade: request.upgrade.take(),
@@ -257,25 +239,6 @@ mod tests {
             ["example.com", "ftp://h", "http://h/a?q", "http://u@h", "http://", "http://h:x", "http://h?q"]
         {
             assert!(OriginUrl::parse(bad).is_err(), "{bad}");
-        }
-    }
-
-    #[test]
-    fn the_origins_own_path_does_not_show_in_redirects() {
-        let place = OriginUrl::parse("http://s3.example/bucket/").expect("parses");
-        for (location, seen) in [
-            ("/bucket/a/", "/a/"),
-            ("http://S3.example:80/bucket/a?b=/bucket/", "/a?b=/bucket/"),
-            ("/buckets/a", "/buckets/a"),
-            ("/bucket", "/bucket"),
-            ("/bucket//evil.example/", "/bucket//evil.example/"),
-            ("https://s3.example/bucket/a", "https://s3.example/bucket/a"),
-            ("http://other.example/bucket/a", "http://other.example/bucket/a"),
-            ("a/", "a/"),
-        ] {
-            let mut headers = HeaderMap::from_iter([(header::LOCATION, HeaderValue::from_static(location))]);
-            place.relocate(&mut headers);
-            assert_eq!(headers[header::LOCATION], seen);
         }
     }
 }

@@ -20,6 +20,7 @@ use rustls::{
     },
     crypto::{CryptoProvider, aws_lc_rs},
     server::ParsedCertificate,
+    sign::{CertifiedKey, SingleCertAndKey},
 };
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use starling_base::pem;
@@ -46,18 +47,20 @@ static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(aws_lc_rs::default_provider()));
 
-/// A pool's trust anchors.
+/// A pool's trust anchors and its client certificate.
 pub(super) struct Trust {
     provider: Arc<CryptoProvider>,
     roots: Arc<RootCertStore>,
     /// The operator's certificates, which may be those of the origins themselves.
     listed: Arc<[CertificateDer<'static>]>,
     is_verified: bool,
+    client: Option<Arc<SingleCertAndKey>>,
 }
 
 /// TLS with one origin.
 pub(super) struct Tls {
     config: ConfigBuilder<ClientConfig, WantsClientCert>,
+    client: Option<Arc<SingleCertAndKey>>,
     /// Without HTTP/2, and with it. They are made on first use, because their session cache takes more memory than all the rest
     /// of a service.
     connectors: OnceLock<[TlsConnector; 2]>,
@@ -78,7 +81,17 @@ impl Trust {
         } else if let Some(path) = &settings.ca_file {
             listed = read_file(path, Arc::make_mut(&mut roots))?;
         }
-        Ok(Self { provider, roots, listed: listed.into(), is_verified: settings.tls_verify })
+        let client = settings
+            .client_cert_file
+            .as_ref()
+            .map(|chain| client_certificate(chain, settings.client_key_file.as_ref().unwrap_or(chain)));
+        Ok(Self {
+            provider,
+            roots,
+            listed: listed.into(),
+            is_verified: settings.tls_verify,
+            client: client.transpose()?,
+        })
     }
 }
 
@@ -111,13 +124,16 @@ impl Tls {
             .with_safe_default_protocol_versions()?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
-        Ok(Self { config, connectors: OnceLock::new(), own, fixed })
+        Ok(Self { config, client: trust.client.clone(), connectors: OnceLock::new(), own, fixed })
     }
 
     /// The connector for HTTP/1.1 alone, or the one that prefers HTTP/2.
     pub(super) fn connector(&self, is_http1_only: bool) -> &TlsConnector {
         let [http1, both] = self.connectors.get_or_init(|| {
-            let mut http1 = self.config.clone().with_no_client_auth();
+            let mut http1 = match &self.client {
+                Some(client) => self.config.clone().with_client_cert_resolver(Arc::clone(client) as _),
+                None => self.config.clone().with_no_client_auth(),
+            };
             http1.alpn_protocols = vec![b"http/1.1".to_vec()];
             let mut both = http1.clone();
             both.alpn_protocols.insert(0, b"h2".to_vec());
@@ -154,6 +170,16 @@ fn read_file(path: &Path, roots: &mut RootCertStore) -> Result<Vec<CertificateDe
         roots.add(certificate.clone()).map_err(|e| failed(e.to_string()))?;
     }
     Ok(found)
+}
+
+fn client_certificate(chain: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, PoolError> {
+    let failed =
+        |path: &Path, why: String| PoolError::ClientCertificate { path: path.display().to_string(), why };
+    let certificates = pem::certificates(chain).map_err(|error| failed(chain, error.to_string()))?;
+    let secret = pem::key(key).map_err(|error| failed(key, error.to_string()))?;
+    let pair = CertifiedKey::from_der(certificates, secret, &PROVIDER)
+        .map_err(|error| failed(key, error.to_string()))?;
+    Ok(Arc::new(pair.into()))
 }
 
 /// Explains a handshake failure in terms of the operator's settings.

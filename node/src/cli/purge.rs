@@ -134,9 +134,7 @@ pub(super) async fn purge(options: PurgeOptions) -> Result<u8, ClientError> {
     let wait = Wait::from(options.wait);
     let mut urls = [options.urls, options.url].concat();
     if let Some(file) = &options.file {
-        let text = read_file(file)?;
-        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-        urls.extend(lines.map(str::to_owned));
+        urls.extend(urls_in(&read_file(file)?));
     }
     let client = Client::new(&options.client)?;
     let whole = PurgeBody {
@@ -194,6 +192,25 @@ pub(super) async fn purge(options: PurgeOptions) -> Result<u8, ClientError> {
         Some((failures, error)) if failures == count => Err(error),
         Some(_) => Ok(TIMED_OUT),
     }
+}
+
+/// The URLs of a list. Tabs, ` #` and a further URL end one. A number after a comma may be a column or a part of the URL,
+/// so both are purged.
+pub(super) fn urls_in(text: &str) -> Vec<String> {
+    let text = text.replace(" http://", "\thttp://").replace(" https://", "\thttps://");
+    let mut urls = Vec::new();
+    for line in text.split(['\n', '\r']).map(str::trim).filter(|line| !line.starts_with('#')) {
+        let line =
+            [" #", "\t#"].iter().filter_map(|mark| line.find(mark)).min().map_or(line, |at| &line[..at]);
+        let columns = line.split('\t').map(str::trim).enumerate();
+        for (_, url) in
+            columns.filter(|(at, column)| !column.is_empty() && (*at == 0 || column.contains("://")))
+        {
+            let first_column = url.rsplit_once(',').filter(|(_, last)| last.parse::<u64>().is_ok());
+            urls.extend([url].into_iter().chain(first_column.map(|(url, _)| url)).map(str::to_owned));
+        }
+    }
+    urls
 }
 
 /// Returns the host if it is an IP address or `localhost` without a port. Test sites rarely use the default port.

@@ -59,8 +59,8 @@ fn all_problems_are_reported_together_in_file_order() {
         "site.toml:8:8: services[1].name: another service is called \"a\" already",
         "site.toml:9:10: services[1].hosts[0]: \"a.example\" belongs to the service \"a\" already",
         "site.toml:10:11: services[1].origins: no usable origin is left",
-        "site.toml:10:12: services[1].origins[0]: found \"ftp://x\", but an origin is `http://host:port`, `https://host:port` or `h2c://host:port`, perhaps with a path: the scheme is another one",
-        "site.toml:10:23: services[1].origins[1]: found \"http://x:0\", but an origin is `http://host:port`, `https://host:port` or `h2c://host:port`, perhaps with a path: a port is a number from 1 to 65535",
+        "site.toml:10:12: services[1].origins[0]: found \"ftp://x\", but an origin is `http://host:port`, `https://host:port` or `h2c://host:port`, perhaps with a path, or `unix:/path`: the scheme is another one",
+        "site.toml:10:23: services[1].origins[1]: found \"http://x:0\", but an origin is `http://host:port`, `https://host:port` or `h2c://host:port`, perhaps with a path, or `unix:/path`: a port is a number from 1 to 65535",
         "site.toml:11:24: services[1].origin.retry_percent: found 101, but this is a whole number from 0 to 100",
     ];
     assert_eq!(found, expected);

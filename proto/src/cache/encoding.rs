@@ -7,7 +7,7 @@ use http::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::packed::Lines;
+use super::{packed::Lines, precondition};
 use crate::FieldList;
 
 /// Fields that are digests of the very bytes that compression changes (RFC 9530 and what it replaced).
@@ -142,10 +142,7 @@ pub fn mark_encoded(fields: &mut FieldList, coding: Coding) {
     }
     fields.set("content-encoding", coding.as_str());
     DIGESTS.into_iter().chain(["content-length", "accept-ranges"]).for_each(|name| fields.remove(name));
-    // RFC 9110 section 8.8.3.3: bytes that differ need a strong tag that differs; a weak one may stay.
-    if let Some(etag) = fields.get("etag").filter(|etag| !etag.starts_with(b"W/")) {
-        fields.set("etag", [b"W/", etag].concat());
-    }
+    precondition::weaken_etag(fields);
 }
 
 /// Makes `Vary` name `Accept-Encoding`, unless it does or is `*`.
@@ -400,7 +397,7 @@ mod tests {
             fields.map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)));
         let encoded = encoded_headers(&headers.into_iter().collect(), Coding::Brotli);
         let expected = [
-            ("etag", "W/\"a\""),
+            ("etag", "W/\"a-starling\""),
             ("content-type", "text/html"),
             ("content-encoding", "br"),
             ("vary", "Accept-Encoding"),

@@ -11,11 +11,16 @@ use super::{
     fields,
     head::{Lifetime, LifetimeSource},
     path::{Reading, Readings},
+    policy::TtlOverride,
 };
 use crate::UnixMs;
 
-/// Statuses that an override without a list of statuses covers.
-const OVERRIDE_STATUSES: [u16; 8] = [200, 203, 206, 300, 301, 308, 404, 410];
+/// Statuses that an override without a list of statuses covers. A missing file must not stay missing as long as the file
+/// would stay.
+const OVERRIDE_STATUSES: [u16; 6] = [200, 203, 206, 300, 301, 308];
+
+/// The longest lifetime that is assumed for an error.
+const ERROR_GUESS_MAX_MS: u64 = 10_000;
 
 /// `corrected_initial_age` of RFC 9111 section 4.2.3, in milliseconds.
 ///
@@ -38,8 +43,10 @@ pub fn lifetime(
     response_ms: UnixMs,
     policy: &Policy,
 ) -> Lifetime {
+    let guess_max_ms = if status.as_u16() >= 400 { ERROR_GUESS_MAX_MS } else { u64::MAX };
+    let guessed = || implicit(status, headers, governing, response_ms, policy);
     explicit(headers, governing, response_ms)
-        .or_else(|| implicit(status, headers, governing, response_ms, policy))
+        .or_else(|| guessed().map(|guess| Lifetime { ms: guess.ms.min(guess_max_ms), ..guess }))
         .unwrap_or(Lifetime { ms: 0, source: LifetimeSource::Unsaid })
 }
 
@@ -48,20 +55,35 @@ pub fn lifetime(
 /// Every reading of the path needs an override, and the shortest counts. A lifetime of 0 protects, so one reading is
 /// enough for it.
 pub fn overridden(status: StatusCode, path: &str, is_visitors: bool, policy: &Policy) -> Option<Lifetime> {
+    override_for(status, path, is_visitors, policy).map(|(lifetime, _)| lifetime)
+}
+
+/// [`overridden`], and whether the override of every reading ignores `no-cache`.
+pub(super) fn override_for(
+    status: StatusCode,
+    path: &str,
+    is_visitors: bool,
+    policy: &Policy,
+) -> Option<(Lifetime, bool)> {
     let lines = policy.ttl_override.iter().filter(|line| {
-        let statuses = if line.statuses.is_empty() { &OVERRIDE_STATUSES[..] } else { &line.statuses };
-        statuses.contains(&status.as_u16()) && !(line.spares_visitors && is_visitors)
+        let has_status = match &line.statuses[..] {
+            [] => line.ttl_ms == 0 || OVERRIDE_STATUSES.contains(&status.as_u16()),
+            statuses => statuses.contains(&status.as_u16()),
+        };
+        has_status && !(line.spares_visitors && is_visitors)
     });
     lines.clone().next()?;
     let readings = Readings::of(path);
-    let ttl_ms = |reading: Reading<'_>| {
-        lines.clone().find(|line| reading.starts_with(&line.path_prefix)).map(|line| line.ttl_ms)
+    let line_of = |reading: Reading<'_>| lines.clone().find(|line| reading.starts_with(&line.path_prefix));
+    let (mut ms, mut ignores_no_cache) = (u64::MAX, true);
+    let mut note = |line: &TtlOverride| {
+        ms = ms.min(line.ttl_ms);
+        ignores_no_cache &= line.ignore_no_cache;
     };
-    let mut ms = u64::MAX;
-    if !readings.all(|reading| ttl_ms(reading).inspect(|ttl_ms| ms = ms.min(*ttl_ms)).is_some()) {
-        ms = readings.any(|reading| ttl_ms(reading) == Some(0)).then_some(0)?;
+    if !readings.all(|reading| line_of(reading).map(&mut note).is_some()) {
+        ms = readings.any(|reading| line_of(reading).is_some_and(|line| line.ttl_ms == 0)).then_some(0)?;
     }
-    Some(Lifetime { ms, source: LifetimeSource::Override })
+    Some((Lifetime { ms, source: LifetimeSource::Override }, ignores_no_cache && ms > 0))
 }
 
 /// The explicit lifetime (RFC 9111 section 4.2.1). An invalid `Expires` is in the past (section 5.3).

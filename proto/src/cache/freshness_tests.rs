@@ -76,8 +76,7 @@ fn a_heuristic_lifetime_is_a_bounded_tenth() {
 
 #[test]
 fn an_override_replaces_the_lifetime_of_what_it_covers() {
-    let line =
-        TtlOverride { path_prefix: "/a".to_owned(), statuses: vec![], ttl_ms: 5000, spares_visitors: false };
+    let line = TtlOverride { path_prefix: "/a".to_owned(), ttl_ms: 5000, ..TtlOverride::default() };
     let policy = Policy { ttl_override: vec![line], ..Policy::default() };
     let of = |status, lines: &[_]| stored_as(status, &[], lines, &policy).map(|head| head.lifetime.ms);
     assert_eq!(of(200, &[("cache-control", "max-age=60")]), Ok(5000));

@@ -92,8 +92,8 @@ pub enum StaleRule {
     /// Stale use is allowed.
     #[default]
     Allowed,
-    /// `s-maxage`, which implies `proxy-revalidate`: forbidden but for the windows that the origin itself
-    /// grants beside it by `stale-while-revalidate` and `stale-if-error`.
+    /// `s-maxage`, which implies `proxy-revalidate`: forbidden but for the windows that the origin or the
+    /// operator grants by `stale-while-revalidate` and `stale-if-error`.
     OnlyAsGranted,
     /// `proxy-revalidate`.
     ProxyRevalidate,

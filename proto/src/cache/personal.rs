@@ -19,6 +19,21 @@ use super::{
     validate,
 };
 
+/// The scripts, fonts and playlists among the subtypes of `application`.
+const STATIC_APPLICATIONS: [&str; 11] = [
+    "javascript",
+    "x-javascript",
+    "wasm",
+    "font-woff",
+    "font-woff2",
+    "x-font-woff",
+    "x-font-ttf",
+    "vnd.ms-fontobject",
+    "vnd.apple.mpegurl",
+    "x-mpegurl",
+    "dash+xml",
+];
+
 /// Returns the response fields that were not stored. Only the requesting client gets them.
 pub fn fields_of(stored: &StoredHead, answer: &HeaderMap) -> HeaderMap {
     let is_left_out = |name: &http::HeaderName| {
@@ -35,14 +50,29 @@ pub fn fields_of(stored: &StoredHead, answer: &HeaderMap) -> HeaderMap {
 /// Whether the content type may be personalised (documents and data), as opposed to a static asset. `None` if there is
 /// no type. The path is ignored because whoever sends a link controls its suffix.
 pub fn is_page(headers: &HeaderMap) -> Option<bool> {
+    is_page_for(headers, false)
+}
+
+/// For a request with a cookie, every type counts as a page that is not known to be static, such as an export.
+pub(super) fn is_page_for(headers: &HeaderMap, has_cookie: bool) -> Option<bool> {
     let media_type = headers.get(CONTENT_TYPE)?.as_bytes().to_ascii_lowercase();
     let essence = media_type.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
-    Some(match essence {
+    let is_static = match essence {
         b"" => return None,
-        b"image/svg+xml" => false,
-        b"text/html" | b"text/xml" | b"application/json" | b"application/pdf" | b"application/xml" => true,
-        _ => essence.ends_with(b"+json") || essence.ends_with(b"+xml"),
-    })
+        b"text/css" | b"text/javascript" | b"text/vtt" => true,
+        _ => match essence.strip_prefix(b"application/") {
+            Some(subtype) => STATIC_APPLICATIONS.iter().any(|known| known.as_bytes() == subtype),
+            None => ["image/", "font/", "video/", "audio/"]
+                .iter()
+                .any(|kind| essence.starts_with(kind.as_bytes())),
+        },
+    };
+    let is_document = matches!(
+        essence,
+        b"text/html" | b"text/xml" | b"application/json" | b"application/pdf" | b"application/xml"
+    ) || essence.ends_with(b"+json")
+        || essence.ends_with(b"+xml");
+    Some(!is_static && (has_cookie || is_document))
 }
 
 /// Whether an answer that set a cookie may not be given to others even without it.

@@ -51,8 +51,7 @@ fn a_response_that_sets_a_cookie_is_shared_only_if_the_origin_allows_it() {
 
 #[test]
 fn the_operator_has_the_last_word_on_answers_with_cookies() {
-    let line =
-        TtlOverride { path_prefix: "/".to_owned(), statuses: vec![], ttl_ms: 5_000, spares_visitors: false };
+    let line = TtlOverride { ttl_ms: 5_000, ..TtlOverride::default() };
     let of = |set_cookie, answer: &[_]| {
         let policy =
             Policy { store_set_cookie: set_cookie, ttl_override: vec![line.clone()], ..Policy::default() };
@@ -90,6 +89,7 @@ fn documents_and_data_are_made_for_who_asks() {
         ("application/xhtml+xml", Some(true)),
         ("application/vnd.api+json; charset=utf-8", Some(true)),
         ("text/plain", Some(false)),
+        ("application/dash+xml", Some(false)),
         ("Text/CSS", Some(false)),
         ("application/javascript", Some(false)),
         ("image/svg+xml", Some(false)),
@@ -99,6 +99,23 @@ fn documents_and_data_are_made_for_who_asks() {
         assert_eq!(is_page(&headers(&[("content-type", media_type)])), page, "{media_type}");
     }
     assert_eq!(is_page(&HeaderMap::new()), None);
+}
+
+#[test]
+fn only_static_types_are_shared_for_a_request_with_a_cookie() {
+    for (media_type, is_shared) in [
+        ("text/csv", false),
+        ("text/plain", false),
+        ("application/zip", false),
+        ("font/woff2", true),
+        ("application/x-mpegURL", true),
+    ] {
+        let kind = ("content-type", media_type);
+        for answer in [&[kind, MODIFIED][..], &[kind, control("max-age=60"), ("set-cookie", "a=1")]] {
+            let stored = stored_as(200, &[("cookie", "sid=alice")], answer, &Policy::default());
+            assert_eq!(stored.is_ok(), is_shared, "{answer:?}");
+        }
+    }
 }
 
 /// Alice's page, which said nothing of caching, was a hit for the next visitor for a tenth of its age.

@@ -9,17 +9,17 @@ crate::settings! {
     #[derive(Clone, Debug, PartialEq)]
     pub struct Policy {
         /// This is the lifetime of a response that states none and has no `Last-Modified`. With 0, such a response is
-        /// not reused.
+        /// not reused. An error gets at most 10 seconds.
         default_ttl_ms: u64 = millis(..).default(0),
         ttl_override: Vec<TtlOverride> = tables(),
-        /// The heuristic lifetime is this share of the time since `Last-Modified` (RFC 9111 section 4.2.2). HTML, JSON,
-        /// XML and PDF that were requested with a `Cookie` have none.
+        /// The heuristic lifetime is this share of the time since `Last-Modified` (RFC 9111 section 4.2.2). A
+        /// [page](caching.md#cookies) that was requested with a `Cookie` has none, and an error at most 10 seconds.
         heuristic_percent: u64 = percent().default(10),
         /// No heuristic lifetime is longer.
         heuristic_max_ms: u64 = millis(..).default("1d"),
-        /// This applies when the origin sends no `stale-while-revalidate`.
+        /// This applies when the origin sends no `stale-while-revalidate`, also beside `s-maxage`.
         stale_while_revalidate_ms: u64 = millis(..).default(0),
-        /// This applies when the origin sends no `stale-if-error`.
+        /// This applies when the origin sends no `stale-if-error`, also beside `s-maxage`.
         stale_if_error_ms: u64 = millis(..).default(0),
         /// The node serves a stale response for this long while the origin is unreachable (RFC 9111 section 4.2.4).
         stale_when_disconnected_ms: u64 = millis(..).default("1d"),
@@ -33,7 +33,7 @@ crate::settings! {
         /// This decides whether a response with `Set-Cookie` is stored. The cookie itself is never stored and goes only
         /// to the visitor whose request fetched it.
         ///
-        /// With `store_set_cookie = "if-explicit"`, the node stores HTML, JSON, XML and PDF if the origin sends
+        /// With `store_set_cookie = "if-explicit"`, the node stores a [page](caching.md#cookies) if the origin sends
         /// `public`, `s-maxage`, `CDN-Cache-Control` or `Surrogate-Control`. For other files, `max-age`, `Expires` or a
         /// `ttl_override` is also enough. With `"always"`, it stores whatever it would store without the cookie.
         store_set_cookie: SetCookie = choice(&[
@@ -46,15 +46,17 @@ crate::settings! {
     }
 
     /// An override replaces the origin's lifetime. It never applies to `private` or `no-store` responses, nor to pages
-    /// with `Set-Cookie`, and `no-cache` stays in force.
+    /// with `Set-Cookie`.
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub struct TtlOverride {
         /// The override applies to paths that begin with this in [every reading](caching.md#how-rules-read-a-path).
         path_prefix: String = url_path().default("/"),
         /// The override applies to these statuses.
-        statuses: Vec<u16> = number(200..=599).list().shown("200, 203, 206, 300, 301, 308, 404, 410"),
-        /// Matching responses are fresh for this long.
+        statuses: Vec<u16> = number(200..=599).list().shown("200, 203, 206, 300, 301, 308; all with `ttl_ms = 0`"),
+        /// Matching responses are fresh for this long after they arrive, whatever their `Age` and `Date` say.
         ttl_ms: u64 = millis(..).required(),
+        /// The lifetime also holds for responses with `no-cache`, such as live playlists. Clients still get that directive.
+        ignore_no_cache: bool = boolean().default(false),
         /// The override skips pages that were requested with a cookie. A rule for file endings needs this, because an
         /// origin may answer `/account/x.css` with the account page.
         spares_visitors: bool = internal(|| false),

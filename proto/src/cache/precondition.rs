@@ -13,6 +13,9 @@ use http::{
 use super::{StoredHead, fields, packed::Lines};
 use crate::{FieldList, UnixMs};
 
+/// Ends an entity tag that the edge has weakened, which tells it from the origin's own weak tags.
+const WEAKENED_END: &[u8] = b"-starling\"";
+
 /// The result of evaluating a request's preconditions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Precondition {
@@ -124,6 +127,37 @@ pub fn failed_headers(stored: &HeaderMap) -> HeaderMap {
     FieldList::edit_map(stored, reduce_to_failed)
 }
 
+/// Makes a strong entity tag weak, for a body in another coding (RFC 9110 section 8.8.3.3).
+pub fn weaken_etag(fields: &mut FieldList) {
+    if let Some(etag) = fields.get("etag").filter(|etag| !etag.starts_with(b"W/")) {
+        let (start, end) = etag.strip_suffix(b"\"").map_or((etag, &b""[..]), |start| (start, WEAKENED_END));
+        fields.set("etag", [b"W/", start, end].concat());
+    }
+}
+
+/// Whether this condition of a request lists a tag of [`weaken_etag`].
+pub fn lists_weakened(request: &FieldList, name: &str) -> bool {
+    request.all(name).flat_map(Tags).any(|tag| weakened(tag).is_some())
+}
+
+/// Undoes [`weaken_etag`] in the conditions of a request for the origin. The origin's ranges do not continue a body in
+/// another coding, so their conditions stay.
+pub fn restore_etags(request: &mut FieldList) {
+    for name in ["if-match", "if-none-match"] {
+        if lists_weakened(request, name) && !(name == "if-match" && request.has("range")) {
+            let restore =
+                |tag: &[u8]| weakened(tag).map_or_else(|| tag.to_vec(), |start| [start, b"\""].concat());
+            let tags: Vec<Vec<u8>> = request.all(name).flat_map(Tags).map(restore).collect();
+            request.set(name, tags.join(&b", "[..]));
+        }
+    }
+}
+
+/// The origin's tag without its closing quote, if this one is of [`weaken_etag`].
+fn weakened(tag: &[u8]) -> Option<&[u8]> {
+    tag.strip_prefix(b"W/")?.strip_suffix(WEAKENED_END)
+}
+
 /// CORS and related fields, without which a script cannot read the response.
 fn is_for_scripts(name: &[u8]) -> bool {
     name.starts_with(b"access-control-") || name == b"timing-allow-origin"
@@ -164,8 +198,12 @@ fn strongly_equal(one: &[u8], other: &[u8]) -> bool {
 
 /// RFC 9110 section 8.8.3.2.
 fn weakly_equal(one: &[u8], other: &[u8]) -> bool {
-    let opaque = |tag: &'_ [u8]| tag.strip_prefix(b"W/").map_or(tag.len(), <[u8]>::len);
-    one[one.len() - opaque(one)..] == other[other.len() - opaque(other)..]
+    /// The text before a closing quote, and whether there is one.
+    fn opaque(tag: &[u8]) -> (&[u8], bool) {
+        let bare = tag.strip_prefix(b"W/").unwrap_or(tag);
+        weakened(tag).or_else(|| bare.strip_suffix(b"\"")).map_or((bare, false), |start| (start, true))
+    }
+    opaque(one) == opaque(other)
 }
 
 /// When the stored response was last modified, or else made, or else received (RFC 9111 section 4.3.2).

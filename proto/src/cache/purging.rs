@@ -6,6 +6,7 @@
 //! | who | what is sent | what is purged |
 //! | --- | --- | --- |
 //! | most | `PURGE /path`, `BAN /path` | the URL |
+//! | Drupal | `BAN /files/.*.jpg`, `BAN /node/*/edit` | the prefix before the first wildcard |
 //! | some | `FULLBAN`, `PURGEALL` | the host |
 //! | WordPress plugins | `PURGE /path/.*`, mostly with `X-Purge-Method: regex` | the prefix |
 //! | Magento | `X-Magento-Tags-Pattern: ((^\|,)tag(,\|$))\|...`, or `.*` | the tags, or the service |
@@ -213,6 +214,12 @@ fn located(request: &Request<'_>, rules: &KeyRules) -> Result<Vec<Selector>, Str
     if is_regex && target.strip_suffix(".*").unwrap_or(target).contains(SPECIAL) {
         return Err("the only supported regular expression is a path that ends with `.*`".to_owned());
     }
+    // Drupal's purger sends any pattern so and ignores the status, so it gets all that the pattern could match.
+    let widened = target
+        .split_once('*')
+        .filter(|(start, rest)| method == "BAN" && (start.contains('?') || !rest.is_empty()));
+    let widened = widened.map(|(start, _)| format!("{}*", start.split('?').next().unwrap_or(start)));
+    let target = widened.as_deref().unwrap_or(target);
     let mut selectors = url(authority, target, rules);
     if host != authority {
         // Purges may arrive on a different port than visitors use.
@@ -254,6 +261,20 @@ mod tests {
 
     fn tagged(tags: &[&str]) -> Vec<Selector> {
         tags.iter().map(|tag| Selector::Tag((*tag).to_owned())).collect()
+    }
+
+    #[test]
+    fn a_ban_with_a_pattern_purges_all_that_it_could_match() {
+        for (target, start) in [
+            ("/.*projects.*", "/"),
+            ("/files/.*.jpg", "/files/"),
+            ("/node/*/edit", "/node/"),
+            ("/news?.*", "/news"),
+            ("/news?*", "/news"),
+        ] {
+            let selectors = by("BAN", target, &[]).expect("it is understood");
+            assert!(selectors.contains(&prefix(&format!("shop.test{start}"))), "{target}: {selectors:?}");
+        }
     }
 
     /// Nodes of the first release know such an object by what the browser wrote.

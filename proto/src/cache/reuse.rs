@@ -387,8 +387,7 @@ fn refused_by(request: &RequestDirectives, stored: &StoredHead, now: UnixMs) -> 
 fn revalidate_window_ms(stored: &StoredHead, policy: &Policy) -> u64 {
     let said = stored.rules.stale_while_revalidate_ms;
     match stored.rules.stale {
-        StaleRule::Allowed => said.unwrap_or(policy.stale_while_revalidate_ms),
-        StaleRule::OnlyAsGranted => said.unwrap_or(0),
+        StaleRule::Allowed | StaleRule::OnlyAsGranted => said.unwrap_or(policy.stale_while_revalidate_ms),
         StaleRule::ProxyRevalidate | StaleRule::MustRevalidate => 0,
     }
 }
@@ -402,7 +401,7 @@ fn error_window_ms(stored: &StoredHead, request: &RequestDirectives, policy: &Po
             let asked = request.stale_if_error.map_or(0, |seconds| seconds * 1000);
             said.unwrap_or(policy.stale_if_error_ms).max(asked)
         }
-        StaleRule::OnlyAsGranted => said.unwrap_or(0),
+        StaleRule::OnlyAsGranted => said.unwrap_or(policy.stale_if_error_ms),
         StaleRule::ProxyRevalidate | StaleRule::MustRevalidate => 0,
     }
 }

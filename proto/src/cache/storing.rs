@@ -17,7 +17,7 @@ use super::{
     directives::{Directives, RequestDirectives},
     fields, freshness, locations, personal,
     policy::SetCookie,
-    range::ContentRange,
+    range::{self, ByteRange, ContentRange, RangeRequest},
     tags, validate, vary,
 };
 use crate::UnixMs;
@@ -127,7 +127,8 @@ pub fn admit(fetched: &Fetched<'_>, policy: &Policy) -> Result<StoredHead, NoSto
 /// Whether a 206 may be stored as a piece of the 200 it is part of, and which piece it is.
 ///
 /// Only with a strong validator and a known length: pieces that might be of different bodies are never put
-/// together (RFC 9111 section 3.4).
+/// together (RFC 9111 section 3.4). A piece that is the whole body needs no validator, but the request must have asked for
+/// more: some applications state the length of any range as the total.
 pub fn admit_partial(
     fetched: &Fetched<'_>,
     policy: &Policy,
@@ -139,14 +140,22 @@ pub fn admit_partial(
         .filter(|_| fetched.status == StatusCode::PARTIAL_CONTENT)
         .and_then(ContentRange::parse)
         .filter(|piece| piece.total.is_some() && !piece.range.is_empty())
-        // Reject a 206 that claims to cover the whole body.
-        .filter(|piece| piece.total != Some(piece.range.end - piece.range.start))
         .ok_or(NoStoreReason::PartialUnusable)?;
+    let bytes = piece.range.end - piece.range.start;
+    let is_whole = piece.total == Some(bytes);
+    let wanted_more = || match range::asked(fetched.request_headers) {
+        RangeRequest::One(ByteRange::FromTo(0, last)) => last >= bytes,
+        RangeRequest::One(ByteRange::Suffix(length)) => length > bytes,
+        _ => false,
+    };
+    if is_whole && !wanted_more() {
+        return Err(NoStoreReason::PartialUnusable);
+    }
     let mut headers = end_to_end(fetched);
     headers.remove(CONTENT_RANGE);
     headers.remove(CONTENT_LENGTH);
     let head = evaluate(&Fetched { status: StatusCode::OK, ..*fetched }, headers, None, policy)?;
-    if head.strong_etag().is_none() {
+    if !is_whole && head.strong_etag().is_none() {
         return Err(NoStoreReason::PartialUnusable);
     }
     Ok((head, piece))
@@ -219,21 +228,26 @@ pub(super) fn evaluate(
     let initial_age_ms = fetched
         .initial_age_ms
         .unwrap_or_else(|| freshness::initial_age_ms(&headers, fetched.request_ms, fetched.response_ms));
-    let is_page = personal::is_page(&headers);
+    let has_cookie = fetched.request_headers.contains_key(COOKIE);
+    let is_page = personal::is_page_for(&headers, has_cookie);
     // A path rule must not make a personalised page shareable.
     let is_particular = sets_cookie && is_page == Some(true) && policy.store_set_cookie != SetCookie::Always;
-    let is_visitors = is_page == Some(true) && fetched.request_headers.contains_key(COOKIE);
+    let is_visitors = is_page == Some(true) && has_cookie;
     let is_page = is_page.unwrap_or(true);
     let overridden = match is_particular {
         true => None,
-        false => freshness::overridden(status, fetched.path, is_visitors, policy),
+        false => freshness::override_for(status, fetched.path, is_visitors, policy),
     };
-    let mut lifetime = overridden.unwrap_or_else(|| {
-        freshness::lifetime(status, &headers, (&directives, source), fetched.response_ms, policy)
+    let (mut lifetime, ignores_no_cache) = overridden.unwrap_or_else(|| {
+        (freshness::lifetime(status, &headers, (&directives, source), fetched.response_ms, policy), false)
     });
+    // The operator's lifetimes count from now, and `Age` stays true.
+    if lifetime.ms > 0 && matches!(lifetime.source, LifetimeSource::Override | LifetimeSource::Default) {
+        lifetime.ms = lifetime.ms.saturating_add(initial_age_ms);
+    }
     // A shared page stays shared when a visitor with a cookie revalidates it.
     let is_shared = validated.is_some_and(|head| !head.rules.no_cache);
-    let is_visitors = is_page && !is_shared && fetched.request_headers.contains_key(COOKIE);
+    let is_visitors = is_page && !is_shared && has_cookie;
     if is_visitors && lifetime.source == LifetimeSource::Heuristic {
         lifetime = Lifetime { ms: 0, source: LifetimeSource::Unsaid };
     }
@@ -246,6 +260,7 @@ pub(super) fn evaluate(
     headers.remove(AGE);
 
     let mut rules = reuse_rules(&directives);
+    rules.no_cache &= !ignores_no_cache;
     check_use(status, &headers, lifetime, &directives, &rules)?;
     let is_always_asked_for = rules.no_cache || (lifetime.ms == 0 && !grants_stale(&rules));
     if is_visitors && is_always_asked_for && !directives.public {

@@ -1,6 +1,7 @@
 //! The handlers for purges and receipts. URLs are normalised like cache keys, so that a purge matches exactly the
 //! objects that would serve a request for the same URL.
 
+mod mistakes;
 pub(super) mod names;
 
 use std::{sync::Arc, time::Duration};
@@ -44,7 +45,10 @@ pub(super) async fn create(
 ) -> Answer<(StatusCode, Json<PurgeReceipt>)> {
     take_key(&mut body, &headers)?;
     let services = Arc::clone(&api.state.services.borrow());
-    let receipt = api.purge(request(&body, &services, &permit)?).await?;
+    mistakes::split_tags(&mut body);
+    let request = request(&body, &services, &permit)?;
+    mistakes::check(&body, &services, &request.service)?;
+    let receipt = api.purge(request).await?;
     Ok((if receipt.id.is_some() { StatusCode::OK } else { StatusCode::ACCEPTED }, Json(receipt)))
 }
 

@@ -1,17 +1,15 @@
 //! Verifies AWS Signature Version 4. The access key id is the name of a token, and the secret is the token.
 
-use aws_lc_rs::digest::{SHA256, digest};
 use http::{HeaderMap, request::Parts};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use starling_base::tokens::Scope;
+use percent_encoding::{percent_decode_str, utf8_percent_encode};
+pub(super) use starling_base::sigv4::{ALGORITHM, PATH, sha256};
+use starling_base::{
+    sigv4::{self, Covered, QUERY},
+    tokens::Scope,
+};
 
-use super::signing::{demand_near, field, hmac, is_same, unsigned};
+use super::signing::{demand_near, field, is_same, unsigned};
 use crate::admin::{Api, ApiError, auth::Permit};
-
-pub(super) const ALGORITHM: &str = "AWS4-HMAC-SHA256";
-/// The characters that a canonical query escapes.
-const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
-pub(super) const PATH: &AsciiSet = &QUERY.remove(b'/');
 
 /// A signature and the text that it must sign.
 #[derive(Debug)]
@@ -77,9 +75,8 @@ impl<'a> Claim<'a> {
         if !time.starts_with(&scope[0]) || !self.signs("host") || !signs_date {
             return Err(unsigned("it must sign Host and X-Amz-Date, with a key of that day"));
         }
-        let fields = canonical_fields(&head.headers, names);
-        let canonical = format!("{}\n{target}\n{fields}\n{names}\n{body_hash}", head.method);
-        let text = format!("{ALGORITHM}\n{time}\n{}\n{}", scope.join("/"), sha256(canonical.as_bytes()));
+        let text = Covered { method: &head.method, target, headers: &head.headers, names, body_hash, time }
+            .text(&scope);
         Ok(Signed { id, scope, text, signature: signature.to_owned() })
     }
 }
@@ -99,12 +96,11 @@ impl Signed {
 
     /// The signing key that follows from a secret.
     pub fn key(&self, secret: &[u8]) -> Vec<u8> {
-        let first = [b"AWS4", secret].concat();
-        self.scope.iter().fold(first, |key, part| hmac(&key, part.as_bytes()).as_ref().to_vec())
+        sigv4::key(secret, &self.scope)
     }
 
     pub fn is_signed_with(&self, secret: &[u8]) -> bool {
-        is_same(&hex::encode(hmac(&self.key(secret), self.text.as_bytes()).as_ref()), &self.signature)
+        is_same(&sigv4::signature(secret, &self.scope, &self.text), &self.signature)
     }
 }
 
@@ -116,26 +112,12 @@ fn credential_of(text: &str, wanted: &str) -> Option<(String, [String; 4])> {
     is_ours.then_some((parts.next()?, [date, region, service, end]))
 }
 
-pub(super) fn sha256(bytes: &[u8]) -> String {
-    hex::encode(digest(&SHA256, bytes).as_ref())
-}
-
 /// Encodes and sorts the decoded names and values of a query.
 pub(super) fn canonical_query<T: AsRef<[u8]>>(pairs: impl Iterator<Item = (T, T)>) -> String {
     let encode = |text: T| percent_encoding::percent_encode(text.as_ref(), QUERY).to_string();
     let mut pairs: Vec<_> = pairs.map(|(name, value)| [encode(name), encode(value)]).collect();
     pairs.sort_unstable();
     pairs.iter().map(|pair| pair.join("=")).collect::<Vec<_>>().join("&")
-}
-
-fn canonical_fields(headers: &HeaderMap, names: &str) -> String {
-    let line = |name: &str| {
-        let values = headers.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
-        let values = values.map(|value| value.split_ascii_whitespace().collect::<Vec<_>>().join(" "));
-        format!("{name}:{}\n", values.collect::<Vec<_>>().join(","))
-    };
-    // A name that is listed many times must not multiply its value.
-    names.split(';').collect::<std::collections::BTreeSet<_>>().into_iter().map(line).collect()
 }
 
 #[cfg(test)]

@@ -12,9 +12,10 @@ use starling_proto::{
         encoding::{self, Coding},
         fields,
         precondition::{self, Precondition},
-        range::{self, ContentRange, Multipart, Selected},
+        range::{self, ByteRange, ContentRange, Multipart, RangeRequest, Selected},
     },
 };
+use starling_store::Body;
 
 use super::{Delivery, Exchange};
 use crate::{cache_result::CacheResult, compress, types::ClientBody};
@@ -113,7 +114,7 @@ impl Exchange<'_> {
         let fields = &mut response.fields;
         match (self.ranges(response.status, fields, total), total) {
             (Selected::One(part), Some(total)) => {
-                response.status = partial_head(fields, &part, total);
+                response.status = partial_head(fields, &part, Some(total));
                 return Content::Part(part);
             }
             (Selected::Many(parts), Some(total)) => {
@@ -139,6 +140,18 @@ impl Exchange<'_> {
         }
     }
 
+    /// The requested range of a body whose length is still unknown, if all of the range has arrived.
+    pub fn growing_part(&self, status: StatusCode, stored: &FieldList, body: &Body) -> Option<Range<u64>> {
+        let asked = &self.request.fields;
+        let RangeRequest::One(ByteRange::FromTo(first, last)) = range::asked(asked) else { return None };
+        let part = first..last.checked_add(1)?;
+        let applies = status == StatusCode::OK
+            && self.request.method == Method::GET
+            && precondition::if_range_holds_for_fields(asked, stored);
+        // The length comes last, since `has` ignores what lies beyond a known end.
+        (applies && body.has(part.clone()) && body.total().is_none()).then_some(part)
+    }
+
     /// Which part of a stored response the request gets (RFC 9110 section 14.2).
     pub fn ranges(&self, status: StatusCode, stored: &FieldList, total: Option<u64>) -> Selected {
         let asked = &self.request.fields;
@@ -153,8 +166,8 @@ impl Exchange<'_> {
 }
 
 /// Turns the fields of a whole response into those of one range, and returns its status.
-pub fn partial_head(fields: &mut FieldList, part: &Range<u64>, total: u64) -> StatusCode {
-    fields.set("content-range", ContentRange { range: part.clone(), total: Some(total) }.render());
+pub fn partial_head(fields: &mut FieldList, part: &Range<u64>, total: Option<u64>) -> StatusCode {
+    fields.set("content-range", ContentRange { range: part.clone(), total }.render());
     fields.set_number("content-length", part.end - part.start);
     StatusCode::PARTIAL_CONTENT
 }

@@ -44,7 +44,10 @@ pub struct Exit<'a> {
 
 impl Exit<'_> {
     /// Applies the service's filters, adds this hop's fields (RFC 9211, RFC 9110 section 7.6.3), and attaches the log entry.
-    pub fn deliver(self, delivery: Delivery, entry: LogEntry) -> Response {
+    pub fn deliver(self, mut delivery: Delivery, entry: LogEntry) -> Response {
+        if delivery.status.as_u16() >= 400 {
+            self.apply_error_page(&mut delivery);
+        }
         let Self { shared, service, request, requester, key } = self;
         let Delivery { status, mut fields, mut body, result, ttl_s } = delivery;
         for filter in service.iter().flat_map(|service| &service.pipeline.0) {

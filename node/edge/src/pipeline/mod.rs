@@ -13,13 +13,16 @@
 
 pub mod body;
 pub mod deliver;
+pub mod error_page;
 mod filters {
     pub mod bypass;
     pub mod challenges;
+    pub mod devices;
     pub mod header_edits;
     pub mod hsts;
     pub mod https;
     pub mod loops;
+    pub mod maintenance;
     pub mod purge;
     pub mod redirect;
 }
@@ -30,7 +33,7 @@ pub mod source;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 use starling_proto::{FieldList, cache::path::Readings};
 
 pub use self::{
@@ -49,8 +52,10 @@ const ORDER: &[Compile] = &[
     filters::loops::compile,
     filters::purge::compile,
     filters::https::compile,
+    filters::maintenance::compile,
     filters::redirect::compile,
     filters::bypass::compile,
+    filters::devices::compile,
     filters::header_edits::compile,
     filters::hsts::compile,
 ];
@@ -68,7 +73,10 @@ trait Filter: Send + Sync {
     }
 
     /// Edits what the `source` gets. `Vary` selects by the result.
-    fn origin_request(&self, _fields: &mut FieldList) {}
+    fn origin_request(&self, _fields: &mut FieldList, _is_bypassed: bool) {}
+
+    /// In `source`: adds the operator's credentials. The cache never sees them, so it cannot take them for a visitor's.
+    fn credentials(&self, _headers: &mut HeaderMap) {}
 
     /// In `deliver`, also for the node's own responses.
     fn response(&self, _request: &Request, _status: StatusCode, _fields: &mut FieldList) {}
@@ -94,7 +102,7 @@ impl Pipeline {
         Self(ORDER.iter().filter_map(|compile| compile(settings)).collect())
     }
 
-    pub fn edit_origin_request(&self, fields: &mut FieldList) {
-        self.0.iter().for_each(|filter| filter.origin_request(fields));
+    pub fn edit_origin_request(&self, fields: &mut FieldList, is_bypassed: bool) {
+        self.0.iter().for_each(|filter| filter.origin_request(fields, is_bypassed));
     }
 }

@@ -31,7 +31,7 @@ impl Shared {
         &self,
         requester: &Requester,
         service: &Service,
-        request: Request,
+        mut request: Request,
         mut stamp: Stamp,
     ) -> Result<Reply, FetchError> {
         let request_ms = self.clock.now_ms();
@@ -68,6 +68,7 @@ impl Shared {
                 return Ok(Reply::of_bucket(response, stamp, request_ms, request_ms));
             }
         }
+        service.pipeline.0.iter().for_each(|filter| filter.credentials(&mut request.headers));
         let is_head = request.method == Method::HEAD;
         let mut response = self.recorder.fetch_origin(requester, service, request).await?;
         if let Some(tags) = tags {

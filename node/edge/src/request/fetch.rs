@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use http::{HeaderMap, StatusCode, header};
+use http::{StatusCode, header};
 use starling_proto::{
     cache::{
-        Decision, NoStoreReason,
-        reuse::{self, FetchReason, Reuse, StaleReason, Trust},
+        Decision,
+        reuse::{self, FetchReason, StaleReason, Trust},
         vary,
     },
     purge::Purged,
+    ring::Hop,
 };
 use starling_store::Object;
 use tokio::sync::oneshot;
@@ -28,11 +29,9 @@ use super::{
 impl RequestContext {
     /// Fetches the object, collapsed with equivalent requests.
     pub(super) async fn fetch(&mut self, stored: Option<Arc<Object>>, reason: FetchReason) -> Step {
-        let part = if stored.is_some() { Part::Whole } else { self.part() };
-        if matches!(part, Part::Range(_)) && self.request.fields.has("if-range") {
-            // Which part the origin sends depends on a validator that others may not have.
+        let Some(part) = self.part_to_fetch(stored.as_ref()) else {
             return Step::Pass(FetchReason::Partial.as_fwd(), None);
-        }
+        };
         let want = CollapseKey { part: part.clone(), selecting: self.selecting_for(stored.as_ref()) };
         let upstream = self.upstream(self.offset_of(&part));
         let trust = self.shared.trust(&self.service);
@@ -68,12 +67,10 @@ impl RequestContext {
         }
         let (sender, receiver) = oneshot::channel();
         let waiting = inflight.outcome();
-        self.fill(stored, part, upstream).lead(inflight, sender);
+        self.fill(stored, part.clone(), upstream).lead(inflight, sender);
         let outcome = collapse::completed(waiting).await;
         match receiver.await {
-            Ok(LeaderOnly::Reply(reply, no_store)) => {
-                return Step::Uncacheable(reply, uncacheable(reason, no_store));
-            }
+            Ok(LeaderOnly::Reply(reply, no_store)) => return self.not_stored(reply, &part, reason, no_store),
             Ok(LeaderOnly::Fields(fields)) => self.own = fields,
             Err(_) => return lost(),
         }
@@ -85,6 +82,15 @@ impl RequestContext {
             Some(FetchOutcome::Failed(error)) => Step::Synthetic(Synthetic::of_failure(&error)),
             Some(FetchOutcome::Unshareable(_) | FetchOutcome::Pending) | None => lost(),
         }
+    }
+
+    /// A fetch has no `If-Range`, which is evaluated on the stored piece. If the piece is not stored, only the client's node
+    /// can repeat the request, so a peer's is passed: `None`.
+    fn part_to_fetch(&self, stored: Option<&Arc<Object>>) -> Option<Part> {
+        let part = if stored.is_some() { Part::Whole } else { self.part() };
+        let is_passed =
+            part != Part::Whole && self.requester.hop != Hop::Client && self.request.fields.has("if-range");
+        (!is_passed).then_some(part)
     }
 
     /// Chooses a follower's next step. `stored` is the object it would have revalidated.
@@ -116,7 +122,7 @@ impl RequestContext {
                 if self.shared.store.purged(&object) != Purged::No {
                     return self.missing(reason);
                 }
-                if !self.may_share(&object, Trust::Full) && !self.is_new_enough(&object) {
+                if !self.may_share(&object, Trust::Full) && !is_for_waiters(&object) {
                     return Step::FetchAlone(Some(object), reason);
                 }
                 self.filled(object, &answered, reason, true)
@@ -131,6 +137,9 @@ impl RequestContext {
             Some(FetchOutcome::Unshareable(why)) if why.is_of_request() && !self.is_particular() => {
                 self.missing(reason)
             }
+            Some(FetchOutcome::Unshareable(why)) if self.is_changed_by_fetch(&self.part()) => {
+                Step::AsSent(reason, why)
+            }
             Some(FetchOutcome::Unshareable(_)) => Step::FetchAlone(stored, reason),
             Some(FetchOutcome::Failed(error)) => Step::Synthetic(Synthetic::of_failure(&error)),
             // The leader found it in the store, or was lost.
@@ -140,7 +149,7 @@ impl RequestContext {
     }
 
     /// Whether this request's own fields may make its response unshareable.
-    fn is_particular(&self) -> bool {
+    pub(super) fn is_particular(&self) -> bool {
         let headers = &self.forwarded().headers;
         [header::AUTHORIZATION, header::CACHE_CONTROL, header::COOKIE]
             .iter()
@@ -189,11 +198,13 @@ impl RequestContext {
 
     /// Fetches the object without collapsing.
     pub(super) async fn alone(&mut self, stored: Option<Arc<Object>>, reason: FetchReason) -> Step {
-        let part = if stored.is_some() { Part::Whole } else { self.part() };
+        let Some(part) = self.part_to_fetch(stored.as_ref()) else {
+            return Step::Pass(FetchReason::Partial.as_fwd(), None);
+        };
         let upstream = self.upstream(self.offset_of(&part));
-        let outcome = match self.fill(stored, part, upstream).alone().await {
+        let outcome = match self.fill(stored, part.clone(), upstream).alone().await {
             FillResult::Uncacheable(reply, no_store) => {
-                return Step::Uncacheable(reply, uncacheable(reason, no_store));
+                return self.not_stored(reply, &part, reason, no_store);
             }
             FillResult::Shared(outcome, fields) => {
                 self.own = fields;
@@ -225,14 +236,6 @@ impl RequestContext {
             reuse::decide(&self.reuse(object, Purged::No, trust)),
             Decision::Serve | Decision::ServeStale(_) | Decision::ServeStaleAndRevalidate(_)
         )
-    }
-
-    /// Whether an object fetched while this request waited is usable. The request's age limits are ignored, since
-    /// another fetch would return the same.
-    fn is_new_enough(&self, object: &Object) -> bool {
-        let demands = HeaderMap::new();
-        let reuse = Reuse { request_headers: &demands, ..self.reuse(object, Purged::No, Trust::Full) };
-        reuse::decide(&reuse) == Decision::Serve
     }
 
     /// Validates a stale object while it is served (RFC 5861 section 3).
@@ -284,11 +287,9 @@ impl RequestContext {
     }
 }
 
-fn uncacheable(reason: FetchReason, no_store: NoStoreReason) -> CacheResult {
-    let mut result = CacheResult::new(Outcome::Uncacheable);
-    result.fwd = Some(reason.as_fwd());
-    result.detail = Some(no_store.as_str());
-    result
+/// Whether requests that waited for an object may use it, however long it took. Another fetch would be no fresher.
+fn is_for_waiters(object: &Object) -> bool {
+    !object.head.rules.no_cache && object.head.lifetime.ms > 0
 }
 
 fn stale_if_error(

@@ -389,7 +389,8 @@ impl Upstream {
         let mut reply = Reply::of_peer(answer, name, kind.hop(), (sent_ms, received_ms))
             .map_err(UpstreamError::Invalid)?;
         let is_bodiless = upstream_request.forward.method == http::Method::HEAD;
-        if !is_bodiless && !reply.is_resumable() {
+        // A body of unknown length may be a stream, whose first piece must not wait.
+        if !is_bodiless && !reply.is_resumable() && reply.headers.contains_key(http::header::CONTENT_LENGTH) {
             mesh.counters.buffered.increment();
             let settings = &mesh.settings;
             reply.body.hold_back(settings.held_back_bytes, settings.held_back_for).await?;

@@ -152,6 +152,13 @@ impl Reply {
         })
     }
 
+    /// Makes an origin's body fail at its end if it differs from the digest in the head.
+    pub fn verify_digest(&mut self) {
+        if let ReplyBody::Origin(body) = &mut self.body {
+            body.verify_digest(self.status, &self.headers);
+        }
+    }
+
     pub fn is_of_peer(&self) -> bool {
         matches!(self.given, ReplySource::ByPeer(_))
     }

@@ -3,7 +3,10 @@
 use std::mem::MaybeUninit;
 
 use bytes::{Buf, Bytes, BytesMut};
-use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, Version};
+use http::{
+    HeaderMap, HeaderName, HeaderValue, Response, StatusCode, Version,
+    header::{CONTENT_LENGTH, TRANSFER_ENCODING},
+};
 use http_body::Frame;
 use httparse::{Header, ParserConfig, Status};
 
@@ -36,7 +39,11 @@ impl HeadDecoder {
         let (mut lines, mut parsed) =
             ([const { MaybeUninit::uninit() }; FIELDS_MAX], httparse::Response::new(&mut []));
         let mut config = ParserConfig::default();
-        config.allow_obsolete_multiline_headers_in_responses(true);
+        // RFC 9112 sections 4, 5.1 and 5.2 let a proxy read these.
+        config
+            .allow_multiple_spaces_in_response_status_delimiters(true)
+            .allow_spaces_after_header_name_in_responses(true)
+            .allow_obsolete_multiline_headers_in_responses(true);
         let length = match config
             .parse_response_with_uninit_headers(&mut parsed, input, &mut lines)
             .map_err(refusal)?
@@ -169,7 +176,12 @@ fn to_map(text: &[u8], lines: &[Header<'_>]) -> Result<HeaderMap, BadResponse> {
                 .join(&b' ')
                 .into(),
         };
+        let after_name = || text.get(text.element_offset(name.as_bytes().first()?)? + name.len());
         let name = HeaderName::from_bytes(name.as_bytes()).map_err(|_| BadResponse::Malformed)?;
+        // A server before this node may have framed the message without such a field.
+        if (name == TRANSFER_ENCODING || name == CONTENT_LENGTH) && after_name() != Some(&b':') {
+            return Err(BadResponse::Malformed);
+        }
         headers.append(name, HeaderValue::from_maybe_shared(value).map_err(|_| BadResponse::Malformed)?);
     }
     Ok(headers)

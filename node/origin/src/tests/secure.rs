@@ -7,7 +7,7 @@ use super::{
 use bytes::Bytes;
 use rcgen::{CertificateParams, KeyPair};
 use rustls::{
-    server::{ClientHello, ResolvesServerCert},
+    server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier},
     sign::CertifiedKey,
 };
 use rustls_pki_types::PrivateKeyDer;
@@ -30,6 +30,8 @@ use tokio_rustls::TlsAcceptor;
 pub(super) struct Secure {
     pub(super) url: String,
     pub(super) ca_file: NamedTempFile,
+    /// The origin accepts its own certificate as a client's.
+    pub(super) key_file: NamedTempFile,
     pub(super) requests: Arc<AtomicUsize>,
     _tasks: JoinSet<()>,
 }
@@ -69,6 +71,8 @@ impl Secure {
         let certificate = shown.certificate.self_signed(&key).expect("a certificate");
         let mut ca_file = NamedTempFile::new().expect("a file");
         ca_file.write_all(certificate.pem().as_bytes()).expect("written");
+        let mut key_file = NamedTempFile::new().expect("a file");
+        key_file.write_all(key.serialize_pem().as_bytes()).expect("written");
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let key = PrivateKeyDer::try_from(key.serialize_der()).expect("a key");
         let key = provider.key_provider.load_private_key(key).expect("a key");
@@ -76,10 +80,14 @@ impl Secure {
             key: Arc::new(CertifiedKey::new(vec![certificate.der().clone()], key)),
             is_choosy: shown.is_choosy,
         };
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add(certificate.der().clone()).expect("a root");
+        let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
+        let clients = clients.allow_unauthenticated().build().expect("a verifier");
         let mut config = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("versions")
-            .with_no_client_auth()
+            .with_client_cert_verifier(clients)
             .with_cert_resolver(Arc::new(chosen));
         config.alpn_protocols = vec![shown.alpn.to_vec()];
         let acceptor = TlsAcceptor::from(Arc::new(config));
@@ -98,7 +106,7 @@ impl Secure {
                 }
             }
         });
-        Self { url, ca_file, requests, _tasks: tasks }
+        Self { url, ca_file, key_file, requests, _tasks: tasks }
     }
 
     /// A pool of this origin, whose certificate it trusts.

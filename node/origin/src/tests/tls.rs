@@ -85,6 +85,24 @@ async fn a_certificate_is_trusted_by_file_or_by_not_asking() {
 }
 
 #[tokio::test]
+async fn the_origin_gets_the_client_certificate() {
+    let (seen, mut has_certificate) = mpsc::channel(2);
+    let origin = Secure::start(b"http/1.1", move |stream, count| {
+        seen.try_send(stream.get_ref().1.peer_certificates().is_some()).expect("there is room");
+        http1(stream, count)
+    })
+    .await;
+    let identified = origin.pool(|s| {
+        s.client_cert_file = Some(origin.ca_file.path().to_owned());
+        s.client_key_file = Some(origin.key_file.path().to_owned());
+    });
+    for (pool, expected) in [(origin.trusted(), false), (identified, true)] {
+        pool.fetch(get("/")).await.expect("answered");
+        assert_eq!(has_certificate.recv().await, Some(expected));
+    }
+}
+
+#[tokio::test]
 async fn requests_share_a_connection_over_http2() {
     let origin = Secure::start(b"h2", |s, c| http2(s, c, 0)).await;
     let pool = origin.trusted();

@@ -37,7 +37,7 @@ fn a_mistake_in_a_service_is_reported_with_its_line() {
         (
             "hosts = '*'\norigins = 'ftp://a'\n",
             "service shop:2:11: origins: found \"ftp://a\", but an origin is `http://host:port`, \
-             `https://host:port` or `h2c://host:port`, perhaps with a path: the scheme is another one",
+             `https://host:port` or `h2c://host:port`, perhaps with a path, or `unix:/path`: the scheme is another one",
         ),
         (
             "hosts = '*'\norigins = 'http://a'\ndebugg = true\n",

@@ -46,6 +46,7 @@ struct Shared {
     transient: bool,
     /// Requests that could have used a copy in a file.
     requests: AtomicU32,
+    readers: AtomicU32,
 }
 
 impl Drop for Shared {
@@ -70,6 +71,7 @@ impl Body {
             extents: Mutex::default(),
             transient: false,
             requests: AtomicU32::new(0),
+            readers: AtomicU32::new(0),
         }))
     }
 
@@ -94,6 +96,7 @@ impl Body {
             extents: Mutex::new(Some(Box::new(extents))),
             transient,
             requests: AtomicU32::new(0),
+            readers: AtomicU32::new(0),
         }))
     }
 

@@ -2,7 +2,7 @@
 
 use std::{
     ops::Range,
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::Ordering::Relaxed},
 };
 
 use bytes::Bytes;
@@ -25,8 +25,15 @@ pub struct BodyReader {
     hop: Hop,
 }
 
+impl Drop for BodyReader {
+    fn drop(&mut self) {
+        self.body.0.readers.fetch_sub(1, Relaxed);
+    }
+}
+
 impl BodyReader {
     pub(super) fn new(body: Body, range: Range<u64>, born: u64, hop: Hop) -> Self {
+        body.0.readers.fetch_add(1, Relaxed);
         Self { body, position: range.start, end: range.end, born, hop }
     }
 

@@ -1,13 +1,22 @@
 //! Writes the bytes of a body.
 
-use std::{collections::VecDeque, ops::Range, sync::Arc};
+use std::{
+    collections::VecDeque,
+    ops::Range,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use bytes::Bytes;
+use tokio::time::Instant;
 
 use super::{
     super::{errors::WriteError, memory::SliceBuf, tiers::Tiers},
     Body,
 };
+
+/// A body of unknown length may never end, so its fill goes on without readers only for this long.
+const UNREAD_MAX: Duration = Duration::from_secs(10);
 
 /// Writes one contiguous range of a body. Dropping it before [`finish`](Self::finish) aborts the fill.
 #[derive(Debug)]
@@ -24,6 +33,7 @@ pub struct BodyWriter {
     /// Another fill took over the rest of the range.
     is_relieved: bool,
     ended: bool,
+    unread_since: Option<Instant>,
     /// The last slices, kept for followers while the disk cannot keep them.
     window: VecDeque<Arc<SliceBuf>>,
 }
@@ -43,6 +53,7 @@ impl BodyWriter {
             broken: false,
             is_relieved: false,
             ended: false,
+            unread_since: None,
             window,
         }
     }
@@ -60,6 +71,15 @@ impl BodyWriter {
     /// Whether the writer can finish early because another fill took over the rest.
     pub fn is_relieved(&self) -> bool {
         self.is_relieved
+    }
+
+    /// Whether the body has no known end, and no call for [`UNREAD_MAX`] has found a reader.
+    pub fn is_abandoned(&mut self) -> bool {
+        if self.range.end != u64::MAX || self.body.0.readers.load(Relaxed) > 0 {
+            self.unread_since = None;
+            return false;
+        }
+        self.unread_since.get_or_insert_with(Instant::now).elapsed() >= UNREAD_MAX
     }
 
     /// Appends bytes, which readers see immediately. Waits while the disk write queue is full.

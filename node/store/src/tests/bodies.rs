@@ -45,6 +45,20 @@ async fn bytes_are_readable_before_their_slice_is_full() {
 }
 
 #[tokio::test]
+async fn only_a_fill_without_readers_and_without_an_end_is_abandoned() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let store = open(dir.path()).await;
+    let [(_, unread), (watched, read), (_, sized)] =
+        [("a", None), ("b", None), ("c", Some(9))].map(|(name, total)| store.begin(new(name, &store, total)));
+    let (mut writers, _reader) = ([unread, read, sized], watched.body.reader(0..u64::MAX));
+    tokio::time::pause();
+    for expected in [[false; 3], [true, false, false]] {
+        assert_eq!(writers.each_mut().map(|writer| writer.is_abandoned()), expected);
+        tokio::time::advance(std::time::Duration::from_secs(10)).await;
+    }
+}
+
+#[tokio::test]
 async fn an_aborted_fill_shows_its_followers_where_the_bytes_end() {
     let dir = tempfile::tempdir().expect("a directory");
     let store = open(dir.path()).await;

@@ -77,7 +77,10 @@ fn version(answer: &HttpResponse) -> Result<u64, String> {
     let by_tag = tag
         .map(|tag| {
             let bare = tag.strip_prefix("W/").unwrap_or(tag);
-            bare.trim_matches('"').parse::<u64>().map_err(|_| format!("the ETag {tag} is not a version"))
+            bare.trim_matches('"')
+                .trim_end_matches("-starling")
+                .parse::<u64>()
+                .map_err(|_| format!("the ETag {tag} is not a version"))
         })
         .transpose()?;
     let field = answer.field("x-content-version");

@@ -15,6 +15,7 @@ mod hot;
 mod large;
 mod slow_clients;
 mod strangers;
+mod transparency;
 mod twelve;
 
 use starling_tests::{Check, Mesh, RawConn, Response, Site, long_mode};

@@ -32,7 +32,7 @@ async fn the_best_coding_that_the_client_accepts_is_chosen() {
             assert_eq!(decoded(&response).await, text(), "{accepted}");
             assert_eq!(
                 response.header("etag"),
-                Some("W/\"1\""),
+                Some("W/\"1-starling\""),
                 "the bytes differ (RFC 9110 section 8.8.3.3)"
             );
             assert!(names_accept_encoding(&response), "{accepted}: {}", response.joined("vary"));

@@ -2,8 +2,11 @@
 
 mod conditional;
 mod encoding;
+mod errors;
 mod fast_path;
 mod growth;
+mod lifetimes;
+mod origins;
 mod purge;
 mod repair;
 mod reuse;
@@ -12,6 +15,7 @@ mod services;
 mod sharing;
 mod stale;
 mod streaming;
+mod transparency;
 
 use starling_tests::{Node, Received, Reply, Request, Response, TEST_TIMEOUT, TestOrigin};
 use tokio::{task::yield_now, time::timeout};
@@ -24,6 +28,21 @@ async fn site(handler: impl Fn(&Received) -> Reply + Send + Sync + 'static) -> (
     let origin = TestOrigin::start(handler).await;
     let node = Node::before(&origin).await;
     (origin, node)
+}
+
+/// The same with these further keys of its service.
+async fn site_with(
+    keys: &str,
+    handler: impl Fn(&Received) -> Reply + Send + Sync + 'static,
+) -> (TestOrigin, Node) {
+    let origin = TestOrigin::start(handler).await;
+    let node = service(&format!("origins = [{:?}]\n{keys}", origin.url())).await;
+    (origin, node)
+}
+
+/// A node whose one service has these keys.
+async fn service(keys: &str) -> Node {
+    Node::builder().toml(format!("[[services]]\nname = \"site\"\nhosts = [\"*\"]\n{keys}\n")).start().await
 }
 
 /// `GET target` of [`HOST`].

@@ -1,7 +1,7 @@
 //! Purges: selectors, soft purges, and that purged content never returns (promises P1 and P3).
 
 use serde_json::json;
-use starling_tests::{Latch, Node, Reply, Request, TestOrigin, content};
+use starling_tests::{Latch, Node, Reply, Request, TestOrigin, content, starling};
 
 use super::{HOST, get, site};
 
@@ -209,4 +209,24 @@ async fn a_client_at_a_listed_address_purges_without_a_token() {
     assert_eq!(purge(&[("xkey", "other")]).await, (200, true));
     assert_eq!(purge(&[("x-url", "/(a|b)+")]).await, (400, true), "a pattern that is not understood");
     assert_eq!(purge(&[("x-forwarded-for", "192.0.2.7")]).await, (401, true), "a stranger's, by a proxy");
+}
+
+#[tokio::test]
+async fn a_purge_that_cannot_match_is_refused() {
+    let origin = TestOrigin::start(|_| Reply::cacheable("a").header("surrogate-key", "sport")).await;
+    let toml = format!("[[services]]\nname = \"site\"\nhosts = [\"{HOST}\"]\norigins = [{:?}]", origin.url());
+    let node = Node::builder().toml(toml).start().await;
+    get(&node, "/a.css").await;
+    for (selector, hint) in [
+        (["--url", "https://www.example.org/*.css"], "only at the end"),
+        (["--tag", "spo*"], "no wildcard"),
+        (["--url", "https://example.org/a.css"], "does not answer for the host"),
+        (["--tag", "news sport"], ""),
+    ] {
+        let admin = node.admin_url();
+        let purged =
+            starling(&[&["purge", "--service", "site", "--admin", &admin], &selector[..]].concat()).await;
+        assert!(purged.stderr.contains(hint) && (purged.code == Some(0)) == hint.is_empty(), "{purged:?}");
+        assert_eq!(get(&node, "/a.css").await.is_hit(), !hint.is_empty(), "{selector:?}");
+    }
 }

@@ -190,3 +190,19 @@ async fn a_trusted_proxy_supplies_the_client_address_and_scheme() {
     let http = get_with(&node, "/", &[visitor, ("x-forwarded-proto", "http")]).await;
     assert_eq!(http.text(), "http 198.51.100.7", "what goes to the one scheme is not for the other");
 }
+
+#[tokio::test]
+async fn a_token_for_one_service_does_not_see_the_problems_of_another() {
+    let toml = "[[services]]\nname = \"shop\"\nhosts = [\"shop.test\"]\norigins = [\"http://127.0.0.1:1\"]\n\
+                [[services]]\nname = \"other\"\nhosts = [\"other.test\"]\norigins = [\"http://127.0.0.1:1\"]\nhttps = \"redirect\"\n\
+                [[admin.tokens]]\nname = \"shop\"\ntoken = \"a-long-secret-of-shop\"\nscopes = [\"read\"]\nservices = [\"shop\"]\n\
+                [[admin.tokens]]\nname = \"all\"\ntoken = \"a-long-secret-of-all\"\nscopes = [\"read\"]\n";
+    let node = Node::builder().toml(toml).start().await;
+    for (token, sees_other) in [("shop", false), ("all", true)] {
+        let bearer = format!("Bearer a-long-secret-of-{token}");
+        let status =
+            starling_tests::get(&format!("{}/v1/status", node.admin_url()), &[("authorization", &bearer)])
+                .await;
+        assert_eq!(status.expect_status(200).text().contains("other"), sees_other, "{token}");
+    }
+}

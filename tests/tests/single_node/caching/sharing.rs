@@ -275,9 +275,10 @@ async fn a_304_names_the_etag_of_what_the_client_holds() {
         let coding = ("accept-encoding", accepted);
         let held = get_with(&node, "/t", &[coding]).await.expect_status(200);
         assert_eq!(held.header("content-encoding"), Some(accepted));
-        assert_eq!(held.header("etag"), Some("W/\"1\""));
-        let same = get_with(&node, "/t", &[coding, ("if-none-match", "W/\"1\"")]).await.expect_status(304);
-        assert_eq!(same.header("etag"), Some("W/\"1\""), "{accepted}");
+        assert_eq!(held.header("etag"), Some("W/\"1-starling\""));
+        let same =
+            get_with(&node, "/t", &[coding, ("if-none-match", "W/\"1-starling\"")]).await.expect_status(304);
+        assert_eq!(same.header("etag"), Some("W/\"1-starling\""), "{accepted}");
     }
     let plain = node.send(request("/t", &[("if-none-match", "\"1\"")])).await.expect_status(304);
     assert_eq!(plain.header("etag"), Some("\"1\""), "who holds the origin's bytes holds its ETag");

@@ -1,0 +1,114 @@
+//! Errors for people: the operator's pages, or a plain one for browsers.
+//!
+//! A page holds only the status, the node's own label and the request id, so no text of a visitor can reach it.
+
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use memchr::memmem;
+use starling_base::text;
+use starling_proto::settings::Section;
+
+use super::{Delivery, deliver::Exit, filters::maintenance::MAINTENANCE};
+use crate::{Outcome, types::ClientBody};
+
+const BYTES_MAX: usize = 256 << 10;
+
+const PLAIN: &str = r#"<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width">
+<meta name="color-scheme" content="light dark">
+<title>{status} {title}</title>
+<body style="font: 1rem/1.5 system-ui, sans-serif; max-width: 36rem; margin: 15vh auto; padding: 0 1rem">
+<h1>{title}</h1>
+<p>{advice}</p>
+<p><small>Error {status} ({reason}). Request id: {request_id}</small></p>
+"#;
+
+starling_proto::settings! {
+    /// An error page replaces the text of the node's own errors. The first one with the status applies. The node fills
+    /// in `{status}`, `{title}` (such as "Bad Gateway"), `{reason}` (the `detail` of `Cache-Status`) and `{request_id}`.
+    #[derive(Clone, Debug, PartialEq, Eq)]
+    pub struct ErrorPage {
+        /// The page is for these statuses.
+        statuses: Vec<u16> = number(400..=599).list().shown("500, 502, 503, 504"),
+        /// This is the page, of at most 256 KiB.
+        html: String = text().computed("none", String::new),
+        /// The page is read from this file instead, at each start and reload.
+        file: Option<PathBuf> = file().optional(),
+        /// The page also replaces the origin's responses with these statuses.
+        replace_origin: bool = boolean().default(false),
+    }
+    then Self::check;
+}
+
+impl ErrorPage {
+    fn check(&mut self, section: &Section<'_>) {
+        let has_one = section.is_set("html") != section.is_set("file");
+        section.ensure(has_one, "html", "a page has exactly one of `html` and `file`");
+        match &self.file {
+            Some(_) if !section.allows_files() => {
+                section
+                    .problem("file", "a service of the whole mesh names no files: put the page into `html`");
+            }
+            Some(file) => match std::fs::read(file) {
+                Ok(bytes) => self.html = text::lossy(bytes),
+                Err(error) => section.problem("file", format!("{file:?} cannot be read: {error}")),
+            },
+            None => {}
+        }
+        let key = if self.file.is_some() { "file" } else { "html" };
+        section.ensure(self.html.len() <= BYTES_MAX, key, "the page is larger than 256 KiB");
+    }
+
+    fn is_for(&self, status: u16) -> bool {
+        if self.statuses.is_empty() {
+            matches!(status, 500 | 502..=504)
+        } else {
+            self.statuses.contains(&status)
+        }
+    }
+}
+
+impl Exit<'_> {
+    /// Replaces the body of an error, if there is a page for it.
+    pub(super) fn apply_error_page(&self, delivery: &mut Delivery) {
+        let Delivery { status, fields, body, result, .. } = delivery;
+        // Scripts read the results of their purges.
+        if matches!(self.request.method.as_str(), "PURGE" | "BAN") {
+            return;
+        }
+        let is_own = result.outcome == Outcome::Answered;
+        let mut pages = self.service.iter().flat_map(|service| &service.settings.error_pages);
+        let wants_html =
+            || self.request.fields.all("accept").any(|types| memmem::find(types, b"text/html").is_some());
+        let template =
+            match pages.find(|page| page.is_for(status.as_u16()) && (is_own || page.replace_origin)) {
+                Some(page) => &page.html,
+                None if is_own && wants_html() => PLAIN,
+                None => return,
+            };
+        let reason = result.detail.filter(|_| is_own).unwrap_or("origin");
+        let advice = match reason {
+            MAINTENANCE => "This site is down for maintenance. Please come back soon.",
+            _ if status.is_server_error() => {
+                "This site cannot answer at the moment. Please try again shortly."
+            }
+            _ => "This site cannot answer that request.",
+        };
+        let page = template
+            .replace("{status}", status.as_str())
+            .replace("{title}", status.canonical_reason().unwrap_or("Error"))
+            .replace("{advice}", advice)
+            .replace("{reason}", reason)
+            .replace("{request_id}", &self.requester.request_id.to_string());
+        if !is_own {
+            fields.retain(|name| matches!(name, b"date" | b"retry-after" | b"www-authenticate" | b"allow"));
+            fields.set("cache-control", "no-store");
+        }
+        fields.set("content-type", "text/html; charset=utf-8");
+        fields.set_number("content-length", page.len() as u64);
+        *body = ClientBody::full(Bytes::from(page));
+    }
+}

@@ -1,0 +1,148 @@
+//! Follows an origin's redirects to the hosts that the operator has listed.
+
+use std::{collections::VecDeque, net::IpAddr};
+
+use http::{HeaderMap, HeaderName, Method, Uri, header};
+use parking_lot::Mutex;
+use starling_proto::{Authority, cache::directives::Directives};
+
+use super::{
+    FetchError, OriginSettings, Pool, PoolSettings, Request, Response, request::empty, target::Outgoing,
+};
+
+const REDIRECTS_MAX: usize = 5;
+/// Connections are kept to this many hosts.
+const POOLS_MAX: usize = 32;
+
+/// The request's fields that another host gets. The others may hold a visitor's or the operator's credentials.
+const SENT_ON: [HeaderName; 9] = [
+    header::ACCEPT,
+    header::ACCEPT_ENCODING,
+    header::IF_MATCH,
+    header::IF_MODIFIED_SINCE,
+    header::IF_NONE_MATCH,
+    header::IF_RANGE,
+    header::IF_UNMODIFIED_SINCE,
+    header::RANGE,
+    header::USER_AGENT,
+];
+
+pub(super) struct Redirects {
+    settings: PoolSettings,
+    /// By scheme and authority, the oldest first.
+    pools: Mutex<VecDeque<(String, Pool)>>,
+}
+
+impl Redirects {
+    pub(super) fn of(settings: &PoolSettings) -> Option<Self> {
+        (!settings.follow_redirects.is_empty())
+            .then(|| Self { settings: settings.clone(), pools: Mutex::default() })
+    }
+
+    pub(super) async fn follow(
+        &self,
+        mut response: Response,
+        outgoing: &Outgoing,
+        client: IpAddr,
+    ) -> Result<Response, FetchError> {
+        if !matches!(outgoing.method, Method::GET | Method::HEAD) || !outgoing.is_safe_and_bodyless() {
+            return Ok(response);
+        }
+        for _ in 0..REDIRECTS_MAX {
+            let Some((pool, host, path_and_query)) = self.target_of(&response) else { break };
+            let sent_on = outgoing.headers.iter().filter(|(name, _)| SENT_ON.contains(name));
+            let request = Request {
+                method: outgoing.method.clone(),
+                path_and_query,
+                host,
+                headers: sent_on.map(|(name, value)| (name.clone(), value.clone())).collect(),
+                body: empty(),
+                body_bytes: Some(0),
+                client,
+                upgrade: None,
+                interim: None,
+            };
+            let redirect = std::mem::take(&mut response.headers);
+            drop(response);
+            response = pool.ask(request).await?.0;
+            inherit(&redirect, &mut response.headers);
+        }
+        Ok(response)
+    }
+
+    pub(super) fn pools(&self) -> Vec<Pool> {
+        self.pools.lock().iter().map(|(_, pool)| pool.clone()).collect()
+    }
+
+    /// The pool, host and target of a redirect that is to be followed.
+    fn target_of(&self, response: &Response) -> Option<(Pool, String, String)> {
+        matches!(response.status.as_u16(), 301..=303 | 307 | 308).then_some(())?;
+        let location: Uri = response.headers.get(header::LOCATION)?.to_str().ok()?.parse().ok()?;
+        let scheme = location.scheme_str().filter(|scheme| matches!(*scheme, "http" | "https"))?;
+        let host = Authority::parse(location.authority()?.as_str())?
+            .without_default_port()
+            .as_str()
+            .to_ascii_lowercase();
+        let is_listed =
+            |pattern: &String| pattern.strip_prefix('*').map_or(host == *pattern, |end| host.ends_with(end));
+        self.settings.follow_redirects.iter().any(is_listed).then_some(())?;
+        // A signature covers the host as it was written.
+        let written = location.authority()?.to_string();
+        let target = location.path().to_owned()
+            + &location.query().map(|query| format!("?{query}")).unwrap_or_default();
+        Some((self.pool(format!("{scheme}://{written}"))?, written, target))
+    }
+
+    fn pool(&self, url: String) -> Option<Pool> {
+        let mut pools = self.pools.lock();
+        if let Some((_, pool)) = pools.iter().find(|(known, _)| *known == url) {
+            return Some(pool.clone());
+        }
+        let PoolSettings {
+            connect_timeout, head_timeout, body_idle_timeout, tls_verify, ref ca_file, ..
+        } = self.settings;
+        let (origins, ca_file) = (vec![OriginSettings::at(&url).ok()?], ca_file.clone());
+        let settings = PoolSettings {
+            origins,
+            connect_timeout,
+            head_timeout,
+            body_idle_timeout,
+            ca_file,
+            tls_verify,
+            ..PoolSettings::default()
+        };
+        let pool = Pool::new(settings).ok()?;
+        if pools.len() == POOLS_MAX {
+            pools.pop_front();
+        }
+        pools.push_back((url, pool.clone()));
+        Some(pool)
+    }
+}
+
+/// Keeps what a redirect says about who may get its target. The storage does not know that a download is personal.
+fn inherit(redirect: &HeaderMap, headers: &mut HeaderMap) {
+    let (directives, _) = Directives::governing(redirect, true);
+    if directives.no_store || directives.private.is_whole() {
+        for name in ["cdn-cache-control", "surrogate-control"] {
+            headers.remove(name);
+        }
+        headers.insert(header::CACHE_CONTROL, header::HeaderValue::from_static("private, no-store"));
+    }
+    for name in [header::SET_COOKIE, header::VARY] {
+        for value in redirect.get_all(&name) {
+            headers.append(&name, value.clone());
+        }
+    }
+}
+
+/// Checks an entry of `follow_redirects`.
+pub(super) fn host_pattern(text: String) -> Result<String, String> {
+    let (wildcard, host) = text.strip_prefix("*.").map_or(("", &*text), |rest| ("*.", rest));
+    match Authority::parse(host) {
+        Some(host) => Ok(format!("{wildcard}{}", host.without_default_port().as_str().to_ascii_lowercase())),
+        None => Err(format!(
+            "found {text:?}, but this is a host such as `storage.example:9000` or `*.example.org`"
+        )),
+    }
+}

@@ -1,0 +1,169 @@
+//! Takes the origin's own name and base path, which clients cannot use, out of redirects and cookies.
+
+use http::{HeaderMap, HeaderValue, header};
+use starling_proto::Authority;
+
+use super::target::{OriginUrl, Outgoing};
+
+/// The names under which one request knows its origin.
+pub(super) struct Names<'a> {
+    place: &'a OriginUrl,
+    /// The `Host` that was sent.
+    sent: Authority<'a>,
+    public: Authority<'a>,
+}
+
+impl<'a> Names<'a> {
+    pub(super) fn of(place: &'a OriginUrl, outgoing: &'a Outgoing) -> Self {
+        Self {
+            place,
+            sent: Authority::split(outgoing.authority.as_str()),
+            public: Authority::split(&outgoing.public_host),
+        }
+    }
+
+    pub(super) fn relocate(&self, headers: &mut HeaderMap) {
+        for name in [header::LOCATION, header::CONTENT_LOCATION] {
+            if let Some(value) = headers.get_mut(name) {
+                replace(value, |location| self.public_location(location));
+            }
+        }
+        if headers.contains_key(header::SET_COOKIE)
+            && let header::Entry::Occupied(mut cookies) = headers.entry(header::SET_COOKIE)
+        {
+            cookies.iter_mut().for_each(|value| replace(value, |cookie| self.public_cookie(cookie)));
+        }
+    }
+
+    /// `None` if the location is relative, points elsewhere, or lies outside the base path.
+    fn public_location(&self, location: &str) -> Option<String> {
+        let base = self.place.base.as_str();
+        let (start, path) = match location.split_once("://") {
+            _ if location.starts_with('/') => (String::new(), location),
+            Some((scheme @ ("http" | "https"), rest)) => {
+                let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+                let (authority, is_tls) = (Authority::split(authority), scheme == "https");
+                let is_public =
+                    authority.without_default_port().as_str().eq_ignore_ascii_case(self.public.as_str());
+                (is_public || self.is_origin(authority, is_tls)).then_some(())?;
+                // A path alone would lose a change of scheme, and the client would come back for ever.
+                let keeps_scheme = is_public || is_tls != self.place.tls;
+                (
+                    if keeps_scheme { format!("{scheme}://{}", self.public.as_str()) } else { String::new() },
+                    path,
+                )
+            }
+            _ => return None,
+        };
+        let rest = match path.strip_prefix(base)? {
+            rest if base.is_empty() && start.is_empty() && !rest.starts_with('/') => format!("/{rest}"),
+            rest => rest.to_owned(),
+        };
+        // Browsers read a second slash or a backslash as the start of a host.
+        (!rest.strip_prefix('/')?.starts_with(['/', '\\'])).then(|| start + &rest)
+    }
+
+    /// Servers build a URL from `Host` or their own name, and add the port at which they listen or none.
+    fn is_origin(&self, authority: Authority<'_>, is_tls: bool) -> bool {
+        let is_own_port = authority.port().unwrap_or(if is_tls { 443 } else { 80 }) == self.place.port;
+        if authority.host().eq_ignore_ascii_case(self.sent.host()) {
+            is_own_port || (self.sent != self.public && authority.port() == self.sent.port())
+        } else {
+            is_own_port && authority.unbracketed_host().eq_ignore_ascii_case(&self.place.host)
+        }
+    }
+
+    /// Drops a `Domain` that names the origin and not the client's host, for which browsers would refuse the cookie.
+    fn public_cookie(&self, cookie: &str) -> Option<String> {
+        let is_private = |attribute: &str| {
+            let Some((name, domain)) = attribute.split_once('=') else { return false };
+            let domain = domain.trim().trim_start_matches('.').to_ascii_lowercase();
+            let covers = |host: &str| {
+                host.to_ascii_lowercase()
+                    .strip_suffix(&domain)
+                    .is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+            };
+            name.trim().eq_ignore_ascii_case("domain")
+                && (covers(self.sent.host()) || covers(&self.place.host))
+                && !covers(self.public.host())
+        };
+        let (pair, attributes) = cookie.split_once(';')?;
+        attributes.split(';').any(is_private).then(|| {
+            let kept = attributes.split(';').filter(|attribute| !is_private(attribute));
+            [pair].into_iter().chain(kept).collect::<Vec<_>>().join(";")
+        })
+    }
+}
+
+fn replace(value: &mut HeaderValue, map: impl FnOnce(&str) -> Option<String>) {
+    if let Some(mapped) = value.to_str().ok().and_then(map).and_then(|text| text.parse().ok()) {
+        *value = mapped;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderName;
+
+    use super::*;
+
+    /// What a client of `www.example.org` gets of a field.
+    fn seen(origin: &str, sent: &str, name: HeaderName, value: &str) -> String {
+        let place = OriginUrl::parse(origin).expect("it is valid");
+        let mut headers = HeaderMap::from_iter([(name.clone(), value.parse().expect("it is valid"))]);
+        Names { place: &place, sent: Authority::split(sent), public: Authority::split("www.example.org") }
+            .relocate(&mut headers);
+        headers[name].to_str().expect("it is text").to_owned()
+    }
+
+    #[test]
+    fn the_origins_own_path_does_not_show_in_redirects() {
+        for (location, public) in [
+            ("/bucket/a/", "/a/"),
+            ("http://S3.example:80/bucket/a?b=/bucket/", "/a?b=/bucket/"),
+            ("https://www.example.org/bucket/a", "https://www.example.org/a"),
+            ("/buckets/a", "/buckets/a"),
+            ("/bucket", "/bucket"),
+            ("/bucket//evil.example/", "/bucket//evil.example/"),
+            ("/bucket/\\evil.example/", "/bucket/\\evil.example/"),
+            ("https://s3.example/bucket/a", "https://s3.example/bucket/a"),
+            ("http://other.example/bucket/a", "http://other.example/bucket/a"),
+            ("a/", "a/"),
+        ] {
+            assert_eq!(
+                seen("http://s3.example/bucket/", "www.example.org", header::LOCATION, location),
+                public
+            );
+        }
+    }
+
+    #[test]
+    fn the_origins_own_name_does_not_show_in_redirects() {
+        for (sent, location, public) in [
+            ("app.internal", "http://app.internal/docs/", "/docs/"),
+            ("app.internal", "http://app.internal:8080/docs/", "/docs/"),
+            ("app.internal", "http://app.internal?a", "/?a"),
+            ("app.internal", "https://app.internal/docs/", "https://www.example.org/docs/"),
+            ("app.internal", "http://app.internal//evil.example", "http://app.internal//evil.example"),
+            ("app.internal", "http://app.internal:9/", "http://app.internal:9/"),
+            ("www.example.org", "http://10.0.0.1:8080/a", "/a"),
+            ("www.example.org", "http://www.example.org:8080/a", "/a"),
+            ("www.example.org", "https://www.example.org/a", "https://www.example.org/a"),
+            ("www.example.org", "//cdn.example/a", "//cdn.example/a"),
+        ] {
+            assert_eq!(seen("http://10.0.0.1:8080", sent, header::LOCATION, location), public);
+        }
+    }
+
+    #[test]
+    fn a_cookie_for_the_origins_name_becomes_one_for_the_public_host() {
+        for (sent, cookie, public) in [
+            ("app.internal", "a=1; Domain=.App.internal; Secure", "a=1; Secure"),
+            ("app.example.org", "a=1; domain=example.org", "a=1; domain=example.org"),
+            ("app.internal", "a=1; Domain=other.example", "a=1; Domain=other.example"),
+            ("app.internal", "domain=app.internal; Path=/", "domain=app.internal; Path=/"),
+        ] {
+            assert_eq!(seen("http://10.0.0.1:8080", sent, header::SET_COOKIE, cookie), public);
+        }
+    }
+}

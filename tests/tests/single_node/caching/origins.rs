@@ -1,0 +1,130 @@
+//! Origins as people have them: buckets, sockets, backups, redirects to storage, digests.
+
+use starling_tests::{Node, Reply, Request, TestOrigin, send};
+use tokio::{
+    io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
+    net::UnixListener,
+};
+
+use super::{get, get_with, service, site, site_with};
+
+#[tokio::test]
+async fn a_private_bucket_gives_visitors_its_objects_and_nothing_else() {
+    const SECRET: &str = "a-long-secret-of-deploy";
+    let store = format!(
+        "[[services]]\nname = \"files\"\nhosts = [\"*\"]\nbucket = {{}}\n\
+         [[admin.tokens]]\nname = \"deploy\"\ntoken = \"{SECRET}\"\nscopes = [\"upload\"]\n"
+    );
+    let store = Node::builder().toml(store).start().await;
+    let put = Request::new("PUT", "/v1/buckets/files/files/a%20b+c.txt").body("file");
+    send(store.admin(), put.header("authorization", &format!("Bearer {SECRET}"))).await.expect_status(200);
+    let keys = format!("origin.s3 = {{ access_key_id = \"deploy\", secret_access_key = \"{SECRET}\" }}");
+    let node = service(&format!("origins = [\"{}/files\"]\n{keys}", store.admin_url())).await;
+    assert_eq!(
+        get_with(&node, "/a%20b+c.txt?acl", &[("x-amz-x", "1")]).await.expect_status(200).text(),
+        "file"
+    );
+    for request in [
+        Request::get("/?list-type=2"),
+        Request::get("/x/../a%20b+c.txt"),
+        Request::new("DELETE", "/a%20b+c.txt"),
+    ] {
+        let line = request.line();
+        assert!(node.send(request).await.status >= 400, "{line}");
+    }
+    get(&node, "/a%20b+c.txt").await.expect_status(200);
+}
+
+#[tokio::test]
+async fn an_origin_may_listen_on_a_unix_socket() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("app.sock");
+    let listener = UnixListener::bind(&path).expect("it is free");
+    let node = service(&format!("origins = [\"unix:{}\"]", path.display())).await;
+    let serve = async {
+        let mut stream = BufReader::new(listener.accept().await.expect("the node connects").0);
+        while stream.read_line(&mut String::new()).await.expect("a line") > 2 {}
+        stream
+            .write_all(b"HTTP/1.1 200 OK\r\nX-Id : 7\r\nContent-Length: 2\r\n\r\nok")
+            .await
+            .expect("it is sent");
+    };
+    let (response, ()) = tokio::join!(get(&node, "/"), serve);
+    assert_eq!((&*response.text(), response.header("x-id")), ("ok", Some("7")));
+}
+
+#[tokio::test]
+async fn a_backup_takes_over_from_an_origin_that_answers_502() {
+    let first = TestOrigin::start(|_| Reply::new(502)).await;
+    let second = TestOrigin::start(|_| Reply::new(200)).await;
+    let origins =
+        format!("origins = [{{ url = {:?} }}, {{ url = {:?}, priority = 1 }}]", first.url(), second.url());
+    let node =
+        service(&format!("{origins}\norigin.breaker_failures = 3\norigin.breaker_open_ms = \"1h\"")).await;
+    node.send(Request::new("POST", "/pay").body("once")).await.expect_status(502);
+    for number in 0..30 {
+        get(&node, &format!("/{number}")).await.expect_status(200);
+    }
+    assert_eq!((first.total(), second.count("/pay")), (3, 0));
+    // The last origin's own page reaches visitors, however often it fails.
+    second.answer(|_| Reply::new(503).body("maintenance"));
+    for _ in 0..10 {
+        assert_eq!(get(&node, "/").await.text(), "maintenance");
+    }
+}
+
+#[tokio::test]
+async fn redirects_are_followed_to_listed_hosts_without_credentials() {
+    let storage = TestOrigin::start(|_| Reply::cacheable("file")).await;
+    let (url, keys) = (storage.url(), format!("origin.follow_redirects = [\"{}\"]", storage.address()));
+    let (_origin, node) = site_with(&keys, move |request| match request.path() {
+        "/elsewhere" => Reply::new(302).header("location", "http://other.example/"),
+        "/mine" => {
+            Reply::new(307).header("location", &format!("{url}/blob")).header("cache-control", "private")
+        }
+        _ => Reply::new(307).header("location", &format!("{url}/blob?signature=1")),
+    })
+    .await;
+    for (target, is_shared) in [("/public", true), ("/mine", false)] {
+        assert_eq!(get_with(&node, target, &[("cookie", "a=1")]).await.expect_status(200).text(), "file");
+        assert_eq!(get(&node, target).await.is_hit(), is_shared, "{target}");
+    }
+    assert!(storage.requests().iter().all(|request| request.header("cookie").is_none()));
+    get(&node, "/elsewhere").await.expect_status(302);
+}
+
+#[tokio::test]
+async fn visitors_stay_on_the_public_name() {
+    let (_origin, node) = site_with("origin.host_header = \"app.internal\"", |_| {
+        Reply::new(301)
+            .header("location", "http://app.internal/docs/")
+            .header("set-cookie", "a=1; Domain=app.internal")
+    })
+    .await;
+    let moved = get(&node, "/docs").await;
+    assert_eq!((moved.header("location"), moved.header("set-cookie")), (Some("/docs/"), Some("a=1")));
+}
+
+#[tokio::test]
+async fn a_body_that_differs_from_its_digest_is_neither_completed_nor_stored() {
+    // The example of RFC 9530 section 2.
+    const BODY: &str = "{\"hello\": \"world\"}\n";
+    const DIGEST: &str = "sha-256=:RK/0qy18MlBSVnWgjwz6lZEWjP/lF5HF9bvEF8FabDg=:";
+    let (origin, node) = site(|request| {
+        let name = if request.target.contains("repr") { "repr-digest" } else { "content-digest" };
+        let body = if request.target.contains("wrong") { BODY.replace('w', "W") } else { BODY.to_owned() };
+        let reply = Reply::cacheable(body).header(name, DIGEST);
+        if request.target.contains("chunked") { reply.chunked() } else { reply }
+    })
+    .await;
+    for target in ["/content", "/repr", "/chunked"] {
+        assert_eq!(get(&node, target).await.text(), BODY);
+        assert!(get(&node, target).await.is_hit(), "{target}");
+        let wrong = format!("{target}-wrong");
+        for _ in 0..2 {
+            let response = node.try_send(Request::get(&wrong)).await;
+            assert!(!response.is_ok_and(|response| response.status == 200), "{wrong}");
+        }
+        assert!(origin.count(&wrong) >= 2, "{wrong}");
+    }
+}

@@ -1,0 +1,86 @@
+//! Responses that are not stored. `mesh::transparency` compares generated requests with the origin's answers.
+
+use starling_tests::{Received, Reply, Request};
+
+use super::{get, get_with, site, site_with};
+
+fn private(request: &Received) -> Reply {
+    let status = if request.header("if-none-match") == Some("\"1\"") { 304 } else { 200 };
+    Reply::new(status).header("cache-control", "private").header("etag", "\"1\"")
+}
+
+#[tokio::test]
+async fn only_the_first_request_is_repeated_and_a_storable_response_ends_that() {
+    let (origin, node) = site(private).await;
+    for expected in [2, 3, 4] {
+        let response = get_with(&node, "/a", &[("if-none-match", "\"1\"")]).await.expect_status(304);
+        assert!(response.cache_status().contains("detail=private"), "{}", response.cache_status());
+        assert_eq!(origin.count("/a"), expected);
+    }
+    origin.answer(|request| Reply::file(request, "a".into(), "\"1\""));
+    let mut hits = Vec::new();
+    for _ in 0..3 {
+        hits.push(get_with(&node, "/a", &[("if-none-match", "\"1\"")]).await.expect_status(304).is_hit());
+    }
+    assert_eq!(hits, [false, false, true]);
+}
+
+#[tokio::test]
+async fn a_browsers_plain_request_is_never_repeated() {
+    let (origin, node) = site(private).await;
+    get_with(&node, "/once?token=1", &[("accept-encoding", "gzip, br"), ("cache-control", "max-age=0")])
+        .await;
+    assert_eq!(origin.total(), 1);
+}
+
+#[tokio::test]
+async fn a_signed_request_goes_out_once_and_as_it_was_signed() {
+    let (origin, node) = site(private).await;
+    let signed = Request::new("HEAD", "/a%7Eb").header("authorization", "AWS4-HMAC-SHA256 Signature=1");
+    node.send(signed.header("accept-encoding", "identity")).await.expect_status(200);
+    let [seen] = &origin.requests()[..] else { panic!("{} requests", origin.total()) };
+    assert_eq!(
+        (&*seen.method, &*seen.target, seen.header("accept-encoding")),
+        ("HEAD", "/a%7Eb", Some("identity"))
+    );
+}
+
+#[tokio::test]
+async fn a_response_to_an_unkeyed_parameter_is_not_stored() {
+    let (_origin, node) =
+        site_with("key.query_deny = [\"utm\"]", |request| match request.target.contains("utm") {
+            true => Reply::cacheable("poison"),
+            false => Reply::new(200).header("cache-control", "no-store").body("plain"),
+        })
+        .await;
+    for _ in 0..3 {
+        assert_eq!(get(&node, "/a?utm=1").await.text(), "poison");
+        assert_eq!(get(&node, "/a").await.text(), "plain");
+    }
+}
+
+#[tokio::test]
+async fn the_origin_gets_back_its_own_entity_tags() {
+    for own in ["\"1\"", "W/\"1\""] {
+        let (_origin, node) = site(move |request| {
+            let status = match (request.header("if-match"), request.header("if-none-match")) {
+                (Some(tag), _) if tag != own => 412,
+                (_, Some(tag)) if tag == own => 304,
+                _ => 200,
+            };
+            let page = Reply::new(status).header("cache-control", "private").header("etag", own);
+            if status == 200 {
+                page.header("content-type", "text/html").body("x".repeat(2_000))
+            } else {
+                page
+            }
+        })
+        .await;
+        let page = get_with(&node, "/a", &[("accept-encoding", "gzip")]).await;
+        assert_eq!(page.header("content-encoding"), Some("gzip"));
+        let tag = page.header("etag").expect("it has a tag");
+        let same = get_with(&node, "/a", &[("if-none-match", tag)]).await.expect_status(304);
+        assert_eq!(same.header("etag"), Some(tag));
+        node.send(Request::new("PUT", "/a").header("if-match", tag).body("new")).await.expect_status(200);
+    }
+}
