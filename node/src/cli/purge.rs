@@ -155,6 +155,12 @@ pub(super) async fn purge(options: PurgeOptions) -> Result<u8, ClientError> {
              {host}:8080/"
         ));
     }
+    let paths = urls.iter().chain(&whole.prefixes).filter(|url| url.trim_end_matches('*').contains('*'));
+    if let Some(selector) = paths.chain(whole.tags.iter().filter(|tag| tag.contains('*'))).next() {
+        complain(format_args!(
+            "starling: note: the `*` in {selector:?} matches only itself; it is a wildcard only at the end of a URL"
+        ));
+    }
     let parts = parts(urls);
     if parts.len() <= 1 {
         let urls = parts.into_iter().next().unwrap_or_default();

@@ -212,21 +212,21 @@ async fn a_client_at_a_listed_address_purges_without_a_token() {
 }
 
 #[tokio::test]
-async fn a_purge_that_cannot_match_is_refused() {
+async fn a_purge_that_is_unlikely_to_match_says_so() {
     let origin = TestOrigin::start(|_| Reply::cacheable("a").header("surrogate-key", "sport")).await;
     let toml = format!("[[services]]\nname = \"site\"\nhosts = [\"{HOST}\"]\norigins = [{:?}]", origin.url());
     let node = Node::builder().toml(toml).start().await;
     get(&node, "/a.css").await;
-    for (selector, hint) in [
-        (["--url", "https://www.example.org/*.css"], "only at the end"),
-        (["--tag", "spo*"], "no wildcard"),
-        (["--url", "https://example.org/a.css"], "does not answer for the host"),
-        (["--tag", "news sport"], ""),
+    for (selector, hint, is_refused) in [
+        (["--url", "https://www.example.org/*.css"], "only at the end", false),
+        (["--tag", "spo*"], "matches only itself", false),
+        (["--url", "https://example.org/a.css"], "does not answer for the host", true),
+        (["--tag", "news sport"], "", false),
     ] {
         let admin = node.admin_url();
         let purged =
             starling(&[&["purge", "--service", "site", "--admin", &admin], &selector[..]].concat()).await;
-        assert!(purged.stderr.contains(hint) && (purged.code == Some(0)) == hint.is_empty(), "{purged:?}");
+        assert!(purged.stderr.contains(hint) && (purged.code != Some(0)) == is_refused, "{purged:?}");
         assert_eq!(get(&node, "/a.css").await.is_hit(), !hint.is_empty(), "{selector:?}");
     }
 }

@@ -10,20 +10,12 @@ pub(super) fn split_tags(body: &mut PurgeBody) {
     body.tags.extend(words);
 }
 
+/// Refuses a host that the service does not answer for.
 pub(super) fn check(body: &PurgeBody, services: &ServiceViews, service: &str) -> Result<(), ApiError> {
-    if let Some(number) = body.tags.iter().position(|tag| tag.trim().ends_with('*')) {
-        return Err(ApiError::field(format!("tags[{number}]"), "a tag has no wildcard: name each tag"));
-    }
     for (list, urls) in [("urls", &body.urls), ("prefixes", &body.prefixes), ("hosts", &body.hosts)] {
         for (number, url) in urls.iter().enumerate() {
             let wrong = |why: String| ApiError::field(format!("{list}[{number}]"), why);
-            let (authority, target) = split(url).map_err(wrong)?;
-            let (host, path) = (host_name(&authority), target.split('?').next().unwrap_or_default());
-            if path.trim_end_matches('*').contains('*') {
-                return Err(wrong(
-                    "`*` works only at the end: purge the prefix before it, or a tag".to_owned(),
-                ));
-            }
+            let host = host_name(&split(url).map_err(wrong)?.0);
             if services.for_host(&host).is_none_or(|found| found.name != service) {
                 return Err(wrong(format!("the service {service:?} does not answer for the host {host:?}")));
             }
