@@ -85,7 +85,11 @@ async fn forgotten_deletions_stay_forgotten_and_deleted_after_a_restart() {
     let mut services: Vec<_> =
         (0..Catalog::NAMES_MAX).map(|number| service_at(&number.to_string(), 5)).collect();
     services[1..].iter_mut().for_each(|service| service.definition = None);
-    store.apply(batch_of("eu", 7, 5, Some(Base { shields: None, services }), vec![])).await.expect("applies");
+    // An unoptimised build may need so long for this batch that the disk counts as stalled.
+    store
+        .apply_at_length(batch_of("eu", 7, 5, Some(Base { shields: None, services }), vec![]))
+        .await
+        .expect("applies");
     store.forget_deletions(10, |_| false).await.expect("writes");
     let store = reopen(store, dir.path()).await;
     store.write(Change::Service(service_at("1", 4)), 0, NOW).await.expect("writes");

@@ -212,7 +212,7 @@ async fn a_client_at_a_listed_address_purges_without_a_token() {
 }
 
 #[tokio::test]
-async fn a_purge_that_is_unlikely_to_match_says_so() {
+async fn a_purge_that_is_unlikely_to_match_is_noted_or_refused() {
     let origin = TestOrigin::start(|_| Reply::cacheable("a").header("surrogate-key", "sport")).await;
     let toml = format!("[[services]]\nname = \"site\"\nhosts = [\"{HOST}\"]\norigins = [{:?}]", origin.url());
     let node = Node::builder().toml(toml).start().await;

@@ -122,10 +122,10 @@ async fn another_purge_with_the_same_idempotency_key_is_another_purge() {
         json!({"tags": ["xy"]}),
         json!({"tags": ["x"], "urls": ["shop.example/y"]}),
         json!({"tags": ["x"], "prefixes": ["shop.example/y"]}),
-        json!({"tags": [], "hosts": ["x"]}),
-        json!({"tags": [], "urls": ["x/"]}),
-        json!({"tags": [], "prefixes": ["x/"]}),
-        json!({"tags": ["x/"]}),
+        json!({"tags": [], "hosts": ["shop.example"]}),
+        json!({"tags": [], "urls": ["shop.example/"]}),
+        json!({"tags": [], "prefixes": ["shop.example/"]}),
+        json!({"tags": ["shop.example/"]}),
         json!({"all": true}),
     ] {
         assert!(keys.insert(key(of(other.clone())).await), "{other}");
@@ -294,7 +294,10 @@ async fn a_purge_names_what_requests_ask_for_however_it_is_written() {
             json!({"hosts": ["M\u{fc}nchen.Example:8080"]}),
             vec![Selector::Host("xn--mnchen-3ya.example".to_owned())],
         ),
-        (json!({"tags": ["product page"], "service": "shop"}), vec![tag("product page")]),
+        (
+            json!({"tags": ["product page"], "service": "shop"}),
+            vec![tag("product page"), tag("product"), tag("page")],
+        ),
         (json!({"tags": ["Product-7"], "service": "shop"}), vec![tag("Product-7"), tag("product-7")]),
     ] {
         let (status, answer) = node.post("/v1/purge", body.clone()).await;
