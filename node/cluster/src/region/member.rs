@@ -66,7 +66,8 @@ pub(super) struct Tuning {
     pub stable: Duration,
     /// A node that may form a group alone first waits this long for others of its region.
     pub alone_after: Duration,
-    /// A node without peers waits this long for a mesh that remembers its address.
+    /// A node without peers waits this long for a mesh that remembers its address. After a quick restart, that mesh
+    /// keeps its stale connections for `dead_after_ms` (6 s by default), and then dials within 2 s.
     pub founding_after: Duration,
     /// A group without remaining members is abandoned after this.
     pub new_epoch_after: Duration,
@@ -155,7 +156,7 @@ impl Default for Tuning {
             retry: RETRY_MIN,
             stable: Duration::from_secs(3),
             alone_after: Duration::from_secs(5),
-            founding_after: Duration::from_millis(3_500),
+            founding_after: Duration::from_secs(9),
             new_epoch_after: Duration::from_secs(30),
             replace_after: Duration::from_secs(5),
             lost_after: Duration::from_secs(30),

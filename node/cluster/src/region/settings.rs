@@ -14,7 +14,7 @@ starling_proto::settings! {
         /// `region_expect` matters only at the first start of a region and must be the same on all its nodes. An
         /// existing group admits later nodes regardless. If the value exceeds the number of nodes, the group never
         /// forms: the region serves requests but accepts no purge, and `starling status` says what it waits for.
-        /// Without the key, a node that has no `peers` forms a group after 3.5 s, and a node that has some waits until
+        /// Without the key, a node that has no `peers` forms a group after 9 s, and a node that has some waits until
         /// it meets another; `1` lets it begin alone. If the key is missing or too small, nodes that cannot reach each
         /// other may form two groups. When these meet, one log is discarded and the objects fetched under it are
         /// revalidated.
