@@ -144,13 +144,10 @@ async fn a_restart_of_all_keeps_what_was_acknowledged() {
     }
     world.settled(3).await;
     told.push((11, world.propose(3, 11).await.expect("committed").id.version));
-    for number in [1, 2, 3] {
-        assert_eq!(
-            world.logs[&number].positions(11).len(),
-            usize::from(world.logs[&number].reached() == told[10].1)
-        );
-    }
     world.applied(told[10].1).await;
+    for number in [1, 2, 3] {
+        assert_eq!(world.logs[&number].positions(11).len(), 1);
+    }
     assert_eq!(world.propose(1, 11).await.expect("known").id.version, told[10].1);
 }
 
