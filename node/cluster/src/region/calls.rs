@@ -157,8 +157,7 @@ impl Member {
             Some(mine) if mine == group_id => return Ok(()),
             Some(mine) if mine > group_id => return Err(Response::Superseded(mine)),
             Some(_) => {
-                self.superseded
-                    .send_if_modified(|known| std::mem::replace(known, group_id.max(*known)) < group_id);
+                self.observe_group(group_id);
                 return Err(Response::No("it is leaving a group that was superseded".to_owned()));
             }
             None if running.group_id_min > group_id => {

@@ -72,7 +72,11 @@ impl Member {
         }
         let promised = states.iter().map(|state| state.promised).max().unwrap_or_default();
         let promised = promised.max(running.promised.load(Relaxed)).max(running.group_id_min);
-        let epoch = self.clock.wall_ms().max(known.map_or(0, |known| known.epoch).max(promised) + 1);
+        let latest = known.map_or(0, |known| known.epoch).max(promised);
+        let epoch = match latest == 0 && ids.len() == 1 && !self.settings.has_peers {
+            true => blind_epoch(self.clock.wall_ms()),
+            false => self.clock.wall_ms().max(latest + 1),
+        };
         let promise = Promise { by: me, epoch, set: ids.clone() };
         *self.forming.lock() = Some(epoch);
         if self.store_promise(running, Some(promise.clone())).await.is_ok()
@@ -227,6 +231,14 @@ impl Member {
         let asked = others.map(|id| ask(&*self.wire, *id, &request, ASK_MAX));
         join_all(asked).await.iter().all(|response| matches!(response, Ok(Response::Yes)))
     }
+}
+
+/// The epoch of an empty node that has nobody to ask. It may be the first of a new mesh, or an old member without its disk.
+/// Other epochs are times, so this one is below all of them, and it falls as time passes. Any group that existed before
+/// thus supersedes the new one.
+fn blind_epoch(wall_ms: u64) -> u64 {
+    const EARLIEST_TIME_MS: u64 = 1_000_000_000_000;
+    EARLIEST_TIME_MS.saturating_sub(wall_ms / 10).max(1)
 }
 
 /// Stores or clears the promise. The highest promised epoch stays, because its group may have formed anyway and must

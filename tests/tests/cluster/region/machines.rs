@@ -78,6 +78,29 @@ async fn the_first_node_returns_empty_and_overrules_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_empty_node_that_founded_a_group_yields_to_the_older_one() {
+    let mut mesh = Mesh::builder().pop("eu", "lon", 3).peers_of("lon-1", &[]).start().await;
+    mesh.led("eu", 3).await;
+    mesh.converged().await;
+    let (tokens, epoch) = (fill(mesh.node("lon-2"), 2).await, mesh.group_at("lon-2").await.epoch);
+    command(mesh.node("lon-2"), &["tokens", "revoke", "revoked"]).await;
+    wipe(&mut mesh, "lon-1").await;
+    mesh.stop("lon-2").await;
+    mesh.stop("lon-3").await;
+    mesh.restart("lon-1").await;
+    mesh.led("eu", 1).await;
+    assert_ne!(mesh.group_at("lon-1").await.epoch, epoch);
+
+    mesh.restart("lon-2").await;
+    mesh.restart("lon-3").await;
+    stands_again(&mesh).await;
+    assert_filled(mesh.running(), &tokens).await;
+    for name in mesh.names() {
+        assert_eq!(mesh.group_at(&name).await.epoch, epoch, "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn records_reach_returning_and_new_nodes_after_their_log_is_lost() {
     let mut mesh = Mesh::builder().pop("eu", "lon", 1).pop("us", "nyc", 2).start().await;
     let voter = mesh.led("us", 1).await;
