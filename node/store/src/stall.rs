@@ -22,13 +22,13 @@ use starling_base::clock;
 use tokio::sync::watch;
 
 /// The interval between checks.
-const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// An operation that outlasts this many checks is stalled.
-const STALL_CHECKS: u64 = 15;
+const STALL_CHECKS: u64 = 6;
 
 /// The number of checks between probe writes.
-const PROBE_EVERY: u64 = 10;
+const PROBE_EVERY: u64 = 4;
 
 /// The minimum interval between log messages about stalls.
 const LOG_EVERY: Duration = Duration::from_secs(60);

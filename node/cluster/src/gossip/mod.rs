@@ -54,7 +54,7 @@ use starling_proto::{
     traffic::{FailoverTarget, RouteStatus},
     wire,
 };
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use self::metrics::Counters;
 pub use self::{settings::Settings, task::Task};
@@ -146,6 +146,8 @@ struct Requests {
     /// A ticket to replace the current one.
     renewed: Mutex<Option<Ticket>>,
     roster: Mutex<Option<Arc<Roster>>>,
+    /// Wakes the task for a request that should not wait for its next tick.
+    urgent: Notify,
 }
 
 /// Why gossip cannot start.
@@ -178,6 +180,7 @@ impl Gossip {
     /// Sends the next heartbeat immediately, for changes that other nodes act on.
     pub fn heartbeat_now(&self) {
         self.requests.heartbeat_now.store(true, Relaxed);
+        self.requests.urgent.notify_one();
     }
 
     /// Switches to a renewed ticket, which must be verified and name the same node and PoP.
@@ -188,6 +191,7 @@ impl Gossip {
     /// Sets the nodes that are expected, and those that are revoked.
     pub fn expect(&self, roster: Arc<Roster>) {
         *self.requests.roster.lock() = Some(roster);
+        self.requests.urgent.notify_one();
     }
 
     /// Whether any gossip connection is open.

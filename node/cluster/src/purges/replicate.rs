@@ -42,7 +42,7 @@ use super::{Leases, ack_log::AckLog, converge::Convergence, metrics::Counters};
 use crate::{gossip::Gossip, region::GroupStatus};
 
 /// The tick interval of [`Replica`].
-const TICK: Duration = Duration::from_millis(100);
+const TICK: Duration = Duration::from_millis(250);
 /// The timeout of a push or a pull.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The limit of messages in one push or anti-entropy round. The next one continues from there.

@@ -41,7 +41,7 @@ use super::{
 };
 
 /// The interval of periodic work.
-const TICK: Duration = Duration::from_millis(200);
+const TICK: Duration = Duration::from_millis(250);
 /// The first delay of the exponential backoff after a disk failure.
 const RETRY_MIN: Duration = Duration::from_secs(2);
 const RETRY_MAX: Duration = Duration::from_secs(30);

@@ -20,7 +20,7 @@ use crate::{
 const CALL: Micros = 400 * MS;
 const RELAYED: Micros = 200 * MS;
 const BEAT: Micros = 250 * MS;
-const TICK: Micros = 100 * MS;
+const TICK: Micros = 250 * MS;
 const SUSPECT_AFTER: Micros = 800 * MS;
 const DEAD_AFTER: Micros = 2_000 * MS;
 

@@ -34,7 +34,8 @@ pub(super) struct Schedule {
 }
 
 fn is_due(at: &mut UnixMs, every_ms: u64, now: UnixMs) -> bool {
-    let is_due = now >= *at;
+    // A tick that is meant for this time may come a moment early.
+    let is_due = now + every_ms / 16 >= *at;
     if is_due {
         // From the due time, so that lateness does not add up; unless it is very late.
         *at = (*at + every_ms).max(now + every_ms / 2);

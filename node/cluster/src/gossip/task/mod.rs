@@ -150,7 +150,7 @@ impl Task {
     /// Runs until `stop`.
     pub async fn run(mut self, local: ReadLocal, stop: CancellationToken) {
         let mut ticks =
-            clock::ticks(Duration::from_millis((self.settings.members.heartbeat_ms / 5).clamp(10, 100)));
+            clock::ticks(Duration::from_millis((self.settings.members.heartbeat_ms / 2).clamp(10, 250)));
         let mut greetings_open = true;
         let mut news_open = true;
         loop {
@@ -167,6 +167,7 @@ impl Task {
                 },
                 done = self.probes.next() => self.on_done(done),
                 _ = ticks.tick() => self.on_tick(&local),
+                () = self.requests.urgent.notified() => self.on_tick(&local),
             }
         }
         self.leave().await;
