@@ -339,14 +339,17 @@ impl ServiceTable {
     /// The marks of all selectors that name the subject.
     fn matching<'a>(&'a self, subject: Subject<'a>) -> impl Iterator<Item = &'a Mark> {
         let (authority, host, path) = (subject.authority(), subject.host(), subject.path());
+        let has_port = authority != host && !self.prefixes.is_empty();
+        let without_port =
+            has_port.then(|| Cow::Owned([host, &path[authority.len().min(path.len())..]].concat()));
         let authority = self.hosts.get(authority).filter(|_| authority != host);
         let host = self.hosts.get(host);
         let url = self.urls.get(subject.url);
         let tags = subject.tags.iter().filter_map(|tag| self.tags.get(tag));
-        let prefixes = self
-            .prefix_lengths
-            .range(..=path.len())
-            .filter_map(|(length, _)| self.prefixes.get(path.get(..*length)?));
+        let prefixes = std::iter::once(Cow::Borrowed(path)).chain(without_port).flat_map(move |path| {
+            let lengths = self.prefix_lengths.range(..=path.len());
+            lengths.filter_map(move |(length, _)| self.prefixes.get(path.get(..*length)?))
+        });
         let whole = std::iter::once(&self.whole);
         whole.chain(authority).chain(host).chain(url).chain(tags).chain(prefixes).flat_map(|marks| &marks.0)
     }

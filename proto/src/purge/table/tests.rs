@@ -146,6 +146,21 @@ fn a_host_of_address_form_has_its_port_apart() {
     assert_eq!(check_url(&table, "[::2]/", &stamp(1, 0)), Purged::No);
 }
 
+#[test]
+fn a_prefix_without_a_port_covers_all_ports() {
+    for (prefix, url, purged) in [
+        ("shop.org/img/", "shop.org:8080/img/a?b", Purged::Hard),
+        ("shop.org/img/", "shop.org:8080/im", Purged::No),
+        ("[::1]/img/", "[::1]:8080/img/a", Purged::Hard),
+        ("shop.org:8080/img/", "shop.org:8080/img/a", Purged::Hard),
+        ("shop.org:8080/img/", "shop.org:8081/img/a", Purged::No),
+        ("shop.org:8080/img/", "shop.org/img/a", Purged::No),
+    ] {
+        let table = table(&[hard(1, Selector::Prefix(prefix.to_owned()))]);
+        assert_eq!(check_url(&table, url, &stamp(1, 0)), purged, "{prefix} and {url}");
+    }
+}
+
 /// Such a purge comes from a node of the first release, or from its disk.
 #[test]
 fn a_url_as_browsers_write_it_names_the_object_that_it_is_the_url_of() {
