@@ -346,7 +346,11 @@ impl Fill {
         }
         // A longer body goes through the disk, because memory cannot hold it for a slow reader.
         let transient = !is_kept && total.is_some_and(|total| total <= TRANSIENT_BYTES_MAX);
-        let (object, writer) = self.begin(head, part, total, (&reply, transient));
+        let is_resumable = is_cut_at(&head, total, 0);
+        let (object, mut writer) = self.begin(head, part, total, (&reply, transient));
+        if !is_resumable {
+            writer.pace_by_first_reader();
+        }
         // An object purged during its fetch must not replace one that was fetched since.
         answered.stored &= self.shared.store.purged(&object) == Purged::No;
         if answered.stored {

@@ -153,6 +153,8 @@ struct Shared {
     buckets: Option<Buckets>,
     /// Limits concurrent requests from peers.
     peer_places: Arc<Semaphore>,
+    /// Limits the bytes that were read before a head and wait for their client.
+    read_ahead: Arc<Semaphore>,
     /// Set while draining: peer requests are refused.
     leaving: AtomicBool,
     tasks: TaskTracker,
@@ -194,6 +196,7 @@ impl Edge {
             mesh: parts.mesh.map(Mesh::new),
             buckets: parts.buckets,
             peer_places: Arc::new(Semaphore::new(peer_requests_max)),
+            read_ahead: Arc::new(Semaphore::new(stream::READ_AHEAD_BYTES_MAX)),
             leaving: AtomicBool::new(false),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),

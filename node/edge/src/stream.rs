@@ -11,6 +11,7 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use http::{HeaderValue, StatusCode, header};
 use starling_proto::{cache::range::ContentRange, ring::Hop};
 use starling_store::{BodyReader, Object, ReadError};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::{
     Shared, fill,
@@ -26,6 +27,9 @@ const REFILLS_MAX: u32 = 16;
 
 /// A range up to this length has its gaps filled before the response head is sent.
 const PREFILLED_BYTES_MAX: u64 = 256 << 10;
+
+/// Beyond this many bytes on a node, the first piece of a response is read again when the client has room for it.
+pub(super) const READ_AHEAD_BYTES_MAX: usize = 16 << 20;
 
 /// Why missing bytes were not fetched.
 #[derive(Debug, thiserror::Error)]
@@ -142,6 +146,8 @@ pub struct FillingReader {
     /// Consecutive refills that returned less than a slice, and where the last one began.
     barren: u32,
     last_at: Option<u64>,
+    /// Accounts for the piece that [`Self::start`] read.
+    read_ahead: Option<OwnedSemaphorePermit>,
 }
 
 impl FillingReader {
@@ -150,7 +156,7 @@ impl FillingReader {
     pub fn new(object: Arc<Object>, range: Range<u64>, refill: Option<Refill>) -> Self {
         let hop = refill.as_ref().map_or(Hop::Origin, |refill| refill.requester.hop);
         let reader = object.body.reader_at(range.clone(), hop);
-        Self { object, reader, end: range.end, refill, barren: 0, last_at: None }
+        Self { object, reader, end: range.end, refill, barren: 0, last_at: None, read_ahead: None }
     }
 
     /// The next bytes; `None` at the end of the range.
@@ -177,8 +183,15 @@ impl FillingReader {
             while let Some(chunk) = self.next().await? {
                 first.push(chunk);
             }
-        } else if !is_arriving {
-            first.extend(self.next().await?);
+        } else if !is_arriving && let Some(chunk) = self.next().await? {
+            let budget = self.refill.as_ref().map(|refill| Arc::clone(&refill.shared.read_ahead));
+            match budget.map(|budget| budget.try_acquire_many_owned(chunk.len() as u32)).transpose() {
+                Ok(permit) => {
+                    self.read_ahead = permit;
+                    first.push(chunk);
+                }
+                Err(_) => self.reader.unread(chunk),
+            }
         }
         Ok(self.into_stream(first))
     }
@@ -187,6 +200,7 @@ impl FillingReader {
     pub fn into_stream(self, first: Vec<Bytes>) -> BoxStream<'static, Result<Bytes, BodyError>> {
         let rest = stream::unfold(Some(self), |reader| async move {
             let mut reader = reader?;
+            reader.read_ahead = None;
             match reader.next().await {
                 Ok(Some(chunk)) => Some((Ok(chunk), Some(reader))),
                 Ok(None) => None,

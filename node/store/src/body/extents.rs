@@ -40,6 +40,7 @@ pub(in super::super) struct Extents {
     /// The object that lookup finds this body under, if it was committed.
     pub committed: Weak<Object>,
     pub changed: Arc<Notify>,
+    pub(super) offer: Option<super::lead::Offer>,
 }
 
 #[derive(Debug)]

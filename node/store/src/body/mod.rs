@@ -4,6 +4,7 @@
 //! fills, and gaps. Readers may trail a fill by any distance. Dropping a reader or writer does not harm the others.
 
 mod extents;
+mod lead;
 mod reader;
 mod writer;
 
@@ -84,8 +85,13 @@ impl Body {
     ) -> (Self, BodyWriter) {
         let mut extents = Extents::stored(new.total, &[]);
         let fill = extents.begin_fill(range.clone(), new.fed_by);
+        let is_long = new.total.is_none_or(|total| total > u64::from(tiers.settings.slice_bytes));
+        let (offer, feed) = (is_long && !new.transient).then(lead::offer).unzip();
+        extents.offer = offer;
         let body = Self::sparse(id, extents, tiers, new.transient);
-        (body.clone(), BodyWriter::new(body, tiers.clone(), fill, range, true))
+        let mut writer = BodyWriter::new(body.clone(), tiers.clone(), fill, range, true);
+        writer.feed = feed;
+        (body, writer)
     }
 
     pub(super) fn sparse(id: u64, extents: Extents, tiers: &Arc<Tiers>, transient: bool) -> Self {
@@ -170,8 +176,10 @@ impl Body {
 
     /// A reader that waits only for fills fed from above `hop`.
     pub fn reader_at(&self, range: Range<u64>, hop: Hop) -> BodyReader {
-        let born = self.with_extents(|extents| extents.failed()).unwrap_or_default();
-        BodyReader::new(self.clone(), range, born, hop)
+        let (born, offer) =
+            self.with_extents(|extents| (extents.failed(), extents.offer.take())).unwrap_or_default();
+        let lead = offer.and_then(|offer| offer.take(range.start));
+        BodyReader::new(self.clone(), range, (born, hop), lead)
     }
 
     /// Starts filling the gap at `range.start`, up to the next byte that is present or coming (see

@@ -11,6 +11,7 @@ use starling_proto::ring::Hop;
 use super::{
     super::{errors::ReadError, memory::SliceBuf, record::SliceLocation},
     Body, ReadState,
+    lead::Lead,
 };
 
 /// Reads a range of a body. It can be dropped at any time.
@@ -23,6 +24,7 @@ pub struct BodyReader {
     born: u64,
     /// The reader waits only for fills fed from above this hop.
     hop: Hop,
+    lead: Option<Lead>,
 }
 
 impl Drop for BodyReader {
@@ -32,9 +34,9 @@ impl Drop for BodyReader {
 }
 
 impl BodyReader {
-    pub(super) fn new(body: Body, range: Range<u64>, born: u64, hop: Hop) -> Self {
+    pub(super) fn new(body: Body, range: Range<u64>, (born, hop): (u64, Hop), lead: Option<Lead>) -> Self {
         body.0.readers.fetch_add(1, Relaxed);
-        Self { body, position: range.start, end: range.end, born, hop }
+        Self { body, position: range.start, end: range.end, born, hop, lead }
     }
 
     /// Returns the next bytes, at most one shared slice, or `None` at the end. After an error, the position is the
@@ -43,6 +45,9 @@ impl BodyReader {
     /// This method is cancel-safe.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ReadError> {
         loop {
+            if let Some(lead) = &mut self.lead {
+                lead.pass(self.position);
+            }
             match self.look() {
                 ReadState::Bytes(bytes) => return Ok(Some(self.advance(bytes))),
                 ReadState::End => return Ok(None),
@@ -73,6 +78,11 @@ impl BodyReader {
     /// The offset in the body of the next byte.
     pub fn position(&self) -> u64 {
         self.position
+    }
+
+    /// Takes back the bytes that the last call of [`Self::next`] returned, so that the caller need not hold them.
+    pub fn unread(&mut self, bytes: Bytes) {
+        self.position -= bytes.len() as u64;
     }
 
     fn look(&self) -> ReadState {

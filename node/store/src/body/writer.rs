@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::{
     super::{errors::WriteError, memory::SliceBuf, tiers::Tiers},
     Body,
+    lead::Feed,
 };
 
 /// A body of unknown length may never end, so its fill goes on without readers only for this long.
@@ -36,6 +37,8 @@ pub struct BodyWriter {
     unread_since: Option<Instant>,
     /// The last slices, kept for followers while the disk cannot keep them.
     window: VecDeque<Arc<SliceBuf>>,
+    pub(super) feed: Option<Feed>,
+    is_paced: bool,
 }
 
 impl BodyWriter {
@@ -55,6 +58,8 @@ impl BodyWriter {
             ended: false,
             unread_since: None,
             window,
+            feed: None,
+            is_paced: false,
         }
     }
 
@@ -66,6 +71,11 @@ impl BodyWriter {
     /// The body offset of the next byte to write.
     pub fn position(&self) -> u64 {
         self.position
+    }
+
+    /// While the disk keeps nothing, stays within a few slices of the body's first reader, which thus gets all of it.
+    pub fn pace_by_first_reader(&mut self) {
+        self.is_paced = true;
     }
 
     /// Whether the writer can finish early because another fill took over the rest.
@@ -179,7 +189,12 @@ impl BodyWriter {
                 self.window.clear();
                 self.tiers.write_slice(&self.body, start, buf, whole_in_one, permit).await;
             }
-            None => self.keep_in_window(buf),
+            None => {
+                if let Some(feed) = self.feed.as_mut().filter(|_| self.is_paced) {
+                    feed.keep(self.position, &buf).await;
+                }
+                self.keep_in_window(buf);
+            }
         }
     }
 

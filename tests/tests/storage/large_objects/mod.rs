@@ -6,7 +6,7 @@ mod crowd;
 
 use std::sync::Arc;
 
-use starling_tests::{Latch, Node, Reply, Request, TestOrigin, content, long_mode};
+use starling_tests::{Check, Latch, Node, Reply, Request, TestOrigin, content, long_mode};
 
 use crowd::{Crowd, Seen};
 
@@ -64,6 +64,29 @@ async fn a_thousand_clients_share_one_fetch_of_unknown_length() {
     assert_eq!(crowd.finish().await, Seen { whole: CLIENTS, ..Seen::default() });
     assert_eq!(origin.count("/big"), 1);
     assert_bounded(&node);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_disk_the_first_client_gets_all_of_a_body_that_has_no_ranges() {
+    let body = content(3, 40 * MB);
+    let whole = body.clone();
+    let origin = TestOrigin::start(move |request| match request.path() {
+        "/chunked" => Reply::cacheable(whole.clone()).chunked(),
+        _ => Reply::cacheable(whole.clone()),
+    })
+    .await;
+    let small = "[store]\ndisk_bytes_max = 0\nmemory_bytes_max = \"16MiB\"\n";
+    let node = Node::builder().origin(origin.url()).toml(small).start().await;
+    for target in ["/sized", "/chunked"] {
+        let mut connection = node.connect().await;
+        let head = connection.begin(&Request::get(target)).await.unwrap();
+        // The origin is faster than this client.
+        tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+        let mut check = Check::against(body.clone());
+        connection.read_body("GET", &head, |piece| check.push(piece)).await.expect(target);
+        assert!(check.is_whole(), "{target}: {}", check.describe());
+    }
+    assert_eq!(origin.total(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
