@@ -24,6 +24,7 @@ use tokio::{
 
 use super::{
     Bucket, BucketError, Condition, File,
+    file::is_asset,
     head::{Head, Space},
     rules, site,
     tree::{Edits, Tree},
@@ -234,9 +235,11 @@ impl Bucket {
         let (before, after) = (old.tree(Space::Live), new.tree(Space::Live));
         // Responses from before the first release may have no tags, and a former home may have served other files.
         let is_tagged = (old.current != 0 || before == after) && old.home == new.home;
-        let selectors = match self.changed_keys(before, after, Purge::SELECTORS_MAX).await {
+        let selectors = match self.changed_keys(before, after, Purge::SELECTORS_MAX - 1).await {
             Ok(Some(keys)) if is_tagged && !keys.iter().any(|key| rules::FILES.contains(&key.as_str())) => {
-                keys.iter().map(|key| Selector::Tag(site::tag(key))).collect()
+                let previous =
+                    (old.previous_tree() != new.previous_tree()).then(|| site::PREVIOUS_TAG.to_owned());
+                keys.iter().map(|key| site::tag(key)).chain(previous).map(Selector::Tag).collect()
             }
             // That covers an old index that cannot be read: a release must be able to replace it.
             _ => vec![Selector::Service],
@@ -283,6 +286,10 @@ impl Draft<'_> {
                 self.edits.entry(*space).or_default().insert(key.clone(), Some(File::clone(file)));
             }
             Operation::Delete(space, keys) => {
+                // A deleted asset must not come back from the previous release.
+                if *space == Space::Live && keys.iter().any(|key| is_asset(key)) {
+                    self.head.previous = 0;
+                }
                 self.edits.entry(*space).or_default().extend(keys.iter().map(|key| (key.clone(), None)));
             }
             Operation::Release { tree, message, kept } => {
@@ -295,7 +302,7 @@ impl Draft<'_> {
                 if let Err(error) = self.head.rollback_target(Some(*number)) {
                     return Ok(Err(error));
                 }
-                self.head.current = *number;
+                self.head.switch_to(*number);
                 return Ok(Ok(Some(*number)));
             }
             Operation::Restore(saved) => {

@@ -133,10 +133,9 @@ impl Bucket {
     }
 
     async fn upload_blocks(&self, splitter: Splitter<'_>) -> Result<Content, BucketError> {
-        match splitter.left {
-            Some(length) if length > FILE_BYTES_MAX => return Err(too_large()),
-            Some(length) if length > BLOCK_BYTES as u64 => self.check_room(length).await?,
-            _ => {}
+        if let Some(length) = splitter.left.filter(|length| *length > BLOCK_BYTES as u64) {
+            check_file_length(length)?;
+            self.check_room(length).await?;
         }
         self.create().await?;
         let buffers = stream::try_unfold(splitter, |mut splitter| async {
@@ -237,6 +236,11 @@ fn watched<'a, E: Display>(body: impl Stream<Item = Result<Bytes, E>> + Send + '
 async fn in_time<T>(filling: impl Future<Output = Result<T, BucketError>>) -> Result<T, BucketError> {
     let filled = tokio::time::timeout(FILL_TIMEOUT, filling).await;
     filled.map_err(|_| BucketError::Body(format!("a block took more than {FILL_TIMEOUT:?} to arrive")))?
+}
+
+/// Refuses a file of this length before it is read.
+pub fn check_file_length(bytes: u64) -> Result<(), BucketError> {
+    if bytes > FILE_BYTES_MAX { Err(too_large()) } else { Ok(()) }
 }
 
 fn too_large() -> BucketError {

@@ -94,7 +94,28 @@ pub fn content_type(key: &str) -> &'static str {
         Some("ts") => "video/mp2t",
         Some("m4s") => "video/iso.segment",
         Some("mpd") => "application/dash+xml",
+        Some("cjs") => "text/javascript",
+        Some("woff") => "font/woff",
+        Some("otf") => "font/otf",
+        _ if key.ends_with("apple-app-site-association") => "application/json",
         _ => mime_guess::from_path(key).first_raw().unwrap_or("application/octet-stream"),
+    }
+}
+
+/// Whether pages load this file by a name that the next build may change: code, a style, a font, or anything but a page
+/// whose name has a fingerprint.
+pub(super) fn is_asset(key: &str) -> bool {
+    let name = key.rsplit('/').next().unwrap_or(key);
+    let Some((stem, extension)) = name.rsplit_once('.') else { return false };
+    let is_fingerprint = |word: &str| {
+        word.len() >= 8
+            && word.bytes().all(|byte| byte.is_ascii_alphanumeric())
+            && word.trim_end_matches(|c: char| c.is_ascii_digit()).contains(|c: char| c.is_ascii_digit())
+    };
+    match extension {
+        "js" | "mjs" | "cjs" | "css" | "wasm" | "woff" | "woff2" | "ttf" | "otf" => true,
+        "html" | "htm" => false,
+        _ => stem.split(['-', '.', '_']).any(is_fingerprint),
     }
 }
 

@@ -31,6 +31,9 @@ pub(super) struct Head {
     pub copies: usize,
     /// The number of the release that is served; 0 if there is none.
     pub current: u64,
+    /// The release that was served before it, whose assets open pages may still load; 0 if there is none.
+    #[serde(default)]
+    pub previous: u64,
     /// The highest number that a release ever had.
     latest: u64,
     /// The oldest first.
@@ -136,6 +139,16 @@ impl Head {
         }
     }
 
+    pub fn previous_tree(&self) -> Tree {
+        self.release(self.previous).map(|release| release.tree).unwrap_or_default()
+    }
+
+    pub fn switch_to(&mut self, number: u64) {
+        if number != self.current {
+            self.previous = std::mem::replace(&mut self.current, number);
+        }
+    }
+
     /// Single files change the current release in place. The first one creates a release.
     pub fn set_tree(&mut self, space: Space, tree: Tree, now_ms: u64) {
         match (space, self.releases.iter_mut().find(|release| release.number == self.current)) {
@@ -150,7 +163,7 @@ impl Head {
         let previous = self.current;
         if tree != self.tree(Space::Live) {
             self.latest += 1;
-            self.current = self.latest;
+            self.switch_to(self.latest);
             self.releases.push(Release { number: self.latest, tree, created_ms, message });
         }
         // The release that was served until now goes last: after a rollback it is the one that is known to work.

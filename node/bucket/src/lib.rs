@@ -69,7 +69,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub use self::{
     block::{BLOCK_BYTES, BlockId},
-    content::{ByteStream, Content},
+    content::{ByteStream, Content, check_file_length},
     error::BucketError,
     export::Inventory,
     file::{Condition, File, check_key, content_type},

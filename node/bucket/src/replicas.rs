@@ -204,7 +204,7 @@ impl Bucket {
     }
 
     /// Refuses an upload that cannot fit before it fills the disks. In a large mesh the writes find that out.
-    pub(super) async fn check_room(&self, bytes: u64) -> Result<(), BucketError> {
+    pub async fn check_room(&self, bytes: u64) -> Result<(), BucketError> {
         let topology = self.shared.topology();
         let count = topology.required(self.settings.copies);
         if !(count..=2 * NAMED_MAX).contains(&topology.live.len()) {

@@ -1,6 +1,6 @@
 //! The files `_redirects` and `_headers` of a site, in the format that static hosts share.
 
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use starling_base::text;
 use starling_proto::{Authority, cache::key};
@@ -13,6 +13,9 @@ pub(super) const HEADERS: &str = "_headers";
 pub const FILES: [&str; 2] = [REDIRECTS, HEADERS];
 const BYTES_MAX: u64 = 256 << 10;
 const FIELDS_MAX: usize = 4_096;
+/// Browsers reject a second value of these, so the last rule wins.
+static SINGLE_FIELDS: [HeaderName; 3] =
+    [header::CONTENT_TYPE, header::CONTENT_DISPOSITION, header::ACCESS_CONTROL_ALLOW_ORIGIN];
 
 /// Characters to escape when a decoded path goes into a URL.
 const PATH: &AsciiSet =
@@ -118,6 +121,7 @@ impl Rules {
         for (name, value) in rules.flat_map(|(_, edits)| edits) {
             headers.remove(name);
             match value {
+                Some(value) if SINGLE_FIELDS.contains(name) => drop(set.insert(name, value.clone())),
                 Some(value) => drop(set.append(name, value.clone())),
                 None => drop(set.remove(name)),
             }

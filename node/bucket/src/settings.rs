@@ -28,6 +28,8 @@ starling_proto::settings! {
         index: String = text().try_map(bucket_key).default("index.html"),
         /// This file is the body of a 404.
         not_found: String = text().try_map(bucket_key).default("404.html"),
+        /// Scripts, styles, fonts and fingerprinted files that a release removes stay reachable until the next one.
+        previous_assets: bool = boolean().default(true),
     }
 }
 

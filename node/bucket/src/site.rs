@@ -19,7 +19,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     BlockId, Bucket, BucketError, ByteStream, Content, File, content_type,
-    file::field,
+    file::{field, is_asset},
     head::Space,
     rules::{self, Rules},
     tree::Tree,
@@ -29,6 +29,9 @@ use super::{
 const BROWSER_LIFETIME: HeaderValue = HeaderValue::from_static("public, max-age=0, must-revalidate");
 /// Nodes need not revalidate, because a change purges their copies.
 const CDN_LIFETIME: HeaderValue = HeaderValue::from_static("max-age=86400");
+
+/// The tag of the responses that come from the previous release.
+pub(super) const PREVIOUS_TAG: &str = "bucket-previous";
 
 /// A `GET` or `HEAD` of a visitor.
 #[derive(Clone, Copy)]
@@ -95,12 +98,20 @@ impl Bucket {
         }
         let (path, query) = request.target.split_at(request.target.find('?').unwrap_or(request.target.len()));
         let path = percent_decode_str(path).decode_utf8_lossy();
-        let mut site =
-            Site { bucket: self, tree: head.unwrap_or_default().tree(Space::Live), tags: Vec::new() };
+        let head = head.unwrap_or_default();
+        let mut site = Site {
+            bucket: self,
+            tree: head.tree(Space::Live),
+            previous: head.previous_tree(),
+            tags: Vec::new(),
+        };
         let forwarded =
             |name| request.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let address = format!("{}://{}", forwarded("x-forwarded-proto"), forwarded("x-forwarded-host"));
-        let mut response = match site.resolve(&address, &path, request.has_origin).await? {
+        let resolved = site.resolve(&address, &path, request.has_origin).await?;
+        let is_stand_in =
+            matches!(&resolved, Resolved::File(_, (key, _)) if key.ends_with(".html") && is_asset(&path));
+        let mut response = match resolved {
             Resolved::Origin => return Ok(Lookup::Absent(site.tags())),
             Resolved::File(StatusCode::OK, (key, file)) => {
                 self.respond(&key, &file, request.method, request.headers).await?
@@ -120,7 +131,7 @@ impl Bucket {
         };
         let (status, headers) = (response.status, &mut response.headers);
         site.rules(rules::HEADERS).await?.edit(&address, &path, headers);
-        if status.is_client_error() {
+        if status.is_client_error() || is_stand_in {
             // A lifetime for `/assets/*` is meant for the files, and a browser must not keep their absence.
             headers.remove(header::CACHE_CONTROL);
             headers.remove(header::EXPIRES);
@@ -216,6 +227,7 @@ impl Bucket {
 struct Site<'a> {
     bucket: &'a Bucket,
     tree: Tree,
+    previous: Tree,
     tags: Vec<String>,
 }
 
@@ -236,10 +248,20 @@ impl Site<'_> {
         let page = self.page(path).await?;
         let directory = format!("{path}/");
         let is_directory = page.is_none() && !path.ends_with('/') && self.page(&directory).await?.is_some();
-        match (
-            self.rules(rules::REDIRECTS).await?.redirect(address, path, page.is_some() || is_directory),
-            page,
-        ) {
+        let rules = self.rules(rules::REDIRECTS).await?;
+        let rule = rules.redirect(address, path, page.is_some() || is_directory);
+        // An old asset goes before a fallback page, and after any other rule.
+        let is_fallback = |(status, _): &(StatusCode, String)| {
+            matches!(*status, StatusCode::OK | StatusCode::NOT_FOUND)
+                && rules.redirect(address, path, true).is_none()
+        };
+        if page.is_none()
+            && rule.as_ref().is_none_or(is_fallback)
+            && let Some(asset) = self.previous_asset(path).await
+        {
+            return Ok(Resolved::File(StatusCode::OK, asset));
+        }
+        match (rule, page) {
             (Some((status, target)), _) if status.is_redirection() => {
                 return Ok(Resolved::Redirect(status, target));
             }
@@ -260,10 +282,30 @@ impl Site<'_> {
         if has_origin {
             return Ok(Resolved::Origin);
         }
-        let page = self.file(self.bucket.settings.not_found.clone()).await?;
-        Ok(page.map_or(Resolved::Status(StatusCode::NOT_FOUND), |page| {
-            Resolved::File(StatusCode::NOT_FOUND, page)
-        }))
+        if let Some(bare) = path.strip_suffix('/').filter(|bare| !bare.is_empty() && !bare.ends_with('/'))
+            && self.file(format!("{}.html", bare.strip_prefix('/').unwrap_or(bare))).await?.is_some()
+        {
+            return Ok(Resolved::Redirect(StatusCode::MOVED_PERMANENTLY, rules::encode_path(bare)));
+        }
+        let not_found = &self.bucket.settings.not_found;
+        let section =
+            path.trim_start_matches('/').split_once('/').map(|(first, _)| format!("{first}/{not_found}"));
+        for key in section.into_iter().chain([not_found.clone()]) {
+            if let Some(page) = self.file(key).await? {
+                return Ok(Resolved::File(StatusCode::NOT_FOUND, page));
+            }
+        }
+        Ok(Resolved::Status(StatusCode::NOT_FOUND))
+    }
+
+    /// A file that the last release removed, and that an open page may still load.
+    async fn previous_asset(&mut self, path: &str) -> Option<(String, File)> {
+        let key =
+            path.strip_prefix('/').filter(|key| self.bucket.settings.previous_assets && is_asset(key))?;
+        // The current release may have replaced one whose index was lost.
+        let file = self.bucket.find(self.previous, key).await.ok()??;
+        self.tags.push(PREVIOUS_TAG.to_owned());
+        Some((key.to_owned(), file))
     }
 
     async fn page(&mut self, path: &str) -> Result<Option<(String, File)>, BucketError> {

@@ -177,7 +177,7 @@ async fn restore_bucket(
     if summary["releases"].as_array().is_some_and(|releases| !releases.is_empty()) {
         return Ok(false);
     }
-    let Missing { missing, renew_ms } = remote.missing(&inventory.blocks).await?;
+    let Missing { missing, renew_ms, .. } = remote.missing(&inventory.blocks).await?;
     let (mut progress, missing) =
         (Progress::new("uploading", bytes_of(&missing)), HashSet::<_>::from_iter(missing));
     let places = inventory.blocks.iter().map(|id| {

@@ -23,7 +23,7 @@ use super::{
     show,
 };
 use crate::{
-    bucket::{BlockId, Manifest},
+    bucket::{BlockId, BucketError, Manifest},
     config::is_name,
     output::complain,
 };
@@ -81,6 +81,8 @@ pub(super) struct Remote {
 pub(super) struct Missing {
     pub missing: Vec<BlockId>,
     pub renew_ms: u64,
+    #[serde(default)]
+    no_room: Option<String>,
 }
 
 pub(super) async fn run(options: PushOptions) -> Result<u8, ClientError> {
@@ -129,7 +131,10 @@ impl Remote {
         // Each step is idempotent, and an attempt sends only what the ones before it did not.
         let (failures, mut left_bytes) = (Cell::new(0), u64::MAX);
         let answer = retrying(&failures, async || {
-            let Missing { missing, renew_ms } = self.missing(blocks.ids()).await?;
+            let Missing { missing, renew_ms, no_room } = self.missing(blocks.ids()).await?;
+            if let Some(why) = no_room.filter(|_| !options.dry_run) {
+                return Err(BucketError::Full(why).into());
+            }
             let bytes: u64 = missing.iter().map(BlockId::bytes).sum();
             // A long upload may meet any number of failures, as long as it advances.
             if bytes < left_bytes {
@@ -168,9 +173,10 @@ impl Remote {
                 base: self.base.clone(),
                 reason: error.to_string(),
             };
-            let Missing { missing, renew_ms } = serde_json::from_value(answer).map_err(malformed)?;
+            let Missing { missing, renew_ms, no_room } = serde_json::from_value(answer).map_err(malformed)?;
             all.missing.extend(missing);
             all.renew_ms = renew_ms;
+            all.no_room = all.no_room.or(no_room);
         }
         Ok(all)
     }

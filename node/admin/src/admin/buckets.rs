@@ -111,6 +111,9 @@ struct FileInfo {
 pub(super) struct MissingBlocks {
     missing: Vec<BlockId>,
     renew_ms: u64,
+    /// Why the missing blocks will not fit, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    no_room: Option<String>,
 }
 
 type Written<T = Receipt> = (StatusCode, Json<T>);
@@ -201,7 +204,11 @@ pub(super) async fn missing(
     JsonBody(body): JsonBody<MissingBody>,
 ) -> Answer<Json<MissingBlocks>> {
     let missing = bucket.missing(&body.blocks).await;
-    Ok(Json(MissingBlocks { missing, renew_ms: bucket.renew_every().as_millis() as u64 }))
+    let no_room = match missing.iter().map(BlockId::bytes).sum() {
+        0 => None,
+        bytes => bucket.check_room(bytes).await.err().map(|error| error.to_string()),
+    };
+    Ok(Json(MissingBlocks { missing, renew_ms: bucket.renew_every().as_millis() as u64, no_room }))
 }
 
 pub(super) async fn upload_block(Authorised(bucket, id): Authorised, body: Body) -> Answer<Json<Empty>> {

@@ -14,7 +14,10 @@ use walkdir::{DirEntry, WalkDir};
 
 use super::progress::Progress;
 use crate::{
-    bucket::{BLOCK_BYTES, BlockId, BucketError, ManifestFile, RELEASE_FILES_MAX, check_key, check_rules},
+    bucket::{
+        BLOCK_BYTES, BlockId, BucketError, ManifestFile, RELEASE_FILES_MAX, check_file_length, check_key,
+        check_rules,
+    },
     cli::client::ClientError,
     output::complain,
 };
@@ -104,6 +107,7 @@ fn walk(dir: &Path, hidden: bool) -> Result<Vec<(String, PathBuf, u64)>, ClientE
             invalid(format!("{} is not a regular file with a name in UTF-8", path.display()))
         })?;
         check_key(key)?;
+        check_file_length(metadata.len()).map_err(|error| invalid(format!("{}: {error}", path.display())))?;
         check_rules(key, metadata.len(), || fs::read(&path).map_err(unreadable(&path)))?;
         files.push((key.to_owned(), path, metadata.len()));
         if files.len() > RELEASE_FILES_MAX {

@@ -110,6 +110,71 @@ async fn a_release_sends_and_purges_only_what_differs_and_can_be_rolled_back() {
 }
 
 #[tokio::test]
+async fn open_pages_get_the_assets_of_the_previous_release() {
+    let node = lone_node("").await;
+    let release = async |number: u32| {
+        let (script, logo) = (format!("assets/app-{number}.js"), format!("assets/logo-{number}a2b3c4d.png"));
+        let (page, export) = (format!("page-{number}.html"), format!("report-2024010{number}.pdf"));
+        let dir = directory([
+            ("index.html", "home"),
+            (&script, "script"),
+            (&logo, "logo"),
+            (&page, "page"),
+            (&export, "export"),
+            ("_redirects", "/* /index.html 200"),
+            ("_headers", "/assets/*\n  Cache-Control: max-age=600\n"),
+        ]);
+        push(&node, &[path(&dir)]).await;
+    };
+    let files = async |number: u32| {
+        let mut bodies = Vec::new();
+        for target in
+            ["/assets/app-N.js", "/assets/logo-Na2b3c4d.png", "/page-N.html", "/report-2024010N.pdf"]
+        {
+            let response = visit(&node, &target.replace('N', &number.to_string())).await;
+            let is_kept = response.header("cache-control") == Some("max-age=600");
+            assert_eq!(is_kept, ["script", "logo"].contains(&&*response.text()), "{target}");
+            bodies.push(response.text());
+        }
+        bodies
+    };
+    let (old, gone) = (["script", "logo", "home", "home"], ["home"; 4]);
+    release(1).await;
+    release(2).await;
+    assert_eq!(files(1).await, old);
+    release(3).await;
+    assert_eq!([files(1).await, files(2).await], [gone, old]);
+    push(&node, &["--rollback", "1"]).await;
+    assert_eq!([files(2).await, files(3).await], [gone, old]);
+    delete(&node, "/assets/app-3.js").await;
+    assert_eq!(files(3).await, gone);
+}
+
+#[tokio::test]
+async fn an_exported_site_has_its_pages_with_a_slash_and_a_404_for_each_section() {
+    let node = lone_node("").await;
+    push(&node, &[path(&directory([("about.html", "about"), ("404.html", "lost"), ("de/404.html", "weg")]))])
+        .await;
+    assert_eq!(visit(&node, "/about/?a").await.expect_status(301).header("location"), Some("/about?a"));
+    for (target, body) in [("/de/a/b", "weg"), ("/fr/a", "lost"), ("/de", "lost"), ("//", "lost")] {
+        assert_eq!(visit(&node, target).await.expect_status(404).text(), body, "{target}");
+    }
+}
+
+#[tokio::test]
+async fn a_push_that_cannot_fit_is_refused_before_the_work() {
+    const BYTES: usize = 700_000;
+    let node = Node::builder().toml(format!("buckets.disk_bytes_max = \"1MiB\"\n{SITE}")).start().await;
+    let (huge, two) = (directory([("film", "")]), directory([("a", vec![1; BYTES]), ("b", vec![2; BYTES])]));
+    fs::File::create(huge.path().join("film")).unwrap().set_len(300 << 30).unwrap();
+    for (dir, reason) in [(huge, "film: a file may have 256 GiB"), (two, "1400000 bytes do not fit")] {
+        let output = try_push(&node.admin_url(), &[path(&dir)]).await;
+        assert!(output.code == Some(1) && output.stderr.contains(reason), "{output:?}");
+    }
+    assert_eq!(blocks_of_length(&node, BYTES), [] as [PathBuf; 0]);
+}
+
+#[tokio::test]
 async fn the_origin_answers_for_what_the_bucket_does_not_have() {
     let origin =
         TestOrigin::start(|_| Reply::new(200).header("cache-control", "max-age=3600").body("origin")).await;
