@@ -98,7 +98,8 @@ impl Running {
         };
         let (services, reconciler) =
             services::begin(std::mem::take(&mut config.services), Box::new(parse), store.catalog())?;
-        let listeners = Listeners::bind(&config, sources.is_some())?;
+        let identity = crate::mesh::identity(&config.node, config.mesh.as_ref())?;
+        let listeners = Listeners::bind(&config, &identity, sources.is_some())?;
         let tasks = TaskTracker::new();
         let announcers = Announcers::open(config.anycast.take(), config.dns.as_ref(), clock, &tasks)?;
         let certificates = CertificateManager::open(
@@ -111,7 +112,8 @@ impl Running {
         )?;
         // This is the last step that can fail, so `stop` ends every task that starts from here on.
         let (core, unstarted) =
-            Core::open(&config, clock, access_log, store, tasks, services, reconciler.views()).await?;
+            Core::open(&config, identity, clock, access_log, store, tasks, (services, reconciler.views()))
+                .await?;
 
         let local = core.start_health(&config, announcers.routes());
         let view = core.view(Arc::clone(&local));

@@ -66,6 +66,13 @@ impl ClusterSecret {
         Some(plain)
     }
 
+    /// Derives a key for another algorithm.
+    pub fn subkey<const BYTES: usize>(&self, purpose: &str) -> [u8; BYTES] {
+        let mut key = [0; BYTES];
+        blake3::Hasher::new_keyed(&self.0).update(purpose.as_bytes()).finalize_xof().fill(&mut key);
+        key
+    }
+
     /// Each message has its own key, because random nonces from many nodes could collide under one.
     fn key(&self, purpose: &str, salt: &[u8]) -> Option<RandomizedNonceKey> {
         let key = blake3::keyed_hash(&self.0, &[purpose.as_bytes(), b"\0", salt].concat());

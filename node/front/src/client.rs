@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     alt_svc::Offer, forwarded, h1::date_now, metrics::Counters, refusal::Refusal,
-    respond::is_connection_field, settings::Limits, tls::certificates::Certificate,
+    respond::is_connection_field, settings::Limits, stream::starts::Starts, tls::certificates::Certificate,
 };
 
 /// Connections that get large write buffers.
@@ -94,6 +94,7 @@ pub(crate) struct Client {
     graceful_closes: u64,
     /// The SNI name, and the certificate presented for it.
     pub(crate) shown: Option<(String, Arc<Certificate>)>,
+    pub(crate) starts: Starts,
 }
 
 impl Client {
@@ -119,6 +120,7 @@ impl Client {
             graceful_close,
             graceful_closes,
             shown,
+            starts: Starts::default(),
         }
     }
 

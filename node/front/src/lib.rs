@@ -54,7 +54,7 @@ pub use refusal::Refusal;
 pub use settings::{CertificateSettings, Http3, Limits, Settings};
 pub use starling_base::listen::Drained;
 pub use tls::{
-    Managed,
+    Demand, Managed,
     certificates::{CertificateError, Validity as CertificateValidity, check as check_certificate},
 };
 
@@ -100,8 +100,12 @@ impl Front {
             true => None,
             false => {
                 let protocols: &[&[u8]] = &[b"h2", b"http/1.1"];
-                let tls =
-                    tls::Tls::new(settings.certificates, Some(settings.managed), settings.secret, protocols);
+                let tls = tls::Tls::new(
+                    settings.certificates.clone(),
+                    Some(Arc::clone(&settings.managed)),
+                    settings.secret.clone(),
+                    protocols,
+                );
                 Some(tls?)
             }
         };
@@ -113,7 +117,7 @@ impl Front {
         }
         for &address in &settings.https {
             let tls = tls.as_ref().filter(|_| settings.http3 != Http3::Off);
-            match tls.map(|tls| listen_twice(address, tls, &settings.limits)).transpose() {
+            match tls.map(|tls| listen_twice(address, tls, &settings)).transpose() {
                 Ok(Some((listener, beside))) => {
                     listeners.push(listener);
                     quic.push(beside);
@@ -181,7 +185,7 @@ fn listen(address: SocketAddr, is_tls: bool) -> Result<Listener, BindError> {
 fn listen_twice(
     address: SocketAddr,
     tls: &tls::Tls,
-    limits: &Limits,
+    settings: &Settings,
 ) -> Result<(Listener, h3::Listener), BindError> {
     /// A port that the system chooses is only known to be free for TCP.
     const CHOICES_MAX: usize = 16;
@@ -189,7 +193,7 @@ fn listen_twice(
     loop {
         let listener = listen(address, true)?;
         let address_of_both = listener.address();
-        match h3::Listener::bind(address_of_both, tls, limits) {
+        match h3::Listener::bind(address_of_both, tls, settings) {
             Ok(quic) => return Ok((listener, quic)),
             Err(h3::ListenError::Tls(error)) => return Err(error.into()),
             Err(h3::ListenError::Socket(source)) => {
@@ -248,6 +252,11 @@ impl Certificates {
     /// Whether this host has a certificate from a file or an upload.
     pub fn is_given(&self, host: &str) -> bool {
         self.0.as_ref().is_some_and(|tls| tls.is_given(host))
+    }
+
+    /// Whether such a certificate is valid, and does not end soon.
+    pub fn is_given_for_long(&self, host: &str) -> bool {
+        self.0.as_ref().is_some_and(|tls| tls.is_given_for_long(host))
     }
 
     /// Reads the `named` files, or the previous ones for `None`. If all are valid, the returned change applies them to

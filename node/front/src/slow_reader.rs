@@ -31,7 +31,14 @@ impl SlowReaderGuard {
         self.since.get_or_insert_with(Instant::now);
     }
 
-    /// The client sent `bytes`, which ends a wait.
+    /// Whether a wait is going on. It is counted up to now.
+    pub(crate) fn still_waits(&mut self) -> bool {
+        let Some(since) = &mut self.since else { return false };
+        self.waited += std::mem::replace(since, Instant::now()).elapsed();
+        true
+    }
+
+    /// The client took or sent `bytes`, which ends a wait.
     pub(crate) fn came(&mut self, bytes: usize) {
         self.moved(bytes);
         if let Some(since) = self.since.take() {

@@ -36,6 +36,11 @@ pub(crate) fn authority(bytes: &[u8]) -> Result<Cow<'_, str>, Refusal> {
     Ok(if has_uppercase { authority.to_lowercase().into() } else { authority.as_str().into() })
 }
 
+/// Whether two validated authorities name the same site. ffmpeg writes the default port in one of them.
+pub(crate) fn is_same(one: &str, other: &str) -> bool {
+    Authority::split(one).without_default_port() == Authority::split(other).without_default_port()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,9 +1,13 @@
 //! The ACME client: accounts and orders.
 
-use std::{pin::Pin, sync::Arc, time::Duration};
+use std::{
+    pin::Pin,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use bytes::Bytes;
-use http::{Request, Response};
+use http::{HeaderMap, Request, Response, StatusCode, header::RETRY_AFTER};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::{
@@ -13,7 +17,7 @@ use hyper_util::{
 use instant_acme::{
     Account, AccountCredentials, AuthorizationStatus, BodyWrapper, BytesResponse, CertificateIdentifier,
     ChallengeType, Error, ExternalAccountKey, HttpClient, Identifier, NewAccount, NewOrder, Order,
-    OrderStatus, RetryPolicy,
+    OrderStatus, Problem, RetryPolicy,
 };
 use rustls::{ClientConfig, crypto::aws_lc_rs};
 use rustls_pki_types::CertificateDer;
@@ -34,15 +38,38 @@ const POLLING: RetryPolicy = RetryPolicy::new()
     .backoff(1.5)
     .timeout(Duration::from_secs(120));
 
+const DOWNLOAD_PAUSES: [Duration; 3] =
+    [Duration::from_secs(1), Duration::from_secs(5), Duration::from_secs(25)];
+
 /// Why an order failed. The message is for operators and names the party at fault.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
 pub struct Failure {
     pub why: String,
-    /// The CA reported a rate limit.
-    pub is_limited: bool,
-    /// The CA no longer knows the account.
-    pub has_no_account: bool,
+    pub kind: FailureKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailureKind {
+    /// The CA could not validate the challenge, or does not offer it.
+    Invalid,
+    /// The CA reported a rate limit, perhaps with its `Retry-After`.
+    Limited(Option<Duration>),
+    /// The CA has forgotten or deactivated the account.
+    NoAccount,
+    /// The new certificate is due already.
+    DueAtOnce,
+    /// The name was ordered on demand, and the operator allows it no more.
+    Unwanted,
+    Other,
+}
+
+/// A 429 of the CA. The library's error would lack the header.
+#[derive(Debug, thiserror::Error)]
+#[error("{detail}")]
+struct RateLimit {
+    detail: String,
+    retry_after: Option<Duration>,
 }
 
 /// A client for the configured CA.
@@ -73,7 +100,7 @@ impl AcmeClient {
     pub async fn account(&self, credentials: &str) -> Result<Account, Failure> {
         let credentials: AccountCredentials =
             serde_json::from_str(credentials).map_err(|error| self.failure(&Error::from(error)))?;
-        let builder = Account::builder_with_http(Box::new(self.client()));
+        let builder = Account::builder_with_http(Box::new(self.client(true)));
         let account = builder.from_credentials(credentials).await.map_err(|error| self.failure(&error))?;
         // The contact address may have changed.
         account.update_contacts(&[&self.contact()]).await.map_err(|error| self.failure(&error))?;
@@ -88,7 +115,7 @@ impl AcmeClient {
         let contact = [&*contact];
         let new =
             NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
-        let builder = Account::builder_with_http(Box::new(self.client()));
+        let builder = Account::builder_with_http(Box::new(self.client(true)));
         let made = builder.create(&new, self.settings.directory.clone(), external.as_ref()).await;
         let (account, credentials) = made.map_err(|error| self.failure(&error))?;
         let credentials = serde_json::to_string(&credentials).map_err(|error| self.failure(&error.into()))?;
@@ -119,7 +146,9 @@ impl AcmeClient {
                 continue;
             }
             let Some(mut question) = authorization.challenge(kind.clone()) else {
-                return Err(self.refused(format!("it does not ask by {kind:?} about {name}")));
+                return Err(
+                    self.refused(format!("it does not ask by {kind:?} about {name}"), FailureKind::Invalid)
+                );
             };
             publish(Answer {
                 name: name.to_owned(),
@@ -131,11 +160,21 @@ impl AcmeClient {
             question.set_ready().await.map_err(failure)?;
         }
         if order.poll_ready(&POLLING).await.map_err(failure)? != OrderStatus::Ready {
-            return Err(self.refused(why_invalid(&mut order, name).await));
+            return Err(self.refused(why_invalid(&mut order, name).await, FailureKind::Invalid));
         }
         let key = order.finalize().await.map_err(failure)?;
-        let chain = order.poll_certificate(&POLLING).await.map_err(failure)?;
-        Ok(Issued { chain, key })
+        // The certificate counts against the CA's limits from here on, so a failed download is repeated.
+        let mut pauses = DOWNLOAD_PAUSES.into_iter();
+        loop {
+            match (order.poll_certificate(&POLLING).await, pauses.next()) {
+                (Ok(chain), _) => return Ok(Issued { chain, key }),
+                (Err(error), None) => return Err(failure(error)),
+                (Err(Error::Api(problem)), _) if problem.status.is_some_and(|status| status < 500) => {
+                    return Err(failure(Error::Api(problem)));
+                }
+                (Err(_), Some(pause)) => tokio::time::sleep(pause).await,
+            }
+        }
     }
 
     /// Creates the order. Naming the replaced certificate (ARI) may ease rate limits. If the CA rejects that, retries
@@ -166,39 +205,63 @@ impl AcmeClient {
         format!("mailto:{}", self.settings.email)
     }
 
-    fn client(&self) -> Http {
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(self.tls.clone())
-            .https_only()
-            .enable_http1()
-            .build();
-        Http(Client::builder(TokioExecutor::new()).build(connector))
+    /// Requests a URL of the operator, and returns its status.
+    pub async fn status_of(&self, url: &str) -> Result<StatusCode, String> {
+        let request = Request::get(url).body(BodyWrapper::default()).map_err(|error| error.to_string())?;
+        let response = self.client(false).0.request(request).await;
+        response.map(|response| response.status()).map_err(|error| root_cause(&error).to_string())
     }
 
-    fn refused(&self, why: String) -> Failure {
-        let why = format!("{} refuses: {why}", self.settings.directory);
-        Failure { why, is_limited: false, has_no_account: false }
+    fn client(&self, needs_tls: bool) -> Http {
+        let builder = HttpsConnectorBuilder::new().with_tls_config(self.tls.clone());
+        let builder = if needs_tls { builder.https_only() } else { builder.https_or_http() };
+        Http(Client::builder(TokioExecutor::new()).build(builder.enable_http1().build()))
+    }
+
+    fn refused(&self, why: String, kind: FailureKind) -> Failure {
+        Failure { why: format!("{} refuses: {why}", self.settings.directory), kind }
     }
 
     fn failure(&self, error: &Error) -> Failure {
-        let Error::Api(problem) = error else {
-            // The outer errors say that a request failed.
-            let mut cause: &dyn std::error::Error = error;
-            while let Some(inner) = cause.source() {
-                cause = inner;
-            }
-            let why = cause.to_string();
-            let why = format!("{} cannot be used: {why}", self.settings.directory);
-            return Failure { why, is_limited: false, has_no_account: false };
-        };
-        let is = |kind: &str| problem.r#type.as_deref().is_some_and(|found| found.ends_with(kind));
-        let detail = problem.detail.clone().or_else(|| problem.r#type.clone());
-        Failure {
-            is_limited: is(":rateLimited") || problem.status == Some(429),
-            has_no_account: is(":accountDoesNotExist"),
-            ..self.refused(detail.unwrap_or_else(|| "without a reason".to_owned()))
+        if let Error::Other(other) = error
+            && let Some(RateLimit { detail, retry_after }) = other.downcast_ref()
+        {
+            return self.refused(detail.clone(), FailureKind::Limited(*retry_after));
         }
+        let Error::Api(problem) = error else {
+            let why = format!("{} cannot be used: {}", self.settings.directory, root_cause(error));
+            return Failure { why, kind: FailureKind::Other };
+        };
+        let detail = problem.detail.clone().or_else(|| problem.r#type.clone());
+        let detail = detail.unwrap_or_else(|| "without a reason".to_owned());
+        let kind = match problem.r#type.as_deref().and_then(|found| found.rsplit(':').next()) {
+            Some("rateLimited") => FailureKind::Limited(None),
+            Some("accountDoesNotExist") => FailureKind::NoAccount,
+            // RFC 8555 section 7.3.6 gives this case no type of its own.
+            Some("unauthorized") if detail.contains("deactivated") => FailureKind::NoAccount,
+            _ => FailureKind::Other,
+        };
+        self.refused(detail, kind)
     }
+}
+
+impl RateLimit {
+    fn of(headers: &HeaderMap, body: &[u8]) -> Self {
+        let detail = serde_json::from_slice::<Problem>(body).ok().and_then(|problem| problem.detail);
+        let retry_after = headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()).and_then(|value| {
+            let until = || httpdate::parse_http_date(value).ok()?.duration_since(SystemTime::now()).ok();
+            value.parse().ok().map(Duration::from_secs).or_else(until)
+        });
+        Self { detail: detail.unwrap_or_else(|| "too many requests".to_owned()), retry_after }
+    }
+}
+
+/// The outer errors say only that a request failed.
+fn root_cause<'a>(mut error: &'a (dyn std::error::Error + 'static)) -> &'a dyn std::error::Error {
+    while let Some(inner) = error.source() {
+        error = inner;
+    }
+    error
 }
 
 /// Returns the CA's validation error.
@@ -225,7 +288,12 @@ impl HttpClient for Http {
         let exchange = async move {
             let (head, body) = sent.await.map_err(|error| Error::Other(error.into()))?.into_parts();
             let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(Error::Other)?;
-            Ok(Response::from_parts(head, Full::new(body.to_bytes())).into())
+            match head.status {
+                StatusCode::TOO_MANY_REQUESTS => {
+                    Err(Error::Other(RateLimit::of(&head.headers, &body.to_bytes()).into()))
+                }
+                _ => Ok(Response::from_parts(head, Full::new(body.to_bytes())).into()),
+            }
         };
         Box::pin(async move {
             let timed = tokio::time::timeout(REQUEST_TIMEOUT, exchange).await;

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use starling_proto::{NodeId, UnixMs};
 
 use super::{
-    Acme, StoredRecord,
+    Acme, Problem, StoredRecord,
     answers::Answer,
     records::{self, Record},
 };
@@ -70,8 +70,14 @@ struct SyncMessage {
     records: BTreeMap<String, String>,
     /// The timestamps of the sender's records. The receiver sends newer ones in its next message.
     has: Option<BTreeMap<String, UnixMs>>,
-    /// Backoff deadlines for names whose orders failed at the sender. A CA counts the failures of all nodes together.
+    /// Backoff deadlines for names whose orders failed. A CA counts the failures of all nodes together.
     rests: BTreeMap<String, UnixMs>,
+    /// The causes of those failures. A deadline counts only with a cause that is new, so that it cannot undo a retry.
+    problems: BTreeMap<String, Problem>,
+    /// An operator asked for a retry.
+    retry: bool,
+    /// Names that a handshake asked for, and that the sender allowed.
+    demanded: Vec<String>,
 }
 
 impl Exchange {
@@ -93,9 +99,8 @@ impl Acme {
         let message = match has {
             Some(has) => SyncMessage {
                 records: self.later_than(&has),
-                rests: self.rests(),
                 has: Some(self.has()),
-                ..SyncMessage::default()
+                ..self.failures_message()
             },
             None => SyncMessage::default(),
         };
@@ -105,6 +110,22 @@ impl Acme {
     /// Sends a challenge response to all nodes. If the CA contacts one that missed it, the order fails and is retried.
     pub(super) async fn publish(&self, exchange: &Exchange, answer: Answer) {
         self.send_to_all(exchange, &SyncMessage { answers: vec![answer], ..SyncMessage::default() }).await;
+    }
+
+    /// Passes on an operator's retry, if there was one.
+    pub(super) async fn relay_retry(&self, exchange: &Exchange) {
+        if std::mem::take(&mut self.0.state.lock().owes_retry) {
+            self.send_to_all(exchange, &SyncMessage { retry: true, ..SyncMessage::default() }).await;
+        }
+    }
+
+    /// Makes all nodes expect a certificate for this name, and one of them order it.
+    pub(super) async fn relay_demand(&self, exchange: &Exchange, name: &str) {
+        self.send_to_all(
+            exchange,
+            &SyncMessage { demanded: vec![name.to_owned()], ..SyncMessage::default() },
+        )
+        .await;
     }
 
     /// Sends a record to all nodes. Returns those that missed it, with reasons; anti-entropy repairs them.
@@ -158,15 +179,25 @@ impl Acme {
     }
 
     /// Returns whether the message held anything new.
-    async fn unpack(&self, message: SyncMessage) -> bool {
+    async fn unpack(&self, mut message: SyncMessage) -> bool {
         let mut is_new = false;
         {
             let mut state = self.0.state.lock();
             for (name, until) in message.rests {
-                if let Some(about) = state.names.get_mut(&name) {
-                    about.rests_until = about.rests_until.max(until);
+                let Some(about) = state.names.get_mut(&name) else { continue };
+                let known_ms = about.problem.as_ref().map_or(0, |known| known.at_ms);
+                match message.problems.remove(&name) {
+                    Some(problem) if problem.at_ms <= known_ms => {}
+                    Some(problem) => (about.rests_until, about.problem) = (until, Some(problem)),
+                    None => about.rests_until = about.rests_until.max(until),
                 }
             }
+        }
+        if message.retry {
+            self.retry_here();
+        }
+        for name in message.demanded {
+            self.want(name);
         }
         for answer in message.answers {
             self.keep_answer(answer);
@@ -180,10 +211,14 @@ impl Acme {
         is_new
     }
 
-    fn rests(&self) -> BTreeMap<String, UnixMs> {
+    fn failures_message(&self) -> SyncMessage {
         let (state, now) = (self.0.state.lock(), self.0.clock.wall_ms());
-        let failing = state.names.iter().filter(|(_, about)| about.failures > 0 && about.rests_until > now);
-        failing.map(|(name, about)| (name.clone(), about.rests_until)).collect()
+        let mut message = SyncMessage::default();
+        for (name, about) in state.names.iter().filter(|(_, about)| about.rests_until > now) {
+            message.rests.insert(name.clone(), about.rests_until);
+            message.problems.extend(about.problem.clone().map(|problem| (name.clone(), problem)));
+        }
+        message
     }
 
     fn has(&self) -> BTreeMap<String, UnixMs> {

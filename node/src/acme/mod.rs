@@ -15,6 +15,7 @@
 //! | [`plan`] | order scheduling, as pure functions |
 //! | `orderer` | the task that orders |
 //! | `authority` | the ACME client |
+//! | `demand` | names that a handshake asks for |
 //! | [`answers`] | challenge responses |
 //! | [`records`] | storage on disk |
 //! | `exchange` | replication between nodes |
@@ -22,6 +23,7 @@
 
 pub mod answers;
 mod authority;
+mod demand;
 mod exchange;
 mod metrics;
 mod orderer;
@@ -39,6 +41,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use starling_proto::UnixMs;
 use tokio::sync::Notify;
 
@@ -87,6 +90,8 @@ struct Inner {
     writing: Mutex<()>,
     /// Wakes the orderer.
     changed: Notify,
+    /// Wakes handshakes that wait, whenever the orderer has looked at the names.
+    progressed: Notify,
     counters: metrics::Counters,
 }
 
@@ -104,6 +109,13 @@ struct State {
     /// Records that are not on disk yet.
     unwritten: BTreeSet<String>,
     names: BTreeMap<String, Name>,
+    /// Names that handshakes asked for and that have no certificate yet, with the time of the first.
+    demanded: BTreeMap<String, UnixMs>,
+    budget: plan::Budget,
+    /// Why the last request to `on_demand_ask` got no answer.
+    ask_problem: Option<String>,
+    /// An operator asked for a retry, and the other nodes do not know it yet.
+    owes_retry: bool,
     answers: Answers,
 }
 
@@ -116,11 +128,20 @@ struct Name {
     /// Retry immediately if the current attempt fails.
     is_asked_again: bool,
     failures: u32,
+    /// Those of them in which the CA could not validate the challenge.
+    invalid: usize,
     rests_until: UnixMs,
-    problem: Option<String>,
+    problem: Option<Problem>,
     /// The CA's suggested renewal window, and when to poll it again.
     window: Option<Range<UnixMs>>,
     asks_window_at: UnixMs,
+}
+
+/// The last failure of a name, at any node.
+#[derive(Clone, Serialize, Deserialize)]
+struct Problem {
+    at_ms: UnixMs,
+    why: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -145,15 +166,17 @@ impl Acme {
         let failed = |source| AcmeError::Disk { data: data.to_owned(), source };
         let store = RecordStore::of(data);
         let records = store.read(clock.wall_ms()).map_err(failed)?;
+        let budget = plan::Budget::new(settings.map_or(1, |settings| settings.orders_per_hour));
         let this = Self(Arc::new(Inner {
             directory: settings.map(|settings| settings.directory.clone()),
             store,
             clock,
             front,
             prove,
-            state: Mutex::new(State { records, ..State::default() }),
+            state: Mutex::new(State { records, budget, ..State::default() }),
             writing: Mutex::new(()),
             changed: Notify::new(),
+            progressed: Notify::new(),
             counters: metrics::Counters::default(),
         }));
         {
@@ -168,8 +191,13 @@ impl Acme {
         Ok(this)
     }
 
-    /// Retries all failed orders immediately, since the operator may have fixed the cause.
+    /// Retries all failed orders immediately, at whichever node orders, since the operator may have fixed the cause.
     pub fn retry(&self) {
+        self.0.state.lock().owes_retry = self.0.directory.is_some();
+        self.retry_here();
+    }
+
+    fn retry_here(&self) {
         for name in self.0.state.lock().names.values_mut() {
             (name.rests_until, name.is_asked_again) = (0, name.is_busy);
         }
@@ -185,9 +213,12 @@ impl Acme {
     pub fn problems(&self) -> Vec<String> {
         let state = self.0.state.lock();
         let told = |(name, about): (&String, &Name)| {
-            let why = about.problem.as_deref();
+            let why = about.problem.as_ref().map(|problem| &*problem.why);
             match state.records.contains_key(name) {
                 true => Some(format!("the certificate of {name} is not renewed, and tried again: {}", why?)),
+                false if !self.0.front.is_awaited(name) => {
+                    Some(format!("your certificate of {name} is not replaced: {}", why?))
+                }
                 false => Some(format!(
                     "HTTPS for {name} is refused until its certificate is there: {}",
                     why.unwrap_or("it is being ordered")
@@ -204,7 +235,10 @@ impl Acme {
         let stranger = state.stranger.as_ref().map(|node| {
             format!("{node} has another mesh.secret_file than this node: they exchange no certificates")
         });
-        let all = idle.into_iter().chain(stranger).chain(state.names.iter().filter_map(told));
+        // Any visitor can demand a name whose DNS points elsewhere, so that is no problem of the node.
+        let names = state.names.iter().filter(|(name, _)| !state.demanded.contains_key(*name));
+        let all =
+            idle.into_iter().chain(stranger).chain(state.ask_problem.clone()).chain(names.filter_map(told));
         let mut problems: Vec<_> = all.collect();
         let more = problems.len().saturating_sub(PROBLEMS_MAX);
         problems.truncate(PROBLEMS_MAX);
@@ -269,6 +303,7 @@ impl Acme {
             }
             state.records.insert(name.to_owned(), StoredRecord::of(record));
             state.unwritten.insert(name.to_owned());
+            state.demanded.remove(name);
             if let Some(name) = state.names.get_mut(name) {
                 *name = Name { since_ms: name.since_ms, is_busy: name.is_busy, ..Name::default() };
             }

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::join;
 use instant_acme::{Account, CertificateIdentifier, Error};
 use starling_proto::UnixMs;
 use tokio::{
@@ -17,9 +18,10 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Acme, Challenge, Exchange, Name, Settings, State,
+    Acme, Challenge, Exchange, Name, Problem, Settings, State,
     answers::Answer,
-    authority::{AcmeClient, Failure},
+    authority::{AcmeClient, Failure, FailureKind},
+    demand::AllowList,
     plan,
     records::{ACCOUNT, StoredRecord},
 };
@@ -42,7 +44,7 @@ const ASK_WINDOW_MS: Range<u64> = 3_600_000..24 * 3_600_000;
 pub struct Channels {
     /// The hosts of all services.
     pub hosts: watch::Receiver<Arc<BTreeSet<String>>>,
-    /// Certificates from files. Names that they cover are not ordered.
+    /// Certificates from files and uploads. Names that they cover are ordered only when those near their end.
     pub files: Certificates,
 }
 
@@ -52,6 +54,7 @@ pub struct Orderer {
     acme: Acme,
     /// `None` if ACME is off; the orderer then only replicates from peers.
     authority: Option<Arc<AcmeClient>>,
+    allow_list: Option<Arc<AllowList>>,
     /// The cached account. The lock is held while it is created.
     account: Arc<Mutex<Option<Account>>>,
     /// The other nodes; none when this one stands alone.
@@ -62,7 +65,8 @@ impl Orderer {
     /// Creates an orderer for the configured CA, if any.
     pub fn new(acme: Acme, settings: Option<Settings>) -> Result<Self, PemError> {
         let authority = settings.map(AcmeClient::new).transpose()?.map(Arc::new);
-        Ok(Self { acme, authority, account: Arc::default(), exchange: None })
+        let allow_list = authority.as_ref().and_then(AllowList::of).map(Arc::new);
+        Ok(Self { acme, authority, allow_list, account: Arc::default(), exchange: None })
     }
 
     /// Enables replication, and ordering in turn with other nodes.
@@ -74,8 +78,14 @@ impl Orderer {
     /// Installs stored certificates before it returns. The future orders until `stop`, which cancels pending orders.
     pub fn run(self, wires: Channels, stop: CancellationToken) -> impl Future<Output = ()> + Send {
         self.update_names(&wires);
+        let demands = self.allow_list.clone().map(|allow_list| (allow_list, self.acme.0.front.demands()));
         async move {
-            stop.run_until_cancelled_owned(self.follow(wires)).await;
+            let serve_demands = async {
+                if let Some((allow_list, demands)) = demands {
+                    self.acme.serve_demands(demands, &allow_list, self.exchange.as_ref()).await;
+                }
+            };
+            stop.run_until_cancelled_owned(join(self.follow(wires), serve_demands)).await;
         }
     }
 
@@ -92,19 +102,26 @@ impl Orderer {
         let is_wanted = |host: &&String| {
             let is_orderable = plan::is_orderable(host) && !is_covered(host);
             let is_orderable = is_orderable || (has_wildcards && plan::is_wildcard(host));
-            !challenges.is_empty() && is_orderable && !wires.files.is_given(host)
+            !challenges.is_empty() && is_orderable && !wires.files.is_given_for_long(host)
         };
-        let names: BTreeSet<String> = hosts.iter().filter(is_wanted).cloned().collect();
+        let on_demand = self.allow_list.as_ref().map(|_| self.acme.names_on_demand()).unwrap_or_default();
+        let names: BTreeSet<String> = hosts.iter().chain(&on_demand).filter(is_wanted).cloned().collect();
+        self.acme.0.front.bridge(names.iter().filter(|name| wires.files.is_given(name)).cloned().collect());
         self.acme.expect(&names);
-        self.acme.0.state.lock().is_idle = names.is_empty() && wires.files.lack_any();
+        self.acme.0.state.lock().is_idle =
+            names.is_empty() && self.allow_list.is_none() && wires.files.lack_any();
+        self.acme.0.progressed.notify_waiters();
     }
 
-    async fn follow(self, mut wires: Channels) {
+    async fn follow(&self, mut wires: Channels) {
         let mut orders = JoinSet::new();
         let (began, mut compared) = (Instant::now(), None::<Instant>);
         loop {
             wires.hosts.mark_unchanged();
             self.update_names(&wires);
+            if let Some(exchange) = &self.exchange {
+                self.acme.relay_retry(exchange).await;
+            }
             let place = self.exchange.as_ref().map_or(Some(0), |exchange| exchange.peers.place());
             let has_to_do = self.acme.take_place(place);
             if let Some(exchange) = &self.exchange
@@ -120,7 +137,8 @@ impl Orderer {
                 if compared.is_none() && self.exchange.is_some() { RETRY_INTERVAL } else { CHECK_INTERVAL };
             self.acme.write_down().await;
             for name in self.acme.begin_due(ORDERS_MAX.saturating_sub(orders.len())) {
-                orders.spawn(self.clone().attend(name));
+                let is_on_demand = !wires.hosts.borrow().contains(&name);
+                orders.spawn(self.clone().attend(name, is_on_demand));
             }
             tokio::select! {
                 Some(ended) = orders.join_next() => if let Err(error) = ended {
@@ -134,17 +152,18 @@ impl Orderer {
     }
 
     /// Fetches a name's renewal window if unknown, and orders a certificate if due.
-    async fn attend(self, name: String) {
+    async fn attend(self, name: String, is_on_demand: bool) {
         let Some(authority) = self.authority.clone() else { return };
-        let outcome = tokio::time::timeout(ORDER_TIMEOUT, self.order_if_due(&name, &authority)).await;
+        let outcome =
+            tokio::time::timeout(ORDER_TIMEOUT, self.order_if_due(&name, is_on_demand, &authority)).await;
         let timed_out = || {
             let why = format!("{} did not finish the order in time", authority.settings.directory);
-            Err(Failure { why, is_limited: false, has_no_account: false })
+            Err(Failure { why, kind: FailureKind::Other })
         };
         match outcome.unwrap_or_else(|_| timed_out()) {
             Ok(()) => self.acme.end(&name, None),
             Err(failure) => {
-                if failure.has_no_account {
+                if failure.kind == FailureKind::NoAccount {
                     *self.account.lock().await = None;
                 }
                 self.acme.end(&name, Some(failure));
@@ -152,7 +171,12 @@ impl Orderer {
         }
     }
 
-    async fn order_if_due(&self, name: &str, authority: &AcmeClient) -> Result<(), Failure> {
+    async fn order_if_due(
+        &self,
+        name: &str,
+        is_on_demand: bool,
+        authority: &AcmeClient,
+    ) -> Result<(), Failure> {
         let now = self.acme.0.clock.wall_ms();
         let known = {
             let state = self.acme.0.state.lock();
@@ -171,11 +195,19 @@ impl Orderer {
             }
         }
         let account = account?;
-        let failures = self.acme.failures(name) as usize;
+        if let Some(allow_list) = self.allow_list.as_ref().filter(|_| is_on_demand)
+            && !allow_list.allows(name).await.map_err(|why| Failure { why, kind: FailureKind::Other })?
+        {
+            return Err(Failure {
+                why: "it is not allowed on demand".to_owned(),
+                kind: FailureKind::Unwanted,
+            });
+        }
+        let invalid = self.acme.0.state.lock().names.get(name).map_or(0, |about| about.invalid);
         let challenges = &authority.settings.challenges;
         let challenge = match plan::is_wildcard(name) {
             true => Challenge::Dns01,
-            false => challenges[failures % challenges.len()],
+            false => challenges[invalid % challenges.len()],
         };
         let publish = async |answer: Answer| {
             self.acme.keep_answer(answer.clone());
@@ -184,18 +216,19 @@ impl Orderer {
             }
         };
         let issued = authority.order(&account, name, known.as_ref(), challenge, publish).await?;
+        let former_ms = self.acme.record(name).filter(|_| known.is_some()).map_or(0, |former| former.at_ms);
         self.keep(name, authority, issued.key + &issued.chain).await;
         self.acme.0.counters.issued.increment();
         tracing::info!(name, "a certificate is there");
-        match self.acme.is_due(name) {
-            false => Ok(()),
-            // Else it would be ordered again and again.
-            true => {
-                let why =
-                    "the new certificate ends so soon that it is to be renewed already: is the clock right?";
-                Err(Failure { why: why.to_owned(), is_limited: true, has_no_account: false })
-            }
-        }
+        // Without a pause, either would be ordered again and again.
+        let why = if self.acme.is_due(name) {
+            "the new certificate ends so soon that it is to be renewed already: is the clock right?"
+        } else if now.saturating_sub(former_ms) < plan::RENEWAL_INTERVAL_MIN_MS {
+            "the authority wanted the last certificate replaced within an hour: is the clock right?"
+        } else {
+            return Ok(());
+        };
+        Err(Failure { why: why.to_owned(), kind: FailureKind::DueAtOnce })
     }
 
     /// Stores a new secret and replicates it to all nodes.
@@ -220,7 +253,7 @@ impl Orderer {
         };
         let account = match found {
             Some(Ok(account)) => account,
-            Some(Err(failure)) if !failure.has_no_account => return Err(failure),
+            Some(Err(failure)) if failure.kind != FailureKind::NoAccount => return Err(failure),
             _ => {
                 let (account, secret) = authority.new_account().await?;
                 self.keep(ACCOUNT, authority, secret).await;
@@ -272,19 +305,18 @@ impl Acme {
     fn begin_due(&self, max: usize) -> Vec<String> {
         let now = self.0.clock.wall_ms();
         let mut state = self.0.state.lock();
-        let State { records, names, orders_after_ms, .. } = &mut *state;
+        let State { records, names, orders_after_ms, budget, .. } = &mut *state;
         let Some(after) = *orders_after_ms else { return Vec::new() };
-        let due = names.iter_mut().filter(|(name, about)| {
+        let ready = names.iter_mut().filter(|(_, about)| !about.is_busy && about.rests_until <= now);
+        let begun = ready.filter_map(|(name, about)| {
             let kept = self.current(records, name);
-            let is_asking = kept.is_some() && about.asks_window_at <= now;
-            let is_due = about.due_at(name, kept).saturating_add(after) <= now;
-            !about.is_busy && about.rests_until <= now && (is_asking || is_due)
+            about.is_busy = match about.due_at(name, kept).saturating_add(after) <= now {
+                true => budget.take(about.failures > 0 && kept.is_none(), now),
+                false => kept.is_some() && about.asks_window_at <= now,
+            };
+            about.is_busy.then(|| name.clone())
         });
-        let begun = due.take(max).map(|(name, about)| {
-            about.is_busy = true;
-            name.clone()
-        });
-        begun.collect()
+        begun.take(max).collect()
     }
 
     /// Returns the name's record if the configured CA issued it. Certificates from other CAs get replaced.
@@ -310,25 +342,35 @@ impl Acme {
         }
     }
 
-    fn failures(&self, name: &str) -> u32 {
-        self.0.state.lock().names.get(name).map_or(0, |about| about.failures)
-    }
-
     /// Records the outcome of an attempt.
     fn end(&self, name: &str, failure: Option<Failure>) {
         let now = self.0.clock.wall_ms();
         let mut state = self.0.state.lock();
-        let Some(about) = state.names.get_mut(name) else { return };
+        let State { names, budget, .. } = &mut *state;
+        let Some(about) = names.get_mut(name) else { return };
         about.is_busy = false;
-        let Some(Failure { why, is_limited, .. }) = failure else { return };
-        about.failures = about.failures.saturating_add(1);
-        let pause = match std::mem::take(&mut about.is_asked_again) {
-            true => Duration::ZERO,
-            false => plan::pause(about.failures, is_limited, plan::point_of(name, now)),
+        let Some(Failure { why, kind }) = failure else { return };
+        if matches!(kind, FailureKind::Limited(_)) {
+            budget.exhaust(now);
+        } else {
+            about.failures = about.failures.saturating_add(1);
+            about.invalid += usize::from(kind == FailureKind::Invalid);
+        }
+        let pause = match kind {
+            _ if std::mem::take(&mut about.is_asked_again) => Duration::ZERO,
+            FailureKind::Limited(Some(retry_after)) => retry_after,
+            _ => {
+                let is_long = matches!(kind, FailureKind::Limited(_) | FailureKind::DueAtOnce);
+                plan::pause(about.failures, is_long, plan::point_of(name, now))
+            }
         };
         about.rests_until = now.saturating_add(u64::try_from(pause.as_millis()).unwrap_or(u64::MAX));
+        if kind == FailureKind::Unwanted {
+            about.problem = None;
+            return tracing::info!(name, why, "no certificate is ordered");
+        }
         tracing::warn!(name, why, again_in = ?pause, "there is no certificate");
-        about.problem = Some(why);
+        about.problem = Some(Problem { at_ms: now, why });
         self.0.counters.failed.increment();
     }
 }

@@ -13,6 +13,40 @@ const LIMITED_PAUSE_MS: u64 = 3_600_000;
 /// The delay before the next region orders a due certificate in place of the previous one.
 const STAND_IN_MS: u64 = 10 * 60_000;
 
+/// A renewal that the CA wants sooner than this after the last one is reported, and not repeated at once.
+pub const RENEWAL_INTERVAL_MIN_MS: u64 = 3_600_000;
+/// A [`Budget`] holds the orders of this time.
+const BUDGET_MS: u64 = 3 * 3_600_000;
+
+/// The orders that an account may still start, as a token bucket.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Budget {
+    /// Each order costs this much time.
+    order_ms: u64,
+    /// What has passed since then is saved.
+    empty_at: UnixMs,
+}
+
+impl Budget {
+    pub fn new(orders_per_hour: u64) -> Self {
+        Self { order_ms: 3_600_000 / orders_per_hour.max(1), empty_at: 0 }
+    }
+
+    /// Takes one order. Names that have failed leave half of the budget to the others.
+    pub fn take(&mut self, has_failed: bool, now: UnixMs) -> bool {
+        self.empty_at = self.empty_at.clamp(now.saturating_sub(BUDGET_MS), now);
+        let reserve = if has_failed { BUDGET_MS / 2 } else { 0 };
+        let has_room = now - self.empty_at >= self.order_ms + reserve;
+        self.empty_at += if has_room { self.order_ms } else { 0 };
+        has_room
+    }
+
+    /// The CA has refused an order for a limit, so it counts otherwise.
+    pub fn exhaust(&mut self, now: UnixMs) {
+        self.empty_at = now;
+    }
+}
+
 /// Whether the host is a single public DNS name, which a CA can validate by connecting to it.
 pub fn is_orderable(host: &str) -> bool {
     let is_label = |label: &str| {
@@ -44,7 +78,7 @@ pub fn renew_at(valid: &Range<UnixMs>, window: Option<&Range<UnixMs>>, point: f6
         let length = range.end.saturating_sub(range.start) as f64;
         range.start.saturating_add((length * point) as u64)
     };
-    match window {
+    match window.filter(|window| window.start <= window.end) {
         // The CA's window may extend past expiry.
         Some(window) => within(window).min(valid.end),
         None => {
@@ -120,6 +154,15 @@ mod tests {
         assert_eq!([9, 10, 1_000].map(|failures| minutes(failures, false)), [256, 360, 360]);
         assert_eq!((minutes(1, true), minutes(8, true)), (60, 128));
         assert!(pause(1, false, 0.0) < pause(1, false, 1.0));
+    }
+
+    #[test]
+    fn failing_names_leave_half_of_the_budget_to_others() {
+        let mut budget = Budget::new(100);
+        let mut taken = |has_failed, now| (0..1_000).filter(|_| budget.take(has_failed, now)).count();
+        assert_eq!([taken(true, DAY), taken(false, DAY)], [150, 150]);
+        assert_eq!([taken(true, DAY + 72_000), taken(false, DAY + 72_000)], [0, 2]);
+        assert_eq!(taken(false, 30 * DAY), 300);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use starling_proto::settings::Section;
 
+use super::plan;
 use crate::{pem, text};
 
 starling_proto::settings! {
@@ -30,6 +31,20 @@ starling_proto::settings! {
             ("tls-alpn-01", Challenge::TlsAlpn01),
             ("dns-01", Challenge::Dns01),
         ]).list_or(&["http-01", "tls-alpn-01"]),
+        /// The node starts this many orders an hour, and may save up those of three hours. The default is the limit of a
+        /// Let's Encrypt account.
+        orders_per_hour: u64 = number(1..=3_600_000).default(100),
+        /// A TLS handshake for one of these names [orders its certificate](certificates.md#on-demand). `"*.example.org"`
+        /// stands for one label.
+        on_demand_hosts: Vec<String> = text()
+            .rule("this is a name in lower case, such as \"shop.example\" or \"*.example.org\"", |host| {
+                plan::is_orderable(host) || plan::is_wildcard(host)
+            })
+            .list(),
+        /// For any other name, the node requests this URL with `domain=NAME` in its query, and orders if it gets a 2xx.
+        on_demand_ask: Option<String> = text()
+            .rule("this is an `http://` or `https://` URL", |url| is_web_url(url))
+            .optional(),
     }
     then Self::check;
 
@@ -88,6 +103,11 @@ impl AccountKeys {
 fn is_email(text: &str) -> bool {
     let is_clean = text.bytes().all(|byte| byte.is_ascii_graphic() && !b",?<>".contains(&byte));
     is_clean && text.split_once('@').is_some_and(|(who, host)| !who.is_empty() && host.contains('.'))
+}
+
+fn is_web_url(text: &str) -> bool {
+    let is_web = |url: http::Uri| matches!(url.scheme_str(), Some("http" | "https"));
+    !text.contains('#') && text.parse().is_ok_and(is_web)
 }
 
 fn checked_pem(file: PathBuf) -> Result<PathBuf, String> {

@@ -64,15 +64,15 @@ pub struct Core {
 impl Core {
     pub(super) async fn open(
         config: &Config,
+        identity: Arc<Identity>,
         clock: Clock,
         access_log: AccessLog,
         store: Store,
         tasks: TaskTracker,
-        services: Services,
-        views: watch::Receiver<Arc<ServiceViews>>,
+        (services, views): (Services, watch::Receiver<Arc<ServiceViews>>),
     ) -> anyhow::Result<(Self, Option<Unstarted>)> {
         let node = &config.node;
-        let identity = mesh::identity(node, config.mesh.as_ref())?;
+
         let (mesh, unstarted) = match &config.mesh {
             Some(settings) => {
                 let parts = mesh::Parts { settings, node, identity: &identity, store: &store, clock };

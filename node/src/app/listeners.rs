@@ -8,9 +8,11 @@ use crate::{
     admin::Admin,
     config::Config,
     front::{self, Certificates, Front},
+    identity::Identity,
     mesh::Mesh,
     process::service_manager,
     routing::Routing,
+    secret::ClusterSecret,
 };
 
 /// The addresses that a node listens on, with the ports that the system chose.
@@ -31,8 +33,12 @@ pub struct Listeners {
 
 impl Listeners {
     /// Only the node that owns the process shares its listeners with the service manager.
-    pub fn bind(config: &Config, owns_process: bool) -> anyhow::Result<Self> {
-        let mut front = Front::bind(config.front.clone())?;
+    pub fn bind(config: &Config, identity: &Identity, owns_process: bool) -> anyhow::Result<Self> {
+        let mut front = Front::bind(front::Settings {
+            reset_secret: identity.keypair.derive_secret(b"front").map(|key| ClusterSecret::derive(&key)),
+            is_anycast: config.anycast.is_some(),
+            ..config.front.clone()
+        })?;
         if owns_process {
             service_manager::keep_listeners(&mut front);
         }

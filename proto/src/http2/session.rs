@@ -16,8 +16,8 @@ use crate::{FieldList, http3::priority};
 
 /// A client may send this many bytes of one body before they are read.
 const STREAM_WINDOW: u32 = 256 << 10;
-/// The same for all bodies of a connection.
-const CONNECTION_WINDOW: u32 = 1 << 20;
+/// The same for all bodies of a connection. Sixteen uploads that wait for their origin leave room for another body.
+const CONNECTION_WINDOW: u32 = 17 * STREAM_WINDOW;
 /// The initial size of every window (RFC 9113 section 6.9.2).
 const DEFAULT_WINDOW: u32 = 65_535;
 /// Other frames may exceed [`Limits::output_bytes`] by this much, so that a download does not block the input.
@@ -212,6 +212,11 @@ impl Session {
         self.data_bytes
     }
 
+    /// Whether unread bodies keep the client from sending any other.
+    pub fn is_receive_window_closed(&self) -> bool {
+        self.receive_window.available == 0
+    }
+
     pub fn is_idle(&self) -> bool {
         self.streams.is_empty()
     }
@@ -343,6 +348,10 @@ impl Session {
         if let Ok(stream) = self.stream(id) {
             stream.urgency = priority::urgency(request);
         }
+    }
+
+    pub fn urgency(&self, id: u32) -> u8 {
+        self.streams.get(&id).map_or(priority::DEFAULT, |stream| stream.urgency)
     }
 
     /// Returns the number of bytes that still wait, once it is lower than `known`.

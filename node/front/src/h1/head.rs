@@ -180,7 +180,7 @@ fn origin_form(method: &Method, target: &[u8], host: &str, scheme: Scheme) -> Re
             let ends = |byte: &u8| matches!(byte, b'/' | b'?');
             let (named, path) = rest.split_at(rest.iter().position(ends).unwrap_or(rest.len()));
             // RFC 9112 section 3.2.2 lets the target win over Host; another server may let Host win.
-            if target::authority(named)? != host {
+            if !target::is_same(&target::authority(named)?, host) {
                 return Err(Refusal::Host);
             }
             path

@@ -7,6 +7,7 @@ use std::{
     ops::Range,
     pin::pin,
     task::{Context, Poll},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -154,12 +155,8 @@ impl<T: Transport> Responder<'_, T> {
                 match self.wire.poll_send(cx, &mut Bytes::new(), &mut &b""[..], &mut taken) {
                     Poll::Ready(Ok(())) => self.timer.clear(),
                     Poll::Ready(Err(_)) => return Poll::Ready(Err(Abort::ClientGone)),
-                    Poll::Pending => {
-                        self.timer.set_if_clear(self.client.shared.limits.write_idle_timeout);
-                        if self.timer.poll_expired(cx).is_ready() {
-                            return Poll::Ready(Err(Abort::WriteIdle));
-                        }
-                    }
+                    Poll::Pending if self.is_stalled(cx) => return Poll::Ready(Err(Abort::WriteIdle)),
+                    Poll::Pending => {}
                 }
                 self.client.shared.counters.bytes_out.add(taken as u64);
             }
@@ -198,8 +195,7 @@ impl<T: Transport> Responder<'_, T> {
             if taken > before {
                 self.timer.clear();
             }
-            self.timer.set_if_clear(self.client.shared.limits.write_idle_timeout);
-            if self.timer.poll_expired(cx).is_ready() {
+            if self.is_stalled(cx) {
                 return Poll::Ready(Err(Abort::WriteIdle));
             }
             self.poll_input(cx)
@@ -208,6 +204,19 @@ impl<T: Transport> Responder<'_, T> {
         self.timer.clear();
         self.client.shared.counters.bytes_out.add(taken as u64);
         sent
+    }
+
+    /// Whether the client has taken nothing for too long while a write waits. If not, the timer wakes the task in time.
+    fn is_stalled(&mut self, cx: &mut Context<'_>) -> bool {
+        let limit = self.client.shared.limits.write_idle_timeout;
+        self.timer.set_if_clear(limit);
+        while self.timer.poll_expired(cx).is_ready() {
+            match limit.saturating_sub(self.wire.io.stall_time()) {
+                Duration::ZERO => return true,
+                left => self.timer.set(left),
+            }
+        }
+        false
     }
 
     /// Moves the request's body, and notices a client that is gone. Never ready with `Ok`.

@@ -30,6 +30,7 @@ use super::stream::{self, SharedSession, StreamRef};
 use crate::{
     client::Client,
     refusal::Refusal,
+    slow_reader::SlowReaderGuard,
     stream::{Started, allowance::CancelAllowance, lines},
     timer::Timer,
     transport::Transport,
@@ -63,7 +64,7 @@ pub(crate) async fn serve<T: Transport>(io: T, unread: Bytes, client: Arc<Client
         shared: Arc::new(SharedSession { session: Mutex::new(session), writer: AtomicWaker::new(), client }),
         tasks: JoinSet::new(),
         idle_since: Instant::now(),
-        stalled_since: None,
+        rate_guard: SlowReaderGuard::default(),
         goaway_sent: None,
         served: 0,
         allowance: CancelAllowance::new(),
@@ -83,7 +84,7 @@ struct Connection<T> {
     shared: Arc<SharedSession>,
     tasks: JoinSet<()>,
     idle_since: Instant,
-    stalled_since: Option<Instant>,
+    rate_guard: SlowReaderGuard,
     goaway_sent: Option<Instant>,
     served: u64,
     allowance: CancelAllowance,
@@ -158,8 +159,11 @@ impl<T: Transport> Connection<T> {
             true => poll_write_buf(Pin::new(&mut self.io), cx, &mut self.output)?,
             false => Pin::new(&mut self.io).poll_flush(cx)?.map(|()| 0),
         };
-        self.stalled_since = written.is_pending().then(|| self.stalled_since.unwrap_or_else(Instant::now));
-        let bytes = ready!(written);
+        let Poll::Ready(bytes) = written else {
+            self.rate_guard.waits();
+            return Poll::Pending;
+        };
+        self.rate_guard.came(bytes);
         self.shared.client.shared.counters.bytes_out.add(bytes as u64);
         Poll::Ready(if has_output && bytes == 0 { Err(io::ErrorKind::WriteZero.into()) } else { Ok(bytes) })
     }
@@ -234,7 +238,9 @@ impl<T: Transport> Connection<T> {
         self.reap_tasks();
         let front = &self.shared.client.shared;
         let (limits, counters, idle) = (&front.limits, &front.counters, self.idle_since.elapsed());
-        if self.stalled_since.is_some_and(|since| since.elapsed() >= limits.write_idle_timeout) {
+        if self.rate_guard.still_waits()
+            && (self.io.stall_time() >= limits.write_idle_timeout || self.rate_guard.reads_too_slowly(limits))
+        {
             counters.timeout_write.increment();
             return true;
         }

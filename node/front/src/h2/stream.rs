@@ -117,6 +117,10 @@ impl ChunkSource for RequestBody {
     fn is_over(&self) -> bool {
         self.0.with(|session, id| session.is_body_read(id))
     }
+
+    fn is_held_back(&self) -> bool {
+        self.0.with(|session, _| session.is_receive_window_closed())
+    }
 }
 
 impl From<StreamGone> for Abort {
@@ -159,6 +163,8 @@ impl<'a> ResponseSender<'a> {
             let of_all =
                 if had_window { self.stream.with(|session, _| session.data_bytes()) - before } else { 0 };
             match (unsent - left).max(of_all as usize) {
+                // The connection's task judges a socket that takes nothing.
+                0 if had_window && self.stream.with(|session, _| session.has_output()) => {}
                 0 => return Err(Abort::WriteIdle),
                 bytes => self.rate_guard.came(bytes),
             }
@@ -169,6 +175,10 @@ impl<'a> ResponseSender<'a> {
 }
 
 impl Wire for ResponseSender<'_> {
+    fn urgency(&self) -> u8 {
+        self.stream.with(|session, id| session.urgency(id))
+    }
+
     fn inform(&mut self, status: StatusCode, fields: &FieldList) {
         let is_awaited = status == StatusCode::CONTINUE && !std::mem::replace(&mut self.has_continued, true);
         // Flow control does not cover heads, so an origin could pile them up behind a client that does not read.

@@ -2,15 +2,21 @@
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
+use aws_lc_rs::hmac;
 use futures_util::FutureExt;
 use quinn::{
     ConnectionError, Endpoint, EndpointConfig, IdleTimeout, Incoming, RecvStream, SendStream, ServerConfig,
     TransportConfig, VarInt,
-    crypto::rustls::{HandshakeData, QuicServerConfig},
+    crypto::{
+        CryptoError, HmacKey,
+        rustls::{HandshakeData, QuicServerConfig},
+    },
 };
+use quinn_proto::HashedConnectionIdGenerator;
 use starling_base::{
     handler::Scheme,
     listen::{self, ConnectionLimiter, Drained},
+    secret::ClusterSecret,
 };
 use starling_proto::http3::Code;
 use tokio::{
@@ -24,7 +30,7 @@ use crate::{
     accept::admit,
     alt_svc::Offer,
     client::{Begin, Client, Shared},
-    settings::Limits,
+    settings::{Limits, Settings},
     tls::{Tls, TlsError},
 };
 
@@ -35,8 +41,9 @@ const HANDSHAKES_MAX: usize = 512;
 const TRUSTING_HANDSHAKES_MAX: usize = 64;
 /// The receive window per stream, in bytes.
 const STREAM_WINDOW: u32 = 256 << 10;
-/// The receive window per connection, in bytes, which bounds its memory.
-const CONNECTION_WINDOW: u32 = 1 << 20;
+/// The receive window per connection, in bytes, which bounds its memory. Sixteen uploads that wait for their origin leave
+/// room for other requests, although `quinn` returns credit only in eighths of the window.
+const CONNECTION_WINDOW: u32 = 20 * STREAM_WINDOW;
 /// Limit on a client's concurrent unidirectional streams. HTTP/3 needs three.
 const CONTROL_STREAMS_MAX: u32 = 8;
 /// A client that owes a reply and stays silent for this long counts as gone.
@@ -53,17 +60,19 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    pub(crate) fn bind(address: SocketAddr, tls: &Tls, limits: &Limits) -> Result<Self, ListenError> {
+    pub(crate) fn bind(address: SocketAddr, tls: &Tls, settings: &Settings) -> Result<Self, ListenError> {
         let crypto = QuicServerConfig::try_from(tls.quic()?).expect("TLS 1.3 has what QUIC begins with");
         let mut config = ServerConfig::with_crypto(Arc::new(crypto));
         config
-            .transport_config(Arc::new(transport(limits)))
+            .transport_config(Arc::new(transport(&settings.limits)))
+            .migration(!settings.is_anycast)
             .max_incoming(HANDSHAKES_MAX)
             .incoming_buffer_size(INCOMING_BYTES_MAX / 16)
             .incoming_buffer_size_total(INCOMING_BYTES_MAX);
         let socket = listen::quic(address)?;
         let runtime = Arc::new(quinn::TokioRuntime);
-        let endpoint = Endpoint::new(EndpointConfig::default(), Some(config), socket, runtime)?;
+        let endpoint =
+            Endpoint::new(endpoint_config(settings.reset_secret.as_ref()), Some(config), socket, runtime)?;
         Ok(Self { endpoint, address })
     }
 }
@@ -74,6 +83,34 @@ pub(crate) enum ListenError {
     Socket(#[from] io::Error),
     #[error(transparent)]
     Tls(#[from] TlsError),
+}
+
+/// With the same keys, a restarted node recognises the connections of its last run, and resets them at their next packet (RFC
+/// 9000 section 10.3).
+fn endpoint_config(secret: Option<&ClusterSecret>) -> EndpointConfig {
+    let Some(secret) = secret else { return EndpointConfig::default() };
+    let reset_key = ResetKey(hmac::Key::new(hmac::HMAC_SHA256, &secret.subkey::<32>("QUIC resets")));
+    let id_key = u64::from_le_bytes(secret.subkey("QUIC connection ids"));
+    let mut config = EndpointConfig::new(Arc::new(reset_key));
+    config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(id_key)));
+    config
+}
+
+/// `quinn` implements the trait for the keys of one library only, which depends on its features.
+struct ResetKey(hmac::Key);
+
+impl HmacKey for ResetKey {
+    fn sign(&self, data: &[u8], signature: &mut [u8]) {
+        signature.copy_from_slice(hmac::sign(&self.0, data).as_ref());
+    }
+
+    fn signature_len(&self) -> usize {
+        self.0.algorithm().tag_len()
+    }
+
+    fn verify(&self, data: &[u8], signature: &[u8]) -> Result<(), CryptoError> {
+        hmac::verify(&self.0, data, signature).map_err(|_| CryptoError)
+    }
 }
 
 fn transport(limits: &Limits) -> TransportConfig {

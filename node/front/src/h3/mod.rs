@@ -32,6 +32,9 @@ use super::client::Client;
 /// Bounds on unacknowledged bytes per client. The window grows with the path's capacity.
 const SEND_WINDOW: std::ops::RangeInclusive<u64> = (512 << 10)..=(16 << 20);
 
+/// The starts of responses may exceed the send window by this much in all.
+const HEADROOM_BYTES: u64 = 512 << 10;
+
 /// Ready once the handshake is over, whatever came of it.
 type Handshake = Shared<BoxFuture<'static, bool>>;
 
@@ -74,9 +77,9 @@ impl Link {
     }
 
     /// Sizes the send window to the path's capacity. Less would limit throughput, and more would waste memory.
-    fn fit_send_window(&self) {
+    fn fit_send_window(&self, headroom: u64) {
         let carried = self.quic.stats().path.cwnd;
-        self.quic.set_send_window((2 * carried).clamp(*SEND_WINDOW.start(), *SEND_WINDOW.end()));
+        self.quic.set_send_window((2 * carried).clamp(*SEND_WINDOW.start(), *SEND_WINDOW.end()) + headroom);
     }
 }
 

@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{Method, StatusCode, Version};
-use quinn::SendStream;
+use quinn::{SendStream, WriteError};
 use starling_base::handler::{ClientBody, Response};
 use starling_proto::{
     FieldList,
@@ -20,7 +20,7 @@ use starling_proto::{
 use tokio::time::{Instant, timeout};
 
 use super::{
-    Link, number,
+    HEADROOM_BYTES, Link, number,
     request_reader::{Fault, RequestReader},
 };
 use crate::{
@@ -30,6 +30,9 @@ use crate::{
     stream::{self, End, Started, Wire},
     timer::Timer,
 };
+
+/// This much of each response need not wait for room in the connection's send window.
+const START_BYTES: u64 = 64 << 10;
 
 /// A request head, or why there is none.
 type Head = Result<CheckedHead, Fault>;
@@ -182,37 +185,66 @@ pub(super) struct ResponseSender {
     rate_guard: SlowReaderGuard,
     /// Bytes that the client has accepted.
     taken: u64,
+    urgency: u8,
     is_over: bool,
 }
 
 impl ResponseSender {
     pub(super) fn new(stream: SendStream, link: Arc<Link>) -> Self {
         let (timer, rate_guard) = (Timer::default(), SlowReaderGuard::default());
-        Self { stream, link, unsent: Bytes::new(), gone: None, timer, rate_guard, taken: 0, is_over: false }
+        Self {
+            stream,
+            link,
+            unsent: Bytes::new(),
+            gone: None,
+            timer,
+            rate_guard,
+            taken: 0,
+            urgency: priority::DEFAULT,
+            is_over: false,
+        }
     }
 
     /// Applies the client's priority (RFC 9218).
-    fn prefer(&self, fields: &FieldList) {
-        let urgency = priority::urgency(fields);
-        if urgency != priority::DEFAULT {
+    fn prefer(&mut self, fields: &FieldList) {
+        self.urgency = priority::urgency(fields);
+        if self.urgency != priority::DEFAULT {
             // This fails only if the stream has ended, which the next write reports.
-            let _ = self.stream.set_priority(i32::from(priority::DEFAULT) - i32::from(urgency));
+            let _ = self.stream.set_priority(i32::from(priority::DEFAULT) - i32::from(self.urgency));
         }
     }
 
     /// Writes as much as flow control allows, and removes it from `pieces`.
     fn poll_write(&mut self, cx: &mut Context<'_>, pieces: &mut [Bytes]) -> Poll<Result<(), Abort>> {
         while let Some(first) = pieces.iter().position(|piece| !piece.is_empty()) {
-            match ready!(pin!(self.stream.write_chunks(&mut pieces[first..])).poll(cx)) {
-                Ok(written) => {
-                    self.rate_guard.moved(written.bytes);
-                    self.taken += written.bytes as u64;
-                    self.link.took(written.bytes);
+            let polled = pin!(self.stream.write_chunks(&mut pieces[first..])).poll(cx);
+            let written = match polled {
+                Poll::Ready(written) => written.map(|written| written.bytes),
+                Poll::Pending if self.taken < START_BYTES => {
+                    ready!(self.poll_write_ahead(cx, &mut pieces[first]))
                 }
-                Err(_) => return Poll::Ready(Err(Abort::ClientGone)),
-            }
+                Poll::Pending => return Poll::Pending,
+            };
+            let bytes = written.map_err(|_| Abort::ClientGone)?;
+            self.rate_guard.moved(bytes);
+            self.taken += bytes as u64;
+            self.link.took(bytes);
         }
         Poll::Ready(Ok(()))
+    }
+
+    /// Writes the start of a response beyond the send window. Writers race for room in that window, and priorities order only
+    /// what is in it, so downloads could keep a small response out for seconds.
+    fn poll_write_ahead(
+        &mut self,
+        cx: &mut Context<'_>,
+        piece: &mut Bytes,
+    ) -> Poll<Result<usize, WriteError>> {
+        let length = piece.len().min((START_BYTES - self.taken) as usize);
+        self.link.fit_send_window(HEADROOM_BYTES);
+        let written = Pin::new(&mut self.stream).poll_write(cx, &piece[..length]);
+        self.link.fit_send_window(0);
+        written.map_ok(|bytes| piece.split_to(bytes).len())
     }
 
     /// Writes all pieces, as fast as the client takes them.
@@ -247,7 +279,7 @@ impl ResponseSender {
             if is_whole == Ok(true) {
                 return Ok(());
             }
-            link.fit_send_window();
+            link.fit_send_window(0);
         }
     }
 
@@ -271,6 +303,10 @@ impl ResponseSender {
 }
 
 impl Wire for ResponseSender {
+    fn urgency(&self) -> u8 {
+        self.urgency
+    }
+
     fn inform(&mut self, status: StatusCode, fields: &FieldList) {
         if self.unsent.is_empty() {
             let mut pieces = [headers_frame(Some(status), fields).take()];

@@ -24,6 +24,11 @@ pub(crate) trait ChunkSource: Send + Unpin + 'static {
     fn is_over(&self) -> bool {
         false
     }
+
+    /// Whether the client cannot send, because other bodies fill the connection's window.
+    fn is_held_back(&self) -> bool {
+        false
+    }
 }
 
 pub(crate) struct Truncated;
@@ -139,7 +144,10 @@ impl<P: ChunkSource> Body for StreamBody<P> {
                     body.rate_guard.waits();
                     body.timer.set_if_clear(body.shared.limits.body_idle_timeout);
                     ready!(body.timer.poll_expired(cx));
-                    return body.fail(Refusal::BodyTimeout);
+                    if !body.pieces.is_held_back() {
+                        return body.fail(Refusal::BodyTimeout);
+                    }
+                    body.rate_guard = SlowReaderGuard::default();
                 }
             }
         }

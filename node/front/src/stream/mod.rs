@@ -7,10 +7,12 @@
 //! | --- | --- |
 //! | [`request`] | checks a request head |
 //! | [`body`] | a request body |
+//! | [`starts`] | bounds the memory of responses that the client does not read |
 
 pub(crate) mod allowance;
 pub(super) mod body;
 mod request;
+pub(crate) mod starts;
 
 use std::{
     future::{Future, poll_fn},
@@ -22,11 +24,14 @@ use std::{
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode, Version};
 use http_body_util::{BodyExt, Empty};
-use starling_base::handler::{Begun, BodyError, ClientBody, Interim, Response, Resume};
+use starling_base::handler::{Begun, ClientBody, Interim, Response, Resume};
 use starling_proto::{FieldList, http3::request::CheckedHead};
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::timeout};
 
-use self::body::{BodySignals, ChunkSource, StreamBody};
+use self::{
+    body::{BodySignals, ChunkSource, StreamBody},
+    starts::{LARGE_BYTES, READ_TIME, START_BYTES, Starts},
+};
 use super::{
     client::{Client, Shared},
     h1::date_now,
@@ -39,6 +44,9 @@ const INTERIM_QUEUE: usize = 8;
 
 /// The sending half of a stream.
 pub(super) trait Wire: Send {
+    /// From 0, the most urgent, to 7 (RFC 9218).
+    fn urgency(&self) -> u8;
+
     /// Sends an interim response. A failure surfaces on the next send.
     fn inform(&mut self, status: StatusCode, fields: &FieldList);
 
@@ -141,7 +149,10 @@ pub(super) async fn serve(
     match answered {
         Ok((mut response, port)) => {
             let bytes = complete(&mut response, is_head, port, client);
-            ended(send(response, bytes, wire).await.inspect_err(|cut| wire.reset(*cut)), shared)
+            ended(
+                send(response, bytes, wire, &client.starts).await.inspect_err(|cut| wire.reset(*cut)),
+                shared,
+            )
         }
         Err(Some(refusal)) => {
             refuse(wire, refusal, shared, is_head).await;
@@ -246,22 +257,48 @@ fn complete(response: &mut Response, is_head: bool, port: Option<u16>, client: &
     body_bytes(response).inspect(|bytes| declare_length(&mut response.fields, *bytes))
 }
 
-async fn send(mut response: Response, bytes: Option<u64>, wire: &mut impl Wire) -> Result<(), Abort> {
+async fn send(
+    mut response: Response,
+    bytes: Option<u64>,
+    wire: &mut impl Wire,
+    starts: &Starts,
+) -> Result<(), Abort> {
     wire.head(response.status, &response.fields, bytes == Some(0)).await?;
     if bytes != Some(0) {
-        send_pieces(wire, bytes, &mut response.body).await?;
+        send_pieces(wire, bytes, &mut response.body, starts).await?;
     }
     response.body.finish();
     Ok(())
 }
 
-async fn send_pieces<W: Wire>(wire: &mut W, bytes: Option<u64>, body: &mut ClientBody) -> Result<(), Abort> {
-    let mut left = bytes;
-    while let Some(piece) = next(wire, body).await? {
-        let piece = piece.map_err(|_| Abort::Source)?;
+async fn send_pieces(
+    wire: &mut impl Wire,
+    mut left: Option<u64>,
+    body: &mut ClientBody,
+    starts: &Starts,
+) -> Result<(), Abort> {
+    let mut turn = None;
+    if left.is_some_and(|bytes| bytes >= LARGE_BYTES) {
+        let urgency = wire.urgency();
+        turn = unless_gone(wire, starts.turn(urgency)).await?;
+    }
+    loop {
+        let next = match turn {
+            Some(_) => timeout(READ_TIME, unless_gone(wire, body.next())).await,
+            None => Ok(unless_gone(wire, body.next()).await),
+        };
+        let Ok(next) = next else {
+            turn = None;
+            continue;
+        };
+        let Some(piece) = next? else { break };
+        let mut piece = piece.map_err(|_| Abort::Source)?;
         let length = piece.len();
         if let Some(left) = &mut left {
             *left = left.checked_sub(length as u64).ok_or(Abort::Source)?;
+        }
+        if let Some(_turn) = turn.take() {
+            wire.piece(piece.split_to(length.min(START_BYTES)), false).await?;
         }
         let is_last = left == Some(0) && !body.may_have_trailers();
         wire.piece(piece, is_last).await?;
@@ -276,14 +313,11 @@ async fn send_pieces<W: Wire>(wire: &mut W, bytes: Option<u64>, body: &mut Clien
     wire.end(body.take_trailers().as_ref().map(FieldList::from)).await
 }
 
-/// The next piece of the body, unless the client resets the stream meanwhile.
-async fn next<W: Wire>(
-    wire: &mut W,
-    body: &mut ClientBody,
-) -> Result<Option<Result<Bytes, BodyError>>, Abort> {
-    let mut next = pin!(body.next());
-    poll_fn(|cx| match next.as_mut().poll(cx) {
-        Poll::Ready(piece) => Poll::Ready(Ok(piece)),
+/// Waits for `future`, unless the client resets the stream meanwhile.
+async fn unless_gone<T>(wire: &mut impl Wire, future: impl Future<Output = T>) -> Result<T, Abort> {
+    let mut future = pin!(future);
+    poll_fn(|cx| match future.as_mut().poll(cx) {
+        Poll::Ready(output) => Poll::Ready(Ok(output)),
         Poll::Pending => wire.poll_gone(cx).map(|()| Err(Abort::ClientGone)),
     })
     .await

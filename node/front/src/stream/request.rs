@@ -78,7 +78,7 @@ fn authority_of(pseudo: Option<&[u8]>, fields: &FieldList) -> Result<String, Ref
     };
     let pseudo = pseudo.map(target::authority).transpose()?;
     match (pseudo, host) {
-        (Some(pseudo), Some(host)) if pseudo != host => Err(Refusal::Host),
+        (Some(pseudo), Some(host)) if !target::is_same(&pseudo, &host) => Err(Refusal::Host),
         (Some(authority), _) | (None, Some(authority)) => Ok(authority.into_owned()),
         (None, None) => Err(Refusal::Host),
     }

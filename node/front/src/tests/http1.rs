@@ -23,6 +23,7 @@ async fn a_request_reaches_the_handler_in_one_form() {
         format!("GET /x?y HTTP/1.1\r\nA_b: \t c \r\n{LAST}"),
         format!("\r\nGET /x?y HTTP/1.1\r\nA_b: c\r\n{LAST}"),
         format!("GET HTTP://a.EXAMPLE/x?y HTTP/1.1\r\nA_b: c\r\n{LAST}"),
+        format!("GET http://a.example:80/x?y HTTP/1.1\r\nA_b: c\r\n{LAST}"),
     ] {
         let answer = front.exchange(&request).await;
         assert_eq!(body(&answer), expected, "{request:?} was answered {answer:?}");

@@ -22,18 +22,21 @@ const CONTINUATION: u8 = 9;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-async fn client(front: &Running) -> SendRequest<Bytes> {
+pub(super) async fn client(front: &Running) -> SendRequest<Bytes> {
     let (send, connection) = h2::client::handshake(front.connect().await).await.unwrap();
     tokio::task::spawn(connection);
     send.ready().await.unwrap()
 }
 
-fn get(path: &str) -> Request<()> {
+pub(super) fn get(path: &str) -> Request<()> {
     Request::builder().version(Version::HTTP_2).uri(format!("http://a.example{path}")).body(()).unwrap()
 }
 
 /// Sends one request without a body and gives status and body, or why the stream was reset.
-async fn ask(client: &SendRequest<Bytes>, request: Request<()>) -> Result<(StatusCode, String), Reason> {
+pub(super) async fn ask(
+    client: &SendRequest<Bytes>,
+    request: Request<()>,
+) -> Result<(StatusCode, String), Reason> {
     let reason = |error: h2::Error| error.reason().unwrap();
     let mut client = client.clone().ready().await.map_err(reason)?;
     let (response, _) = client.send_request(request, true).map_err(reason)?;

@@ -1,16 +1,14 @@
 //! HTTP/3: requests and attacks as bytes on the streams of `quinn`.
 
+mod transport;
+
 use std::{
     net::{SocketAddr, UdpSocket},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
 use bytes::{Bytes, BytesMut};
-use parking_lot::Mutex;
 use quinn::{
     Connection, ConnectionError, Endpoint, ReadError, RecvStream, SendStream, VarInt,
     crypto::rustls::QuicClientConfig,
@@ -40,13 +38,13 @@ struct Pair {
 }
 
 async fn pair(limits: Limits) -> Pair {
-    pair_behind(limits, Vec::new()).await
+    pair_with(|settings| Settings { limits, ..settings }).await
 }
 
-async fn pair_behind(limits: Limits, trusted_proxies: Vec<ipnet::IpNet>) -> Pair {
+async fn pair_with(change: impl FnOnce(Settings) -> Settings) -> Pair {
     let directory = TempDir::new().unwrap();
     let (pair, der) = tls::certificate(directory.path(), "a", &[NAME]);
-    let (front, _) = run_with(Settings { limits, trusted_proxies, ..tls::settings(vec![pair]) }).await;
+    let (front, _) = run_with(change(tls::settings(vec![pair]))).await;
     let mut roots = RootCertStore::empty();
     roots.add(der).unwrap();
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
@@ -186,7 +184,9 @@ async fn a_request_reaches_the_handler_in_the_form_it_has_in_http1() {
 /// The front takes the field that it believes. The edge drops one that is left.
 #[tokio::test]
 async fn a_relay_of_udp_does_not_vouch_for_the_visitors_fields() {
-    let pair = pair_behind(limits(), vec!["127.0.0.1/32".parse().unwrap()]).await;
+    let pair =
+        pair_with(|settings| Settings { trusted_proxies: vec!["127.0.0.1/32".parse().unwrap()], ..settings })
+            .await;
     let mut sent = request("GET", "/x");
     sent.push(("x-forwarded-for", "10.0.0.20"));
     assert_eq!(
@@ -481,89 +481,4 @@ async fn a_port_that_is_taken_is_named() {
     // By default, the node starts without HTTP/3.
     let front = Front::bind(Settings { http3: Http3::IfFree, ..settings }).unwrap();
     assert!(front.quic.is_empty());
-}
-
-/// Relays and records a client's packets. Replies pass only once it is opened.
-struct Relay {
-    address: SocketAddr,
-    packets: Arc<Mutex<Vec<Vec<u8>>>>,
-    is_open: Arc<AtomicBool>,
-}
-
-impl Relay {
-    async fn start(front: SocketAddr) -> Self {
-        let any = SocketAddr::from(([127, 0, 0, 1], 0));
-        let (near, far) = (tokio::net::UdpSocket::bind(any).await, tokio::net::UdpSocket::bind(any).await);
-        let (near, far) = (near.unwrap(), far.unwrap());
-        far.connect(front).await.unwrap();
-        let relay =
-            Self { address: near.local_addr().unwrap(), packets: Arc::default(), is_open: Arc::default() };
-        let (packets, is_open) = (Arc::clone(&relay.packets), Arc::clone(&relay.is_open));
-        tokio::spawn(async move {
-            let (mut asked, mut answered, mut client) = ([0; 2048], [0; 2048], None);
-            loop {
-                tokio::select! {
-                    Ok((length, from)) = near.recv_from(&mut asked) => {
-                        client = Some(from);
-                        packets.lock().push(asked[..length].to_vec());
-                        let _ = far.send(&asked[..length]).await;
-                    }
-                    Ok(length) = far.recv(&mut answered) => {
-                        if let Some(client) = client.filter(|_| is_open.load(Ordering::SeqCst)) {
-                            let _ = near.send_to(&answered[..length], client).await;
-                        }
-                    }
-                }
-            }
-        });
-        relay
-    }
-}
-
-#[tokio::test]
-async fn a_client_that_comes_back_is_answered_before_its_handshake_and_nobody_can_repeat_it() {
-    let pair = pair(limits()).await;
-    assert_eq!(pair.ask(&get("/")).await.unwrap().status, 200);
-    let relay = Relay::start(pair.front.address).await;
-    let Ok((early, _)) = pair.endpoint.connect(relay.address, NAME).unwrap().into_0rtt() else {
-        panic!("it has no ticket");
-    };
-    let mut answers = Vec::new();
-    for sent in [request("POST", "/echo"), request("GET", "/wait")] {
-        let (mut send, receive) = early.open_bi().await.unwrap();
-        send.write_all(&fields(&sent)).await.unwrap();
-        send.finish().unwrap();
-        answers.push(answer(receive));
-    }
-    pair.front.seen.waiting.notified().await;
-    assert_eq!(pair.front.requests(), 2, "what changes something waits for the handshake");
-
-    let thief = tokio::net::UdpSocket::bind(("127.0.0.1", 0)).await.unwrap();
-    let stolen = relay.packets.lock().clone();
-    for packet in stolen {
-        thief.send_to(&packet, pair.front.address).await.unwrap();
-    }
-    assert_eq!(pair.ask(&get("/")).await.unwrap().status, 200);
-    assert_eq!(pair.front.requests(), 3, "a ticket is good once");
-
-    pair.front.seen.answer.notify_one();
-    relay.is_open.store(true, Ordering::SeqCst);
-    for answer in answers {
-        assert_eq!(answer.await.unwrap()[0].status, 200);
-    }
-    assert_eq!(pair.front.requests(), 4);
-    assert_eq!(pair.front.counters.http3_early.get(), 2);
-}
-
-#[tokio::test]
-async fn a_request_in_early_data_is_marked_for_the_origin() {
-    let pair = pair(limits()).await;
-    assert!(!pair.ask(&get("/")).await.unwrap().body.contains("early-data"));
-    let Ok((early, _)) = pair.endpoint.connect(pair.front.address, NAME).unwrap().into_0rtt() else {
-        panic!("it has no ticket");
-    };
-    let (mut send, receive) = early.open_bi().await.unwrap();
-    send.write_all(&get("/")).await.unwrap();
-    send.finish().unwrap();
-    assert!(answer(receive).await.unwrap()[0].body.contains("early-data: 1"));
 }

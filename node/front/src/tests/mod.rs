@@ -1,6 +1,7 @@
 //! Tests the front with raw bytes and a recording handler.
 
 mod drain;
+mod flow;
 mod http1;
 mod http2;
 mod http3;
@@ -40,6 +41,8 @@ pub(super) struct Seen {
     pub(super) requests: AtomicUsize,
     /// Requests that were dropped before they were answered.
     pub(super) cancelled: AtomicUsize,
+    /// Pieces of `/large` that the front has taken.
+    pub(super) pieces_read: AtomicUsize,
     /// Notified when a request for `/wait` arrives.
     pub(super) waiting: Notify,
     /// Lets a request to `/wait` be answered.
@@ -88,6 +91,14 @@ impl Handler for TestHandler {
             "/endless" => {
                 let piece = Bytes::from(vec![b'x'; 64 << 10]);
                 ClientBody::stream(stream::repeat_with(move || Ok(piece.clone())).boxed(), None)
+            }
+            "/large" => {
+                let seen = Arc::clone(&self.0);
+                let read = move || {
+                    seen.pieces_read.fetch_add(1, Ordering::SeqCst);
+                    Ok(Bytes::from(vec![b'x'; 256 << 10]))
+                };
+                ClientBody::stream(stream::repeat_with(read).take(2).boxed(), Some(512 << 10))
             }
             "/none" => {
                 status = StatusCode::NO_CONTENT;

@@ -109,7 +109,14 @@ impl Certificate {
                 Err(error) => problem = Some(error),
             }
         }
-        Err(of_key(problem.unwrap_or(rustls::Error::NoCertificatesPresented)))
+        let is_old =
+            |der| matches!(webpki::EndEntityCert::try_from(der), Err(webpki::Error::UnsupportedCertVersion));
+        match found.iter().any(is_old) {
+            true => {
+                Err(malformed("clients need X.509 version 3, with the hosts in subjectAltName".to_owned()))
+            }
+            false => Err(of_key(problem.unwrap_or(rustls::Error::NoCertificatesPresented))),
+        }
     }
 
     /// A warning if the certificate is outside its validity period or expires soon.
@@ -303,30 +310,43 @@ impl CertificateResolver {
 
     /// Whether this host has a certificate from a file or an upload.
     pub(crate) fn is_given(&self, host: &str) -> bool {
-        let is_uploaded =
-            || self.managed.as_ref().is_some_and(|managed| managed.uploaded().of(host).is_some());
-        self.loaded.read().of(host).is_some() || is_uploaded()
+        self.given(host).next().is_some()
     }
 
-    /// Selects by name, preferring files, then uploads, then ACME. Falls back to the first file's certificate, unless
-    /// the name's own is pending: a wrong one would only mislead.
+    /// Whether such a certificate is valid, and does not end soon.
+    pub(crate) fn is_given_for_long(&self, host: &str) -> bool {
+        self.given(host).any(|certificate| certificate.warning(now()).is_none())
+    }
+
+    fn given(&self, host: &str) -> impl Iterator<Item = Arc<Certificate>> {
+        let of_file = self.loaded.read().of(host).cloned();
+        of_file
+            .into_iter()
+            .chain(self.managed.iter().filter_map(move |managed| managed.uploaded().of(host).cloned()))
+    }
+
+    /// The managed certificates, if handshakes may demand one.
+    pub(super) fn on_demand(&self) -> Option<&Managed> {
+        self.managed.as_deref().filter(|managed| managed.takes_demands())
+    }
+
+    /// Selects by name, preferring files, then uploads, then ACME, but any valid certificate to an expired one. Falls back to
+    /// the first file's certificate, unless the name's own is pending: a wrong one would only mislead.
     pub(crate) fn choose(&self, name: Option<&str>) -> Option<Arc<Certificate>> {
-        let loaded = Arc::clone(&self.loaded.read());
-        if let Some(certificate) = name.and_then(|name| loaded.of(name)) {
-            return Some(Arc::clone(certificate));
-        }
         let managed = self.managed.as_ref();
-        let uploaded = managed.map(|managed| managed.uploaded());
-        if let Some(certificate) = name.and_then(|name| uploaded.as_ref()?.of(name)) {
-            return Some(Arc::clone(certificate));
-        }
-        match name.and_then(|name| managed?.of(name)) {
-            Some(Slot::Certificate(certificate)) => Some(certificate),
-            Some(Slot::Awaited) => None,
-            None => {
-                let of_uploaded = || uploaded.and_then(|uploaded| uploaded.default.clone());
-                loaded.default.clone().or_else(of_uploaded).or_else(|| managed?.any())
+        let slot = name.and_then(|name| managed?.of(name));
+        let ordered = match &slot {
+            Some(Slot::Certificate(certificate)) => Some(Arc::clone(certificate)),
+            _ => None,
+        };
+        let now = now();
+        let own = name.into_iter().flat_map(|name| self.given(name)).chain(ordered);
+        match own.min_by_key(|certificate| certificate.ends() <= now) {
+            None if slot.is_none() => {
+                let of_file = self.loaded.read().default.clone();
+                of_file.or_else(|| managed?.uploaded().default.clone()).or_else(|| managed?.any())
             }
+            own => own,
         }
     }
 }

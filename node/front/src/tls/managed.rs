@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     fmt,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, OnceLock},
 };
 
 use parking_lot::{Mutex, RwLock};
@@ -17,11 +17,21 @@ use rustls::{
 };
 use rustls_pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use starling_base::metrics::Counter;
+use tokio::sync::{mpsc, oneshot};
 
 use super::certificates::{Certificate, CertificateError, Loaded};
 
 /// The ALPN protocol that only ACME validators offer.
 pub(super) const CHALLENGE: &[u8] = b"acme-tls/1";
+
+/// Demands that may wait to be taken. Further handshakes go on without a certificate.
+const DEMANDS_MAX: usize = 256;
+
+/// A handshake that waits for the certificate of its name. Dropping the demand lets it go on.
+pub struct Demand {
+    pub name: String,
+    _handshake: oneshot::Sender<()>,
+}
 
 /// Certificates that can change while the front is serving.
 pub struct Managed {
@@ -32,6 +42,9 @@ pub struct Managed {
     uploading: Mutex<()>,
     certificates: RwLock<BTreeMap<String, Option<ManagedCertificate>>>,
     answers: RwLock<HashMap<String, Arc<CertifiedKey>>>,
+    /// Managed names that have a certificate of the operator meanwhile.
+    bridged: RwLock<BTreeSet<String>>,
+    demands: OnceLock<mpsc::Sender<Demand>>,
     /// Handshakes that were refused because no certificate was there for their name.
     pub(super) refused: Counter,
 }
@@ -70,6 +83,8 @@ impl Managed {
             uploading: Mutex::default(),
             certificates: RwLock::default(),
             answers: RwLock::default(),
+            bridged: RwLock::default(),
+            demands: OnceLock::new(),
             refused: Counter::default(),
         }
     }
@@ -80,6 +95,30 @@ impl Managed {
         certificates.retain(|name, _| names.contains(name));
         for name in names {
             certificates.entry(name.clone()).or_default();
+        }
+    }
+
+    /// Replaces the set of managed names that have a file or an upload until their own certificate is there.
+    pub fn bridge(&self, names: BTreeSet<String>) {
+        *self.bridged.write() = names;
+    }
+
+    /// Makes each handshake over TCP for a name without a certificate a [`Demand`]. Only the first caller gets them.
+    pub fn demands(&self) -> mpsc::Receiver<Demand> {
+        let (sender, demands) = mpsc::channel(DEMANDS_MAX);
+        self.demands.get_or_init(|| sender);
+        demands
+    }
+
+    pub(super) fn takes_demands(&self) -> bool {
+        self.demands.get().is_some()
+    }
+
+    /// Waits until the name has a certificate, or is known to get none.
+    pub(super) async fn demand(&self, name: String) {
+        let (_handshake, settled) = oneshot::channel();
+        if self.demands.get().is_some_and(|demands| demands.try_send(Demand { name, _handshake }).is_ok()) {
+            let _ = settled.await;
         }
     }
 
@@ -140,7 +179,7 @@ impl Managed {
 
     /// Whether the certificate for this name is still to come.
     pub fn is_awaited(&self, name: &str) -> bool {
-        matches!(self.of(name), Some(Slot::Awaited))
+        matches!(self.of(name), Some(Slot::Awaited)) && !self.bridged.read().contains(name)
     }
 
     /// Handshakes that were refused because the certificate for their name is still to come.

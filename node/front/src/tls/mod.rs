@@ -6,13 +6,17 @@ mod tickets;
 
 use std::sync::Arc;
 
-use rustls::{ServerConfig, crypto::aws_lc_rs, server::ServerSessionMemoryCache};
+use rustls::{
+    ServerConfig,
+    crypto::aws_lc_rs,
+    server::{Acceptor, ClientHello, ServerSessionMemoryCache},
+};
 use starling_base::{clock::Clock, secret::ClusterSecret};
 use tokio::{net::TcpStream, sync::Semaphore, time::timeout};
-use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, server::TlsStream};
 
 use self::certificates::{Certificate, CertificateError, CertificateResolver, Validity};
-pub use self::managed::Managed;
+pub use self::managed::{Demand, Managed};
 use self::tickets::Tickets;
 use super::{client::Shared, settings::CertificateSettings};
 
@@ -121,6 +125,10 @@ impl Tls {
         self.chooser.is_given(host)
     }
 
+    pub(crate) fn is_given_for_long(&self, host: &str) -> bool {
+        self.chooser.is_given_for_long(host)
+    }
+
     /// See [`CertificateResolver::read`].
     pub(crate) fn read(
         &self,
@@ -129,11 +137,22 @@ impl Tls {
         Arc::clone(&self.chooser).read(named)
     }
 
+    /// The name of a hello that should wait for a certificate on demand.
+    fn demanded(&self, hello: &ClientHello<'_>) -> Option<(&Managed, String)> {
+        let (managed, name) = (self.chooser.on_demand()?, hello.server_name()?);
+        let is_wanted = !managed::is_challenge(hello) && (self.lacks(name) || managed.is_awaited(name));
+        is_wanted.then(|| (managed, name.to_owned()))
+    }
+
     /// Performs the handshake. Returns `None` after a failure, which is counted, or an ACME challenge.
     pub(crate) async fn accept(&self, stream: TcpStream, shared: &Shared) -> Option<Accepted> {
         let handshake = async {
+            let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+            if let Some((managed, name)) = self.demanded(&begun.client_hello()) {
+                managed.demand(name).await;
+            }
             let _turn = self.handshakes.acquire().await;
-            self.acceptor.accept(stream).await
+            begun.into_stream(Arc::clone(self.acceptor.config())).await
         };
         let mut stream = match timeout(shared.limits.handshake_timeout, handshake).await {
             Ok(Ok(stream)) => stream,

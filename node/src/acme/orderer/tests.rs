@@ -63,7 +63,7 @@ async fn a_failing_renewal_backs_off_and_keeps_the_old_certificate() {
     let (acme, _data) = node(0).await;
     steps_until_order(&acme, DAY).await;
     for minutes in [1, 2, 4, 8, 16, 32, 64, 128, 256, 360, 360] {
-        let failure = Failure { why: "refused".to_owned(), is_limited: false, has_no_account: false };
+        let failure = Failure { why: "refused".to_owned(), kind: FailureKind::Other };
         acme.end(NAME, Some(failure));
         let tenths = steps_until_order(&acme, minutes * MINUTE / 10).await;
         assert!((8..=12).contains(&tenths), "{tenths} tenths of {minutes} minutes");
@@ -79,4 +79,18 @@ async fn the_second_region_renews_ten_minutes_after_the_window_of_the_authority(
     let due = acme.0.clock.now_ms() + 3_600_000;
     acme.set_window(NAME, Some(due..due), UnixMs::MAX);
     assert_eq!(steps_until_order(&acme, MINUTE).await, 70);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rate_limit_paces_all_names_and_its_own_rests_as_long_as_asked() {
+    let (acme, _data) = node(0).await;
+    acme.expect(&(10..50).map(|number| format!("{number}.example.org")).collect());
+    assert_eq!(acme.begin_due(1), ["10.example.org"]);
+    let kind = FailureKind::Limited(Some(Duration::from_secs(100)));
+    acme.end("10.example.org", Some(Failure { why: "too many new orders".to_owned(), kind }));
+    assert_eq!(acme.begin_due(ORDERS_MAX), [""; 0]);
+    for next in ["11.example.org", "12.example.org", "10.example.org"] {
+        advance(Duration::from_secs(36)).await;
+        assert_eq!(acme.begin_due(ORDERS_MAX), [next]);
+    }
 }

@@ -1,5 +1,6 @@
 //! ACME issuance and renewal against Pebble on loopback, and uploaded certificates.
 
+mod arrivals;
 mod pebble;
 mod uploaded;
 
