@@ -45,7 +45,7 @@ pub use load::{Choice, Load, Site, Tally};
 pub use logs::log_dir;
 pub use mesh::{Cluster, Mesh, MeshBuilder};
 pub use metrics::Metrics;
-pub use needs::require;
+pub use needs::{python, require};
 pub use node::{Node, NodeBuilder, Output, Sidecar, binary, starling, starling_within, workspace};
 pub use origin::{Latch, Received, Reply, TestOrigin};
 pub use router::{Incoming, Route, Router};

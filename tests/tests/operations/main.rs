@@ -1,6 +1,7 @@
-//! What operators connect to nodes: dashboards, certificate authorities, monitoring, systemd and purge clients.
+//! What operators connect to nodes: applications, dashboards, certificate authorities, monitoring, systemd and purge clients.
 
 mod analytics;
+mod applications;
 mod certificates;
 mod monitoring;
 mod service_manager;

@@ -1,9 +1,6 @@
 //! The S3 API with real clients.
 
-use std::process::Stdio;
-
-use starling_tests::{Mesh, Node, long_mode, require, workspace};
-use tokio::process::Command;
+use starling_tests::{Mesh, Node, long_mode, python, require};
 
 const SECRET: &str = "a-long-secret-of-deploy";
 const CONFIG: &str = r#"
@@ -41,22 +38,19 @@ async fn node() -> Node {
 
 /// Runs a Python script of this folder against a node.
 async fn script(node: &Node, arguments: &[&str]) {
-    require("python_clients");
-    let tools = workspace().join("target/tools/vendors/bin");
-    let path = format!("{}:{}", tools.display(), std::env::var("PATH").unwrap_or_default());
-    let mut python = Command::new(tools.join("python"));
-    python.current_dir(workspace().join("tests/tests/storage/s3")).arg("-B").args(arguments);
-    // Nothing of this machine's accounts, proxies or endpoints reaches the clients.
-    python.env_clear().env("HOME", node.dir()).env("PATH", path).envs([
-        ("LANG", "C.UTF-8"),
-        ("AWS_EC2_METADATA_DISABLED", "true"),
+    script_at(&node.admin_url(), node, arguments).await;
+}
+
+async fn script_at(endpoint: &str, node: &Node, arguments: &[&str]) {
+    let mut python = python("tests/tests/storage/s3", node.dir());
+    python.args(arguments).envs([
         ("AWS_DEFAULT_REGION", "us-east-1"),
         ("AWS_ACCESS_KEY_ID", "deploy"),
         ("AWS_SECRET_ACCESS_KEY", SECRET),
-        ("ENDPOINT", &node.admin_url()),
+        ("ENDPOINT", endpoint),
         ("SITE", &format!("http://{}", node.http())),
     ]);
-    let status = python.stdin(Stdio::null()).kill_on_drop(true).status().await.unwrap();
+    let status = python.status().await.unwrap();
     assert!(status.success(), "{arguments:?}");
 }
 
@@ -84,6 +78,26 @@ async fn the_aws_command_line_makes_a_round_trip() {
 async fn rclone_makes_a_round_trip() {
     require("rclone");
     round_trip("Rclone").await;
+}
+
+/// The store verifies each signature, so the nodes before it must change nothing that a client signed.
+async fn round_trip_through_a_mesh(client: &str) {
+    let store = node().await;
+    let mesh = Mesh::builder().pop("eu", "lon", 2).origin(store.admin_url()).start().await;
+    mesh.converged().await;
+    let endpoint = format!("http://{}", mesh.node("lon-1").http());
+    script_at(&endpoint, &store, &["round_trip.py", client, "17000000"]).await;
+}
+
+#[tokio::test]
+async fn boto3_makes_a_round_trip_to_a_store_behind_a_mesh() {
+    round_trip_through_a_mesh("Boto3").await;
+}
+
+#[tokio::test]
+async fn rclone_makes_a_round_trip_to_a_store_behind_a_mesh() {
+    require("rclone");
+    round_trip_through_a_mesh("Rclone").await;
 }
 
 #[tokio::test]
