@@ -21,13 +21,7 @@ use super::{
 };
 use http::{StatusCode, header};
 use parking_lot::Mutex;
-use std::{
-    borrow::Cow,
-    net::IpAddr,
-    pin::pin,
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::{borrow::Cow, net::IpAddr, pin::pin, sync::Arc, time::Duration};
 use tokio::{
     sync::mpsc,
     time::{Instant, timeout_at},
@@ -145,7 +139,7 @@ impl Member {
         if !self.has_host_header {
             outgoing.to_mut().authority = place.authority.clone();
         }
-        let unix_s = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().cast_signed();
+        let unix_s = starling_base::clock::unix_now().as_secs().cast_signed();
         Ok(credentials.sign(&outgoing, unix_s).map_or(outgoing, Cow::Owned))
     }
 

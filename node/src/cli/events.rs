@@ -15,9 +15,11 @@ const CRATES_OF_MODULES: [&str; 4] = ["admin", "base", "cluster", "rocksdb"];
 /// Installs the log subscriber. Only the first call in a process has an effect.
 pub fn log_to_stderr(log: &LogSettings) {
     // openraft logs every step, and an error for each message to a dead node. `region` and `gossip` log what operators
-    // need, and a filter such as `info,openraft=warn` shows the rest.
-    let filter =
-        tracing_subscriber::EnvFilter::new(format!("openraft=off,{}", filter_for_crates(&log.level)));
+    // need, and a filter such as `info,openraft=warn` shows the rest. rustls warns of what any client can send.
+    let filter = tracing_subscriber::EnvFilter::new(format!(
+        "openraft=off,rustls=error,{}",
+        filter_for_crates(&log.level)
+    ));
     let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     let is_dumb = std::env::var_os("TERM").is_none_or(|term| term == "dumb");
     let has_colours = io::stderr().is_terminal() && !is_dumb && !is_set("NO_COLOR");

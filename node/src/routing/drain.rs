@@ -24,7 +24,7 @@ pub async fn set_draining(
     let Some(routes) = routes else {
         if body.pop {
             let why = "this node has no [anycast], so it cannot drain its PoP".to_owned();
-            return Err(ControlError::Failed(why));
+            return Err(ControlError::Unsupported(why));
         }
         is_draining.send_replace(draining);
         let state = if draining { DrainState::Draining } else { DrainState::Off };

@@ -46,6 +46,9 @@ pub enum ControlError {
     /// The node is busy or stopping, so a retry may help.
     #[error("the node cannot take it now: {0}")]
     Unavailable(String),
+    /// The node is not configured for this.
+    #[error("{0}")]
+    Unsupported(String),
 }
 
 impl Api {
@@ -154,6 +157,7 @@ impl From<ControlError> for ApiError {
         match error {
             ControlError::Failed(why) => Self::new(StatusCode::INTERNAL_SERVER_ERROR, "failed", why),
             ControlError::Unavailable(_) => Self::unavailable(error.to_string()),
+            ControlError::Unsupported(why) => Self::new(StatusCode::CONFLICT, "unsupported", why),
         }
     }
 }

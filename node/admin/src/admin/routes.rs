@@ -375,6 +375,9 @@ fn other_cdns() -> Vec<Route> {
             .named("cloudflareListZones", "Cloudflare: find a zone")
             .note("`name` is a host of the service, or the domain above its hosts.")
             .status(200, "The services, as zones."),
+        route(Method::GET, "/client/v4/zones/", Vendor(CLOUDFLARE, &[Purge, Read]), cloudflare::zones)
+            .named("cloudflareListZonesWithSlash", "Cloudflare: find a zone, as its WordPress plugin does")
+            .status(200, "The services, as zones."),
         route(
             Method::POST,
             "/client/v4/zones/{zone}/purge_cache",

@@ -52,9 +52,9 @@ impl ErrorPage {
                 section
                     .problem("file", "a service of the whole mesh names no files: put the page into `html`");
             }
-            Some(file) => match std::fs::read(file) {
-                Ok(bytes) => self.html = text::lossy(bytes),
-                Err(error) => section.problem("file", format!("{file:?} cannot be read: {error}")),
+            Some(file) => match text::read_configured(file) {
+                Ok(html) => self.html = html,
+                Err(why) => section.problem("file", why),
             },
             None => {}
         }

@@ -128,6 +128,7 @@ impl<'a> Evaluator<'a> {
         while self.backoff.is_none_or(|(_, until)| until <= Instant::now()) {
             let next = self.alerts.history.lock().next_notification(NOTIFICATION_ALERTS_MAX);
             let Some((body, sent)) = next else { return };
+            let body = if settings.text_only { serde_json::json!({ "text": body["text"] }) } else { body };
             let result = settings.endpoint.post_json(body.to_string().into()).await;
             self.alerts.health.note(&result);
             let failures = self.backoff.take().map_or(0, |(failures, _)| failures);

@@ -44,6 +44,8 @@ starling_proto::settings! {
         endpoint: Endpoint = flatten().convert(EndpointKeys::build),
         /// The rules are evaluated at this interval.
         interval as "interval_ms": Duration = duration().default("10s"),
+        /// The body holds only `text`, for chat tools that refuse other members, such as Google Chat.
+        text_only: bool = boolean().default(false),
         thresholds: Thresholds = flatten(),
     }
 }
