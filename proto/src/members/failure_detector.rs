@@ -162,11 +162,12 @@ impl Members {
         // A partitioned node may return without knowing that it was declared dead.
         let may_return =
             record.status == Status::Dead && !record.is_expelled && !record.profile().ticket.has_expired(now);
-        if is_near && may_return {
+        let address = record.behind_at.or((is_near && may_return).then(|| record.profile().addresses.mesh));
+        if let Some(address) = address {
             let (first, longest) = GREET_HEARTBEATS;
             let heartbeats = |count: u64| settings.heartbeat_ms.saturating_mul(count);
             if record.greetings.due(now, heartbeats(first), heartbeats(longest)).is_some() {
-                out.push(Output::Greet { node, address: record.profile().addresses.mesh });
+                out.push(Output::Greet { node, address });
             }
         }
     }

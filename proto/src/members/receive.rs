@@ -14,11 +14,17 @@ const ADVERTISED_MAX: usize = super::ROSTER_MAX;
 /// The limit on reported duplicate names.
 const SHARED_MAX: usize = 256;
 
+/// Two processes with one key would otherwise overtake each other for ever.
+const OVERTAKES_MAX: u8 = 4;
+/// A summary's number builds on the incarnation. This exceeds the summaries of a run of years.
+const OVERTAKE_BY: u64 = 1 << 27;
+
 /// Notices already emitted, so that none repeats.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Notices {
     shared: BTreeSet<(NodeId, NodeId)>,
     twin: Option<u64>,
+    overtaken: u8,
     pub(super) is_full: bool,
 }
 
@@ -49,7 +55,13 @@ impl Members {
         let is_news = match map.get_mut(&node) {
             Some(record) if record.is_expelled => return,
             Some(record) => match Recency::of(&state, record) {
-                Recency::Old => false,
+                Recency::Old => {
+                    if is_live && record.behind_at.replace(state.profile.addresses.mesh).is_none() {
+                        record.greetings.begin_again();
+                        self.has_changed = true;
+                    }
+                    false
+                }
                 // The state may predate the last heartbeat, but it was sent just now.
                 Recency::Known => {
                     if is_live {
@@ -69,7 +81,7 @@ impl Members {
                     if record.status != Status::Alive {
                         record.probes.begin_again();
                     }
-                    record.state = state;
+                    (record.state, record.behind_at) = (state, None);
                     (record.is_first_hand, record.heard_ms, record.is_gone) = (true, now, false);
                     true
                 }
@@ -124,6 +136,9 @@ impl Members {
         let mut advertised = self.near.values().filter(|record| !record.is_first_hand).count();
         for entry in entries {
             let node = entry.profile.node();
+            if node == self.me() {
+                self.overtake(entry.profile.incarnation);
+            }
             let is_known = node == self.me() || self.near.contains_key(&node) || self.met.contains_key(&node);
             // A list may predate the departure of the machine that this one replaces. A namesake that lives speaks for itself.
             let is_predecessor = entry.profile.ticket.claim.shares_name(&self.own.profile.ticket.claim);
@@ -170,6 +185,17 @@ impl Members {
             if !self.near.contains_key(&node) && !self.met.contains_key(&node) && node != self.me() {
                 out.push(Output::Forgotten(node));
             }
+        }
+    }
+
+    /// Moves past an incarnation that others remember of this node, since they ignore lower ones. That happens if the disk is
+    /// lost, and the clock was ahead then or is behind now.
+    fn overtake(&mut self, remembered: u64) {
+        if remembered > self.own.profile.incarnation && self.notices.overtaken < OVERTAKES_MAX {
+            self.notices.overtaken += 1;
+            self.own.profile.incarnation = remembered.saturating_add(OVERTAKE_BY);
+            self.has_changed = true;
+            self.hasten_heartbeat();
         }
     }
 

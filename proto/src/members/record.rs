@@ -1,5 +1,7 @@
 //! The record of a node that is in this PoP or known first-hand.
 
+use core::net::SocketAddr;
+
 use super::{
     Health, Load, Member, NodeState, Profile, Settings, Status,
     path::{Attempts, Path},
@@ -41,6 +43,8 @@ pub(super) struct Record {
     pub(super) came_ms: UnixMs,
     /// It was in the ring before this node joined.
     pub(super) was_here_before: bool,
+    /// The address from which it greeted with an earlier incarnation than the known one. It is to learn of that.
+    pub(super) behind_at: Option<SocketAddr>,
 }
 
 impl Record {
@@ -64,6 +68,7 @@ impl Record {
             greetings: Attempts::default(),
             came_ms: now,
             was_here_before: false,
+            behind_at: None,
         }
     }
 

@@ -94,13 +94,18 @@ impl Members {
     }
 
     /// Returns up to `count` non-dead nodes for a greeting: this PoP, then its region, then the rest. Second-hand
-    /// entries are not relayed.
+    /// entries are not relayed. A node whose incarnation is behind comes first, even if it is dead, so that it finds its own.
     pub fn roster(&self, count: usize, now: UnixMs) -> Vec<RosterEntry> {
         let mut roster = self.own_roster();
         roster.retain(|entry| entry.profile.node() != self.me());
         let mut remote_pops = self.remote_entries(now);
         remote_pops.sort_by_key(|entry| entry.profile.ticket.claim.region != self.place.region);
         roster.extend(remote_pops);
+        let behind = self.near.values().chain(self.met.values()).filter(|record| record.behind_at.is_some());
+        for record in behind {
+            roster.retain(|entry| entry.profile.node() != record.profile().node());
+            roster.insert(0, RosterEntry { profile: record.profile().clone(), status: record.status });
+        }
         roster.truncate(count);
         roster
     }

@@ -46,7 +46,9 @@ async fn assert_filled<'a>(nodes: impl IntoIterator<Item = &'a Node>, tokens: &[
 
 /// Kills a node and empties its disk, except for its key.
 async fn wipe(mesh: &mut Mesh, name: &str) {
-    mesh.kill9(name).await;
+    if mesh.node(name).is_running() {
+        mesh.kill9(name).await;
+    }
     let data = mesh.node(name).data();
     let key = mesh.node(name).dir().join("node.key");
     fs::rename(data.join("node.key"), &key).unwrap();
@@ -97,6 +99,31 @@ async fn an_empty_node_that_founded_a_group_yields_to_the_older_one() {
     assert_filled(mesh.running(), &tokens).await;
     for name in mesh.names() {
         assert_eq!(mesh.group_at(&name).await.epoch, epoch, "{name}");
+    }
+}
+
+/// A node numbers its runs by its clock, and keeps the last number on its disk.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_ran_with_a_clock_ahead_is_recognised_after_it_loses_its_disk() {
+    let mut mesh =
+        Mesh::builder().origin("http://127.0.0.1:1").pop("eu", "lon", 3).pop("eu", "ams", 1).start().await;
+    for (name, is_graceful) in [("lon-2", false), ("ams-1", true)] {
+        mesh.stop(name).await;
+        fs::write(mesh.node(name).data().join("incarnation"), "4000000000000").unwrap();
+        mesh.restart(name).await;
+        mesh.settled().await;
+        if is_graceful {
+            mesh.stop(name).await;
+        }
+        wipe(&mut mesh, name).await;
+        mesh.restart(name).await;
+        mesh.settled().await;
+        let receipt = mesh.node("lon-1").purge(json!({ "all": true, "timeout_ms": 30_000 })).await;
+        assert_eq!(applied(&receipt), mesh.names());
+        mesh.stop(name).await;
+        mesh.sees("lon-1", name, &["left"]).await;
+        mesh.restart(name).await;
+        mesh.settled().await;
     }
 }
 
