@@ -136,9 +136,10 @@ impl Acceptor {
 
     /// An acceptor with its own drain, for clients that connect during this one.
     fn for_latecomers(&self) -> Arc<Self> {
-        let Shared { limits, trusted_proxies, counters, .. } = &*self.shared;
+        let Shared { limits, trusted_proxies, proxy_protocol, counters, .. } = &*self.shared;
         let limits = Limits { drain_timeout: limits.drain_timeout.min(LATE_TIMEOUT), ..limits.clone() };
-        let shared = Arc::new(Shared::new(limits, trusted_proxies.clone(), counters.clone()));
+        let shared =
+            Arc::new(Shared::new(limits, trusted_proxies.clone(), *proxy_protocol, counters.clone()));
         let (handler, tls, limiter) = (self.handler.clone(), self.tls.clone(), self.limiter.clone());
         let offer = if self.offer == Offer::None { Offer::None } else { Offer::Withdrawn };
         Arc::new(Self { handler, tls, closing: shared.drain.child_token(), shared, limiter, offer })
@@ -191,9 +192,10 @@ impl Acceptor {
         let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
         let Ok(local) = stream.local_addr() else { return };
         let mut told = ProxiedClient::default();
-        if forwarded::is_trusted(peer.ip(), &self.shared.trusted_proxies) {
+        let Shared { trusted_proxies, proxy_protocol: wants_header, limits, .. } = &*self.shared;
+        if *wants_header != Some(false) && forwarded::is_trusted(peer.ip(), trusted_proxies) {
             let taken = tokio::select! {
-                taken = proxy_protocol::take(&mut stream, self.shared.limits.head_timeout) => taken,
+                taken = proxy_protocol::take(&mut stream, *wants_header == Some(true), limits.head_timeout) => taken,
                 () = self.shared.drain.cancelled() => return,
             };
             match taken {

@@ -30,6 +30,8 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     /// See [`super::forwarded`].
     pub(crate) trusted_proxies: Vec<IpNet>,
+    /// Whether they send a PROXY header, if the operator has stated that.
+    pub(crate) proxy_protocol: Option<bool>,
     pub(crate) counters: Arc<Counters>,
     /// Wakes connections when the drain begins.
     pub(crate) drain: CancellationToken,
@@ -42,11 +44,17 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn new(limits: Limits, trusted_proxies: Vec<IpNet>, counters: Arc<Counters>) -> Self {
+    pub(crate) fn new(
+        limits: Limits,
+        trusted_proxies: Vec<IpNet>,
+        proxy_protocol: Option<bool>,
+        counters: Arc<Counters>,
+    ) -> Self {
         let drain = CancellationToken::new();
         Self {
             limits,
             trusted_proxies,
+            proxy_protocol,
             counters,
             graceful_close: Mutex::new(drain.child_token()),
             drain,

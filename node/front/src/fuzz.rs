@@ -20,7 +20,8 @@ use crate::{
 static CLIENT: LazyLock<Client> = LazyLock::new(|| {
     let limits =
         Limits { request_line_bytes_max: 64, head_bytes_max: 512, headers_max: 8, ..Limits::default() };
-    let (shared, address) = (Shared::new(limits, Vec::new(), Arc::default()), ([127, 0, 0, 1], 80).into());
+    let (shared, address) =
+        (Shared::new(limits, Vec::new(), None, Arc::default()), ([127, 0, 0, 1], 80).into());
     let handler: Begin = Arc::new(|_| unreachable!("only the parsers run"));
     Client::new(Arc::new(shared), (handler, Offer::None), (address, address), (Scheme::Http, true), None)
 });

@@ -130,7 +130,12 @@ impl Front {
                 Err(error) => return Err(error),
             }
         }
-        let shared = Arc::new(Shared::new(settings.limits, settings.trusted_proxies, Arc::default()));
+        let shared = Arc::new(Shared::new(
+            settings.limits,
+            settings.trusted_proxies,
+            settings.proxy_protocol,
+            Arc::default(),
+        ));
         Ok(Self { listeners, quic, tls, shared, is_outlived: false })
     }
 

@@ -1,7 +1,7 @@
 //! The PROXY protocol, versions 1 and 2, by which a TCP load balancer reports the client's address.
 //!
-//! It is accepted from trusted proxies only. It needs no setting, because no HTTP request or TLS handshake starts like
-//! its header. A proxy that sends no header counts as the client. Section numbers refer to
+//! It is accepted from trusted proxies only. No HTTP request or TLS handshake starts like its header, so that is
+//! optional unless the operator demands it. A proxy that sends no header counts as the client. Section numbers refer to
 //! <https://www.haproxy.org/download/3.0/doc/proxy-protocol.txt>.
 
 use std::{
@@ -49,14 +49,20 @@ pub(crate) enum Read {
 }
 
 /// Takes a header from the start of a connection, if there is one. An error means that the connection is of no use.
-pub(crate) async fn take(stream: &mut TcpStream, time_limit: Duration) -> io::Result<ProxiedClient> {
+pub(crate) async fn take(
+    stream: &mut TcpStream,
+    is_required: bool,
+    time_limit: Duration,
+) -> io::Result<ProxiedClient> {
+    let absent =
+        || (!is_required).then(ProxiedClient::default).ok_or(io::Error::from(io::ErrorKind::InvalidData));
     let reading = async {
         let mut bytes = vec![0; 256];
         loop {
             let seen = stream.peek(&mut bytes).await?;
             match read(&bytes[..seen]) {
-                _ if seen == 0 => return Ok(ProxiedClient::default()),
-                Read::Other => return Ok(ProxiedClient::default()),
+                _ if seen == 0 => return absent(),
+                Read::Other => return absent(),
                 Read::Header(length, told) => {
                     stream.read_exact(&mut bytes[..length]).await?;
                     return Ok(told);
@@ -69,7 +75,7 @@ pub(crate) async fn take(stream: &mut TcpStream, time_limit: Duration) -> io::Re
         }
     };
     // A silent client is left to the request head timeout.
-    timeout(time_limit, reading).await.unwrap_or_else(|_| Ok(ProxiedClient::default()))
+    timeout(time_limit, reading).await.unwrap_or_else(|_| absent())
 }
 
 pub(crate) fn read(bytes: &[u8]) -> Read {

@@ -29,10 +29,13 @@ starling_proto::settings! {
         /// `X-Forwarded-Proto`, or in `Forwarded` if both are absent. The access log, the cache key, `purge_from` and
         /// the origin then see the client's address and scheme, and `limits.connections_per_address_max` does not apply
         /// to the proxy. The proxy must set or extend these fields; if it only passes them on, clients can impersonate
-        /// anybody. A TCP load balancer may send version 1 or 2 of the PROXY protocol on any listener without further
-        /// settings (HAProxy: `send-proxy`, or `send-proxy-v2-ssl` if it terminates TLS). Over HTTP/3 the node believes
+        /// anybody. A TCP load balancer may send version 1 or 2 of the PROXY protocol on any
+        /// listener (HAProxy: `send-proxy`, or `send-proxy-v2-ssl` if it terminates TLS). Over HTTP/3 the node believes
         /// none of this, since a balancer that relays UDP cannot edit the visitor's fields.
         trusted_proxies as "node.trusted_proxies": Vec<IpNet> = network().list(),
+        /// With `true`, every connection of a trusted proxy must begin with a PROXY header, and with `false` none may.
+        /// Set it: a balancer that sends no header would otherwise pass on one that a visitor wrote.
+        proxy_protocol as "node.proxy_protocol": Option<bool> = boolean().optional().shown("a header is optional"),
         /// This file holds the cluster secret, one line of at least 32 characters that `starling cluster init` creates.
         /// All nodes have the same one. It encrypts [certificates](certificates.md) between nodes, and lets clients
         /// resume TLS sessions at any node.

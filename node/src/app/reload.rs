@@ -48,7 +48,8 @@ pub fn fixed(config: &Config) -> BTreeMap<&'static str, String> {
         node, front, store, admin, admin_certificate, acme, log, mesh, anycast, capacity, dns, ..
     } = config;
     let mesh = mesh.as_ref().map(|mesh| MeshSettings { ticket: None, ..mesh.clone() });
-    let listeners = (&front.http, &front.https, front.http3, &front.trusted_proxies, &front.secret);
+    let listeners =
+        (&front.http, &front.https, front.http3, &front.trusted_proxies, front.proxy_protocol, &front.secret);
     let mut fixed = BTreeMap::from([
         ("node", format!("{node:?} {listeners:?} {:?} {mesh:?}", admin.listen)),
         ("limits", format!("{:?}", front.limits)),

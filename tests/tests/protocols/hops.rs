@@ -182,6 +182,22 @@ async fn a_load_balancer_supplies_the_client_address() {
     }
 }
 
+#[tokio::test]
+async fn the_operator_can_demand_or_forbid_a_proxy_header() {
+    const HEADER: &str = "PROXY TCP4 192.0.2.7 127.0.0.1 4711 80\r\n";
+    let origin = TestOrigin::start(|_: &Received| Reply::new(200)).await;
+    for (is_sent, with_header, without) in [(true, &[200][..], &[][..]), (false, &[400], &[200])] {
+        let toml = format!("[node]\ntrusted_proxies = ['127.0.0.1']\nproxy_protocol = {is_sent}\n");
+        let node = Node::builder().origin(origin.url()).toml(toml).start().await;
+        for (header, statuses) in [(HEADER, with_header), ("", without)] {
+            let mut connection = node.connect().await;
+            let request = format!("{header}GET / HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\n\r\n");
+            connection.write(request).await.expect("the node reads");
+            assert_eq!(connection.read_to_close(4096).await.statuses(), statuses, "{is_sent} {header}");
+        }
+    }
+}
+
 /// A gRPC server rejects a call with a Trailers-Only response. Clients treat a separate end of stream as an error.
 #[tokio::test]
 async fn an_answer_that_ends_with_its_head_does_so_for_the_client() {

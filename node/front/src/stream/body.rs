@@ -72,6 +72,7 @@ pub(super) struct StreamBody<P> {
     bytes_left: Option<u64>,
     taken: u64,
     was_asked_for: bool,
+    is_held_back: bool,
     is_over: bool,
 }
 
@@ -86,6 +87,7 @@ impl<P> StreamBody<P> {
             bytes_left: bytes,
             taken: 0,
             was_asked_for: false,
+            is_held_back: false,
             is_over: false,
         }
     }
@@ -144,7 +146,9 @@ impl<P: ChunkSource> Body for StreamBody<P> {
                     body.rate_guard.waits();
                     body.timer.set_if_clear(body.shared.limits.body_idle_timeout);
                     ready!(body.timer.poll_expired(cx));
-                    if !body.pieces.is_held_back() {
+                    // A client gets the whole timeout after its window has opened.
+                    let was_held_back = std::mem::replace(&mut body.is_held_back, body.pieces.is_held_back());
+                    if !was_held_back && !body.is_held_back {
                         return body.fail(Refusal::BodyTimeout);
                     }
                     body.rate_guard = SlowReaderGuard::default();

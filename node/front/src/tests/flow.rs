@@ -37,10 +37,10 @@ async fn post(client: &SendRequest<Bytes>, path: &str) -> (ResponseFuture, SendS
     client.clone().ready().await.unwrap().send_request(request, false).unwrap()
 }
 
-/// Starts an upload that nobody reads, and sends until its window is full.
-async fn stuck_upload(client: &SendRequest<Bytes>) -> (ResponseFuture, SendStream<Bytes>) {
+/// Starts an upload that nobody reads, and sends this much of it.
+async fn stuck_upload(client: &SendRequest<Bytes>, mut left: usize) -> (ResponseFuture, SendStream<Bytes>) {
     let (response, mut body) = post(client, "/wait").await;
-    let mut left = 256 << 10;
+
     while left > 0 {
         body.reserve_capacity(left);
         let bytes = poll_fn(|cx| body.poll_capacity(cx)).await.unwrap().unwrap();
@@ -93,14 +93,13 @@ async fn waiting_uploads_leave_room_and_a_client_without_room_is_not_blamed() {
     ask(&client, get("/")).await.unwrap();
     let mut uploads = Vec::new();
     for _ in 0..16 {
-        uploads.push(stuck_upload(&client).await);
+        uploads.push(stuck_upload(&client, 256 << 10).await);
     }
     let (response, mut body) = post(&client, "/echo").await;
     body.send_data("small".into(), true).unwrap();
     assert_eq!(length_of(response.await.unwrap().into_body()).await, 5);
 
-    let (_response, mut last) = post(&client, "/wait").await;
-    last.send_data(vec![0; 256 << 10].into(), false).unwrap();
+    uploads.push(stuck_upload(&client, (256 << 10) - 5).await);
     let (response, mut body) = post(&client, "/echo").await;
     body.send_data(vec![0; 100_000].into(), true).unwrap();
     sleep(Duration::from_millis(2_500)).await;
