@@ -96,6 +96,11 @@ impl Collector for Edge {
         for (name, counters) in services.service_counters() {
             out.with_label("service", name, |out| expose_service(counters, out));
         }
+        let in_maintenance = services.iter().filter(|service| service.settings.maintenance).count();
+        expose! { out;
+        /// Services with `maintenance = true`.
+        gauge starling_services_in_maintenance = in_maintenance;
+        }
         for service in services.iter().flat_map(|service| service.with_routes()) {
             out.with_label("service", &service.name, |out| match &service.route {
                 Some(route) => out.with_label("route", route, |out| service.pool.collect(out)),

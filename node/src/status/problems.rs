@@ -40,6 +40,11 @@ impl Reporter {
         let services = self.services.borrow().clone();
         for service in services.iter() {
             problems.extend(service.problem.iter().map(|text| format!("service {}: {text}", service.name)));
+            problems.extend(
+                service
+                    .maintenance
+                    .then(|| format!("service {} is in maintenance, and answers 503", service.name)),
+            );
         }
         problems.extend(services.iter().filter(|service| service.https_only).filter_map(|service| {
             let host = service.hosts.iter().find(|host| *host != "*" && self.certificates[0].lacks(host))?;

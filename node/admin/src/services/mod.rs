@@ -239,6 +239,7 @@ fn view(listed: Listed, services: &Services, errors: &HashMap<&str, String>) -> 
         origins: served.map(origins).unwrap_or_default(),
         bucket: served.and_then(|settings| settings.bucket.clone()),
         https_only: served.is_some_and(|settings| settings.https_only),
+        maintenance: served.is_some_and(|settings| settings.maintenance),
         key: served.map(|settings| settings.key.clone()).unwrap_or_default(),
         purge_ids: served.map(|settings| settings.purge_ids.clone()).unwrap_or_default(),
         name: listed.name,

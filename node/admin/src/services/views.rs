@@ -95,6 +95,8 @@ pub struct ServiceView {
     pub bucket: Option<BucketSettings>,
     /// Whether it sends clients to HTTPS.
     pub https_only: bool,
+    /// Whether it answers visitors with 503.
+    pub maintenance: bool,
     pub key: KeyRules,
     /// Further ids for other CDNs' clients, besides the name and the hosts.
     pub purge_ids: Vec<String>,

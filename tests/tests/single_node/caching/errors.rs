@@ -51,5 +51,7 @@ async fn maintenance_stops_visitors_but_neither_staff_nor_purges() {
             (status == 503, status == 503)
         );
         node.send(Request::new("PURGE", "/")).await.expect_status(200);
+        assert!(node.admin_json("/v1/status").await["problems"].to_string().contains("is in maintenance"));
+        assert_eq!(node.metrics().await.get("starling_services_in_maintenance", &[]), Some(1.0));
     }
 }
