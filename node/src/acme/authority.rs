@@ -301,3 +301,26 @@ impl HttpClient for Http {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_limit_has_its_reason_and_its_time() {
+        let limit = |value: &str, body: &str| {
+            RateLimit::of(&HeaderMap::from_iter([(RETRY_AFTER, value.parse().unwrap())]), body.as_bytes())
+        };
+        let named = limit(
+            "36",
+            r#"{"type":"urn:ietf:params:acme:error:rateLimited","detail":"too many new orders"}"#,
+        );
+        assert_eq!(
+            (&*named.detail, named.retry_after),
+            ("too many new orders", Some(Duration::from_secs(36)))
+        );
+        let tomorrow = httpdate::fmt_http_date(SystemTime::now() + Duration::from_secs(86_400));
+        assert!(limit(&tomorrow, "").retry_after > Some(Duration::from_secs(80_000)));
+        assert_eq!(limit("soon", "<html>").retry_after, None);
+    }
+}

@@ -199,7 +199,7 @@ impl Acme {
 
     fn retry_here(&self) {
         for name in self.0.state.lock().names.values_mut() {
-            (name.rests_until, name.is_asked_again) = (0, name.is_busy);
+            (name.failures, name.rests_until, name.is_asked_again) = (0, 0, name.is_busy);
         }
         self.0.changed.notify_one();
     }
