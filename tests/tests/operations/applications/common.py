@@ -31,6 +31,7 @@ class Visitor:
     def __init__(self) -> None:
         self.session = requests.Session()
         self.session.mount(SITE, Direct())
+        self.session.headers["host"] = SITE.removeprefix("http://")
 
     def send(self, node: str, method: str, target: str, **options) -> requests.Response:
         return self.session.request(method, SITE + target, proxies={"http": f"http://{node}"}, timeout=TIMEOUT_S, **options)
