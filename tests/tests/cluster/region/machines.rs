@@ -120,11 +120,15 @@ async fn a_node_that_ran_with_a_clock_ahead_is_recognised_after_it_loses_its_dis
         mesh.settled().await;
         let receipt = mesh.node("lon-1").purge(json!({ "all": true, "timeout_ms": 30_000 })).await;
         assert_eq!(applied(&receipt), mesh.names());
-        mesh.stop(name).await;
-        mesh.sees("lon-1", name, &["left"]).await;
-        mesh.restart(name).await;
-        mesh.settled().await;
     }
+    // Probes kept the killed node alive in any case, but only its own state shows a drain.
+    command(mesh.node("lon-2"), &["drain"]).await;
+    until("lon-1 knows of the drain", async || {
+        let peers = mesh.peers_at("lon-1").await;
+        let is_known = peers.get("lon-2").is_some_and(|peer| peer.status == "alive" && peer.passed_over);
+        is_known.then_some(()).ok_or_else(|| peers.summary())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
