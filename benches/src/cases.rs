@@ -4,7 +4,10 @@
 //! `/api/` bypasses the cache, `/static/` is fresh for a week, a cookie `session*` bypasses the cache, and
 //! every response gets [`RESPONSE_HEADER`].
 
-use std::{net::SocketAddr, ops::Range};
+use std::{
+    net::{Ipv4Addr, SocketAddr},
+    ops::Range,
+};
 
 use anyhow::{Result, ensure};
 
@@ -68,6 +71,12 @@ pub enum Work {
     Vary,
     Proxied,
     Bypass,
+    /// A hit under a rate limit by address that is never reached.
+    Limit,
+    /// A hit under that limit and twenty typical rules.
+    Rules,
+    /// A hit under 10,000 rules on hosts and paths, and a list of 100,000 networks.
+    ManyRules,
 }
 
 /// One row.
@@ -96,7 +105,9 @@ impl Case {
             site(Work::Miss),
             Self { objects: 20_000, ..site(Work::Pop) },
         ]);
-        all.extend([Work::Vary, Work::Proxied, Work::Bypass].map(site));
+        all.extend(
+            [Work::Vary, Work::Proxied, Work::Bypass, Work::Limit, Work::Rules, Work::ManyRules].map(site),
+        );
         for bytes in [1 << 10, 64 << 10, 1 << 20] {
             let plain = Protocol::ALL.map(|protocol| Self { protocol, bytes, ..Self::SMALL });
             all.extend(
@@ -120,6 +131,9 @@ impl Case {
             Work::Vary => "hit with Vary: Origin",
             Work::Proxied => "hit behind a trusted proxy",
             Work::Bypass => "bypass cookie, passed to the origin",
+            Work::Limit => "hit under a rate limit",
+            Work::Rules => "hit under 20 rules and a limit",
+            Work::ManyRules => "hit under 10,000 rules and 100,000 networks",
         };
         name.to_owned()
     }
@@ -146,6 +160,8 @@ impl Case {
     pub fn is_possible_for(self, kind: Kind) -> bool {
         match kind {
             Kind::Starling | Kind::Baseline => true,
+            _ if matches!(self.work, Work::Rules | Work::ManyRules) => false,
+            Kind::Varnish if self.work == Work::Limit => false,
             Kind::Nginx => self.work != Work::Pop,
             // Its cache is in memory and serves no ranges, and older releases store nothing that varies on `Origin`.
             Kind::Haproxy => !matches!(self.work, Work::Pop | Work::Miss | Work::Range | Work::Vary),
@@ -159,6 +175,12 @@ impl Case {
         Setup {
             has_rules,
             trusts_proxy: self.work == Work::Proxied,
+            has_limit: matches!(self.work, Work::Limit | Work::Rules),
+            more: match self.work {
+                Work::Rules => include_str!("typical-rules.toml").to_owned(),
+                Work::ManyRules => many_rules(),
+                _ => String::new(),
+            },
             // Misses soon fill this much, and then pay for evictions as they do in a node that has run for long.
             memory_bytes: if self.work == Work::Miss { 64 << 20 } else { common.memory_bytes },
             disk_bytes: if has_rules { 32 << 30 } else { 0 },
@@ -191,6 +213,7 @@ impl Case {
             Work::Vary => "Origin: https://app.example",
             Work::Proxied => "X-Forwarded-For: 203.0.113.7\nX-Forwarded-Proto: https",
             Work::Hit | Work::Pass | Work::Miss | Work::Pop | Work::Bypass => "",
+            Work::Limit | Work::Rules | Work::ManyRules => "",
         };
         let session = if self.work == Work::Bypass { "; session_id=4f2a9c1e7b3d" } else { "" };
         let others = BROWSER.into_iter().chain(more.lines()).map(str::to_owned);
@@ -236,6 +259,28 @@ impl Case {
         ensure!(self.work != Work::Vary || has(("vary:", "origin")), "`Vary: Origin` is missing:\n{head}");
         Ok(())
     }
+}
+
+/// Half of the rules are for 100 paths of each of 50 hosts, and half for paths of all hosts beside the requested one.
+fn many_rules() -> String {
+    let rule = |number: u32| {
+        let when = match number % 4 {
+            0 | 1 => format!(
+                "http.host eq \"site{}.example\" and http.request.uri.path wildcard \"/static/{}/*\"",
+                number % 100,
+                number / 100
+            ),
+            2 => format!("starts_with(http.request.uri.path, \"/static/4096/photo/{number}\")"),
+            _ => format!("http.request.uri.path eq \"/old/{}{number}\"", "x".repeat(number as usize % 31)),
+        };
+        format!("[[services.rules]]\nwhen = '{when}'\nredirect = \"/new/{number}\"\n")
+    };
+    let networks: Vec<_> =
+        (0..100_000_u32).map(|number| format!("{}/28", Ipv4Addr::from(number * 42_949))).collect();
+    let listed = format!(
+        "[[services.rules]]\nwhen = 'ip.src in $bad'\nrespond = 403\n[[lists]]\nname = \"bad\"\nentries = {networks:?}\n"
+    );
+    (1..10_000).map(rule).collect::<String>() + &listed
 }
 
 #[cfg(test)]

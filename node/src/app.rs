@@ -97,7 +97,7 @@ impl Running {
             config::parse_service(name, text, lifetime_max_ms).map_err(|error| error.to_string())
         };
         let (services, reconciler) =
-            services::begin(std::mem::take(&mut config.services), Box::new(parse), store.catalog())?;
+            services::begin(config.take_services(), Box::new(parse), store.catalog())?;
         let identity = crate::mesh::identity(&config.node, config.mesh.as_ref())?;
         let listeners = Listeners::bind(&config, &identity, sources.is_some())?;
         let tasks = TaskTracker::new();
@@ -131,6 +131,7 @@ impl Running {
             acme: &acme,
             reload: &reload,
         };
+        core.start_lists(Arc::clone(&view));
         let admin_state = deps.admin_state(view, certificates);
         core.start_services(reconciler, lifetime_max_ms);
         if let Some((mesh, unstarted)) = core.mesh.as_ref().zip(unstarted) {

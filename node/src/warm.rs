@@ -11,7 +11,7 @@ use crate::{
     admin::{TargetUrl, WARM_PEER, WarmResult},
     edge::{
         Edge,
-        types::{ClientHead, ClientRequest, ConnectionOptions, Handler, Scheme},
+        types::{ClientHead, ClientRequest, ConnectionOptions, Scheme},
     },
 };
 
@@ -57,7 +57,7 @@ async fn fetch(edge: &Edge, url: &TargetUrl, headers: HeaderMap) -> (WarmResult,
         options: ConnectionOptions::default(),
     };
     let body = Empty::<Bytes>::new().map_err(|never| match never {}).boxed_unsync();
-    let mut response = edge.handle(ClientRequest { head, body, arrived: std::time::Instant::now() }).await;
+    let mut response = edge.prefill(ClientRequest { head, body, arrived: std::time::Instant::now() }).await;
     let mut body_bytes = 0;
     let mut failure = None;
     while let Some(chunk) = response.body.next().await {

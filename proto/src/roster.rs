@@ -45,6 +45,8 @@ pub struct Expected {
     pub services: u64,
     /// It stopped gracefully, and its leases have expired.
     pub has_left: bool,
+    /// Its release enforces rules.
+    pub knows_rules: bool,
 }
 
 impl Expected {
@@ -62,7 +64,8 @@ impl Expected {
         let addresses =
             Addresses { mesh: word("mesh")?.parse().ok()?, link_quic: word("quic")?.parse().ok()? };
         let (services, has_left) = (word("services")?.parse().ok()?, word("left")?.parse().ok()?);
-        claim.check_names().ok().map(|()| Self { claim, addresses, services, has_left })
+        let knows_rules = word("rules").is_some();
+        claim.check_names().ok().map(|()| Self { claim, addresses, services, has_left, knows_rules })
     }
 
     /// The node as a member of which gossip knows nothing.
@@ -75,10 +78,11 @@ impl Expected {
 
 impl fmt::Display for Expected {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { claim, addresses: Addresses { mesh, link_quic }, services, has_left } = self;
+        let Self { claim, addresses: Addresses { mesh, link_quic }, services, has_left, knows_rules } = self;
         let Claim { name, region, pop, may_shield, expires_ms, .. } = claim;
         write!(out, "name={name} region={region} pop={pop} shield={may_shield} expires={expires_ms} ")?;
-        write!(out, "mesh={mesh} quic={link_quic} services={services} left={has_left}")
+        write!(out, "mesh={mesh} quic={link_quic} services={services} left={has_left}")?;
+        out.write_str(if *knows_rules { " rules=1" } else { "" })
     }
 }
 

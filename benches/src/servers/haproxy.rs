@@ -20,6 +20,14 @@ pub(super) fn start(setup: &Setup, dir: &Path) -> Result<Listening> {
         true => "http-request set-src hdr_ip(x-forwarded-for,-1) if { src 127.0.0.1 }",
         false => "",
     };
+    let limit = match setup.has_limit {
+        true => {
+            "stick-table type ip size 512k expire 2s store http_req_rate(1s)
+  http-request track-sc0 src
+  http-request deny deny_status 429 if { sc_http_req_rate(0) gt 1000000 }"
+        }
+        false => "",
+    };
     let (name, value) = RESPONSE_HEADER;
     // A lifetime can be changed only by rewriting the origin's header. wrk would wait for the body of a 304
     // that states a length.
@@ -52,6 +60,7 @@ frontend clients
   bind {http}
   bind {https} ssl crt {pair} ssl-min-ver TLSv1.3 alpn h2,http/1.1
   {proxy}
+  {limit}
   {rules}
   default_backend origin
 backend origin

@@ -94,6 +94,10 @@ pub struct Setup {
     pub has_rules: bool,
     /// Whether each takes the client's address from `X-Forwarded-For`.
     pub trusts_proxy: bool,
+    /// Whether each counts the requests of every address against a limit that none reaches.
+    pub has_limit: bool,
+    /// More of the node's file, after the keys of its service.
+    pub more: String,
 }
 
 impl Setup {
@@ -112,6 +116,8 @@ impl Setup {
             objects: 1,
             has_rules: false,
             trusts_proxy: false,
+            has_limit: false,
+            more: String::new(),
         })
     }
 }
@@ -177,10 +183,12 @@ impl Server {
     }
 
     fn start_in(dir: tempfile::TempDir, kind: Kind, setup: &Setup, arguments: &[&str]) -> Result<Self> {
-        let node = |program| starling::start(program, setup, dir.path(), arguments);
+        let node = |program, setup| starling::start(program, setup, dir.path(), arguments);
+        // An earlier release has no rules, and the same release shows what they cost.
+        let plain = Setup { has_limit: false, more: String::new(), ..setup.clone() };
         let started = match kind {
-            Kind::Starling => node(&setup.programs.starling),
-            Kind::Baseline => node(setup.programs.baseline.as_ref().context("there is no baseline")?),
+            Kind::Starling => node(&setup.programs.starling, setup),
+            Kind::Baseline => node(setup.programs.baseline.as_ref().context("there is no baseline")?, &plain),
             Kind::Nginx => nginx::start(setup, dir.path()),
             Kind::Haproxy => haproxy::start(setup, dir.path()),
             Kind::Varnish => varnish::start(setup, dir.path()),

@@ -116,6 +116,7 @@ fn proxy(setup: &Setup, dir: &Path, http: SocketAddr, https: SocketAddr) -> Stri
     map $http_cookie $has_session {{
         "~(^|; )session" 1;
     }}
+    limit_req_zone $binary_remote_addr zone=clients:16m rate=1000000r/s;
     upstream origin {{
         server {origin};
         keepalive 64;
@@ -130,8 +131,10 @@ fn proxy(setup: &Setup, dir: &Path, http: SocketAddr, https: SocketAddr) -> Stri
         proxy_cache objects;
         add_header X-Cache $upstream_cache_status;
         {real_ip}
+        {limit}
         {locations}
     }}"#,
+        limit = if setup.has_limit { "limit_req zone=clients burst=1000000 nodelay;" } else { "" },
         cert = setup.identity.cert_file.display(),
         key = setup.identity.key_file.display(),
         origin = setup.origin,

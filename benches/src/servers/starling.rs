@@ -56,7 +56,11 @@ name = "side-by-side"
 hosts = ["*"]
 origins = ["http://{origin}"]
 {rules}
+{more}
+{limit}
 "#,
+        more = setup.more,
+        limit = if setup.has_limit { "[[services.rules]]\nlimit = { requests = 1_000_000 }" } else { "" },
         data = dir.join("data"),
         cert = setup.identity.cert_file,
         key = setup.identity.key_file,

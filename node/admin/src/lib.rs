@@ -3,4 +3,5 @@
 
 pub mod admin;
 pub mod analytics;
+pub mod lists;
 pub mod services;

@@ -13,6 +13,7 @@ import { Certificates } from './pages/certificates.jsx';
 import { Network } from './pages/network.jsx';
 import { Overview } from './pages/overview.jsx';
 import { Purges } from './pages/purges.jsx';
+import { Rules } from './pages/rules.jsx';
 import { Services } from './pages/services.jsx';
 import { Traffic } from './pages/traffic.jsx';
 import { Failure } from './parts/basics.jsx';
@@ -26,6 +27,7 @@ const PAGES = [
   { id: 'overview', title: 'Overview', View: Overview, hasRange: true },
   { id: 'traffic', title: 'Traffic', View: Traffic, hasRange: true },
   { id: 'services', title: 'Services', View: Services, hasRange: true },
+  { id: 'rules', title: 'Rules', View: Rules },
   { id: 'purges', title: 'Purges', View: Purges },
   { id: 'network', title: 'Network', View: Network, needsAll: true },
   { id: 'certificates', title: 'Certificates', View: Certificates, needsAll: true },

@@ -90,6 +90,8 @@ pub struct CacheResult {
     pub origin: Option<Arc<str>>,
     /// The `Cache-Status` members of upstream nodes.
     pub upper: UpstreamCacheStatus,
+    /// A rule supplied the body, so no error page replaces it.
+    pub has_own_body: bool,
 }
 
 impl CacheResult {
@@ -104,6 +106,7 @@ impl CacheResult {
             detail: None,
             origin: None,
             upper: None,
+            has_own_body: false,
         }
     }
 

@@ -222,6 +222,11 @@ impl InFlightFetches {
     pub fn len(&self) -> usize {
         self.fetches.lock().len()
     }
+
+    /// Whether a fetch of this key is waiting for its head.
+    pub fn has(&self, key: &Key) -> bool {
+        self.fetches.lock().contains_key(key)
+    }
 }
 
 impl InFlightFetch {

@@ -14,16 +14,18 @@ use starling_proto::{
     FieldList,
     cache::{StoredHead, encoding, fields, key, precondition},
 };
+use starling_rules::geo;
 use tokio::sync::mpsc;
 
 use super::{
     Shared,
+    rules::{KEY, TARGET, VALUE, origin_target},
     service::Service,
     types::{Interim, Request, RequestBody},
 };
 
 /// Fields by which a client could pass for a trusted proxy or ask for another resource than the key names.
-fn is_untrusted(name: &[u8]) -> bool {
+pub fn is_untrusted(name: &[u8]) -> bool {
     matches!(
         name,
         b"client-ip"
@@ -81,7 +83,7 @@ impl Forward {
     pub fn of(shared: &Shared, service: &Service, request: &Request, is_bypassed: bool) -> Self {
         Self {
             method: request.method.clone(),
-            path_and_query: spelled(&request.target),
+            path_and_query: spelled(origin_target(request)),
             host: key::normalise_host(&request.authority),
             headers: origin_fields(shared, service, request, is_bypassed).to_map(),
             upgrade: request.options.upgrade.clone(),
@@ -93,7 +95,7 @@ impl Forward {
     pub fn storable(shared: &Shared, service: &Service, request: &Request, is_bypassed: bool) -> Self {
         Self {
             method: Method::GET,
-            path_and_query: key::keyed_target(&request.target, &service.settings.key),
+            path_and_query: key::keyed_target(origin_target(request), &service.settings.key),
             host: key::normalise_host(&request.authority),
             headers: storable_fields(shared, service, request, is_bypassed).to_map(),
             upgrade: request.options.upgrade.clone(),
@@ -131,6 +133,7 @@ fn origin_fields(shared: &Shared, service: &Service, request: &Request, is_bypas
     let (policy, is_safe) = (&service.settings.policy, request.method.is_safe());
     let is_dropped = |name: &[u8]| match name {
         b"expect" => true,
+        _ if [TARGET, KEY, VALUE].iter().any(|known| known.as_bytes() == name) => true,
         b"accept-encoding" => !is_bypassed,
         // The client's cache directives are forwarded only if they are honoured here.
         b"cache-control" | b"pragma" => !is_bypassed && !policy.honour_request_directives,
@@ -158,7 +161,7 @@ fn origin_fields(shared: &Shared, service: &Service, request: &Request, is_bypas
     } else if request.options.trailers {
         fields.set("te", "trailers");
     }
-    service.pipeline.edit_origin_request(&mut fields, is_bypassed);
+    service.pipeline.edit_origin_request(request, &mut fields, is_bypassed);
     fields
 }
 
@@ -187,15 +190,16 @@ pub fn mark(shared: &Shared, version: Version, fields: &mut FieldList) {
 }
 
 /// Whether an application would read `name` as `known`. CGI, WSGI, Rack and PHP treat `-` and `_` alike.
-fn reads_as(name: &[u8], known: &str) -> bool {
+pub fn reads_as(name: &[u8], known: &str) -> bool {
     let is_same = |(a, b): (&u8, u8)| *a == b || matches!((a, b), (b'_', b'-') | (b'-', b'_'));
     name.len() == known.len() && name.iter().zip(known.bytes()).all(is_same)
 }
 
 /// Whether an application could confuse the field with a removed, replaced or hop-by-hop field.
 fn is_look_alike(name: &[u8], service: &Service, is_safe: bool) -> bool {
-    const OWN: [&str; 4] = ["starling-request-id", "content-length", "cdn-loop", "surrogate-capability"];
-    let edited = service.settings.request_headers.iter().map(|edit| edit.name().as_str());
+    const OWN: [&str; 6] =
+        ["starling-request-id", geo::COUNTRY, geo::ASN, "content-length", "cdn-loop", "surrogate-capability"];
+    let edited = service.settings.origin_edits.iter().map(|edit| edit.name().as_str());
     let overrides = METHOD_OVERRIDES.iter().filter(|_| is_safe);
     let mut known = OWN.iter().chain(overrides).copied().chain(edited);
     let with_hyphens: Vec<u8> = name.iter().map(|byte| if *byte == b'_' { b'-' } else { *byte }).collect();

@@ -6,7 +6,8 @@
 //! | --- | --- |
 //! | `types` | the interface to the front |
 //! | `settings`, `service` | service settings, and service lookup by host |
-//! | `routes` | routes and redirects |
+//! | `rules`, `routes` | the engine for rules, and the keys of routes |
+//! | `overload` | shedding, and the signs of pressure at an origin |
 //! | `pipeline` | the stages of every request, and the filters of a service |
 //! | `hit` | hits from memory |
 //! | `lookup` | hits through the owner, in batches |
@@ -38,15 +39,18 @@ pub mod latency;
 mod lookup;
 mod mesh;
 mod metrics;
+mod overload;
 mod pass;
 mod peer;
 mod pipeline;
+mod protection;
 mod recorder;
 mod released;
 mod request;
 mod request_log;
 mod respond;
 mod routes;
+mod rules;
 mod sampling;
 mod service;
 mod service_counters;
@@ -84,6 +88,7 @@ use self::{
     pipeline::receive,
     recorder::Recorder,
     request_log::RequestLog,
+    rules::Mode,
     types::{Begun, ClientRequest, ClientResponse, Handler, Request},
 };
 pub use starling_base::handler as types;
@@ -92,14 +97,19 @@ pub use self::{
     cache_result::Outcome,
     mesh::{MeshParts, MeshSettings},
     metrics::Counters,
+    overload::OverloadSettings,
     peer::PeerReply,
     pipeline::error_page::ErrorPage,
     pipeline::{ChallengeAnswers, PurgeGuard},
     routes::{Matcher, Pattern, Redirect, Route},
+    rules::{
+        ALL, BasicAuth, Challenge, Comparison, Edit, Explanation, ForwardAuth, Limit, PRESETS, Protection,
+        Rule, RuleReport, RuleTrace, Scope, Simulator, Source, limiter::Bans,
+    },
     sampling::{Sample, Samples},
     service::{Service, Services, ServicesError},
     service_counters::{Increase, OTHERS, ServiceCounters},
-    settings::{BypassRule, CompressionSettings, Freshness, HeaderEdit, ServiceSettings},
+    settings::{BypassRule, CompressionSettings, FRAMING, Freshness, HeaderEdit, ServiceSettings},
     types::Scheme,
     upstream::{Accepted, PeerAnswer, PeerBody, Peers},
 };
@@ -140,6 +150,10 @@ struct Shared {
     store: Store,
     /// Reading it writes to nothing that cores share.
     services: ArcSwap<Services>,
+    protection: ArcSwap<Protection>,
+    limiter: rules::limiter::Limiter,
+    hashing: rules::authenticate::Hashing,
+    overload: overload::Overload,
     clock: Clock,
     fills: InFlightFetches,
     request_log: RequestLog,
@@ -184,6 +198,10 @@ impl Edge {
             loop_mark,
             store: parts.store,
             services: ArcSwap::from_pointee(parts.services),
+            protection: ArcSwap::default(),
+            limiter: Default::default(),
+            hashing: Default::default(),
+            overload: Default::default(),
             clock: parts.clock,
             fills: InFlightFetches::default(),
             request_log: RequestLog::new(Arc::clone(&recorder)),
@@ -212,6 +230,11 @@ impl Edge {
         self.0.request_log.sampler().take()
     }
 
+    /// The places that were sampled since the last call: the country, a space and the AS number.
+    pub fn take_places(&self) -> Vec<Sample> {
+        self.0.request_log.sampler().take_places()
+    }
+
     /// The counters of requests that belong to no service.
     pub fn counters_without_service(&self) -> &Arc<ServiceCounters> {
         self.0.request_log.without_service()
@@ -229,6 +252,22 @@ impl Edge {
     /// Answers ACME's HTTP-01 challenges from now on. Only the first call counts.
     pub fn answer_challenges(&self, answers: ChallengeAnswers) {
         self.0.challenge_answers.get_or_init(|| answers);
+    }
+
+    /// Answers a request of the operator. Rules shape it like a client's, but none refuses it.
+    pub async fn prefill(&self, request: ClientRequest) -> ClientResponse {
+        self.handle_as(request, Mode::Trusted).await
+    }
+
+    async fn handle_as(
+        &self,
+        ClientRequest { head, body, arrived }: ClientRequest,
+        mode: Mode,
+    ) -> ClientResponse {
+        match receive::begin(&self.0, Request::from(&head), arrived, false, mode) {
+            Begun::Answered(response) => response.into(),
+            Begun::Waits(resume) => resume(body, head.interim).await.into(),
+        }
     }
 
     /// Answers a fetch from the link in a task of its own.
@@ -274,14 +313,11 @@ impl Edge {
 
 impl Handler for Edge {
     /// Takes no shortcut, so tests can compare [`begin`](Self::begin) with it.
-    async fn handle(&self, ClientRequest { head, body, arrived }: ClientRequest) -> ClientResponse {
-        match receive::begin(&self.0, Request::from(&head), arrived, false) {
-            Begun::Answered(response) => response.into(),
-            Begun::Waits(resume) => resume(body, head.interim).await.into(),
-        }
+    async fn handle(&self, request: ClientRequest) -> ClientResponse {
+        self.handle_as(request, Mode::Client).await
     }
 
     fn begin(&self, request: Request) -> Begun {
-        receive::begin(&self.0, request, Instant::now(), true)
+        receive::begin(&self.0, request, Instant::now(), true, Mode::Client)
     }
 }

@@ -27,7 +27,6 @@ use super::{
     compress,
     forward::CONDITIONS,
     hit::Declined,
-    peer,
     pipeline::{Delivery, Exchange, select},
     request::RequestContext,
     service::Services,
@@ -62,7 +61,7 @@ pub(super) async fn from_owner(ctx: &RequestContext, reason: FetchReason) -> Opt
     let Candidate::Owner(owner) = *plan.candidates.first()? else { return None };
     let mut sent = request.fields.clone();
     CONDITIONS.into_iter().for_each(|name| sent.remove(name));
-    sent.set(wire::SERVICE_FIELD, service.name.as_bytes());
+    sent.set(wire::SERVICE_FIELD, &service.name_for_peers);
     let lookup = FullLookup {
         is_https: request.scheme == Scheme::Https,
         authority: request.authority.clone(),
@@ -142,9 +141,8 @@ fn find(shared: &Arc<Shared>, services: &Services, lookup: FullLookup) -> Option
     // No stored response depends on the client's address.
     let (scheme, peer) = (if is_https { Scheme::Https } else { Scheme::Http }, SocketAddr::from(([0; 4], 0)));
     let mut request = Request::get(scheme, authority, target, wire::read_lines(&fields)?, peer);
-    let (service, None) = select::route(services, &request)? else { return None };
-    peer::is_meant(service, &mut request).then_some(())?;
-    let key = select::key(service, &mut request);
+    let (service, None) = select::for_peer(shared, services, &mut request)? else { return None };
+    let (service, key) = (&*service, select::key(&service, &request, &request.target));
     let (trust, now) = (shared.trust(service), shared.clock.now_ms());
     let held = shared.store.held(&key.key)?;
     let mut hit = match Exchange::new(shared, service, &request, &key).hit(&held, trust, now) {

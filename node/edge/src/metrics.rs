@@ -1,5 +1,7 @@
 //! Metrics of client requests, of services, and of fetches between nodes.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use super::{
     Edge,
     cache_result::{Outcome, Path},
@@ -8,6 +10,8 @@ use super::{
 };
 use starling_base::metrics::{By, Collector, Counter, Histogram, Scrape, counters, expose};
 
+/// At most so many rules have a series.
+const RULE_SERIES_MAX: usize = 2_000;
 const CLASSES: [(&str, usize); 5] = [("1xx", 1), ("2xx", 2), ("3xx", 3), ("4xx", 4), ("5xx", 5)];
 
 counters! {
@@ -97,9 +101,24 @@ impl Collector for Edge {
             out.with_label("service", name, |out| expose_service(counters, out));
         }
         let in_maintenance = services.iter().filter(|service| service.settings.maintenance).count();
+        let overload = &self.0.overload;
         expose! { out;
-        /// Services with `maintenance = true`.
-        gauge starling_services_in_maintenance = in_maintenance;
+            /// Services with `maintenance = true`.
+            gauge starling_services_in_maintenance = in_maintenance;
+            /// Client requests that wait for a response from a peer or an origin, without those that share a fetch.
+            gauge starling_misses_in_flight = overload.misses.load(Relaxed);
+            /// How near the node is to [refusing all misses](protection.md#overload), from 0 to 1.
+            gauge starling_overload_ratio = overload.level();
+            /// Misses that were refused because the node or an origin's queue was overloaded.
+            counter starling_misses_shed_total = &overload.shed;
+        }
+        let all =
+            services.rule_sets().flat_map(|(service, set)| set.matches().map(move |rule| (service, rule)));
+        for (service, (rule, matches)) in all.filter(|(_, (_, matches))| *matches > 0).take(RULE_SERIES_MAX) {
+            expose! { out;
+                /// Requests that a rule has matched since its service last changed. The service `*` has the rules for all.
+                counter starling_rule_matches_total = [(&[("service", service), ("rule", rule.name())][..], matches)];
+            }
         }
         for service in services.iter().flat_map(|service| service.with_routes()) {
             out.with_label("service", &service.name, |out| match &service.route {

@@ -23,6 +23,7 @@ use super::{
     cache_result::{CacheResult, Outcome},
     fill,
     forward::{self, Forward},
+    pipeline::select,
     request::RequestContext,
     synthetic::Synthetic,
     types::RequestBody,
@@ -130,6 +131,7 @@ async fn ask(ctx: &RequestContext, body: Option<RequestBody>, forward: Forward) 
 fn is_keyed_whole(ctx: &RequestContext) -> bool {
     let target = &ctx.request.target;
     key::keyed_target(target, &ctx.service.settings.key) == *target
+        && !ctx.request.fields.has(crate::rules::TARGET)
         && !forward::overrides_method(&ctx.request.fields)
 }
 
@@ -180,14 +182,7 @@ async fn invalidate(ctx: &RequestContext, reply: &Reply) {
         &reply.headers,
     );
     for target in targets {
-        let key = key::primary_key(
-            &ctx.service.name,
-            ctx.request.scheme.as_str(),
-            &ctx.request.authority,
-            &target,
-            &ctx.request.fields,
-            &ctx.service.settings.key,
-        );
+        let key = select::key(&ctx.service, &ctx.request, &target);
         ctx.shared.fills.invalidate(&key.key);
         if let Some(mesh) = &ctx.shared.mesh {
             mesh.note_change(key.key, ctx.shared.clock.now_ms());

@@ -41,7 +41,6 @@ use super::{
     recorder::PeerRecord,
     request::{End, RequestContext},
     respond::{self, Unreadable},
-    service::Service,
     stream::{FillingReader, Refill},
     types::{BodyError, Request, Scheme},
     upstream::{Reply, Requester},
@@ -170,9 +169,8 @@ async fn reply(
     let Fetch { request, hop, stored_only, until, versions, trace: request_id, .. } = fetch;
     let arrived_ms = shared.clock.now_ms();
     let mut request = request_of(request).ok_or(Refusal::NotServed)?;
-    let routed = select::route(&shared.services.load(), &request)
-        .map(|(service, bypass)| (Arc::clone(service), bypass));
-    let routed = routed.filter(|(service, _)| is_meant(service, &mut request));
+    let routed = select::for_peer(shared, &shared.services.load(), &mut request)
+        .map(|(service, bypass)| (service.into_owned(), bypass));
     let routed = routed.ok_or(Refusal::NotServed)?;
     if hop == Hop::Client {
         // Fetches may only come from a lower hop.
@@ -186,7 +184,7 @@ async fn reply(
         .trace_context(&request)
         .and_then(|headers| shared.recorder.tracer.follow(request_id, &headers));
     let requester = Requester { hop, node: Some(from), versions: Some(Arc::new(versions)), request_id, span };
-    let key = select::key(&routed.0, &mut request);
+    let key = select::key(&routed.0, &request, &request.target);
     let mut ctx = RequestContext::new(Arc::clone(shared), routed, request, key, requester);
     let mut step = ctx.first_step();
     ctx.until = until;
@@ -218,14 +216,6 @@ async fn reply(
             }
         }
     }
-}
-
-/// Whether the peer means this service, which need not be so while the nodes' files differ. It removes the field that
-/// says so. An earlier release sends none.
-pub(super) fn is_meant(service: &Service, request: &mut Request) -> bool {
-    let is_meant = request.fields.get(wire::SERVICE_FIELD).is_none_or(|name| name == service.name.as_bytes());
-    request.fields.remove(wire::SERVICE_FIELD);
-    is_meant
 }
 
 /// The request behind a fetch, if it is one that peers may make.

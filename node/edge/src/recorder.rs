@@ -85,7 +85,7 @@ impl Recorder {
         service: &Service,
         mut request: origin::Request,
     ) -> Result<origin::Response, FetchError> {
-        let is_edited = |name: &str| service.settings.request_headers.iter().any(|edit| edit.name() == name);
+        let is_edited = |name: &str| service.settings.origin_edits.iter().any(|edit| edit.name() == name);
         if !is_edited(STARLING_REQUEST_ID.as_str()) {
             request.headers.insert(STARLING_REQUEST_ID, requester.request_id.into());
         }

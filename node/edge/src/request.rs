@@ -13,6 +13,7 @@
 //! Each arrow is one step, and any step may end in a `Synthetic` error. `retry` happens, at most [`LOOKUPS_MAX`]
 //! times, when a collapsed fetch returns an object that this request cannot use (another variant, or purged meanwhile).
 
+mod admission;
 mod as_sent;
 mod fetch;
 
@@ -49,6 +50,7 @@ use super::{
         select::{self, Bypass},
     },
     request_log::Labels,
+    rules,
     service::Service,
     stream::Refill,
     synthetic::Synthetic,
@@ -113,6 +115,10 @@ pub struct RequestContext {
     pub until: Option<u64>,
     /// Fetched response fields that are for this client only, such as `Set-Cookie`.
     pub own: HeaderMap,
+    /// The result of the rules of a client's request.
+    pub decision: rules::Decision,
+    /// The request need not pass [`Self::admit`] any more. A peer's has passed it at the client's node.
+    is_admitted: bool,
     /// The request as the origin sees it, built lazily.
     forwarded: OnceLock<Arc<Forward>>,
     /// See [`select::directives`].
@@ -135,6 +141,8 @@ impl RequestContext {
     ) -> Self {
         Self {
             directives: select::directives(&service, &request),
+            is_admitted: requester.hop != starling_proto::ring::Hop::Client,
+            decision: rules::Decision::default(),
             shared,
             service,
             key: Arc::new(key),
@@ -162,7 +170,19 @@ impl RequestContext {
     /// Takes steps until the request can be answered. Rare steps with large futures are boxed, so that the future of every
     /// request stays small.
     pub async fn run(&mut self, mut step: Step, body: &mut Option<RequestBody>) -> End {
+        let mut admitted = None;
         loop {
+            if !self.is_admitted && step.leaves_cache() {
+                match self.admit(&step).await {
+                    Ok(place) => admitted = place,
+                    Err(refusal) => return End::Synthetic(*refusal),
+                }
+            }
+            if let Some((admitted, status)) =
+                step.status().and_then(|status| Some((admitted.take()?, status)))
+            {
+                admitted.end(&self.service, status);
+            }
             step = match step {
                 Step::Lookup => self.lookup().await,
                 Step::Evaluate(object) => self.evaluate(object),

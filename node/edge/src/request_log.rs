@@ -57,7 +57,7 @@ impl RequestLog {
         }))
     }
 
-    pub(super) fn sampler(&self) -> &Sampler {
+    pub(crate) fn sampler(&self) -> &Sampler {
         &self.shared.sampler
     }
 
@@ -71,6 +71,24 @@ impl RequestLog {
 }
 
 impl LogEntry {
+    /// Names the rule of the request, if the request is logged.
+    #[inline]
+    pub fn note_rule(&mut self, name: impl FnOnce() -> Option<String>) {
+        if let Some(record) = self.record() {
+            record.rule.set(name());
+        }
+    }
+
+    /// Replaces the target, which had a signature.
+    pub fn note_target(&mut self, target: &str) {
+        self.record().into_iter().for_each(|record| record.path.set(Some(target)));
+    }
+
+    #[inline]
+    fn record(&mut self) -> Option<&mut Record> {
+        self.0.as_mut()?.seen.as_deref_mut()
+    }
+
     /// Records the cache result. The front closes the entry when the response ends.
     pub fn decided(
         mut self,

@@ -1,32 +1,19 @@
 //! Routes: overrides of a service's settings by path or scheme.
 //!
-//! A route acts as a separate service with the same hosts, name and cache key, so other code need not know of it.
-//! Objects belong to the service, so a purge finds them whichever route fetched them.
+//! A route compiles to a rule. Objects belong to the service, so a purge finds them whichever route fetched them.
 
-use std::fmt::{self, Write};
+use std::fmt;
 
-use http::{HeaderValue, StatusCode, header};
-use percent_encoding::{AsciiSet, utf8_percent_encode};
+use http::StatusCode;
 use regex::{Regex, RegexBuilder};
 use starling_origin::PoolSettings;
-use starling_proto::settings::{Format, Section, formats};
-use starling_proto::{
-    Authority,
-    cache::{
-        key::NO_URI,
-        path::{self, Reading},
-        policy::TtlOverride,
-    },
-};
+use starling_proto::settings::{Field, Format, Section, formats};
+use starling_rules::template::Template;
 
 use super::{
-    settings::{BypassRule, EditKeys, HeaderEdit, ServiceSettings},
-    synthetic::Synthetic,
-    types::{Request, Scheme},
+    settings::{EditKeys, HeaderEdit},
+    types::Scheme,
 };
-
-/// Characters that must be escaped in a path.
-const NO_PATH: &AsciiSet = &NO_URI.add(b'#').add(b'%').add(b'?');
 
 /// A compiled pattern may be this large.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
@@ -91,9 +78,7 @@ starling_proto::settings! {
         /// `{query}`, `{uri}` (path and query), and `{1}` to `{9}` (the groups of `path_pattern`).
         redirect: Option<String> = text().optional(),
         /// The redirect has this status: 301, 302, 303, 307 or 308.
-        redirect_status: StatusCode = parsed::<StatusCode>("a status")
-            .rule("a redirect has 301, 302, 303, 307 or 308", |status| matches!(status.as_u16(), 301..=303 | 307 | 308))
-            .default(301),
+        redirect_status: StatusCode = redirect_status(),
     }
 }
 
@@ -117,21 +102,6 @@ pub struct Redirect {
     pub pattern: Option<Pattern>,
 }
 
-impl Matcher {
-    /// Whether the conditions hold for a [resolved](path::resolved) path.
-    pub fn matches(&self, path: &str, scheme: Scheme) -> bool {
-        self.matches_reading(Reading::of_resolved(path), scheme)
-    }
-
-    pub(super) fn matches_reading(&self, path: Reading<'_>, scheme: Scheme) -> bool {
-        self.scheme.is_none_or(|wanted| wanted == scheme)
-            && self.path.as_ref().is_none_or(|wanted| path.is(wanted))
-            && self.path_prefix.as_ref().is_none_or(|prefix| path.starts_with(prefix))
-            && (self.path_endings.is_empty() || self.path_endings.iter().any(|ending| path.ends_with(ending)))
-            && self.path_pattern.as_ref().is_none_or(|pattern| pattern.0.is_match(path.path()))
-    }
-}
-
 /// A human-readable description of the conditions.
 impl fmt::Display for Matcher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -143,6 +113,14 @@ impl fmt::Display for Matcher {
         parts.extend(self.path_pattern.as_ref().map(|pattern| format!("~{}", pattern.0.as_str())));
         f.write_str(&parts.join(" "))
     }
+}
+
+pub(crate) fn redirect_status() -> Field<StatusCode> {
+    formats::parsed::<StatusCode>("a status")
+        .rule("a redirect has 301, 302, 303, 307 or 308", |status| {
+            matches!(status.as_u16(), 301..=303 | 307 | 308)
+        })
+        .default(301)
 }
 
 fn bare_path() -> Format<String> {
@@ -182,32 +160,6 @@ impl Route {
         let message = "a redirect fetches nothing: leave out `origins`, `bypass` and `ttl_ms`";
         section.ensure(self.pool.is_none() && !self.bypass && self.ttl_ms.is_none(), "redirect", message);
     }
-
-    /// The service's settings, as they are for the requests of this route.
-    pub fn settings(&self, service: &ServiceSettings) -> ServiceSettings {
-        let mut settings = ServiceSettings { routes: Vec::new(), ..service.clone() };
-        if let Some(pool) = &self.pool {
-            settings.pool = pool.clone();
-            settings.bucket = None;
-        }
-        if self.bypass {
-            settings.bypass = vec![BypassRule::for_all()];
-        }
-        if let Some(ttl_ms) = self.ttl_ms {
-            let spares_visitors = !self.matcher.path_endings.is_empty();
-            let line = TtlOverride {
-                ttl_ms,
-                ignore_no_cache: self.ignore_no_cache,
-                spares_visitors,
-                ..TtlOverride::default()
-            };
-            settings.policy.ttl_override.insert(0, line);
-        }
-        settings.redirect.clone_from(&self.redirect);
-        settings.request_headers.extend(self.request_headers.iter().cloned());
-        settings.response_headers.extend(self.response_headers.iter().cloned());
-        settings
-    }
 }
 
 impl Redirect {
@@ -237,53 +189,16 @@ impl Redirect {
         }
     }
 
-    pub(super) fn respond(&self, request: &Request) -> Synthetic {
-        let location = self.location(request);
-        let mut answer = Synthetic::new(self.status, "redirect", format!("the resource is at {location}"));
-        if let Ok(location) = HeaderValue::from_str(&location) {
-            answer.headers.insert(header::LOCATION, location);
-        }
-        answer
-    }
-
-    fn location(&self, request: &Request) -> String {
-        let (path, query) = match request.target.split_once('?') {
-            Some((path, query)) => (path, Some(query)),
-            None => (&*request.target, None),
-        };
-        let compared = self.pattern.as_ref().map(|_| path::resolved(path));
-        let groups = self.pattern.as_ref().zip(compared.as_ref()).and_then(|(p, path)| p.0.captures(path));
-        let mut location = String::with_capacity(self.to.len() + request.target.len());
-        let mut rest = &*self.to;
-        while let Some((before, after)) = rest.split_once('{') {
-            location.push_str(before);
-            let (word, after) = after.split_once('}').unwrap_or((after, ""));
-            rest = after;
-            match word {
-                "host" => location.push_str(Authority::split(&request.authority).host()),
-                "path" => location.push_str(path),
-                "query" => location.push_str(query.unwrap_or_default()),
-                "uri" => location.push_str(&request.target),
-                group => {
-                    let group = group.parse().ok().and_then(|group| groups.as_ref()?.get(group));
-                    // The group comes from a decoded path. Writing to a string cannot fail.
-                    let encoded = group.map(|group| utf8_percent_encode(group.as_str(), NO_PATH));
-                    let _ = encoded.map_or(Ok(()), |encoded| write!(location, "{encoded}"));
-                }
-            }
-        }
-        location.push_str(rest);
-        // A path of two slashes would name another host.
-        match location.starts_with("//") {
-            true => format!("/{}", location.trim_start_matches('/')),
-            false => location,
-        }
+    pub(crate) fn template(&self) -> Result<Template, String> {
+        Template::parse(&self.to, self.pattern.as_ref().map(|pattern| pattern.0.as_str()))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::Request;
+    use starling_proto::cache::path;
 
     fn pattern(text: &str) -> Option<Pattern> {
         Some(Pattern(Regex::new(text).expect("a pattern")))
@@ -320,7 +235,12 @@ mod tests {
         assert_eq!(Redirect::check(to, pattern.as_ref()), Ok(()), "{to}");
         let (host, peer) = ("www.example.org:8080".to_owned(), ([127, 0, 0, 1], 9).into());
         let request = Request::get(Scheme::Http, host, target.to_owned(), Default::default(), peer);
-        Redirect { to: to.to_owned(), status: StatusCode::MOVED_PERMANENTLY, pattern }.location(&request)
+        Redirect { to: to.to_owned(), status: StatusCode::MOVED_PERMANENTLY, pattern }
+            .respond(&request)
+            .headers["location"]
+            .to_str()
+            .unwrap()
+            .to_owned()
     }
 
     #[test]

@@ -13,6 +13,8 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use starling_proto::FieldList;
+use starling_rules::geo;
 
 use super::{
     cache_result::{CacheResult, Outcome},
@@ -55,6 +57,7 @@ pub struct Samples {
 pub(super) struct Sampler {
     requests: Stream,
     misses: Stream,
+    places: Stream,
     errors: Mutex<VecDeque<ErrorSample>>,
 }
 
@@ -89,6 +92,21 @@ impl Sampler {
         }
     }
 
+    /// Notes the place of a client.
+    #[inline]
+    pub fn observe_place(&self, service: &Arc<str>, fields: &FieldList) {
+        let Some(country) = fields.get(geo::COUNTRY) else { return };
+        if let Some(weight) = self.places.pick() {
+            let place = [country, b" ", fields.get(geo::ASN).unwrap_or_default()].concat();
+            self.places.keep(Sample::new(service, &String::from_utf8_lossy(&place), weight));
+        }
+    }
+
+    /// Each sample has the country, a space and the AS number in place of a URL.
+    pub fn take_places(&self) -> Vec<Sample> {
+        self.places.take()
+    }
+
     pub fn take(&self) -> Samples {
         let errors = std::mem::take(&mut *self.errors.lock());
         Samples { requests: self.requests.take(), misses: self.misses.take(), errors }
@@ -97,10 +115,15 @@ impl Sampler {
 
 impl Stream {
     fn offer(&self, service: &Arc<str>, url: &str) {
-        let mask = self.mask.load(Relaxed);
-        if random() & mask == 0 && !url.is_empty() {
-            self.keep(Sample::new(service, url, u64::from(mask) + 1));
+        if let Some(weight) = self.pick().filter(|_| !url.is_empty()) {
+            self.keep(Sample::new(service, url, weight));
         }
+    }
+
+    /// The weight of this request, if it is sampled.
+    fn pick(&self) -> Option<u64> {
+        let mask = self.mask.load(Relaxed);
+        (random() & mask == 0).then(|| u64::from(mask) + 1)
     }
 
     #[cold]

@@ -3,23 +3,19 @@
 //! The table is immutable. The edge swaps in a new one that shares the unchanged services. A request keeps the service
 //! it started with.
 
-use std::{
-    borrow::Cow,
-    sync::{Arc, OnceLock},
-};
+use std::{collections::HashSet, sync::Arc};
 
 use starling_origin::{Pool, PoolError, PoolSettings};
-use starling_proto::{
-    Authority, CowMap,
-    cache::path::{self, Reading, Readings},
-};
+use starling_proto::{Authority, CowMap};
 
 use super::{
     pipeline::Pipeline,
-    routes::Route,
+    rules::{
+        ALL, Rule, RuleSet, Rules, Source, implied,
+        overrides::{Derived, Part},
+    },
     service_counters::{CounterSlot, OTHERS, SERVICES_MAX, ServiceCounters},
     settings::ServiceSettings,
-    types::Request,
 };
 
 /// A running service: its settings and origin pool.
@@ -32,14 +28,16 @@ pub struct Service {
     #[doc(hidden)]
     pub is_plain: bool,
     pub(super) pipeline: Pipeline,
-    /// A description of the route; `None` for the base service.
+    /// The route or rule that chose its origins; `None` if they are the service's own.
     pub route: Option<String>,
     /// Where its requests are counted.
     pub(super) counted: CounterSlot,
-    /// The derived service for each of `settings.routes`.
-    routes: Vec<Arc<Service>>,
-    /// This route without its `ttl_ms`. It is made at the first path that needs it.
-    without_lifetime: OnceLock<Arc<Service>>,
+    pub(super) rules: Arc<Rules>,
+    /// How a request to a peer names this service and the rules that derived it.
+    pub(super) name_for_peers: String,
+    pub(super) derived: Derived,
+    /// A derived service for each further pool of origins.
+    pub(super) routes: Vec<Arc<Service>>,
 }
 
 /// All services of the node, by host.
@@ -51,6 +49,8 @@ pub struct Services {
     /// By the part behind `*.`, dot included.
     wildcard: CowMap<Arc<Service>>,
     catch_all: Option<Arc<Service>>,
+    /// The rules for all services, and the settings that they come from.
+    shared: (Arc<RuleSet>, Option<Arc<ServiceSettings>>),
     /// Where those are counted that have no counters of their own.
     others: CounterSlot,
     /// The number of services with their own counters.
@@ -72,6 +72,9 @@ pub enum ServicesError {
     /// The origins of a service cannot be used.
     #[error("service `{service}`: {source}")]
     Pool { service: String, source: PoolError },
+    /// A route or a bypass rule cannot be compiled.
+    #[error("service `{service}`: {why}")]
+    Rule { service: String, why: String },
 }
 
 impl ServicesError {
@@ -79,7 +82,7 @@ impl ServicesError {
     pub fn service(&self) -> &str {
         match self {
             Self::HostTwice { second, .. } => second,
-            Self::Pool { service, .. } => service,
+            Self::Pool { service, .. } | Self::Rule { service, .. } => service,
         }
     }
 }
@@ -87,7 +90,7 @@ impl ServicesError {
 impl Service {
     /// Whether a service can be set up with these settings.
     pub fn check(settings: ServiceSettings) -> Result<(), ServicesError> {
-        Self::set_up(Arc::new(settings), None, CounterSlot::default()).map(drop)
+        Services::build(vec![settings]).map(drop)
     }
 
     /// Creates the origin pools without connecting. Reuses matching pools from `known`.
@@ -95,77 +98,70 @@ impl Service {
         settings: Arc<ServiceSettings>,
         known: Option<&Self>,
         counted: CounterSlot,
+        shared: &Arc<RuleSet>,
     ) -> Result<Self, ServicesError> {
-        let name: Arc<str> = settings.name.as_str().into();
-        let pool = |wanted: &PoolSettings, kept: Option<&Self>| match kept {
-            Some(kept) if kept.settings.pool == *wanted => Ok(kept.pool.clone()),
-            _ => Pool::new(wanted.clone())
-                .map_err(|source| ServicesError::Pool { service: name.to_string(), source }),
+        let failed = |source| ServicesError::Pool { service: settings.name.clone(), source };
+        let own = match known {
+            Some(known) if known.settings.pool == settings.pool => known.pool.clone(),
+            _ => Pool::new(settings.pool.clone()).map_err(failed)?,
         };
-        let own = pool(&settings.pool, known)?;
-        let mut service = Self::new(Arc::clone(&settings), Arc::clone(&name), own, None, counted);
-        for route in &settings.routes {
-            let mut known_routes =
-                known.into_iter().flat_map(|known| known.settings.routes.iter().zip(&known.routes));
-            let kept = known_routes.find(|(known, _)| known.matcher == route.matcher);
-            let pool = match &route.pool {
-                Some(wanted) => pool(wanted, kept.map(|(_, service)| &**service))?,
-                None => service.pool.clone(),
-            };
-            service.routes.push(service.derive(route, pool));
+        // Written rules share equal pools. A route has its own, which its metrics name.
+        let mut written = vec![(settings.pool.clone(), own.clone())];
+        let pool = |rule: &Rule, wanted: &PoolSettings| {
+            let is_route = rule.source == Source::Route;
+            if let Some((_, pool)) = written.iter().find(|(settings, _)| !is_route && settings == wanted) {
+                return Ok(pool.clone());
+            }
+            let mut earlier = known.into_iter().flat_map(|known| &known.routes);
+            let same = earlier.find(|one| {
+                one.settings.pool == *wanted && (!is_route || one.route.as_deref() == Some(rule.name()))
+            });
+            let pool = same.map_or_else(|| Pool::new(wanted.clone()), |same| Ok(same.pool.clone()))?;
+            written.push((wanted.clone(), pool.clone()));
+            Ok(pool)
+        };
+        let rules = implied::all(&settings)
+            .map_err(|why| ServicesError::Rule { service: settings.name.clone(), why })?;
+        let rules =
+            Rules::new(Arc::clone(shared), RuleSet::compile(&settings.name, rules, pool).map_err(failed)?);
+        let mut service = Self::new(settings, own, Arc::new(rules), counted);
+        for (position, compiled) in Arc::clone(&service.rules).iter() {
+            if compiled
+                .pool
+                .as_ref()
+                .is_some_and(|pool| !service.with_routes().any(|known| known.pool.is(pool)))
+            {
+                service.routes.push(service.derive(&[Part { position, is_lifetime: false }]));
+            }
         }
         service.with_routes().for_each(|route| route.pool.count_in(&service.counted.counters.origin));
         Ok(service)
     }
 
-    fn new(
+    pub(super) fn new(
         settings: Arc<ServiceSettings>,
-        name: Arc<str>,
         pool: Pool,
-        route: Option<String>,
+        rules: Arc<Rules>,
         counted: CounterSlot,
     ) -> Self {
-        let (pipeline, routes, without_lifetime) =
-            (Pipeline::compile(&settings), Vec::new(), OnceLock::new());
-        Self { settings, name, pool, is_plain: true, pipeline, route, counted, routes, without_lifetime }
-    }
-
-    fn derive(&self, route: &Route, pool: Pool) -> Arc<Self> {
-        let (settings, description) = (Arc::new(route.settings(&self.settings)), route.matcher.to_string());
-        Arc::new(Self::new(settings, Arc::clone(&self.name), pool, Some(description), self.counted.clone()))
-    }
-
-    /// The derived service of the route that matches the request, and whether another route's bypass applies.
-    ///
-    /// The resolved path chooses the route. If an origin may read the path as one of another route, the chosen route's
-    /// lifetime does not apply, and the other route's bypass does.
-    pub(super) fn route_for(&self, request: &Request, readings: &Readings<'_>) -> (Option<&Arc<Self>>, bool) {
-        let routes = &self.settings.routes;
-        if routes.is_empty() {
-            return (None, false);
+        Self {
+            name: settings.name.as_str().into(),
+            name_for_peers: [&*settings.name, if rules.has_written { ";" } else { "" }].concat(),
+            pipeline: Pipeline::compile(&settings),
+            settings,
+            pool,
+            is_plain: true,
+            route: None,
+            counted,
+            rules,
+            derived: Derived::default(),
+            routes: Vec::new(),
         }
-        let select = |path: Reading<'_>| {
-            routes.iter().position(|route| route.matcher.matches_reading(path, request.scheme))
-        };
-        let resolved = readings.only().map_or_else(|| path::resolved(&request.target).into(), Cow::Borrowed);
-        let resolved = Reading::of_resolved(&resolved);
-        let chosen = select(resolved);
-        if readings.all(|path| path.is_read_as(resolved) || select(path) == chosen) {
-            return (chosen.map(|index| &self.routes[index]), false);
-        }
-        let cautious = chosen.map(|index| {
-            let (derived, route) = (&self.routes[index], &routes[index]);
-            derived
-                .without_lifetime
-                .get_or_init(|| self.derive(&Route { ttl_ms: None, ..route.clone() }, derived.pool.clone()))
-        });
-        (cautious, readings.any(|path| select(path).is_some_and(|index| routes[index].bypass)))
     }
 
     /// Itself, and its routes that have origins of their own.
     pub fn with_routes(&self) -> impl Iterator<Item = &Self> {
-        let routes = self.routes.iter().map(Arc::as_ref);
-        std::iter::once(self).chain(routes.filter(|route| !route.pool.is(&self.pool)))
+        std::iter::once(self).chain(self.routes.iter().map(Arc::as_ref))
     }
 }
 
@@ -179,14 +175,26 @@ impl Services {
     /// Returns a table with `replaced` removed and `wanted` added, and any errors. Other services cost nothing. A
     /// service that claims a taken host is left out. One that cannot be set up stays as it was.
     ///
-    /// An unchanged service is reused. A changed one keeps its connections and origin health if its pool settings are
+    /// Settings with the name [`ALL`] hold the rules for all services. An unchanged service is reused. A changed one keeps its connections and origin health if its pool settings are
     /// the same.
     pub fn update(
         &self,
         replaced: &[String],
-        wanted: Vec<Arc<ServiceSettings>>,
+        mut wanted: Vec<Arc<ServiceSettings>>,
     ) -> (Self, Vec<ServicesError>) {
         let (mut services, mut errors) = (self.clone(), Vec::new());
+        let shared = wanted.extract_if(.., |settings| settings.name == ALL).last();
+        if shared != self.shared.1 && (shared.is_some() || replaced.iter().any(|name| name == ALL)) {
+            let rules = shared.iter().flat_map(|settings| settings.rules.iter().cloned());
+            match RuleSet::compile(ALL, rules, |_, pool| Pool::new(pool.clone())) {
+                Ok(set) => services.shared = (Arc::new(set), shared),
+                Err(source) => errors.push(ServicesError::Pool { service: ALL.to_owned(), source }),
+            }
+            let named: HashSet<_> =
+                replaced.iter().chain(wanted.iter().map(|settings| &settings.name)).cloned().collect();
+            let others = self.iter().filter(|service| !named.contains(&service.settings.name));
+            wanted.splice(..0, others.map(|service| Arc::clone(&service.settings)));
+        }
         let names = || wanted.iter().map(|settings| &settings.name);
         replaced.iter().chain(names()).for_each(|name| services.remove(name));
         let returning =
@@ -195,7 +203,11 @@ impl Services {
         for settings in wanted {
             let known = self.by_name(&settings.name);
             let service = match known {
-                Some(known) if known.settings == settings => Ok(Arc::clone(known)),
+                Some(known)
+                    if known.settings == settings && Arc::ptr_eq(&known.rules.shared, &services.shared.0) =>
+                {
+                    Ok(Arc::clone(known))
+                }
                 known => {
                     let counted = match known {
                         Some(known) if !known.counted.is_shared => known.counted.clone(),
@@ -205,7 +217,8 @@ impl Services {
                         }
                         _ => services.others.clone(),
                     };
-                    Service::set_up(settings, known.map(|known| &**known), counted).map(Arc::new)
+                    Service::set_up(settings, known.map(|known| &**known), counted, &services.shared.0)
+                        .map(Arc::new)
                 }
             };
             let service = match (service, known) {
@@ -278,6 +291,10 @@ impl Services {
         self.all.get(name)
     }
 
+    pub(crate) fn shared_rules(&self) -> &RuleSet {
+        &self.shared.0
+    }
+
     /// All services in no order.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Service>> {
         self.all.values()
@@ -308,6 +325,7 @@ impl Default for Services {
             wildcard: CowMap::default(),
             counted_alone: 0,
             catch_all: None,
+            shared: Default::default(),
             others: CounterSlot { is_shared: true, ..CounterSlot::default() },
         }
     }

@@ -29,6 +29,7 @@ pub struct ServiceCounters {
     body_bytes: Counter,
     /// The load on its origins since the analytics took it.
     pub(super) origin: UsageMeter,
+    pub(super) strain: crate::overload::Strain,
     /// It is allocated at the first request, so that an idle service costs little.
     unreported: OnceLock<Box<Unreported>>,
 }

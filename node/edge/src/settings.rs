@@ -1,5 +1,7 @@
 //! The keys of `[[services]]`.
 
+use std::sync::Arc;
+
 use http::{HeaderName, HeaderValue};
 use ipnet::IpNet;
 use starling_bucket::BucketSettings;
@@ -14,10 +16,11 @@ use starling_proto::{
 use super::{
     pipeline::error_page::ErrorPage,
     routes::{Redirect, Route},
+    rules::{ALL, Edit, PRESETS, Rule},
 };
 
 /// These fields belong to one connection or to the framing, which an edit could only break.
-const FRAMING: [&str; 7] =
+pub const FRAMING: [&str; 7] =
     ["connection", "content-length", "host", "keep-alive", "te", "transfer-encoding", "upgrade"];
 
 starling_proto::settings! {
@@ -42,6 +45,9 @@ starling_proto::settings! {
         response_headers: Vec<HeaderEdit> = tables_of(EditKeys::build),
         compression: CompressionSettings = table(),
         routes: Vec<Route> = tables(),
+        rules: Arc<[Arc<Rule>]> = Rule::list(),
+        /// The service gets the [rules for this application](rules.md#presets), after its own.
+        preset: Option<&'static str> = choice(&PRESETS.map(|(name, _)| (name, name))).optional(),
         error_pages: Vec<ErrorPage> = tables(),
         /// The node answers all visitors with 503 and its error page. Purges and certificate orders still work.
         maintenance: bool = boolean().default(false),
@@ -72,8 +78,14 @@ starling_proto::settings! {
         debug: bool = boolean().default(false),
         /// The service comes from `--origin`. The mesh may then redefine it, but not delete it.
         is_given: bool = internal(|| false),
-        /// A route sets this to redirect all its requests.
+        /// Only the released [`Route::settings`] sets this.
         redirect: Option<Redirect> = internal(|| None),
+        /// The rules of `preset`, which the reader of the configuration fills in.
+        preset_rules: Arc<[Arc<Rule>]> = internal(Arc::default),
+        /// The edits of the request to the origin that a request's rules ask for.
+        origin_edits: Vec<Edit> = internal(Vec::new),
+        /// The tags that they add.
+        tags: Vec<String> = internal(Vec::new),
     }
     then Self::check;
 
@@ -93,7 +105,7 @@ starling_proto::settings! {
 
     /// The written form of a [`HeaderEdit`].
     #[derive(Debug)]
-    pub(super) struct EditKeys {
+    pub(crate) struct EditKeys {
         /// The edit replaces all fields of this name.
         set: Option<HeaderName> = editable().optional(),
         /// The edit adds a field of this name.
@@ -150,6 +162,11 @@ impl ServiceSettings {
         Self { name: name.to_owned(), hosts: vec!["*".to_owned()], pool, ..Self::default() }
     }
 
+    /// The rules for all services, in the form in which they are stored and replaced like a service.
+    pub fn of_shared_rules(rules: Arc<[Arc<Rule>]>) -> Self {
+        Self { name: ALL.to_owned(), rules, ..Self::default() }
+    }
+
     fn check(&mut self, section: &Section<'_>) {
         let has_hosts = section.at("hosts").items().next().is_some();
         section.ensure(has_hosts, "hosts", "the list is empty, so no request would come here");
@@ -173,7 +190,7 @@ impl HeaderEdit {
 }
 
 impl EditKeys {
-    pub(super) fn build(self, section: &Section<'_>) -> Option<HeaderEdit> {
+    pub(crate) fn build(self, section: &Section<'_>) -> Option<HeaderEdit> {
         if ["set", "add", "remove"].into_iter().filter(|key| section.is_set(key)).count() != 1 {
             let message = "an edit is exactly one of `set`, `add` and `remove`, with the name of a field";
             section.problem("set", message);
@@ -191,10 +208,6 @@ impl EditKeys {
 }
 
 impl BypassRule {
-    pub(super) fn for_all() -> Self {
-        Self { path_prefix: Some("/".to_owned()), ..Self::default() }
-    }
-
     fn check(&mut self, section: &Section<'_>) {
         section.needs(
             "header_value",

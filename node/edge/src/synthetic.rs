@@ -18,6 +18,8 @@ pub struct Synthetic {
     pub headers: HeaderMap,
     /// One human-readable line.
     pub text: String,
+    /// The whole body instead, which no error page replaces. `headers` has its type.
+    pub body: Option<Bytes>,
     pub result: CacheResult,
 }
 
@@ -26,7 +28,18 @@ impl Synthetic {
     pub fn new(status: StatusCode, reason: &'static str, text: impl Into<String>) -> Self {
         let mut result = CacheResult::new(super::cache_result::Outcome::Answered);
         result.detail = Some(reason);
-        Self { status, headers: HeaderMap::new(), text: text.into(), result }
+        Self { status, headers: HeaderMap::new(), text: text.into(), body: None, result }
+    }
+
+    pub(crate) fn redirect(status: StatusCode, location: &str) -> Self {
+        let mut answer = Self::new(status, "redirect", format!("the resource is at {location}"));
+        answer.headers.extend(HeaderValue::from_str(location).map(|location| (header::LOCATION, location)));
+        answer
+    }
+
+    pub(crate) fn retry_after(mut self, seconds: u64) -> Self {
+        self.headers.insert(header::RETRY_AFTER, seconds.into());
+        self
     }
 
     /// No origin could give the content (RFC 9110 sections 15.6.3 to 15.6.5).
@@ -44,11 +57,8 @@ impl Synthetic {
         } else {
             StatusCode::BAD_GATEWAY
         };
-        let mut answer = Self::new(status, error.as_str(), format!("origin: {}", error.as_str()));
-        if status == StatusCode::SERVICE_UNAVAILABLE {
-            answer.headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
-        }
-        answer
+        let answer = Self::new(status, error.as_str(), format!("origin: {}", error.as_str()));
+        if status == StatusCode::SERVICE_UNAVAILABLE { answer.retry_after(1) } else { answer }
     }
 
     /// The host requires HTTPS but has no certificate yet.
@@ -56,19 +66,23 @@ impl Synthetic {
         let text = format!(
             "{host} is served over HTTPS, and its certificate is still being ordered: try again soon"
         );
-        let mut answer = Self::new(StatusCode::SERVICE_UNAVAILABLE, "certificate-awaited", text);
-        answer.headers.insert(header::RETRY_AFTER, HeaderValue::from_static("10"));
-        answer
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "certificate-awaited", text).retry_after(10)
     }
 }
 
 impl From<Synthetic> for Delivery {
-    fn from(Synthetic { status, headers, text, result }: Synthetic) -> Self {
-        let (text, mut fields) =
-            (Bytes::from(format!("{} {text}\n", status.as_u16())), FieldList::from(&headers));
-        fields.add("content-type", "text/plain; charset=utf-8");
-        fields.add("cache-control", "no-store");
-        fields.set_number("content-length", text.len() as u64);
+    fn from(Synthetic { status, headers, text, body, mut result }: Synthetic) -> Self {
+        let mut fields = FieldList::from(&headers);
+        result.has_own_body = body.is_some();
+        let mut text = body.unwrap_or_else(|| {
+            fields.add("content-type", "text/plain; charset=utf-8");
+            format!("{} {text}\n", status.as_u16()).into()
+        });
+        fields.set("cache-control", "no-store");
+        match status {
+            StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED => text.clear(),
+            _ => fields.set_number("content-length", text.len() as u64),
+        }
         Self { status, fields, body: ClientBody::full(text), result, ttl_s: None }
     }
 }

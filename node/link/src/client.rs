@@ -393,5 +393,6 @@ fn protocol_of(call: &wire::Call) -> u8 {
         wire::Call::Lookups(_) => 4,
         wire::Call::FullLookups(_) => 5,
         wire::Call::Compare(..) | wire::Call::Catalog => 6,
+        wire::Call::Counts(_) => 7,
     }
 }

@@ -181,6 +181,16 @@ impl Pool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
+    /// How full the emptiest queue of its origins is.
+    pub fn queue_percent(&self) -> u64 {
+        self.0.members.iter().map(|member| member.queue.percent()).min().unwrap_or(0)
+    }
+
+    /// Whether one of its origins has no room for another request.
+    pub fn is_saturated(&self) -> bool {
+        self.0.members.iter().any(|member| member.queue.is_saturated())
+    }
+
     pub fn health(&self) -> Vec<OriginHealth> {
         let of = |member: &Arc<Member>| {
             let (healthy, found) = {

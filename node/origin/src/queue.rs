@@ -85,6 +85,16 @@ impl FairQueue {
         self.places_max - self.state.lock().free
     }
 
+    pub(super) fn percent(&self) -> u64 {
+        let state = self.state.lock();
+        (100 * state.waiting).checked_div(state.waiting_max).unwrap_or(0) as u64
+    }
+
+    pub(super) fn is_saturated(&self) -> bool {
+        let state = self.state.lock();
+        state.free == 0 || state.waiting > 0
+    }
+
     pub(super) fn waiting(&self) -> usize {
         self.state.lock().waiting
     }

@@ -71,6 +71,7 @@ impl Deps<'_> {
             alerts: Arc::new(move || telemetry.alerts()),
             buckets: core.buckets.clone(),
             records: core.records.clone(),
+            lists: Some(core.lists.clone()),
             roster: core.roster.clone(),
             routes: Arc::new(move || routes.report()),
             adverts: Arc::new(move || adverts.adverts()),
@@ -108,6 +109,7 @@ impl Deps<'_> {
             roster: core.roster.clone(),
             buckets: core.buckets.clone(),
             file: self.reconciler.of_file(),
+            lists: core.lists.clone(),
             are_services_settled: Box::new(self.reconciler.is_settled()),
             was_ready: false.into(),
         }

@@ -19,6 +19,7 @@ use crate::{
     health::{NodeStats, QueueDelay},
     identity::Identity,
     link::Link,
+    lists::Lists,
     mesh::{self, Mesh, Unstarted},
     purges::{self, Purges},
     records::Records,
@@ -53,6 +54,7 @@ pub struct Core {
     pub tokens: Tokens,
     pub buckets: Buckets,
     pub edge: Edge,
+    pub lists: Lists,
     /// An operator's drain and the shutdown both set this.
     pub draining: watch::Sender<bool>,
     /// The shutdown sets this once the routes are withdrawn.
@@ -102,7 +104,8 @@ impl Core {
         let records = Records::new(store.catalog(), identity.id, clock, purges.committer());
         let secret =
             config.front.secret.clone().or_else(|| tokens::default_secret(&identity, config.mesh.as_ref()));
-        let tokens = Tokens::new(config.admin.tokens.clone()).and(IssuedTokens::new(records.clone(), secret));
+        let tokens =
+            Tokens::new(config.admin.tokens.clone()).and(IssuedTokens::new(records.clone(), secret.clone()));
         let services_digest = watch::Sender::new(config.services_digest);
         let roster = mesh.as_ref().zip(config.mesh.as_ref()).map(|(mesh, settings)| {
             RosterManager::new(roster::Parts {
@@ -155,6 +158,8 @@ impl Core {
             mesh: parts_of_mesh,
             buckets: Some(buckets.clone()),
         });
+        edge.protect(&secret.unwrap_or_else(|| tokens::secret_of_members(&identity)), config.overload);
+        let lists = Lists::new(edge.clone(), records.clone(), identity.id, config.lists.clone());
         let (draining, ending) = Default::default();
         let core = Self {
             clock,
@@ -172,6 +177,7 @@ impl Core {
             tokens,
             buckets,
             edge,
+            lists,
             draining,
             ending,
             tasks,
@@ -245,6 +251,14 @@ impl Core {
             limits::forget_deletions(store, reconciler.of_file(), trust, self.clock, lifetime_max_ms);
         self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(forget));
         self.tasks.spawn(reconciler.run(self.edge.clone(), self.tasks.clone(), self.stop.child_token()));
+    }
+
+    pub(super) fn start_lists(&self, view: ReadView) {
+        let rank = move || {
+            let view = view();
+            view.members.range(..view.me).filter(|(_, member)| member.status.is_in_ring()).count()
+        };
+        self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(self.lists.clone().run(rank)));
     }
 
     pub(super) fn link(&self) -> Option<Link> {

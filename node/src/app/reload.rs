@@ -1,4 +1,4 @@
-//! Reloads services, certificates, the ticket, routes and routers, DNS zones, the receivers of logs, traces and alerts,
+//! Reloads services, rules, lists, certificates, the ticket, routes and routers, DNS zones, the receivers of logs, traces and alerts,
 //! and the file of the access log.
 //!
 //! The sources are read as at startup. An invalid configuration is reported and changes nothing.
@@ -29,6 +29,7 @@ pub type Started = (Sources, BTreeMap<&'static str, String>);
 pub struct Reload {
     sources: Option<Sources>,
     services: FileServices,
+    lists: crate::lists::Lists,
     services_digest: tokio::sync::watch::Sender<u64>,
     certificates: Certificates,
     admin_certificates: Certificates,
@@ -52,7 +53,7 @@ pub fn fixed(config: &Config) -> BTreeMap<&'static str, String> {
         (&front.http, &front.https, front.http3, &front.trusted_proxies, front.proxy_protocol, &front.secret);
     let mut fixed = BTreeMap::from([
         ("node", format!("{node:?} {listeners:?} {:?} {mesh:?}", admin.listen)),
-        ("limits", format!("{:?}", front.limits)),
+        ("limits", format!("{:?} {:?}", front.limits, config.overload)),
         ("store", format!("{store:?}")),
         ("buckets", format!("{:?}", config.buckets)),
         ("admin", format!("{:?} {:?} {}", admin.hosts, admin.tokens, admin_certificate.is_some())),
@@ -78,6 +79,7 @@ impl Reload {
         Self {
             sources,
             services: services.of_file(),
+            lists: core.lists.clone(),
             services_digest: core.services_digest.clone(),
             certificates: listeners.front.certificates(),
             admin_certificates: listeners.admin_certificates.clone(),
@@ -131,11 +133,12 @@ impl Reload {
         // Nothing can fail from here on.
         changes.into_iter().for_each(|change| change());
         self.acme.retry();
-        let Some(config) = config else { return Ok(Vec::new()) };
-        let now = fixed(&config);
+        let Some(mut config) = config else { return Ok(Vec::new()) };
+        let (now, services) = (fixed(&config), config.take_services());
         let mut notes = self.routes.run(config.anycast, config.dns.as_ref());
         self.telemetry.configure(&config.telemetry);
-        self.services.replace(config.services);
+        self.lists.configure(config.lists);
+        self.services.replace(services);
         self.services_digest.send_replace(config.services_digest);
         notes.extend([true, false].into_iter().flat_map(|is_deleted| self.services.overridden(is_deleted)));
         let changed = now.iter().filter(|(section, text)| before.get(*section) != Some(*text));

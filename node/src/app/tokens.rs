@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use starling_proto::ticket::Admission;
+
 use crate::{
     edge::PurgeGuard,
     identity::Identity,
@@ -17,6 +19,14 @@ pub fn default_secret(identity: &Identity, mesh: Option<&MeshSettings>) -> Optio
         // Any process on this machine may join an open mesh, so it has nothing that only its members know.
         Some(mesh) => mesh.is_open().then(|| ClusterSecret::derive(b"open mesh")),
     }
+}
+
+/// The key for passes and limits in a mesh without a cluster secret. Clients never see the key that admits its nodes.
+pub fn secret_of_members(identity: &Identity) -> ClusterSecret {
+    ClusterSecret::derive(match &identity.admission {
+        Admission::Cluster(key) => key.as_bytes(),
+        Admission::Open => identity.id.as_bytes(),
+    })
 }
 
 /// Without tokens, client listeners refuse `PURGE`. Even a loopback client may be a proxy for a stranger.

@@ -26,7 +26,7 @@ const LINE_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The command shows requests that end while it runs. It needs no access log.\n\nA filter compares fields by = != < <= > >=, or with a regular expression by ~ and !~.\n`and`, `or`, `not` and parentheses combine comparisons. --json shows the fields.\n\nExamples:\n  starling logs --follow --where 'status>=500'\n  starling logs -f --where 'service=shop and path~^/api/ and duration_ms>250'\n  starling logs --for 1m --where 'pop=lon and cache!=hit' --json"
+    after_help = "The command shows requests that end while it runs. It needs no access log.\n\nA filter compares fields by = != < <= > >=, or with a regular expression by ~ and !~.\n`and`, `or`, `not` and parentheses combine comparisons. --json shows the fields.\nThe operators and functions of rules work too.\n\nExamples:\n  starling logs --follow --where 'status>=500'\n  starling logs -f --where 'service=shop and path~^/api/ and duration_ms>250'\n  starling logs --for 1m --where 'pop=lon and cache!=hit' --json"
 )]
 pub struct LogsOptions {
     /// Keep running until the command is interrupted

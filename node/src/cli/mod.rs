@@ -8,6 +8,8 @@ mod certificates;
 mod client;
 mod cluster;
 mod events;
+mod import;
+mod lists;
 mod logs;
 mod manual;
 mod node;
@@ -16,8 +18,10 @@ mod purge;
 mod push;
 mod regions;
 mod routes;
+mod rules;
 mod services;
 mod show;
+mod sign;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -36,6 +40,8 @@ pub use self::{
     certificates::{CertificatesCommand, CertificatesOptions},
     cluster::{AdmitOptions, ClusterCommand, Expiry, InitOptions},
     events::log_to_stderr,
+    import::ImportCommand,
+    lists::{ListsCommand, ListsOptions},
     logs::LogsOptions,
     node::{KeyOptions, NodeOptions},
     peers::{PeersCommand, PeersOptions},
@@ -43,7 +49,9 @@ pub use self::{
     push::PushOptions,
     regions::{RegionsCommand, RegionsOptions},
     routes::{DrainOptions, RoutesOptions, UndrainOptions},
+    rules::{RulesCommand, RulesOptions},
     services::{ServicesCommand, ServicesOptions},
+    sign::SignOptions,
     tokens::{TokensCommand, TokensOptions},
     warm::WarmOptions,
     watch::WatchOptions,
@@ -91,6 +99,17 @@ pub enum Command {
     Logs(LogsOptions),
     /// List or show services, or change them on all nodes
     Services(ServicesOptions),
+    /// List rules with their matches, explain or test them, or set those for all services
+    Rules(RulesOptions),
+    /// Show the lists that rules read, or change them on all nodes
+    Lists(ListsOptions),
+    /// Make a signed URL or cookie
+    Sign(SignOptions),
+    /// Translate the configuration of another server
+    Import {
+        #[command(subcommand)]
+        command: ImportCommand,
+    },
     /// List the tokens of the admin API, or create and revoke them for all nodes
     Tokens(TokensOptions),
     /// List certificates, or upload and delete them on all nodes
@@ -199,6 +218,12 @@ pub fn run(command: Command) -> ExitCode {
             print_line(manual::completions(shell));
             Ok(DONE)
         }
+        Command::Sign(options) => {
+            Ok(sign::sign(&options).map(print_line).map_or_else(|error| rules::failed(&error), |()| DONE))
+        }
+        Command::Import { command } => {
+            Ok(import::run(&command).map_or_else(|error| rules::failed(&error), |()| DONE))
+        }
         Command::Man { dir } => Ok(manual::write_pages(&dir)),
         command => tokio::runtime::Builder::new_current_thread()
             .enable_all()
@@ -290,6 +315,8 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         }
         Command::Logs(options) => logs::run(options).await,
         Command::Services(options) => services::run(options).await,
+        Command::Rules(options) => rules::run(options).await,
+        Command::Lists(options) => lists::run(options).await,
         Command::Tokens(options) => tokens::run(options).await,
         Command::Certificates(options) => certificates::run(options).await,
         Command::Routes(options) => routes::run(options).await,
@@ -305,6 +332,8 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         | Command::Cluster { .. }
         | Command::Config { .. }
         | Command::Version
+        | Command::Sign(_)
+        | Command::Import { .. }
         | Command::Completions { .. }
         | Command::Man { .. } => {
             unreachable!("these commands ask no node")

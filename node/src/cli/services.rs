@@ -106,7 +106,7 @@ async fn may_delete(name: &str, client: &ClientOptions) -> Result<bool, ClientEr
 }
 
 /// Prints the result of a change. An unknown outcome exits with 3, because the change may be committed.
-fn changed(
+pub(super) fn changed(
     name: &str,
     answer: Result<Value, ClientError>,
     client: &ClientOptions,
@@ -146,7 +146,7 @@ fn unwrapped(definition: String) -> String {
 }
 
 /// No TOML document begins with a brace, and every JSON object does.
-fn body_of(definition: String) -> Body {
+pub(super) fn body_of(definition: String) -> Body {
     let definition = unwrapped(definition);
     let kind = if definition.trim_start().starts_with('{') { "application/json" } else { "application/toml" };
     Body { kind, bytes: definition.into() }

@@ -6,6 +6,7 @@ mod mesh;
 mod purge;
 mod push;
 mod routes;
+mod rules;
 mod services;
 mod table;
 mod tokens;
@@ -21,6 +22,7 @@ pub(super) use self::{
     purge::{receipt, receipts},
     push::{copies, released, releases, rolled_back},
     routes::{drain, routes},
+    rules::{explanation, list_change, list_entries, lists, replay, rules},
     services::{service, service_set, services},
     tokens::{token_change, tokens},
 };

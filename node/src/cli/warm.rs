@@ -3,10 +3,10 @@
 //! The command holds the plan. The node only fetches single URLs (`POST /v1/warm`), by the path that a client's
 //! request takes, so owners and shields are asked before the origin.
 
-mod access_log;
+pub(super) mod access_log;
 mod bucket;
 mod fetch;
-mod input;
+pub(super) mod input;
 mod plan;
 mod report;
 mod sitemap;

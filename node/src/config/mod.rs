@@ -38,7 +38,7 @@ pub use self::{
     problem::{ConfigError, Place, Problem},
     schema::settable_keys,
     sections::{Config, LogFormat, LogSettings},
-    services::parse_service,
+    services::{parse_draft, parse_service},
 };
 use crate::{
     admin,

@@ -1,6 +1,6 @@
 //! The sections of a node's file, and the rules that span several modules.
 
-use std::{collections::HashSet, path::PathBuf, time::Duration};
+use std::{collections::HashSet, path::PathBuf, sync::Arc, time::Duration};
 
 use starling_proto::settings::Section;
 use tracing_subscriber::{EnvFilter, filter::LevelFilter};
@@ -8,9 +8,10 @@ use tracing_subscriber::{EnvFilter, filter::LevelFilter};
 use super::services;
 use crate::{
     access_log, acme, admin, anycast, bucket,
-    edge::ServiceSettings,
+    edge::{OverloadSettings, Rule, ServiceSettings},
     front::{self, CertificateSettings},
     identity::NodeSettings,
+    lists,
     mesh::MeshSettings,
     store, telemetry,
 };
@@ -24,6 +25,11 @@ starling_proto::settings! {
         store: store::Settings = table(),
         buckets: bucket::Settings = table(),
         services: Vec<ServiceSettings> = tables(),
+        /// These [rules](rules.md) apply to all services, before their own. They have the keys of `[[services.rules]]`, except
+        /// for those of origins.
+        rules: Arc<[Arc<Rule>]> = Rule::list(),
+        lists: lists::Settings = flatten(),
+        overload: OverloadSettings = flatten(),
         admin: admin::Settings = table(),
         admin_certificate: Option<CertificateSettings> = flatten().convert(AdminTls::build),
         acme: Option<acme::Settings> = optional_table(),
@@ -87,6 +93,13 @@ impl Config {
         self
     }
 
+    /// Takes the services, with the rules for all of them in the form of one more.
+    pub fn take_services(&mut self) -> Vec<ServiceSettings> {
+        let shared = (!self.rules.is_empty())
+            .then(|| ServiceSettings::of_shared_rules(std::mem::take(&mut self.rules)));
+        self.services.drain(..).chain(shared).collect()
+    }
+
     fn complete_storage(&mut self, root: &Section<'_>) {
         self.store.dir.clone_from(&self.node.data);
         self.store.region.clone_from(&self.node.region);
@@ -103,6 +116,7 @@ impl Config {
     }
 
     fn complete_services(&mut self, root: &Section<'_>, catch_all: Option<ServiceSettings>) {
+        services::check_shared_rules(&self.rules, root);
         services::complete_all(&mut self.services, root, self.store.object_lifetime_max_ms);
         if let Some(mut service) = catch_all {
             service.policy.object_lifetime_max_ms = self.store.object_lifetime_max_ms;

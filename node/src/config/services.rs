@@ -1,15 +1,19 @@
 //! The three sources of services: the file, `--origin`, and definitions that are set at run time.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::{
+    collections::{BTreeSet, HashMap, HashSet},
+    sync::{Arc, OnceLock},
+};
 
 use starling_proto::{
     Authority,
-    settings::{Content, Declared, Section, Value, formats::NAME_RULE},
+    settings::{Content, Declared, Section, Value, fields, formats::NAME_RULE},
 };
 
 use super::{ConfigError, Place, Problem, document::Document, is_name};
 use crate::{
-    edge::ServiceSettings,
+    edge::{ALL, PRESETS, Rule, ServiceSettings, Source},
+    lists,
     origin::{OriginSettings, PoolSettings},
 };
 
@@ -21,13 +25,16 @@ const DEFINITION_BYTES_MAX: usize = 64 << 10;
 /// The definition may omit `name` and must not name files. The caller checks whether its hosts are free. `lifetime_max_ms` is
 /// the node's `store.object_lifetime_max_ms`.
 pub fn parse_service(name: &str, text: &str, lifetime_max_ms: u64) -> Result<ServiceSettings, ConfigError> {
-    let source = format!("service {name}");
-    if !is_name(name) {
+    let source = if name == ALL { "rules".to_owned() } else { format!("service {name}") };
+    if !is_name(name) && name != ALL {
         return Err(ConfigError::about(&source, NAME_RULE));
     }
     if text.len() > DEFINITION_BYTES_MAX {
         let message = format!("its definition has {} bytes, and may have {DEFINITION_BYTES_MAX}", text.len());
         return Err(ConfigError::about(&source, &message));
+    }
+    if name == ALL {
+        return parse_rules(&source, text).map(ServiceSettings::of_shared_rules);
     }
     Document::parse(&source, text, "services")?.read(|section| {
         let mut service = ServiceSettings::read(section);
@@ -38,6 +45,62 @@ pub fn parse_service(name: &str, text: &str, lifetime_max_ms: u64) -> Result<Ser
         complete(&mut service, section, &mut HashMap::new(), lifetime_max_ms);
         service
     })
+}
+
+/// Reads the services, rules and lists of a node's file, one service, or rules alone. Those apply to a service for all hosts.
+pub fn parse_draft(source: &str, text: &str) -> Result<(Vec<ServiceSettings>, lists::Settings), ConfigError> {
+    let mut document = Document::parse(source, text, "")?;
+    if document.root.entry("hosts").is_some() {
+        let name =
+            text.parse::<toml::Table>().ok().and_then(|table| Some(table.get("name")?.as_str()?.to_owned()));
+        return Ok((
+            vec![parse_service(name.as_deref().unwrap_or("draft"), text, u64::MAX)?],
+            lists::Settings::default(),
+        ));
+    }
+    document.retain(&["services", "rules", "lists", "geo"]);
+    document.read(|root| {
+        let mut services = fields::tables::<ServiceSettings>().named("services", "").read(root);
+        complete_all(&mut services, root, u64::MAX);
+        if services.is_empty() {
+            services.push(ServiceSettings::catch_all("default", PoolSettings::default()));
+        }
+        let rules = Rule::list().named("rules", "").read(root);
+        check_shared_rules(&rules, root);
+        services.push(ServiceSettings::of_shared_rules(rules));
+        (services, lists::Settings::read(root))
+    })
+}
+
+/// Reads a document that has only `[[rules]]`.
+fn parse_rules(source: &str, text: &str) -> Result<Arc<[Arc<Rule>]>, ConfigError> {
+    let document = Document::parse(source, text, "services")?;
+    let Content::Table(entries) = &document.root.content else { return Ok(Arc::default()) };
+    let others: Vec<_> =
+        entries.iter().map(|entry| entry.name.clone()).filter(|name| name != "rules").collect();
+    document.read(|section| {
+        others.iter().for_each(|key| section.problem(key, "only [[rules]] belong here"));
+        let rules = Rule::list().named("rules", "").read(section);
+        check_shared_rules(&rules, section);
+        rules
+    })
+}
+
+pub(super) fn check_shared_rules(rules: &[Arc<Rule>], section: &Section<'_>) {
+    for (rule, section) in rules.iter().zip(section.at("rules").items()) {
+        section.ensure(rule.pool.is_none(), "origins", "a rule for all services cannot choose origins");
+    }
+}
+
+fn preset_rules(name: &str) -> Arc<[Arc<Rule>]> {
+    static PARSED: [OnceLock<Arc<[Arc<Rule>]>>; PRESETS.len()] = [const { OnceLock::new() }; PRESETS.len()];
+    let Some(((_, text), parsed)) = PRESETS.iter().zip(&PARSED).find(|((known, _), _)| *known == name) else {
+        return Arc::default();
+    };
+    Arc::clone(parsed.get_or_init(|| {
+        let rules = parse_rules(name, text).expect("the presets are valid");
+        rules.iter().map(|rule| Arc::new(Rule { source: Source::Preset, ..Rule::clone(rule) })).collect()
+    }))
 }
 
 /// Checks the services of a file against each other and against the store.
@@ -65,6 +128,7 @@ fn complete(
             item.problem("", format!("{host:?} belongs to the service {other:?} already"));
         }
     }
+    service.preset_rules = service.preset.map(preset_rules).unwrap_or_default();
     let key = "policy.object_lifetime_max_ms";
     if !section.is_set(key) {
         service.policy.object_lifetime_max_ms = lifetime_max_ms;
@@ -96,7 +160,7 @@ pub(super) fn catch_all(urls: &[String], document: &mut Document<'_>) -> Option<
     Some(ServiceSettings { is_given: true, ..ServiceSettings::catch_all("default", pool) })
 }
 
-/// A hash of the file's services and of `--origin`. Comments, layout and the order of keys do not count.
+/// A hash of the file's services and rules, and of `--origin`. Comments, layout and the order of keys do not count.
 pub(super) fn digest(document: &Document<'_>, origins: &[String]) -> u64 {
     fn written(value: &Value) -> String {
         match &value.content {
@@ -110,8 +174,9 @@ pub(super) fn digest(document: &Document<'_>, origins: &[String]) -> u64 {
             }
         }
     }
-    let services = document.root.entry("services").map(|services| written(&services.value));
-    let hash = blake3::hash(format!("{} {}", services.unwrap_or_default(), origins.join(" ")).as_bytes());
+    let tables = ["services", "rules"].into_iter().filter_map(|key| document.root.entry(key));
+    let services: String = tables.map(|table| written(&table.value)).collect();
+    let hash = blake3::hash(format!("{services} {}", origins.join(" ")).as_bytes());
     u64::from_le_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"))
 }
 

@@ -61,6 +61,7 @@ pub struct Reporter {
     pub roster: Option<RosterManager>,
     pub buckets: Buckets,
     pub file: FileServices,
+    pub lists: crate::lists::Lists,
     pub are_services_settled: Box<dyn Fn() -> bool + Send + Sync>,
     pub was_ready: AtomicBool,
 }

@@ -6,8 +6,8 @@ use starling_proto::{NodeId, members::View};
 
 use super::Reporter;
 use crate::{
-    anycast::Routes, front::Certificates, identity::warning_of_ticket, roster::RosterManager,
-    services::limits, store::Stats,
+    admin::without_rules, anycast::Routes, front::Certificates, identity::warning_of_ticket,
+    roster::RosterManager, services::limits, store::Stats,
 };
 
 impl Reporter {
@@ -28,6 +28,14 @@ impl Reporter {
             let expires_ms = view.members.get(&view.me).map(|me| me.profile.ticket.claim.expires_ms);
             problems.extend(expires_ms.and_then(|ms| warning_of_ticket(ms, self.clock.wall_ms())));
             problems.extend(shared_name(&view));
+            if self.edge.services().has_written_rules() {
+                let lacking = without_rules(&view, &self.store.catalog().borrow().clone());
+                let lacking = lacking.iter().filter(|id| view.members[*id].status.is_in_ring());
+                problems.extend(
+                    lacking
+                        .map(|id| format!("{} is not known to enforce rules: upgrade it", view.name_of(id))),
+                );
+            }
         }
         for certificate in self.certificates.iter().flat_map(Certificates::validity) {
             let file = certificate.file.display();
@@ -37,7 +45,15 @@ impl Reporter {
         problems.extend(self.acme.problems());
         problems.extend(self.routes.iter().filter_map(Routes::now).flat_map(|now| now.problems.clone()));
         problems.extend(self.telemetry.problems());
+        problems.extend(self.lists.problems());
         let services = self.services.borrow().clone();
+        problems.extend(
+            services
+                .shared
+                .iter()
+                .flat_map(|shared| &shared.problem)
+                .map(|text| format!("the rules for all services: {text}")),
+        );
         for service in services.iter() {
             problems.extend(service.problem.iter().map(|text| format!("service {}: {text}", service.name)));
             problems.extend(

@@ -1,72 +1,52 @@
-//! Request filters, such as `status>=500 and (path~^/api/ or not cache=hit)`.
+//! Request filters in the language of rules, which may be as short as `status>=500 and (path~^/api/ or not cache=hit)`.
 
-use std::{cmp::Ordering, str::FromStr};
+use std::str::FromStr;
 
-use regex::bytes::{Regex, RegexBuilder};
-use starling_base::access_log::{Record, Value};
+use starling_base::access_log::{Record, Value as Logged};
+use starling_proto::{Authority, cache::key::split_query};
+use starling_rules::language::{self, Condition, Shape, Subject, Type, Value};
 
 use super::{NodeLabels, format::Field};
 
 /// Filters run for every request, so their size is bounded.
 const TEXT_BYTES_MAX: usize = 1_024;
-const REGEX_BYTES_MAX: usize = 64 << 10;
-const DEPTH_MAX: usize = 16;
-/// Longer operators come before their prefixes.
-const OPERATORS: [&str; 10] = [">=", "<=", "!=", "==", "=~", "!~", "=", ">", "<", "~"];
+
+/// The names that rules have for what a log line holds, with the part of the log's field that they mean.
+const OF_RULES: [(&str, &str, Part); 13] = [
+    ("http.host", "host", |host| Authority::split(host).name()),
+    ("http.request.uri", "path", |target| target),
+    ("http.request.uri.path", "path", |target| split_query(target).0),
+    ("http.request.uri.query", "path", |target| split_query(target).1.unwrap_or_default()),
+    ("http.request.method", "method", |method| method),
+    ("http.request.scheme", "scheme", |scheme| scheme),
+    ("http.user_agent", "user_agent", |agent| agent),
+    ("http.referer", "referer", |referer| referer),
+    ("http.response.code", "status", |status| status),
+    ("ip.src", "client_ip", |address| address),
+    ("ip.src.country", "country", |country| country),
+    ("ip.geoip.country", "country", |country| country),
+    ("ip.src.asnum", "asn", |asn| asn),
+];
+
+type Part = fn(&str) -> &str;
 
 /// A condition on the fields of a request. The default, like empty text, matches all.
 #[derive(Clone, Debug, Default)]
-pub struct Filter(Option<Condition>);
+pub struct Filter(Option<Condition<Column>>);
 
-#[derive(Clone, Debug)]
-enum Condition {
-    Any(Vec<Condition>),
-    All(Vec<Condition>),
-    Not(Box<Condition>),
-    Number(Field, fn(Ordering) -> bool, f64),
-    Equals(Field, String),
-    Matches(Field, Regex),
+#[derive(Clone, Copy, Debug)]
+struct Column {
+    field: Field,
+    kind: Type,
+    part: Option<Part>,
 }
+
+struct Line<'a>(&'a Record, &'a NodeLabels);
 
 impl Filter {
-    /// `scratch` is left empty.
-    pub(super) fn matches(&self, record: &Record, labels: &NodeLabels, scratch: &mut Vec<u8>) -> bool {
-        let matches = self.0.as_ref().is_none_or(|condition| condition.holds(record, labels, scratch));
-        scratch.clear();
-        matches
+    pub(super) fn matches(&self, record: &Record, labels: &NodeLabels) -> bool {
+        self.0.as_ref().is_none_or(|condition| condition.holds(&Line(record, labels)))
     }
-}
-
-impl Condition {
-    fn holds(&self, record: &Record, labels: &NodeLabels, scratch: &mut Vec<u8>) -> bool {
-        match self {
-            Self::Any(all) => all.iter().any(|one| one.holds(record, labels, scratch)),
-            Self::All(all) => all.iter().all(|one| one.holds(record, labels, scratch)),
-            Self::Not(one) => !one.holds(record, labels, scratch),
-            Self::Number(field, is_wanted, limit) => number(field.of(record, labels))
-                .and_then(|found| found.partial_cmp(limit))
-                .is_some_and(is_wanted),
-            Self::Equals(field, wanted) => text(field.of(record, labels), scratch) == wanted.as_bytes(),
-            Self::Matches(field, regex) => regex.is_match(text(field.of(record, labels), scratch)),
-        }
-    }
-}
-
-fn number(value: Value<'_>) -> Option<f64> {
-    match value {
-        Value::Number(number) => Some(number as f64),
-        Value::Millis(duration) => Some(duration.as_secs_f64() * 1e3),
-        _ => None,
-    }
-}
-
-fn text<'a>(value: Value<'a>, scratch: &'a mut Vec<u8>) -> &'a [u8] {
-    if let Value::Text(text) = value {
-        return text;
-    }
-    scratch.clear();
-    value.write(scratch);
-    scratch
 }
 
 impl FromStr for Filter {
@@ -76,117 +56,47 @@ impl FromStr for Filter {
         if text.len() > TEXT_BYTES_MAX {
             return Err(format!("a filter has at most {TEXT_BYTES_MAX} bytes"));
         }
-        let mut parser = Parser(text.trim());
-        let condition = (!parser.0.is_empty()).then(|| parser.any(0)).transpose()?;
-        if parser.0.is_empty() { Ok(Self(condition)) } else { Err(parser.expected("`and` or `or`")) }
+        (!text.trim().is_empty()).then(|| text.parse()).transpose().map(Self)
     }
 }
 
-/// Recursive descent over the text that is left, which never begins with a space.
-struct Parser<'a>(&'a str);
+impl language::Field for Column {
+    const IS_TERSE: bool = true;
 
-impl<'a> Parser<'a> {
-    fn any(&mut self, depth: usize) -> Result<Condition, String> {
-        let mut any = vec![self.all(depth)?];
-        while self.keyword("or") || self.symbol("||") {
-            any.push(self.all(depth)?);
-        }
-        Ok(Condition::Any(any))
-    }
-
-    fn all(&mut self, depth: usize) -> Result<Condition, String> {
-        let mut all = vec![self.term(depth)?];
-        while self.keyword("and") || self.symbol("&&") {
-            all.push(self.term(depth)?);
-        }
-        Ok(Condition::All(all))
-    }
-
-    fn term(&mut self, depth: usize) -> Result<Condition, String> {
-        if depth > DEPTH_MAX {
-            Err(format!("a filter is nested at most {DEPTH_MAX} deep"))
-        } else if self.keyword("not") {
-            Ok(Condition::Not(Box::new(self.term(depth + 1)?)))
-        } else if self.symbol("(") {
-            let inner = self.any(depth + 1)?;
-            if self.symbol(")") { Ok(inner) } else { Err(self.expected("`)`")) }
-        } else {
-            self.comparison()
-        }
-    }
-
-    fn comparison(&mut self) -> Result<Condition, String> {
-        let name = self.take(self.word().len());
-        if name.is_empty() {
-            return Err(self.expected("a field"));
-        }
-        let field = Field::named(name)?;
-        let operator = OPERATORS.into_iter().find(|operator| self.symbol(operator));
-        let operator = operator.ok_or_else(|| self.expected("one of = != < <= > >= ~ !~"))?;
-        let value = self.value()?;
-        let compare = |is_wanted: fn(Ordering) -> bool| match value.parse() {
-            _ if !is_numeric(field) => Err(format!("`{name}` is text: compare it with = != ~ or !~")),
-            Ok(limit) => Ok(Condition::Number(field, is_wanted, limit)),
-            Err(_) => Err(format!("`{name}` is a number, and `{value}` is not")),
+    fn named(name: &str) -> Result<(Self, Shape), String> {
+        let of_rules = OF_RULES.iter().find(|(known, ..)| *known == name);
+        let field = Field::named(of_rules.map_or(name, |(_, logged, _)| logged))?;
+        let mut record = Record::example("/");
+        record.origin_status = Some(0);
+        record.asn.set(Some("0"));
+        let kind = match field.of(&record, &NodeLabels::default()) {
+            Logged::Number(_) | Logged::Millis(_) => Type::Number,
+            Logged::Ip(_) => Type::Address,
+            _ => Type::Text,
         };
-        let condition = match operator {
-            ">" => compare(Ordering::is_gt)?,
-            ">=" => compare(Ordering::is_ge)?,
-            "<" => compare(Ordering::is_lt)?,
-            "<=" => compare(Ordering::is_le)?,
-            "~" | "=~" | "!~" => {
-                let regex = RegexBuilder::new(value).unicode(false).size_limit(REGEX_BYTES_MAX).build();
-                Condition::Matches(field, regex.map_err(|error| error.to_string())?)
+        Ok((Self { field, kind, part: of_rules.map(|(.., part)| *part) }, Shape::One(kind)))
+    }
+}
+
+impl Subject<Column> for Line<'_> {
+    fn value(&self, column: Column) -> Value<'_> {
+        match (column.field.of(self.0, self.1), column.part) {
+            (Logged::Number(number), _) => Value::Number(number as f64),
+            (Logged::Millis(duration), _) => Value::Number(duration.as_secs_f64() * 1e3),
+            (Logged::Ip(address), _) => Value::Address(address),
+            (Logged::Text(text), Some(part)) => {
+                str::from_utf8(text).map_or(Value::of(text), |text| Value::of(part(text)))
             }
-            _ if is_numeric(field) && !value.is_empty() => compare(Ordering::is_eq)?,
-            _ => Condition::Equals(field, value.to_owned()),
-        };
-        Ok(if operator.starts_with('!') { Condition::Not(Box::new(condition)) } else { condition })
-    }
-
-    fn value(&mut self) -> Result<&'a str, String> {
-        if let Some(quote) = self.0.chars().next().filter(|first| matches!(first, '"' | '\'')) {
-            let length = self.0[1..].find(quote).ok_or("a quote is not closed")?;
-            return Ok(&self.take(length + 2)[1..=length]);
-        }
-        let ends =
-            [self.0.find(|c: char| c.is_whitespace() || c == ')'), self.0.find("&&"), self.0.find("||")];
-        match ends.into_iter().flatten().min().unwrap_or(self.0.len()) {
-            0 => Err(self.expected("a value")),
-            length => Ok(self.take(length)),
+            (Logged::Text(text), None) => Value::of(text),
+            (Logged::Word(word), _) => Value::of(word),
+            _ if column.kind != Type::Text => Value::Missing,
+            (other, _) => {
+                let mut text = Vec::new();
+                other.write(&mut text);
+                Value::owned(text)
+            }
         }
     }
-
-    fn word(&self) -> &'a str {
-        self.0.split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default()
-    }
-
-    fn keyword(&mut self, keyword: &str) -> bool {
-        self.word().eq_ignore_ascii_case(keyword) && self.symbol(self.word())
-    }
-
-    fn symbol(&mut self, symbol: &str) -> bool {
-        self.0.starts_with(symbol) && self.take(symbol.len()) == symbol
-    }
-
-    fn take(&mut self, length: usize) -> &'a str {
-        let (taken, rest) = self.0.split_at(length);
-        self.0 = rest.trim_start();
-        taken
-    }
-
-    fn expected(&self, what: &str) -> String {
-        match self.0 {
-            "" => format!("{what} is missing at the end"),
-            rest => format!("{what} is missing before `{rest}`"),
-        }
-    }
-}
-
-fn is_numeric(field: Field) -> bool {
-    let mut record = Record::default();
-    record.origin_status = Some(0);
-    number(field.of(&record, &NodeLabels::default())).is_some()
 }
 
 #[cfg(test)]
@@ -209,9 +119,14 @@ mod tests {
             ("path!~api", false),
             ("referer='' and origin_status=\"\" and origin_status!=200", true),
             ("origin_status<500", false),
+            (
+                r#"http.request.uri.path wildcard "/API/*" and ip.src in {192.0.2.0/24} and status in {200..299}"#,
+                true,
+            ),
+            ("http.host eq \"example.org\" and http.response.code ge 400", false),
         ] {
             let filter: Filter = text.parse().unwrap();
-            let matches = filter.matches(&Record::example("/api/a"), &NodeLabels::default(), &mut Vec::new());
+            let matches = filter.matches(&Record::example("/api/a"), &NodeLabels::default());
             assert_eq!(matches, expected, "{text}");
         }
     }

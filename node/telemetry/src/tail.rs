@@ -101,12 +101,11 @@ impl Tails {
 }
 
 impl Subscriber for Subscription {
-    fn offer(&self, record: &Record, line: &mut Vec<u8>) {
+    fn offer(&self, record: &Record, _: &mut Vec<u8>) {
         let is_allowed = |services: &BTreeSet<String>| {
             str::from_utf8(record.service.as_bytes()).is_ok_and(|service| services.contains(service))
         };
-        if !self.services.as_ref().is_none_or(is_allowed) || !self.filter.matches(record, &self.labels, line)
-        {
+        if !self.services.as_ref().is_none_or(is_allowed) || !self.filter.matches(record, &self.labels) {
             return;
         }
         let (text, matched) = &mut *self.collected.lock();

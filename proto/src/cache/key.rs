@@ -64,6 +64,12 @@ impl Default for PrimaryKey {
 }
 
 impl PrimaryKey {
+    /// Gives the object another key, under the same URL.
+    pub fn extend<'a>(&mut self, parts: impl IntoIterator<Item = (char, &'a [u8])>) {
+        parts.into_iter().for_each(|(kind, value)| push_part(&mut self.text, kind, value));
+        self.key = Key::of(&self.text);
+    }
+
     /// Makes this the [`primary_key`] of a request. It reuses its memory, so a host and a target in normal form cost no
     /// allocation.
     pub fn assign(
@@ -276,8 +282,9 @@ fn decoded_name(parameter: &str) -> Cow<'_, [u8]> {
     percent_decode_str(name).into()
 }
 
+/// The path, and the query without its `?`.
 #[inline]
-pub(super) fn split_query(target: &str) -> (&str, Option<&str>) {
+pub fn split_query(target: &str) -> (&str, Option<&str>) {
     match memchr::memchr(b'?', target.as_bytes()) {
         Some(at) => (&target[..at], Some(&target[at + 1..])),
         None => (target, None),

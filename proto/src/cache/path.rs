@@ -79,17 +79,22 @@ impl<'a> Readings<'a> {
         self.paths.is_empty().then(|| &self.target[..self.path_bytes])
     }
 
+    /// The readings that were found, in their own letter case.
+    pub fn iter(&self) -> impl Iterator<Item = Reading<'_>> {
+        let query = self.target.get(self.path_bytes + 1..);
+        let paths = self.only().into_iter().chain(self.paths.iter().map(String::as_str));
+        paths.map(move |path| Reading { path, query, ignores_case: false })
+    }
+
+    /// Whether these are all. Otherwise the path may mean anything.
+    #[inline]
+    pub fn is_complete(&self) -> bool {
+        self.is_complete
+    }
+
     /// Whether a condition holds for every origin.
     pub fn all(&self, mut holds: impl FnMut(Reading<'_>) -> bool) -> bool {
-        let query = self.target.get(self.path_bytes + 1..);
-        let mut holds_for = |path| {
-            holds(Reading { path, query, ignores_case: false })
-                && holds(Reading { path, query, ignores_case: true })
-        };
-        match self.only() {
-            Some(only) => holds_for(only),
-            None => self.is_complete && self.paths.iter().all(|path| holds_for(path)),
-        }
+        self.is_complete && self.iter().all(|reading| holds(reading) && holds(reading.in_any_case()))
     }
 
     /// Whether a condition may hold for some origin.
@@ -100,10 +105,23 @@ impl<'a> Readings<'a> {
 
 impl<'a> Reading<'a> {
     /// The reading of a path that is [`resolved`] already.
+    #[inline]
     pub fn of_resolved(path: &'a str) -> Self {
         Self { path, query: None, ignores_case: false }
     }
 
+    /// The reading of an origin that ignores letter case.
+    #[inline]
+    pub fn in_any_case(self) -> Self {
+        Self { ignores_case: true, ..self }
+    }
+
+    #[inline]
+    pub fn with_query(self, query: Option<&'a str>) -> Self {
+        Self { query, ..self }
+    }
+
+    #[inline]
     pub fn path(self) -> &'a str {
         self.path
     }
@@ -160,6 +178,17 @@ pub fn resolved(path_and_query: &str) -> String {
     // Tomcat finds `..` in `..;`.
     let segments = path.split('/').map(|segment| match without_parameters(segment) {
         dots @ ("." | "..") => dots,
+        _ => segment,
+    });
+    remove_dot_segments(&segments.collect::<Vec<_>>().join("/"))
+}
+
+/// The path as a browser would send it: with the escapes that it needs, and without dot segments.
+pub fn normalised(path_and_query: &str) -> String {
+    let target = key::origin_target(path_and_query);
+    let segments = key::split_query(&target).0.split('/').map(|segment| match segment {
+        "%2E" => ".",
+        "%2E%2E" | ".%2E" | "%2E." => "..",
         _ => segment,
     });
     remove_dot_segments(&segments.collect::<Vec<_>>().join("/"))
@@ -278,6 +307,11 @@ mod tests {
         assert_eq!(applies("/a/", &target), (false, true));
         assert_eq!(applies("/b/", &target), (false, true));
         assert!(Readings::of(&target).paths.len() < 20);
+    }
+
+    #[test]
+    fn the_normalised_path_keeps_the_escapes_that_it_needs() {
+        assert_eq!(normalised("/%61/x/%2e%2e/b%2fc%20d?e"), "/a/b%2Fc%20d");
     }
 
     #[test]

@@ -45,7 +45,8 @@ pub(super) fn show_bytes(bytes: u64) -> String {
     show(bytes, &[(1 << 40, "TiB"), (1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB")], "B")
 }
 
-pub(super) fn show_millis(ms: u64) -> String {
+/// A time as a configuration has it.
+pub fn show_millis(ms: u64) -> String {
     show(ms, &[(3_600_000, "h"), (60_000, "m"), (1_000, "s")], "ms")
 }
 

@@ -66,6 +66,8 @@ pub enum Call {
     Compare(Versions, u64),
     /// Requests all services and records. It needs `starling-link/6`.
     Catalog,
+    /// Counts of rate limits for their owner, in the encoding of `rules`. It needs `starling-link/7`.
+    Counts(Bytes),
 }
 
 /// The reply to a [`Call`].
@@ -103,6 +105,8 @@ pub enum Reply {
     Compared(Comparison),
     /// The encoded catalog, and the positions of the logs whose changes it contains.
     Catalog(Versions, Vec<ServiceChange>),
+    /// The answer to [`Call::Counts`].
+    Counts(Bytes),
 }
 
 /// How a node differs from the one that asks it.

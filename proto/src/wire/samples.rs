@@ -465,6 +465,7 @@ pub(super) fn any_call() -> impl Strategy<Value = Call> {
         any_bytes().prop_map(Call::Telemetry),
         any_bytes().prop_map(Call::Analytics),
         any_bytes().prop_map(Call::Admin),
+        any_bytes().prop_map(Call::Counts),
     ]
 }
 

@@ -59,6 +59,7 @@ fn every_kind_of_message_is_written_as_it_always_was() {
     is_written_as(&Reply::Certificates(Bytes::from_static(b"ab")), &[VERSION, 10, 2, b'a', b'b']);
     is_written_as(&Call::Compare(Default::default(), 7), &[VERSION, 15, 0, 7]);
     is_written_as(&Call::Catalog, &[VERSION, 16]);
+    is_written_as(&Call::Counts(Default::default()), &[VERSION, 17, 0]);
     let compared = super::Comparison {
         batches: vec![],
         digest: 7,

@@ -4,3 +4,4 @@ mod mesh;
 mod mesh_harness;
 mod region;
 mod routes;
+mod rules;

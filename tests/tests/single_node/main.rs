@@ -2,5 +2,6 @@
 
 mod caching;
 mod config_and_cli;
+mod rules;
 mod structure;
 mod terms;

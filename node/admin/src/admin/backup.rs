@@ -81,6 +81,13 @@ pub(super) async fn restore(State(api): State<Api>, request: Request) -> Answer<
         _ => Err(ApiError::field("catalog", format!("{name:?} cannot be restored"))),
     };
     let changes = backup.catalog.into_iter().map(change).collect::<Answer<Vec<_>>>()?;
+    for definition in changes
+        .iter()
+        .filter(|change| !change.name.contains('/'))
+        .filter_map(|change| change.definition.as_ref())
+    {
+        super::rules::demand_enforcement(&api, definition).await?;
+    }
     let certificates = api.state.certificates.import(backup.certificates).await?;
     let commits =
         stream::iter(changes).map(|change| api.state.records.restore(change)).buffer_unordered(COMMITS_MAX);

@@ -15,6 +15,7 @@ mod connections;
 mod dashboard;
 mod error;
 mod extract;
+mod lists;
 mod mesh;
 mod node;
 mod openapi;
@@ -24,6 +25,7 @@ mod purge;
 mod roster;
 mod router;
 mod routes;
+mod rules;
 mod s3;
 mod services;
 mod settings;
@@ -59,10 +61,12 @@ pub use api::{PurgeBody, PurgesReport, WarmBody, WarmResult};
 pub use backup::{Backup, Restored, SavedRecord};
 pub use certificates::{CertificateSet, CertificateSource, CertificateStatus, Certificates};
 pub use error::{ApiError, ErrorBody};
+pub use lists::{ListChange, ListEntries, ListsReport};
 pub use mesh::{PeerState, PeerStatus, PeersReport, RingNode, RingReport};
 pub use operations::{Control, ControlError, Operation, Operations};
 pub use purge::names::target_url;
 pub use roster::{Recovery, Regions};
+pub use rules::{RulesReport, TrialRequest, without_rules};
 pub use services::{ServiceSet, ServiceStatus};
 pub use status::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, StatusReport, StoreStatus};
 pub use tokens::{TokenChange, TokenStatus};
@@ -108,6 +112,8 @@ pub struct AdminState {
     pub alerts: Arc<dyn Fn() -> Vec<starling_telemetry::alerts::AlertReport> + Send + Sync>,
     pub buckets: Buckets,
     pub records: Records,
+    /// It also gives the edge, whose rules read the lists.
+    pub lists: Option<crate::lists::Lists>,
     /// A standalone node has none.
     pub roster: Option<RosterManager>,
     /// The current view of the mesh. A standalone node sees only itself.

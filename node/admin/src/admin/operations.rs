@@ -22,6 +22,8 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A reload may read the files of many services and certificates.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an answer waits for all nodes to apply a change.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time to commit a change of a service.
 const SET_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -52,7 +54,12 @@ pub enum ControlError {
 }
 
 impl Api {
-    pub async fn purge(&self, request: PurgeRequest) -> Answer<PurgeReceipt> {
+    pub async fn purge(&self, mut request: PurgeRequest) -> Answer<PurgeReceipt> {
+        if let Some(services) = self.state.lists.as_ref().map(|lists| lists.edge().services()) {
+            services
+                .by_name(&request.service)
+                .inspect(|service| service.complete_purge(&mut request.selectors));
+        }
         let (purges, timeout) = (Arc::clone(&self.state.purges), request.timeout);
         self.state.operations.commit(timeout, async move { purges.purge(request).await }).await
     }
@@ -63,6 +70,13 @@ impl Api {
             .operations
             .run(timeout, async move { purges.receipt(id, wait, timeout).await.map_err(after_validation) })
             .await
+    }
+
+    /// Waits until all nodes have applied a change, and returns whether they have and which have not. It is committed, so a
+    /// missing receipt is not an error.
+    pub async fn applied(&self, id: EntryId) -> (bool, Vec<String>) {
+        let receipt = self.receipt(id, Wait::Applied, APPLY_TIMEOUT).await.ok().flatten();
+        receipt.map(|receipt| (receipt.complete, receipt.missing)).unwrap_or_default()
     }
 
     pub async fn set_service(&self, name: String, definition: Option<String>) -> Answer<EntryId> {

@@ -37,6 +37,7 @@ const ROWS_MAX: usize = 100;
 pub(super) enum Relayed {
     Report,
     Recover,
+    Matches,
     Drain { draining: bool, body: DrainBody },
 }
 
@@ -167,6 +168,7 @@ impl AdminState {
     async fn execute(&self, request: Relayed) -> Result<Value, String> {
         let answer = match request {
             Relayed::Report => Ok(self.report()),
+            Relayed::Matches => self.matches().map(|matches| json!(matches)),
             Relayed::Recover => self.recover().await.map(|recovery| json!(recovery)),
             Relayed::Drain { draining, body } => {
                 self.set_draining(draining, body).await.map(|status| json!(status))

@@ -3,6 +3,8 @@
 //! A new route is a row here and a handler. The S3 API has no rows, because [`super::s3`] recognises its requests by their
 //! signatures.
 
+mod protection;
+
 use http::Method;
 use serde_json::{Map, Value};
 use starling_base::tokens::Scope::{Admin, Purge, Read, Upload};
@@ -27,6 +29,7 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
         membership(),
         traffic(),
         catalog(),
+        protection::routes(),
         observability(),
         pushed_content(),
         other_cdns(),

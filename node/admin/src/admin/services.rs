@@ -56,7 +56,7 @@ pub(super) struct ServiceList {
     services: Vec<ServiceStatus>,
 }
 
-type Changed = (StatusCode, Json<ServiceSet>);
+pub(super) type Changed = (StatusCode, Json<ServiceSet>);
 
 pub(super) async fn list(
     State(api): State<Api>,
@@ -114,17 +114,23 @@ pub(super) async fn reset(
     change(&api, name, Some(FROM_FILE.to_owned()), StatusCode::OK).await
 }
 
-fn may_set(api: &Api, headers: &HeaderMap) -> bool {
+pub(super) fn may_set(api: &Api, headers: &HeaderMap) -> bool {
     api.authorizer.check(headers, Scope::Admin).is_ok_and(|permit| permit.services.is_none())
 }
 
-async fn set(api: &Api, name: String, definition: String, done: StatusCode) -> Answer<Changed> {
+pub(super) async fn set(api: &Api, name: String, definition: String, done: StatusCode) -> Answer<Changed> {
     (api.state.check)(&name, &definition)
         .map_err(|why| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", why))?;
+    super::rules::demand_enforcement(api, &definition).await?;
     change(api, name, Some(definition), done).await
 }
 
-async fn change(api: &Api, name: String, definition: Option<String>, done: StatusCode) -> Answer<Changed> {
+pub(super) async fn change(
+    api: &Api,
+    name: String,
+    definition: Option<String>,
+    done: StatusCode,
+) -> Answer<Changed> {
     let id = api.set_service(name.clone(), definition).await?;
     let problem = find(api, &name).and_then(|service| service.problem);
     Ok((done, Json(ServiceSet { name, id: id.to_string(), problem })))
@@ -151,7 +157,7 @@ fn status(service: &ServiceView, with_definition: bool) -> ServiceStatus {
 }
 
 /// Reads the body, and converts JSON to TOML.
-async fn definition(request: Request<Body>) -> Result<String, ApiError> {
+pub(super) async fn definition(request: Request<Body>) -> Result<String, ApiError> {
     if demand_type(request.headers(), "application/toml").is_ok() {
         let body = body_of(request).await?;
         return String::from_utf8(body.into()).map_err(|_| {

@@ -1,7 +1,5 @@
 //! `/v1/tokens`: lists tokens, and issues and revokes them for the whole mesh.
 
-use std::time::Duration;
-
 use axum::{
     Extension, Json,
     extract::{Path, State},
@@ -15,10 +13,8 @@ use starling_base::{
 };
 use starling_proto::{UnixMs, purge::EntryId, ticket::is_name};
 
-use super::{Answer, Api, ApiError, ServiceSource, Wait, auth::Permit, extract::JsonBody};
+use super::{Answer, Api, ApiError, ServiceSource, auth::Permit, extract::JsonBody};
 
-/// How long an answer waits for all nodes to apply a change.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 const SERVICES_MAX: usize = 1_000;
 
 /// A token, without its secret.
@@ -162,10 +158,8 @@ fn refuse_configured(api: &Api, name: &str) -> Result<(), ApiError> {
     Err(ApiError::new(StatusCode::CONFLICT, "exists", message))
 }
 
-/// Waits until all nodes have applied a change. It is committed, so a missing receipt is not an error.
 async fn applied(api: &Api, name: String, id: EntryId) -> TokenChange {
-    let receipt = api.receipt(id.clone(), Wait::Applied, APPLY_TIMEOUT).await.ok().flatten();
-    let (complete, missing) = receipt.map(|receipt| (receipt.complete, receipt.missing)).unwrap_or_default();
+    let (complete, missing) = api.applied(id.clone()).await;
     TokenChange { name, token: None, can_sign: None, id: id.to_string(), complete, missing }
 }
 

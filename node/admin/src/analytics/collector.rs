@@ -11,6 +11,7 @@ use starling_proto::UnixMs;
 use super::{
     Analytics, Error, Inner, blocking,
     counts::{Block, ByService, Counts},
+    places::{Places, TopAndPlaces},
     table::{self, HOUR, TABLES},
     top::Top,
 };
@@ -30,7 +31,7 @@ pub(super) struct Collector {
     services: Weak<Services>,
     service_counters: Vec<(String, Arc<ServiceCounters>)>,
     traffic: ByService,
-    top: Top,
+    top: TopAndPlaces,
     /// The time of the last reading. It never goes back, since replicas follow a history in order.
     read_ms: UnixMs,
     next_write_ms: UnixMs,
@@ -66,7 +67,7 @@ impl Analytics {
         let mut collector = Arc::clone(&self.0.collector).lock_owned().await;
         collector.read(at_ms);
         let is_due = writes_all || at_ms >= collector.next_write_ms;
-        let with_top = writes_all && collector.top.weight > 0;
+        let with_top = writes_all && collector.top.top.weight + collector.top.places.weight > 0;
         if !with_top && (!is_due || collector.traffic.0.is_empty()) {
             return;
         }
@@ -91,7 +92,7 @@ impl Collector {
             services: Weak::new(),
             service_counters: Vec::new(),
             traffic: ByService::default(),
-            top: Top::default(),
+            top: TopAndPlaces::default(),
             read_ms: 0,
             next_write_ms: 0,
             is_failing: false,
@@ -113,7 +114,8 @@ impl Collector {
             self.services = Arc::downgrade(&services);
         }
         self.read_counters();
-        self.top.merge(&Top::of(self.edge.take_samples(), at_ms));
+        let (top, places) = (Top::of(self.edge.take_samples(), at_ms), Places::of(&self.edge.take_places()));
+        self.top.merge(&TopAndPlaces { top, places });
     }
 
     fn read_counters(&mut self) {
@@ -133,7 +135,7 @@ impl Collector {
         }
         if with_top {
             inner.database.add(me, table::TOP, time, &self.top)?;
-            self.top = Top::default();
+            self.top = TopAndPlaces::default();
         }
         Ok(())
     }

@@ -21,6 +21,7 @@ mod collector;
 mod counts;
 mod database;
 mod peers;
+mod places;
 mod purges;
 mod query;
 mod replication;
@@ -55,7 +56,7 @@ pub use self::{
     peers::Peers,
     purges::RecentPurge,
     query::Filter,
-    report::{Coverage, Figures, Group, TopReport, TopUrl, TrafficReport},
+    report::{Coverage, Figures, Group, TopPlace, TopReport, TopUrl, TrafficReport},
     table::Window,
 };
 
@@ -118,6 +119,7 @@ enum Request {
     Replicate(Batch),
     Traffic(Scan),
     Top(Scan),
+    Places(Scan),
 }
 
 impl Analytics {
@@ -162,6 +164,7 @@ impl Analytics {
             }
             Request::Traffic(scan) => self.scan::<query::Traffic>(scan).await,
             Request::Top(scan) => self.scan::<top::Top>(scan).await,
+            Request::Places(scan) => self.scan::<places::Places>(scan).await,
         }
     }
 

@@ -74,8 +74,11 @@ impl Analytics {
 
     /// The top lists of the mesh, with up to `limit` rows each.
     pub async fn top(&self, window: Window, filter: Filter, limit: usize) -> TopReport {
-        let (summaries, coverage) = self.gather(window, filter, Request::Top).await;
-        TopReport::new(window, limit, summaries, coverage)
+        let ((summaries, coverage), (places, _)) = tokio::join!(
+            self.gather(window, filter.clone(), Request::Top),
+            self.gather(window, filter, Request::Places)
+        );
+        TopReport::new(window, limit, summaries, places, coverage)
     }
 
     async fn gather<S: Summary>(
@@ -161,7 +164,7 @@ impl Scan {
 }
 
 impl Filter {
-    fn allows_service(&self, service: &str) -> bool {
+    pub(super) fn allows_service(&self, service: &str) -> bool {
         self.services.as_ref().is_none_or(|names| names.iter().any(|name| name == service))
     }
 

@@ -9,6 +9,7 @@ use starling_proto::UnixMs;
 
 use super::{
     counts::{Block, ByService, Counts, OUTCOMES, column},
+    places::Places,
     query::{Summaries, Traffic},
     table::Window,
     top::{Sketch, Top},
@@ -128,6 +129,12 @@ pub struct TopReport {
     pub misses: Vec<TopUrl>,
     /// The last responses with a 5xx, the latest first.
     pub errors: Vec<LastError>,
+    /// The countries with the most requests, at nodes with `geo.files`.
+    #[serde(default)]
+    pub countries: Vec<TopPlace>,
+    /// The same for autonomous systems.
+    #[serde(default)]
+    pub networks: Vec<TopPlace>,
     /// Which nodes are counted.
     pub coverage: Coverage,
 }
@@ -139,6 +146,15 @@ pub struct TopUrl {
     pub service: String,
     /// Host and path.
     pub url: String,
+    /// An estimate.
+    pub requests: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct TopPlace {
+    pub service: String,
+    /// The code of a country, or the number of an autonomous system.
+    pub place: String,
     /// An estimate.
     pub requests: u64,
 }
@@ -190,7 +206,13 @@ impl TrafficReport {
 }
 
 impl TopReport {
-    pub(super) fn new(window: Window, limit: usize, all: Summaries<Top>, coverage: Coverage) -> Self {
+    pub(super) fn new(
+        window: Window,
+        limit: usize,
+        all: Summaries<Top>,
+        of_places: Summaries<Places>,
+        coverage: Coverage,
+    ) -> Self {
         let (mut urls, mut misses, mut errors) = (Sketch::default(), Sketch::default(), Vec::new());
         for (source, top) in all.into_values() {
             urls.merge(&top.urls);
@@ -210,7 +232,22 @@ impl TopReport {
             let first = sketch.ranked().into_iter().take(limit);
             first.map(|(service, url, requests)| TopUrl { service, url, requests }).collect()
         };
-        Self { from: window.from, to: window.to, urls: rows(urls), misses: rows(misses), errors, coverage }
+        let mut places = Places::default();
+        of_places.values().for_each(|(_, more)| places.merge(more));
+        let [countries, networks] = [places.countries, places.networks].map(|sketch| {
+            let first = sketch.ranked().into_iter().take(limit);
+            first.map(|(service, place, requests)| TopPlace { service, place, requests }).collect()
+        });
+        Self {
+            from: window.from,
+            to: window.to,
+            urls: rows(urls),
+            misses: rows(misses),
+            errors,
+            countries,
+            networks,
+            coverage,
+        }
     }
 }
 

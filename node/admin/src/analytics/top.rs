@@ -63,8 +63,8 @@ impl Top {
     }
 
     pub fn retain(&mut self, is_wanted: impl Fn(&str) -> bool) {
-        self.urls.0.retain(|(service, _), _| is_wanted(service));
-        self.misses.0.retain(|(service, _), _| is_wanted(service));
+        self.urls.retain(&is_wanted);
+        self.misses.retain(&is_wanted);
         self.errors.retain(|error| is_wanted(&error.service));
     }
 }
@@ -81,7 +81,11 @@ impl Block for Top {
 }
 
 impl Sketch {
-    fn of(samples: Vec<Sample>) -> Self {
+    pub fn retain(&mut self, is_wanted: impl Fn(&str) -> bool) {
+        self.0.retain(|(service, _), _| is_wanted(service));
+    }
+
+    pub fn of(samples: Vec<Sample>) -> Self {
         let mut sketch = Self::default();
         for Sample { service, url, weight } in samples {
             sketch.add((service.to_string(), url), Counter { requests: weight, score: weight });

@@ -26,7 +26,7 @@ use starling_base::{
     clock::Clock,
     records::{Commit, CommitError},
 };
-use starling_edge::{Edge, Service, ServiceSettings, Services, ServicesError};
+use starling_edge::{ALL, Edge, Service, ServiceSettings, Services, ServicesError};
 use starling_origin::Pool;
 use starling_proto::{
     NodeId, UnixMs,
@@ -74,7 +74,10 @@ impl FileServices {
     /// Explains each of the file's services that the mesh has deleted, or else each that it has redefined.
     pub fn overridden(&self, is_deleted: bool) -> Vec<String> {
         let what = if is_deleted { "deleted" } else { "set" };
-        let explain = |name| {
+        let explain = |name: &String| {
+            if name == ALL {
+                return "the file's [[rules]] were replaced at run time; `starling rules reset` returns to the file".to_owned();
+            }
             format!(
                 "the file's service {name} was {what} at run time; `starling services reset {name}` returns to the file"
             )

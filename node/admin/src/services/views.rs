@@ -5,6 +5,7 @@ use std::sync::Arc;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_bucket::BucketSettings;
+use starling_edge::ALL;
 use starling_proto::{CowMap, cache::key::KeyRules};
 
 /// The services of a node. Clones share their memory.
@@ -15,6 +16,8 @@ pub struct ServiceViews {
     by_host: CowMap<Arc<ServiceView>>,
     /// By the id that vendors' APIs show.
     by_id: CowMap<Arc<ServiceView>>,
+    /// The rules for all services, which are stored like a service.
+    pub shared: Option<Arc<ServiceView>>,
 }
 
 impl ServiceViews {
@@ -60,6 +63,9 @@ impl ServiceViews {
     pub fn insert(&mut self, view: ServiceView) {
         self.remove(&view.name);
         let view = Arc::new(view);
+        if view.name == ALL {
+            return self.shared = Some(view);
+        }
         for host in &view.hosts {
             self.by_host.insert(host, Arc::clone(&view));
         }
@@ -68,6 +74,7 @@ impl ServiceViews {
     }
 
     pub fn remove(&mut self, name: &str) {
+        self.shared.take_if(|_| name == ALL);
         let Some(view) = self.by_name.remove(name) else { return };
         self.by_id.remove(&id_of(name));
         for host in &view.hosts {

@@ -62,4 +62,10 @@ fields! { request, response, end;
     "hop" hop: Option<&'static str>, on_request(request.hop) => hop.map_or(Absent, Word);
     /// The id of the [trace](tracing.md). The field is omitted if the request is not traced.
     "trace_id" span: Option<SpanContext>, on_request(request.span) => span.as_ref().map_or(Absent, |span| Hex(&span.trace_id));
+    /// The client's [country](lists.md#countries-and-networks). The field is omitted if it is not known.
+    "country" country: Text, header("starling-country") => country.or_absent();
+    /// The number of the client's autonomous system. The field is omitted if it is not known.
+    "asn" asn: Text, header("starling-asn") => asn.number().map_or(Absent, Number);
+    /// The [rule](rules.md) that answered, or else the first with `log_only` that matched. The field is omitted if there is none.
+    "rule" rule: Text, on_request(None::<&str>) => rule.or_absent();
 }

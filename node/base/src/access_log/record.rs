@@ -204,6 +204,17 @@ impl Text {
     pub fn value(&self) -> Value<'_> {
         if self.is_set { Value::Text(&self.bytes) } else { Value::Null }
     }
+
+    /// The same for a field that a line may omit.
+    #[inline]
+    pub fn or_absent(&self) -> Value<'_> {
+        if self.is_set { Value::Text(&self.bytes) } else { Value::Absent }
+    }
+
+    #[inline]
+    pub fn number(&self) -> Option<u64> {
+        self.is_set.then(|| str::from_utf8(&self.bytes).ok()?.parse().ok())?
+    }
 }
 
 impl Record {

@@ -51,6 +51,15 @@ impl Collector for Process {
     }
 }
 
+/// The percentages of its memory limit and of its file descriptors that the process uses. Mapped files do not count,
+/// since the kernel can drop them.
+pub fn usage_percent() -> (u64, u64) {
+    let share = |used: Option<u64>, limit: Option<u64>| (100 * used?).checked_div(limit?);
+    let anonymous = fs::read_to_string("/proc/self/status").ok().and_then(|text| kib_in(&text, "RssAnon:"));
+    let files_max = getrlimit(Resource::RLIMIT_NOFILE).ok().map(|(soft, _)| soft);
+    (share(anonymous, memory_limit()).unwrap_or(0), share(open_files(), files_max).unwrap_or(0))
+}
+
 /// The Unix time at which the process started, or the current time without `/proc`.
 fn started() -> Duration {
     let now = unix_now();

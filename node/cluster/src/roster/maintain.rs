@@ -49,7 +49,8 @@ impl RosterManager {
             return Ok(());
         };
         let (claim, addresses) = (me.profile.ticket.claim.clone(), me.profile.addresses);
-        let own = Expected { claim, addresses, services: *services.borrow(), has_left: false };
+        let own =
+            Expected { claim, addresses, services: *services.borrow(), has_left: false, knows_rules: true };
         if roster.revoked.contains(&view.me) {
             return Ok(());
         }

@@ -58,6 +58,12 @@ export function Traffic({ route, mesh }) {
         <TopList title="Top URLs" from={top.data?.from} rows={top.data?.urls} />
         <TopList title="Top misses" from={top.data?.from} rows={top.data?.misses} />
       </div>
+      {top.data?.countries.length > 0 && (
+        <div class="columns">
+          <TopList title="Top countries" from={top.data.from} rows={top.data.countries} subject="Country" />
+          <TopList title="Top networks" from={top.data.from} rows={top.data.networks} subject="AS number" />
+        </div>
+      )}
       <Card title="Last errors">
         <Table columns={ERROR_COLUMNS} rows={top.data?.errors} pageSize={8} empty={NO_REQUESTS} />
       </Card>
@@ -73,9 +79,9 @@ const Filter = ({ label, name, value = '', choices }) => (
   </select>
 );
 
-function TopList({ title, from, rows }) {
+function TopList({ title, from, rows, subject = 'URL' }) {
   const columns = [
-    { title: 'URL', kind: 'url', cell: (row) => row.url },
+    { title: subject, kind: 'url', cell: (row) => row.url ?? `${row.place} (${row.service})` },
     {
       title: 'Requests',
       kind: 'number',

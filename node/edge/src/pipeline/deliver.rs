@@ -1,5 +1,7 @@
 //! The one exit of all responses to clients, whether stored, fetched or made here.
 
+use std::sync::Arc;
+
 use http::{Method, StatusCode};
 use starling_proto::{FieldList, cache::key::PrimaryKey, field_list::is_value, purge::Versions, ring::Hop};
 use starling_store::Object;
@@ -10,6 +12,7 @@ use crate::{
     cache_result::{CacheResult, Path},
     mesh::Mesh,
     request_log::{Labels, LogEntry},
+    rules::Decision,
     types::{ClientBody, Request, Response},
     upstream::Requester,
 };
@@ -35,7 +38,7 @@ impl Delivery {
 
 /// What is known of a request when its response leaves.
 pub struct Exit<'a> {
-    pub shared: &'a Shared,
+    pub shared: &'a Arc<Shared>,
     pub service: Option<&'a Service>,
     pub request: &'a Request,
     pub requester: &'a Requester,
@@ -44,17 +47,26 @@ pub struct Exit<'a> {
 
 impl Exit<'_> {
     /// Applies the service's filters, adds this hop's fields (RFC 9211, RFC 9110 section 7.6.3), and attaches the log entry.
-    pub fn deliver(self, mut delivery: Delivery, entry: LogEntry) -> Response {
+    pub fn deliver(self, mut delivery: Delivery, decision: &mut Decision, mut entry: LogEntry) -> Response {
+        let Self { shared, service, request, requester, key } = self;
+        let ruled = service.filter(|service| !service.rules.is_empty());
+        if let Some(service) = ruled {
+            decision.review(shared, service, request, &mut delivery);
+        }
         if delivery.status.as_u16() >= 400 {
             self.apply_error_page(&mut delivery);
         }
-        let Self { shared, service, request, requester, key } = self;
+        if let Some(service) = ruled {
+            decision.edit_response(shared, service, request, &mut delivery);
+            entry.note_rule(|| decision.logged.map(|position| service.rules.name(position)));
+        }
         let Delivery { status, mut fields, mut body, result, ttl_s } = delivery;
         for filter in service.iter().flat_map(|service| &service.pipeline.0) {
             filter.response(request, status, &mut fields);
         }
         // A route's lifetime for browsers is meant for its content, and not for an outage.
-        if result.outcome == Outcome::Answered && !status.is_redirection() {
+        let is_content = status.is_redirection() || (status.is_success() && result.has_own_body);
+        if result.outcome == Outcome::Answered && !is_content {
             fields.set("cache-control", "no-store");
         }
         if let Some(upper) = result.upper.as_deref().filter(|upper| is_value(upper.as_bytes())) {

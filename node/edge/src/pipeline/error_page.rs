@@ -76,7 +76,7 @@ impl Exit<'_> {
     pub(super) fn apply_error_page(&self, delivery: &mut Delivery) {
         let Delivery { status, fields, body, result, .. } = delivery;
         // Scripts read the results of their purges.
-        if matches!(self.request.method.as_str(), "PURGE" | "BAN") {
+        if matches!(self.request.method.as_str(), "PURGE" | "BAN") || result.has_own_body {
             return;
         }
         let is_own = result.outcome == Outcome::Answered;

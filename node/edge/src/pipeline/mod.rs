@@ -2,8 +2,8 @@
 //!
 //! | stage | runs | does |
 //! | --- | --- | --- |
-//! | [`receive`] | at the client's node | lets a filter answer, then takes the request as far as it gets without waiting |
-//! | [`select`] | at every hop | chooses service, route, bypass, key and variant |
+//! | [`receive`] | at the client's node | lets a filter answer, applies the [rules](crate::rules), then takes the request as far as it gets without waiting |
+//! | [`select`] | at every hop | chooses service, bypass, key and variant |
 //! | [`source`] | where the origin is asked | asks the bucket or the origin |
 //! | [`body`] | at the client's node | applies preconditions, content coding and ranges to a stored response |
 //! | [`deliver`] | for every response | edits the head, and attaches the log entry |
@@ -15,7 +15,6 @@ pub mod body;
 pub mod deliver;
 pub mod error_page;
 mod filters {
-    pub mod bypass;
     pub mod challenges;
     pub mod devices;
     pub mod header_edits;
@@ -24,7 +23,6 @@ mod filters {
     pub mod loops;
     pub mod maintenance;
     pub mod purge;
-    pub mod redirect;
 }
 pub mod receive;
 pub mod select;
@@ -53,8 +51,6 @@ const ORDER: &[Compile] = &[
     filters::purge::compile,
     filters::https::compile,
     filters::maintenance::compile,
-    filters::redirect::compile,
-    filters::bypass::compile,
     filters::devices::compile,
     filters::header_edits::compile,
     filters::hsts::compile,
@@ -73,7 +69,7 @@ trait Filter: Send + Sync {
     }
 
     /// Edits what the `source` gets. `Vary` selects by the result.
-    fn origin_request(&self, _fields: &mut FieldList, _is_bypassed: bool) {}
+    fn origin_request(&self, _request: &Request, _fields: &mut FieldList, _is_bypassed: bool) {}
 
     /// In `source`: adds the operator's credentials. The cache never sees them, so it cannot take them for a visitor's.
     fn credentials(&self, _headers: &mut HeaderMap) {}
@@ -102,7 +98,7 @@ impl Pipeline {
         Self(ORDER.iter().filter_map(|compile| compile(settings)).collect())
     }
 
-    pub fn edit_origin_request(&self, fields: &mut FieldList, is_bypassed: bool) {
-        self.0.iter().for_each(|filter| filter.origin_request(fields, is_bypassed));
+    pub fn edit_origin_request(&self, request: &Request, fields: &mut FieldList, is_bypassed: bool) {
+        self.0.iter().for_each(|filter| filter.origin_request(request, fields, is_bypassed));
     }
 }

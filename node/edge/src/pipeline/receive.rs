@@ -1,7 +1,7 @@
 //! A client's request, from its head to its response.
 //!
 //! ```text
-//! filters ─► select ─► memory ┊─► disk ─► owner's memory ─► state machine
+//! filters ─► rules ──► memory ┊─► disk ─► owner's memory ─► state machine
 //!    │                   │    ┊     │          │                 │
 //!    ▼                   ▼    ┊     ▼          ▼                 ▼
 //!    └───────────────────┴────┊─ deliver ──────┴─────────────────┘
@@ -13,7 +13,8 @@
 use std::{sync::Arc, time::Instant};
 
 use http::StatusCode;
-use starling_proto::cache::reuse::FetchReason;
+use starling_proto::cache::{fields, reuse::FetchReason};
+use tokio::sync::mpsc;
 
 use super::{
     Answer, Delivery, Exchange,
@@ -22,69 +23,160 @@ use super::{
     select,
 };
 use crate::{
-    Shared,
+    Service, Shared,
     cache_result::Path,
     lookup,
     request::{End, RequestContext, Step},
+    request_log::LogEntry,
     respond,
+    rules::{
+        Decision, Mode,
+        checks::{Checks, Progress},
+    },
     synthetic::Synthetic,
-    types::{Begun, Request, RequestBody},
+    types::{Begun, Interim, Request, RequestBody, Response},
+    upstream::Requester,
 };
 
+/// A client's request before it has a key.
+struct Received {
+    request: Request,
+    requester: Requester,
+    decision: Decision,
+    entry: LogEntry,
+    has_shortcuts: bool,
+}
+
 /// Takes a request as far as it gets without waiting. Without `has_shortcuts`, the state machine does all the work.
-pub fn begin(shared: &Arc<Shared>, mut request: Request, arrived: Instant, has_shortcuts: bool) -> Begun {
+pub fn begin(
+    shared: &Arc<Shared>,
+    mut request: Request,
+    arrived: Instant,
+    has_shortcuts: bool,
+    mode: Mode,
+) -> Begun {
+    let (services, protection) = (shared.services.load(), shared.protection.load());
+    protection.prepare(&mut request);
     let requester = shared.recorder.identify(&request);
     let entry = shared.request_log.open(&request, &requester, arrived);
-    let services = shared.services.load();
-    let Some((service, bypass)) = select::route(&services, &request) else {
-        let delivery = challenges::answer(shared, &request).unwrap_or_else(|| unknown_host(&request));
-        let exit = Exit { shared, service: None, request: &request, requester: &requester, key: None };
-        return Begun::Answered(exit.deliver(delivery.by(Path::Fast), entry));
+    let mut received = Received { request, requester, decision: Decision::default(), entry, has_shortcuts };
+    let Received { request, decision, entry, .. } = &mut received;
+    let Some(service) = services.for_authority(&request.authority) else {
+        let delivery = challenges::answer(shared, request).unwrap_or_else(|| unknown_host(request));
+        return Begun::Answered(received.answer(shared, None, delivery.by(Path::Fast)));
     };
-    match service.pipeline.0.iter().find_map(|filter| filter.request(shared, &request)) {
+    shared.request_log.sampler().observe_place(&service.name, &request.fields);
+    let answer = service.pipeline.0.iter().find_map(|filter| filter.request(shared, request));
+    let mut results = Vec::new();
+    if !service.rules.is_empty() {
+        let mode = if answer.is_some() { Mode::Answered } else { mode };
+        results = service.rules.decide(request, &shared.context(&protection, service, mode), decision, None);
+        // Also a request that is refused before its signature is checked must not leave that in the log.
+        service.rules.unsigned(&request.target, decision).inspect(|target| entry.note_target(target));
+    }
+    match answer {
         None => {}
         Some(Answer::Now(delivery)) => {
-            let exit =
-                Exit { shared, service: Some(service), request: &request, requester: &requester, key: None };
-            return Begun::Answered(exit.deliver(delivery.by(Path::Fast), entry));
+            return Begun::Answered(received.answer(shared, Some(service), delivery.by(Path::Fast)));
         }
         Some(Answer::Later(delivery)) => {
             let (shared, service) = (Arc::clone(shared), Arc::clone(service));
             return Begun::later(move |_, _| async move {
-                let exit = Exit {
-                    shared: &shared,
-                    service: Some(&service),
-                    request: &request,
-                    requester: &requester,
-                    key: None,
-                };
-                exit.deliver(delivery.await, entry)
+                received.answer(&shared, Some(&service), delivery.await)
             });
         }
     }
-    let key = select::key(service, &mut request);
-    if let Some(mesh) = &shared.mesh {
-        mesh.count_request(&key.key, shared.clock.now_ms());
+    let has_options = request.fields.has("connection");
+    fields::remove_hop_by_hop(&mut request.fields);
+    if has_options {
+        protection.add_place(request);
     }
-    let has_shortcuts = has_shortcuts && bypass.is_none() && !deliver::is_debugged(Some(service), &request);
-    if has_shortcuts {
-        let exchange = Exchange::new(shared, service, &request, &key);
-        if let Some(hit) = exchange.serve(|| shared.store.held(&key.key)) {
-            return Begun::Answered(exchange.exit(&requester).deliver(hit.by(Path::Fast), entry));
+    results.iter().for_each(|(name, value)| request.fields.add(name, value));
+    let service = &*service.with_parts(&decision.parts);
+    match (Checks { shared, service, decision, is_miss: false }).start(request, 0) {
+        Progress::Passed => received.proceed(shared, service),
+        Progress::Refused(refusal) => {
+            Begun::Answered(received.answer(shared, Some(service), Delivery::from(*refusal).by(Path::Fast)))
+        }
+        waiting => {
+            let (shared, service) = (Arc::clone(shared), Arc::clone(service));
+            Begun::later(move |body, interim| received.check(shared, service, waiting, body, interim))
         }
     }
-    let mut ctx = Box::new(RequestContext::new(
-        Arc::clone(shared),
-        (Arc::clone(service), bypass),
-        request,
-        key,
-        requester,
-    ));
-    Begun::later(move |body, interim| async move {
-        ctx.interim = Some(interim);
-        let delivery = wait(&mut ctx, body, has_shortcuts).await;
-        ctx.exchange().exit(&ctx.requester).deliver(delivery, entry)
-    })
+}
+
+impl Received {
+    fn answer(mut self, shared: &Arc<Shared>, service: Option<&Service>, delivery: Delivery) -> Response {
+        let exit = Exit { shared, service, request: &self.request, requester: &self.requester, key: None };
+        exit.deliver(delivery, &mut self.decision, self.entry)
+    }
+
+    async fn check(
+        mut self,
+        shared: Arc<Shared>,
+        service: Arc<Service>,
+        waiting: Progress,
+        body: RequestBody,
+        interim: mpsc::Sender<Interim>,
+    ) -> Response {
+        let mut checks =
+            Checks { shared: &shared, service: &service, decision: &mut self.decision, is_miss: false };
+        match checks.finish(&self.request, waiting).await {
+            Ok(added) => checks.adopt(&mut self.request, &added),
+            Err(refusal) => return self.answer(&shared, Some(&service), (*refusal).into()),
+        }
+        match self.proceed(&shared, &service) {
+            Begun::Answered(response) => response,
+            Begun::Waits(resume) => resume(body, interim).await,
+        }
+    }
+
+    /// Goes on with a request that has passed its checks.
+    #[inline(always)]
+    fn proceed(mut self, shared: &Arc<Shared>, service: &Arc<Service>) -> Begun {
+        if let Some(answer) = self.decision.answer.take() {
+            self.decision.logged = Some(answer.0);
+            return Begun::Answered(self.answer(
+                shared,
+                Some(service),
+                Delivery::from(answer.1).by(Path::Fast),
+            ));
+        }
+        let Self { request, requester, mut decision, entry, has_shortcuts } = self;
+        let (bypass, key) = (
+            select::bypass(service, &request, decision.bypass),
+            select::key(service, &request, &request.target),
+        );
+        if let Some(mesh) = &shared.mesh {
+            mesh.count_request(&key.key, shared.clock.now_ms());
+        }
+        let has_shortcuts =
+            has_shortcuts && bypass.is_none() && !deliver::is_debugged(Some(service), &request);
+        if has_shortcuts {
+            let exchange = Exchange::new(shared, service, &request, &key);
+            if let Some(hit) = exchange.serve(|| shared.store.held(&key.key)) {
+                return Begun::Answered(exchange.exit(&requester).deliver(
+                    hit.by(Path::Fast),
+                    &mut decision,
+                    entry,
+                ));
+            }
+        }
+        let mut ctx = Box::new(RequestContext::new(
+            Arc::clone(shared),
+            (Arc::clone(service), bypass),
+            request,
+            key,
+            requester,
+        ));
+        ctx.decision = decision;
+        Begun::later(move |body, interim| async move {
+            ctx.interim = Some(interim);
+            let delivery = wait(&mut ctx, body, has_shortcuts).await;
+            let mut decision = std::mem::take(&mut ctx.decision);
+            ctx.exchange().exit(&ctx.requester).deliver(delivery, &mut decision, entry)
+        })
+    }
 }
 
 async fn wait(ctx: &mut RequestContext, body: RequestBody, has_shortcuts: bool) -> Delivery {

@@ -1,6 +1,6 @@
-//! Which service, route, key and variant a request selects. Every hop comes to the same result.
+//! Which service, key and variant a request selects. Every hop comes to the same result.
 
-use std::{cell::OnceCell, sync::Arc};
+use std::{borrow::Cow, cell::OnceCell, sync::Arc};
 
 use http::{HeaderMap, Method, header};
 use starling_proto::{
@@ -14,38 +14,81 @@ use starling_proto::{
         reuse::FetchReason,
         vary,
     },
+    wire::SERVICE_FIELD,
 };
 use starling_store::{Object, Variants};
 
 use super::deliver::Exit;
-use crate::{Service, Services, Shared, forward, types::Request, upstream::Requester};
+use crate::{
+    Service, Services, Shared, forward,
+    rules::{self, Decision, KEY, Mode, TARGET},
+    types::Request,
+    upstream::Requester,
+};
 
 /// Why a request bypasses the cache, as an RFC 9211 `fwd` token.
 pub type Bypass = Option<&'static str>;
 
-/// The request's service, with its route applied.
-pub fn route<'a>(services: &'a Services, request: &Request) -> Option<(&'a Arc<Service>, Bypass)> {
-    let path = Readings::of(&request.target);
-    let service = services.for_authority(&request.authority)?;
-    let (route, has_bypassed_reading) = service.route_for(request, &path);
-    let service = route.unwrap_or(service);
-    let bypass = if !matches!(request.method, Method::GET | Method::HEAD) {
+/// Whether the request bypasses the cache. `by_rule` is what its rules say.
+#[inline]
+pub fn bypass(service: &Service, request: &Request, by_rule: bool) -> Bypass {
+    if !matches!(request.method, Method::GET | Method::HEAD) {
         Some(FetchReason::Method.as_fwd())
     } else if request.options.upgrade.is_some() || request.body_bytes != Some(0) {
         // The body is not part of the key, so the response cannot be shared.
         Some("request")
     } else {
-        let by_filter = || service.pipeline.0.iter().any(|filter| filter.bypasses(request, &path));
-        (has_bypassed_reading || by_filter()).then_some(FetchReason::Bypass.as_fwd())
-    };
-    Some((service, bypass))
+        let by_filter = || {
+            let path = Readings::of(&request.target);
+            service.pipeline.0.iter().any(|filter| filter.bypasses(request, &path))
+        };
+        (by_rule || by_filter()).then_some(FetchReason::Bypass.as_fwd())
+    }
 }
 
-/// The request's key. It removes the hop-by-hop fields, which must affect neither key nor variant.
-pub fn key(service: &Service, request: &mut Request) -> PrimaryKey {
+/// The service of a peer's request, unless the peer means another one. That may be while the nodes' files differ.
+///
+/// An earlier release names no service and forwards what its client sent. So this node evaluates by itself the rules that
+/// such a release has too.
+pub fn for_peer<'a>(
+    shared: &Shared,
+    services: &'a Services,
+    request: &mut Request,
+) -> Option<(Cow<'a, Arc<Service>>, Bypass)> {
+    let (service, named) = (services.for_authority(&request.authority)?, request.fields.get(SERVICE_FIELD));
+    let mut decision = Decision::default();
+    let derived = if service.rules.has_written {
+        service.named_by(named?)?
+    } else {
+        named.is_none_or(|name| name == service.name.as_bytes()).then_some(())?;
+        rules::remove_results(&mut request.fields);
+        if !service.rules.is_empty() {
+            let protection = shared.protection.load();
+            service.rules.decide(
+                request,
+                &shared.context(&protection, service, Mode::Trusted),
+                &mut decision,
+                None,
+            );
+        }
+        service.with_parts(&decision.parts)
+    };
+    request.fields.remove(SERVICE_FIELD);
     fields::remove_hop_by_hop(&mut request.fields);
-    let Request { scheme, authority, target, fields, .. } = request;
-    key::primary_key(&service.name, scheme.as_str(), authority, target, fields, &service.settings.key)
+    Some((derived, bypass(service, request, decision.bypass)))
+}
+
+/// The key of a request without hop-by-hop fields, if it had this target.
+#[inline]
+pub fn key(service: &Service, request: &Request, target: &str) -> PrimaryKey {
+    let (Request { scheme, authority, fields, .. }, rules) = (request, &service.settings.key);
+    let mut key = key::primary_key(&service.name, scheme.as_str(), authority, target, fields, rules);
+    if service.rules.has_written && (fields.has(TARGET) || fields.has(KEY)) {
+        let rewritten = fields.has(TARGET).then(|| key::keyed_target(rules::origin_target(request), rules));
+        let parts = fields.all(KEY).map(|value| ('k', value));
+        key.extend(rewritten.iter().map(|target| ('r', target.as_bytes())).chain(parts));
+    }
+    key
 }
 
 /// The request's cache directives, if the service obeys them.
@@ -60,14 +103,19 @@ pub fn directives(service: &Service, request: &Request) -> HeaderMap {
 /// A request with its service and key, as the later stages read it. It owns nothing, so a hit counts no references.
 #[derive(Clone, Copy)]
 pub struct Exchange<'a> {
-    pub shared: &'a Shared,
+    pub shared: &'a Arc<Shared>,
     pub service: &'a Service,
     pub request: &'a Request,
     pub key: &'a PrimaryKey,
 }
 
 impl<'a> Exchange<'a> {
-    pub fn new(shared: &'a Shared, service: &'a Service, request: &'a Request, key: &'a PrimaryKey) -> Self {
+    pub fn new(
+        shared: &'a Arc<Shared>,
+        service: &'a Service,
+        request: &'a Request,
+        key: &'a PrimaryKey,
+    ) -> Self {
         Self { shared, service, request, key }
     }
 
@@ -87,7 +135,7 @@ impl<'a> Exchange<'a> {
         stored: &impl Lines,
     ) -> bool {
         let forwarded = OnceCell::new();
-        let edits = &self.service.settings.request_headers;
+        let edits = &self.service.settings.origin_edits;
         let matches = |(name, value): (&str, Option<&str>)| {
             // Most pages vary only by this field, so avoid building the forwarded request.
             if name == "accept-encoding" && edits.iter().all(|edit| *edit.name() != header::ACCEPT_ENCODING) {

@@ -35,7 +35,9 @@ impl Shared {
         mut stamp: Stamp,
     ) -> Result<Reply, FetchError> {
         let request_ms = self.clock.now_ms();
-        let mut tags = None;
+        let of_rules =
+            HeaderValue::from_str(&service.settings.tags.join(" ")).ok().filter(|tags| !tags.is_empty());
+        let mut tags = Vec::from_iter(of_rules);
         if let Some((buckets, settings)) = self.buckets.as_ref().zip(service.settings.bucket.as_ref()) {
             buckets.caught_up().boxed().await;
             let has_origin = !service.settings.pool.origins.is_empty();
@@ -51,10 +53,11 @@ impl Shared {
                 let found;
                 (stamp, found) = self.ask_bucket(service, &bucket, asked).boxed().await;
                 match found {
-                    Ok(Lookup::Found(response)) => {
+                    Ok(Lookup::Found(mut response)) => {
+                        tags.into_iter().for_each(|tags| _ = response.headers.append(SURROGATE_KEY, tags));
                         return Ok(Reply::of_bucket(response, stamp, request_ms, self.clock.now_ms()));
                     }
-                    Ok(Lookup::Absent(looked_up)) => tags = Some(looked_up),
+                    Ok(Lookup::Absent(looked_up)) => tags.push(looked_up),
                     Err(error) => {
                         let request_id = requester.request_id;
                         tracing::debug!(service = &*service.name, %error, request_id, "a bucket cannot be read");
@@ -71,7 +74,7 @@ impl Shared {
         service.pipeline.0.iter().for_each(|filter| filter.credentials(&mut request.headers));
         let is_head = request.method == Method::HEAD;
         let mut response = self.recorder.fetch_origin(requester, service, request).await?;
-        if let Some(tags) = tags {
+        for tags in tags {
             // An update without the field keeps the stored one, which has the origin's tags as well as these.
             let is_update = response.status == StatusCode::NOT_MODIFIED || is_head;
             if !is_update || response.headers.contains_key(SURROGATE_KEY) {

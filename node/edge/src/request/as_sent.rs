@@ -58,7 +58,7 @@ impl RequestContext {
         self.requester.hop == Hop::Client
             && (request.method != Method::GET
                 || CONDITIONS.into_iter().any(is_dropped)
-                || forward::spelled(&request.target) != self.forwarded().path_and_query)
+                || forward::spelled(crate::rules::origin_target(request)) != self.forwarded().path_and_query)
     }
 
     pub(super) async fn pass_as_sent(&self, reason: FetchReason, no_store: NoStoreReason) -> Step {

@@ -34,13 +34,14 @@ async fn at_owner(world: &TestMesh, name: &str, page: Page) -> String {
 async fn look_up_with(world: &TestMesh, path: &str, fields: &[(&str, &str)]) -> Option<(HeaderMap, Bytes)> {
     let (shared, mut request) = (&world.edges[1].0, get(path, fields));
     let (requester, services) = (Requester::client(1, None), world.edges[1].services());
-    let (service, bypass) = select::route(&services, &request).expect("a service answers");
-    let key = select::key(service, &mut request);
+    let (service, bypass) = select::for_peer(shared, &services, &mut request).expect("a service answers");
+    let key = select::key(&service, &request, &request.target);
     shared.mesh.as_ref().expect("a mesh").count_request(&key.key, shared.clock.now_ms());
-    let ctx = RequestContext::new(Arc::clone(shared), (Arc::clone(service), bypass), request, key, requester);
+    let ctx =
+        RequestContext::new(Arc::clone(shared), (service.into_owned(), bypass), request, key, requester);
     let found = soon(lookup::from_owner(&ctx, FetchReason::UriMiss)).await?;
     let entry = shared.request_log.open(&ctx.request, &ctx.requester, std::time::Instant::now());
-    let mut response = ctx.exchange().exit(&ctx.requester).deliver(found, entry);
+    let mut response = ctx.exchange().exit(&ctx.requester).deliver(found, &mut Default::default(), entry);
     Some((response.fields.to_map(), response.body.take_full().expect("the body is whole")))
 }
 

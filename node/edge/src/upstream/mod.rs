@@ -360,7 +360,7 @@ impl Upstream {
         let timeout = self.shared.mesh.as_ref().map_or(Duration::ZERO, |mesh| mesh.settings.answer_timeout);
         let mut request = upstream_request.wire(&self.shared, self.requester.span);
         request.headers.retain(|(name, _)| name != wire::SERVICE_FIELD);
-        request.headers.push((wire::SERVICE_FIELD.to_owned(), self.service.name.as_bytes().to_vec().into()));
+        request.headers.push((wire::SERVICE_FIELD.to_owned(), self.service.name_for_peers.clone().into()));
         wire::Fetch {
             request,
             hop,

@@ -24,6 +24,16 @@ pub trait Peers: Send + Sync + 'static {
         ready(Ok(wire::Reply::Refused(wire::Refusal::NotServed))).boxed()
     }
 
+    /// Sends the counts of rate limits to their owner.
+    fn count(
+        &self,
+        _to: Peer,
+        _counts: Bytes,
+        _timeout: Duration,
+    ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
+        ready(Ok(wire::Reply::Refused(wire::Refusal::NotServed))).boxed()
+    }
+
     /// A released method that the edge does not call.
     #[doc(hidden)]
     fn look_up(&self, _to: Peer, _lookups: wire::Lookups) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
@@ -68,6 +78,15 @@ impl Peers for Link {
         lookups: wire::FullLookups,
     ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
         self.call(to, wire::Call::FullLookups(lookups), self.accept_timeout()).boxed()
+    }
+
+    fn count(
+        &self,
+        to: Peer,
+        counts: Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<wire::Reply, AskError>> {
+        self.call(to, wire::Call::Counts(counts), timeout).boxed()
     }
 
     fn usual_ack(&self, peer: NodeId) -> Option<Duration> {

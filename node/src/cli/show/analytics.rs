@@ -54,7 +54,15 @@ pub(in crate::cli) fn top(answer: &Value) -> String {
         let columns = ["LAST ERRORS", "STATUS", "REASON", "NODE", "SERVICE", "URL"].map(Left);
         let errors = table(columns, &errors.collect::<Vec<_>>());
         let heading = heading(report.from, report.to, &report.coverage);
-        [heading, list("REQUESTS", report.urls), list("MISSES", report.misses), errors].join("\n")
+        let places = [("COUNTRY", report.countries), ("ASN", report.networks)]
+            .into_iter()
+            .filter(|(_, places)| !places.is_empty());
+        let places = places.map(|(head, places)| {
+            let rows = places.into_iter().map(|row| [row.requests.to_string(), row.service, row.place]);
+            table([Right("REQUESTS"), Left("SERVICE"), Left(head)], &rows.collect::<Vec<_>>())
+        });
+        let lists = [heading, list("REQUESTS", report.urls), list("MISSES", report.misses)];
+        lists.into_iter().chain(places).chain([errors]).collect::<Vec<_>>().join("\n")
     })
 }
 
@@ -104,6 +112,6 @@ fn class(figures: &Figures, class: &str) -> u64 {
 }
 
 /// Clients choose URLs, and must not control the operator's terminal.
-fn printable(url: &str) -> String {
+pub(super) fn printable(url: &str) -> String {
     url.replace(char::is_control, "\u{fffd}")
 }

@@ -1,8 +1,12 @@
 //! Popularity from access logs: Starling's JSON lines, and the common and combined log formats.
 
-use std::path::Path;
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::Path,
+};
 
 use anyhow::{Result, ensure};
+use chrono::DateTime;
 use serde::Deserialize;
 
 use super::{
@@ -16,21 +20,28 @@ use crate::{
 
 const PROGRESS_EVERY_LINES: u64 = 1_000_000;
 
-/// The fields of a line that a plan needs.
+/// The fields of a line that a plan or a replay needs.
 #[derive(Default, Deserialize)]
-struct Record {
-    method: String,
+pub(in crate::cli) struct Record {
+    pub method: String,
     path: String,
-    status: u16,
+    pub status: u16,
     sent_bytes: u64,
     scheme: Option<String>,
     host: Option<String>,
     service: Option<String>,
     peer: Option<String>,
     /// Another node passed the request on, and has logged it too.
-    hop: Option<String>,
-    cache: Option<String>,
+    pub hop: Option<String>,
+    pub cache: Option<String>,
     whole: Option<bool>,
+    time: Option<String>,
+    pub reason: Option<String>,
+    pub rule: Option<String>,
+    pub user_agent: Option<String>,
+    pub referer: Option<String>,
+    pub country: Option<String>,
+    pub asn: Option<u32>,
 }
 
 pub(super) fn read(
@@ -68,11 +79,14 @@ pub(super) fn read(
 }
 
 impl Record {
-    fn parse(line: &str) -> Option<Self> {
+    pub fn parse(line: &str) -> Option<Self> {
         if line.starts_with('{') {
             return serde_json::from_str(line).ok();
         }
-        let (request, rest) = line.split_once("] \"")?.1.split_once("\" ")?;
+        let (start, rest) = line.split_once("] \"")?;
+        let (request, rest) = rest.split_once("\" ")?;
+        let quoted = |index| rest.split('"').nth(index).filter(|text| *text != "-").map(str::to_owned);
+        let (referer, user_agent) = (quoted(1), quoted(3));
         let (mut request, mut rest) = (request.split(' '), rest.split_whitespace());
         Some(Self {
             method: request.next()?.to_owned(),
@@ -82,8 +96,24 @@ impl Record {
                 "-" => 0,
                 bytes => bytes.parse().ok()?,
             },
+            peer: start.split(' ').next().map(str::to_owned),
+            time: start.rsplit('[').next().map(str::to_owned),
+            referer,
+            user_agent,
             ..Self::default()
         })
+    }
+
+    pub fn address(&self) -> Option<IpAddr> {
+        let peer = self.peer.as_ref()?;
+        peer.parse().ok().or_else(|| Some(peer.parse::<SocketAddr>().ok()?.ip()))
+    }
+
+    pub fn time_ms(&self) -> Option<u64> {
+        let text = self.time.as_ref()?;
+        let time = DateTime::parse_from_rfc3339(text)
+            .or_else(|_| DateTime::parse_from_str(text, "%d/%b/%Y:%H:%M:%S %z"));
+        time.ok()?.timestamp_millis().try_into().ok()
     }
 
     /// The demand and the object size that a cacheable request implies.
@@ -103,7 +133,7 @@ impl Record {
         Some((Demand::Logged { sent_bytes: self.sent_bytes }, bytes))
     }
 
-    fn url(&self, base: Option<&Base>) -> Result<String> {
+    pub fn url(&self, base: Option<&Base>) -> Result<String> {
         let Some(host) = &self.host else { return input::absolute(&self.path, base) };
         let of_base = base.and_then(|Base(base)| Some(base.split_once("://")?.0));
         Ok(format!("{}://{host}{}", self.scheme.as_deref().or(of_base).unwrap_or("http"), self.path))

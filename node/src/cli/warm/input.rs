@@ -19,7 +19,7 @@ pub(super) const DOCUMENT_BYTES_MAX: usize = 64 << 20;
 
 /// The URL that bare paths are appended to, without a final slash.
 #[derive(Clone, Debug)]
-pub(super) struct Base(pub String);
+pub struct Base(pub String);
 
 impl FromStr for Base {
     type Err = String;
@@ -61,7 +61,7 @@ pub(super) fn read_document(input: impl Read) -> Result<String> {
 }
 
 /// Calls `visit` with each line that is neither empty nor a comment. Errors name the file and the line.
-pub(super) fn for_each_line(file: &Path, mut visit: impl FnMut(&str) -> Result<()>) -> Result<()> {
+pub(in crate::cli) fn for_each_line(file: &Path, mut visit: impl FnMut(&str) -> Result<()>) -> Result<()> {
     let mut read = || {
         let mut input = open(file)?;
         if matches!(input.fill_buf()?, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {

@@ -50,7 +50,7 @@ impl Batcher {
 
 impl Subscriber for Batcher {
     fn offer(&self, record: &Record, line: &mut Vec<u8>) {
-        if self.settings.filter.matches(record, &self.labels, line) && self.sampler.takes_next() {
+        if self.settings.filter.matches(record, &self.labels) && self.sampler.takes_next() {
             self.settings.format.write(record, &self.labels, line);
             if !self.queue.push(line) {
                 self.sink.overrun.increment();

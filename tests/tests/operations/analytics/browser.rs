@@ -2,8 +2,8 @@
 
 use std::{env, path::PathBuf};
 
-use serde_json::Value;
-use starling_tests::{require, workspace};
+use serde_json::{Value, json};
+use starling_tests::{Node, Reply, TestOrigin, require, workspace};
 use tokio::process::Command;
 
 /// The path of Chromium.
@@ -36,4 +36,26 @@ async fn run(command: &mut Command) {
 async fn the_committed_files_are_built_from_the_formatted_sources() {
     require("dashboard_packages");
     run(Command::new("npm").args(["--no-update-notifier", "run", "check"])).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_browser_passes_the_challenge_and_the_dashboard_shows_its_rule() {
+    let (browser, origin) = (
+        Browser::find(),
+        TestOrigin::start(|_| Reply::new(200).header("content-type", "text/html").body("<h1>Welcome")).await,
+    );
+    let service = format!(
+        "[[services]]\nname = \"shop\"\nhosts = [\"*\"]\norigins = [{:?}]\nrules = [{{ name = \"browsers\", challenge = \"misses\", \
+         response_headers = [{{ set = \"content-security-policy\", value = \"default-src 'none'\" }}] }}]",
+        origin.url()
+    );
+    let node = Node::builder().toml(service).start().await;
+    browser
+        .play("rules.js", &json!({ "admin": node.admin_url(), "site": format!("http://{}", node.http()) }))
+        .await;
+    assert_eq!(
+        origin.last("/second").expect("the origin was asked").header("cookie"),
+        None,
+        "the pass is the node's own"
+    );
 }

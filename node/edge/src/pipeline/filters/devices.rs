@@ -8,7 +8,7 @@ use std::sync::Arc;
 use memchr::memmem;
 use starling_proto::FieldList;
 
-use crate::{ServiceSettings, pipeline::Filter};
+use crate::{ServiceSettings, pipeline::Filter, types::Request};
 
 const PHONE: &str = "Mozilla/5.0 (iPhone; CPU iPhone OS 18_0 like Mac OS X) AppleWebKit/605.1.15 (KHTML, like Gecko) \
                      Version/18.0 Mobile/15E148 Safari/604.1";
@@ -24,7 +24,7 @@ pub(in crate::pipeline) fn compile(settings: &Arc<ServiceSettings>) -> Option<Bo
 }
 
 impl Filter for Devices {
-    fn origin_request(&self, fields: &mut FieldList, is_bypassed: bool) {
+    fn origin_request(&self, _: &Request, fields: &mut FieldList, is_bypassed: bool) {
         if !is_bypassed {
             fields.set("user-agent", class_of(fields.get("user-agent").unwrap_or_default()));
         }

@@ -1,24 +1,27 @@
-//! `request_headers` and `response_headers`.
+//! The edits that a request's rules make to the request to the origin.
 
 use std::sync::Arc;
 
-use http::{HeaderMap, StatusCode, header};
+use http::{HeaderMap, header};
 use starling_proto::FieldList;
 
-use crate::{HeaderEdit, ServiceSettings, pipeline::Filter, types::Request};
+use crate::{HeaderEdit, ServiceSettings, pipeline::Filter, rules::Edit, rules::VALUE, types::Request};
 
 struct HeaderEdits(Arc<ServiceSettings>);
 
 pub(in crate::pipeline) fn compile(settings: &Arc<ServiceSettings>) -> Option<Box<dyn Filter>> {
-    let has_edits = !settings.request_headers.is_empty() || !settings.response_headers.is_empty();
-    has_edits.then(|| Box::new(HeaderEdits(Arc::clone(settings))) as _)
+    (!settings.origin_edits.is_empty()).then(|| Box::new(HeaderEdits(Arc::clone(settings))) as _)
 }
 
 impl Filter for HeaderEdits {
-    fn origin_request(&self, fields: &mut FieldList, _: bool) {
-        for edit in &self.0.request_headers {
-            match edit {
-                _ if !is_credential(edit) => apply(edit, fields),
+    fn origin_request(&self, request: &Request, fields: &mut FieldList, _: bool) {
+        // The client's node has computed them, in this order.
+        let mut values = request.fields.all(VALUE);
+        for edit in &self.0.origin_edits {
+            match &edit.edit {
+                _ if !is_credential(edit) => {
+                    edit.apply(fields, edit.expression.as_ref().map(|_| values.next().unwrap_or_default()))
+                }
                 HeaderEdit::Set(name, _) | HeaderEdit::Remove(name) => fields.remove(name.as_str()),
                 HeaderEdit::Add(..) => {}
             }
@@ -26,28 +29,17 @@ impl Filter for HeaderEdits {
     }
 
     fn credentials(&self, headers: &mut HeaderMap) {
-        for edit in self.0.request_headers.iter().filter(|edit| is_credential(edit)) {
-            match edit {
+        for edit in self.0.origin_edits.iter().filter(|edit| is_credential(edit)) {
+            match &edit.edit {
                 HeaderEdit::Set(name, value) => drop(headers.insert(name, value.clone())),
                 HeaderEdit::Add(name, value) => _ = headers.append(name, value.clone()),
                 HeaderEdit::Remove(name) => drop(headers.remove(name)),
             }
         }
     }
-
-    fn response(&self, _: &Request, _: StatusCode, fields: &mut FieldList) {
-        self.0.response_headers.iter().for_each(|edit| apply(edit, fields));
-    }
 }
 
-fn is_credential(edit: &HeaderEdit) -> bool {
-    [header::AUTHORIZATION, header::COOKIE].contains(edit.name())
-}
-
-fn apply(edit: &HeaderEdit, fields: &mut FieldList) {
-    match edit {
-        HeaderEdit::Set(name, value) => fields.set(name.as_str(), value),
-        HeaderEdit::Add(name, value) => fields.add(name.as_str(), value),
-        HeaderEdit::Remove(name) => fields.remove(name.as_str()),
-    }
+/// A computed value may come from the visitor, so it is never the operator's credential.
+fn is_credential(edit: &Edit) -> bool {
+    edit.expression.is_none() && [header::AUTHORIZATION, header::COOKIE].contains(edit.name())
 }

@@ -6,7 +6,7 @@ use http::{Method, StatusCode};
 use starling_proto::{Authority, cache::path::Readings};
 
 use crate::{
-    Redirect, ServiceSettings, Shared,
+    ServiceSettings, Shared,
     pipeline::{Answer, Filter},
     synthetic::Synthetic,
     types::{CHALLENGES, Request, Scheme},
@@ -20,25 +20,27 @@ pub(in crate::pipeline) fn compile(settings: &Arc<ServiceSettings>) -> Option<Bo
 
 impl Filter for HttpsOnly {
     fn request(&self, shared: &Arc<Shared>, request: &Request) -> Option<Answer> {
-        let redirect = to_https(request)?;
+        let status = to_https(request)?;
         let host = Authority::split(&request.authority).name();
         Some(Answer::now(match (shared.awaits_certificate)(host) {
             true => Synthetic::of_awaited_certificate(host),
-            false => redirect.respond(request),
+            false => Synthetic::redirect(
+                status,
+                &format!("https://{}{}", Authority::split(&request.authority).host(), request.target),
+            ),
         }))
     }
 }
 
-/// Redirects to the same URL over HTTPS. ACME challenges are exempt, because there may be no certificate yet.
-pub fn to_https(request: &Request) -> Option<Redirect> {
+/// The status of a redirect to the same URL over HTTPS. ACME challenges are exempt, because there may be no certificate yet.
+pub fn to_https(request: &Request) -> Option<StatusCode> {
     let is_challenge = || Readings::of(&request.target).all(|path| path.starts_with(CHALLENGES));
     if request.scheme == Scheme::Https || is_challenge() {
         return None;
     }
-    let status = match request.method {
+    Some(match request.method {
         Method::GET | Method::HEAD => StatusCode::MOVED_PERMANENTLY,
         // Else clients repeat it as a GET.
         _ => StatusCode::PERMANENT_REDIRECT,
-    };
-    Some(Redirect { to: "https://{host}{uri}".to_owned(), status, pattern: None })
+    })
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use http::{HeaderValue, StatusCode, header};
+use http::StatusCode;
 
 use crate::{
     ServiceSettings, Shared,
@@ -25,9 +25,7 @@ impl Filter for Maintenance {
         if self.0.maintenance_allow.iter().any(|network| network.contains(&client)) {
             return None;
         }
-        let mut answer =
-            Synthetic::new(StatusCode::SERVICE_UNAVAILABLE, MAINTENANCE, "the site is down for maintenance");
-        answer.headers.insert(header::RETRY_AFTER, HeaderValue::from_static("60"));
-        Some(Answer::now(answer))
+        let text = "the site is down for maintenance";
+        Some(Answer::now(Synthetic::new(StatusCode::SERVICE_UNAVAILABLE, MAINTENANCE, text).retry_after(60)))
     }
 }

@@ -46,7 +46,7 @@ async fn purge(shared: &Shared, settings: &ServiceSettings, request: &Request) -
         headers: &headers,
         hosts: &settings.hosts,
     };
-    let (selectors, mode) = match purging::asked(&asked, &settings.key, &settings.policy.tag_headers) {
+    let (mut selectors, mode) = match purging::asked(&asked, &settings.key, &settings.policy.tag_headers) {
         Ok(asked) => asked,
         Err(why) => {
             let text = format!(
@@ -55,6 +55,7 @@ async fn purge(shared: &Shared, settings: &ServiceSettings, request: &Request) -
             return Synthetic::new(StatusCode::BAD_REQUEST, "purge-not-understood", text);
         }
     };
+    shared.services.load().by_name(&settings.name).inspect(|service| service.complete_purge(&mut selectors));
     let order = Purge { service: settings.name.clone(), selectors, mode };
     match shared.purges.purge_without_receipt(order).await {
         Ok(id) => Synthetic::new(StatusCode::OK, "purged", format!("purged {id}")),

@@ -1,0 +1,179 @@
+//! `/v1/lists`: the lists that rules read.
+
+use std::time::Duration;
+
+use axum::{
+    Json,
+    extract::{Path, Request, State},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_base::{access_log::timestamp, clock::unix_ms, records::CommitError};
+use starling_proto::purge::EntryId;
+use starling_rules::list;
+
+use super::{
+    Answer, Api, ApiError,
+    extract::{JsonBody, Params, json_within},
+};
+use crate::lists::{Feed, Lists, Origin, without_query};
+
+const BODY_BYTES_MAX: usize = 8 << 20;
+/// The time to read a body, or to fetch the URLs of a list and commit it.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ListsReport {
+    /// It includes the empty lists that rules name.
+    pub lists: Vec<ListStatus>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "List")]
+pub struct ListStatus {
+    pub name: String,
+    pub entries: usize,
+    /// The URLs that it follows, without their queries.
+    pub urls: Vec<String>,
+    /// The time of their last fetch (RFC 3339).
+    pub fetched_at: Option<String>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ListEntries {
+    pub entries: Vec<ListEntry>,
+    /// The number before `limit` was applied.
+    pub total: usize,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ListEntry {
+    pub entry: String,
+    /// `file`, `command`, `limit` or `url`.
+    pub source: String,
+    /// RFC 3339.
+    pub expires_at: Option<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Page {
+    /// The most entries to return. The default is all.
+    limit: Option<usize>,
+}
+
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct ListEdit {
+    /// Addresses, networks, AS numbers, countries or hosts.
+    add: Vec<String>,
+    /// The added entries expire after this time. The default is never.
+    expires_in_ms: Option<u64>,
+    /// Entries that a command or a limit has added.
+    remove: Vec<String>,
+}
+
+/// The result of a change of a list.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ListChange {
+    pub name: String,
+    /// The number of its entries now.
+    pub entries: usize,
+    /// The last log entry, as `region/epoch/index`. There is none if nothing changed.
+    pub id: Option<String>,
+    /// Whether every node that is not dead has applied it.
+    pub complete: bool,
+    pub missing: Vec<String>,
+}
+
+pub(super) async fn list(State(api): State<Api>) -> Answer<Json<ListsReport>> {
+    let lists = api.state.lists()?;
+    let feeds = lists.feeds();
+    let status = |(name, entries): (String, usize)| {
+        let feed = feeds.get(&name);
+        ListStatus {
+            urls: feed.iter().flat_map(|feed| &feed.urls).map(|url| without_query(url).to_owned()).collect(),
+            fetched_at: feed.and_then(|feed| lists.fetched_at(&name, feed)).map(timestamp),
+            name,
+            entries,
+        }
+    };
+    Ok(Json(ListsReport { lists: lists.sizes().into_iter().map(status).collect() }))
+}
+
+pub(super) async fn show(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    Params(page): Params<Page>,
+) -> Answer<Json<ListEntries>> {
+    let all = known(&api, &name)?.entries(&name);
+    let total = all.len();
+    let entries = all.into_iter().take(page.limit.unwrap_or(total)).map(|entry| ListEntry {
+        entry: entry.text,
+        source: entry.origin.as_str().to_owned(),
+        expires_at: entry.expires.map(timestamp),
+    });
+    Ok(Json(ListEntries { entries: entries.collect(), total }))
+}
+
+pub(super) async fn edit(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    request: Request,
+) -> Answer<Json<ListChange>> {
+    let edit: ListEdit = json_within(request, BODY_BYTES_MAX, CHANGE_TIMEOUT).await?;
+    let entries = |field, texts: &[String]| -> Answer<Vec<_>> {
+        texts.iter().map(|text| list::entry(text).map_err(|why| ApiError::field(field, why))).collect()
+    };
+    let (add, mut remove) = (entries("add", &edit.add)?, entries("remove", &edit.remove)?);
+    remove.sort_unstable();
+    let present = if remove.is_empty() { Vec::new() } else { api.state.lists()?.entries(&name) };
+    let mut fixed = present.iter().filter(|entry| matches!(entry.origin, Origin::File | Origin::Url));
+    if let Some(entry) = fixed.find(|entry| remove.binary_search(&entry.text).is_ok()) {
+        let message =
+            format!("{} comes from a {}, and can only be removed there", entry.text, entry.origin.as_str());
+        return Err(ApiError::field("remove", message));
+    }
+    // Times are shown with four digits for the year.
+    let expires = edit.expires_in_ms.map(|ms| unix_ms() + ms.min(100 * 365 * 86_400_000));
+    change(&api, name, |lists, name| async move { lists.change(&name, add, expires, remove).await }).await
+}
+
+pub(super) async fn follow(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    JsonBody(feed): JsonBody<Feed>,
+) -> Answer<Json<ListChange>> {
+    feed.check().map_err(|why| ApiError::field("urls", why))?;
+    change(&api, name, |lists, name| async move { lists.follow(&name, &feed).await }).await
+}
+
+pub(super) async fn delete(State(api): State<Api>, Path(name): Path<String>) -> Answer<Json<ListChange>> {
+    known(&api, &name)?;
+    change(&api, name, |lists, name| async move { lists.delete(&name).await }).await
+}
+
+fn known<'a>(api: &'a Api, name: &str) -> Answer<&'a Lists> {
+    let lists = api.state.lists()?;
+    lists
+        .sizes()
+        .contains_key(name)
+        .then_some(lists)
+        .ok_or_else(|| ApiError::not_found(format!("there is no list {name:?}")))
+}
+
+async fn change<F: Future<Output = Result<Option<EntryId>, CommitError>> + Send + 'static>(
+    api: &Api,
+    name: String,
+    operation: impl FnOnce(Lists, String) -> F,
+) -> Answer<Json<ListChange>> {
+    list::check_name(&name).map_err(|why| ApiError::field("name", why))?;
+    let lists = api.state.lists()?;
+    let id = api.state.operations.run(CHANGE_TIMEOUT, operation(lists.clone(), name.clone())).await?;
+    let (complete, missing) = match &id {
+        Some(id) => api.applied(id.clone()).await,
+        None => (true, Vec::new()),
+    };
+    let entries = lists.sizes().get(&name).copied().unwrap_or(0);
+    Ok(Json(ListChange { name, entries, id: id.map(|id| id.to_string()), complete, missing }))
+}

@@ -1,0 +1,67 @@
+//! The rows for rules and lists.
+
+use http::Method;
+use starling_base::tokens::Scope::{Admin, Read};
+
+use super::COMMIT_ERRORS;
+use crate::admin::{
+    lists,
+    openapi::{BODY_ERRORS, JSON, schema},
+    router::{
+        Access::{Global, PerService},
+        Route, route,
+    },
+    rules,
+};
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        route(Method::GET, "/v1/rules", PerService(&[Read]), rules::list)
+            .named("listRules", "List all rules, with their matches in the whole mesh")
+            .status(200, "The rules of each service, in the order in which they run."),
+        route(Method::PUT, "/v1/rules", Global(&[Admin]), rules::put)
+            .named("setRules", "Replace the rules for all services on all nodes")
+            .note("The body has one key, `rules`.")
+            .accepts("application/toml", schema::<String>)
+            .accepts(JSON, schema::<serde_json::Map<String, serde_json::Value>>)
+            .statuses(BODY_ERRORS)
+            .status(200, "The change is committed.")
+            .status(409, "A node of the mesh would not enforce rules.")
+            .statuses(COMMIT_ERRORS),
+        route(Method::DELETE, "/v1/rules", Global(&[Admin]), rules::reset)
+            .named("resetRules", "Return to the rules for all services that each node's file has")
+            .status(200, "The change is committed.")
+            .statuses(COMMIT_ERRORS),
+        route(Method::POST, "/v1/rules/explain", Global(&[Admin]), rules::explain)
+            .named("explainRules", "Show what the rules would do with a request")
+            .note("Nothing is fetched or counted.")
+            .status(200, "Each rule with its comparisons, and the result."),
+        route(Method::GET, "/v1/lists", Global(&[Read]), lists::list)
+            .named("listLists", "List the lists that rules can read")
+            .status(200, "The lists, without their entries."),
+        route(Method::GET, "/v1/lists/{name}", Global(&[Read]), lists::show)
+            .named("getList", "Get the entries of a list")
+            .status(200, "The entries.")
+            .status(404, "There is no such list."),
+        route(Method::POST, "/v1/lists/{name}", Global(&[Admin]), lists::edit)
+            .named("editList", "Add and remove entries on all nodes")
+            .accepts(JSON, schema::<lists::ListEdit>)
+            .statuses(BODY_ERRORS)
+            .status(413, "The body is incomplete or larger than 8 MiB.")
+            .with(changes_a_list),
+        route(Method::PUT, "/v1/lists/{name}/feed", Global(&[Admin]), lists::follow)
+            .named("followUrls", "Fill a list from URLs, now and at an interval")
+            .status(422, "A URL cannot be fetched or read, and nothing has changed.")
+            .with(changes_a_list),
+        route(Method::DELETE, "/v1/lists/{name}", Global(&[Admin]), lists::delete)
+            .named("deleteList", "Delete the entries and URLs that a list got at run time")
+            .status(404, "There is no such list.")
+            .with(changes_a_list),
+    ]
+}
+
+fn changes_a_list(route: Route) -> Route {
+    let route =
+        route.note("The node waits up to five seconds for all nodes to apply it. The call can be repeated.");
+    route.status(200, "The change is committed.").statuses(COMMIT_ERRORS)
+}

@@ -1,0 +1,189 @@
+//! `/v1/rules`: all rules with their matches, what they do with a request, and the rules for all services.
+
+use std::{
+    collections::HashMap,
+    net::{IpAddr, Ipv4Addr},
+    time::Duration,
+};
+
+use axum::{
+    Extension, Json,
+    extract::{Request, State},
+};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_edge::{ALL, Explanation, RuleReport, Scheme, types};
+use starling_proto::{
+    NodeId,
+    members::{Status, View},
+    purge::Catalog,
+    roster::Roster,
+};
+
+use super::{
+    AdminState, Answer, Api, ApiError,
+    auth::Permit,
+    extract::{JsonBody, Params},
+    overview::Relayed,
+    services::{self, Changed},
+    target_url,
+};
+use crate::{analytics::Peers, lists::Lists, services::FROM_FILE};
+
+const CALL_TIMEOUT: Duration = Duration::from_secs(4);
+/// A node reports the matches of at most so many rules.
+const MATCHED_MAX: usize = 20_000;
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct RulesReport {
+    /// The matches are those of all nodes that answered. `when` is empty unless the token has the scope `admin`.
+    pub rules: Vec<RuleReport>,
+    /// The nodes that did not answer.
+    pub missing: Vec<String>,
+    /// The TOML of the rules for all services, if they were set at run time and the token may change them.
+    pub definition: Option<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Selection {
+    /// Only the rules of this service and those for all.
+    service: Option<String>,
+}
+
+/// A request that is not sent.
+#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TrialRequest {
+    /// `https://host/path?query`.
+    pub url: String,
+    /// The default is GET.
+    pub method: Option<String>,
+    /// Each is `Name: value`.
+    #[serde(default)]
+    pub headers: Vec<String>,
+    /// The client's address. The default is 203.0.113.1.
+    pub ip: Option<IpAddr>,
+}
+
+impl TrialRequest {
+    pub fn build(&self) -> Result<types::Request, ApiError> {
+        let url = target_url(&self.url).map_err(|why| ApiError::field("url", why))?;
+        let field = |line: &String| {
+            let (name, value) = line.split_once(':')?;
+            Some((name.trim().parse::<HeaderName>().ok()?, value.trim().parse::<HeaderValue>().ok()?))
+        };
+        let fields = self.headers.iter().map(field).collect::<Option<_>>();
+        let fields = fields.ok_or_else(|| ApiError::field("headers", "a header is `Name: value`"))?;
+        let method = self
+            .method
+            .as_deref()
+            .unwrap_or("GET")
+            .parse()
+            .map_err(|_| ApiError::field("method", "this is no method"))?;
+        let scheme = if url.scheme == "https" { Scheme::Https } else { Scheme::Http };
+        let peer = (self.ip.unwrap_or(Ipv4Addr::new(203, 0, 113, 1).into()), 0).into();
+        Ok(types::Request {
+            method,
+            ..types::Request::get(scheme, url.authority, url.path_and_query, fields, peer)
+        })
+    }
+}
+
+impl AdminState {
+    pub(super) fn lists(&self) -> Answer<&Lists> {
+        self.lists.as_ref().ok_or_else(|| ApiError::unavailable("this node has no rules"))
+    }
+
+    /// The service, the name and the matches of each rule that has any.
+    pub(super) fn matches(&self) -> Answer<Vec<(String, String, u64)>> {
+        let services = self.lists()?.edge().services();
+        let matched = services.rules().filter(|rule| rule.matches > 0).take(MATCHED_MAX);
+        Ok(matched.map(|rule| (rule.service, rule.name, rule.matches)).collect())
+    }
+}
+
+pub(super) async fn list(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+    Params(selection): Params<Selection>,
+    headers: HeaderMap,
+) -> Answer<Json<RulesReport>> {
+    let (view, state) = ((api.state.view)(), &api.state);
+    let others = view.members.iter().filter(|(id, member)| member.status == Status::Alive || **id == view.me);
+    let view = &view;
+    let ask = |id| async move { (id, state.relay(view, id, Relayed::Matches, CALL_TIMEOUT).await) };
+    let (mut matches, mut missing) = (HashMap::<_, u64>::new(), Vec::new());
+    for (id, answer) in Peers::each(others.map(|(id, _)| *id).collect(), ask).await {
+        match answer.ok().and_then(|answer| serde_json::from_value::<Vec<(String, String, u64)>>(answer).ok())
+        {
+            Some(counts) => counts
+                .into_iter()
+                .for_each(|(service, rule, count)| *matches.entry((service, rule)).or_default() += count),
+            None => missing.push(view.name_of(&id)),
+        }
+    }
+    // A condition may hold a secret.
+    let may_set = services::may_set(&api, &headers);
+    let is_wanted = |rule: &RuleReport| match &*rule.service {
+        ALL => permit.demand_all().is_ok(),
+        service => {
+            permit.demand(service).is_ok()
+                && selection.service.as_ref().is_none_or(|wanted| wanted == service)
+        }
+    };
+    let mut rules: Vec<_> = state.lists()?.edge().services().rules().filter(is_wanted).collect();
+    rules.sort_by(|one, other| one.service.cmp(&other.service));
+    for rule in &mut rules {
+        rule.matches = matches.remove(&(rule.service.clone(), rule.name.clone())).unwrap_or(0);
+        rule.when.retain(|_| may_set);
+    }
+    let definition = state.services.borrow().shared.as_ref().and_then(|shared| shared.definition.clone());
+    Ok(Json(RulesReport { rules, missing, definition: definition.filter(|_| may_set) }))
+}
+
+pub(super) async fn explain(
+    State(api): State<Api>,
+    JsonBody(trial): JsonBody<TrialRequest>,
+) -> Answer<Json<Explanation>> {
+    let explanation = api.state.lists()?.edge().explain(trial.build()?);
+    explanation.map(Json).ok_or_else(|| ApiError::field("url", "no service has its host"))
+}
+
+pub(super) async fn put(State(api): State<Api>, request: Request) -> Answer<Changed> {
+    services::set(&api, ALL.to_owned(), services::definition(request).await?, StatusCode::OK).await
+}
+
+pub(super) async fn reset(State(api): State<Api>) -> Answer<Changed> {
+    services::change(&api, ALL.to_owned(), Some(FROM_FILE.to_owned()), StatusCode::OK).await
+}
+
+/// Refuses a definition with rules while the mesh has a node that would serve without them.
+pub(super) async fn demand_enforcement(api: &Api, definition: &str) -> Answer<()> {
+    let has_rules = |table: toml::Table| table.contains_key("rules") || table.contains_key("preset");
+    let Some(lists) = api.state.lists.as_ref().filter(|_| definition.parse().is_ok_and(has_rules)) else {
+        return Ok(());
+    };
+    let view = (api.state.view)();
+    // A node that has just joined is not in the roster yet.
+    let ask = |id| async move { (!lists.edge().knows_rules(id).await).then_some(id) };
+    let lacking = Peers::each(without_rules(&view, &api.state.records.catalog()), ask).await;
+    let names: Vec<_> = lacking.iter().flatten().map(|id| view.name_of(id)).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    let message = format!(
+        "these nodes are not known to enforce rules: {}; upgrade them, or remove them with `starling peers remove`",
+        names.join(", ")
+    );
+    Err(ApiError::new(StatusCode::CONFLICT, "earlier-release", message))
+}
+
+/// The other members of which the roster does not say that they enforce rules.
+pub fn without_rules(view: &View, catalog: &Catalog) -> Vec<NodeId> {
+    let roster = Roster::of(catalog);
+    let lacks = |id: &&NodeId| **id != view.me && !roster.nodes.get(*id).is_some_and(|node| node.knows_rules);
+    let is_member = |id: &&NodeId| view.members[*id].status.is_in_ring() || !roster.removed.contains(*id);
+    view.members.keys().filter(lacks).filter(is_member).copied().collect()
+}

@@ -1,0 +1,94 @@
+//! The most frequent countries and autonomous systems of an interval.
+//!
+//! They are stored behind the [`Top`] of that interval, where earlier releases skip them.
+
+use serde::{Deserialize, Deserializer, Serialize};
+use starling_edge::Sample;
+
+use super::{
+    counts::Block,
+    query::{Scan, Summary},
+    top::{Sketch, Top},
+};
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Places {
+    pub weight: u64,
+    pub countries: Sketch,
+    pub networks: Sketch,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct TopAndPlaces {
+    pub top: Top,
+    #[serde(deserialize_with = "unless_ended")]
+    pub places: Places,
+}
+
+/// The blocks of earlier releases end here.
+fn unless_ended<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Places, D::Error> {
+    Ok(Places::deserialize(deserializer).unwrap_or_default())
+}
+
+impl Places {
+    pub fn of(samples: &[Sample]) -> Self {
+        let part = |index| {
+            let samples = samples.iter().filter_map(|Sample { service, url, weight }| {
+                let text = url.split(' ').nth(index).filter(|text| !text.is_empty())?;
+                Some(Sample { service: service.clone(), url: text.to_owned(), weight: *weight })
+            });
+            Sketch::of(samples.collect())
+        };
+        Self {
+            weight: samples.iter().map(|sample| sample.weight).sum(),
+            countries: part(0),
+            networks: part(1),
+        }
+    }
+
+    pub fn merge(&mut self, other: &Self) {
+        self.weight += other.weight;
+        self.countries.merge(&other.countries);
+        self.networks.merge(&other.networks);
+    }
+}
+
+impl Block for TopAndPlaces {
+    fn merge(&mut self, other: &Self) {
+        self.top.merge(&other.top);
+        self.places.merge(&other.places);
+    }
+}
+
+impl Summary for Places {
+    type Block = TopAndPlaces;
+
+    fn add(&mut self, scan: &Scan, _: u64, TopAndPlaces { mut places, .. }: TopAndPlaces) {
+        for sketch in [&mut places.countries, &mut places.networks] {
+            sketch.retain(|service| scan.filter.allows_service(service));
+        }
+        self.merge(&places);
+    }
+
+    fn weight(&self) -> u64 {
+        self.weight
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{super::codec, *};
+
+    #[test]
+    fn blocks_with_and_without_places_are_read_by_both_releases() {
+        let top = || Top { weight: 7, ..Top::default() };
+        let earlier: TopAndPlaces = codec::decode(&codec::encode(&top()).unwrap()).unwrap();
+        assert_eq!((earlier.top.weight, earlier.places.weight), (7, 0));
+        let places = Places::of(&[Sample { service: "shop".into(), url: "DE 64500".to_owned(), weight: 2 }]);
+        let later = codec::encode(&TopAndPlaces { top: top(), places }).unwrap();
+        assert_eq!(later, b"\x01\x07\0\0\0\x02\x01\x04shop\x02DE\x02\x02\x01\x04shop\x0564500\x02\x02");
+        assert_eq!(codec::decode::<Top>(&later).unwrap().weight, 7);
+        let networks = codec::decode::<TopAndPlaces>(&later).unwrap().places.networks.ranked();
+        assert_eq!(networks, [("shop".to_owned(), "64500".to_owned(), 2)]);
+    }
+}

@@ -1,0 +1,78 @@
+//! How the rest of the node supplies and reads the state of rules.
+
+use std::sync::{Arc, atomic::Ordering::Relaxed};
+
+use starling_base::{clock::unix_ms, secret::ClusterSecret};
+use starling_proto::{NodeId, wire};
+use starling_rules::{challenge::Passes, geo::Geo, list::Lists};
+
+use crate::{
+    Edge, Explanation, OverloadSettings, Protection, Service, Shared,
+    rules::{
+        Context, Mode,
+        limiter::{self, Bans},
+    },
+    types::Request,
+};
+
+impl Edge {
+    /// Sets the secret behind passes and the keys of limits, which all nodes must share.
+    pub fn protect(&self, secret: &ClusterSecret, overload: OverloadSettings) {
+        let (passes, seed) = (Passes(secret.subkey("passes")), u64::from_le_bytes(secret.subkey("limits")));
+        self.change_protection(|protection| (protection.passes, protection.seed) = (passes, seed));
+        self.0.overload.misses_max.store(overload.misses_max, Relaxed);
+    }
+
+    pub fn protection(&self) -> Arc<Protection> {
+        self.0.protection.load_full()
+    }
+
+    pub fn set_lists(&self, lists: &Lists) {
+        self.change_protection(|protection| protection.environment.lists = lists.clone());
+    }
+
+    pub fn set_geo(&self, geo: &Geo) {
+        self.change_protection(|protection| protection.environment.geo = geo.clone());
+    }
+
+    /// Waits until limits have addresses for their lists, and takes them.
+    pub async fn bans(&self) -> Bans {
+        self.0.limiter.bans().await
+    }
+
+    /// Answers [`wire::Call::Counts`].
+    pub fn count(&self, counts: &[u8]) -> wire::Reply {
+        self.0.limiter.answer(counts, self.0.clock.up_ms())
+    }
+
+    /// Whether a node answers, and runs a release that enforces rules.
+    pub async fn knows_rules(&self, node: NodeId) -> bool {
+        limiter::knows_rules(&self.0, node).await
+    }
+
+    /// What the rules would do with a request; `None` if no service has its host.
+    pub fn explain(&self, request: Request) -> Option<Explanation> {
+        self.services().explain(request, &self.protection(), unix_ms())
+    }
+
+    fn change_protection(&self, change: impl Fn(&mut Protection)) {
+        self.0.protection.rcu(|known| {
+            let mut changed = Protection::clone(known);
+            change(&mut changed);
+            changed
+        });
+    }
+}
+
+impl Shared {
+    #[inline]
+    pub(crate) fn context<'a>(
+        &self,
+        protection: &'a Protection,
+        service: &'a Service,
+        mode: Mode,
+    ) -> Context<'a> {
+        let now = if service.rules.reads_time { unix_ms() } else { 0 };
+        Context { protection, hosts: &service.settings.hosts, now, mode }
+    }
+}

@@ -1,0 +1,164 @@
+//! Authentication by a password, or by another server.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use http::{HeaderValue, Method, StatusCode, header};
+use starling_origin::Pool;
+use starling_proto::{FieldList, cache::fields};
+use starling_rules::password;
+use tokio::sync::Semaphore;
+
+use super::{
+    BasicAuth, ForwardAuth,
+    checks::{Checked, Step},
+};
+use crate::{
+    Service, Shared,
+    forward::{self, Forward},
+    synthetic::Synthetic,
+    types::Request,
+};
+
+/// So many passwords may wait for their hash.
+const HASHES_WAITING_MAX: usize = 64;
+/// A refusal of the server may have a body of this size.
+const BODY_BYTES_MAX: usize = 256 << 10;
+
+/// Passwords are hashed one at a time, so that guesses take at most one core.
+pub struct Hashing {
+    places: Arc<Semaphore>,
+    turn: Arc<Semaphore>,
+}
+
+impl Default for Hashing {
+    fn default() -> Self {
+        Self { places: Arc::new(Semaphore::new(HASHES_WAITING_MAX)), turn: Arc::new(Semaphore::new(1)) }
+    }
+}
+
+pub(super) fn by_password(shared: &Shared, service: &Arc<Service>, position: u32, request: &Request) -> Step {
+    let compiled = service.rules.get(position);
+    let (Some(auth), Some(known)) = (&compiled.rule.basic_auth, &compiled.credentials) else {
+        return Step::Passed;
+    };
+    let presented = request.fields.get("authorization").unwrap_or_default();
+    let hash = blake3::hash(presented);
+    if known.get(&hash).is_some() {
+        return Step::Passed;
+    }
+    let found = password::credentials(presented).and_then(|(name, password)| {
+        Some((auth.users.iter().find(|user| user.name.as_bytes() == name)?.clone(), password))
+    });
+    let refusal = unauthorised(auth);
+    let Some((user, password)) = found else { return Step::Refused(refusal) };
+    let Ok(place) = Arc::clone(&shared.hashing.places).try_acquire_owned() else {
+        return Step::Refused(unavailable("too many passwords wait for their check"));
+    };
+    let (turn, service) = (Arc::clone(&shared.hashing.turn), Arc::clone(service));
+    Step::Waits(Box::pin(async move {
+        let permits = (place, turn.acquire_owned().await);
+        let is_valid = tokio::task::spawn_blocking(move || {
+            // The permits stay with the thread, which goes on if the client leaves.
+            let _permits = permits;
+            let known = service.rules.get(position).credentials.iter();
+            // A browser sends the same password with many requests at once.
+            let is_valid =
+                known.clone().any(|known| known.get(&hash).is_some()) || user.has_password(&password);
+            known.filter(|_| is_valid).for_each(|known| known.insert(hash, ()));
+            is_valid
+        });
+        if is_valid.await.unwrap_or(false) { Ok(FieldList::default()) } else { Err(refusal) }
+    }))
+}
+
+pub(super) async fn by_server(
+    shared: Arc<Shared>,
+    service: Arc<Service>,
+    position: u32,
+    request: Box<Request>,
+) -> Checked {
+    let compiled = service.rules.get(position);
+    let (Some(auth), Some(pool)) = (&compiled.rule.forward_auth, &compiled.authenticator) else {
+        return Ok(FieldList::default());
+    };
+    let asked =
+        tokio::time::timeout(auth.timeout, ask(auth, pool, subrequest(&shared, auth, *request))).await;
+    asked.unwrap_or_else(|_| Err("it did not answer in time".to_owned())).unwrap_or_else(|why| {
+        tracing::debug!(
+            why,
+            service = &*service.name,
+            rule = compiled.rule.name(),
+            "a request cannot be authenticated"
+        );
+        Err(unavailable("the request cannot be authenticated at present"))
+    })
+}
+
+/// It describes the client's request in the fields that Traefik and nginx's users have established.
+fn subrequest(shared: &Shared, auth: &ForwardAuth, request: Request) -> Forward {
+    let Request { mut fields, method, scheme, authority, target, peer, .. } = request;
+    fields::remove_hop_by_hop(&mut fields);
+    fields.retain(|name| {
+        let name: Vec<u8> = name.iter().map(|byte| if *byte == b'_' { b'-' } else { *byte }).collect();
+        !forward::is_untrusted(&name)
+            && !name.starts_with(b"x-forwarded-")
+            && !name.starts_with(b"x-original-")
+            && !matches!(&name[..], b"content-length" | b"expect")
+            && !forward::CONDITIONS.iter().any(|known| known.as_bytes() == name)
+            && !auth.copy_headers.iter().any(|copied| forward::reads_as(&name, copied.as_str()))
+    });
+    super::remove_results(&mut fields);
+    for (name, value) in [
+        ("x-forwarded-method", method.as_str()),
+        ("x-forwarded-proto", scheme.as_str()),
+        ("x-forwarded-host", &authority),
+        ("x-forwarded-uri", &target),
+        ("x-forwarded-for", &peer.ip().to_string()),
+        ("x-original-method", method.as_str()),
+        ("x-original-uri", &target),
+        ("x-original-url", &format!("{}://{authority}{target}", scheme.as_str())),
+    ] {
+        fields.add(name, value);
+    }
+    forward::mark(shared, request.version, &mut fields);
+    Forward {
+        method: Method::GET,
+        path_and_query: auth.url.path_and_query().map_or("/", |target| target.as_str()).to_owned(),
+        host: auth.url.authority().map(ToString::to_string).unwrap_or_default(),
+        headers: fields.to_map(),
+        upgrade: None,
+        client: peer.ip(),
+    }
+}
+
+/// The error says why the server gave no decision.
+async fn ask(auth: &ForwardAuth, pool: &Pool, subrequest: Forward) -> Result<Checked, String> {
+    let mut response = pool.fetch(subrequest.request(None)).await.map_err(|error| error.to_string())?;
+    let mut body = BytesMut::new();
+    while let Some(chunk) = response.body.next().await {
+        body.extend_from_slice(&chunk.map_err(|error| error.to_string())?);
+        if body.len() > BODY_BYTES_MAX {
+            return Err("its response exceeds 256 KiB".to_owned());
+        }
+    }
+    if response.status.is_success() {
+        let copied = response.headers.iter().filter(|(name, _)| auth.copy_headers.contains(name));
+        return Ok(Ok(copied.collect()));
+    }
+    fields::strip_hop_by_hop(&mut response.headers);
+    let answer = Synthetic::new(response.status, "forward-auth", "");
+    Ok(Err(Box::new(Synthetic { headers: response.headers, body: Some(body.freeze()), ..answer })))
+}
+
+fn unauthorised(auth: &BasicAuth) -> Box<Synthetic> {
+    let mut answer =
+        Synthetic::new(StatusCode::UNAUTHORIZED, "basic-auth", "this URL needs a name and a password");
+    let challenge = HeaderValue::from_str(&format!("Basic realm=\"{}\"", auth.realm));
+    answer.headers.extend(challenge.map(|challenge| (header::WWW_AUTHENTICATE, challenge)));
+    Box::new(answer)
+}
+
+fn unavailable(text: &str) -> Box<Synthetic> {
+    Box::new(Synthetic::new(StatusCode::SERVICE_UNAVAILABLE, "auth-unavailable", text).retry_after(1))
+}

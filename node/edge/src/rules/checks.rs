@@ -1,0 +1,198 @@
+//! Carries out the limits, authentications and challenges that a request's rules ask for.
+//!
+//! Most checks end at once. One that must wait returns a future, and the later ones run after it.
+
+use futures_util::future::{BoxFuture, FutureExt};
+use http::{HeaderValue, StatusCode, header};
+use starling_base::clock::unix_ms;
+use starling_proto::FieldList;
+use starling_rules::{language::Value, rate::network_of};
+use std::sync::Arc;
+
+use super::{
+    Challenge, Decision, KEY, Limit,
+    actions::KeyPart,
+    authenticate,
+    limiter::{Action, Admission},
+};
+use crate::{Service, Shared, synthetic::Synthetic, types::Request};
+
+pub struct Check {
+    pub position: u32,
+    pub kind: Kind,
+    /// It waits until the request is about to leave the cache.
+    pub is_of_miss: bool,
+}
+
+pub enum Kind {
+    /// The hash of the request's key.
+    Limit(u64),
+    Password,
+    /// The request as its rule found it.
+    Forward(Box<Request>),
+    Challenge,
+}
+
+/// The result of a check: the fields that it adds to the request, or the refusal.
+pub type Checked = Result<FieldList, Box<Synthetic>>;
+
+pub enum Progress {
+    Passed,
+    Refused(Box<Synthetic>),
+    /// The check with this index waits.
+    Waits(usize, BoxFuture<'static, Checked>),
+}
+
+pub(super) enum Step {
+    Passed,
+    Refused(Box<Synthetic>),
+    Waits(BoxFuture<'static, Checked>),
+}
+
+/// The checks of one request, either those on arrival or those of a miss.
+pub struct Checks<'a> {
+    pub shared: &'a Arc<Shared>,
+    pub service: &'a Arc<Service>,
+    pub decision: &'a mut Decision,
+    pub is_miss: bool,
+}
+
+impl Checks<'_> {
+    /// Runs the checks from this index on, as far as they go without waiting.
+    #[inline]
+    pub fn start(&mut self, request: &Request, from: usize) -> Progress {
+        for (index, check) in self.decision.checks.iter().enumerate().skip(from) {
+            if check.is_of_miss != self.is_miss {
+                continue;
+            }
+            match self.step(check, request) {
+                Step::Passed => {}
+                Step::Waits(future) => return Progress::Waits(index, future),
+                Step::Refused(refusal) => {
+                    let rule = &self.service.rules.get(check.position).rule;
+                    self.decision.logged = Some(check.position);
+                    if !rule.log_only {
+                        return Progress::Refused(refusal);
+                    }
+                }
+            }
+        }
+        Progress::Passed
+    }
+
+    /// Waits for the rest. Returns the fields that the checks add to the request.
+    pub async fn finish(&mut self, request: &Request, mut progress: Progress) -> Checked {
+        let mut added = FieldList::default();
+        loop {
+            let (index, checked) = match progress {
+                Progress::Passed => return Ok(added),
+                Progress::Refused(refusal) => return Err(refusal),
+                Progress::Waits(index, future) => (index, future.await),
+            };
+            let position = self.decision.checks[index].position;
+            match checked {
+                Ok(fields) => fields.iter().for_each(|(name, value)| added.add(name, value)),
+                Err(refusal) => {
+                    self.decision.logged = Some(position);
+                    if !self.service.rules.get(position).rule.log_only {
+                        return Err(refusal);
+                    }
+                }
+            }
+            progress = self.start(request, index + 1);
+        }
+    }
+
+    /// Gives the request the fields of its authenticators. The client's own fields of these names are removed.
+    pub fn adopt(&self, request: &mut Request, added: &FieldList) {
+        let rules = self.decision.checks.iter().map(|check| &self.service.rules.get(check.position).rule);
+        for name in rules.filter_map(|rule| rule.forward_auth.as_ref()).flat_map(|auth| &auth.copy_headers) {
+            request.fields.retain(|known| !crate::forward::reads_as(known, name.as_str()));
+        }
+        for (name, value) in added.iter() {
+            request.fields.add(name, value);
+            request.fields.push(KEY.as_bytes(), &[name, b"=", value]);
+        }
+    }
+
+    fn step(&self, check: &Check, request: &Request) -> Step {
+        let (shared, compiled) = (self.shared, self.service.rules.get(check.position));
+        match (&check.kind, &compiled.rule.limit) {
+            (Kind::Limit(key), Some(limit)) => {
+                let action = if limit.statuses.is_empty() { Action::Take } else { Action::Check };
+                let (address, is_trial) = (request.peer.ip(), compiled.rule.log_only);
+                match shared.limiter.admit(shared, limit, *key, action) {
+                    Admission::Now(Ok(())) => Step::Passed,
+                    Admission::Now(Err(wait_ms)) => {
+                        Step::Refused(limited(shared, limit, (address, is_trial), wait_ms))
+                    }
+                    Admission::Later(admitted) => {
+                        let (shared, rule) = (Arc::clone(shared), Arc::clone(&compiled.rule));
+                        Step::Waits(Box::pin(admitted.map(move |admitted| match (admitted, &rule.limit) {
+                            (Ok(Err(wait_ms)), Some(limit)) => {
+                                Err(limited(&shared, limit, (address, is_trial), wait_ms))
+                            }
+                            // The sender ends only with the node.
+                            _ => Ok(FieldList::default()),
+                        })))
+                    }
+                }
+            }
+            (Kind::Limit(_), None) => Step::Passed,
+            (Kind::Password, _) => authenticate::by_password(shared, self.service, check.position, request),
+            (Kind::Forward(request), _) => {
+                let (shared, service, request) =
+                    (Arc::clone(shared), Arc::clone(self.service), request.clone());
+                Step::Waits(authenticate::by_server(shared, service, check.position, request).boxed())
+            }
+            (Kind::Challenge, _) => {
+                if compiled.rule.challenge == Some(Challenge::Pressure)
+                    && !shared.is_under_pressure(self.service)
+                {
+                    return Step::Passed;
+                }
+                let (page, cookie) = shared.protection.load().passes.challenge(request, unix_ms() / 1_000);
+                let mut answer = Synthetic::new(StatusCode::FORBIDDEN, CHALLENGE, "");
+                answer
+                    .headers
+                    .insert(header::CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
+                answer
+                    .headers
+                    .extend(HeaderValue::from_str(&cookie).map(|cookie| (header::SET_COOKIE, cookie)));
+                Step::Refused(Box::new(Synthetic { body: Some(page.into()), ..answer }))
+            }
+        }
+    }
+}
+
+/// The reason of a challenge in `Cache-Status`.
+pub const CHALLENGE: &str = "challenge";
+
+impl Limit {
+    pub(super) fn refusal(&self, wait_ms: u64) -> Synthetic {
+        Synthetic::new(self.status, "rate-limit", "too many requests; try again later")
+            .retry_after(wait_ms.div_ceil(1_000))
+    }
+}
+
+/// Makes the refusal, and puts the client on the limit's list.
+fn limited(
+    shared: &Shared,
+    limit: &Limit,
+    (address, is_trial): (std::net::IpAddr, bool),
+    wait_ms: u64,
+) -> Box<Synthetic> {
+    if let (Some(list), false) = (&limit.list, is_trial)
+        && !shared.protection.load().environment.lists.contains(list, &Value::Address(address))
+    {
+        let prefix = limit
+            .by
+            .iter()
+            .find_map(|part| if let KeyPart::Network(v4, v6) = part { Some((*v4, *v6)) } else { None });
+        let (v4, v6) = prefix.unwrap_or((32, 64));
+        let network = network_of(address, v4, v6);
+        let entry = format!("{network}/{}", if network.is_ipv4() { v4 } else { v6 });
+        shared.limiter.ban(list, entry, unix_ms() + wait_ms);
+    }
+    Box::new(limit.refusal(wait_ms))
+}

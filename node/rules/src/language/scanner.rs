@@ -1,0 +1,127 @@
+//! The words, symbols and strings of an expression.
+
+use regex::bytes::{Regex, RegexBuilder};
+
+/// A compiled pattern may be this large.
+const REGEX_BYTES_MAX: usize = 1 << 20;
+
+/// The text that is left, which never begins with a space.
+#[derive(Clone, Copy)]
+pub(super) struct Scanner<'a>(pub &'a str);
+
+/// How a string in double quotes treats a backslash.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Escapes {
+    /// `\"`, `\\` and `\x20` are decoded.
+    All,
+    /// Only `\"` is, since a pattern has escapes of its own.
+    Quotes,
+    None,
+}
+
+/// Writes text as a string of the language that stands for exactly this text, also as a pattern.
+pub fn quote(text: &str) -> String {
+    if !text.contains(['"', '\\']) {
+        return format!("\"{text}\"");
+    }
+    let mut marks = String::new();
+    while text.contains(&format!("\"{marks}")) {
+        marks.push('#');
+    }
+    format!("r{marks}\"{text}\"{marks}")
+}
+
+pub(super) fn regex(pattern: &[u8]) -> Result<Regex, String> {
+    let pattern = String::from_utf8_lossy(pattern);
+    let built = RegexBuilder::new(&pattern).unicode(false).size_limit(REGEX_BYTES_MAX).build();
+    built.map_err(|error| {
+        let error = error.to_string();
+        let why = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
+        format!("`{pattern}` is not a regular expression: {why}")
+    })
+}
+
+impl<'a> Scanner<'a> {
+    /// The name or keyword that comes next.
+    pub fn word(self) -> &'a str {
+        self.0.split(|c: char| !c.is_alphanumeric() && !matches!(c, '_' | '.')).next().unwrap_or_default()
+    }
+
+    pub fn keyword(&mut self, keyword: &str) -> bool {
+        self.word().eq_ignore_ascii_case(keyword) && self.symbol(self.word())
+    }
+
+    pub fn symbol(&mut self, symbol: &str) -> bool {
+        self.0.starts_with(symbol) && self.take(symbol.len()) == symbol
+    }
+
+    pub fn require(&mut self, symbol: &str) -> Result<(), String> {
+        if self.symbol(symbol) { Ok(()) } else { Err(self.expected(&format!("`{symbol}`"))) }
+    }
+
+    pub fn take(&mut self, length: usize) -> &'a str {
+        let (taken, rest) = self.0.split_at(length);
+        self.0 = rest.trim_start();
+        taken
+    }
+
+    /// A value without quotes, which ends at a space or at one of `ends`.
+    pub fn bare(&mut self, ends: &[char]) -> Result<&'a str, String> {
+        let end = self.0.find(|c: char| c.is_whitespace() || ends.contains(&c));
+        match [end, self.0.find("&&"), self.0.find("||")].into_iter().flatten().min().unwrap_or(self.0.len())
+        {
+            0 => Err(self.expected("a value")),
+            length => Ok(self.take(length)),
+        }
+    }
+
+    /// The string that comes next, if one does.
+    pub fn string(&mut self, escapes: Escapes) -> Result<Option<Vec<u8>>, String> {
+        let marks =
+            self.0.strip_prefix('r').map(|rest| &rest[..rest.len() - rest.trim_start_matches('#').len()]);
+        let (start, end) = match (marks, self.0.chars().next()) {
+            (Some(marks), _) if self.0[1 + marks.len()..].starts_with('"') => {
+                (marks.len() + 2, format!("\"{marks}"))
+            }
+            (_, Some(quote @ ('"' | '\''))) if escapes == Escapes::None => (1, quote.to_string()),
+            (_, Some('"')) => return self.escaped(escapes).map(Some),
+            _ => return Ok(None),
+        };
+        let length = self.0[start..].find(&end).ok_or("a quote is not closed")?;
+        Ok(Some(self.take(start + length + end.len())[start..start + length].into()))
+    }
+
+    fn escaped(&mut self, escapes: Escapes) -> Result<Vec<u8>, String> {
+        let (mut text, mut rest) = (Vec::new(), &self.0.as_bytes()[1..]);
+        loop {
+            rest = match rest {
+                [] => return Err("a quote is not closed".to_owned()),
+                [b'"', rest @ ..] => {
+                    self.take(self.0.len() - rest.len());
+                    return Ok(text);
+                }
+                [b'\\', b'\\', rest @ ..] if escapes == Escapes::Quotes => {
+                    text.extend(b"\\\\");
+                    rest
+                }
+                [b'\\', b'x', high, low, rest @ ..] if escapes == Escapes::All => {
+                    text.extend(
+                        hex::decode([*high, *low]).map_err(|_| "`\\x` needs two hexadecimal digits")?,
+                    );
+                    rest
+                }
+                [b'\\', byte @ (b'"' | b'\\'), rest @ ..] | [byte, rest @ ..] => {
+                    text.push(*byte);
+                    rest
+                }
+            }
+        }
+    }
+
+    pub fn expected(self, what: &str) -> String {
+        match &self.0[..self.0.floor_char_boundary(40)] {
+            "" => format!("{what} is missing at the end"),
+            rest => format!("{what} is missing before `{rest}`"),
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! Named lists of networks and words, and the texts that they are read from.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    net::IpAddr,
+    sync::Arc,
+};
+
+use ipnet::IpNet;
+
+use crate::language::Value;
+
+const ENTRY_BYTES_MAX: usize = 253;
+
+/// The first and the last address. IPv4 is mapped into IPv6.
+pub type Range = (u128, u128);
+
+/// A set of addresses, as sorted ranges that do not overlap.
+#[derive(Debug, Default)]
+pub struct Networks {
+    /// IPv4 is kept apart, so that a search touches a quarter of the memory.
+    v4: Vec<(u32, u32)>,
+    others: Vec<Range>,
+}
+
+/// The entries of one part of a list.
+#[derive(Debug, Default)]
+pub struct Set {
+    networks: Networks,
+    /// Host names, countries and AS numbers, in lower case.
+    words: HashSet<Vec<u8>>,
+    pub len: usize,
+}
+
+/// All lists, each in parts that change at different rates. A list that does not exist is empty.
+#[derive(Clone, Default)]
+pub struct Lists(pub BTreeMap<String, Vec<Arc<Set>>>);
+
+pub fn check_name(name: &str) -> Result<(), String> {
+    let is_name = (1..=50).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    is_name
+        .then_some(())
+        .ok_or_else(|| format!("{name:?} is not the name of a list: 1 to 50 letters, digits and `_`"))
+}
+
+/// Reads an address, a network, or `FIRST..LAST`.
+pub fn range_of(text: &str) -> Option<Range> {
+    if let Ok(network) = text.parse::<IpNet>() {
+        return Some((number_of(network.network()), number_of(network.broadcast())));
+    }
+    let (first, last) = text.split_once("..").unwrap_or((text, text));
+    Some((number_of(first.parse().ok()?), number_of(last.parse().ok()?)))
+        .filter(|(first, last)| first <= last)
+}
+
+/// The one spelling of an entry, by which it is found again.
+pub fn entry(text: &str) -> Result<String, String> {
+    let text = text.trim().to_ascii_lowercase();
+    if let Ok(network) =
+        text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(|ip| ip.to_canonical().into()))
+    {
+        let is_one = network.prefix_len() == network.max_prefix_len();
+        return Ok(if is_one { network.addr().to_string() } else { network.trunc().to_string() });
+    }
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    let word = text.strip_prefix("as").filter(|number| is_number(number)).unwrap_or(&text);
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.*".contains(&byte);
+    // Digits and dots alone are a mistyped address.
+    let is_word = word.bytes().all(is_allowed)
+        && (is_number(word) || word.bytes().any(|byte| byte.is_ascii_alphabetic()));
+    if range_of(word).is_some() || (is_word && word.len() <= ENTRY_BYTES_MAX) {
+        return Ok(word.to_owned());
+    }
+    Err(format!(
+        "{:?} is no address, network, AS number, country or host",
+        &text[..text.floor_char_boundary(60)]
+    ))
+}
+
+/// The entries of a text: the first word of each line, or all networks in JSON. `#` and `;` begin comments.
+pub fn entries_in(text: &str) -> Result<Vec<String>, String> {
+    if text.trim_start().starts_with(['{', '[']) {
+        let mut entries = Vec::new();
+        for value in serde_json::Deserializer::from_str(text).into_iter() {
+            networks_in(&value.map_err(|error| format!("it is not JSON: {error}"))?, &mut entries);
+        }
+        return Ok(entries);
+    }
+    let lines = text.lines().flat_map(|line| line.split('\r')).zip(1..);
+    let words = lines.filter_map(|(line, number)| {
+        let word =
+            line.trim().split(|c: char| c.is_whitespace() || "#;,".contains(c)).next()?.trim_matches('"');
+        (!word.is_empty()).then(|| entry(word).map_err(|why| format!("line {number}: {why}")))
+    });
+    words.collect()
+}
+
+fn networks_in(value: &serde_json::Value, entries: &mut Vec<String>) {
+    match value {
+        serde_json::Value::String(text) if range_of(text).is_some() => entries.extend(entry(text)),
+        serde_json::Value::Array(values) => values.iter().for_each(|value| networks_in(value, entries)),
+        serde_json::Value::Object(members) => members.values().for_each(|value| networks_in(value, entries)),
+        _ => {}
+    }
+}
+
+fn number_of(address: IpAddr) -> u128 {
+    match address {
+        IpAddr::V4(address) => address.to_ipv6_mapped().into(),
+        IpAddr::V6(address) => address.into(),
+    }
+}
+
+impl Networks {
+    /// An IPv6 network never holds an IPv4 address.
+    #[inline]
+    pub fn contains(&self, address: IpAddr) -> bool {
+        fn search<T: Ord + Copy>(ranges: &[(T, T)], address: T) -> bool {
+            ranges
+                .get(ranges.partition_point(|(_, last)| *last < address))
+                .is_some_and(|(first, _)| *first <= address)
+        }
+        match address.to_canonical() {
+            IpAddr::V4(address) => search(&self.v4, address.into()),
+            IpAddr::V6(address) => search(&self.others, address.into()),
+        }
+    }
+}
+
+impl FromIterator<Range> for Networks {
+    fn from_iter<I: IntoIterator<Item = Range>>(ranges: I) -> Self {
+        let is_v4 = |(first, last): &Range| first >> 32 == 0xffff && last >> 32 == 0xffff;
+        let (v4, others): (Vec<_>, _) = ranges.into_iter().partition(is_v4);
+        let [v4, others] = [v4, others].map(|mut ranges| {
+            ranges.sort_unstable();
+            ranges.dedup_by(|next, known| {
+                let overlaps = next.0 <= known.1;
+                if overlaps {
+                    known.1 = known.1.max(next.1);
+                }
+                overlaps
+            });
+            ranges
+        });
+        Self { v4: v4.into_iter().map(|(first, last)| (first as u32, last as u32)).collect(), others }
+    }
+}
+
+impl<'a> FromIterator<&'a str> for Set {
+    /// Takes the results of [`entry`].
+    fn from_iter<I: IntoIterator<Item = &'a str>>(entries: I) -> Self {
+        let (mut ranges, mut set) = (Vec::new(), Self::default());
+        for entry in entries {
+            set.len += 1;
+            match range_of(entry) {
+                Some(range) => ranges.push(range),
+                None => drop(set.words.insert(entry.into())),
+            }
+        }
+        Self { networks: ranges.into_iter().collect(), ..set }
+    }
+}
+
+impl Lists {
+    pub fn contains(&self, list: &str, value: &Value<'_>) -> bool {
+        let mut parts = self.0.get(list).into_iter().flatten();
+        if let Value::Address(address) = value {
+            return parts.any(|part| part.networks.contains(*address));
+        }
+        let word = value.clone().into_text().to_ascii_lowercase();
+        let parents = memchr::memchr_iter(b'.', &word).map(|dot| [b"*", &word[dot..]].concat());
+        let mut forms = parents.take(8).chain([word.clone()]);
+        forms.any(|form| parts.clone().any(|part| part.words.contains(&form)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn common_feeds_are_read() {
+        let lines = "; Spamhaus\r\n192.0.2.7/24 ; SBL1\r\n\r\n2001:DB8::1 # a host\nAS64500,name\n\"*.Example.org\"\n";
+        assert_eq!(entries_in(lines).unwrap(), ["192.0.2.0/24", "2001:db8::1", "64500", "*.example.org"]);
+        let json = r#"{"creationTime": "2026", "prefixes": [{"ipv4Prefix": "192.0.2.0/27"}]} {"cidr": "10.0.0.1/32"}"#;
+        assert_eq!(entries_in(json).unwrap(), ["192.0.2.0/27", "10.0.0.1"]);
+        for wrong in ["192.0.2", "10.0.0.0/33", "<html>", "192.0.2.256"] {
+            assert!(entries_in(&format!("# a list\n{wrong}")).unwrap_err().starts_with("line 2"), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_list_holds_hosts_and_numbers_beside_networks() {
+        let set = ["::/0", "64500", "*.example.org", "de"].into_iter().collect();
+        let lists = Lists([("a".to_owned(), vec![Arc::new(set)])].into());
+        for value in [Value::Number(64500.0), Value::of("www.example.org"), Value::of("DE")] {
+            assert!(lists.contains("a", &value) && !lists.contains("b", &value), "{value}");
+        }
+        assert!(!lists.contains("a", &Value::of("example.org")));
+        assert!(!lists.contains("a", &Value::Address([192, 0, 2, 1].into())));
+    }
+
+    proptest! {
+        #[test]
+        fn a_search_agrees_with_a_scan(networks in prop::collection::vec((any::<u8>(), 24..=32_u8), 0..12), last: u8) {
+            let networks: Vec<_> =
+                networks.into_iter().map(|(last, length)| IpNet::new([10, 0, 0, last].into(), length).unwrap()).collect();
+            let set: Networks = networks.iter().filter_map(|network| range_of(&network.to_string())).collect();
+            let address = IpAddr::from([10, 0, 0, last]);
+            prop_assert_eq!(set.contains(address), networks.iter().any(|network| network.contains(&address)));
+        }
+    }
+}

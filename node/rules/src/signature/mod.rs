@@ -1,0 +1,252 @@
+//! Signed URLs and cookies, in Starling's format, CloudFront's and Akamai's.
+
+mod akamai;
+mod cloudfront;
+mod own;
+#[cfg(test)]
+mod tests;
+
+use std::{fmt, net::IpAddr, path::PathBuf};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use percent_encoding::percent_decode;
+use starling_base::{handler::Request, text};
+use starling_proto::{
+    cache::{
+        key::{self, split_query},
+        path::Readings,
+    },
+    settings::Section,
+};
+
+use crate::facts;
+
+starling_proto::settings! {
+    /// The request needs a [signed URL or cookie](signed-urls.md), and gets 403 without one.
+    #[derive(Clone, Debug, PartialEq)]
+    pub struct Signatures {
+        /// Signatures have this format.
+        format: Format = choice(&[
+            ("starling", Format::Starling), ("cloudfront", Format::CloudFront), ("akamai", Format::Akamai),
+        ]).default("starling"),
+        /// The token is in the query parameter or the cookie of this name. CloudFront's names are fixed.
+        parameter: Option<String> = name().optional().shown("`starling_token`; Akamai: `__token__`"),
+        keys: Vec<SigningKey> = tables(),
+    }
+    then Self::check;
+
+    /// A signature of any of these keys is valid, so keys can be replaced one by one.
+    #[derive(Clone, PartialEq)]
+    pub struct SigningKey {
+        /// The signature names its key by this. For CloudFront it is the `Key-Pair-Id`.
+        id: String = name().rule("an id has no dot", |id| !id.contains('.')).required(),
+        /// This is a secret of at least 16 characters, Akamai's hexadecimal key, or CloudFront's public key as PEM.
+        key: Vec<u8> = text().secret().map(String::into_bytes).computed("none", Vec::new),
+        /// The key is read from this file instead, at each start and reload.
+        key_file: Option<PathBuf> = file().optional(),
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    Starling,
+    CloudFront,
+    Akamai,
+}
+
+/// Why a request is refused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Invalid {
+    Missing,
+    Wrong,
+    /// It has expired, or is not valid yet.
+    Expired,
+    /// It is for other URLs or other clients.
+    Scope,
+}
+
+/// What a signature permits.
+pub struct Grant<'a> {
+    /// `host` or `host:port`.
+    pub authority: &'a str,
+    pub target: &'a str,
+    /// It covers all paths that begin with this, with any query.
+    pub prefix: Option<&'a str>,
+    pub expires_s: u64,
+}
+
+/// A request without its signature.
+struct Signed<'a> {
+    request: &'a Request,
+    /// The target without the parameters of the signature.
+    target: &'a str,
+    now_s: u64,
+}
+
+impl Signatures {
+    /// Checks the signature, and removes it from the request whatever the result.
+    pub fn take(&self, request: &mut Request, now_s: u64) -> Result<(), Invalid> {
+        let stripped = self.strip(&request.target);
+        let signed = Signed { request, target: stripped.as_deref().unwrap_or(&request.target), now_s };
+        let result = match self.format {
+            Format::Starling => {
+                signed.token(self.parameter()).and_then(|token| own::verify(&signed, &token, &self.keys))
+            }
+            Format::Akamai => {
+                signed.token(self.parameter()).and_then(|token| akamai::verify(&signed, &token, &self.keys))
+            }
+            Format::CloudFront => cloudfront::verify(&signed, &self.keys),
+        };
+        if let Some(stripped) = stripped {
+            request.target = stripped;
+        }
+        facts::retain_cookies(&mut request.fields, |name| match self.format {
+            Format::CloudFront => !name.starts_with(b"CloudFront-"),
+            _ => name != self.parameter().as_bytes(),
+        });
+        result
+    }
+
+    /// The target without the parameters of a signature; `None` if it has none.
+    pub fn strip(&self, target: &str) -> Option<String> {
+        facts::retain_arguments(target, |name| match self.format {
+            Format::CloudFront => !cloudfront::PARAMETERS.iter().any(|known| known.as_bytes() == name),
+            _ => name != self.parameter().as_bytes(),
+        })
+    }
+
+    /// Makes `NAME=TOKEN` with the first key, for a query or a cookie.
+    pub fn sign(&self, grant: &Grant<'_>) -> Result<String, String> {
+        let key = self.keys.first().ok_or("there is no key")?;
+        let token = match self.format {
+            Format::Starling => own::sign(grant, key),
+            Format::Akamai => akamai::sign(grant, key),
+            Format::CloudFront => {
+                return Err("CloudFront's format needs the private key: sign with an AWS SDK".to_owned());
+            }
+        };
+        Ok(format!("{}={token}", self.parameter()))
+    }
+
+    fn parameter(&self) -> &str {
+        self.parameter.as_deref().unwrap_or(if self.format == Format::Akamai {
+            "__token__"
+        } else {
+            "starling_token"
+        })
+    }
+
+    fn check(&mut self, section: &Section<'_>) {
+        section.ensure(!self.keys.is_empty(), "keys", "missing: no signature is valid without a key");
+        for (key, section) in self.keys.iter_mut().zip(section.at("keys").items()) {
+            let text = match &key.key_file {
+                _ if section.is_set("key") == section.is_set("key_file") => {
+                    Err("set one of `key` and `key_file`".to_owned())
+                }
+                Some(_) if !section.allows_files() => {
+                    Err("rules of the whole mesh name no files: set `key`".to_owned())
+                }
+                Some(file) => text::read_configured(file),
+                None => Ok(String::from_utf8_lossy(&key.key).into_owned()),
+            };
+            let name = if section.is_set("key_file") { "key_file" } else { "key" };
+            key.key =
+                section.ok(name, text.and_then(|text| self.format.decode_key(&text))).unwrap_or_default();
+        }
+    }
+}
+
+impl Format {
+    /// The bytes of a key. The error does not repeat it.
+    pub fn decode_key(self, text: &str) -> Result<Vec<u8>, String> {
+        let text = text.trim();
+        let (key, wanted) = match self {
+            Self::Starling => {
+                ((text.len() >= 16).then(|| text.into()), "a secret has at least 16 characters")
+            }
+            Self::Akamai => (hex::decode(text).ok(), "Akamai's key is an even number of hexadecimal digits"),
+            Self::CloudFront => {
+                let body = text.split("-----").nth(2).filter(|_| text.contains("PUBLIC KEY-----"));
+                let key = body.and_then(|body| {
+                    BASE64_STANDARD.decode(body.split_whitespace().collect::<String>()).ok()
+                });
+                (key, "CloudFront's key is a public key as PEM")
+            }
+        };
+        key.filter(|key| !key.is_empty()).ok_or_else(|| wanted.to_owned())
+    }
+}
+
+impl Invalid {
+    /// The label in `Cache-Status` and logs.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Missing => "signature-missing",
+            Self::Wrong => "signature-wrong",
+            Self::Expired => "signature-expired",
+            Self::Scope => "signature-scope",
+        }
+    }
+
+    fn unless(self, holds: bool) -> Result<(), Self> {
+        if holds { Ok(()) } else { Err(self) }
+    }
+}
+
+impl Signed<'_> {
+    /// The value of a parameter, or else of a cookie.
+    fn token(&self, name: &str) -> Result<String, Invalid> {
+        self.argument(name).or_else(|| self.cookie(name)).ok_or(Invalid::Missing)
+    }
+
+    fn argument(&self, name: &str) -> Option<String> {
+        value_of(facts::arguments(split_query(&self.request.target).1), name)
+    }
+
+    fn cookie(&self, name: &str) -> Option<String> {
+        value_of(facts::cookies(&self.request.fields), name)
+    }
+
+    fn address(&self) -> IpAddr {
+        self.request.peer.ip().to_canonical()
+    }
+
+    /// Whether a scope covers the path as it is written, and wherever an origin may find it.
+    fn is_within(&self, pattern: &str) -> bool {
+        let decode = |text: &str| percent_decode(text.as_bytes()).collect::<Vec<_>>();
+        let (readings, decoded) = (Readings::of(self.target), decode(pattern));
+        glob(
+            key::origin_target(pattern).as_bytes(),
+            split_query(&key::origin_target(self.target)).0.as_bytes(),
+        ) && readings.is_complete()
+            && readings.iter().all(|reading| glob(&decoded, &decode(reading.path())))
+    }
+}
+
+fn value_of<'a>(mut pairs: impl Iterator<Item = (&'a [u8], &'a [u8])>, name: &str) -> Option<String> {
+    pairs
+        .find(|(known, _)| *known == name.as_bytes())
+        .map(|(_, value)| String::from_utf8_lossy(value).into_owned())
+}
+
+/// Whether a text matches a pattern in which `*` stands for any text and `?` for one character.
+fn glob(pattern: &[u8], text: &[u8]) -> bool {
+    let (mut at, mut position, mut star) = (0, 0, None);
+    while position < text.len() {
+        match (pattern.get(at), star) {
+            (Some(b'*'), _) => (at, star) = (at + 1, Some((at + 1, position))),
+            (Some(byte), _) if *byte == b'?' || *byte == text[position] => {
+                (at, position) = (at + 1, position + 1)
+            }
+            (_, Some((after, from))) => (at, position, star) = (after, from + 1, Some((after, from + 1))),
+            (_, None) => return false,
+        }
+    }
+    pattern[at..].iter().all(|byte| *byte == b'*')
+}
+
+impl fmt::Debug for SigningKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.id.fmt(f)
+    }
+}

@@ -1,0 +1,95 @@
+//! `starling sign`: makes a signed URL or cookie. It asks no node.
+
+use std::{path::PathBuf, time::Duration};
+
+use anyhow::{Context, Error, Result, ensure};
+use clap::{Args, ValueEnum};
+use starling_proto::cache::key;
+use starling_rules::signature::{Format, Grant, Signatures, SigningKey};
+
+use super::client::read_file;
+use crate::{
+    admin::{TrialRequest, target_url},
+    clock::unix_now,
+    config::{self, parse_duration},
+    edge::{Protection, Services, Simulator},
+};
+
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Examples:\n  starling sign https://example.org/files/a.zip --config node.toml --for 10m\n  starling sign https://example.org/files/a.zip --key-id 2027 --key-file secret\n  starling sign https://example.org/video/1/ --prefix /video/1/ --cookie --config node.toml"
+)]
+pub struct SignOptions {
+    pub url: String,
+    /// The signature is valid for this long
+    #[arg(long = "for", value_name = "TIME", value_parser = parse_duration, default_value = "1h")]
+    pub duration: Duration,
+    /// It covers all paths that begin with this, and not only the URL
+    #[arg(long, value_name = "PATH")]
+    pub prefix: Option<String>,
+    /// Print NAME=VALUE for a cookie instead of the URL
+    #[arg(long)]
+    pub cookie: bool,
+    /// Use the first key of the rule in this file that asks the URL for a signature
+    #[arg(long, value_name = "FILE", required_unless_present = "key_file", conflicts_with_all = ["key_file", "key_id"])]
+    pub config: Option<PathBuf>,
+    /// Read the key from this file, or from standard input for -
+    #[arg(long, value_name = "FILE", requires = "key_id")]
+    pub key_file: Option<PathBuf>,
+    /// The id of that key
+    #[arg(long, value_name = "ID")]
+    pub key_id: Option<String>,
+    /// The format for that key
+    #[arg(long, value_enum, default_value_t = SignFormat::Starling)]
+    pub format: SignFormat,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum SignFormat {
+    Starling,
+    Akamai,
+}
+
+pub(super) fn sign(options: &SignOptions) -> Result<String> {
+    let url = target_url(&options.url).map_err(Error::msg)?;
+    let (signatures, prefix) = (signatures(options)?, options.prefix.as_deref());
+    let target = key::encode(&url.path_and_query);
+    let target = signatures.strip(&target).unwrap_or_else(|| target.into_owned());
+    // A token has no escape for these.
+    let is_prefix = |prefix: &str| {
+        target.starts_with(&*key::encode(prefix))
+            && prefix.starts_with('/')
+            && !prefix.contains(['*', '?', '!'])
+    };
+    ensure!(prefix.is_none_or(is_prefix), "--prefix must begin the URL's path, and have no `*`, `?` or `!`");
+    let expires_s = (unix_now() + options.duration).as_secs_f64().ceil() as u64;
+    let token = signatures
+        .sign(&Grant { authority: &url.authority, target: &target, prefix, expires_s })
+        .map_err(Error::msg)?;
+    let separator = if target.contains('?') { '&' } else { '?' };
+    Ok(if options.cookie {
+        token
+    } else {
+        format!("{}://{}{target}{separator}{token}", url.scheme, url.authority)
+    })
+}
+
+fn signatures(options: &SignOptions) -> Result<Signatures> {
+    if let Some(file) = &options.config {
+        let (services, _) = config::parse_draft(&file.display().to_string(), &read_file(file)?)?;
+        let request = TrialRequest { url: options.url.clone(), ..TrialRequest::default() }.build();
+        let simulator = Simulator::new(Services::build(services)?, Protection::default());
+        return request
+            .ok()
+            .and_then(|request| simulator.signatures_for(request))
+            .context("no rule of the file asks this URL for a signature");
+    }
+    let format = match options.format {
+        SignFormat::Starling => Format::Starling,
+        SignFormat::Akamai => Format::Akamai,
+    };
+    let (file, id) =
+        options.key_file.as_ref().zip(options.key_id.clone()).context("give --key-file and --key-id")?;
+    let key = format.decode_key(&read_file(file)?).map_err(Error::msg)?;
+    Ok(Signatures { format, parameter: None, keys: vec![SigningKey { id, key, key_file: None }] })
+}

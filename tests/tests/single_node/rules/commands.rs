@@ -1,0 +1,136 @@
+//! `starling rules` and `starling lists`.
+
+use starling_tests::until;
+
+use super::*;
+
+const RULES: &str = r#"rules = [
+    { name = "admin", when = 'http.request.uri.path wildcard "/admin/*" and not ip.src in $office', respond = 403 },
+    { name = "images", when = 'http.request.uri.path.extension eq "png"', ttl_ms = "7d" },
+]
+routes = [{ path_prefix = "/api/", bypass = true }]"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rules_explain_themselves_and_count_their_matches() {
+    let (origin, node) = site(RULES).await;
+    let explained =
+        command(&node, &["rules", "explain", "https://a.example/admin/x.png", "--ip", "10.0.0.1"]).await;
+    assert_has(
+        &explained,
+        &[
+            "admin matches: respond",
+            "false ip.src in $office (found 10.0.0.1)",
+            "images skipped",
+            "result: 403, by admin",
+        ],
+    );
+    command(&node, &["lists", "add", "office", "10.0.0.0/8"]).await;
+    let explained =
+        command(&node, &["rules", "explain", "https://a.example/admin/x.png", "--ip", "10.0.0.1"]).await;
+    assert_has(&explained, &["admin does not match", "/api/* does not match", "fresh for 168h"]);
+    for target in ["/admin/", "/admin/a", "/api/a"] {
+        get(&node, target, &[]).await;
+    }
+    assert_has(
+        &command(&node, &["rules"]).await,
+        &["site admin 2 respond", "site images 0 ttl_ms", "site /api/* 1 bypass"],
+    );
+    assert_eq!(
+        node.metrics().await.get("starling_rule_matches_total", &[("service", "site"), ("rule", "admin")]),
+        Some(2.0)
+    );
+    assert_eq!(origin.total(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_draft_is_tested_against_logs_of_both_formats() {
+    let (_origin, node) = site(RULES).await;
+    let line = |second: u32, target: &str| {
+        format!(
+            "10.0.0.1 - - [01/Jan/2027:10:00:{second:02} +0100] \"GET {target} HTTP/1.1\" 200 5 \"-\" \"Scraper/1\"\n"
+        )
+    };
+    let refused = r#"{"time":"2027-01-01T09:00:00.000Z","peer":"10.0.0.2:9","method":"GET","host":"a.example","path":"/admin/","status":403,"sent_bytes":0,"cache":"answered","reason":"rule","rule":"admin"}"#;
+    let log = write(
+        &node,
+        "access.log",
+        [line(0, "/a"), line(1, "/b"), line(2, "/c"), line(30, "/d"), "noise\n".to_owned()].concat()
+            + refused,
+    );
+    let draft = "[[rules]]\nname = \"slow\"\nwhen = 'http.user_agent contains \"Scraper\"'\nlimit = { requests = 2, per = \"10s\" }";
+    let report = command(
+        &node,
+        &["rules", "test", &write(&node, "draft.toml", draft), &log, "--base", "https://a.example"],
+    )
+    .await;
+    let changes = ["1 200 429 by */slow GET https://a.example/c", "1 403 by admin served", "* slow 4 limit"];
+    assert_has(&report, &[&["5 requests replayed, 1 lines skipped; 2 would change"], &changes[..]].concat());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rules_that_cannot_be_loaded_leave_the_last_good_ones() {
+    let (origin, mut node) =
+        site("[[rules]]\nwhen = 'http.request.uri.path eq \"/file\"'\nrespond = 403").await;
+    let refused =
+        async |node: &Node| [get(node, "/file", &[]).await.status, get(node, "/set", &[]).await.status];
+    let broken = "[[rules]]\nwhen = 'cf.threat_score gt 14'\nrespond = 403";
+    write(&node, "starling.toml", file(&origin, broken));
+    for arguments in [&["reload"][..], &["rules", "set", &write(&node, "broken.toml", broken)]] {
+        let failed = starling(&[arguments, &["--admin", &node.admin_url()]].concat()).await;
+        assert_eq!(failed.code, Some(1));
+        assert_has(&failed.stderr, &["rules[0].when", "`cf.threat_score` is a reputation score"]);
+    }
+    assert_eq!(refused(&node).await, [403, 200]);
+    let rules = write(
+        &node,
+        "rules.toml",
+        "[[rules]]\nwhen = 'http.request.uri.path eq \"/set\" and ip.src in $bad'\nrespond = 403",
+    );
+    command(&node, &["rules", "set", &rules]).await;
+    command(&node, &["lists", "add", "bad", "127.0.0.1"]).await;
+    assert_eq!(refused(&node).await, [200, 403]);
+    assert!(!command(&node, &["services"]).await.contains("\n*"), "they are no service");
+    node.stop().await;
+    node.restart().await;
+    assert_eq!(refused(&node).await, [200, 403]);
+    command(&node, &["rules", "reset"]).await;
+    assert_eq!(refused(&node).await, [403, 200]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_list_follows_commands_and_a_url_and_keeps_its_entries_when_that_fails() {
+    let (_origin, node) = site("rules = [{ when = 'ip.src in $bad', respond = 403 }]").await;
+    let has_status = async |address: &str, status: u16| {
+        let found = async || {
+            Some(get_from(&node, "/", address).await.status)
+                .filter(|found| *found == status)
+                .ok_or_else(String::new)
+        };
+        until(&format!("{address} gets {status}"), found).await
+    };
+    command(&node, &["lists", "add", "bad", "10.0.0.0/24", "2001:db8::/32"]).await;
+    command(&node, &["lists", "add", "bad", "10.1.0.1", "--for", "300ms"]).await;
+    get_from(&node, "/", "10.0.0.9").await.expect_status(403);
+    command(&node, &["lists", "remove", "bad", "10.0.0.7/24"]).await;
+    get_from(&node, "/", "10.0.0.9").await.expect_status(200);
+    has_status("10.1.0.1", 200).await;
+
+    let feed = TestOrigin::start(|_| Reply::new(200).body("; a feed\n10.2.0.0/16 ; SBL1\n")).await;
+    command(&node, &["lists", "follow", "bad", &feed.url(), "--every", "1s"]).await;
+    assert_has(
+        &command(&node, &["lists", "show", "bad"]).await,
+        &["2001:db8::/32 command", "10.2.0.0/16 url"],
+    );
+    feed.answer(|_| Reply::new(200).body(r#"{"prefixes": [{"ipv4Prefix": "10.3.0.0/16"}]}"#));
+    has_status("10.2.0.1", 200).await;
+    feed.answer(|_| Reply::new(200).body("<html>Try again later"));
+    let problems = async || {
+        Some(node.admin_json("/v1/status").await["problems"].to_string())
+            .filter(|text| text.contains("bad keeps"))
+            .ok_or_else(String::new)
+    };
+    assert_has(&until("the failure is reported", problems).await, &["line 1"]);
+    get_from(&node, "/", "10.3.0.1").await.expect_status(403);
+    command(&node, &["lists", "delete", "bad"]).await;
+    get_from(&node, "/", "10.3.0.1").await.expect_status(200);
+}
