@@ -117,7 +117,7 @@ pub(super) async fn run(options: RulesOptions) -> Result<u8, ClientError> {
         RulesCommand::Test { draft, logs, base, client } => {
             let report = simulator(&draft, &client)
                 .await
-                .and_then(|simulator| replay::run(&simulator, &logs, base.as_ref()));
+                .and_then(|(simulator, replaced)| replay::run(&simulator, replaced, &logs, base.as_ref()));
             Ok(report.map_or_else(
                 |error| failed(&error),
                 |report| {
@@ -156,13 +156,14 @@ pub(super) fn failed(error: &anyhow::Error) -> u8 {
 
 async fn explain(file: &Path, trial: &TrialRequest, client: &ClientOptions) -> Result<serde_json::Value> {
     let request = trial.build().map_err(|error| anyhow!(error.message))?;
-    let explanation = simulator(file, client).await?.explain(request, unix_ms());
+    let explanation = simulator(file, client).await?.0.explain(request, unix_ms());
     Ok(json!(explanation.context("no service of the file has the URL's host")?))
 }
 
 /// A draft's rules, with its own lists and those of the node that `--admin` names.
-async fn simulator(file: &Path, client: &ClientOptions) -> Result<Simulator> {
-    let (services, lists) = config::parse_draft(&file.display().to_string(), &read_file(file)?)?;
+async fn simulator(file: &Path, client: &ClientOptions) -> Result<(Simulator, replay::Replaced)> {
+    let text = read_file(file)?;
+    let (services, lists) = config::parse_draft(&file.display().to_string(), &text)?;
     let services = Services::build(services)?;
     let mut protection = Protection::default();
     protection.environment.geo = lists.geo.opened.0;
@@ -188,5 +189,5 @@ async fn simulator(file: &Path, client: &ClientOptions) -> Result<Simulator> {
             .0
             .insert(name, vec![Arc::new(entries.iter().map(String::as_str).collect())]);
     }
-    Ok(Simulator::new(services, protection))
+    Ok((Simulator::new(services, protection), replay::Replaced::by(&text)))
 }

@@ -39,7 +39,31 @@ pub(in crate::cli) struct Change {
     pub example: String,
 }
 
-pub(super) fn run(simulator: &Simulator, logs: &[PathBuf], base: Option<&Base>) -> Result<Report> {
+/// The rules that a draft replaces. The others keep the results that they had.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Replaced {
+    All,
+    OfService,
+    Shared,
+}
+
+impl Replaced {
+    pub fn by(draft: &str) -> Self {
+        let keys = draft.parse::<toml::Table>().unwrap_or_default();
+        match (keys.contains_key("hosts"), keys.contains_key("services")) {
+            (true, _) => Self::OfService,
+            (_, true) => Self::All,
+            _ => Self::Shared,
+        }
+    }
+}
+
+pub(super) fn run(
+    simulator: &Simulator,
+    replaced: Replaced,
+    logs: &[PathBuf],
+    base: Option<&Base>,
+) -> Result<Report> {
     let (mut report, mut changes) = (Report::default(), BTreeMap::new());
     for log in logs {
         input::for_each_line(log, |line| {
@@ -59,7 +83,7 @@ pub(super) fn run(simulator: &Simulator, logs: &[PathBuf], base: Option<&Base>) 
                 return Ok(());
             };
             report.requests += 1;
-            if let Some((before, after)) = difference(&record, &explanation) {
+            if let Some((before, after)) = difference(&record, &explanation, replaced) {
                 let example = format!("{} {url}", record.method);
                 let change = Change { before: before.clone(), after: after.clone(), requests: 0, example };
                 changes.entry((before, after)).or_insert(change).requests += 1;
@@ -100,10 +124,19 @@ fn request(record: &Record, url: &str) -> Option<Request> {
 }
 
 /// What happened and what would happen, if they differ.
-fn difference(record: &Record, draft: &Explanation) -> Option<(String, String)> {
+fn difference(record: &Record, draft: &Explanation, replaced: Replaced) -> Option<(String, String)> {
     let (reason, rule) =
         (record.reason.as_deref().unwrap_or_default(), draft.rule.as_deref().unwrap_or_default());
     let was_answered = REPEATED.contains(&reason) && record.rule.is_some();
+    // The rules for all services run first.
+    let stays = match record.rule.as_deref().filter(|_| was_answered) {
+        Some(rule) if rule.starts_with("*/") => replaced == Replaced::OfService,
+        Some(_) => replaced == Replaced::Shared && draft.status.is_none(),
+        None => false,
+    };
+    if stays {
+        return None;
+    }
     let before = match &record.rule {
         Some(rule) if was_answered => format!("{} by {rule}", record.status),
         _ => record.status.to_string(),

@@ -55,7 +55,9 @@ async fn a_draft_is_tested_against_logs_of_both_formats() {
         &node,
         "access.log",
         [line(0, "/a"), line(1, "/b"), line(2, "/c"), line(30, "/d"), "noise\n".to_owned()].concat()
-            + refused,
+            + refused
+            + "\n"
+            + &refused.replace(r#":"admin""#, r#":"*/old""#),
     );
     let draft = "[[rules]]\nname = \"slow\"\nwhen = 'http.user_agent contains \"Scraper\"'\nlimit = { requests = 2, per = \"10s\" }";
     let report = command(
@@ -63,8 +65,11 @@ async fn a_draft_is_tested_against_logs_of_both_formats() {
         &["rules", "test", &write(&node, "draft.toml", draft), &log, "--base", "https://a.example"],
     )
     .await;
-    let changes = ["1 200 429 by */slow GET https://a.example/c", "1 403 by admin served", "* slow 4 limit"];
-    assert_has(&report, &[&["5 requests replayed, 1 lines skipped; 2 would change"], &changes[..]].concat());
+    let changes = ["1 200 429 by */slow GET https://a.example/c", "1 403 by */old served", "* slow 4 limit"];
+    assert_has(&report, &[&["6 requests replayed, 1 lines skipped; 2 would change"], &changes[..]].concat());
+    let service = write(&node, "service.toml", "hosts = [\"*\"]\norigins = [\"http://127.0.0.1:1\"]");
+    let report = command(&node, &["rules", "test", &service, &log, "--base", "https://a.example"]).await;
+    assert_has(&report, &["; 1 would change", "1 403 by admin served"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
