@@ -2,6 +2,7 @@
 
 mod caching;
 mod config_and_cli;
+mod manual;
 mod rules;
 mod structure;
 mod terms;

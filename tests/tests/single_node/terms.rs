@@ -218,7 +218,7 @@ fn snake_case(text: &str) -> String {
     words + "_"
 }
 
-fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
+pub(crate) fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory).expect("the directory exists") {
         let entry = entry.expect("the directory is readable");

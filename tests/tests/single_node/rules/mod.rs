@@ -3,7 +3,7 @@
 mod actions;
 mod commands;
 mod import;
-mod places;
+pub(crate) mod places;
 mod presets;
 mod protection;
 

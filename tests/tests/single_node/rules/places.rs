@@ -5,7 +5,7 @@ use starling_tests::until;
 use super::*;
 
 /// An MMDB file for IPv4 in which the lower half of all addresses has this country and the AS number 64500.
-fn database(country: &str) -> Vec<u8> {
+pub(crate) fn database(country: &str) -> Vec<u8> {
     let text = |text: &str| [&[0x40 | text.len() as u8], text.as_bytes()].concat();
     let short = |number: u16| [&[0xa2][..], &number.to_be_bytes()].concat();
     let long = |number: u32| [&[0xc4][..], &number.to_be_bytes()].concat();
