@@ -115,6 +115,14 @@ impl CacheResult {
         self.upper.as_deref().is_some_and(|members| members.contains("; hit"))
     }
 
+    /// Why the source was asked. The node that asked it knows best, since the others may simply keep no copy.
+    pub fn miss_reason(&self) -> &str {
+        let first = self.upper.as_deref().and_then(|members| members.split(',').next());
+        let parameter = |name: &str| first?.split("; ").find_map(|parameter| parameter.strip_prefix(name));
+        let upstream = || parameter("detail=").or_else(|| parameter("fwd="));
+        self.detail.or_else(upstream).or(self.fwd).unwrap_or("miss")
+    }
+
     /// A node's member of `Cache-Status` up to the TTL value, which must be its last parameter.
     pub fn before_ttl(&self, node: &str) -> String {
         format!("{}; ttl=", String::from_utf8_lossy(self.hop(node, None).render().as_bytes()))

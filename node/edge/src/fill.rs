@@ -35,6 +35,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::{
     Shared,
     collapse::{FetchOutcome, InFlightFetch, Part, UpstreamStatus},
+    fetch_history::FetchEnd,
     forward::{self, Forward},
     service::Service,
     types::{Interim, Request},
@@ -144,6 +145,10 @@ impl Fill {
         }
     }
 
+    fn note(&self, end: FetchEnd) {
+        self.shared.fetches.note(self.key.key, self.shared.clock.now_ms(), end);
+    }
+
     /// Fetches until a response is usable.
     async fn run(&self, inflight: &InFlightFetch) -> FillResult {
         let mut stored = self.stored.clone();
@@ -205,6 +210,9 @@ impl Fill {
 
     /// Falls back to the stale object if that is allowed.
     fn failed(&self, error: FetchError, stored: Option<&Arc<Object>>) -> FetchOutcome {
+        if !error.is_clients_fault() {
+            self.note(FetchEnd::Failed(error.kind.as_str()));
+        }
         let failure = if error.is_timeout() { OriginFailure::TimedOut } else { OriginFailure::Disconnected };
         if !error.is_clients_fault()
             && let Some(object) = stored
@@ -240,6 +248,7 @@ impl Fill {
                 if self.forget_if_outdated(&object, inflight).await {
                     return None;
                 }
+                self.note(FetchEnd::Stored(Arc::clone(&reply.stamp)));
                 Some(self.completed(object, reply, answered(reply, true, true)))
             }
             // A reason specific to this request does not affect the validated response.
@@ -267,7 +276,14 @@ impl Fill {
         {
             return shared(FetchOutcome::Stale(Arc::clone(object), reason, reply.upper));
         }
-        match self.admit(&reply, upstream) {
+        let admitted = self.admit(&reply, upstream);
+        if !reply.is_of_peer() {
+            self.note(match &admitted {
+                Ok(_) => FetchEnd::Stored(Arc::clone(&reply.stamp)),
+                Err(reason) => FetchEnd::NotStored(reply.status.as_u16(), *reason),
+            });
+        }
+        match admitted {
             Ok((head, part, total)) => {
                 let fields = personal::fields_of(&head, &reply.headers);
                 reply.verify_digest();

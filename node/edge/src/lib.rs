@@ -22,6 +22,7 @@
 //! | `trust` | whether stored objects may be trusted, by service |
 //! | `cache_result`, `request_log`, `metrics`, `service_counters` | how it went: `Cache-Status`, the access log, counters of the node and of each service |
 //! | `recorder` | the request id, the record for the access log, spans |
+//! | `inspect`, `fetch_history`, `advice` | for operators: what is stored for a request, how its last fetch ended, and what to change |
 //! | `sampling`, `latency` | analytics input: sampled URLs, errors, latency buckets |
 //!
 //! `proto::cache` makes the caching decisions, and the front writes to clients. `proto::ring` decides ownership, and
@@ -29,12 +30,15 @@
 
 #![warn(clippy::print_stdout, clippy::print_stderr)]
 
+mod advice;
 mod cache_result;
 mod collapse;
 mod compress;
+mod fetch_history;
 mod fill;
 mod forward;
 mod hit;
+mod inspect;
 pub mod latency;
 mod lookup;
 mod mesh;
@@ -94,7 +98,9 @@ use self::{
 pub use starling_base::handler as types;
 
 pub use self::{
+    advice::Advice,
     cache_result::Outcome,
+    inspect::{CachedCopy, Finding, Inspection, describe_selector},
     mesh::{MeshParts, MeshSettings},
     metrics::Counters,
     overload::OverloadSettings,
@@ -156,6 +162,7 @@ struct Shared {
     overload: overload::Overload,
     clock: Clock,
     fills: InFlightFetches,
+    fetches: fetch_history::FetchHistory,
     request_log: RequestLog,
     recorder: Arc<Recorder>,
     purge_guard: PurgeGuard,
@@ -204,6 +211,7 @@ impl Edge {
             overload: Default::default(),
             clock: parts.clock,
             fills: InFlightFetches::default(),
+            fetches: Default::default(),
             request_log: RequestLog::new(Arc::clone(&recorder)),
             recorder,
             purge_guard: parts.purge_guard,
@@ -233,6 +241,11 @@ impl Edge {
     /// The places that were sampled since the last call: the country, a space and the AS number.
     pub fn take_places(&self) -> Vec<Sample> {
         self.0.request_log.sampler().take_places()
+    }
+
+    /// The misses that were sampled since the last call, with the reason in place of the URL.
+    pub fn take_miss_reasons(&self) -> Vec<Sample> {
+        self.0.request_log.sampler().take_miss_reasons()
     }
 
     /// The counters of requests that belong to no service.

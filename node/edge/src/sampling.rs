@@ -57,6 +57,7 @@ pub struct Samples {
 pub(super) struct Sampler {
     requests: Stream,
     misses: Stream,
+    miss_reasons: Stream,
     places: Stream,
     errors: Mutex<VecDeque<ErrorSample>>,
 }
@@ -79,6 +80,9 @@ impl Sampler {
                 service.counted.counters.count_upstream_hit();
             } else {
                 self.misses.offer(&service.name, labels.url);
+                if let Some(weight) = self.miss_reasons.pick() {
+                    self.miss_reasons.keep(Sample::new(&service.name, result.miss_reason(), weight));
+                }
             }
         }
         if (500..600).contains(&status) {
@@ -105,6 +109,10 @@ impl Sampler {
     /// Each sample has the country, a space and the AS number in place of a URL.
     pub fn take_places(&self) -> Vec<Sample> {
         self.places.take()
+    }
+
+    pub fn take_miss_reasons(&self) -> Vec<Sample> {
+        self.miss_reasons.take()
     }
 
     pub fn take(&self) -> Samples {

@@ -186,7 +186,7 @@ impl Client {
         Ok(body.map_err(|error| self.malformed(error))?.to_bytes())
     }
 
-    fn malformed(&self, reason: impl ToString) -> ClientError {
+    pub fn malformed(&self, reason: impl ToString) -> ClientError {
         ClientError::Malformed { base: self.base.clone(), reason: reason.to_string() }
     }
 

@@ -27,6 +27,7 @@ mod tests;
 mod tokens;
 mod warm;
 mod watch;
+mod why;
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
@@ -55,6 +56,7 @@ pub use self::{
     tokens::{TokensCommand, TokensOptions},
     warm::WarmOptions,
     watch::WatchOptions,
+    why::{TrialOptions, WhyOptions},
 };
 use crate::{
     app, config, listen,
@@ -81,6 +83,8 @@ pub enum Command {
     Purge(PurgeOptions),
     /// Show which nodes have applied a purge, or list the last purges that were sent to a node
     Receipts(ReceiptsOptions),
+    /// Show where a URL is cached, or why it is not and what changes that
+    Why(WhyOptions),
     /// Release a directory on all nodes at once, with no origin; list releases, or roll back
     Push(PushOptions),
     /// Show a node's status: store, hit ratio, origins, mesh and Raft group
@@ -301,6 +305,7 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         Command::Purge(options) => purge::purge(options).await,
         Command::Push(options) => push::run(options).await,
         Command::Receipts(options) => purge::receipts(options).await,
+        Command::Why(options) => why::run(options).await,
         Command::Warm(options) => warm::run(options).await,
         Command::Status(options) => watch::get_and_print(&options, "/v1/status", show::status).await,
         Command::Stats(options) => analytics::stats(options).await,

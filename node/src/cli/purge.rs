@@ -10,16 +10,19 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use starling_proto::purge::EntryId;
 
-use super::{Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, TIMED_OUT, client::read_file, show};
+use super::{
+    Client, ClientError, ClientOptions, DONE, NETWORK_TIMEOUT, TIMED_OUT, client::read_file, show,
+    why::unless_earlier_release,
+};
 use crate::{
-    admin::{PurgeBody, PurgeReceipt, Wait},
+    admin::{PurgeBody, PurgePreview, PurgeReceipt, Wait},
     config::parse_duration,
     output::complain,
 };
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  starling purge https://example.org/news\n  starling purge --file changed.txt\n  starling purge --tag article-7 --tag front --soft\n  starling purge --prefix example.org/img/ --service shop --wait committed\n  starling purge --all --wait fenced --timeout 20s --idempotency-key deploy-2026-11-22\n\nExit codes: 0 done, 1 failed: nothing was purged, 2 usage, 3 timed out: the purge is committed but not complete, or it is not known whether it is committed, or a part of a long list was refused; the text says which."
+    after_help = "Examples:\n  starling purge https://example.org/news\n  starling purge --file changed.txt\n  starling purge --tag article-7 --tag front --soft\n  starling purge --prefix example.org/img/ --service shop --wait committed\n  starling purge --tag front --dry-run\n  starling purge --all --wait fenced --timeout 20s --idempotency-key deploy-2026-11-22\n\nExit codes: 0 done, 1 failed: nothing was purged, 2 usage, 3 timed out: the purge is committed but not complete, or it is not known whether it is committed, or a part of a long list was refused; the text says which."
 )]
 #[group(id = "selector", required = true, multiple = true, args = ["urls", "url", "file", "tag", "host", "prefix", "all"])]
 pub struct PurgeOptions {
@@ -50,11 +53,14 @@ pub struct PurgeOptions {
     /// Mark objects stale instead of removing them; they are revalidated, and may be served if the origin fails
     #[arg(long)]
     pub soft: bool,
+    /// Purge nothing; show how many objects and bytes it would remove, and the origin load that follows
+    #[arg(long)]
+    pub dry_run: bool,
     /// The state to wait for
     #[arg(long, value_enum, default_value = "applied")]
     pub wait: WaitFor,
     /// The longest wait, up to 60s
-    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_timeout)]
     pub timeout: Duration,
     /// A key of 1 to 255 bytes that makes a retry safe: the same purge with the same key is committed once. A different
     /// purge with the same key is still committed
@@ -88,7 +94,7 @@ pub struct ReceiptsOptions {
     #[arg(long, value_enum, requires = "id")]
     pub wait: Option<ReceiptWait>,
     /// The longest wait, up to 60s [default: 5s]
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "wait")]
+    #[arg(long, value_name = "TIME", value_parser = parse_timeout, requires = "wait")]
     pub timeout: Option<Duration>,
     #[command(flatten)]
     pub client: ClientOptions,
@@ -123,6 +129,7 @@ impl From<ReceiptWait> for Wait {
 }
 
 const TIMEOUT: Duration = Duration::from_secs(5);
+const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// URLs that one purge may have.
 const URLS_MAX: usize = 1000;
 /// The total length of the URLs of one purge.
@@ -164,7 +171,11 @@ pub(super) async fn purge(options: PurgeOptions) -> Result<u8, ClientError> {
     let parts = parts(urls);
     if parts.len() <= 1 {
         let urls = parts.into_iter().next().unwrap_or_default();
-        return one(&client, &PurgeBody { urls, ..whole }, options.client.json).await;
+        let body = PurgeBody { urls, ..whole };
+        return match options.dry_run {
+            true => preview(&client, vec![body], options.client.json).await,
+            false => one(&client, &body, options.client.json).await,
+        };
     }
     // A long list becomes several purges, and a failure of one does not stop the others.
     let others = PurgeBody { urls: Vec::new(), idempotency_key: None, ..whole.clone() };
@@ -178,8 +189,12 @@ pub(super) async fn purge(options: PurgeOptions) -> Result<u8, ClientError> {
         timeout_ms: whole.timeout_ms,
         ..PurgeBody::default()
     });
+    let parts: Vec<_> = lists.chain(has_others.then_some(others)).collect();
+    if options.dry_run {
+        return preview(&client, parts, options.client.json).await;
+    }
     let (mut code, mut failed, mut count) = (DONE, None, 0);
-    for (number, part) in lists.chain(has_others.then_some(others)).enumerate() {
+    for (number, part) in parts.into_iter().enumerate() {
         let idempotency_key = whole.idempotency_key.as_ref().map(|key| format!("{key}-{number}"));
         let (first, last) = (part.urls.first().cloned(), part.urls.last().cloned());
         count += 1;
@@ -250,10 +265,44 @@ async fn one(client: &Client, body: &PurgeBody, json: bool) -> Result<u8, Client
             complain(format_args!("starling: {}", unknown(&error, body.idempotency_key.as_deref())));
             return Ok(TIMED_OUT);
         }
-        answer => answer?,
+        answer => answer.map_err(with_flags)?,
     };
     show::print(&answer, json, show::receipt);
     Ok(ended(&answer, body.wait, timeout))
+}
+
+/// Prints the sum of the previews of these purges.
+async fn preview(client: &Client, parts: Vec<PurgeBody>, json: bool) -> Result<u8, ClientError> {
+    let mut sum: Option<PurgePreview> = None;
+    for part in parts {
+        let answer = client.post("/v1/purge-preview", &serde_json::json!(part), 2 * NETWORK_TIMEOUT).await;
+        let answer = answer.map_err(with_flags).map_err(unless_earlier_release)?;
+        let more = serde_json::from_value(answer).map_err(|error| client.malformed(error))?;
+        match &mut sum {
+            Some(sum) => sum.add(more),
+            None => sum = Some(more),
+        }
+    }
+    show::print(&serde_json::json!(sum), json, show::preview);
+    Ok(DONE)
+}
+
+/// Names the flag in place of the API's field.
+fn with_flags(mut error: ClientError) -> ClientError {
+    if let ClientError::Refused { message, field, .. } = &mut error {
+        if field.take_if(|field| field == "service").is_some() && message.starts_with("which service") {
+            message.push_str("; name one with --service");
+        }
+        if let Some(field) = field.as_mut().filter(|field| *field == "idempotency_key") {
+            "--idempotency-key".clone_into(field);
+        }
+    }
+    error
+}
+
+fn parse_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = Some(parse_duration(text)?).filter(|timeout| *timeout <= TIMEOUT_MAX);
+    timeout.ok_or_else(|| format!("the limit is {}s", TIMEOUT_MAX.as_secs()))
 }
 
 pub(super) async fn receipts(options: ReceiptsOptions) -> Result<u8, ClientError> {

@@ -3,7 +3,6 @@
 mod replay;
 
 use std::{
-    net::IpAddr,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -17,6 +16,7 @@ use super::{
     client::{Client, ClientError, escape, read_file},
     get_and_print, services, show,
     warm::input::Base,
+    why::TrialOptions,
 };
 use crate::{
     admin::{ListEntries, TrialRequest},
@@ -45,16 +45,8 @@ pub struct RulesOptions {
 pub enum RulesCommand {
     /// Show which rules match a request, and why; nothing is fetched or counted
     Explain {
-        url: String,
-        /// The request's method
-        #[arg(short = 'X', long)]
-        method: Option<String>,
-        /// A field of the request, as `Name: value`; may be repeated
-        #[arg(short = 'H', long = "header", value_name = "FIELD")]
-        headers: Vec<String>,
-        /// The client's address [default: 203.0.113.1]
-        #[arg(long)]
-        ip: Option<IpAddr>,
+        #[command(flatten)]
+        request: TrialOptions,
         /// Use the rules in this file instead of a node's
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
@@ -100,8 +92,8 @@ pub(super) async fn run(options: RulesOptions) -> Result<u8, ClientError> {
         return get_and_print(&options.client, &format!("/v1/rules{query}"), show::rules).await;
     };
     match command {
-        RulesCommand::Explain { url, method, headers, ip, config, all, client } => {
-            let trial = TrialRequest { url, method, headers, ip };
+        RulesCommand::Explain { request, config, all, client } => {
+            let trial = TrialRequest::from(request);
             let answer = match config {
                 None => {
                     Client::new(&client)?.post("/v1/rules/explain", &json!(trial), NETWORK_TIMEOUT).await?

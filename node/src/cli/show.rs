@@ -10,6 +10,7 @@ mod rules;
 mod services;
 mod table;
 mod tokens;
+mod why;
 
 use std::fmt::Write;
 
@@ -19,12 +20,13 @@ pub(super) use self::{
     analytics::{stats, top},
     certificates::{certificate_set, certificates},
     mesh::{peers, recovery, regions, ring},
-    purge::{receipt, receipts},
+    purge::{preview, receipt, receipts},
     push::{copies, released, releases, rolled_back},
     routes::{drain, routes},
     rules::{explanation, list_change, list_entries, lists, replay, rules},
     services::{service, service_set, services},
     tokens::{token_change, tokens},
+    why::why,
 };
 use crate::{admin::StatusReport, config::Config, output::print_line};
 

@@ -33,6 +33,7 @@ pub mod eviction;
 mod hot_files;
 mod index;
 mod index_recovery;
+mod inspect;
 mod memory;
 mod metrics;
 mod object;
@@ -44,6 +45,7 @@ mod record;
 mod settings;
 mod stall;
 mod stripe;
+mod survey;
 mod sweeper;
 #[cfg(test)]
 mod tests;
@@ -70,11 +72,13 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 pub use body::{Body, BodyReader, BodyWriter};
 pub use codec::CodecError;
 pub use errors::{IndexError, OpenError, ReadError, StoreError, WriteError};
+pub use inspect::{InspectError, StoredCopy};
 pub use memory::CachedHead;
 pub use metrics::Stats;
 pub use object::{NewObject, Object, Variants};
 pub use packed::Packed;
 pub use settings::Settings;
+pub use survey::{Survey, Surveyed};
 
 use disk::{Disk, DiskWriter, Job, Segments};
 use hot_files::HotFiles;
@@ -105,6 +109,7 @@ struct Inner {
     health: Arc<DiskHealth>,
     /// Serialises log writes without blocking a thread per waiter.
     writing: Arc<tokio::sync::Mutex<()>>,
+    surveying: Arc<tokio::sync::Mutex<()>>,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -139,7 +144,8 @@ impl Store {
         tasks.spawn(recovery.run(stop.clone()));
         let files = Arc::new(HotFiles::new(tiers.clone()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(files.clone().expire()));
-        Ok(Self(Arc::new(Inner { tiers, purges, files, health, writing: Arc::default(), tasks, stop })))
+        let (writing, surveying) = Default::default();
+        Ok(Self(Arc::new(Inner { tiers, purges, files, health, writing, surveying, tasks, stop })))
     }
 
     /// The variants of `key`, if memory has them. No IO, no waiting; hard-purged ones are left out.

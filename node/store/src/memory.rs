@@ -126,6 +126,14 @@ impl Memory {
         self.cache.peek(&MemKey::Head(*key)).and_then(Entry::into_head)
     }
 
+    /// One item for each entry, which is `None` for a slice. None counts as a use.
+    pub fn heads(&self) -> impl Iterator<Item = Option<(Key, CachedHead)>> {
+        self.cache.iter().map(|(key, entry)| match key {
+            MemKey::Head(key) => Some((key, entry.into_head()?)),
+            MemKey::Slice(..) => None,
+        })
+    }
+
     pub fn put_head(&self, key: Key, held: CachedHead) {
         self.cache.put(MemKey::Head(key), Entry::Head(held));
     }

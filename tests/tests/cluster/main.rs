@@ -1,5 +1,6 @@
 //! Several nodes together: the mesh, the Raft group of a region, and routing.
 
+mod inspection;
 mod mesh;
 mod mesh_harness;
 mod region;

@@ -12,7 +12,7 @@ use starling_proto::{
     ticket::Claim,
 };
 
-use super::{Answer, Api, ApiError, extract::Params, target_url};
+use super::{AdminState, Answer, Api, ApiError, extract::Params, target_url};
 
 /// The number of nodes that are listed for a key, including its owner.
 const REPLICAS: usize = 3;
@@ -157,7 +157,7 @@ pub(super) async fn ring(
 }
 
 pub(super) async fn peers(State(api): State<Api>) -> Json<PeersReport> {
-    let (view, now) = (&*(api.state.view)(), api.state.clock.now_ms());
+    let view = &*(api.state.view)();
     let mine = claim_of(view, &view.me);
     let is_mine = |claim: &Claim| mine.is_some_and(|mine| mine.shares_pop(claim));
     let status = |(id, member): (&NodeId, &Member)| {
@@ -173,16 +173,7 @@ pub(super) async fn peers(State(api): State<Api>) -> Json<PeersReport> {
             is_self: *id == view.me,
             address: reached(mesh),
             link_quic: reached(link_quic),
-            heard_ms_ago: match member.heard_ms {
-                _ if *id == view.me => 0,
-                0 => api
-                    .state
-                    .roster
-                    .as_ref()
-                    .and_then(|roster| roster.absent_for(id))
-                    .map_or(0, |time| time.as_millis() as u64),
-                heard_ms => now.saturating_sub(heard_ms),
-            },
+            heard_ms_ago: if *id == view.me { 0 } else { api.state.silent_ms(id, member) },
             rtt_us: member.rtt_us,
             weight: member.profile.weight,
             in_ring: view.ring.contains(*id),
@@ -203,6 +194,17 @@ pub(super) async fn peers(State(api): State<Api>) -> Json<PeersReport> {
         (is_far(peer), peer.region.clone(), peer.pop.clone(), peer.node.clone(), peer.id.clone())
     });
     Json(PeersReport { node: view.name_of(&view.me), id: view.me.to_string(), peers })
+}
+
+impl AdminState {
+    /// The time since the last message of another node, or since this node began to miss it.
+    pub(super) fn silent_ms(&self, id: &NodeId, member: &Member) -> u64 {
+        let absent_for = || self.roster.as_ref()?.absent_for(id);
+        match member.heard_ms {
+            0 => absent_for().map_or(0, |time| time.as_millis() as u64),
+            last_ms => self.clock.now_ms().saturating_sub(last_ms),
+        }
+    }
 }
 
 /// The ring, with the owner and the replicas of `key`.

@@ -37,6 +37,7 @@ mod telemetry;
 mod tests;
 mod tokens;
 mod vendors;
+mod why;
 
 use std::{
     io,
@@ -64,12 +65,16 @@ pub use error::{ApiError, ErrorBody};
 pub use lists::{ListChange, ListEntries, ListsReport};
 pub use mesh::{PeerState, PeerStatus, PeersReport, RingNode, RingReport};
 pub use operations::{Control, ControlError, Operation, Operations};
-pub use purge::names::target_url;
+pub use purge::{
+    names::target_url,
+    preview::{NodePreview, OriginLoad, PurgePreview},
+};
 pub use roster::{Recovery, Regions};
 pub use rules::{RulesReport, TrialRequest, without_rules};
 pub use services::{ServiceSet, ServiceStatus};
 pub use status::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, StatusReport, StoreStatus};
 pub use tokens::{TokenChange, TokenStatus};
+pub use why::{WhyReport, span};
 
 pub use crate::services::{CheckService, ServiceSource, ServiceView, ServiceViews};
 pub use starling_cluster::purges::{Applied, PurgeReceipt, PurgeRequest, Wait};

@@ -11,34 +11,41 @@ use axum::{
 };
 use http::StatusCode;
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use starling_base::access_log::timestamp;
 use starling_proto::{
     NodeId,
-    members::{Load, Status, View},
+    members::{Load, Member, Status, View},
+    purge::Selector,
+    ticket::Claim,
     wire::{Call, Reply},
 };
 
 use super::{
-    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, PeerState, StatusReport,
-    announce::WithAliases, extract::JsonBody,
+    AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, PeerState, StatusReport, TrialRequest,
+    announce::WithAliases, extract::JsonBody, span,
 };
-use crate::analytics::{Peers, RecentPurge};
+use crate::analytics::{Missing, Peers, RecentPurge};
 
 /// Time for a call, beyond the work that it asks for.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
+/// A node reads its cache within five seconds.
+const CACHE_TIMEOUT: Duration = Duration::from_secs(7);
+const UNKNOWN_REQUEST: &str = "it does not know this request";
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The failing origins, and the problems, that one node reports.
 const ROWS_MAX: usize = 100;
 
-#[derive(Clone, Copy, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Relayed {
     Report,
     Recover,
     Matches,
     Drain { draining: bool, body: DrainBody },
+    Inspect(TrialRequest),
+    Survey { service: String, selectors: Vec<Selector> },
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -89,7 +96,7 @@ async fn describe(state: &AdminState, view: &View, id: NodeId) -> MeshNode {
     let (claim, liveness) = (&member.profile.ticket.claim, PeerState::from(member.status));
     let mut report = match member.status {
         Status::Alive => state.relay(view, id, Relayed::Report, CALL_TIMEOUT).await,
-        _ => Err("it is not alive".to_owned()),
+        _ => Err(state.absence(&id, member)),
     };
     if let Some(routes) = report.as_mut().ok().and_then(|report| report.get_mut("routes")) {
         super::add_route_aliases(routes);
@@ -139,7 +146,7 @@ fn find(view: &View, node: &str) -> Result<NodeId, ApiError> {
 impl AdminState {
     /// Answers the [`Call::Admin`] of a peer. The error is a message for the operator.
     pub async fn answer(&self, from: NodeId, request: &[u8]) -> Result<Vec<u8>, String> {
-        let request = serde_json::from_slice(request).map_err(|_| "it does not know this request")?;
+        let request = serde_json::from_slice(request).map_err(|_| UNKNOWN_REQUEST)?;
         if let Relayed::Drain { draining, body } = request {
             let via = (self.view)().name_of(&from);
             tracing::info!(via, draining, pop = body.pop, "an operator sets a drain through another node");
@@ -165,10 +172,52 @@ impl AdminState {
         }
     }
 
+    /// Asks all live nodes about their caches. Returns the answers, this node's first, and the nodes that gave none.
+    pub(super) async fn ask_all<T: DeserializeOwned>(
+        &self,
+        request: Relayed,
+    ) -> (Vec<(Claim, T)>, Vec<Missing>) {
+        let (view, request) = (&*(self.view)(), &request);
+        let ask = |id| async move {
+            let member = &view.members[&id];
+            let answer = match member.status == Status::Alive || id == view.me {
+                true => self.relay(view, id, request.clone(), CACHE_TIMEOUT).await,
+                false => Err(self.absence(&id, member)),
+            };
+            (id != view.me, member.profile.ticket.claim.clone(), answer)
+        };
+        let mut all = Peers::each(view.members.keys().copied().collect(), ask).await;
+        all.sort_by(|one, other| (one.0, &one.1.name).cmp(&(other.0, &other.1.name)));
+        let (mut answers, mut missing) = (Vec::new(), Vec::new());
+        for (_, claim, answer) in all {
+            match answer.and_then(|answer| serde_json::from_value(answer).map_err(|error| error.to_string()))
+            {
+                Ok(answer) => answers.push((claim, answer)),
+                Err(reason) => {
+                    let reason = reason.replace(UNKNOWN_REQUEST, "it runs an earlier release");
+                    missing.push(Missing { node: claim.name, reason });
+                }
+            }
+        }
+        (answers, missing)
+    }
+
+    /// Why a node that is not alive is not asked.
+    fn absence(&self, id: &NodeId, member: &Member) -> String {
+        let silent_ms = self.silent_ms(id, member);
+        let since = timestamp(self.clock.wall_ms().saturating_sub(silent_ms));
+        let state = if member.status == Status::Left { "it has stopped, and is" } else { "it has been" };
+        format!("{state} silent since {} UTC ({} ago)", since[..16].replace('T', " "), span(silent_ms))
+    }
+
     async fn execute(&self, request: Relayed) -> Result<Value, String> {
         let answer = match request {
             Relayed::Report => Ok(self.report()),
             Relayed::Matches => self.matches().map(|matches| json!(matches)),
+            Relayed::Inspect(trial) => self.inspect(&trial).await.map(|inspection| json!(inspection)),
+            Relayed::Survey { service, selectors } => {
+                self.survey(&service, &selectors).await.map(|survey| json!(survey))
+            }
             Relayed::Recover => self.recover().await.map(|recovery| json!(recovery)),
             Relayed::Drain { draining, body } => {
                 self.set_draining(draining, body).await.map(|status| json!(status))

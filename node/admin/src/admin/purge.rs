@@ -3,6 +3,7 @@
 
 mod mistakes;
 pub(super) mod names;
+pub(super) mod preview;
 
 use std::{sync::Arc, time::Duration};
 
@@ -45,10 +46,7 @@ pub(super) async fn create(
 ) -> Answer<(StatusCode, Json<PurgeReceipt>)> {
     take_key(&mut body, &headers)?;
     let services = Arc::clone(&api.state.services.borrow());
-    mistakes::split_tags(&mut body);
-    let request = request(&body, &services, &permit)?;
-    mistakes::check(&body, &services, &request.service)?;
-    let receipt = api.purge(request).await?;
+    let receipt = api.purge(checked(body, &services, &permit)?).await?;
     Ok((if receipt.id.is_some() { StatusCode::OK } else { StatusCode::ACCEPTED }, Json(receipt)))
 }
 
@@ -66,6 +64,14 @@ pub(super) async fn receipt(
 
 pub(super) async fn receipts(State(api): State<Api>) -> Answer<Json<PurgesReport>> {
     Ok(Json(PurgesReport { purges: api.state.purges.receipts() }))
+}
+
+/// Like [`request`], but it also refuses a purge that would not match what its sender means.
+fn checked(mut body: PurgeBody, services: &ServiceViews, permit: &Permit) -> Answer<PurgeRequest> {
+    mistakes::split_tags(&mut body);
+    let request = request(&body, services, permit)?;
+    mistakes::check(&body, services, &request.service)?;
+    Ok(request)
 }
 
 /// Validates a purge and turns it into selectors. Errors name only the services that the permit covers.

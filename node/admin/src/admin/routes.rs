@@ -3,6 +3,7 @@
 //! A new route is a row here and a handler. The S3 API has no rows, because [`super::s3`] recognises its requests by their
 //! signatures.
 
+mod inspection;
 mod protection;
 
 use http::Method;
@@ -26,6 +27,7 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
     [
         this_node(),
         cache(),
+        inspection::routes(),
         membership(),
         traffic(),
         catalog(),

@@ -53,7 +53,7 @@ pub(super) struct Selection {
 }
 
 /// A request that is not sent.
-#[derive(Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TrialRequest {
     /// `https://host/path?query`.

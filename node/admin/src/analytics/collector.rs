@@ -12,6 +12,7 @@ use super::{
     Analytics, Error, Inner, blocking,
     counts::{Block, ByService, Counts},
     places::{Places, TopAndPlaces},
+    reasons::Reasons,
     table::{self, HOUR, TABLES},
     top::Top,
 };
@@ -115,7 +116,7 @@ impl Collector {
         }
         self.read_counters();
         let (top, places) = (Top::of(self.edge.take_samples(), at_ms), Places::of(&self.edge.take_places()));
-        self.top.merge(&TopAndPlaces { top, places });
+        self.top.merge(&TopAndPlaces { top, places, reasons: Reasons::of(self.edge.take_miss_reasons()) });
     }
 
     fn read_counters(&mut self) {

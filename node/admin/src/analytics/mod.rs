@@ -7,7 +7,7 @@
 //!
 //! | file | what it holds |
 //! | --- | --- |
-//! | `counts`, `top` | the values, and how two of them merge |
+//! | `counts`, `top`, `places`, `reasons` | the values, and how two of them merge |
 //! | `table`, `database`, `codec` | resolutions and retention; the RocksDB; the encoding on disk and on the wire |
 //! | `collector`, `replication` | the two background tasks |
 //! | `query`, `report` | the answer for the mesh, and its JSON |
@@ -24,6 +24,7 @@ mod peers;
 mod places;
 mod purges;
 mod query;
+mod reasons;
 mod replication;
 mod report;
 mod table;
@@ -56,7 +57,7 @@ pub use self::{
     peers::Peers,
     purges::RecentPurge,
     query::Filter,
-    report::{Coverage, Figures, Group, TopPlace, TopReport, TopUrl, TrafficReport},
+    report::{Coverage, Figures, Group, MissReason, Missing, TopPlace, TopReport, TopUrl, TrafficReport},
     table::Window,
 };
 
@@ -120,6 +121,7 @@ enum Request {
     Traffic(Scan),
     Top(Scan),
     Places(Scan),
+    Reasons(Scan),
 }
 
 impl Analytics {
@@ -165,6 +167,7 @@ impl Analytics {
             Request::Traffic(scan) => self.scan::<query::Traffic>(scan).await,
             Request::Top(scan) => self.scan::<top::Top>(scan).await,
             Request::Places(scan) => self.scan::<places::Places>(scan).await,
+            Request::Reasons(scan) => self.scan::<reasons::Reasons>(scan).await,
         }
     }
 

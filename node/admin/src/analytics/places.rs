@@ -8,6 +8,7 @@ use starling_edge::Sample;
 use super::{
     counts::Block,
     query::{Scan, Summary},
+    reasons::Reasons,
     top::{Sketch, Top},
 };
 
@@ -23,11 +24,15 @@ pub(super) struct TopAndPlaces {
     pub top: Top,
     #[serde(deserialize_with = "unless_ended")]
     pub places: Places,
+    #[serde(deserialize_with = "unless_ended")]
+    pub reasons: Reasons,
 }
 
 /// The blocks of earlier releases end here.
-fn unless_ended<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Places, D::Error> {
-    Ok(Places::deserialize(deserializer).unwrap_or_default())
+fn unless_ended<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    deserializer: D,
+) -> Result<T, D::Error> {
+    Ok(T::deserialize(deserializer).unwrap_or_default())
 }
 
 impl Places {
@@ -57,6 +62,7 @@ impl Block for TopAndPlaces {
     fn merge(&mut self, other: &Self) {
         self.top.merge(&other.top);
         self.places.merge(&other.places);
+        self.reasons.merge(&other.reasons);
     }
 }
 
@@ -80,13 +86,19 @@ mod tests {
     use super::{super::codec, *};
 
     #[test]
-    fn blocks_with_and_without_places_are_read_by_both_releases() {
+    fn blocks_with_and_without_places_and_reasons_are_read_by_all_releases() {
         let top = || Top { weight: 7, ..Top::default() };
         let earlier: TopAndPlaces = codec::decode(&codec::encode(&top()).unwrap()).unwrap();
         assert_eq!((earlier.top.weight, earlier.places.weight), (7, 0));
         let places = Places::of(&[Sample { service: "shop".into(), url: "DE 64500".to_owned(), weight: 2 }]);
-        let later = codec::encode(&TopAndPlaces { top: top(), places }).unwrap();
-        assert_eq!(later, b"\x01\x07\0\0\0\x02\x01\x04shop\x02DE\x02\x02\x01\x04shop\x0564500\x02\x02");
+        let reasons =
+            Reasons::of(vec![Sample { service: "shop".into(), url: "stale".to_owned(), weight: 3 }]);
+        let later = codec::encode(&TopAndPlaces { top: top(), places, reasons }).unwrap();
+        let with_places = b"\x01\x07\0\0\0\x02\x01\x04shop\x02DE\x02\x02\x01\x04shop\x0564500\x02\x02";
+        assert_eq!(later, [&with_places[..], b"\x03\x01\x04shop\x05stale\x03\x03"].concat());
+        let weights =
+            |bytes| codec::decode(bytes).map(|all: TopAndPlaces| (all.places.weight, all.reasons.weight));
+        assert_eq!([weights(with_places).unwrap(), weights(&later).unwrap()], [(2, 0), (2, 3)]);
         assert_eq!(codec::decode::<Top>(&later).unwrap().weight, 7);
         let networks = codec::decode::<TopAndPlaces>(&later).unwrap().places.networks.ranked();
         assert_eq!(networks, [("shop".to_owned(), "64500".to_owned(), 2)]);

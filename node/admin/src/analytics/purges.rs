@@ -3,7 +3,8 @@
 use schemars::JsonSchema;
 use serde::Serialize;
 use starling_base::access_log::timestamp;
-use starling_proto::purge::{EntryId, Mode, Selector, Version};
+use starling_edge::describe_selector;
+use starling_proto::purge::{EntryId, Mode, Version};
 
 use super::{Analytics, DATABASE_TIMEOUT, Error};
 
@@ -51,21 +52,11 @@ impl Analytics {
                     committed_at: timestamp(entry.at_ms),
                     service: purge.service.clone(),
                     soft: purge.mode == Mode::Soft,
-                    selectors: purge.selectors.iter().take(SELECTORS_SHOWN).map(describe).collect(),
+                    selectors: purge.selectors.iter().take(SELECTORS_SHOWN).map(describe_selector).collect(),
                     selector_count: purge.selectors.len(),
                 });
             }
         }
         Ok(purges)
-    }
-}
-
-fn describe(selector: &Selector) -> String {
-    match selector {
-        Selector::Url(url) => format!("url {url}"),
-        Selector::Tag(tag) => format!("tag {tag}"),
-        Selector::Host(host) => format!("host {host}"),
-        Selector::Prefix(prefix) => format!("prefix {prefix}"),
-        Selector::Service => "everything".to_owned(),
     }
 }

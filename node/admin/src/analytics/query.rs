@@ -74,11 +74,12 @@ impl Analytics {
 
     /// The top lists of the mesh, with up to `limit` rows each.
     pub async fn top(&self, window: Window, filter: Filter, limit: usize) -> TopReport {
-        let ((summaries, coverage), (places, _)) = tokio::join!(
+        let ((summaries, coverage), (places, _), (reasons, _)) = tokio::join!(
             self.gather(window, filter.clone(), Request::Top),
-            self.gather(window, filter, Request::Places)
+            self.gather(window, filter.clone(), Request::Places),
+            self.gather(window, filter, Request::Reasons)
         );
-        TopReport::new(window, limit, summaries, places, coverage)
+        TopReport::new(window, limit, summaries, places, reasons, coverage)
     }
 
     async fn gather<S: Summary>(

@@ -5,12 +5,14 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::access_log::timestamp;
+use starling_edge::Advice;
 use starling_proto::UnixMs;
 
 use super::{
     counts::{Block, ByService, Counts, OUTCOMES, column},
     places::Places,
     query::{Summaries, Traffic},
+    reasons::Reasons,
     table::Window,
     top::{Sketch, Top},
 };
@@ -135,6 +137,9 @@ pub struct TopReport {
     /// The same for autonomous systems.
     #[serde(default)]
     pub networks: Vec<TopPlace>,
+    /// The most frequent reasons why no cache answered.
+    #[serde(default)]
+    pub miss_reasons: Vec<MissReason>,
     /// Which nodes are counted.
     pub coverage: Coverage,
 }
@@ -157,6 +162,17 @@ pub struct TopPlace {
     pub place: String,
     /// An estimate.
     pub requests: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct MissReason {
+    pub service: String,
+    /// The `detail` or `fwd` of `Cache-Status`.
+    pub reason: String,
+    /// An estimate.
+    pub requests: u64,
+    pub meaning: Option<String>,
+    pub remedy: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -211,6 +227,7 @@ impl TopReport {
         limit: usize,
         all: Summaries<Top>,
         of_places: Summaries<Places>,
+        of_reasons: Summaries<Reasons>,
         coverage: Coverage,
     ) -> Self {
         let (mut urls, mut misses, mut errors) = (Sketch::default(), Sketch::default(), Vec::new());
@@ -238,7 +255,16 @@ impl TopReport {
             let first = sketch.ranked().into_iter().take(limit);
             first.map(|(service, place, requests)| TopPlace { service, place, requests }).collect()
         });
+        let mut reasons = Reasons::default();
+        of_reasons.values().for_each(|(_, more)| reasons.merge(more));
+        let reasons = reasons.misses.ranked().into_iter().take(limit).map(|(service, reason, requests)| {
+            let advice =
+                Advice::of_label(&reason).map(|advice| (advice.meaning.into(), advice.remedy.into()));
+            let (meaning, remedy) = advice.unzip();
+            MissReason { service, reason, requests, meaning, remedy }
+        });
         Self {
+            miss_reasons: reasons.collect(),
             from: window.from,
             to: window.to,
             urls: rows(urls),

@@ -27,6 +27,7 @@ mod filters {
 pub mod receive;
 pub mod select;
 pub mod source;
+pub mod trial;
 
 use std::sync::Arc;
 

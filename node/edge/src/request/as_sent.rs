@@ -18,6 +18,7 @@ use super::{RequestContext, Step};
 use crate::{
     cache_result::{CacheResult, Outcome},
     collapse::Part,
+    fetch_history::FetchEnd,
     fill,
     forward::{self, CONDITIONS, Forward},
     synthetic::Synthetic,
@@ -68,9 +69,11 @@ impl RequestContext {
             Ok(reply) => reply,
             Err(error) => return Step::Synthetic(Synthetic::of_failure(&error)),
         };
+        let now = shared.clock.now_ms();
         if !self.is_signed() {
-            shared.fills.remember_pass(self.key.key, self.refusal_of(&reply), shared.clock.now_ms());
+            shared.fills.remember_pass(self.key.key, self.refusal_of(&reply), now);
         }
+        shared.fetches.note(self.key.key, now, FetchEnd::NotStored(reply.status.as_u16(), no_store));
         Step::Uncacheable(Box::new(reply), uncacheable(reason, no_store))
     }
 

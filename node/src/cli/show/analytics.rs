@@ -61,7 +61,12 @@ pub(in crate::cli) fn top(answer: &Value) -> String {
             let rows = places.into_iter().map(|row| [row.requests.to_string(), row.service, row.place]);
             table([Right("REQUESTS"), Left("SERVICE"), Left(head)], &rows.collect::<Vec<_>>())
         });
-        let lists = [heading, list("REQUESTS", report.urls), list("MISSES", report.misses)];
+        let reasons = report.miss_reasons.into_iter().map(|row| {
+            [row.requests.to_string(), row.service, printable(&row.reason), row.meaning.unwrap_or_default()]
+        });
+        let columns = [Right("MISSES"), Left("SERVICE"), Left("REASON"), Left("MEANING")];
+        let reasons = table(columns, &reasons.collect::<Vec<_>>());
+        let lists = [heading, list("REQUESTS", report.urls), list("MISSES", report.misses), reasons];
         lists.into_iter().chain(places).chain([errors]).collect::<Vec<_>>().join("\n")
     })
 }

@@ -1,12 +1,12 @@
-//! Formats receipts.
+//! Formats receipts and previews.
 
 use serde_json::Value;
 
 use super::{
-    read,
+    read, size,
     table::{Column, table},
 };
-use crate::admin::{PurgeReceipt, PurgesReport};
+use crate::admin::{NodePreview, PurgePreview, PurgeReceipt, PurgesReport};
 
 /// One purge: every node on a line, those that have not applied it last.
 pub(in crate::cli) fn receipt(answer: &Value) -> String {
@@ -60,6 +60,53 @@ pub(in crate::cli) fn receipts(answer: &Value) -> String {
             Column::Left("MISSING"),
         ];
         table(columns, &rows)
+    })
+}
+
+pub(in crate::cli) fn preview(answer: &Value) -> String {
+    read(answer, |preview: PurgePreview| {
+        let PurgePreview { service, objects, copies, origin, .. } = &preview;
+        let about = if preview.estimated { "about " } else { "" };
+        let (verb, fetched) =
+            if preview.soft { ("mark as stale", "if all have changed") } else { ("remove", "in all") };
+        let counted =
+            |count: u64, one: &str, many: &str| format!("{count} {}", if count == 1 { one } else { many });
+        let mut text = format!(
+            "dry run: the purge would {verb} {about}{} of {service}: {} with {}\n",
+            counted(*objects, "object", "objects"),
+            counted(*copies, "copy", "copies"),
+            size(preview.bytes)
+        );
+        if origin.requests > 0 {
+            text += &format!(
+                "origin:  up to {about}{}, with {} {fetched}\n         it gets {:.1} requests/s now, and at most {:.1}/s until the cache has refilled\n",
+                counted(origin.requests, "request", "requests"),
+                size(origin.bytes),
+                origin.requests_per_second_now,
+                origin.requests_per_second_now + origin.hits_per_second_now
+            );
+        }
+        let least = preview.nodes.iter().map(|node| node.share_read).fold(1.0, f64::min);
+        if least < 1.0 {
+            let unseen = (3.0 / least).ceil();
+            text += &format!(
+                "this is an estimate from a sample, which may miss up to {unseen} objects at a node\n"
+            );
+        }
+        text.extend(
+            preview.missing.iter().map(|one| format!("{} is not counted: {}\n", one.node, one.reason)),
+        );
+        let row = |node: &NodePreview| {
+            let read = format!("{:.*} %", usize::from(node.share_read < 0.1), 100.0 * node.share_read);
+            [node.node.clone(), node.copies.to_string(), size(node.bytes), read]
+        };
+        let columns = [
+            Column::Left("NODE"),
+            Column::Right("COPIES"),
+            Column::Right("SIZE"),
+            Column::Right("CACHE READ"),
+        ];
+        text + "\n" + &table(columns, &preview.nodes.iter().map(row).collect::<Vec<_>>())
     })
 }
 

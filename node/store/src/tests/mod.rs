@@ -13,6 +13,7 @@ mod hits;
 mod logs;
 mod model;
 mod purging;
+mod surveys;
 
 use std::{
     path::Path,

@@ -1,0 +1,163 @@
+//! `/v1/why`: where in the mesh the object of a request is cached, or why it is not.
+
+use axum::{Extension, Json, extract::State};
+use http::StatusCode;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_edge::{Advice, CachedCopy, Finding, Inspection};
+
+use super::{
+    AdminState, Answer, Api, ApiError, TrialRequest, auth::Permit, extract::JsonBody, overview::Relayed,
+};
+use crate::analytics::Missing;
+
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Why")]
+pub struct WhyReport {
+    /// The URL as it was read, with its scheme.
+    pub url: String,
+    pub service: Option<String>,
+    /// The cache key, as `/v1/ring` takes it.
+    pub key: Option<String>,
+    /// Whether a node has a fresh response that it would serve to this request.
+    pub cached: bool,
+    #[serde(flatten)]
+    pub finding: Finding,
+    /// All variants of the key at all nodes.
+    pub copies: Vec<CachedCopy>,
+    /// The nodes that could not be asked.
+    pub missing: Vec<Missing>,
+}
+
+pub(super) async fn why(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+    JsonBody(trial): JsonBody<TrialRequest>,
+) -> Answer<Json<WhyReport>> {
+    let request = trial.build()?;
+    let url = format!("{}://{}{}", request.scheme.as_str(), request.authority, request.target);
+    let services = api.state.lists()?.edge().services();
+    let service = services.for_authority(&request.authority).map(|service| service.name.to_string());
+    // A limited token does not learn which other hosts have a service.
+    if !service.as_ref().map_or(permit.services.is_none(), |service| permit.covers(service)) {
+        let message = format!("this token is not for a service with the host {:?}", request.authority);
+        return Err(ApiError::new(StatusCode::FORBIDDEN, "forbidden", message));
+    }
+    let finding = Finding::new(
+        "no-service",
+        format!("No service has the host {}, so its requests get 421.", request.authority),
+        Some("Add the host to the `hosts` of a service."),
+    );
+    let mut report = WhyReport {
+        url,
+        service,
+        key: None,
+        cached: false,
+        finding,
+        copies: Vec::new(),
+        missing: Vec::new(),
+    };
+    if report.service.is_none() {
+        return Ok(Json(report));
+    }
+    let (answers, mut missing) = api.state.ask_all::<Option<Inspection>>(Relayed::Inspect(trial)).await;
+    let mut nodes = Vec::new();
+    for (claim, inspection) in answers {
+        match inspection.filter(|found| Some(&found.service) == report.service.as_ref()) {
+            Some(inspection) => nodes.push((claim.name, inspection)),
+            None => missing.push(Missing { node: claim.name, reason: "its services differ".to_owned() }),
+        }
+    }
+    let Some((_, first)) = nodes.first() else {
+        let reasons: Vec<_> = missing.iter().map(|one| format!("{}: {}", one.node, one.reason)).collect();
+        return Err(ApiError::unavailable(format!("no node can be asked: {}", reasons.join("; "))));
+    };
+    report.key = Some(first.key.clone());
+    report.finding = first.obstacle.clone().unwrap_or_else(|| conclude(&nodes));
+    report.cached = report.finding.reason == "cached";
+    report.copies = nodes.into_iter().flat_map(|(_, inspection)| inspection.copies).collect();
+    report.copies.sort_by(|one, other| one.node.cmp(&other.node));
+    Ok(Json(WhyReport { missing, ..report }))
+}
+
+impl AdminState {
+    pub(super) async fn inspect(&self, trial: &TrialRequest) -> Answer<Option<Inspection>> {
+        let inspection = self.lists()?.edge().inspect(trial.build()?).await;
+        inspection.map_err(|error| ApiError::unavailable(error.to_string()))
+    }
+}
+
+/// The finding for a request that reaches the cache.
+fn conclude(nodes: &[(String, Inspection)]) -> Finding {
+    let copies = || nodes.iter().flat_map(|(_, inspection)| &inspection.copies);
+    let selected = || copies().filter(|copy| copy.selected);
+    let fresh = || selected().filter(|copy| copy.state == "fresh");
+    if let Some(copy) = fresh().max_by_key(|copy| copy.ttl_ms) {
+        let mut holders: Vec<_> = fresh().map(|copy| &copy.node).collect();
+        holders.dedup();
+        let summary = format!(
+            "It is cached at {} of {} nodes, and fresh for another {}. Its lifetime comes from {}.",
+            holders.len(),
+            nodes.len(),
+            span(copy.ttl_ms.unsigned_abs()),
+            copy.lifetime_from
+        );
+        return Finding::new("cached", summary.replace("1 of 1 nodes", "this node"), None);
+    }
+    let fetches = nodes.iter().filter_map(|(node, found)| Some((node, found, found.last_fetch.as_ref()?)));
+    let last_fetch =
+        fetches.min_by_key(|(.., (_, ago_ms))| *ago_ms).map(|(node, found, (finding, ago_ms))| {
+            let purge = found.purge.as_deref().filter(|_| finding.reason == "purged");
+            let when = format!("{node} last asked for it {} ago.", span(*ago_ms));
+            Finding { summary: sentences([Some(&finding.summary), purge, Some(&when)]), ..finding.clone() }
+        });
+    // A fetch that stored nothing explains why old copies are not replaced.
+    if let Some(refusal) = last_fetch.as_ref().filter(|last| !matches!(&*last.reason, "purged" | "evicted")) {
+        return refusal.clone();
+    }
+    if let Some(copy) = selected().min_by_key(|copy| (copy.state == "purged", copy.age_ms)) {
+        let advice = Advice::of_label(&copy.state);
+        let detail = match &*copy.state {
+            "purged" | "soft-purged" => nodes.iter().find_map(|(_, inspection)| inspection.purge.clone()),
+            "stale" | "stale-while-revalidate" => Some(format!(
+                "That was {} ago. Its lifetime comes from {}.",
+                span(copy.ttl_ms.unsigned_abs()),
+                copy.lifetime_from
+            )),
+            _ => None,
+        };
+        let meaning = advice.map_or("The stored response is not fresh.", |advice| advice.meaning);
+        let summary = sentences([Some(meaning), detail.as_deref(), None]);
+        return Finding::new(&copy.state, summary, advice.map(|advice| advice.remedy));
+    }
+    if copies().any(|copy| copy.state != "purged") {
+        return Finding::new(
+            "vary-miss",
+            "It is cached only for requests with other headers, which the origin names in `Vary`.",
+            Some("Ask with the headers of a variant. A browser sends `Accept-Encoding: gzip`."),
+        );
+    }
+    last_fetch.unwrap_or_else(|| {
+        Finding::new(
+            "not-requested",
+            "No node has it or remembers a fetch of it: it was never requested, or not lately.",
+            Some(
+                "Check the scheme, port and query, which are parts of the key. Or request it, and ask again.",
+            ),
+        )
+    })
+}
+
+fn sentences(parts: [Option<&str>; 3]) -> String {
+    parts.into_iter().flatten().collect::<Vec<_>>().join(" ")
+}
+
+/// A duration, rounded down to the unit that people would use.
+pub fn span(ms: u64) -> String {
+    match ms / 1_000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7_200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3_600),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}

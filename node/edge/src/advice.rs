@@ -1,0 +1,169 @@
+//! The reasons for a miss in plain words, each with what an operator can do about it.
+
+use starling_proto::cache::NoStoreReason;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Advice {
+    pub meaning: &'static str,
+    pub remedy: &'static str,
+}
+
+impl Advice {
+    pub fn of(reason: NoStoreReason) -> Self {
+        use NoStoreReason::*;
+        let (meaning, remedy) = match reason {
+            Method => ("Only responses to GET are stored.", "Serve this content by GET."),
+            Status => (
+                "A response with this status concerns one request, and is never stored.",
+                "Find out why the origin sends this status. No setting stores it.",
+            ),
+            Partial => (
+                "The origin sent a part of the body, although the node asked for all of it.",
+                "Have the origin send 200 to a request without `Range`.",
+            ),
+            PartialUnusable => (
+                "The origin sent a range that cannot be combined with others.",
+                "Have the origin send a strong `ETag`, and the total length in `Content-Range`.",
+            ),
+            NoStore => (
+                "The origin forbids storing with `no-store`.",
+                "Remove `no-store` at the origin, or add `CDN-Cache-Control: max-age=600` there, which browsers \
+                 ignore. No setting overrides it.",
+            ),
+            RequestNoStore => (
+                "The request had `Cache-Control: no-store`, and the service obeys that.",
+                "Set `policy.honour_request_directives = false`.",
+            ),
+            Private => (
+                "The origin marks the response as `private`.",
+                "If it is the same for all visitors, remove `private` at the origin, or add \
+                 `CDN-Cache-Control: max-age=600` there. No setting overrides it.",
+            ),
+            NotUnderstood => (
+                "The response has `must-understand` and an unknown status.",
+                "Have the origin send a standard status, or remove `must-understand`.",
+            ),
+            Authorization => (
+                "The request had `Authorization`, and the response does not allow sharing.",
+                "If it is the same for all users, have the origin send `public` or `s-maxage`.",
+            ),
+            Cookie => (
+                "The request had a cookie, and the page has no lifetime, `public` or `ETag`, so it may be personal.",
+                "Have the origin send `public` and a lifetime, or remove the cookies with `drop_cookies` in a rule.",
+            ),
+            SetCookie => (
+                "The response sets a cookie, so it may be personal.",
+                "If it is the same for all visitors, have the origin send `public` or `s-maxage`, or set \
+                 `policy.store_set_cookie = \"always\"`.",
+            ),
+            VaryAny => (
+                "`Vary` is `*`, is invalid, or names a header that differs for each client.",
+                "Have the origin list only the request headers that change the response.",
+            ),
+            VaryTooMany => (
+                "`Vary` names more than 32 headers.",
+                "Have the origin list only the request headers that change the response.",
+            ),
+            StatusUnsaid => (
+                "A response with this status is stored only with a lifetime, and it has none.",
+                "Have the origin send `max-age`, or list the status in `statuses` of a `policy.ttl_override`.",
+            ),
+            FreshnessUnsaid => (
+                "The response has neither a lifetime nor a validator.",
+                "Have the origin send `Cache-Control: max-age=600`, or set `policy.default_ttl_ms`, or `ttl_ms` in a \
+                 route or rule.",
+            ),
+            NoUse => (
+                "The response is stale at once, and has no `ETag` or `Last-Modified` to revalidate it by.",
+                "Have the origin send a lifetime above 0, or set `ttl_ms` and `ignore_no_cache` in a route or rule.",
+            ),
+            TooLarge => ("The body is larger than the store accepts.", "Raise `store.object_bytes_max`."),
+            Tags => (
+                "The response has more or longer tags than a node keeps, so a purge could miss it.",
+                "Keep each tag within 1,024 bytes and each header within 16 KiB, or remove the header from \
+                 `policy.tag_headers`.",
+            ),
+            PostUnsaid => (
+                "The response to a POST does not stand for a GET of its URL.",
+                "Have the origin send a lifetime, and the request's own URL in `Content-Location`.",
+            ),
+        };
+        Self { meaning, remedy }
+    }
+
+    /// The advice for a `detail` or `fwd` of `Cache-Status`, if there is any.
+    pub fn of_label(label: &str) -> Option<Self> {
+        let (meaning, remedy) = match label {
+            "uri-miss" => (
+                "Nothing was stored for the URL: it was new, purged or evicted.",
+                "Leave tracking parameters out of the `key`, raise `store.disk_bytes_max`, or fill the cache with \
+                 `starling warm`.",
+            ),
+            "vary-miss" => (
+                "Only other variants were stored.",
+                "Have the origin name fewer headers in `Vary`. For `User-Agent`, set `device_classes = true`.",
+            ),
+            "stale" | "stale-while-revalidate" => (
+                "The stored response has expired.",
+                "Raise its lifetime at the origin, or with `ttl_ms` in a route or rule. With \
+                 `policy.stale_while_revalidate_ms`, clients do not wait for the origin.",
+            ),
+            "no-cache" => (
+                "The response has `no-cache`, so each request revalidates it.",
+                "Remove `no-cache` at the origin, or set `ttl_ms` and `ignore_no_cache` in a route or rule.",
+            ),
+            "purged" | "soft-purged" => {
+                ("The stored response was purged.", "The next request fetches it again.")
+            }
+            "too-old" => (
+                "The stored response is older than any object may be.",
+                "Raise `store.object_lifetime_max_ms`, and the policy's key of that name.",
+            ),
+            "may-be-purged" | "not-caught-up" | "unfenced" => (
+                "The node may have missed a purge, so it revalidates the stored response.",
+                "If this lasts, `starling status` at that node names the cause.",
+            ),
+            "request-no-cache" | "request-max-age" | "request-min-fresh" => (
+                "The request's `Cache-Control` demands a newer response.",
+                "Set `policy.honour_request_directives = false`.",
+            ),
+            "partial" => {
+                ("A part of the body was not stored.", "Raise `store.disk_bytes_max` if it was evicted.")
+            }
+            "bypass" => (
+                "A rule, route or preset keeps the request from the cache.",
+                "Narrow or remove its `bypass`. `starling rules explain URL` shows why it matches.",
+            ),
+            "request" => {
+                ("The request has a body or asks for an upgrade.", "No setting caches such a request.")
+            }
+            _ => return NO_STORE.into_iter().find(|reason| reason.as_str() == label).map(Self::of),
+        };
+        Some(Self { meaning, remedy })
+    }
+}
+
+const NO_STORE: [NoStoreReason; 19] = {
+    use NoStoreReason::*;
+    [
+        Method,
+        Status,
+        Partial,
+        PartialUnusable,
+        NoStore,
+        RequestNoStore,
+        Private,
+        NotUnderstood,
+        Authorization,
+        Cookie,
+        SetCookie,
+        VaryAny,
+        VaryTooMany,
+        StatusUnsaid,
+        FreshnessUnsaid,
+        NoUse,
+        TooLarge,
+        Tags,
+        PostUnsaid,
+    ]
+};

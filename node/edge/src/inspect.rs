@@ -1,0 +1,251 @@
+//! What this node would do with a request, and what it holds for it. Nothing is fetched or counted.
+
+use std::sync::Arc;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_base::access_log::timestamp;
+use starling_proto::{
+    FieldList, UnixMs,
+    cache::{
+        Decision,
+        encoding::Coding,
+        key::{PrimaryKey, primary_key},
+        reuse::{self, Reuse},
+        storing::LifetimeSource,
+    },
+    purge::{Purged, Selector, Subject, Versions},
+};
+use starling_store::{InspectError, StoredCopy, Survey};
+
+use crate::{
+    Advice, Edge, Service, Shared,
+    fetch_history::FetchEnd,
+    pipeline::{Exchange, select, trial},
+    types::Request,
+};
+
+/// The values of other headers in `Vary` may be a visitor's secrets.
+const SHOWN_HEADERS: [&str; 5] = ["accept", "accept-encoding", "accept-language", "origin", "user-agent"];
+const COPIES_MAX: usize = 64;
+const TEXT_BYTES_MAX: usize = 200;
+
+/// One node's knowledge of a request.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Inspection {
+    pub service: String,
+    pub key: String,
+    /// The reason why the request does not reach the cache.
+    pub obstacle: Option<Finding>,
+    pub copies: Vec<CachedCopy>,
+    /// The end of this node's last fetch from the source, and the time since then.
+    pub last_fetch: Option<(Finding, u64)>,
+    /// The purge of the copies, or of the last fetch, in words.
+    pub purge: Option<String>,
+}
+
+/// A result in plain words.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "CacheFinding")]
+pub struct Finding {
+    /// A word for programs, such as `cached`, `purged` or `set-cookie`.
+    pub reason: String,
+    pub summary: String,
+    /// What changes the result.
+    pub remedy: Option<String>,
+}
+
+/// A stored response at one node.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct CachedCopy {
+    pub node: String,
+    /// `fresh`, or the reason why it is no plain hit, such as `stale` or `purged`.
+    pub state: String,
+    /// Whether the request selects this variant.
+    pub selected: bool,
+    pub in_memory: bool,
+    pub on_disk: bool,
+    pub status: u16,
+    /// The bytes of the body that the node has.
+    pub bytes: u64,
+    /// The length of the whole body, if it is known.
+    pub total_bytes: Option<u64>,
+    pub age_ms: u64,
+    /// The time until it is stale, which is negative after that.
+    pub ttl_ms: i64,
+    /// The header or setting that gave the lifetime.
+    pub lifetime_from: String,
+    /// The request headers that select it. Values that may be personal are hidden.
+    pub variant: Vec<String>,
+    /// The codings in which the node has also compressed it.
+    pub codings: Vec<String>,
+}
+
+impl Edge {
+    /// The result is `None` if no service has the request's host.
+    pub async fn inspect(&self, mut request: Request) -> Result<Option<Inspection>, InspectError> {
+        let shared = &self.0;
+        let Some(service) = self.services().for_authority(&request.authority).cloned() else {
+            return Ok(None);
+        };
+        let (service, obstacle) = trial::run(shared, &service, &mut request);
+        let key = select::key(&service, &request, &request.target);
+        let mut stored = shared.store.inspect(key.key).await?;
+        stored.retain(|copy| copy.key_text == key.text);
+        stored.sort_by_key(|copy| std::cmp::Reverse(copy.head.response_ms));
+
+        let (exchange, now) = (Exchange::new(shared, &service, &request, &key), shared.clock.now_ms());
+        let sources = stored.iter().filter(|copy| copy.coding == Coding::Identity).take(COPIES_MAX);
+        let copies = sources.map(|copy| describe(exchange, copy, &stored, now)).collect();
+        let last_fetch = shared.fetches.last(&key.key);
+        let untagged = Subject { service: &service.name, url: &key.url, tags: &[] };
+        let purge = match (stored.iter().find(|copy| selects(exchange, copy)), &last_fetch) {
+            (Some(copy), _) => describe_purge(shared, copy.subject(), &copy.stamp).await,
+            (None, Some((_, FetchEnd::Stored(stamp)))) => describe_purge(shared, untagged, stamp).await,
+            (None, _) => None,
+        };
+        let last_fetch =
+            last_fetch.map(|(at_ms, end)| (describe_fetch(&end, purge.is_some()), now.saturating_sub(at_ms)));
+        let (service, key) = (service.name.to_string(), key.key.to_string());
+        Ok(Some(Inspection { service, key, obstacle, copies, last_fetch, purge }))
+    }
+
+    /// Counts the objects at this node that a purge would remove.
+    pub async fn survey(&self, service: &str, selectors: &[Selector]) -> Result<Survey, InspectError> {
+        let known = self.services().by_name(service).cloned();
+        let urls = selectors.iter().filter_map(|selector| match selector {
+            Selector::Url(url) => Some((known.as_ref()?, url.split_at(url.find('/')?))),
+            _ => None,
+        });
+        let keys = urls.flat_map(|(service, url)| plain_keys(service, url)).map(|key| key.key).collect();
+        self.0.store.survey(service, selectors, keys).await
+    }
+}
+
+impl Finding {
+    pub fn new(reason: &str, summary: impl Into<String>, remedy: Option<&str>) -> Self {
+        Self { reason: reason.to_owned(), summary: summary.into(), remedy: remedy.map(str::to_owned) }
+    }
+}
+
+/// The keys of a URL for requests without headers.
+fn plain_keys(service: &Service, (authority, target): (&str, &str)) -> [PrimaryKey; 2] {
+    let (fields, rules) = (FieldList::default(), &service.settings.key);
+    ["http", "https"].map(|scheme| primary_key(&service.name, scheme, authority, target, &fields, rules))
+}
+
+fn selects(exchange: Exchange<'_>, copy: &StoredCopy) -> bool {
+    let vary = copy.head.vary.iter().map(|(name, value)| (&**name, value.as_deref()));
+    copy.coding == Coding::Identity && exchange.selects(vary, &copy.head.headers)
+}
+
+fn describe(exchange: Exchange<'_>, copy: &StoredCopy, all: &[StoredCopy], now: UnixMs) -> CachedCopy {
+    let (Exchange { shared, service, request, .. }, head) = (exchange, &copy.head);
+    let decision = reuse::decide(&Reuse {
+        method: &http::Method::GET,
+        request_headers: &select::directives(service, request),
+        stored: head,
+        trust: shared.trust(service),
+        purged: shared.store.purged_subject(copy.subject(), &copy.stamp),
+        policy: &service.settings.policy,
+        now,
+    });
+    let state = match decision {
+        Decision::Serve => "fresh",
+        Decision::ServeStale(reason) | Decision::ServeStaleAndRevalidate(reason) => reason.as_str(),
+        Decision::Revalidate(reason) | Decision::Fetch(reason) => reason.as_str(),
+    };
+    let header = |(name, value): &(String, Option<String>)| {
+        let mut text = match value {
+            None => format!("no {name}"),
+            Some(value) if SHOWN_HEADERS.contains(&name.as_str()) => format!("{name}: {value}"),
+            Some(_) => format!("{name}: (hidden)"),
+        };
+        text.truncate(text.floor_char_boundary(TEXT_BYTES_MAX));
+        text
+    };
+    let is_sibling = |other: &&StoredCopy| {
+        let mut selecting = head.vary.iter();
+        other.coding != Coding::Identity && selecting.all(|field| other.head.vary.contains(field))
+    };
+    CachedCopy {
+        node: shared.node.clone(),
+        state: state.to_owned(),
+        selected: selects(exchange, copy),
+        in_memory: copy.in_memory,
+        on_disk: copy.on_disk,
+        status: head.status,
+        bytes: copy.bytes,
+        total_bytes: copy.total,
+        age_ms: head.age_ms(now),
+        ttl_ms: head.ttl_ms(now),
+        lifetime_from: lifetime_from(head.lifetime.source).to_owned(),
+        variant: head.vary.iter().map(header).collect(),
+        codings: all.iter().filter(is_sibling).map(|other| other.coding.as_str().to_owned()).collect(),
+    }
+}
+
+fn lifetime_from(source: LifetimeSource) -> &'static str {
+    match source {
+        LifetimeSource::Override => "`ttl_ms` of a rule, route or override",
+        LifetimeSource::Targeted => "the origin's `CDN-Cache-Control`",
+        LifetimeSource::Surrogate => "the origin's `Surrogate-Control`",
+        LifetimeSource::SharedMaxAge => "the origin's `s-maxage`",
+        LifetimeSource::MaxAge => "the origin's `max-age`",
+        LifetimeSource::Expires => "the origin's `Expires`",
+        LifetimeSource::Heuristic => "`Last-Modified` and `policy.heuristic_percent`",
+        LifetimeSource::Default => "`policy.default_ttl_ms`",
+        LifetimeSource::Unsaid => "no header or setting, so it is 0",
+    }
+}
+
+async fn describe_purge(shared: &Arc<Shared>, subject: Subject<'_>, stamp: &Versions) -> Option<String> {
+    if !matches!(shared.store.purged_subject(subject, stamp), Purged::Soft | Purged::Hard) {
+        return None;
+    }
+    Some(match shared.store.last_purge(subject, stamp).await {
+        Some((entry, selector)) => {
+            let (at, id) = (timestamp(entry.at_ms), entry.id());
+            format!("The purge {id} of {} covered it at {at}.", describe_selector(&selector))
+        }
+        None => "The purge is no longer among the last entries of the log.".to_owned(),
+    })
+}
+
+/// A selector in words, such as `tag news`.
+pub fn describe_selector(selector: &Selector) -> String {
+    match selector {
+        Selector::Url(url) => format!("url {url}"),
+        Selector::Tag(tag) => format!("tag {tag}"),
+        Selector::Host(host) => format!("host {host}"),
+        Selector::Prefix(prefix) => format!("prefix {prefix}"),
+        Selector::Service => "everything".to_owned(),
+    }
+}
+
+/// What the end of a fetch means if no copy is left.
+fn describe_fetch(end: &FetchEnd, is_purged: bool) -> Finding {
+    match end {
+        FetchEnd::Stored(_) if is_purged => Finding::new(
+            "purged",
+            "It was stored, and then purged.",
+            Some("The next request fetches it again."),
+        ),
+        FetchEnd::Stored(_) => Finding::new(
+            "evicted",
+            "It was stored, but is gone: it was evicted, purged by a tag or changed by a request such as POST, or \
+             its body broke off.",
+            Some("If the cache is full, raise `store.disk_bytes_max` or `store.memory_bytes_max`."),
+        ),
+        FetchEnd::NotStored(status, reason) => {
+            let Advice { meaning, remedy } = Advice::of(*reason);
+            let summary = format!("The origin's {status} was not stored. {meaning}");
+            Finding::new(reason.as_str(), summary, Some(remedy))
+        }
+        FetchEnd::Failed(detail) => Finding::new(
+            "origin-failed",
+            format!("The fetch from the origin failed ({detail})."),
+            Some("`starling status` shows the problem of each origin. Check the service's `origins`."),
+        ),
+    }
+}

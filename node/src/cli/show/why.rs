@@ -1,0 +1,65 @@
+//! Formats the answer of `starling why`.
+
+use serde_json::Value;
+
+use super::{
+    analytics::printable,
+    read, size,
+    table::{
+        Column::{Left, Right},
+        table,
+    },
+};
+use crate::{
+    admin::{WhyReport, span},
+    edge::CachedCopy,
+};
+
+pub(in crate::cli) fn why(answer: &Value) -> String {
+    read(answer, |report: WhyReport| {
+        let service = report.service.map(|name| format!(" (service {name})")).unwrap_or_default();
+        let result = if report.cached { "a hit" } else { "not a hit" };
+        let mut text =
+            format!("{}{service} is {result}.\n{}\n", report.url, printable(&report.finding.summary));
+        text.extend(report.finding.remedy.map(|remedy| format!("Remedy: {remedy}\n")));
+        text.extend(report.missing.iter().map(|one| format!("{} was not asked: {}\n", one.node, one.reason)));
+        if !report.copies.is_empty() {
+            let columns = [
+                Left("NODE"),
+                Left("TIER"),
+                Left("STATE"),
+                Right("STATUS"),
+                Right("SIZE"),
+                Right("AGE"),
+                Right("LEFT"),
+                Left("VARIANT"),
+            ];
+            text = text + "\n" + &table(columns, &report.copies.into_iter().map(row).collect::<Vec<_>>());
+        }
+        text
+    })
+}
+
+fn row(copy: CachedCopy) -> [String; 8] {
+    let tier = match (copy.in_memory, copy.on_disk) {
+        (true, true) => "memory, disk",
+        (true, false) => "memory",
+        (false, _) => "disk",
+    };
+    let of_total =
+        copy.total_bytes.filter(|total| *total != copy.bytes).map(|total| format!(" of {}", size(total)));
+    let mut variant = copy.variant;
+    variant.extend((!copy.codings.is_empty()).then(|| format!("also as {}", copy.codings.join(", "))));
+    variant.extend((!copy.selected).then(|| "not for this request".to_owned()));
+    let is_left = copy.ttl_ms > 0 && !copy.state.ends_with("purged");
+    [
+        copy.node,
+        tier.to_owned(),
+        copy.state,
+        copy.status.to_string(),
+        size(copy.bytes) + &of_total.unwrap_or_default(),
+        span(copy.age_ms),
+        if is_left { span(copy.ttl_ms.unsigned_abs()) } else { "-".to_owned() },
+        if variant.is_empty() { "-".to_owned() } else { printable(&variant.join("; ")) },
+    ]
+}
