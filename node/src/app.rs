@@ -10,6 +10,7 @@ mod buckets;
 mod calls;
 mod control;
 mod core;
+mod joining;
 mod listeners;
 mod process;
 mod reload;
@@ -120,6 +121,7 @@ impl Running {
         let routing = core.start_routing(announcers, &view, &listeners);
         let analytics = core.start_analytics(&config, &view);
         let (acme, shared_certificates) = (certificates.acme.clone(), certificates.shared());
+        joining::start(&core, &config, sources.as_ref().map(|(sources, _)| sources));
         let reload = Arc::new(Reload::new(sources, &core, &listeners, &reconciler, &routing, &acme));
         let deps = admin::Deps {
             config: &config,

@@ -7,13 +7,14 @@ mod certificates;
 pub mod cli;
 pub mod config;
 mod health;
+pub mod join;
 pub mod mesh;
 mod process;
 pub mod routing;
 mod status;
 mod warm;
 
-pub use starling_admin::{admin, analytics, lists, services};
+pub use starling_admin::{admin, analytics, invites, lists, services};
 pub use starling_anycast as anycast;
 pub use starling_base::{
     access_log, channels, clock, identity, listen, metrics, output, pem, records, secret, text, tokens,

@@ -3,5 +3,6 @@
 
 pub mod admin;
 pub mod analytics;
+pub mod invites;
 pub mod lists;
 pub mod services;

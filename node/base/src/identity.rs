@@ -154,7 +154,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 
 /// The warning about the expiry of the node's ticket, if one is due.
 pub fn warning_of_ticket(ends_ms: UnixMs, now: UnixMs) -> Option<String> {
-    const WAY_OUT: &str = "issue a new one with `starling cluster admit`, then `starling reload`";
+    const WAY_OUT: &str = "start a node that holds the cluster key, or issue a new one with `starling cluster admit`, then `starling reload`";
     match ends_ms.saturating_sub(now) {
         0 => Some(format!("this node's ticket has expired, and no other node lets it in: {WAY_OUT}")),
         left if left < DAY_MS => Some(format!("this node's ticket expires within a day: {WAY_OUT}")),
@@ -176,12 +176,12 @@ pub fn load_key(data_dir: &Path) -> Result<Keypair, IdentityError> {
     }
 }
 
-/// Reads a key, and refuses a file that other users can read.
+/// Reads a key, and refuses a file that everybody can read. Kubernetes gives the group access to all files of a volume.
 pub fn read_key(path: &Path) -> Result<Keypair, IdentityError> {
     let failed = |source| IdentityError::Read { path: path.to_owned(), source };
     let text = text::read(path).map_err(failed)?;
     let mode = fs::metadata(path).map_err(failed)?.permissions().mode() & 0o777;
-    if mode & 0o077 != 0 {
+    if mode & 0o007 != 0 {
         return Err(IdentityError::KeyExposed { path: path.to_owned(), mode });
     }
     let seed = hex::decode(text.trim()).ok().filter(|seed| seed.len() == 32);
@@ -326,9 +326,9 @@ mod tests {
             assert!(error_text(load(dir.path(), None, Admission::Open)).contains("node.key holds no key"));
             assert_eq!(fs::read_to_string(&path).expect("kept"), bad);
         }
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).expect("set");
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).expect("set");
         let error = error_text(load(dir.path(), None, Admission::Open));
-        assert!(error.contains("node.key") && error.contains("640"), "{error}");
+        assert!(error.contains("node.key") && error.contains("644"), "{error}");
         assert!(write_secret(&path, "other").is_err(), "a key is never overwritten");
     }
 

@@ -103,8 +103,7 @@ impl Records {
         (self.commit)(saved.into()).await.map(|_| true)
     }
 
-    /// Records that are applied at once and stored nowhere.
-    #[cfg(test)]
+    /// Records that are applied at once and stored nowhere, for tests.
     pub fn in_memory() -> Self {
         use starling_proto::purge::{Entry, Region, Version};
         let (sender, catalog) = watch::channel(Arc::<Catalog>::default());

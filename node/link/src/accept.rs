@@ -14,7 +14,7 @@ use tokio::{
     io::BufReader,
     net::{TcpListener, TcpStream},
     task::JoinSet,
-    time::timeout,
+    time::{Instant, timeout, timeout_at},
 };
 use tokio_rustls::{TlsAcceptor, TlsStream};
 use tokio_util::sync::CancellationToken;
@@ -99,16 +99,21 @@ impl Inner {
         dial::prepare(&stream);
         let acceptor = TlsAcceptor::from(self.tls.server.clone());
         let within = self.settings.connect_timeout;
-        let greeted = timeout(within, async {
-            let stream = BufReader::with_capacity(READ_BYTES, stream);
-            let tls = match acceptor.accept(stream).await {
-                Ok(tls) => TlsStream::Server(tls),
+        let deadline = Instant::now() + within;
+        let tls =
+            match timeout_at(deadline, acceptor.accept(BufReader::with_capacity(READ_BYTES, stream))).await {
+                Ok(Ok(tls)) => TlsStream::Server(tls),
                 // Health checks and scans end here.
-                Err(error) => {
+                Ok(Err(error)) => {
                     let why = dial::of_tls(&error).map_or_else(|| error.to_string(), tls::why_failed);
-                    return Err((None, HandshakeError::Handshake(why)));
+                    return self.auth.log_rejection(address, None, &HandshakeError::Handshake(why));
                 }
+                Err(_) => return self.auth.log_rejection(address, None, &HandshakeError::Late),
             };
+        if tls.get_ref().1.alpn_protocol() == Some(tls::JOIN) {
+            return self.pass_join(tls, handshake);
+        }
+        let greeted = timeout_at(deadline, async {
             let id = dial::peer_of(&tls).map_err(|why| (None, HandshakeError::Certificate(why)))?;
             let mut framed = Framed::new(Transport::Tcp(Box::new(tls)));
             let first = framed.next(Expect::Hello).await;

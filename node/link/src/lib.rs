@@ -11,6 +11,7 @@
 //! | [`dial`] | connections to peers over TCP |
 //! | [`quic`], [`connections`] | the socket of QUIC; connections to peers over it |
 //! | [`auth`] | greetings and admission |
+//! | [`join`] | connections of machines that have no ticket yet |
 //! | [`tls`] | peer identity and protocol versions |
 //! | [`frame`], [`transport`] | frames and their transport |
 //! | [`peers`], [`ack`], [`metrics`] | per-peer state and counters |
@@ -27,6 +28,7 @@ mod dial;
 mod error;
 mod events;
 mod frame;
+mod join;
 mod metrics;
 mod peers;
 mod quic;
@@ -46,12 +48,16 @@ use starling_base::{
     listen::{self, ConnectionLimiter, ConnectionLimits},
 };
 use starling_proto::{NodeId, wire};
-use tokio::{net::TcpListener, sync::watch};
+use tokio::{
+    net::TcpListener,
+    sync::{mpsc, watch},
+};
 use tokio_util::sync::CancellationToken;
 
 pub use client::{Answered, Body, PendingResponse};
 pub use error::{AskError, AskErrorKind, Gone};
 pub use events::{Events, Greeting, Incoming, IncomingCall, Report};
+pub use join::JoinConnection;
 pub use metrics::LinkMetrics;
 pub use server::{Answering, BodySender};
 pub use settings::{Carrier, LinkError, Peer, Settings};
@@ -72,6 +78,7 @@ struct Inner {
     limits: Limits,
     auth: Authenticator,
     senders: EventSenders,
+    joins: Mutex<Option<mpsc::Sender<JoinConnection>>>,
     peers: Peers,
     tls: tls::Configs,
     endpoint: quinn::Endpoint,
@@ -117,6 +124,7 @@ impl Link {
             limits,
             auth: Authenticator::new(identity, hello),
             senders,
+            joins: Mutex::default(),
             peers: Peers::new(limits, settings.requests_max),
             tls,
             endpoint,

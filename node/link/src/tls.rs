@@ -49,6 +49,9 @@ pub(super) const PROTOCOLS: [&[u8]; 7] = [
     b"starling-link/1",
 ];
 
+/// The protocol of a machine that asks for a ticket, over TCP alone.
+pub(super) const JOIN: &[u8] = b"starling-join/1";
+
 /// The number of a protocol that was agreed on.
 pub(super) fn number_of(protocol: Option<&[u8]>) -> u8 {
     (1..)
@@ -93,7 +96,7 @@ impl Configs {
             .map_err(text)?
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(shown);
-        server.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
+        server.alpn_protocols = PROTOCOLS.into_iter().chain([JOIN]).map(<[u8]>::to_vec).collect();
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         server.max_fragment_size = Some(starling_base::listen::TLS_RECORD_BYTES);
@@ -109,6 +112,11 @@ pub(super) fn shown_by(
     if !protocol.is_some_and(|protocol| PROTOCOLS.contains(&protocol)) {
         return Err("it does not speak the link's protocol".to_owned());
     }
+    owner_of(certificates)
+}
+
+/// The id that a verified certificate carries.
+pub(super) fn owner_of(certificates: Option<&[CertificateDer<'_>]>) -> Result<NodeId, String> {
     let [certificate] = certificates.unwrap_or_default() else {
         return Err("it showed no certificate".to_owned());
     };

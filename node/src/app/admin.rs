@@ -19,6 +19,7 @@ use crate::{
     config::Config,
     edge::Edge,
     link::LinkMetrics,
+    mesh::MeshSettings,
     metrics::{self, Metrics},
     routing::Routing,
     services::Reconciler,
@@ -73,6 +74,7 @@ impl Deps<'_> {
             records: core.records.clone(),
             lists: Some(core.lists.clone()),
             roster: core.roster.clone(),
+            cluster: config.mesh.as_ref().and_then(MeshSettings::cluster),
             routes: Arc::new(move || routes.report()),
             adverts: Arc::new(move || adverts.adverts()),
             view,
@@ -134,6 +136,7 @@ impl Deps<'_> {
         metrics.register(core.roster.clone());
         if let Some(mesh) = &core.mesh {
             metrics.register(LinkMetrics(mesh.link.clone(), mesh.gossip.view()));
+            metrics.register(Arc::clone(&core.admissions));
             metrics.register(mesh.gossip.clone());
             metrics.register(mesh.replication.group.clone());
         }

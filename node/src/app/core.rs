@@ -49,6 +49,7 @@ pub struct Core {
     pub purges: Purges,
     pub records: Records,
     pub roster: Option<RosterManager>,
+    pub(crate) admissions: Arc<crate::join::Counters>,
     /// A reload updates it.
     pub services_digest: watch::Sender<u64>,
     pub tokens: Tokens,
@@ -173,6 +174,7 @@ impl Core {
             purges,
             records,
             roster,
+            admissions: Arc::default(),
             services_digest,
             tokens,
             buckets,

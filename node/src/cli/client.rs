@@ -137,6 +137,13 @@ impl Client {
         self.within(timeout, async { self.read(self.send(Method::GET, path, None).await?).await }).await
     }
 
+    pub async fn is_ready(&self) -> Result<bool, ClientError> {
+        match self.get_bytes("/readyz", super::NETWORK_TIMEOUT).await {
+            Err(ClientError::NoNode { status: StatusCode::SERVICE_UNAVAILABLE, .. }) => Ok(false),
+            answer => answer.map(|_| true),
+        }
+    }
+
     /// Sends a request to another server, with the same trust in certificates.
     pub fn send_without_token(&self, request: Request<()>) -> hyper_util::client::legacy::ResponseFuture {
         self.http.request(request.map(|()| Default::default()))

@@ -1,9 +1,8 @@
-//! `starling cluster`: the key of a cluster, and the tickets it signs. Neither needs a running node.
+//! `starling cluster`, and those of its commands that need no node: the key of a cluster, and the tickets it signs.
 
 use std::{
     fs, io,
     path::{Path, PathBuf},
-    process::ExitCode,
     time::Duration,
 };
 
@@ -12,24 +11,27 @@ use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
 use starling_proto::{
     NodeId, UnixMs,
-    ticket::{Claim, Ticket, cluster_key_to_text},
+    ticket::{Claim, cluster_key_to_text},
 };
 
-use super::{DONE, FAILED, show};
+use super::{CreateOptions, DONE, FAILED, InviteOptions, InvitesOptions, show};
 use crate::{
     access_log::timestamp,
     clock::Clock,
     config::{is_name, parse_duration},
     identity::{self, IdentityError},
+    join::{ClusterKey, KEY_FILE, PUBLIC_FILE, SECRET_FILE},
     output::{causes, complain},
 };
 
-const KEY_FILE: &str = "cluster.key";
-const PUBLIC_FILE: &str = "cluster.pub";
-const SECRET_FILE: &str = "cluster.secret";
-
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
+    /// Make this machine the first node of a new cluster
+    Create(CreateOptions),
+    /// Print a token with which a machine joins the mesh
+    Invite(InviteOptions),
+    /// List the invites, or revoke one
+    Invites(InvitesOptions),
     /// Create a cluster's keys: `cluster.key` signs tickets, and every node gets `cluster.pub` and `cluster.secret`
     Init(InitOptions),
     /// Sign a node's ticket
@@ -41,6 +43,9 @@ pub struct InitOptions {
     /// The directory for these files
     #[arg(long, value_name = "DIR", default_value = ".")]
     pub dir: PathBuf,
+    /// Succeed and change nothing if the directory has these files
+    #[arg(long)]
+    pub if_missing: bool,
     /// Print the result as JSON
     #[arg(long)]
     pub json: bool,
@@ -97,7 +102,7 @@ impl std::str::FromStr for Expiry {
         match text {
             "never" => Ok(Self::Never),
             time => match parse_duration(time) {
-                Ok(Duration::ZERO) => Err("a ticket's lifetime must be above zero".to_owned()),
+                Ok(Duration::ZERO) => Err("the lifetime must be above zero".to_owned()),
                 Ok(time) => Ok(Self::After(time)),
                 Err(_) => Err(format!("`{time}` is not a time such as `365d` or `12h`, nor `never`")),
             },
@@ -106,7 +111,7 @@ impl std::str::FromStr for Expiry {
 }
 
 impl Expiry {
-    fn from(self, now: UnixMs) -> UnixMs {
+    pub(super) fn from(self, now: UnixMs) -> UnixMs {
         match self {
             Self::After(time) => now.saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
             Self::Never => u64::MAX,
@@ -120,26 +125,34 @@ struct Written {
     json: Value,
 }
 
-pub(super) fn run(command: ClusterCommand) -> ExitCode {
-    let (written, json) = match command {
-        ClusterCommand::Init(options) => (init(&options.dir), options.json),
-        ClusterCommand::Admit(options) => (admit(&options, Clock::start().now_ms()), options.json),
-    };
+pub(super) fn run_init(options: &InitOptions) -> u8 {
+    print(init(&options.dir, options.if_missing), options.json)
+}
+
+pub(super) fn run_admit(options: &AdmitOptions) -> u8 {
+    print(admit(options, Clock::start().now_ms()), options.json)
+}
+
+fn print(written: anyhow::Result<Written>, json: bool) -> u8 {
     match written {
         Ok(Written { text, json: answer }) => {
             show::print(&answer, json, |_| text);
-            ExitCode::from(DONE)
+            DONE
         }
         Err(error) => {
             complain(format_args!("starling: {}", causes(&error)));
-            ExitCode::from(FAILED)
+            FAILED
         }
     }
 }
 
-fn init(dir: &Path) -> anyhow::Result<Written> {
-    let (key_file, public_file) = (dir.join(KEY_FILE), dir.join(PUBLIC_FILE));
-    let keypair = identity::make_key(&key_file).map_err(|error| match error {
+fn init(dir: &Path, may_exist: bool) -> anyhow::Result<Written> {
+    let [key_file, public_file, secret_file] =
+        [KEY_FILE, PUBLIC_FILE, SECRET_FILE].map(|name| dir.join(name));
+    let is_kept = |file: &Path| may_exist && file.exists();
+    let is_complete = [&key_file, &public_file, &secret_file].iter().all(|file| is_kept(file));
+    let key = if is_kept(&key_file) { ClusterKey::read(&key_file) } else { ClusterKey::create(&key_file) };
+    let key = key.map_err(|error| match error {
         IdentityError::Write { source, .. } if source.kind() == io::ErrorKind::AlreadyExists => {
             anyhow::anyhow!(
                 "{} is there already: a new cluster key would lock out all nodes",
@@ -148,12 +161,18 @@ fn init(dir: &Path) -> anyhow::Result<Written> {
         }
         error => error.into(),
     })?;
-    let id = NodeId::of(&keypair.public())?;
+    let id = key.id();
+    let json =
+        json!({ "cluster": id.to_string(), "key": key_file, "pub": public_file, "secret": secret_file });
+    if is_complete {
+        return Ok(Written { text: format!("{} has the keys of the cluster {id}", dir.display()), json });
+    }
     fs::write(&public_file, format!("{}\n", cluster_key_to_text(id)))
         .with_context(|| format!("{} cannot be written", public_file.display()))?;
-    let secret_file = dir.join(SECRET_FILE);
-    identity::write_secret(&secret_file, &format!("{}\n", identity::hex(&rand::random::<[u8; 32]>())))
-        .with_context(|| format!("{} cannot be written", secret_file.display()))?;
+    if !is_kept(&secret_file) {
+        identity::write_secret(&secret_file, &format!("{}\n", identity::hex(&rand::random::<[u8; 32]>())))
+            .with_context(|| format!("{} cannot be written", secret_file.display()))?;
+    }
     let text = format!(
         "wrote {}, which signs tickets: keep it off the nodes\nwrote {}, which every node gets by \
          --cluster-key-pub\nwrote {}, which every node gets as mesh.secret_file\nthe cluster is {id}",
@@ -161,13 +180,11 @@ fn init(dir: &Path) -> anyhow::Result<Written> {
         public_file.display(),
         secret_file.display()
     );
-    let json =
-        json!({ "cluster": id.to_string(), "key": key_file, "pub": public_file, "secret": secret_file });
     Ok(Written { text, json })
 }
 
 fn admit(options: &AdmitOptions, now: UnixMs) -> anyhow::Result<Written> {
-    let cluster = identity::read_key(&options.key)
+    let cluster = ClusterKey::read(&options.key)
         .context("there is no cluster key; `starling cluster init` creates one")?;
     let node = match (&options.node_id, &options.data) {
         (Some(id), _) => *id,
@@ -185,7 +202,7 @@ fn admit(options: &AdmitOptions, now: UnixMs) -> anyhow::Result<Written> {
         may_shield: !options.no_shield,
         expires_ms: options.expires.from(now),
     };
-    let ticket = Ticket::issue(claim, &cluster)?;
+    let ticket = cluster.issue(claim)?;
     let file = options.out.clone().unwrap_or_else(|| PathBuf::from(format!("{}.ticket", options.name)));
     let expires = match ticket.claim.expires_ms {
         u64::MAX => "never".to_owned(),
@@ -213,7 +230,7 @@ fn admit(options: &AdmitOptions, now: UnixMs) -> anyhow::Result<Written> {
     Ok(Written { text, json })
 }
 
-fn name(text: &str) -> Result<String, String> {
+pub(super) fn name(text: &str) -> Result<String, String> {
     if is_name(text) {
         return Ok(text.to_owned());
     }

@@ -9,6 +9,8 @@ mod client;
 mod cluster;
 mod events;
 mod import;
+mod invites;
+mod join;
 mod lists;
 mod logs;
 mod manual;
@@ -42,6 +44,8 @@ pub use self::{
     cluster::{AdmitOptions, ClusterCommand, Expiry, InitOptions},
     events::log_to_stderr,
     import::ImportCommand,
+    invites::{InviteOptions, InvitesCommand, InvitesOptions},
+    join::{CreateOptions, JoinOptions, MachineOptions},
     lists::{ListsCommand, ListsOptions},
     logs::LogsOptions,
     node::{KeyOptions, NodeOptions},
@@ -89,6 +93,8 @@ pub enum Command {
     Push(PushOptions),
     /// Show a node's status: store, hit ratio, origins, mesh and Raft group
     Status(WatchOptions),
+    /// Succeed if a node is ready for clients, as its `/readyz` says; it needs no token
+    Ready(ClientOptions),
     /// Show the traffic of the whole mesh over time, by service and PoP
     Stats(StatsOptions),
     /// Show the most requested URLs, the most frequent misses and the last errors of the whole mesh
@@ -133,7 +139,9 @@ pub enum Command {
     Undrain(UndrainOptions),
     /// Reload a node's configuration and certificates, as SIGHUP does
     Reload(ClientOptions),
-    /// Create a cluster's keys, and admit nodes
+    /// Make this machine a node of a mesh, with a token of `starling cluster invite`
+    Join(JoinOptions),
+    /// Create a cluster, and invite or admit machines
     Cluster {
         #[command(subcommand)]
         command: ClusterCommand,
@@ -217,7 +225,8 @@ pub fn run(command: Command) -> ExitCode {
             Ok(DONE)
         }
         Command::Config { command: ConfigCommand::Check { file } } => Ok(check(&file)),
-        Command::Cluster { command } => return cluster::run(command),
+        Command::Cluster { command: ClusterCommand::Init(options) } => Ok(cluster::run_init(&options)),
+        Command::Cluster { command: ClusterCommand::Admit(options) } => Ok(cluster::run_admit(&options)),
         Command::Completions { shell } => {
             print_line(manual::completions(shell));
             Ok(DONE)
@@ -308,9 +317,19 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         Command::Why(options) => why::run(options).await,
         Command::Warm(options) => warm::run(options).await,
         Command::Status(options) => watch::get_and_print(&options, "/v1/status", show::status).await,
+        Command::Ready(options) => {
+            let is_ready = Client::new(&options)?.is_ready().await?;
+            let text = if is_ready { "ready" } else { "not ready: the node is starting or draining" };
+            show::print(&serde_json::json!({ "ready": is_ready }), options.json, |_| text.to_owned());
+            Ok(if is_ready { DONE } else { FAILED })
+        }
         Command::Stats(options) => analytics::stats(options).await,
         Command::Top(options) => analytics::top(options).await,
         Command::Peers(options) => peers::run(options).await,
+        Command::Join(options) => Ok(join::join(options).await),
+        Command::Cluster { command: ClusterCommand::Create(options) } => Ok(join::create(options).await),
+        Command::Cluster { command: ClusterCommand::Invite(options) } => invites::invite(options).await,
+        Command::Cluster { command: ClusterCommand::Invites(options) } => invites::run(options).await,
         Command::Regions(options) => regions::run(options).await,
         Command::Backup(options) => backup::backup(options).await,
         Command::Restore(options) => backup::restore(options).await,

@@ -2,6 +2,7 @@
 
 mod analytics;
 mod certificates;
+mod invites;
 mod mesh;
 mod purge;
 mod push;
@@ -19,6 +20,7 @@ use serde_json::Value;
 pub(super) use self::{
     analytics::{stats, top},
     certificates::{certificate_set, certificates},
+    invites::{invite, invites},
     mesh::{peers, recovery, regions, ring},
     purge::{preview, receipt, receipts},
     push::{copies, released, releases, rolled_back},

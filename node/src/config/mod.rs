@@ -8,11 +8,13 @@
 //! | `sections`, `services` | which module reads which section, and the rules that span modules |
 //! | `schema`, `aliases` | all declared keys, and their released spellings |
 //! | `document`, `overrides` | the values of the file, and those of flags and variables |
+//! | `machine` | the values that come from the data directory and the size of the machine |
 //! | `problem` | error messages |
 //! | `tests/reference` | the generator of `docs/configuration.md` |
 
 mod aliases;
 mod document;
+mod machine;
 mod overrides;
 mod problem;
 mod schema;
@@ -34,6 +36,7 @@ pub use starling_proto::settings::{
 };
 
 use self::document::Document;
+pub(crate) use self::machine::{Given, given};
 pub use self::{
     problem::{ConfigError, Place, Problem},
     schema::settable_keys,
@@ -130,6 +133,7 @@ pub fn load_admin(sources: &Sources) -> Result<SocketAddr, ConfigError> {
 fn parse(name: &str, text: &str, sources: &Sources) -> Result<Config, ConfigError> {
     let mut document = Document::parse(name, text, "")?;
     let notes = overrides::apply(&mut document.root, sources);
+    document.problems.extend(machine::apply(&mut document.root));
     document.problems.extend(overrides::unknown_flags(sources));
     let catch_all = services::catch_all(&sources.origins, &mut document);
     let services_digest = services::digest(&document, &sources.origins);

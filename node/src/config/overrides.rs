@@ -41,9 +41,7 @@ pub(super) fn apply(root: &mut Value, sources: &Sources) -> Vec<String> {
         } else {
             Content::Text(texts.last().cloned().unwrap_or_default())
         };
-        if let Some(slot) = steps(&key.path).try_fold(&mut *root, |table, (name, _)| slot(table, name)) {
-            *slot = value(content);
-        }
+        set(root, &key.path, value(content));
     }
     notes
 }
@@ -79,9 +77,18 @@ pub(super) fn unknown_variables(sources: &Sources) -> Vec<String> {
     notes.collect()
 }
 
+pub(super) fn find<'a>(root: &'a Value, path: &str) -> Option<&'a Value> {
+    steps(path).try_fold(root, |value, (name, _)| value.entry(name).map(|entry| &entry.value))
+}
+
+pub(super) fn set(root: &mut Value, path: &str, value: Value) {
+    if let Some(slot) = steps(path).try_fold(root, |table, (name, _)| slot(table, name)) {
+        *slot = value;
+    }
+}
+
 fn has_table(root: &Value, sources: &Sources, table: &str) -> bool {
-    steps(table).try_fold(root, |value, (name, _)| value.entry(name).map(|entry| &entry.value)).is_some()
-        || sources.flags.keys().any(|path| is_below(path, table))
+    find(root, table).is_some() || sources.flags.keys().any(|path| is_below(path, table))
 }
 
 fn is_below(path: &str, table: &str) -> bool {

@@ -15,6 +15,7 @@ use starling_proto::{
     members::{Addresses, Member, NodeState, Profile, Status, View},
     purge::Region,
     ring::{Ring, ShieldRings},
+    ticket::Admission,
     traffic::{PopReport, Pops},
     wire::Hello,
 };
@@ -113,7 +114,12 @@ impl Mesh {
         let bind = |link| Link::bind(link, Arc::clone(identity), is_hello.clone());
         let (link, events) = match bind(settings.with_usual_quic_port()).await {
             Ok(bound) => bound,
-            Err(_) => bind(settings.link.clone()).await?,
+            Err(error) => {
+                let bound = bind(settings.link.clone()).await?;
+                let address = bound.0.addresses().1;
+                tracing::warn!(%error, %address, "other PoPs must reach this node at a random UDP port; set `mesh.link_quic`");
+                bound
+            }
         };
         let (listen, listen_quic) = link.addresses();
         let addresses = settings.addresses(listen, listen_quic);
@@ -276,10 +282,16 @@ fn greeting(profile: Profile) -> Hello {
 
 /// Loads the node's key, and its ticket if the mesh requires one. The first start generates the key.
 pub fn identity(node: &NodeSettings, mesh: Option<&MeshSettings>) -> anyhow::Result<Arc<Identity>> {
-    let admission = mesh.map_or(starling_proto::ticket::Admission::Open, |mesh| mesh.admission);
+    let admission = mesh.map_or(Admission::Open, |mesh| mesh.admission);
     let ticket = mesh.and_then(|mesh| mesh.ticket.as_deref());
-    let identity = Identity::load(&node.data, &node.name, &node.region, &node.pop, ticket, admission);
-    let identity = identity.context("the node has no identity")?;
+    let load = |admission| Identity::load(&node.data, &node.name, &node.region, &node.pop, ticket, admission);
+    let identity = match mesh.and_then(|mesh| mesh.cluster_key.as_ref()).filter(|_| ticket.is_none()) {
+        None => load(admission).context("the node has no identity")?,
+        Some(key) => {
+            let unsigned = load(Admission::Open).context("the node has no identity")?;
+            Identity { ticket: key.issue(unsigned.ticket.claim)?, admission, ..unsigned }
+        }
+    };
     tracing::info!(id = %identity.id, name = node.name, "the node key is loaded");
     Ok(Arc::new(identity))
 }

@@ -13,7 +13,9 @@ use starling_proto::{
     ticket::{Admission, Claim, Ticket, cluster_key_from_text},
 };
 
-use crate::{clock::Clock, edge, gossip, identity::NodeSettings, link, region, text};
+use crate::{
+    admin::Cluster, clock::Clock, edge, gossip, identity::NodeSettings, join::ClusterKey, link, region, text,
+};
 
 const QUIC_PORT_OFFSET: u16 = 100;
 
@@ -38,6 +40,14 @@ starling_proto::settings! {
         /// `region` and `pop`. The log and the status warn 30 days before it expires, and
         /// `starling_ticket_end_time_seconds` has the time. A reload reads a new ticket.
         ticket as "/node.ticket": Option<PathBuf> = file().optional().flag("ticket", "FILE"),
+        /// This file holds the cluster's secret key. A node with it signs its own ticket, and needs neither `ticket` nor
+        /// `cluster_key_pub`. It also [admits machines](joining.md#invites) and renews their tickets.
+        cluster_key as "/node.cluster_key": Option<ClusterKey> = file()
+            .try_map(|file| ClusterKey::read(&file).map_err(|error| error.to_string()))
+            .optional()
+            .flag("cluster-key", "FILE"),
+        /// The ticket of a machine that joins with an invite is valid for this long. The node renews it after half of that.
+        ticket_lifetime_ms: u64 = millis(1_000..).default("365d"),
         region as "/region": region::Settings = table(),
     }
 }
@@ -46,6 +56,11 @@ impl MeshSettings {
     /// Whether the node admits whoever reaches its listener.
     pub fn is_open(&self) -> bool {
         matches!(self.admission, Admission::Open)
+    }
+
+    pub(crate) fn cluster(&self) -> Option<Cluster> {
+        let Admission::Cluster(id) = self.admission else { return None };
+        Some(Cluster { id, is_signer: self.cluster_key.is_some() })
     }
 
     /// The link's settings, with a QUIC port that a firewall can know unless the operator has chosen one. Nodes that share
@@ -75,7 +90,7 @@ impl MeshSettings {
         if !node.is_set("mesh") {
             let message = "the key means nothing without a mesh: set `mesh` (--mesh IP:PORT) too";
             node.ensure(self.gossip.peers.is_empty(), "peers", message);
-            for key in ["cluster_key_pub", "ticket", "region_expect"] {
+            for key in ["cluster_key", "cluster_key_pub", "ticket", "region_expect"] {
                 node.needs(key, "mesh", message);
             }
             return None;
@@ -85,11 +100,8 @@ impl MeshSettings {
         }
         self.gossip.connections_max = self.link.connections_max;
         self.gossip.members.fence_ms = u64::try_from(self.region.fence.as_millis()).unwrap_or(u64::MAX);
+        self.check_credentials(&node);
         self.check_addresses(section);
-        let message = "a node of a cluster shows a ticket: add `ticket` (--ticket FILE), made by `starling cluster admit`";
-        node.needs("cluster_key_pub", "ticket", message);
-        let message = "a ticket is checked with the cluster's public key: add `cluster_key_pub` (--cluster-key-pub FILE)";
-        node.needs("ticket", "cluster_key_pub", message);
         let message = "[acme] in a mesh needs it: nodes encrypt the certificates that they share with this secret; \
                        `starling cluster init` makes one";
         section.ensure(section.is_set("secret_file") || !section.is_set("/acme"), "secret_file", message);
@@ -119,19 +131,39 @@ impl MeshSettings {
         Ok(ticket.claim)
     }
 
+    fn check_credentials(&mut self, node: &Section<'_>) {
+        if let Some(key) = &self.cluster_key {
+            let own = Admission::Cluster(key.id());
+            node.ensure(
+                self.is_open() || self.admission == own,
+                "cluster_key",
+                "this is the key of another cluster than `cluster_key_pub`",
+            );
+            self.admission = own;
+        } else if !node.is_set("cluster_key") {
+            let message = "a node of a cluster shows a ticket: add `ticket` (--ticket FILE), made by `starling cluster admit`";
+            node.needs("cluster_key_pub", "ticket", message);
+            let message = "a ticket is checked with the cluster's public key: add `cluster_key_pub` (--cluster-key-pub FILE)";
+            node.needs("ticket", "cluster_key_pub", message);
+        }
+    }
+
     fn check_addresses(&self, section: &Section<'_>) {
         let (listen, quic) = (self.link.listen.ip(), self.link.listen_quic.ip());
         let message =
             format!("other nodes cannot reach {listen}: listen on one address, or set `mesh.advertise`");
         section.ensure(!listen.is_unspecified() || section.is_set("advertise"), "/node.mesh", message);
+        if section.is_set("/node.cluster_key") {
+            return;
+        }
         for (key, address) in
             [("/node.mesh", Some(listen)), ("link_quic", Some(quic)), ("advertise", self.advertise)]
         {
             let Some(address) = address.filter(|address| !address.is_loopback()) else { continue };
             let message = format!(
-                "{address} can be reached from other machines, so the mesh needs a cluster key: make one with \
-                 `starling cluster init` and add `cluster_key_pub` and `ticket`; without it only loopback \
-                 addresses are allowed"
+                "{address} can be reached from other machines, so the mesh needs a cluster key: use `starling cluster \
+                 create` or `starling join`, or make one with `starling cluster init` and add `cluster_key_pub` and \
+                 `ticket`; without it only loopback addresses are allowed"
             );
             section.needs(key, "/node.cluster_key_pub", &message);
         }

@@ -8,10 +8,12 @@ starling_proto::settings! {
     /// The cache has a memory tier and a disk tier. The defaults suit a laptop.
     #[derive(Clone, Debug)]
     pub struct Settings {
-        /// The memory tier uses at most this much. The purge table takes up to a quarter of it.
+        /// The memory tier uses at most this much, or a [share](sizing.md) such as `"25%"`. The purge table takes up to a
+        /// quarter of it.
         memory_bytes_max: u64 =
             bytes(1 << 20..).default("64MiB").flag("memory", "SIZE").flag_variable("STARLING_MEMORY"),
-        /// The disk tier uses at most this much; 0 keeps bodies in memory only. So does a value below four slices. The
+        /// The disk tier uses at most this much, or a share such as `"50%"`; 0 keeps bodies in memory only. So does a value
+        /// below four slices. The
         /// cap covers bodies, their index and the purges ([other files](limits.md)). The cache always leaves 128 MiB,
         /// or a quarter of a small disk, free for the purge logs.
         disk_bytes_max: u64 = bytes(..).default("10GiB").flag("disk", "SIZE").flag_variable("STARLING_DISK"),

@@ -1,6 +1,7 @@
 //! Several nodes together: the mesh, the Raft group of a region, and routing.
 
 mod inspection;
+mod joining;
 mod mesh;
 mod mesh_harness;
 mod region;

@@ -15,6 +15,7 @@ mod connections;
 mod dashboard;
 mod error;
 mod extract;
+mod invites;
 mod lists;
 mod mesh;
 mod node;
@@ -62,6 +63,7 @@ pub use api::{PurgeBody, PurgesReport, WarmBody, WarmResult};
 pub use backup::{Backup, Restored, SavedRecord};
 pub use certificates::{CertificateSet, CertificateSource, CertificateStatus, Certificates};
 pub use error::{ApiError, ErrorBody};
+pub use invites::{Cluster, InviteStatus, NewInvite};
 pub use lists::{ListChange, ListEntries, ListsReport};
 pub use mesh::{PeerState, PeerStatus, PeersReport, RingNode, RingReport};
 pub use operations::{Control, ControlError, Operation, Operations};
@@ -121,6 +123,8 @@ pub struct AdminState {
     pub lists: Option<crate::lists::Lists>,
     /// A standalone node has none.
     pub roster: Option<RosterManager>,
+    /// An open mesh has none either.
+    pub cluster: Option<Cluster>,
     /// The current view of the mesh. A standalone node sees only itself.
     pub view: Arc<dyn Fn() -> Arc<View> + Send + Sync>,
     /// The result is `None` if no service has the URL's host.

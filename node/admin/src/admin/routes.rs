@@ -29,6 +29,7 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
         cache(),
         inspection::routes(),
         membership(),
+        super::invites::routes(),
         traffic(),
         catalog(),
         protection::routes(),
@@ -508,7 +509,7 @@ const ROSTER_ERRORS: &[(u16, &str)] = &[
     (409, "The command does not fit the state of the mesh. The message says why."),
     (503, "The change is not known to be committed. A retry does no harm."),
 ];
-const COMMIT_ERRORS: &[(u16, &str)] = &[
+pub(super) const COMMIT_ERRORS: &[(u16, &str)] = &[
     (500, "The change cannot be committed, and nothing was changed."),
     (
         503,

@@ -13,7 +13,7 @@ mod values;
 use std::{fmt, sync::Arc};
 
 pub use self::{
-    process::{Process, usage_percent},
+    process::{Process, memory_limit, usage_percent},
     scrape::{Descriptor, Samples, Scrape, kind},
     values::{By, Counter, Histogram},
 };

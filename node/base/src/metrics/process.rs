@@ -95,7 +95,7 @@ fn open_files() -> Option<u64> {
 }
 
 /// The minimum of the machine's memory and the limits of the enclosing cgroups.
-fn memory_limit() -> Option<u64> {
+pub fn memory_limit() -> Option<u64> {
     let machine = kib_in(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:");
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let group = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();

@@ -5,14 +5,11 @@ use std::{fs, os::unix::fs::PermissionsExt, path::Path};
 use serde_json::json;
 use starling_proto::ticket::{Admission, Ticket, cluster_key_from_text};
 
-use super::{super::cluster, *};
+use super::*;
 use crate::identity::Identity;
 
 fn run(line: &str) -> ExitCode {
-    match parse(line).unwrap().command {
-        Command::Cluster { command } => cluster::run(command),
-        other => panic!("{other:?}"),
-    }
+    crate::cli::run(parse(line).unwrap().command)
 }
 
 #[test]

@@ -34,6 +34,7 @@ impl FakeNode {
         let state = AdminState {
             buckets: no_buckets(),
             roster: None,
+            cluster: None,
             lists: None,
             records: starling_base::records::Records::new(
                 watch::channel(Arc::default()).1,

@@ -1,0 +1,188 @@
+//! `/v1/invites`: the tokens with which machines join the mesh.
+
+use std::time::Duration;
+
+use axum::{
+    Json,
+    extract::{Path, State},
+};
+use futures_util::FutureExt;
+use http::{HeaderName, Method, StatusCode, header};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_base::{access_log::timestamp, tokens::Scope::Admin};
+use starling_proto::{Authority, NodeId, UnixMs};
+
+use super::{
+    Answer, Api, ApiError,
+    extract::JsonBody,
+    router::{Access::Global, Route, route},
+    routes::COMMIT_ERRORS,
+};
+use crate::invites::{Invite, InviteToken, Invites, Limit, USES_MAX};
+
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
+const ADDRESSES_MAX: usize = 8;
+const ADDRESS_BYTES_MAX: usize = 260;
+
+/// The cluster of a node whose mesh has tickets.
+#[derive(Clone, Copy)]
+pub struct Cluster {
+    /// The public key.
+    pub id: NodeId,
+    /// Whether this node holds the secret key.
+    pub is_signer: bool,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewInvite {
+    /// The number of machines that it admits, from 1 to 100. The default is 1.
+    pub uses: Option<usize>,
+    /// It admits any number of machines.
+    #[serde(default)]
+    pub reusable: bool,
+    /// Its lifetime. The default is an hour.
+    pub lifetime_ms: Option<u64>,
+    /// Machines connect to these `HOST:PORT`. The default is the mesh addresses of the nodes that hold the cluster key.
+    #[serde(default)]
+    pub addresses: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Invite")]
+pub struct InviteStatus {
+    pub id: String,
+    /// `open`, `used`, `expired` or `revoked`.
+    pub state: String,
+    /// The end of its life (RFC 3339), unless it has none.
+    pub expires_at: Option<String>,
+    /// The number of machines that it admits; any if absent.
+    pub uses: Option<usize>,
+    /// The names of the last 100 machines that it has admitted.
+    pub used_by: Vec<String>,
+    /// The token for `starling join`. Only the answer to the creation contains it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct InviteList {
+    invites: Vec<InviteStatus>,
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        route(Method::GET, "/v1/invites", Global(&[Admin]), list)
+            .named("listInvites", "List the invites, without their tokens")
+            .status(200, "The invites. One that has ended stays for at least a week."),
+        route(Method::POST, "/v1/invites", Global(&[Admin]), create)
+            .named("createInvite", "Create a token with which machines join the mesh")
+            .status(201, "The invite, with its token.")
+            .status(409, "No live node holds the cluster key.")
+            .status(422, "A field is invalid, or the mesh has too many invites.")
+            .statuses(COMMIT_ERRORS),
+        route(Method::DELETE, "/v1/invites/{id}", Global(&[Admin]), revoke)
+            .named("revokeInvite", "Revoke an invite")
+            .note("Machines that have joined stay. The call can be repeated.")
+            .status(200, "The revocation is committed.")
+            .status(404, "There is no such invite.")
+            .statuses(COMMIT_ERRORS),
+    ]
+}
+
+async fn list(State(api): State<Api>) -> Json<InviteList> {
+    Json(InviteList { invites: all(&api).collect() })
+}
+
+async fn create(
+    State(api): State<Api>,
+    JsonBody(new): JsonBody<NewInvite>,
+) -> Answer<(StatusCode, ([(HeaderName, &'static str); 1], Json<InviteStatus>))> {
+    let uses = new.check()?;
+    let conflict = |message| ApiError::new(StatusCode::CONFLICT, "unsupported", message);
+    let cluster = api.state.cluster.ok_or_else(|| {
+        conflict(
+            "this node is not part of a cluster: `starling cluster create` makes it the first node of one",
+        )
+    })?;
+    let (view, invites) = ((api.state.view)(), Invites(api.state.records.clone()));
+    let mut signers: Vec<NodeId> =
+        cluster.is_signer.then_some(view.me).into_iter().chain(invites.signers(&view)).collect();
+    let first = *signers.first().ok_or_else(|| {
+        conflict("no live node holds the cluster key: give one `node.cluster_key`, or sign a ticket with `starling cluster admit`")
+    })?;
+    signers.truncate(if uses.is_some() { 1 } else { ADDRESSES_MAX });
+    let mut addresses = new.addresses;
+    if addresses.is_empty() {
+        let members = signers.iter().filter_map(|id| view.members.get(id));
+        addresses.extend(members.map(|member| member.profile.addresses.mesh.to_string()));
+    }
+
+    let now = api.state.clock.wall_ms();
+    let expires_ms = now.saturating_add(new.lifetime_ms.unwrap_or(3_600_000));
+    let limit = uses.map(|uses| Limit { uses, signer: first.to_string() });
+    let create = async move { invites.create(limit, expires_ms, now).await }.boxed();
+    let (id, secret, entry) = api.state.operations.run(COMMIT_TIMEOUT, create).await?;
+    // The signer must know the invite before a machine presents it.
+    api.applied(entry).await;
+    let token = Some(InviteToken { cluster: cluster.id, secret, addresses }.to_string());
+    let status = InviteStatus { token, ..one(&api, &id)? };
+    Ok((StatusCode::CREATED, ([(header::CACHE_CONTROL, "no-store")], Json(status))))
+}
+
+async fn revoke(State(api): State<Api>, Path(id): Path<String>) -> Answer<Json<InviteStatus>> {
+    let (invites, now, revoked) = (Invites(api.state.records.clone()), api.state.clock.wall_ms(), id.clone());
+    let revoke = async move { invites.revoke(&revoked, now).await }.boxed();
+    if let Some(entry) = api.state.operations.run(COMMIT_TIMEOUT, revoke).await? {
+        api.applied(entry).await;
+    }
+    one(&api, &id).map(Json)
+}
+
+impl NewInvite {
+    /// Returns the limit of uses.
+    fn check(&self) -> Answer<Option<usize>> {
+        if self.uses.is_some_and(|uses| self.reusable || !(1..=USES_MAX).contains(&uses)) {
+            return Err(ApiError::field(
+                "uses",
+                format!("give 1 to {USES_MAX} uses, or make the invite reusable"),
+            ));
+        }
+        if self.lifetime_ms == Some(0) {
+            return Err(ApiError::field("lifetime_ms", "the lifetime must be above zero"));
+        }
+        let is_valid = |text: &String| {
+            text.len() <= ADDRESS_BYTES_MAX
+                && Authority::parse(text).is_some_and(|address| address.port().is_some())
+        };
+        if self.addresses.len() > ADDRESSES_MAX || !self.addresses.iter().all(is_valid) {
+            return Err(ApiError::field(
+                "addresses",
+                format!("give at most {ADDRESSES_MAX} addresses, each as HOST:PORT"),
+            ));
+        }
+        Ok((!self.reusable).then_some(self.uses.unwrap_or(1)))
+    }
+}
+
+fn one(api: &Api, id: &str) -> Answer<InviteStatus> {
+    all(api)
+        .find(|invite| invite.id == id)
+        .ok_or_else(|| ApiError::not_found(format!("there is no invite {id:?}")))
+}
+
+fn all(api: &Api) -> impl Iterator<Item = InviteStatus> {
+    let (invites, now) = (Invites(api.state.records.clone()), api.state.clock.wall_ms());
+    invites.list().into_iter().map(move |(id, Invite { expires_ms, limit, is_revoked, .. })| {
+        let (uses, used_by) = (limit.map(|limit| limit.uses), invites.uses(&id).names());
+        let state = match () {
+            () if is_revoked => "revoked",
+            () if uses.is_some_and(|uses| used_by.len() >= uses) => "used",
+            () if expires_ms <= now => "expired",
+            () => "open",
+        };
+        let expires_at = (expires_ms != UnixMs::MAX).then(|| timestamp(expires_ms));
+        InviteStatus { id, state: state.to_owned(), expires_at, uses, used_by, token: None }
+    })
+}

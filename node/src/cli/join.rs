@@ -1,0 +1,334 @@
+//! `starling cluster create` and `starling join`: make this machine a member of a mesh, and restart its node.
+
+use std::{
+    fs, io,
+    net::{IpAddr, SocketAddr, UdpSocket},
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
+
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use nix::unistd::{Gid, Uid, getegid, geteuid, setegid, seteuid};
+use tokio::time::{Instant, sleep};
+
+use super::{ClientOptions, DONE, FAILED, TIMED_OUT, client::Client, cluster::name};
+use crate::{
+    clock::Clock,
+    config::{self, Given, Sources},
+    identity,
+    invites::InviteToken,
+    join::{self, Member, Membership, Request, config_file},
+    output::{causes, complain, print_line},
+    text,
+};
+
+const MESH_PORT: u16 = 7000;
+/// The package's service reads this file.
+const SERVICE_CONFIG: &str = "/etc/starling/node.toml";
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Example:\n  sudo starling cluster create --region eu --pop lon --acme-email ops@example.org"
+)]
+pub struct CreateOptions {
+    #[command(flatten)]
+    pub machine: MachineOptions,
+    /// Order certificates from Let's Encrypt, which may write to this address. By giving it you accept its terms of service
+    #[arg(long, value_name = "ADDRESS")]
+    pub acme_email: Option<String>,
+}
+
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Example:\n  sudo starling join starling-invite-AQ... --region eu --pop ams\n\nOn a member of the token's mesh, the command changes nothing.\nExit codes: 0 done, 1 failed, 2 usage, 3 joined, but the node has not become ready."
+)]
+pub struct JoinOptions {
+    /// The token of `starling cluster invite`; `-` reads standard input
+    pub token: String,
+    #[command(flatten)]
+    pub machine: MachineOptions,
+    /// Never use the node as a shield
+    #[arg(long)]
+    pub no_shield: bool,
+}
+
+#[derive(Args, Debug)]
+pub struct MachineOptions {
+    /// The node's region: PoPs that are near each other and share an origin shield
+    #[arg(long, value_name = "NAME", value_parser = name)]
+    pub region: Option<String>,
+    /// The node's PoP: the nodes of one data centre
+    #[arg(long, value_name = "NAME", value_parser = name)]
+    pub pop: Option<String>,
+    /// The node's name [default: the host's name]
+    #[arg(long, value_name = "NAME", value_parser = name)]
+    pub name: Option<String>,
+    /// The node listens for other nodes at this address [default: the machine's address, with port 7000]
+    #[arg(long, value_name = "IP:PORT")]
+    pub mesh: Option<SocketAddr>,
+    /// Other nodes reach the node at this address, as behind NAT
+    #[arg(long, value_name = "IP")]
+    pub advertise: Option<IpAddr>,
+    /// The node's configuration file. It is written only if it is missing, or as the package installed it
+    /// [default: /etc/starling/node.toml if that exists, else starling.toml]
+    #[arg(long, value_name = "FILE", env = "STARLING_CONFIG")]
+    pub config: Option<PathBuf>,
+    /// Do not restart the package's service
+    #[arg(long)]
+    pub no_restart: bool,
+}
+
+pub(super) async fn create(options: CreateOptions) -> u8 {
+    exit_code(
+        Machine::read(options.machine)
+            .and_then(|machine| machine.found(options.acme_email.as_deref()))
+            .map(Some),
+    )
+    .await
+}
+
+pub(super) async fn join(options: JoinOptions) -> u8 {
+    let joined = async {
+        let token = match options.token.as_str() {
+            "-" => text::read_or_input(Path::new("-"))?,
+            token => token.to_owned(),
+        };
+        let token = token.parse()?;
+        Machine::read(options.machine)?.join(&token, !options.no_shield).await
+    };
+    exit_code(joined.await).await
+}
+
+/// Starts the node of a new member.
+async fn exit_code(member: anyhow::Result<Option<Machine>>) -> u8 {
+    let started = async {
+        match member? {
+            Some(machine) => machine.start().await,
+            None => Ok(DONE),
+        }
+    };
+    started.await.unwrap_or_else(|error| {
+        let is_denied = |cause: &io::Error| cause.kind() == io::ErrorKind::PermissionDenied;
+        let needs_root =
+            error.chain().filter_map(|cause| cause.downcast_ref()).any(is_denied) && !geteuid().is_root();
+        complain(format_args!(
+            "starling: {}{}",
+            causes(&error),
+            if needs_root { "; run it with sudo" } else { "" }
+        ));
+        FAILED
+    })
+}
+
+/// This machine, before it is a member.
+struct Machine {
+    options: MachineOptions,
+    file: PathBuf,
+    /// Whether the file may be replaced.
+    is_untouched: bool,
+    given: Given,
+    data: PathBuf,
+    membership: Membership,
+}
+
+impl Machine {
+    fn read(options: MachineOptions) -> anyhow::Result<Self> {
+        let is_packaged = Path::new(SERVICE_CONFIG).try_exists().unwrap_or(true);
+        let file = options
+            .config
+            .clone()
+            .unwrap_or(if is_packaged { SERVICE_CONFIG } else { "starling.toml" }.into());
+        let text = match text::read(&file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            text => Some(text.with_context(|| format!("{} cannot be read", file.display()))?),
+        };
+        let given = config::given(&sources(text.as_ref().map(|_| &*file)))?;
+        ensure!(
+            !given.has_credentials,
+            "the configuration has a ticket or a cluster key already: remove `ticket`, `cluster_key` and `cluster_key_pub` first"
+        );
+        let data = std::path::absolute(&given.node.data)?;
+        let is_untouched = text.is_none_or(|text| config_file::is_untouched(&text));
+        Ok(Self { options, file, is_untouched, given, membership: Membership::of(&data), data })
+    }
+
+    fn found(self, acme_email: Option<&str>) -> anyhow::Result<Self> {
+        self.ensure_no_member()?;
+        let file = self.file.display();
+        ensure!(
+            self.is_untouched || acme_email.is_none(),
+            "{file} is yours and stays as it is: add [acme] with `email` there"
+        );
+        let member = self.member(self.names()?, default_address, None, Vec::new())?;
+        self.as_owner(|| self.membership.found(&member))?;
+        print_line(format_args!(
+            "{} is the first node of a new cluster\nkeep a copy of {}: it signs the tickets of all nodes",
+            describe(&member),
+            self.membership.key_file().display()
+        ));
+        self.configure(&config_file::first(&self.data, acme_email))?;
+        Ok(self)
+    }
+
+    /// Returns `None` if the machine is a member already.
+    async fn join(self, token: &InviteToken, may_shield: bool) -> anyhow::Result<Option<Self>> {
+        if self.membership.cluster() != Some(token.cluster) {
+            self.ensure_no_member()?;
+        } else if !self.membership.ticket().is_some_and(|ticket| ticket.has_expired(Clock::start().wall_ms()))
+        {
+            print_line("this machine is a member of that mesh already");
+            return Ok(None);
+        }
+        let names = self.names()?;
+        let keypair = self.as_owner(|| Ok(identity::load_key(&self.data)?))?;
+        let [name, region, pop] = names.clone();
+        let request = Request::Join { secret: token.secret, name, region, pop, may_shield };
+        let granted = join::ask(&token.addresses, token.cluster, &keypair, &request).await?;
+        let grant = granted.grant;
+        // Behind NAT, the mesh sees another address than the machine has.
+        let seen_as =
+            grant.seen_as.filter(|seen_as| *seen_as != granted.local && self.options.mesh.is_none());
+        let member = self.member(names, || Ok(granted.local), seen_as, grant.peers.clone())?;
+        self.as_owner(|| self.membership.enter(token.cluster, &grant, &member))?;
+        print_line(format_args!("{} has joined the mesh", describe(&member)));
+        self.configure(&config_file::adopted(grant.config.as_deref().unwrap_or_default(), &self.data)?)?;
+        Ok(Some(self))
+    }
+
+    fn ensure_no_member(&self) -> anyhow::Result<()> {
+        let Some(cluster) = self.membership.cluster() else { return Ok(()) };
+        bail!(
+            "this machine is a member of the cluster {cluster}: to use it in another, stop its node and empty {}",
+            self.data.display()
+        )
+    }
+
+    /// The node's name, region and PoP.
+    fn names(&self) -> anyhow::Result<[String; 3]> {
+        let (options, given) = (&self.options, &self.given);
+        let name = agreed("name", &options.name, &given.name)?.unwrap_or_else(|| given.node.name.clone());
+        let region = agreed("region", &options.region, &given.region)?;
+        let pop = agreed("pop", &options.pop, &given.pop)?;
+        let (region, pop) =
+            region.zip(pop).context("say where this machine stands, such as --region eu --pop lon")?;
+        Ok([name, region, pop])
+    }
+
+    fn member(
+        &self,
+        [name, region, pop]: [String; 3],
+        address: impl FnOnce() -> anyhow::Result<IpAddr>,
+        seen_as: Option<IpAddr>,
+        peers: Vec<String>,
+    ) -> anyhow::Result<Member> {
+        let mesh =
+            self.options.mesh.map_or_else(|| address().map(|ip| SocketAddr::new(ip, MESH_PORT)), Ok)?;
+        Ok(Member { name, region, pop, mesh, advertise: self.options.advertise.or(seen_as), peers })
+    }
+
+    /// Does work in the data directory as its owner. The node can then read the new files, and could not have misled root by a link.
+    fn as_owner<T>(&self, work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let (user, group) = (geteuid(), getegid());
+        let Some(dir) = fs::metadata(&self.data).ok().filter(|_| user.is_root()) else { return work() };
+        setegid(Gid::from_raw(dir.gid())).and_then(|()| seteuid(Uid::from_raw(dir.uid())))?;
+        let done = work();
+        seteuid(user).and_then(|()| setegid(group))?;
+        done
+    }
+
+    /// Writes the configuration unless the operator has one, and checks it.
+    fn configure(&self, text: &str) -> anyhow::Result<()> {
+        let file = self.file.display();
+        if self.is_untouched {
+            // The file may hold tokens. One that exists keeps its owner and mode.
+            let written = if self.file.exists() {
+                fs::write(&self.file, text)
+            } else {
+                identity::write_secret(&self.file, text)
+            };
+            written.with_context(|| format!("{file} cannot be written"))?;
+            print_line(format_args!("wrote {file}"));
+        } else {
+            print_line(format_args!("{file} is yours and stays as it is"));
+        }
+        let checked = config::load(&sources(Some(&self.file))).map(drop);
+        checked.with_context(|| {
+            format!("the machine is a member, but correct {file} before you restart its node")
+        })
+    }
+
+    /// Restarts the package's service, and waits until its node is ready.
+    async fn start(&self) -> anyhow::Result<u8> {
+        let is_service = self.file == Path::new(SERVICE_CONFIG) && Path::new("/run/systemd/system").exists();
+        if !is_service || self.options.no_restart {
+            let by_hand = format!("starling node --config {}", self.file.display());
+            print_line(format_args!(
+                "now start the node: {}",
+                if is_service { "systemctl restart starling" } else { &by_hand }
+            ));
+            return Ok(DONE);
+        }
+        print_line("restarting the node");
+        let status = Command::new("systemctl")
+            .args(["restart", "starling"])
+            .status()
+            .context("systemctl cannot be run")?;
+        ensure!(
+            status.success(),
+            "the machine is a member, but its node did not start: see `journalctl -u starling`"
+        );
+        let Ok(admin) = config::load_admin(&sources(Some(&self.file))) else { return Ok(DONE) };
+        let client = Client::new(&ClientOptions {
+            admin: Some(admin.to_string()),
+            token: None,
+            ca_file: None,
+            json: false,
+        })?;
+        let deadline = Instant::now() + READY_TIMEOUT;
+        while !client.is_ready().await.unwrap_or(false) {
+            if Instant::now() > deadline {
+                complain(
+                    "starling: the node runs, but has not caught up with the mesh: `starling doctor` says why",
+                );
+                return Ok(TIMED_OUT);
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        print_line("the node is ready");
+        Ok(DONE)
+    }
+}
+
+fn sources(file: Option<&Path>) -> Sources {
+    Sources { file: file.map(Path::to_owned), ..Sources::default() }.with_environment()
+}
+
+/// The value of a flag or of the configuration, which must not differ.
+fn agreed(key: &str, flag: &Option<String>, configured: &Option<String>) -> anyhow::Result<Option<String>> {
+    if let Some((flag, configured)) = flag.as_ref().zip(configured.as_ref()) {
+        ensure!(
+            flag == configured,
+            "--{key} is {flag:?}, but the configuration sets `node.{key}` to {configured:?}"
+        );
+    }
+    Ok(flag.clone().or_else(|| configured.clone()))
+}
+
+/// The source address of the default route. Connecting a UDP socket sends nothing.
+fn default_address() -> anyhow::Result<IpAddr> {
+    let source = |(any, outside)| {
+        let socket = UdpSocket::bind(any).ok()?;
+        socket.connect(outside).and_then(|()| socket.local_addr()).ok()
+    };
+    let found = [("0.0.0.0:0", "198.51.100.1:9"), ("[::]:0", "[2001:db8::1]:9")].into_iter().find_map(source);
+    Ok(found.context("this machine has no default route: give its address with --mesh IP:7000")?.ip())
+}
+
+fn describe(member: &Member) -> String {
+    let address = SocketAddr::new(member.advertise.unwrap_or(member.mesh.ip()), member.mesh.port());
+    format!("{} ({}/{}) at {address}", member.name, member.region, member.pop)
+}

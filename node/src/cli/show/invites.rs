@@ -1,0 +1,37 @@
+//! Formats invites.
+
+use serde_json::Value;
+
+use super::{
+    read,
+    table::{Column, table},
+};
+use crate::admin::InviteStatus;
+
+/// What a new invite allows, and how to use it.
+pub(in crate::cli) fn invite(answer: &Value) -> String {
+    read(answer, |invite: InviteStatus| {
+        let machines = match invite.uses {
+            Some(1) => "one machine".to_owned(),
+            Some(uses) => format!("{uses} machines"),
+            None => "any number of machines".to_owned(),
+        };
+        let end = invite.expires_at.unwrap_or_else(|| "it is revoked".to_owned());
+        format!(
+            "The invite {} admits {machines} until {end}. On a new machine, run:\n  sudo starling join TOKEN --region REGION --pop POP",
+            invite.id
+        )
+    })
+}
+
+pub(in crate::cli) fn invites(answer: &Value) -> String {
+    let row = |invite: InviteStatus| {
+        let uses = invite.uses.map_or_else(|| "any".to_owned(), |uses| uses.to_string());
+        let end = invite.expires_at.unwrap_or_else(|| "never".to_owned());
+        [invite.id, invite.state, uses, end, invite.used_by.join(",")]
+    };
+    read(&answer["invites"], |invites: Vec<InviteStatus>| {
+        let rows: Vec<_> = invites.into_iter().map(row).collect();
+        table(["ID", "STATE", "USES", "EXPIRES", "USED BY"].map(Column::Left), &rows)
+    })
+}

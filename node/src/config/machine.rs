@@ -1,0 +1,94 @@
+//! The values that come from the machine: the node's membership of a mesh, and sizes that are given as shares.
+
+use std::path::{Path, PathBuf};
+
+use nix::sys::statvfs::statvfs;
+use starling_proto::settings::{Content, Declared, Reader, Source, Value};
+
+use super::{
+    ConfigError, Place, Problem, Sources,
+    document::Document,
+    overrides::{self, find, set},
+};
+use crate::{identity::NodeSettings, join::Membership, metrics};
+
+/// What the operator has said about the machine, in a configuration that need not be valid yet.
+pub(crate) struct Given {
+    /// These have their defaults where nothing is set.
+    pub node: NodeSettings,
+    pub name: Option<String>,
+    pub region: Option<String>,
+    pub pop: Option<String>,
+    /// Whether a ticket or a cluster key is set.
+    pub has_credentials: bool,
+    /// The membership supplies it if the operator does not.
+    pub secret_file: Option<PathBuf>,
+}
+
+pub(crate) fn given(sources: &Sources) -> Result<Given, ConfigError> {
+    let (name, text) = super::file(sources)?;
+    let mut root = Document::parse(&name, &text, "")?.root;
+    overrides::apply(&mut root, sources);
+    let text = |root: &Value, path| match &find(root, path)?.content {
+        Content::Text(text) | Content::Bare(text) => Some(text.clone()),
+        _ => None,
+    };
+    let [name, region, pop] = ["node.name", "node.region", "node.pop"].map(|path| text(&root, path));
+    let credentials = ["node.ticket", "node.cluster_key", "node.cluster_key_pub"];
+    let (node, has_credentials) = (node(&root), credentials.iter().any(|path| find(&root, path).is_some()));
+    apply(&mut root);
+    Ok(Given {
+        node,
+        name,
+        region,
+        pop,
+        has_credentials,
+        secret_file: text(&root, "mesh.secret_file").map(PathBuf::from),
+    })
+}
+
+/// Sets the keys of the membership that nothing else has set, and turns shares into sizes.
+pub(super) fn apply(root: &mut Value) -> Option<Problem> {
+    let data = node(root).data;
+    resolve_share(root, "store.memory_bytes_max", metrics::memory_limit);
+    resolve_share(root, "store.disk_bytes_max", || file_system_bytes(&data));
+
+    let membership = Membership::of(&data);
+    let file = membership.file().display().to_string();
+    let keys = match membership.keys() {
+        Ok(keys) => keys,
+        Err(error) => {
+            return Some(Problem::new(Place::Named(file), "", &format!("the file cannot be read: {error}")));
+        }
+    };
+    for (path, texts) in keys {
+        if find(root, path).is_none() {
+            let value = |content| Value { content, source: Source::Named(file.clone()) };
+            let mut items: Vec<Value> = texts.into_iter().map(|text| value(Content::Text(text))).collect();
+            set(root, path, if items.len() == 1 { items.remove(0) } else { value(Content::List(items)) });
+        }
+    }
+    None
+}
+
+fn node(root: &Value) -> NodeSettings {
+    NodeSettings::read(&Reader::new(root, true).root().at("node"))
+}
+
+/// Replaces a value from "1%" to "100%" by whole mebibytes. Any other is left to the key's own check.
+fn resolve_share(root: &mut Value, path: &str, whole: impl FnOnce() -> Option<u64>) {
+    let Some(Value { content: Content::Text(text), source }) = find(root, path) else { return };
+    let percent = text.strip_suffix('%').and_then(|number| number.trim().parse::<u64>().ok());
+    let Some(percent) = percent.filter(|percent| (1..=100).contains(percent)) else { return };
+    if let Some(whole) = whole() {
+        let content = Content::Text(format!("{}MiB", (whole >> 20) * percent / 100));
+        set(root, path, Value { content, source: source.clone() });
+    }
+}
+
+/// The size of the file system on which a directory lies, or will lie.
+fn file_system_bytes(dir: &Path) -> Option<u64> {
+    let disk = std::path::absolute(dir).ok()?.ancestors().find_map(|dir| statvfs(dir).ok())?;
+    #[allow(clippy::useless_conversion, reason = "their width differs from system to system")]
+    Some(u64::saturating_mul(disk.blocks().into(), disk.fragment_size().into()))
+}

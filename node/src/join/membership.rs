@@ -1,0 +1,147 @@
+//! What `starling cluster create` and `starling join` leave in `mesh/` of the data directory.
+//!
+//! The directory supplies the keys that differ from node to node, so that all nodes can have one configuration file. The node can
+//! write there, which the renewal of its ticket needs.
+
+use std::{
+    fs, io,
+    net::{IpAddr, SocketAddr},
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+};
+
+use anyhow::Context;
+use serde::{Deserialize, Serialize};
+use starling_proto::{
+    NodeId,
+    ticket::{Ticket, cluster_key_from_text, cluster_key_to_text},
+};
+
+use super::{ClusterKey, protocol::Grant};
+use crate::{identity, text};
+
+pub(crate) const KEY_FILE: &str = "cluster.key";
+pub(crate) const PUBLIC_FILE: &str = "cluster.pub";
+pub(crate) const SECRET_FILE: &str = "cluster.secret";
+const TICKET_FILE: &str = "node.ticket";
+const PERMIT_FILE: &str = "renewal.permit";
+/// It is written last, so a directory without it counts as empty.
+const MEMBER_FILE: &str = "member.toml";
+
+/// The content of `member.toml`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Member {
+    pub name: String,
+    pub region: String,
+    pub pop: String,
+    pub mesh: SocketAddr,
+    pub advertise: Option<IpAddr>,
+    #[serde(default)]
+    pub peers: Vec<String>,
+}
+
+/// The directory.
+#[derive(Clone)]
+pub(crate) struct Membership(PathBuf);
+
+impl Membership {
+    pub fn of(data: &Path) -> Self {
+        Self(data.join("mesh"))
+    }
+
+    pub fn file(&self) -> PathBuf {
+        self.0.join(MEMBER_FILE)
+    }
+
+    pub fn key_file(&self) -> PathBuf {
+        self.0.join(KEY_FILE)
+    }
+
+    /// The configuration keys that the directory sets, with their values. There are none unless the node is a member.
+    pub fn keys(&self) -> anyhow::Result<Vec<(&'static str, Vec<String>)>> {
+        let text = match text::read(&self.file()) {
+            // Whoever cannot enter the data directory cannot run the node either.
+            Err(error) if error.kind() == io::ErrorKind::NotFound || !self.0.is_dir() => {
+                return Ok(Vec::new());
+            }
+            text => text?,
+        };
+        let Member { name, region, pop, mesh, advertise, peers } = toml::from_str(&text)?;
+        let path = |name| {
+            Vec::from_iter(
+                Some(self.0.join(name)).filter(|file| file.exists()).map(|file| file.display().to_string()),
+            )
+        };
+        let key = path(KEY_FILE);
+        let mut keys = vec![
+            ("node.name", vec![name]),
+            ("node.region", vec![region]),
+            ("node.pop", vec![pop]),
+            ("node.mesh", vec![mesh.to_string()]),
+            ("node.peers", peers),
+            ("mesh.advertise", advertise.iter().map(IpAddr::to_string).collect()),
+            ("mesh.secret_file", path(SECRET_FILE)),
+            ("node.cluster_key_pub", path(PUBLIC_FILE)),
+            ("node.ticket", if key.is_empty() { path(TICKET_FILE) } else { Vec::new() }),
+            ("node.cluster_key", key),
+        ];
+        keys.retain(|(_, values)| !values.is_empty());
+        Ok(keys)
+    }
+
+    /// The cluster of which the node is a member.
+    pub fn cluster(&self) -> Option<NodeId> {
+        let text = text::read(&self.0.join(PUBLIC_FILE)).ok().filter(|_| self.file().exists())?;
+        cluster_key_from_text(&text).ok()
+    }
+
+    pub fn ticket(&self) -> Option<Ticket> {
+        text::read(&self.0.join(TICKET_FILE)).ok()?.parse().ok()
+    }
+
+    /// The permit to renew the ticket. A node with the cluster key needs none.
+    pub fn permit(&self) -> Option<String> {
+        let permit = text::read(&self.0.join(PERMIT_FILE)).ok().filter(|_| !self.key_file().exists())?;
+        Some(permit.trim().to_owned())
+    }
+
+    /// Makes the node the first of a new cluster. It keeps a key and a secret that the directory has already.
+    pub fn found(&self, member: &Member) -> anyhow::Result<()> {
+        self.create_dir()?;
+        let file = self.key_file();
+        let key = if file.exists() { ClusterKey::read(&file) } else { ClusterKey::create(&file) }?;
+        if !self.0.join(SECRET_FILE).exists() {
+            self.write(SECRET_FILE, &identity::hex(&rand::random::<[u8; 32]>()))?;
+        }
+        self.complete(key.id(), member)
+    }
+
+    pub fn enter(&self, cluster: NodeId, grant: &Grant, member: &Member) -> anyhow::Result<()> {
+        self.create_dir()?;
+        self.write(TICKET_FILE, &grant.ticket)?;
+        self.write(PERMIT_FILE, &grant.permit)?;
+        grant.secret.iter().try_for_each(|secret| self.write(SECRET_FILE, secret))?;
+        self.complete(cluster, member)
+    }
+
+    pub fn store_ticket(&self, ticket: &Ticket) -> anyhow::Result<()> {
+        self.write(TICKET_FILE, &ticket.to_text())
+    }
+
+    fn complete(&self, cluster: NodeId, member: &Member) -> anyhow::Result<()> {
+        self.write(PUBLIC_FILE, &cluster_key_to_text(cluster))?;
+        let note = "# The configuration file, variables and flags override these settings. A change needs a restart.";
+        self.write(MEMBER_FILE, &format!("{note}\n{}", toml::to_string(member)?))
+    }
+
+    fn create_dir(&self) -> anyhow::Result<()> {
+        let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
+        created.with_context(|| format!("{} cannot be created", self.0.display()))
+    }
+
+    fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
+        let file = self.0.join(name);
+        let written = identity::replace_secret(&file, &format!("{}\n", text.trim()));
+        written.with_context(|| format!("{} cannot be written", file.display()))
+    }
+}

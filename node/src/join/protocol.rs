@@ -1,0 +1,190 @@
+//! The messages of `starling-join/1`, and the side that asks. They are JSON, and readers skip unknown members.
+
+use std::{
+    io,
+    net::{IpAddr, Ipv4Addr},
+    path::Path,
+    time::Duration,
+};
+
+use anyhow::{Context, bail, ensure};
+use libp2p_identity::Keypair;
+use serde::{Deserialize, Serialize};
+use starling_proto::{
+    NodeId,
+    ticket::{Admission, Claim, Ticket, TicketError},
+};
+use tokio::time::timeout;
+
+use crate::{
+    clock::Clock,
+    identity::{self, IdentityError},
+    link::JoinConnection,
+};
+
+/// The time for the connection and the signer's proof.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for the answer, which takes a commit.
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const REQUEST_BYTES_MAX: u32 = 4 << 10;
+/// The answer holds a configuration file.
+const ANSWER_BYTES_MAX: u32 = 64 << 20;
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Request {
+    Join {
+        secret: [u8; 16],
+        name: String,
+        region: String,
+        pop: String,
+        may_shield: bool,
+    },
+    /// `permit` shows that the ticket came from an invite. A ticket that an operator signed ends when they said.
+    Renew {
+        ticket: String,
+        permit: String,
+    },
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Grant {
+    pub ticket: String,
+    /// The permit to renew the ticket.
+    pub permit: String,
+    /// The text of the cluster secret's file.
+    pub secret: Option<String>,
+    /// The text of the signer's configuration file.
+    pub config: Option<String>,
+    /// The mesh addresses of some live nodes.
+    pub peers: Vec<String>,
+    /// The address from which the request came.
+    pub seen_as: Option<IpAddr>,
+}
+
+/// What the cluster key signs besides tickets. Each kind has its own prefix.
+pub(super) enum Statement {
+    /// The holder of the key speaks with this TLS key to that one.
+    Proof { signer: NodeId, caller: NodeId },
+    /// This node may renew its ticket.
+    Permit(NodeId),
+}
+
+impl Statement {
+    fn bytes(&self) -> Vec<u8> {
+        match self {
+            Self::Proof { signer, caller } => {
+                [&b"starling join v1\0"[..], signer.as_bytes(), caller.as_bytes()].concat()
+            }
+            Self::Permit(node) => [&b"starling renewal v1\0"[..], node.as_bytes()].concat(),
+        }
+    }
+
+    pub fn is_signed(&self, cluster: NodeId, signature: &str) -> bool {
+        let signature = hex::decode(signature).unwrap_or_default();
+        cluster.public_key().is_ok_and(|key| key.verify(&self.bytes(), &signature))
+    }
+}
+
+/// The secret key of a cluster.
+#[derive(Clone, Debug)]
+pub struct ClusterKey(Keypair);
+
+impl ClusterKey {
+    pub(crate) fn read(file: &Path) -> Result<Self, IdentityError> {
+        identity::read_key(file).map(Self)
+    }
+
+    /// Generates a key in a new file.
+    pub(crate) fn create(file: &Path) -> Result<Self, IdentityError> {
+        identity::make_key(file).map(Self)
+    }
+
+    /// The public key.
+    pub fn id(&self) -> NodeId {
+        NodeId::of(&self.0.public()).expect("a key file holds an ed25519 key")
+    }
+
+    pub(crate) fn issue(&self, claim: Claim) -> Result<Ticket, TicketError> {
+        Ticket::issue(claim, &self.0)
+    }
+
+    pub(super) fn sign(&self, statement: &Statement) -> String {
+        hex::encode(self.0.sign(&statement.bytes()).expect("ed25519 signs any message"))
+    }
+}
+
+/// A signer's answer.
+pub(crate) struct Granted {
+    pub grant: Grant,
+    /// It is valid for this node.
+    pub ticket: Ticket,
+    /// The address of this machine from which it reached the signer.
+    pub local: IpAddr,
+}
+
+/// Asks the signers at these addresses in turn, until one grants the request. The error has the reason of each.
+pub(crate) async fn ask(
+    addresses: &[String],
+    cluster: NodeId,
+    keypair: &Keypair,
+    request: &Request,
+) -> anyhow::Result<Granted> {
+    let mut reasons = Vec::new();
+    for address in addresses {
+        match ask_one(address, cluster, keypair, request).await {
+            Ok(granted) => return Ok(granted),
+            Err(error) => reasons.push(format!("{address} {error:#}")),
+        }
+    }
+    ensure!(!reasons.is_empty(), "no live node holds the cluster key");
+    bail!(reasons.join("; "))
+}
+
+async fn ask_one(
+    address: &str,
+    cluster: NodeId,
+    keypair: &Keypair,
+    request: &Request,
+) -> anyhow::Result<Granted> {
+    let me = NodeId::of(&keypair.public())?;
+    let opened = timeout(CONNECT_TIMEOUT, async {
+        let connection = JoinConnection::open(address, keypair).await;
+        let mut connection = connection.map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidData => {
+                anyhow::Error::new(error).context("is not a node that takes invites")
+            }
+            _ => anyhow::Error::new(error).context("cannot be reached"),
+        })?;
+        let proof = connection.receive(REQUEST_BYTES_MAX).await;
+        let proof = proof.ok().context("admits no machines, because it does not hold the cluster key")?;
+        anyhow::Ok((connection, proof))
+    });
+    let (mut connection, proof) = opened
+        .await
+        .ok()
+        .context("does not answer: open that TCP port in the firewalls between the machines")??;
+    ensure!(
+        Statement::Proof { signer: connection.peer, caller: me }
+            .is_signed(cluster, &String::from_utf8_lossy(&proof)),
+        "does not belong to the expected cluster, so nothing was sent to it"
+    );
+
+    let answer = timeout(ANSWER_TIMEOUT, async {
+        connection.send(&serde_json::to_vec(request)?).await?;
+        connection.receive(ANSWER_BYTES_MAX).await
+    });
+    let answer = answer
+        .await
+        .ok()
+        .context("did not answer in time; try again")?
+        .context("gave no answer; try again")?;
+    let answer: Result<Grant, String> =
+        serde_json::from_slice(&answer).context("gave an unreadable answer")?;
+    let grant = answer.map_err(anyhow::Error::msg).context("refuses")?;
+    let ticket: Ticket = grant.ticket.parse().context("sent no ticket")?;
+    let checked =
+        Admission::Cluster(cluster).check(&ticket, me, Ipv4Addr::LOCALHOST.into(), Clock::start().wall_ms());
+    checked.context("sent a ticket that is not valid here; compare the clocks")?;
+    Ok(Granted { grant, ticket, local: connection.local.ip().to_canonical() })
+}
