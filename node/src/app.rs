@@ -136,6 +136,7 @@ impl Running {
         core.start_lists(Arc::clone(&view));
         let admin_state = deps.admin_state(view, certificates);
         core.start_services(reconciler, lifetime_max_ms);
+        core.start_changes(&admin_state);
         if let Some((mesh, unstarted)) = core.mesh.as_ref().zip(unstarted) {
             let calls = Calls::new(&core, mesh, shared_certificates, analytics.clone(), admin_state.clone());
             mesh.start(unstarted, local, core.edge.clone(), calls.into_handler());
@@ -170,7 +171,9 @@ impl Running {
     /// Reloads the configuration and the certificates, and reopens the access log.
     pub async fn reload(&self) {
         // The reload logs its own result.
-        let _ = Arc::clone(&self.reload).run().await;
+        if Arc::clone(&self.reload).run().await.is_ok() {
+            self.core.audit.record_own("reload", None, "by a signal".to_owned());
+        }
     }
 
     /// The longest that [`stop`](Self::stop) takes.
@@ -207,6 +210,7 @@ impl Running {
         }
         // The spool lies in the data directory, which the store keeps locked.
         let _ = tokio::time::timeout(LOG_TIMEOUT, core.telemetry.close()).await;
+        core.audit.flush().await;
         core.store.close().await;
         self.stop_admin.cancel();
         // An error of the admin API no longer matters.

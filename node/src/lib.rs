@@ -14,7 +14,7 @@ pub mod routing;
 mod status;
 mod warm;
 
-pub use starling_admin::{admin, analytics, invites, lists, services};
+pub use starling_admin::{admin, analytics, audit, invites, lists, services};
 pub use starling_anycast as anycast;
 pub use starling_base::{
     access_log, channels, clock, identity, listen, metrics, output, pem, records, secret, text, tokens,

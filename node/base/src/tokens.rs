@@ -10,8 +10,10 @@ mod issued;
 use std::{fmt, sync::Arc};
 
 use http::{HeaderMap, header::AUTHORIZATION};
+use starling_proto::UnixMs;
 
 pub use self::issued::{IssueError, IssuedTokens, PREFIX};
+use crate::{access_log::timestamp, clock::unix_ms};
 
 /// One token, as its operator set it.
 #[derive(Clone, Debug)]
@@ -25,6 +27,8 @@ pub struct Token {
     pub services: Option<Vec<String>>,
     /// The token itself; absent when its operator gave the hash alone.
     pub secret: Option<TokenSecret>,
+    /// From this time on, by the clock of the machine, it is refused.
+    pub expires_ms: Option<UnixMs>,
 }
 
 /// A plaintext token. Logs never show it.
@@ -95,6 +99,9 @@ pub enum Refusal {
     /// 401: the signature does not match.
     #[error("the signature does not match: another token made it, or something was changed on the way")]
     Signature,
+    /// 401: the token has expired.
+    #[error("this token expired at {}", timestamp(*.0))]
+    Expired(UnixMs),
 }
 
 /// All tokens of a node.
@@ -165,8 +172,15 @@ impl Tokens {
 
 impl Token {
     fn allowing(self: Arc<Self>, scope: Scope) -> Result<Arc<Self>, Refusal> {
+        if let Some(expires_ms) = self.expires_ms.filter(|_| self.is_expired()) {
+            return Err(Refusal::Expired(expires_ms));
+        }
         let is_allowed = self.scopes.contains(&scope) || self.scopes.contains(&Scope::Admin);
         is_allowed.then_some(self).ok_or(Refusal::Scope)
+    }
+
+    pub fn is_expired(&self) -> bool {
+        self.expires_ms.is_some_and(|expires_ms| expires_ms <= unix_ms())
     }
 
     /// Whether it may be used for `service`.
@@ -194,6 +208,7 @@ mod tests {
             scopes: scopes.to_vec(),
             services: services.map(|s| vec![s.to_owned()]),
             secret: (name != "ci").then(|| TokenSecret::new(format!("secret-of-{name}"))),
+            expires_ms: None,
         };
         Tokens::new(vec![token("ci", &[Scope::Purge], Some("shop")), token("root", &[Scope::Admin], None)])
     }

@@ -7,6 +7,7 @@
 //! | `types` | the interface to the front |
 //! | `settings`, `service` | service settings, and service lookup by host |
 //! | `rules`, `routes` | the engine for rules, and the keys of routes |
+//! | `staging` | a definition that only one PoP serves |
 //! | `overload` | shedding, and the signs of pressure at an origin |
 //! | `pipeline` | the stages of every request, and the filters of a service |
 //! | `hit` | hits from memory |
@@ -59,6 +60,7 @@ mod sampling;
 mod service;
 mod service_counters;
 mod settings;
+mod staging;
 mod stream;
 mod synthetic;
 #[cfg(test)]
@@ -106,7 +108,7 @@ pub use self::{
     overload::OverloadSettings,
     peer::PeerReply,
     pipeline::error_page::ErrorPage,
-    pipeline::{ChallengeAnswers, PurgeGuard},
+    pipeline::{ChallengeAnswers, PurgeGuard, PurgeObserver},
     routes::{Matcher, Pattern, Redirect, Route},
     rules::{
         ALL, BasicAuth, Challenge, Comparison, Edit, Explanation, ForwardAuth, Limit, PRESETS, Protection,
@@ -116,6 +118,7 @@ pub use self::{
     service::{Service, Services, ServicesError},
     service_counters::{Increase, OTHERS, ServiceCounters},
     settings::{BypassRule, CompressionSettings, FRAMING, Freshness, HeaderEdit, ServiceSettings},
+    staging::{Staged, StagedChange},
     types::Scheme,
     upstream::{Accepted, PeerAnswer, PeerBody, Peers},
 };
@@ -166,6 +169,7 @@ struct Shared {
     request_log: RequestLog,
     recorder: Arc<Recorder>,
     purge_guard: PurgeGuard,
+    purge_observer: OnceLock<PurgeObserver>,
     purges: Purges,
     awaits_certificate: AwaitsCertificate,
     challenge_answers: OnceLock<ChallengeAnswers>,
@@ -215,6 +219,7 @@ impl Edge {
             request_log: RequestLog::new(Arc::clone(&recorder)),
             recorder,
             purge_guard: parts.purge_guard,
+            purge_observer: OnceLock::new(),
             purges: parts.purges,
             awaits_certificate: parts.awaits_certificate,
             challenge_answers: OnceLock::new(),
@@ -265,6 +270,11 @@ impl Edge {
     /// Answers ACME's HTTP-01 challenges from now on. Only the first call counts.
     pub fn answer_challenges(&self, answers: ChallengeAnswers) {
         self.0.challenge_answers.get_or_init(|| answers);
+    }
+
+    /// Reports each purge by the `PURGE` method from now on. Only the first call counts.
+    pub fn observe_purges(&self, observer: PurgeObserver) {
+        self.0.purge_observer.get_or_init(|| observer);
     }
 
     /// Answers a request of the operator. Rules shape it like a client's, but none refuses it.

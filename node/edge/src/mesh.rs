@@ -16,6 +16,7 @@ use starling_proto::{
     Key, NodeId, UnixMs,
     members::View,
     popularity::Popularity,
+    purge::Catalog,
     ring::{self, Candidate, Hop, Plan, ShieldRings, shard_key},
 };
 use tokio::sync::watch;
@@ -107,6 +108,10 @@ impl Mesh {
 
     /// The upstream candidates for a key, according to `view`.
     pub fn plan(&self, view: &View, service: &Service, key: Key, hop: Hop) -> Plan {
+        if service.staged().is_some() {
+            let no_shields = ShieldRings::of(self.shields().mine().clone(), &Catalog::default());
+            return ring::plan(view, &no_shields, None, key, hop);
+        }
         ring::plan(view, &self.shields(), service.settings.shield_region.as_ref(), key, hop)
     }
 

@@ -16,6 +16,7 @@ use super::{
     },
     service_counters::{CounterSlot, OTHERS, SERVICES_MAX, ServiceCounters},
     settings::ServiceSettings,
+    staging::StagedChange,
 };
 
 /// A running service: its settings and origin pool.
@@ -38,6 +39,8 @@ pub struct Service {
     pub(super) derived: Derived,
     /// A derived service for each further pool of origins.
     pub(super) routes: Vec<Arc<Service>>,
+    /// The definition that other PoPs get from this node, while its own PoP serves a staged one.
+    pub unstaged: Option<Arc<Service>>,
 }
 
 /// All services of the node, by host.
@@ -100,6 +103,17 @@ impl Service {
         counted: CounterSlot,
         shared: &Arc<RuleSet>,
     ) -> Result<Self, ServicesError> {
+        let before = known.map(|known| known.unstaged.as_deref().unwrap_or(known));
+        let unstaged = settings.staged.as_ref().map(|staged| {
+            Self::set_up(Arc::clone(&staged.unstaged), before, counted.clone(), shared).map(Arc::new)
+        });
+        // The failures of a staged definition must not open the breakers of the other one.
+        let known = match &settings.staged {
+            Some(staged) => {
+                known.filter(|known| known.staged().is_some_and(|one| one.id == staged.change.id))
+            }
+            None => before,
+        };
         let failed = |source| ServicesError::Pool { service: settings.name.clone(), source };
         let own = match known {
             Some(known) if known.settings.pool == settings.pool => known.pool.clone(),
@@ -125,6 +139,7 @@ impl Service {
         let rules =
             Rules::new(Arc::clone(shared), RuleSet::compile(&settings.name, rules, pool).map_err(failed)?);
         let mut service = Self::new(settings, own, Arc::new(rules), counted);
+        service.unstaged = unstaged.transpose()?;
         for (position, compiled) in Arc::clone(&service.rules).iter() {
             if compiled
                 .pool
@@ -144,9 +159,11 @@ impl Service {
         rules: Arc<Rules>,
         counted: CounterSlot,
     ) -> Self {
+        let mark =
+            settings.staged.as_ref().map(|staged| format!("@{}", staged.change.id)).unwrap_or_default();
         Self {
             name: settings.name.as_str().into(),
-            name_for_peers: [&*settings.name, if rules.has_written { ";" } else { "" }].concat(),
+            name_for_peers: [&*settings.name, &mark, if rules.has_written { ";" } else { "" }].concat(),
             pipeline: Pipeline::compile(&settings),
             settings,
             pool,
@@ -156,7 +173,14 @@ impl Service {
             rules,
             derived: Derived::default(),
             routes: Vec::new(),
+            unstaged: None,
         }
+    }
+
+    /// The staged change that this definition belongs to.
+    #[inline]
+    pub fn staged(&self) -> Option<&Arc<StagedChange>> {
+        self.settings.staged.as_ref().map(|staged| &staged.change)
     }
 
     /// Itself, and its routes that have origins of their own.

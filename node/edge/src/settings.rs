@@ -17,6 +17,7 @@ use super::{
     pipeline::error_page::ErrorPage,
     routes::{Redirect, Route},
     rules::{ALL, Edit, PRESETS, Rule},
+    staging::Staged,
 };
 
 /// These fields belong to one connection or to the framing, which an edit could only break.
@@ -86,6 +87,10 @@ starling_proto::settings! {
         origin_edits: Vec<Edit> = internal(Vec::new),
         /// The tags that they add.
         tags: Vec<String> = internal(Vec::new),
+        /// The TOML of a service of the file, without its secrets.
+        shown: Option<Arc<str>> = internal(|| None),
+        /// Only this PoP serves these settings.
+        staged: Option<Staged> = internal(|| None),
     }
     then Self::check;
 

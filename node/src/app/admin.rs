@@ -22,7 +22,7 @@ use crate::{
     mesh::MeshSettings,
     metrics::{self, Metrics},
     routing::Routing,
-    services::Reconciler,
+    services::{Reconciler, staging::StagedMetrics},
     status::{self, MeshReporter, Reporter},
     telemetry,
 };
@@ -68,6 +68,8 @@ impl Deps<'_> {
             status: Arc::new(move || reporter.report()),
             services: reconciler.views(),
             check: reconciler.check(),
+            editor: reconciler.editor(),
+            audit: core.audit.clone(),
             follow: Arc::new(move |filter, services| following.follow(filter, services)),
             alerts: Arc::new(move || telemetry.alerts()),
             buckets: core.buckets.clone(),
@@ -127,6 +129,8 @@ impl Deps<'_> {
         metrics.register(core.edge.clone());
         metrics.register(core.access_log.clone());
         metrics.register(core.telemetry.clone());
+        metrics.register(core.audit.clone());
+        metrics.register(StagedMetrics(core.records.clone()));
         metrics.register(listeners.front.counters());
         listeners.certificates().into_iter().for_each(|set| metrics.register(set));
         metrics.register(config.acme.is_some().then(|| acme.clone()));

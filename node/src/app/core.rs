@@ -9,8 +9,10 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use super::{buckets, listeners::Listeners, tokens};
 use crate::{
     access_log::AccessLog,
+    admin::AdminState,
     analytics::{self, Analytics},
     anycast::Routes,
+    audit::Audit,
     bucket::{self, Buckets},
     clock::Clock,
     config::Config,
@@ -53,6 +55,7 @@ pub struct Core {
     /// A reload updates it.
     pub services_digest: watch::Sender<u64>,
     pub tokens: Tokens,
+    pub audit: Audit,
     pub buckets: Buckets,
     pub edge: Edge,
     pub lists: Lists,
@@ -160,6 +163,8 @@ impl Core {
             buckets: Some(buckets.clone()),
         });
         edge.protect(&secret.unwrap_or_else(|| tokens::secret_of_members(&identity)), config.overload);
+        let audit = Audit::new(node.name.clone(), node.data.join("audit"));
+        edge.observe_purges(audit.purge_observer(tokens.clone()));
         let lists = Lists::new(edge.clone(), records.clone(), identity.id, config.lists.clone());
         let (draining, ending) = Default::default();
         let core = Self {
@@ -177,6 +182,7 @@ impl Core {
             admissions: Arc::default(),
             services_digest,
             tokens,
+            audit,
             buckets,
             edge,
             lists,
@@ -252,7 +258,15 @@ impl Core {
         let forget =
             limits::forget_deletions(store, reconciler.of_file(), trust, self.clock, lifetime_max_ms);
         self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(forget));
+        reconciler.serve_staged(&self.labels.region, &self.labels.pop);
         self.tasks.spawn(reconciler.run(self.edge.clone(), self.tasks.clone(), self.stop.child_token()));
+    }
+
+    /// Starts the audit log, and the watch over staged changes.
+    pub(super) fn start_changes(&self, admin: &AdminState) {
+        self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(self.audit.clone().run()));
+        self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(admin.clone().copy_audit()));
+        self.tasks.spawn(self.stop.child_token().run_until_cancelled_owned(admin.clone().watch_staged()));
     }
 
     pub(super) fn start_lists(&self, view: ReadView) {

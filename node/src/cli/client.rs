@@ -203,6 +203,9 @@ impl Client {
         if let Some(token) = &self.token {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
+        if let Some(user) = super::audit::local_user() {
+            request = request.header(crate::audit::USER_FIELD, user);
+        }
         if let Some(body) = &body {
             request = request.header(header::CONTENT_TYPE, body.kind);
         }

@@ -3,6 +3,8 @@
 //! Exit codes are a contract: 0 done, 1 failed, 2 usage, 3 timed out.
 
 mod analytics;
+mod apply;
+mod audit;
 mod backup;
 mod certificates;
 mod client;
@@ -24,6 +26,7 @@ mod rules;
 mod services;
 mod show;
 mod sign;
+mod staged;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -39,6 +42,8 @@ use clap_complete::Shell;
 use self::client::{Client, ClientError, escape};
 pub use self::{
     analytics::{StatsOptions, TopOptions},
+    apply::ApplyOptions,
+    audit::AuditOptions,
     backup::{BackupOptions, RestoreOptions},
     certificates::{CertificatesCommand, CertificatesOptions},
     cluster::{AdmitOptions, ClusterCommand, Expiry, InitOptions},
@@ -57,6 +62,7 @@ pub use self::{
     rules::{RulesCommand, RulesOptions},
     services::{ServicesCommand, ServicesOptions},
     sign::SignOptions,
+    staged::StageOptions,
     tokens::{TokensCommand, TokensOptions},
     warm::WarmOptions,
     watch::WatchOptions,
@@ -107,8 +113,12 @@ pub enum Command {
     Ring(RingOptions),
     /// Show the requests of all nodes as they end
     Logs(LogsOptions),
-    /// List or show services, or change them on all nodes
+    /// List or show services and their versions, or change them on all nodes or on one PoP first
     Services(ServicesOptions),
+    /// Make the services of the mesh match the files of a directory
+    Apply(ApplyOptions),
+    /// Show who purged or changed what, in the whole mesh
+    Audit(AuditOptions),
     /// List rules with their matches, explain or test them, or set those for all services
     Rules(RulesOptions),
     /// Show the lists that rules read, or change them on all nodes
@@ -339,6 +349,8 @@ async fn ask(command: Command) -> Result<u8, ClientError> {
         }
         Command::Logs(options) => logs::run(options).await,
         Command::Services(options) => services::run(options).await,
+        Command::Apply(options) => apply::run(options).await,
+        Command::Audit(options) => audit::run(options).await,
         Command::Rules(options) => rules::run(options).await,
         Command::Lists(options) => lists::run(options).await,
         Command::Tokens(options) => tokens::run(options).await,

@@ -9,16 +9,16 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::{
-    ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, TIMED_OUT,
+    ClientOptions, DONE, FAILED, NETWORK_TIMEOUT, StageOptions, TIMED_OUT,
     client::{Body, Client, ClientError, escape, read_file},
-    get_and_print, show,
+    get_and_print, show, staged,
 };
 use crate::output::complain;
 
 #[derive(Args, Debug)]
 #[command(
     args_conflicts_with_subcommands = true,
-    after_help = "Examples:\n  starling services\n  starling services show shop\n  starling services set shop shop.toml\n  starling services delete shop\n\nExit codes: 0 done, 1 failed: nothing was changed, 2 usage, 3 timed out: it is not known whether the change is committed."
+    after_help = "Examples:\n  starling services\n  starling services show shop\n  starling services set shop shop.toml\n  starling services set shop shop.toml --stage lon --for 10m\n  starling services history shop\n  starling services diff shop 3 5\n  starling services rollback shop\n  starling services delete shop\n\nExit codes: 0 done, 1 failed: nothing was changed, 2 usage, 3 timed out: it is not known whether the change is committed."
 )]
 pub struct ServicesOptions {
     #[command(subcommand)]
@@ -29,7 +29,7 @@ pub struct ServicesOptions {
 
 #[derive(Debug, Subcommand)]
 pub enum ServicesCommand {
-    /// Show one service, with its definition if it was set at run time
+    /// Show one service, with its definition
     Show {
         /// The name
         name: String,
@@ -42,6 +42,57 @@ pub enum ServicesCommand {
         name: String,
         /// The definition: one `[[services]]` table as TOML or JSON; `-` is standard input
         file: PathBuf,
+        #[command(flatten)]
+        staging: StageOptions,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// List the versions of a service, with their authors and times
+    History {
+        /// The name
+        name: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Compare two versions; by default, show the staged change or else the last one
+    Diff {
+        /// The name
+        name: String,
+        /// The old version; 0 is the node's file
+        from: Option<String>,
+        /// The new version, or `staged` [default: the staged change, or else the current version]
+        to: Option<String>,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Make an earlier definition the next version on all nodes
+    Rollback {
+        /// The name
+        name: String,
+        /// The version to return to [default: the previous one]
+        #[arg(id = "number", value_name = "VERSION")]
+        version: Option<u64>,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Show the changes that are staged on one PoP, or were within a week
+    Staged {
+        /// Only the change of this service
+        name: Option<String>,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// Bring a staged change to all PoPs now
+    Promote {
+        /// The name
+        name: String,
+        #[command(flatten)]
+        client: ClientOptions,
+    },
+    /// End a staged change, so that its PoP serves the current version again
+    Abort {
+        /// The name
+        name: String,
         #[command(flatten)]
         client: ClientOptions,
     },
@@ -69,8 +120,53 @@ pub(super) async fn run(options: ServicesOptions) -> Result<u8, ClientError> {
         ServicesCommand::Show { name, client } => {
             get_and_print(&client, &path_of(&name), show::service).await
         }
-        ServicesCommand::Set { name, file, client } => {
+        ServicesCommand::History { name, client } => {
+            get_and_print(&client, &(path_of(&name) + "/history"), show::history).await
+        }
+        ServicesCommand::Diff { name, from, to, client } => {
+            let given = [("from", from), ("to", to)].into_iter();
+            let query: Vec<_> =
+                given.filter_map(|(key, value)| Some(format!("{key}={}", escape(&value?)))).collect();
+            get_and_print(&client, &format!("{}/diff?{}", path_of(&name), query.join("&")), show::diff).await
+        }
+        ServicesCommand::Rollback { name, version, client } => {
+            let (path, body) = (path_of(&name) + "/rollback", json!({ "version": version }));
+            match Client::new(&client)?.post(&path, &body, 2 * NETWORK_TIMEOUT).await {
+                // A retry would return to the version that the first try left.
+                Err(error) if error.is_outcome_unknown() && version.is_none() => {
+                    complain(format_args!(
+                        "starling: it is not known whether the rollback is committed ({error}); see `starling services history` before a retry"
+                    ));
+                    Ok(TIMED_OUT)
+                }
+                answer => changed(&name, answer, &client),
+            }
+        }
+        ServicesCommand::Staged { name: None, client } => {
+            get_and_print(&client, "/v1/staged", show::staged_list).await
+        }
+        ServicesCommand::Staged { name: Some(name), client } => {
+            get_and_print(&client, &(path_of(&name) + "/staged"), show::staged).await
+        }
+        ServicesCommand::Promote { name, client } => {
+            post_staged(&name, "/promote", &json!({}), &client).await
+        }
+        ServicesCommand::Abort { name, client } => post_staged(&name, "/abort", &json!({}), &client).await,
+        ServicesCommand::Set { name, file, staging, client } => {
             let definition = read_file(&file)?;
+            if let Some(mut body) = staging.body() {
+                let unreadable = |why| ClientError::File {
+                    path: file.display().to_string(),
+                    source: std::io::Error::other(why),
+                };
+                body["definition"] = as_toml(definition).map_err(unreadable)?.into();
+                let code = post_staged(&name, "", &body, &client).await?;
+                return if staging.wait && code == DONE {
+                    staged::wait(&[&name], &client).await
+                } else {
+                    Ok(code)
+                };
+            }
             let answer =
                 Client::new(&client)?.put(&path_of(&name), body_of(definition), 2 * NETWORK_TIMEOUT).await;
             changed(&name, answer, &client)
@@ -105,28 +201,49 @@ async fn may_delete(name: &str, client: &ClientOptions) -> Result<bool, ClientEr
     Ok(stdin().read_line(&mut answer).is_ok() && answer.trim().starts_with(['y', 'Y']))
 }
 
+async fn post_staged(
+    name: &str,
+    action: &str,
+    body: &Value,
+    client: &ClientOptions,
+) -> Result<u8, ClientError> {
+    let answer = Client::new(client)?
+        .post(&format!("{}/staged{action}", path_of(name)), body, 3 * NETWORK_TIMEOUT)
+        .await;
+    print_change(name, answer, client, ("staged", show::staged))
+}
+
 /// Prints the result of a change. An unknown outcome exits with 3, because the change may be committed.
 pub(super) fn changed(
     name: &str,
     answer: Result<Value, ClientError>,
     client: &ClientOptions,
 ) -> Result<u8, ClientError> {
+    print_change(name, answer, client, ("show", show::service_set))
+}
+
+fn print_change(
+    name: &str,
+    answer: Result<Value, ClientError>,
+    client: &ClientOptions,
+    (command, human): (&str, fn(&Value) -> String),
+) -> Result<u8, ClientError> {
     match answer {
         Err(error) if error.is_outcome_unknown() => {
             complain(format_args!(
                 "starling: timed out: it is not known whether the change of {name:?} was or will be committed ({error}); \
-                 `starling services show` shows the current state, and a retry does no harm"
+                 `starling services {command}` shows the current state, and a retry does no harm"
             ));
             Ok(TIMED_OUT)
         }
         answer => {
-            show::print(&answer?, client.json, show::service_set);
+            show::print(&answer?, client.json, human);
             Ok(DONE)
         }
     }
 }
 
-fn path_of(name: &str) -> String {
+pub(super) fn path_of(name: &str) -> String {
     format!("/v1/services/{}", escape(name))
 }
 
@@ -152,6 +269,16 @@ pub(super) fn body_of(definition: String) -> Body {
     Body { kind, bytes: definition.into() }
 }
 
+/// The definition as a node stores it.
+pub(super) fn as_toml(definition: String) -> Result<String, String> {
+    if !definition.trim_start().starts_with('{') {
+        return Ok(unwrapped(definition));
+    }
+    let object: serde_json::Map<String, Value> =
+        serde_json::from_str(&definition).map_err(|error| format!("not JSON: {error}"))?;
+    toml::to_string(&object).map_err(|error| format!("it cannot be converted to TOML: {error}"))
+}
+
 #[cfg(test)]
 mod tests {
     use clap::Parser;
@@ -172,7 +299,7 @@ mod tests {
         assert!(list.command.is_none() && list.client.json);
         assert_eq!(list.client.admin.as_deref(), Some("http://127.0.0.1:1"));
         let set = parse("starling services set shop - --admin http://127.0.0.1:1").unwrap().command;
-        let Some(ServicesCommand::Set { name, file, client }) = set else { panic!("{set:?}") };
+        let Some(ServicesCommand::Set { name, file, client, .. }) = set else { panic!("{set:?}") };
         assert_eq!(
             (name.as_str(), file.to_str(), client.admin.as_deref()),
             ("shop", Some("-"), Some("http://127.0.0.1:1"))

@@ -1,6 +1,7 @@
 //! Formats a node's responses as text.
 
 mod analytics;
+mod audit;
 mod certificates;
 mod invites;
 mod mesh;
@@ -19,6 +20,7 @@ use serde_json::Value;
 
 pub(super) use self::{
     analytics::{stats, top},
+    audit::audit,
     certificates::{certificate_set, certificates},
     invites::{invite, invites},
     mesh::{peers, recovery, regions, ring},
@@ -26,7 +28,7 @@ pub(super) use self::{
     push::{copies, released, releases, rolled_back},
     routes::{drain, routes},
     rules::{explanation, list_change, list_entries, lists, replay, rules},
-    services::{service, service_set, services},
+    services::{applied, diff, history, service, service_set, services, staged, staged_list},
     tokens::{token_change, tokens},
     why::why,
 };

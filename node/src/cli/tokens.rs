@@ -1,5 +1,7 @@
 //! `starling tokens`: lists, creates and revokes tokens.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 
 use super::{
@@ -7,12 +9,12 @@ use super::{
     client::{Client, ClientError, escape},
     get_and_print, show,
 };
-use crate::{output::complain, tokens::Scope};
+use crate::{config::parse_duration, output::complain, tokens::Scope};
 
 #[derive(Args, Debug)]
 #[command(
     args_conflicts_with_subcommands = true,
-    after_help = "Examples:\n  starling tokens\n  starling tokens create deploy --scope purge,upload --service shop > deploy.token\n  starling tokens revoke deploy\n\nExit codes: 0 done, 1 failed, 2 usage, 3 timed out: some nodes may not have the change yet."
+    after_help = "Examples:\n  starling tokens\n  starling tokens create deploy --scope purge,upload --service shop --expires 30d > deploy.token\n  starling tokens revoke deploy\n\nExit codes: 0 done, 1 failed, 2 usage, 3 timed out: some nodes may not have the change yet."
 )]
 pub struct TokensOptions {
     #[command(subcommand)]
@@ -35,6 +37,9 @@ pub enum TokensCommand {
         /// Limit it to these services [default: all]
         #[arg(long, value_delimiter = ',')]
         service: Option<Vec<String>>,
+        /// Refuse it after this time, such as 12h or 30d [default: never]
+        #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+        expires: Option<Duration>,
         #[command(flatten)]
         client: ClientOptions,
     },
@@ -50,8 +55,12 @@ pub enum TokensCommand {
 pub(super) async fn run(options: TokensOptions) -> Result<u8, ClientError> {
     let (answer, client) = match options.command.unwrap_or(TokensCommand::List(options.client)) {
         TokensCommand::List(client) => return get_and_print(&client, "/v1/tokens", show::tokens).await,
-        TokensCommand::Create { name, scope, service, client } => {
-            let body = serde_json::json!({ "name": name, "scopes": scope, "services": service });
+        TokensCommand::Create { name, scope, service, expires, client } => {
+            let mut body = serde_json::json!({ "name": name, "scopes": scope, "services": service });
+            // An earlier release refuses the field, even if it is null.
+            if let Some(lifetime) = expires {
+                body["expires_in_ms"] = (lifetime.as_millis() as u64).into();
+            }
             (Client::new(&client)?.post("/v1/tokens", &body, 2 * NETWORK_TIMEOUT).await?, client)
         }
         TokensCommand::Revoke { name, client } => {
@@ -60,6 +69,9 @@ pub(super) async fn run(options: TokensOptions) -> Result<u8, ClientError> {
         }
     };
     show::print(&answer, client.json, show::token_change);
+    for note in answer["notes"].as_array().into_iter().flatten().filter_map(|note| note.as_str()) {
+        complain(format_args!("starling: note: {note}"));
+    }
     if answer["can_sign"] == false {
         complain(
             "starling: AWS and Akamai clients cannot use this token, because the mesh has no `mesh.secret_file`",

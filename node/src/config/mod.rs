@@ -9,6 +9,7 @@
 //! | `schema`, `aliases` | all declared keys, and their released spellings |
 //! | `document`, `overrides` | the values of the file, and those of flags and variables |
 //! | `machine` | the values that come from the data directory and the size of the machine |
+//! | `shown` | the services of the file as the API shows them |
 //! | `problem` | error messages |
 //! | `tests/reference` | the generator of `docs/configuration.md` |
 
@@ -20,6 +21,7 @@ mod problem;
 mod schema;
 mod sections;
 mod services;
+mod shown;
 #[cfg(test)]
 mod tests;
 
@@ -139,6 +141,7 @@ fn parse(name: &str, text: &str, sources: &Sources) -> Result<Config, ConfigErro
     let services_digest = services::digest(&document, &sources.origins);
     let mut config = document.read(|root| Config::read(root).complete(root, catch_all))?;
     config.services_digest = services_digest;
+    shown::add(&mut config.services, text);
     config.notes.extend(notes.into_iter().chain(overrides::unknown_variables(sources)));
     Ok(config)
 }

@@ -1,5 +1,6 @@
 //! Several nodes together: the mesh, the Raft group of a region, and routing.
 
+mod changes;
 mod inspection;
 mod joining;
 mod mesh;

@@ -10,7 +10,7 @@ use http::{HeaderMap, StatusCode, header};
 use starling_base::tokens::{PREFIX, Refusal, Scope, Token, Tokens};
 use starling_proto::Authority;
 
-use super::{ApiError, ServiceView, ServiceViews, Settings};
+use super::{ApiError, ServiceView, ServiceViews, Settings, audit};
 
 #[derive(Clone, Debug)]
 pub(super) struct Authorizer {
@@ -93,12 +93,12 @@ impl Authorizer {
             }
         }
         if self.is_open(headers) {
-            return self.is_own_host(host).then_some(Permit { holder: None, services: None }).ok_or_else(
-                || {
-                    let message = format!("the host {host:?} is not one of `admin.hosts`");
-                    ApiError::new(StatusCode::MISDIRECTED_REQUEST, "foreign-host", message)
-                },
-            );
+            if !self.is_own_host(host) {
+                let message = format!("the host {host:?} is not one of `admin.hosts`");
+                return Err(ApiError::new(StatusCode::MISDIRECTED_REQUEST, "foreign-host", message));
+            }
+            audit::identify(None, headers);
+            return Ok(Permit { holder: None, services: None });
         }
         let asked = scopes.iter().map(|scope| (scope, authorise(*scope)));
         let (scope, token) =
@@ -106,13 +106,19 @@ impl Authorizer {
         let token = token.map_err(|refusal| {
             let (status, code) = match refusal {
                 Refusal::Missing | Refusal::Unknown => (StatusCode::UNAUTHORIZED, "unauthorized"),
-                Refusal::Scope => (StatusCode::FORBIDDEN, "forbidden"),
+                Refusal::Scope => {
+                    let names: Vec<_> = scopes.iter().map(|scope| format!("`{}`", scope.as_str())).collect();
+                    let message = format!("this token does not hold the scope {}", names.join(" or "));
+                    return ApiError::new(StatusCode::FORBIDDEN, "forbidden", message);
+                }
+                Refusal::Expired(_) => (StatusCode::UNAUTHORIZED, "expired"),
                 Refusal::Signer => (StatusCode::UNAUTHORIZED, "signer"),
                 Refusal::Signature => (StatusCode::UNAUTHORIZED, "signature"),
             };
             ApiError::new(status, code, refusal.to_string())
         })?;
         tracing::debug!(token = token.name, scope = scope.as_str(), "an admin request was authorised");
+        audit::identify(Some(&token.name), headers);
         Ok(Permit { holder: Some(token.name.clone()), services: token.services.clone() })
     }
 

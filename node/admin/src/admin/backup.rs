@@ -16,6 +16,7 @@ use starling_proto::{
 };
 
 use super::{Answer, Api, ApiError, extract::json_within};
+use crate::services::staging::STAGED;
 
 const BODY_BYTES_MAX: usize = 64 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -49,11 +50,11 @@ pub struct Restored {
     pub certificates: usize,
 }
 
-/// Nodes and regions belong to one mesh, and the head of a bucket is useless without its blocks. A name that ends with a slash
+/// Nodes, regions and staged changes belong to one mesh, and the head of a bucket is useless without its blocks. A name that ends with a slash
 /// marks how far deletions are forgotten.
 fn is_portable(name: &str) -> bool {
     name.split_once('/')
-        .is_none_or(|(kind, key)| !key.is_empty() && ![NODE, RETIRED, Record::BUCKET].contains(&kind))
+        .is_none_or(|(kind, key)| !key.is_empty() && ![NODE, RETIRED, STAGED, Record::BUCKET].contains(&kind))
 }
 
 pub(super) async fn backup(State(api): State<Api>) -> Answer<Json<Backup>> {
@@ -86,7 +87,7 @@ pub(super) async fn restore(State(api): State<Api>, request: Request) -> Answer<
         .filter(|change| !change.name.contains('/'))
         .filter_map(|change| change.definition.as_ref())
     {
-        super::rules::demand_enforcement(&api, definition).await?;
+        super::rules::demand_enforcement(&api.state, definition).await?;
     }
     let certificates = api.state.certificates.import(backup.certificates).await?;
     let commits =

@@ -243,6 +243,9 @@ pub(super) async fn release(
 ) -> Answer<Written<Released>> {
     let _turn = MANIFESTS.acquire().await;
     let released = bucket.release(json_within(request, MANIFEST_BYTES_MAX, MANIFEST_TIMEOUT).await?).await?;
+    if released.receipt.is_none() {
+        super::audit::skip();
+    }
     Ok(committed(released.receipt.as_ref().is_none_or(|receipt| receipt.complete), released))
 }
 

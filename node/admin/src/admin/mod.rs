@@ -7,6 +7,7 @@ mod aliases;
 mod analytics;
 mod announce;
 mod api;
+mod audit;
 mod auth;
 mod backup;
 mod buckets;
@@ -60,6 +61,7 @@ pub use self::settings::Settings;
 pub use aliases::add_route_aliases;
 pub use announce::{DrainBody, DrainState, DrainStatus, PopStatus, RoutesReport};
 pub use api::{PurgeBody, PurgesReport, WarmBody, WarmResult};
+pub use audit::AuditReport;
 pub use backup::{Backup, Restored, SavedRecord};
 pub use certificates::{CertificateSet, CertificateSource, CertificateStatus, Certificates};
 pub use error::{ApiError, ErrorBody};
@@ -73,7 +75,7 @@ pub use purge::{
 };
 pub use roster::{Recovery, Regions};
 pub use rules::{RulesReport, TrialRequest, without_rules};
-pub use services::{ServiceSet, ServiceStatus};
+pub use services::{ApplyReport, ServiceDiff, ServiceHistory, ServiceSet, ServiceStatus, StagedStatus};
 pub use status::{CacheStatus, MeshStatus, OriginStatus, RegionStatus, StatusReport, StoreStatus};
 pub use tokens::{TokenChange, TokenStatus};
 pub use why::{WhyReport, span};
@@ -113,6 +115,8 @@ pub struct AdminState {
     pub status: Arc<dyn Fn() -> StatusReport + Send + Sync>,
     pub services: watch::Receiver<Arc<ServiceViews>>,
     pub check: CheckService,
+    pub editor: crate::services::Editor,
+    pub audit: crate::audit::Audit,
     /// Opens a stream of the mesh's requests.
     pub follow: starling_telemetry::Follow,
     /// The alerts that fire or ended lately.

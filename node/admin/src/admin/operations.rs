@@ -11,7 +11,11 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
     AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, PurgeReceipt, PurgeRequest, TargetUrl,
-    WARM_TIMEOUT, Wait, WarmResult,
+    WARM_TIMEOUT, Wait, WarmResult, audit,
+};
+use crate::{
+    audit::describe_purge,
+    services::history::{self, Cause},
 };
 
 /// The limit of concurrent operations, including those whose client has gone.
@@ -25,7 +29,7 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an answer waits for all nodes to apply a change.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time to commit a change of a service.
-const SET_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const SET_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The operations on a node other than purges.
 pub trait Control: Send + Sync {
@@ -55,6 +59,7 @@ pub enum ControlError {
 
 impl Api {
     pub async fn purge(&self, mut request: PurgeRequest) -> Answer<PurgeReceipt> {
+        audit::note(Some(&request.service), describe_purge(&request.selectors, request.mode));
         if let Some(services) = self.state.lists.as_ref().map(|lists| lists.edge().services()) {
             services
                 .by_name(&request.service)
@@ -79,8 +84,26 @@ impl Api {
         receipt.map(|receipt| (receipt.complete, receipt.missing)).unwrap_or_default()
     }
 
-    pub async fn set_service(&self, name: String, definition: Option<String>) -> Answer<EntryId> {
-        self.state.operations.commit(SET_TIMEOUT, self.state.control.set_service(name, definition)).await
+    /// Sets or deletes a service, and returns the entry and the version.
+    pub async fn set_service(
+        &self,
+        name: String,
+        definition: Option<String>,
+        cause: Cause,
+    ) -> Answer<(EntryId, Option<u64>)> {
+        let state = self.state.clone();
+        let change = async move {
+            let _turn = state.editor.turn(&name).await;
+            let before = state.records.catalog().service(&name).cloned();
+            let id = state.control.set_service(name.clone(), definition.clone()).await?;
+            let catalog = state.records.catalog();
+            // A concurrent change may have won already, and is recorded by its own node.
+            let Some(now) = catalog.service(&name).filter(|now| now.definition == definition) else {
+                return Ok((id, None));
+            };
+            Ok((id, history::record(&state.records, (state.view)().me, before.as_ref(), now, cause).await))
+        };
+        self.state.operations.commit(SET_TIMEOUT, change).await
     }
 
     pub async fn warm(&self, urls: Vec<TargetUrl>) -> Answer<Vec<WarmResult>> {

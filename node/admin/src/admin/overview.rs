@@ -26,7 +26,10 @@ use super::{
     AdminState, Answer, Api, ApiError, DrainBody, DrainStatus, PeerState, StatusReport, TrialRequest,
     announce::WithAliases, extract::JsonBody, span,
 };
-use crate::analytics::{Missing, Peers, RecentPurge};
+use crate::{
+    analytics::{Missing, Peers, RecentPurge},
+    audit::{AuditEntry, AuditFilter},
+};
 
 /// Time for a call, beyond the work that it asks for.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
@@ -43,6 +46,9 @@ pub(super) enum Relayed {
     Report,
     Recover,
     Matches,
+    Staged,
+    Audit(AuditFilter),
+    AuditCopies(Vec<AuditEntry>),
     Drain { draining: bool, body: DrainBody },
     Inspect(TrialRequest),
     Survey { service: String, selectors: Vec<Selector> },
@@ -217,6 +223,15 @@ impl AdminState {
             Relayed::Inspect(trial) => self.inspect(&trial).await.map(|inspection| json!(inspection)),
             Relayed::Survey { service, selectors } => {
                 self.survey(&service, &selectors).await.map(|survey| json!(survey))
+            }
+            Relayed::Staged => Ok(json!(self.staged_here())),
+            Relayed::Audit(filter) => match self.audit.read(filter).await {
+                Ok(entries) => Ok(json!(entries)),
+                Err(error) => Err(ApiError::unavailable(format!("its audit log cannot be read: {error}"))),
+            },
+            Relayed::AuditCopies(entries) => {
+                self.audit.keep(entries);
+                Ok(Value::Null)
             }
             Relayed::Recover => self.recover().await.map(|recovery| json!(recovery)),
             Relayed::Drain { draining, body } => {

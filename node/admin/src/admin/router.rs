@@ -5,22 +5,26 @@ use axum::{
     extract::{Request, State},
     handler::Handler,
     middleware::{self, Next},
+    response::Response,
     routing::{self, MethodFilter, MethodRouter},
 };
 use http::{Method, StatusCode};
+use percent_encoding::percent_decode_str;
 use starling_base::tokens::Scope;
 
 use super::{
-    Answer, Api, ApiError, node,
+    Answer, Api, ApiError, audit, node,
     openapi::{Operation, SchemaFn, Signature},
     routes, s3, vendors,
 };
+use crate::audit::{Audit, AuditEntry, AuditKind};
 
 pub(super) struct Route {
     pub method: Method,
     pub path: &'static str,
     pub access: Access,
     pub operation: Operation,
+    is_audited: bool,
     handler: MethodRouter<Api>,
 }
 
@@ -50,10 +54,41 @@ where
     T: 'static,
 {
     let filter = MethodFilter::try_from(method.clone()).expect("routes use standard methods");
-    Route { method, path, access, operation: H::operation(), handler: routing::on(filter, handler) }
+    let is_audited = !method.is_safe() && !access.scopes().contains(&Scope::Read);
+    Route {
+        method,
+        path,
+        access,
+        operation: H::operation(),
+        is_audited,
+        handler: routing::on(filter, handler),
+    }
+}
+
+impl Access {
+    fn scopes(self) -> &'static [Scope] {
+        match self {
+            Self::Public => &[],
+            Self::Global(scopes) | Self::PerService(scopes) | Self::Vendor(_, scopes) => scopes,
+        }
+    }
+
+    fn audit_kind(self) -> AuditKind {
+        match self.scopes() {
+            [Scope::Purge, ..] => AuditKind::Purge,
+            [Scope::Upload, ..] => AuditKind::Upload,
+            _ => AuditKind::Change,
+        }
+    }
 }
 
 impl Route {
+    /// Keeps a route out of the audit log, because it changes nothing that clients see. So is every route with a safe method
+    /// or the scope `read`.
+    pub fn unaudited(self) -> Self {
+        Self { is_audited: false, ..self }
+    }
+
     pub fn named(mut self, id: &'static str, summary: &'static str) -> Self {
         (self.operation.id, self.operation.summary) = (id, summary);
         self
@@ -106,9 +141,14 @@ impl Route {
 
 pub(super) fn router(api: Api) -> Router {
     let mut router = Router::new();
-    for Route { path, access, handler, .. } in routes::all() {
+    for Route { path, access, handler, operation, is_audited, .. } in routes::all() {
         let check = middleware::from_fn_with_state((api.clone(), access), authorise);
-        router = router.route(path, handler.route_layer(check));
+        let mut handler = handler.route_layer(check);
+        if is_audited {
+            let state = (api.state.audit.clone(), access.audit_kind(), operation.id);
+            handler = handler.route_layer(middleware::from_fn_with_state(state, record));
+        }
+        router = router.route(path, handler);
     }
     let not_found = async || ApiError::not_found("see /v1/openapi.json");
     let not_allowed =
@@ -126,6 +166,28 @@ pub(super) fn health_only(api: Api) -> Router {
         .route("/readyz", routing::get(node::readyz))
         .fallback(ApiError::new(StatusCode::BAD_REQUEST, "tls", message))
         .with_state(api)
+}
+
+async fn record(
+    State((log, kind, action)): State<(Audit, AuditKind, &'static str)>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let path = request.uri().path();
+    let named = ["/v1/services/", "/v1/buckets/"].iter().find_map(|start| path.strip_prefix(start));
+    let service = named.and_then(|rest| rest.split('/').next());
+    let entry = AuditEntry {
+        kind,
+        action: action.to_owned(),
+        // Fastly's API has a whole URL in its path, whose query may be escaped.
+        target: ["%3F", "%3f"]
+            .iter()
+            .fold(path, |path, mark| path.split(mark).next().unwrap_or(path))
+            .to_owned(),
+        service: service.map(|name| percent_decode_str(name).decode_utf8_lossy().into_owned()),
+        ..AuditEntry::default()
+    };
+    audit::audited(&log, entry, next.run(request)).await
 }
 
 /// Checks the token before the handler reads the query or the body.

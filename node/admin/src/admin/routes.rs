@@ -3,6 +3,7 @@
 //! A new route is a row here and a handler. The S3 API has no rows, because [`super::s3`] recognises its requests by their
 //! signatures.
 
+mod changes;
 mod inspection;
 mod protection;
 
@@ -32,6 +33,7 @@ pub(super) fn all() -> impl Iterator<Item = Route> {
         super::invites::routes(),
         traffic(),
         catalog(),
+        changes::routes(),
         protection::routes(),
         observability(),
         pushed_content(),
@@ -275,6 +277,7 @@ fn catalog() -> Vec<Route> {
             .status(200, "The tokens, without their secrets."),
         route(Method::POST, "/v1/tokens", Global(&[Admin]), tokens::create)
             .named("createToken", "Create a token on all nodes")
+            .note("It replaces an expired token of the same name.")
             .note("The node waits up to five seconds for all nodes to apply it.")
             .status(201, "The token. No other response contains it.")
             .status(409, "The name is taken.")
@@ -335,9 +338,11 @@ fn pushed_content() -> Vec<Route> {
             .statuses(BUCKET_WRITE),
         route(Method::POST, "/v1/buckets/{service}/missing", PerService(&[Upload]), buckets::missing)
             .named("findMissingBlocks", "Find the blocks that must be uploaded")
+            .unaudited()
             .status(200, "The other blocks are kept while the client repeats this call every `renew_ms`."),
         route(Method::PUT, "/v1/buckets/{service}/blocks/{id}", PerService(&[Upload]), buckets::upload_block)
             .named("putBlock", "Upload a block")
+            .unaudited()
             .accepts("*/*", opaque)
             .status(200, "The promised copies are on disk."),
         route(

@@ -160,15 +160,15 @@ pub(super) async fn reset(State(api): State<Api>) -> Answer<Changed> {
 }
 
 /// Refuses a definition with rules while the mesh has a node that would serve without them.
-pub(super) async fn demand_enforcement(api: &Api, definition: &str) -> Answer<()> {
+pub(super) async fn demand_enforcement(state: &AdminState, definition: &str) -> Answer<()> {
     let has_rules = |table: toml::Table| table.contains_key("rules") || table.contains_key("preset");
-    let Some(lists) = api.state.lists.as_ref().filter(|_| definition.parse().is_ok_and(has_rules)) else {
+    let Some(lists) = state.lists.as_ref().filter(|_| definition.parse().is_ok_and(has_rules)) else {
         return Ok(());
     };
-    let view = (api.state.view)();
+    let view = (state.view)();
     // A node that has just joined is not in the roster yet.
     let ask = |id| async move { (!lists.edge().knows_rules(id).await).then_some(id) };
-    let lacking = Peers::each(without_rules(&view, &api.state.records.catalog()), ask).await;
+    let lacking = Peers::each(without_rules(&view, &state.records.catalog()), ask).await;
     let names: Vec<_> = lacking.iter().flatten().map(|id| view.name_of(id)).collect();
     if names.is_empty() {
         return Ok(());

@@ -16,14 +16,27 @@ use serde::{Deserialize, Serialize};
 use starling_base::tokens::Scope;
 
 use super::{
-    Answer, Api, ApiError, ServiceSource, ServiceView,
+    Answer, Api, ApiError, ServiceSource, ServiceView, audit,
     auth::Permit,
     extract::{Empty, JsonBody, body_of, demand_type, json},
 };
-use crate::services::FROM_FILE;
+use crate::services::{
+    FROM_FILE,
+    history::{self, Cause},
+};
 
+pub(super) mod apply;
+pub(super) mod staged;
 #[cfg(test)]
 mod tests;
+pub(super) mod versions;
+mod watch;
+
+pub use self::{
+    apply::ApplyReport,
+    staged::StagedStatus,
+    versions::{ServiceDiff, ServiceHistory},
+};
 
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Service")]
@@ -37,6 +50,12 @@ pub struct ServiceStatus {
     /// The TOML of a service that was set at run time. Only an unrestricted `admin` token sees it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub definition: Option<String>,
+    /// The TOML of a service of this node's file, without its secrets, for the same tokens. A list leaves it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub file_definition: Option<String>,
+    /// A service that was never changed at run time has none. A list leaves it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
     /// The reason why this node does not serve the latest definition.
     pub problem: Option<String>,
 }
@@ -47,6 +66,9 @@ pub struct ServiceSet {
     pub name: String,
     /// The log entry, as `region/epoch/index`.
     pub id: String,
+    /// It is absent if a concurrent change has won, or if the history could not be written.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u64>,
     /// The reason why this node does not serve the new definition.
     pub problem: Option<String>,
 }
@@ -77,7 +99,13 @@ pub(super) async fn show(
 ) -> Answer<Json<ServiceStatus>> {
     permit.demand(&name)?;
     let service = find(&api, &name).ok_or_else(|| none(&name))?;
-    Ok(Json(status(&service, may_set(&api, &headers))))
+    let with_definition = may_set(&api, &headers);
+    let is_of_file = with_definition && service.source == ServiceSource::File;
+    Ok(Json(ServiceStatus {
+        file_definition: file_definition(&api, &name).filter(|_| is_of_file),
+        version: history::of(&api.state.records.catalog(), &name).1,
+        ..status(&service, with_definition)
+    }))
 }
 
 pub(super) async fn create(State(api): State<Api>, request: Request<Body>) -> Answer<Changed> {
@@ -119,9 +147,7 @@ pub(super) fn may_set(api: &Api, headers: &HeaderMap) -> bool {
 }
 
 pub(super) async fn set(api: &Api, name: String, definition: String, done: StatusCode) -> Answer<Changed> {
-    (api.state.check)(&name, &definition)
-        .map_err(|why| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", why))?;
-    super::rules::demand_enforcement(api, &definition).await?;
+    check(api, &name, &definition).await?;
     change(api, name, Some(definition), done).await
 }
 
@@ -131,9 +157,32 @@ pub(super) async fn change(
     definition: Option<String>,
     done: StatusCode,
 ) -> Answer<Changed> {
-    let id = api.set_service(name.clone(), definition).await?;
+    let cause = Cause::of(audit::current().author, definition.as_deref());
+    Ok((done, Json(commit(api, name, definition, cause).await?)))
+}
+
+async fn commit(api: &Api, name: String, definition: Option<String>, cause: Cause) -> Answer<ServiceSet> {
+    let restores = cause.restores.map(|number| format!(", as version {number}")).unwrap_or_default();
+    let (id, version) = api.set_service(name.clone(), definition, cause).await?;
+    audit::note(
+        Some(&name),
+        version.map_or_else(|| id.to_string(), |number| format!("version {number}{restores}")),
+    );
     let problem = find(api, &name).and_then(|service| service.problem);
-    Ok((done, Json(ServiceSet { name, id: id.to_string(), problem })))
+    Ok(ServiceSet { name, id: id.to_string(), version, problem })
+}
+
+async fn check(api: &Api, name: &str, definition: &str) -> Answer<()> {
+    (api.state.check)(name, definition).map_err(invalid)?;
+    super::rules::demand_enforcement(&api.state, definition).await
+}
+
+fn invalid(why: String) -> ApiError {
+    ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid", why)
+}
+
+fn file_definition(api: &Api, name: &str) -> Option<String> {
+    api.state.editor.of_file(name)?.shown.as_deref().map(str::to_owned)
 }
 
 fn find(api: &Api, name: &str) -> Option<ServiceView> {
@@ -152,6 +201,8 @@ fn status(service: &ServiceView, with_definition: bool) -> ServiceStatus {
         origins: service.origins.clone(),
         source: service.source,
         definition: service.definition.clone().filter(|_| with_definition),
+        file_definition: None,
+        version: None,
         problem: service.problem.clone(),
     }
 }

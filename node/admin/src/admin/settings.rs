@@ -41,12 +41,14 @@ starling_proto::settings! {
         scopes: Vec<Scope> = choice(&Scope::ALL.map(|scope| (scope.as_str(), scope))).list().required(),
         /// The token is valid only for these services. It then cannot have the scope `"admin"`.
         services: Option<Vec<String>> = text().list().convert(|names, _| Some(names)).shown("all"),
+        /// The token is refused from this time on, such as `"2027-01-31T12:00:00Z"`. A date alone means its start in UTC.
+        expires: Option<u64> = text().try_map(parse_time).optional().shown("never"),
     }
 }
 
 impl TokenKeys {
     fn build(self, section: &Section<'_>) -> Option<Token> {
-        let Self { name, scopes, services, .. } = self;
+        let Self { name, scopes, services, expires: expires_ms, .. } = self;
         if let Some(services) = services.as_ref().filter(|_| scopes.contains(&Scope::Admin)) {
             let message = format!("a token for {} cannot hold the scope \"admin\"", services.join(", "));
             section.problem("services", message);
@@ -56,7 +58,7 @@ impl TokenKeys {
         section.ensure(given.count() == 1, "token", message);
         let secret = self.token.or(self.token_file);
         let hash = secret.as_ref().map(|token| blake3::hash(token.as_bytes())).or(self.token_blake3)?;
-        Some(Token { name, hash, scopes, services, secret: secret.map(TokenSecret::new) })
+        Some(Token { name, hash, scopes, services, secret: secret.map(TokenSecret::new), expires_ms })
     }
 }
 
@@ -72,6 +74,14 @@ fn read_token(file: PathBuf) -> Result<String, String> {
 fn long_enough(token: String) -> Result<String, String> {
     let message = "a token has at least 16 characters, so that it cannot be guessed";
     if token.len() < 16 { Err(message.to_owned()) } else { Ok(token) }
+}
+
+/// Reads RFC 3339, or a date, as Unix milliseconds.
+pub(super) fn parse_time(text: String) -> Result<u64, String> {
+    let parse = |text: &str| chrono::DateTime::parse_from_rfc3339(text).ok();
+    let time = parse(&text).or_else(|| parse(&format!("{text}T00:00:00Z")));
+    time.and_then(|time| time.timestamp_millis().try_into().ok())
+        .ok_or_else(|| format!("{text:?} is neither a date nor a time such as \"2027-01-31T12:00:00Z\""))
 }
 
 fn parse_hash(hex: String) -> Result<blake3::Hash, String> {

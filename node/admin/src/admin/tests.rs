@@ -71,6 +71,7 @@ pub(super) fn token(name: &str, scope: Scope, services: Option<&str>) -> Token {
         scopes: vec![scope],
         services: services.map(|s| vec![s.to_owned()]),
         secret: Some(TokenSecret::new(name)),
+        expires_ms: None,
     }
 }
 

@@ -9,13 +9,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use starling_base::{
     access_log::timestamp,
+    clock::unix_ms,
     tokens::{IssueError, IssuedTokens, Scope, Token},
 };
 use starling_proto::{UnixMs, purge::EntryId, ticket::is_name};
 
-use super::{Answer, Api, ApiError, ServiceSource, auth::Permit, extract::JsonBody};
+use super::{Answer, Api, ApiError, ServiceSource, ServiceViews, audit, auth::Permit, extract::JsonBody};
 
 const SERVICES_MAX: usize = 1_000;
+const LIFETIME_MS_MAX: u64 = 100 * 365 * 86_400_000;
 
 /// A token, without its secret.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -32,6 +34,10 @@ pub struct TokenStatus {
     pub created_at: Option<String>,
     /// Whether the token works with SigV4 and EdgeGrid at this node.
     pub can_sign: bool,
+    /// The time from which it is refused (RFC 3339).
+    pub expires_at: Option<String>,
+    #[serde(default)]
+    pub expired: bool,
 }
 
 /// The result of issuing or revoking a token.
@@ -45,6 +51,12 @@ pub struct TokenChange {
     /// Whether a new token can sign.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub can_sign: Option<bool>,
+    /// The time from which a new token is refused (RFC 3339).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<String>,
+    /// Warnings about a request that is valid but probably unintended.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
     /// The log entry, as `region/epoch/index`. `/v1/purge/{id}` has its receipt.
     pub id: String,
     /// Whether every node that is not dead has applied it.
@@ -62,6 +74,9 @@ pub(super) struct NewToken {
     scopes: Vec<String>,
     /// The services that the token is limited to. The default is all.
     services: Option<Vec<String>>,
+    /// The token's lifetime. By default it does not expire.
+    #[schemars(range(min = 1, max = LIFETIME_MS_MAX))]
+    expires_in_ms: Option<u64>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -89,7 +104,11 @@ pub(super) async fn create(
     let issued = issued(&api)?;
     let scopes = new.check()?;
     refuse_configured(&api, &new.name)?;
-    let (token, id) = issued.issue(&new.name, &scopes, new.services).await.map_err(|error| match error {
+    let expires_ms = new.expires_in_ms.map(|lifetime_ms| unix_ms() + lifetime_ms);
+    let notes = new.notes(&api.state.services.borrow());
+    audit::note(new.services.as_deref().and_then(only), new.summary(expires_ms));
+    let issuing = issued.issue_until(&new.name, &scopes, new.services, expires_ms);
+    let (token, id) = issuing.await.map_err(|error| match error {
         IssueError::Exists => ApiError::new(StatusCode::CONFLICT, "exists", error.to_string()),
         IssueError::Record(error) => error.into(),
     })?;
@@ -100,7 +119,8 @@ pub(super) async fn create(
         let message = "another request created or revoked a token of this name at the same time";
         return Err(ApiError::new(StatusCode::CONFLICT, "exists", message));
     };
-    let change = TokenChange { token: Some(token), can_sign: Some(valid.secret.is_some()), ..change };
+    let (can_sign, expires_at) = (Some(valid.secret.is_some()), expires_ms.map(timestamp));
+    let change = TokenChange { token: Some(token), can_sign, expires_at, notes, ..change };
     Ok((StatusCode::CREATED, ([(header::CACHE_CONTROL, "no-store")], Json(change))))
 }
 
@@ -141,8 +161,28 @@ impl NewToken {
                 return Err(ApiError::field("services", "the scope admin cannot be limited to services"));
             }
         }
+        if self.expires_in_ms.is_some_and(|ms| !(1..=LIFETIME_MS_MAX).contains(&ms)) {
+            return Err(ApiError::field("expires_in_ms", "a token lasts between 1 ms and 100 years"));
+        }
         Ok(Scope::ALL.into_iter().filter(|scope| named.contains(scope)).collect())
     }
+
+    fn notes(&self, services: &ServiceViews) -> Vec<String> {
+        let unknown = self.services.iter().flatten().filter(|name| services.get(name).is_none());
+        unknown
+            .map(|name| format!("there is no service {name:?}; the token covers it once it exists"))
+            .collect()
+    }
+
+    fn summary(&self, expires_ms: Option<UnixMs>) -> String {
+        let services = self.services.as_ref().map_or_else(|| "all services".to_owned(), |all| all.join(","));
+        let until = expires_ms.map(|ms| format!(" until {}", timestamp(ms))).unwrap_or_default();
+        format!("{}: {}{until} for {services}", self.name, self.scopes.join(","))
+    }
+}
+
+fn only(services: &[String]) -> Option<&str> {
+    if let [service] = services { Some(service) } else { None }
 }
 
 fn issued(api: &Api) -> Answer<&IssuedTokens> {
@@ -160,7 +200,16 @@ fn refuse_configured(api: &Api, name: &str) -> Result<(), ApiError> {
 
 async fn applied(api: &Api, name: String, id: EntryId) -> TokenChange {
     let (complete, missing) = api.applied(id.clone()).await;
-    TokenChange { name, token: None, can_sign: None, id: id.to_string(), complete, missing }
+    TokenChange {
+        name,
+        token: None,
+        can_sign: None,
+        expires_at: None,
+        notes: Vec::new(),
+        id: id.to_string(),
+        complete,
+        missing,
+    }
 }
 
 fn status(token: &Token, issued_ms: Option<UnixMs>) -> TokenStatus {
@@ -171,5 +220,7 @@ fn status(token: &Token, issued_ms: Option<UnixMs>) -> TokenStatus {
         source: if issued_ms.is_some() { ServiceSource::Mesh } else { ServiceSource::File },
         created_at: issued_ms.map(timestamp),
         can_sign: token.secret.is_some(),
+        expires_at: token.expires_ms.map(timestamp),
+        expired: token.is_expired(),
     }
 }

@@ -2,21 +2,28 @@
 
 use std::time::Duration;
 
-use starling_base::{clock::Clock, trust::Trust};
+use starling_base::{
+    clock::{Clock, unix_ms},
+    trust::Trust,
+};
 use starling_proto::purge::{Catalog, Usage};
 use starling_store::Store;
 
-use super::FileServices;
+use super::{FileServices, history::VERSION, staging::StagedRecord};
 
 const WARN_PERCENT: usize = 80;
 const DAY_MS: u64 = 24 * 3_600_000;
+/// A staged change that is due is promoted within this time, unless something speaks against it.
+const PROMOTION_MS: u64 = 10_000;
 const FORGET_EVERY: Duration = Duration::from_secs(60);
 
 /// Lines for `problems` in the status.
 pub fn warnings(store: &Store) -> Vec<String> {
     let catalog = store.catalog().borrow().clone();
-    let mut warnings: Vec<_> =
-        catalog.usage().filter(|usage| usage.percent() >= WARN_PERCENT).map(of_catalog).collect();
+    // The history makes room by itself.
+    let is_full = |usage: &Usage<'_>| usage.kind != VERSION && usage.percent() >= WARN_PERCENT;
+    let mut warnings: Vec<_> = catalog.usage().filter(is_full).map(of_catalog).collect();
+    warnings.extend(StagedRecord::all(&catalog).filter_map(overdue));
     let stats = store.stats();
     let (percent, merged) = (stats.purge_table_percent, stats.purge_selectors_merged);
     if percent >= WARN_PERCENT || merged > 0 {
@@ -50,6 +57,13 @@ pub async fn forget_deletions(
         }
         tokio::time::sleep(FORGET_EVERY).await;
     }
+}
+
+fn overdue(staged: StagedRecord) -> Option<String> {
+    (staged.is_running() && staged.due_ms()? + PROMOTION_MS < unix_ms()).then(|| {
+        let StagedRecord { name, pop, .. } = staged;
+        format!("a change of the service {name} is still staged on {pop}; `starling services staged {name}` says why")
+    })
 }
 
 fn of_catalog(usage: Usage<'_>) -> String {

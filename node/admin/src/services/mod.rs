@@ -8,8 +8,13 @@
 //! [`begin`] builds the initial services from the file and the stored catalog. [`Reconciler::run`] then follows the
 //! catalog, and a [`Setter`] proposes changes.
 
+pub mod diff;
+mod editor;
+pub mod history;
 pub mod limits;
+pub mod outcomes;
 mod registry;
+pub mod staging;
 #[cfg(test)]
 mod tests;
 mod views;
@@ -35,6 +40,7 @@ use starling_proto::{
 use tokio::sync::{Notify, watch};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
+pub use self::editor::{Edit, Editor};
 use self::registry::{Listed, Parse, Registry};
 pub(crate) use self::views::id_of;
 pub use self::views::{ServiceSource, ServiceView, ServiceViews};
@@ -55,8 +61,9 @@ pub struct Reconciler {
     views: watch::Sender<Arc<ServiceViews>>,
     /// The catalog that the edge currently reflects.
     settled: watch::Sender<Arc<Catalog>>,
-    /// Notified after a reload.
+    /// Notified after a change of the registry that does not come from the catalog, such as a reload.
     file_changed: Arc<Notify>,
+    turns: Arc<[tokio::sync::Mutex<()>]>,
 }
 
 /// The services of the node's own file, which may be read again.
@@ -118,7 +125,8 @@ pub fn begin(
     let Update { services, views, catalog: known, .. } =
         update(&registry, &catalog, &Services::build(of_file)?, ServiceViews::default());
     let (views, settled) = (watch::Sender::new(Arc::new(views)), watch::Sender::new(known));
-    Ok((services, Reconciler { registry, catalog, views, settled, file_changed: Arc::default() }))
+    let turns = (0..editor::TURNS).map(|_| Default::default()).collect();
+    Ok((services, Reconciler { registry, catalog, views, settled, file_changed: Arc::default(), turns }))
 }
 
 impl Reconciler {
@@ -129,7 +137,7 @@ impl Reconciler {
     /// Returns a check of whether the edge serves all services of the catalog.
     pub fn is_settled(&self) -> impl Fn() -> bool + Send + Sync + use<> {
         let (catalog, settled) = (self.catalog.clone(), self.settled.subscribe());
-        move || catalog.borrow().changed_services(&settled.borrow()).is_empty()
+        move || !differs(&catalog.borrow(), &settled.borrow())
     }
 
     pub fn of_file(&self) -> FileServices {
@@ -171,7 +179,7 @@ impl Reconciler {
                 return stop.cancelled().await;
             }
             let catalog = Arc::clone(&self.catalog.borrow_and_update());
-            if !is_of_file && catalog.changed_services(&self.settled.borrow()).is_empty() {
+            if !is_of_file && !differs(&catalog, &self.settled.borrow()) {
                 continue;
             }
             let (registry, catalog, services) =
@@ -191,6 +199,11 @@ impl Reconciler {
     }
 }
 
+/// Whether the edge must follow the difference of two catalogs.
+fn differs(now: &Catalog, earlier: &Catalog) -> bool {
+    !now.changed_services(earlier).is_empty() || !now.changed_records(earlier, staging::STAGED).is_empty()
+}
+
 /// The services after a change.
 struct Update {
     services: Services,
@@ -208,16 +221,18 @@ fn update(
     services: &Services,
     mut views: ServiceViews,
 ) -> Update {
-    let (catalog, list, names) = {
+    let (catalog, list, wanted, names) = {
         let mut registry = registry.lock();
         // Read under the lock, so that the registry never goes back to an earlier catalog.
         let catalog = Arc::clone(&catalog.borrow());
         registry.apply(&catalog);
         let names = registry.take_changed();
-        (catalog, registry.list_of(&names), names)
+        let list = registry.list_of(&names);
+        let wanted =
+            list.iter().filter_map(|listed| Some(registry.with_staged(listed.settings.clone()?))).collect();
+        (catalog, list, wanted, names)
     };
-    let (services, errors) =
-        services.update(&names, list.iter().filter_map(|listed| listed.settings.clone()).collect());
+    let (services, errors) = services.update(&names, wanted);
     let errors: HashMap<&str, String> =
         errors.iter().map(|error| (error.service(), error.to_string())).collect();
     errors.keys().for_each(|name| registry.lock().retry(name));
@@ -235,7 +250,8 @@ fn update(
 fn view(listed: Listed, services: &Services, errors: &HashMap<&str, String>) -> ServiceView {
     let problem = errors.get(listed.name.as_str()).cloned().or(listed.problem);
     let source = if listed.definition.is_some() { ServiceSource::Mesh } else { ServiceSource::File };
-    let served = services.by_name(&listed.name).map(|service| &*service.settings);
+    let served =
+        services.by_name(&listed.name).map(|service| &*service.unstaged.as_ref().unwrap_or(service).settings);
     let origins = |settings: &ServiceSettings| settings.pool.origins.iter().map(|o| o.url.clone()).collect();
     ServiceView {
         hosts: served.map(|settings| settings.hosts.clone()).unwrap_or_default(),
@@ -264,7 +280,8 @@ impl HealthChecks {
     fn follow(&mut self, name: &str, service: Option<&Arc<Service>>) {
         let mut before = self.running.remove(name).unwrap_or_default();
         if let Some(service) = service {
-            let running = service.with_routes().map(|route| {
+            let definitions = std::iter::once(service).chain(&service.unstaged);
+            let running = definitions.flat_map(|service| service.with_routes()).map(|route| {
                 match before.iter().position(|(pool, _)| route.pool.is(pool)) {
                     Some(at) => before.swap_remove(at),
                     None => {

@@ -11,10 +11,13 @@ use std::{
     sync::Arc,
 };
 
-use starling_edge::ServiceSettings;
+use starling_edge::{ServiceSettings, Staged, StagedChange};
 use starling_proto::purge::{Catalog, Hlc, ServiceChange};
 
-use super::FROM_FILE;
+use super::{
+    FROM_FILE,
+    staging::{STAGED, StagedRecord},
+};
 
 /// Parses a definition. The error is a message for the operator.
 pub type Parse = Box<dyn Fn(&str, &str) -> Result<ServiceSettings, String> + Send>;
@@ -30,6 +33,10 @@ pub struct Registry {
     claims: HashMap<String, Vec<String>>,
     /// Services that may have changed since [`Self::take_changed`].
     changed: BTreeSet<String>,
+    /// The region and the PoP of this node.
+    place: (String, String),
+    /// The changes that are staged there.
+    staged: HashMap<String, (Arc<StagedChange>, ServiceSettings)>,
 }
 
 /// The latest run-time change of a service.
@@ -57,8 +64,9 @@ pub struct Listed {
 impl Registry {
     /// A registry of the file's services.
     pub fn new(file: Vec<ServiceSettings>, parse: Parse) -> Self {
-        let (overrides, applied, claims, changed) = Default::default();
-        let mut registry = Self { file: HashMap::new(), parse, overrides, applied, claims, changed };
+        let (overrides, applied, claims, changed, place, staged) = Default::default();
+        let mut registry =
+            Self { file: HashMap::new(), parse, overrides, applied, claims, changed, place, staged };
         registry.replace_file(file);
         registry
     }
@@ -105,6 +113,50 @@ impl Registry {
                 }
             });
         }
+        for name in
+            catalog.changed_services(&before).into_iter().chain(catalog.changed_records(&before, STAGED))
+        {
+            self.read_staged(name);
+        }
+    }
+
+    /// Sets the PoP whose staged changes this node serves.
+    pub fn place_at(&mut self, region: &str, pop: &str) {
+        self.place = (region.to_owned(), pop.to_owned());
+        for record in self.applied.clone().records(STAGED) {
+            self.read_staged(&record.key);
+        }
+    }
+
+    /// Drops a staged change, and returns whether it was served.
+    pub fn withdraw(&mut self, name: &str, id: &str) -> bool {
+        let is_served = self.staged.get(name).is_some_and(|(change, _)| change.id == id);
+        if is_served {
+            self.staged.remove(name);
+            self.retry(name);
+        }
+        is_served
+    }
+
+    /// The settings that this node's clients get in place of these.
+    pub fn with_staged(&self, unstaged: Arc<ServiceSettings>) -> Arc<ServiceSettings> {
+        match self.staged.get(&unstaged.name) {
+            // The file of this node may differ from that of the node that checked the change.
+            Some((change, settings)) if unstaged.mesh_wide_difference(settings).is_none() => {
+                let staged = Some(Staged { change: Arc::clone(change), unstaged });
+                Arc::new(ServiceSettings { staged, ..settings.clone() })
+            }
+            _ => unstaged,
+        }
+    }
+
+    pub fn parse(&self, name: &str, definition: &str) -> Result<ServiceSettings, String> {
+        (self.parse)(name, definition)
+    }
+
+    /// The services that ask for a host.
+    pub fn claimants(&self, host: &str) -> impl Iterator<Item = &String> + use<'_> {
+        self.claims.get(host).into_iter().flatten()
     }
 
     /// Includes a service in the next [`Self::take_changed`].
@@ -164,7 +216,7 @@ impl Registry {
     pub fn check(&self, name: &str, definition: &str) -> Result<ServiceSettings, String> {
         let settings = (self.parse)(name, definition)?;
         for host in &settings.hosts {
-            if let Some(owner) = self.claims.get(host).into_iter().flatten().find(|owner| *owner != name) {
+            if let Some(owner) = self.claimants(host).find(|owner| *owner != name) {
                 return Err(format!(
                     "service {name}: hosts: {host:?} belongs to the service {owner:?} already"
                 ));
@@ -175,7 +227,7 @@ impl Registry {
 
     /// The effective settings of a name, with their timestamp if set at run time. The file's settings apply if no
     /// run-time definition has ever parsed here.
-    fn wanted(&self, name: &str) -> Option<(Option<Hlc>, &Arc<ServiceSettings>)> {
+    pub fn wanted(&self, name: &str) -> Option<(Option<Hlc>, &Arc<ServiceSettings>)> {
         let of_file = self.file.get(name).map(|settings| (None, settings));
         match self.overrides.get(name) {
             Some(Override { parsed: Some((at, settings)), .. }) => Some((Some(*at), settings)),
@@ -202,6 +254,22 @@ impl Registry {
             self.claims.entry(host).or_default().push(name.to_owned());
         }
         self.changed.insert(name.to_owned());
+    }
+
+    fn read_staged(&mut self, name: &str) {
+        if self.staged.remove(name).is_some() {
+            self.retry(name);
+        }
+        let record = StagedRecord::running(&self.applied, name)
+            .filter(|record| record.is_at(&self.place.0, &self.place.1));
+        let Some(StagedRecord { id, definition: Some(definition), .. }) = record else { return };
+        match self.parse(name, &definition) {
+            Ok(settings) => {
+                self.staged.insert(name.to_owned(), (Arc::new(StagedChange::new(id)), settings));
+                self.retry(name);
+            }
+            Err(why) => tracing::error!(service = name, why, "this node cannot parse a staged definition"),
+        }
     }
 
     fn read(&self, change: &ServiceChange, before: Option<(Hlc, Arc<ServiceSettings>)>) -> Override {

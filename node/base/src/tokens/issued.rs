@@ -52,6 +52,9 @@ struct Stored {
     services: Option<Vec<String>>,
     /// The encrypted token, in base64. Signatures cannot be checked with a hash.
     sealed: Option<String>,
+    /// A release without this field refuses the token from the start.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    expires_ms: Option<UnixMs>,
 }
 
 impl IssuedTokens {
@@ -67,8 +70,19 @@ impl IssuedTokens {
         scopes: &[Scope],
         services: Option<Vec<String>>,
     ) -> Result<(String, EntryId), IssueError> {
+        self.issue_until(name, scopes, services, None).await
+    }
+
+    /// The same for a token that may expire. It replaces an expired token of this name.
+    pub async fn issue_until(
+        &self,
+        name: &str,
+        scopes: &[Scope],
+        services: Option<Vec<String>>,
+        expires_ms: Option<UnixMs>,
+    ) -> Result<(String, EntryId), IssueError> {
         let _issuing = self.issuing.lock().await;
-        if self.exists(name) {
+        if self.exists(name) && !self.get(name).is_some_and(|token| token.is_expired()) {
             return Err(IssueError::Exists);
         }
         let text = format!("{PREFIX}{name}_{:032x}{:016x}", rand::random::<u128>(), rand::random::<u64>());
@@ -79,6 +93,7 @@ impl IssuedTokens {
             scopes: scopes.iter().map(|scope| scope.as_str().to_owned()).collect(),
             services,
             sealed: sealed.map(|sealed| BASE64_STANDARD.encode(sealed)),
+            expires_ms,
         };
         let value = serde_json::to_string(&stored).expect("strings and lists are JSON");
         let id = self.records.set(KIND, name, Some(value), None).await?;
@@ -90,7 +105,7 @@ impl IssuedTokens {
         self.records.set(KIND, name, None, None).await
     }
 
-    /// The valid token of this name.
+    /// The token of this name, unless it is revoked. It may have expired.
     pub fn get(&self, name: &str) -> Option<Arc<Token>> {
         self.read(self.records.catalog().record(KIND, name)?).map(Arc::new)
     }
@@ -100,7 +115,7 @@ impl IssuedTokens {
         self.records.catalog().record(KIND, name).is_some()
     }
 
-    /// All valid tokens with the times at which they were issued, in no order.
+    /// All tokens that are not revoked, with the times at which they were issued, in no order.
     pub fn list(&self) -> Vec<(Token, UnixMs)> {
         self.records
             .catalog()
@@ -130,6 +145,7 @@ impl IssuedTokens {
             scopes: stored.scopes.iter().filter_map(|scope| Scope::parse(scope)).collect(),
             services: stored.services,
             secret: stored.sealed.and_then(open),
+            expires_ms: stored.expires_ms,
         })
     }
 }
@@ -163,6 +179,21 @@ mod tests {
                 Some(Refusal::Unknown)
             );
         }
+    }
+
+    #[tokio::test]
+    async fn an_expired_token_neither_authorises_nor_signs_and_frees_its_name() {
+        let records = Records::in_memory();
+        let issued = IssuedTokens::new(records.clone(), Some(ClusterSecret::derive(b"ours")));
+        let tokens = Tokens::default().and(issued.clone());
+        let stored = || records.catalog().record(KIND, "ci").unwrap().value.clone().unwrap();
+        let (text, _) = issued.issue_until("ci", &[Scope::Admin], None, Some(7)).await.unwrap();
+        assert!(stored().ends_with(r#","expires_ms":7}"#), "earlier releases refuse an unknown field");
+        let expired = Some(Refusal::Expired(7));
+        assert_eq!(tokens.authorise_presented(Some(text.as_bytes()), Scope::Read).err(), expired);
+        assert_eq!(tokens.authorise_signed("ci", |key| key == text.as_bytes(), Scope::Read).err(), expired);
+        issued.issue("ci", &[Scope::Admin], None).await.unwrap();
+        assert!(!stored().contains("expires"), "they still accept a token that does not expire");
     }
 
     #[tokio::test]

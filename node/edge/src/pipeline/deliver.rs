@@ -80,6 +80,9 @@ impl Exit<'_> {
         if request.method == Method::HEAD && status != StatusCode::SWITCHING_PROTOCOLS {
             body = ClientBody::empty();
         }
+        if let Some(change) = service.and_then(Service::staged) {
+            change.count(status);
+        }
         let labels = Labels { service, key: key.map(|key| &key.key), url: key.map_or("", |key| &key.url) };
         Response { status, fields, body: body.with_on_end(entry.decided(status, &result, labels)) }
     }

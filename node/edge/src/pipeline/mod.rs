@@ -37,7 +37,12 @@ use starling_proto::{FieldList, cache::path::Readings};
 
 pub use self::{
     deliver::Delivery,
-    filters::{challenges::ChallengeAnswers, https::to_https, loops::is_loop, purge::PurgeGuard},
+    filters::{
+        challenges::ChallengeAnswers,
+        https::to_https,
+        loops::is_loop,
+        purge::{PurgeGuard, PurgeObserver},
+    },
     select::Exchange,
 };
 use crate::{ServiceSettings, Shared, types::Request};

@@ -172,7 +172,10 @@ impl Received {
         ctx.decision = decision;
         Begun::later(move |body, interim| async move {
             ctx.interim = Some(interim);
-            let delivery = wait(&mut ctx, body, has_shortcuts).await;
+            let delivery = match ctx.service.staged().filter(|_| bypass.is_none()).cloned() {
+                Some(change) => Box::pin(change.timed(wait(&mut ctx, body, has_shortcuts))).await,
+                None => wait(&mut ctx, body, has_shortcuts).await,
+            };
             let mut decision = std::mem::take(&mut ctx.decision);
             ctx.exchange().exit(&ctx.requester).deliver(delivery, &mut decision, entry)
         })

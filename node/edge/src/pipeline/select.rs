@@ -56,11 +56,13 @@ pub fn for_peer<'a>(
     request: &mut Request,
 ) -> Option<(Cow<'a, Arc<Service>>, Bypass)> {
     let (service, named) = (services.for_authority(&request.authority)?, request.fields.get(SERVICE_FIELD));
+    let is_staged = named.is_some_and(|name| name.starts_with(service.name_for_peers.as_bytes()));
+    let service = service.unstaged.as_ref().filter(|_| !is_staged).unwrap_or(service);
     let mut decision = Decision::default();
     let derived = if service.rules.has_written {
         service.named_by(named?)?
     } else {
-        named.is_none_or(|name| name == service.name.as_bytes()).then_some(())?;
+        named.is_none_or(|name| name == service.name_for_peers.as_bytes()).then_some(())?;
         rules::remove_results(&mut request.fields);
         if !service.rules.is_empty() {
             let protection = shared.protection.load();
@@ -87,6 +89,9 @@ pub fn key(service: &Service, request: &Request, target: &str) -> PrimaryKey {
         let rewritten = fields.has(TARGET).then(|| key::keyed_target(rules::origin_target(request), rules));
         let parts = fields.all(KEY).map(|value| ('k', value));
         key.extend(rewritten.iter().map(|target| ('r', target.as_bytes())).chain(parts));
+    }
+    if let Some(change) = service.staged() {
+        key.extend([('g', change.id.as_bytes())]);
     }
     key
 }

@@ -69,7 +69,7 @@ impl Service {
 
     /// The service that a peer names, unless this node lacks one of its rules.
     pub(crate) fn named_by<'a>(self: &'a Arc<Self>, name: &[u8]) -> Option<Cow<'a, Arc<Self>>> {
-        let ids = str::from_utf8(name).ok()?.strip_prefix(&*self.name)?.strip_prefix(';')?;
+        let ids = str::from_utf8(name).ok()?.strip_prefix(&*self.name_for_peers)?;
         let part = |id: &str| {
             let id = u64::from_str_radix(id, 16).ok()?;
             Some(Part { position: self.rules.position_of(id & !1)?, is_lifetime: id & 1 == 1 })

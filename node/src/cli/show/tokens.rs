@@ -17,11 +17,15 @@ pub(in crate::cli) fn tokens(answer: &Value) -> String {
             token.services.map_or_else(|| "(all)".to_owned(), |services| services.join(",")),
             if token.can_sign { "yes" } else { "no" }.to_owned(),
             token.created_at.unwrap_or_else(|| "(in the file)".to_owned()),
+            match token.expires_at {
+                Some(time) if token.expired => format!("{time} (expired)"),
+                time => time.unwrap_or_else(|| "never".to_owned()),
+            },
         ]
     };
     read(&answer["tokens"], |tokens: Vec<TokenStatus>| {
         let rows: Vec<_> = tokens.into_iter().map(row).collect();
-        table(["NAME", "SCOPES", "SERVICES", "CAN SIGN", "CREATED"].map(Column::Left), &rows)
+        table(["NAME", "SCOPES", "SERVICES", "CAN SIGN", "CREATED", "EXPIRES"].map(Column::Left), &rows)
             .trim_end()
             .to_owned()
     })

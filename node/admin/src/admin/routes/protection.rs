@@ -34,6 +34,7 @@ pub(super) fn routes() -> Vec<Route> {
             .statuses(COMMIT_ERRORS),
         route(Method::POST, "/v1/rules/explain", Global(&[Admin]), rules::explain)
             .named("explainRules", "Show what the rules would do with a request")
+            .unaudited()
             .note("Nothing is fetched or counted.")
             .status(200, "Each rule with its comparisons, and the result."),
         route(Method::GET, "/v1/lists", Global(&[Read]), lists::list)

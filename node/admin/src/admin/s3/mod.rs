@@ -20,6 +20,7 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Response},
 };
+use futures_util::FutureExt;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use percent_encoding::percent_decode_str;
 use starling_bucket::{Bucket, Buckets};
@@ -29,7 +30,8 @@ use self::{
     payload::{Incoming, Payload},
     xml::Xml,
 };
-use super::{Api, auth::Permit, signing};
+use super::{Api, audit, auth::Permit, signing};
+use crate::audit::{AuditEntry, AuditKind};
 
 /// Query parameters that modify an operation. Any other selects one, so `PUT /b/k?acl` is never taken for an upload.
 const PARAMETERS: [&str; 14] = [
@@ -72,11 +74,37 @@ pub(super) async fn intercept(State(api): State<Api>, request: Request, next: Ne
     }
     let (head, body) = request.into_parts();
     let mut incoming = Incoming::new(body, &head.headers);
-    let mut response = answer(&api, head, &mut incoming).await.into_response();
+    let entry = audit_entry(&head);
+    let answered = async { answer(&api, head, &mut incoming).await.into_response() }.boxed();
+    let mut response = match entry {
+        Some(entry) => audit::audited(&api.state.audit, entry, answered).await,
+        None => answered.await,
+    };
     if !incoming.finish().await {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response
+}
+
+/// An entry for each request that changes what a bucket serves. The parts of an upload do not.
+fn audit_entry(head: &http::request::Parts) -> Option<AuditEntry> {
+    let has = |name| {
+        head.uri.query().unwrap_or_default().split('&').any(|pair| pair.split('=').next() == Some(name))
+    };
+    let (service, key) = bucket_and_key(head.uri.path()).ok()?;
+    let action = match (head.method.as_str(), has("uploadId")) {
+        ("PUT", false) | ("POST", true) if !key.is_empty() => "s3Put",
+        ("DELETE", false) => "s3Delete",
+        ("POST", false) if has("delete") => "s3Delete",
+        _ => return None,
+    };
+    Some(AuditEntry {
+        kind: AuditKind::Upload,
+        action: action.to_owned(),
+        target: head.uri.path().to_owned(),
+        service: Some(service),
+        ..AuditEntry::default()
+    })
 }
 
 async fn answer(api: &Api, mut head: http::request::Parts, incoming: &mut Incoming) -> Result<Response> {

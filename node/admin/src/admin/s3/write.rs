@@ -92,6 +92,7 @@ pub(super) async fn delete_many(call: &Call, payload: Payload<'_>) -> Result<Res
         return Err(S3Error::not_implemented("a conditional delete"));
     }
     let keys: Vec<String> = objects.into_iter().map(|object| object.key).collect();
+    crate::admin::audit::note(None, format!("{} keys: {}", keys.len(), keys.join(", ")));
     call.bucket.delete(&keys).await?;
     let deleted = keys.iter().filter(|_| !quiet).map(|key| Xml::new("Deleted").text("Key", key));
     Ok(Xml::new("DeleteResult").children(deleted).into_response())

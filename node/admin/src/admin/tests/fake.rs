@@ -31,8 +31,13 @@ impl FakeNode {
             draining: *shown.draining.lock(),
             ..StatusReport::default()
         };
+        let parse = Box::new(|_: &str, _: &str| Err("nothing is parsed here".to_owned()));
+        let (_, reconciler) =
+            crate::services::begin(Vec::new(), parse, watch::channel(Arc::default()).1).unwrap();
         let state = AdminState {
             buckets: no_buckets(),
+            editor: reconciler.editor(),
+            audit: crate::audit::Audit::new("n1".to_owned(), "/dev/null/audit".into()),
             roster: None,
             cluster: None,
             lists: None,

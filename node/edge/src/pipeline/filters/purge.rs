@@ -1,6 +1,6 @@
 //! `PURGE` and similar methods, and their authorisation.
 
-use std::sync::Arc;
+use std::{net::IpAddr, sync::Arc};
 
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use starling_proto::{cache::purging, purge::Purge};
@@ -14,6 +14,11 @@ use crate::{
 
 /// Says whether the fields of a request carry a token that may purge a service.
 pub type PurgeGuard = Arc<dyn Fn(&HeaderMap, &str) -> bool + Send + Sync>;
+
+/// Gets a permitted purge before its commit, with the request's fields and the client's address. The function that it returns
+/// gets the status of the response, or is dropped if the client leaves.
+pub type PurgeObserver =
+    Box<dyn Fn(&HeaderMap, IpAddr, &Purge) -> Box<dyn FnOnce(StatusCode) + Send> + Send + Sync>;
 
 struct PurgeMethods(Arc<ServiceSettings>);
 
@@ -57,14 +62,22 @@ async fn purge(shared: &Shared, settings: &ServiceSettings, request: &Request) -
     };
     shared.services.load().by_name(&settings.name).inspect(|service| service.complete_purge(&mut selectors));
     let order = Purge { service: settings.name.clone(), selectors, mode };
-    match shared.purges.purge_without_receipt(order).await {
+    let on_end = shared
+        .purge_observer
+        .get()
+        .map(|observe| observe(&headers, request.peer.ip().to_canonical(), &order));
+    let answer = match shared.purges.purge_without_receipt(order).await {
         Ok(id) => Synthetic::new(StatusCode::OK, "purged", format!("purged {id}")),
         Err(error) => {
             tracing::error!(%error, "a purge was not committed");
             let text = format!("the purge is not known to be committed: {error}");
             Synthetic::new(StatusCode::SERVICE_UNAVAILABLE, "purge-failed", text)
         }
+    };
+    if let Some(on_end) = on_end {
+        on_end(answer.status);
     }
+    answer
 }
 
 /// Whether the client is in the service's `purge_from`. Requests marked as proxied do not qualify, because the address

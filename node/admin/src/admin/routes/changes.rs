@@ -1,0 +1,76 @@
+//! The rows for versions, staged changes and the audit log.
+
+use http::Method;
+use starling_base::tokens::Scope::{Admin, Read};
+
+use super::COMMIT_ERRORS;
+use crate::admin::{
+    audit,
+    openapi::{BODY_ERRORS, JSON, schema},
+    router::{
+        Access::{Global, PerService},
+        Route, route,
+    },
+    services::{apply, staged, versions},
+};
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        route(Method::GET, "/v1/services/{name}/history", PerService(&[Read]), versions::list)
+            .named("listServiceVersions", "List the versions of a service, even of a deleted one")
+            .status(200, "The last 20 versions, and the one in this node's file.")
+            .status(404, "There is no such service."),
+        route(Method::GET, "/v1/services/{name}/diff", Global(&[Admin]), versions::compare)
+            .named("diffService", "Compare two versions of a service")
+            .status(200, "The difference.")
+            .status(404, "There is no such service or version.")
+            .status(409, "No change is staged."),
+        route(Method::POST, "/v1/services/{name}/rollback", Global(&[Admin]), versions::roll_back)
+            .named("rollBackService", "Make an earlier definition the next version")
+            .status(200, "The change is committed.")
+            .status(404, "There is no such service or version.")
+            .status(409, "There is no version to return to, or a change is staged and no version is named.")
+            .statuses(COMMIT_ERRORS),
+        route(Method::GET, "/v1/staged", PerService(&[Read]), staged::list)
+            .named("listStagedChanges", "List the last staged change of each service")
+            .status(200, "The changes that run, or ended within a week."),
+        route(Method::GET, "/v1/services/{name}/staged", PerService(&[Read]), staged::show)
+            .named("getStagedChange", "Get the last staged change of a service")
+            .status(200, "The change.")
+            .status(404, "No change runs, or ended within a week."),
+        route(Method::POST, "/v1/services/{name}/staged", Global(&[Admin]), staged::create)
+            .named("stageChange", "Change a service on one PoP first")
+            .note("The change is undone if the PoP's errors rise. The call can be repeated.")
+            .status(201, "The change is staged.")
+            .status(409, "Another change is staged, or a node of the PoP cannot serve it.")
+            .statuses(COMMIT_ERRORS),
+        route(Method::POST, "/v1/services/{name}/staged/promote", Global(&[Admin]), staged::end::<true>)
+            .named("promoteStagedChange", "Make the staged change the next version, whatever its errors")
+            .with(ends_a_change),
+        route(Method::POST, "/v1/services/{name}/staged/abort", Global(&[Admin]), staged::end::<false>)
+            .named("abortStagedChange", "Return the PoP to the current version")
+            .with(ends_a_change),
+        route(Method::POST, "/v1/apply", Global(&[Admin]), apply::apply)
+            .named("applyServices", "Make the services match a set of definitions")
+            .note(
+                "All are checked before any is changed. The call can be repeated, and then changes nothing.",
+            )
+            .accepts(JSON, schema::<apply::Apply>)
+            .statuses(BODY_ERRORS)
+            .status(200, "The changes are committed, or would be made.")
+            .status(409, "Another change is staged, or a node cannot serve a definition.")
+            .status(413, "The body is incomplete or larger than 8 MiB.")
+            .statuses(COMMIT_ERRORS),
+        route(Method::GET, "/v1/audit", Global(&[Admin]), audit::list)
+            .named("listAuditEntries", "List who purged or changed what, in the whole mesh")
+            .status(200, "The entries."),
+    ]
+}
+
+fn ends_a_change(route: Route) -> Route {
+    route
+        .note("The node waits up to five seconds for all nodes to apply it.")
+        .status(200, "The change has ended.")
+        .status(409, "No change is staged, or it has just ended in another way.")
+        .statuses(COMMIT_ERRORS)
+}

@@ -1,0 +1,200 @@
+//! `/v1/apply`: makes the services of the mesh match a set of definitions.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    time::Duration,
+};
+
+use axum::{
+    Json,
+    extract::{Request, State},
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_proto::{purge::Catalog, settings::formats::NAME_RULE, ticket::is_name};
+
+use super::{
+    commit, invalid,
+    staged::{self, Staging},
+    versions::between,
+};
+use crate::{
+    admin::{Answer, Api, ApiError, audit, extract::json_within, rules::demand_enforcement},
+    audit::AuditEntry,
+    services::{Edit, FROM_FILE, history::Cause, staging::StagedRecord},
+};
+
+/// JSON escapes the line ends and quotes of the definitions.
+const BODY_BYTES_MAX: usize = 2 * Catalog::TEXT_BYTES_MAX;
+const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(in crate::admin) struct Apply {
+    /// Each definition is one `[[services]]` table, as TOML.
+    services: BTreeMap<String, String>,
+    /// Other services that were set at run time are deleted, or return to the node's file if that has them.
+    #[serde(default)]
+    prune: bool,
+    /// Nothing is changed.
+    #[serde(default)]
+    dry_run: bool,
+    /// The changes go to one PoP first. Each is promoted or undone by itself.
+    stage: Option<Staging>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ApplyReport {
+    pub dry_run: bool,
+    /// In the order in which they are made.
+    pub changes: Vec<AppliedChange>,
+    pub unchanged: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct AppliedChange {
+    pub name: String,
+    /// `unstage` ends a staged change of a service whose current definition is the wanted one.
+    #[schemars(extend("enum" = ["create", "change", "delete", "reset", "stage", "unstage"]))]
+    pub action: String,
+    /// The hunks of a unified diff.
+    pub diff: String,
+    /// The new version. A dry run and a staged change have none.
+    pub version: Option<u64>,
+}
+
+pub(in crate::admin) async fn apply(State(api): State<Api>, request: Request) -> Answer<Json<ApplyReport>> {
+    let Apply { services, prune, dry_run, stage } =
+        json_within(request, BODY_BYTES_MAX, BODY_TIMEOUT).await?;
+    // Each change gets an entry of its own.
+    audit::skip();
+    if !(api.state.status)().caught_up {
+        return Err(ApiError::unavailable("this node has not caught up with the mesh"));
+    }
+    let catalog = api.state.records.catalog();
+    let (edits, mut unchanged) = check(&api, &catalog, services, prune).await?;
+    let template = match &stage {
+        Some(stage) => Some(stage.template(&api).await?),
+        None => None,
+    };
+    let (mut planned, mut records) = (Vec::new(), Vec::new());
+    for (name, definition) in edits {
+        let mut old = current(&api, &catalog, &name);
+        let action = match (definition.as_deref(), &template) {
+            (Some(_), _) if old == definition => {
+                old = StagedRecord::running(&catalog, &name).and_then(|record| record.definition);
+                "unstage"
+            }
+            (None | Some(FROM_FILE), Some(_)) => {
+                return Err(invalid(format!("service {name}: its removal cannot be staged")));
+            }
+            (Some(text), Some(template)) => {
+                let Some(record) = staged::prepare(&api, template, name.clone(), text.to_owned())? else {
+                    unchanged.push(name);
+                    continue;
+                };
+                records.push(record);
+                "stage"
+            }
+            (None, None) => "delete",
+            (Some(FROM_FILE), None) => "reset",
+            (Some(_), None) if old.is_none() => "create",
+            (Some(_), None) => "change",
+        };
+        let diff = between(&api, &name, old, definition.clone());
+        planned.push((AppliedChange { name, action: action.to_owned(), diff, version: None }, definition));
+    }
+    if !dry_run {
+        staged::add_baselines(&api, &mut records).await?;
+        execute(&api, &mut planned, records).await?;
+    }
+    Ok(Json(ApplyReport {
+        dry_run,
+        changes: planned.into_iter().map(|(change, _)| change).collect(),
+        unchanged,
+    }))
+}
+
+/// Returns the valid edits in their order, and the names that need none.
+async fn check(
+    api: &Api,
+    catalog: &Catalog,
+    services: BTreeMap<String, String>,
+    prune: bool,
+) -> Answer<(Vec<Edit>, Vec<String>)> {
+    if let Some(name) = services.keys().find(|name| !is_name(name)) {
+        return Err(invalid(format!("service {name:?}: {NAME_RULE}")));
+    }
+    if let Some((name, _)) = services.iter().find(|(_, text)| *text == FROM_FILE) {
+        return Err(invalid(format!("service {name}: it has no hosts")));
+    }
+    let (mut edits, mut unchanged) = (Vec::new(), Vec::new());
+    for change in catalog
+        .services()
+        .filter(|change| prune && is_name(&change.name) && !services.contains_key(&change.name))
+    {
+        if change.definition.as_deref().is_some_and(|text| text != FROM_FILE) {
+            edits.push((
+                change.name.clone(),
+                api.state.editor.of_file(&change.name).map(|_| FROM_FILE.to_owned()),
+            ));
+        }
+    }
+    for (name, definition) in services {
+        if current(api, catalog, &name).as_ref() == Some(&definition)
+            && StagedRecord::running(catalog, &name).is_none()
+        {
+            unchanged.push(name);
+        } else {
+            demand_enforcement(&api.state, &definition).await?;
+            edits.push((name, Some(definition)));
+        }
+    }
+    let editor = api.state.editor.clone();
+    let ordered = tokio::task::spawn_blocking(move || editor.order(edits)).await;
+    let ordered = ordered.map_err(|error| ApiError::unavailable(error.to_string()))?;
+    Ok((ordered.map_err(|problems| invalid(problems.join("\n")))?, unchanged))
+}
+
+async fn execute(
+    api: &Api,
+    planned: &mut [(AppliedChange, Option<String>)],
+    records: Vec<StagedRecord>,
+) -> Answer<()> {
+    let mut records: HashMap<_, _> =
+        records.into_iter().map(|record| (record.name.clone(), record)).collect();
+    let (request, count) = (audit::current(), planned.len());
+    for (done, (change, definition)) in planned.iter_mut().enumerate() {
+        let entry = AuditEntry {
+            service: Some(change.name.clone()),
+            detail: Some(change.action.clone()),
+            ..request.clone()
+        };
+        let mut pending = api.state.audit.begin(entry, true);
+        let outcome = match records.remove(&change.name) {
+            Some(record) => staged::begin(api, record).await.map(|()| None),
+            None => {
+                let cause = Cause::of(request.author.clone(), definition.as_deref());
+                commit(api, change.name.clone(), definition.take(), cause).await.map(|set| set.version)
+            }
+        };
+        if let Ok(Some(version)) = outcome {
+            pending.entry.detail = Some(format!("{}, version {version}", change.action));
+        }
+        pending.end(outcome.as_ref().map_or_else(|error| error.status, |_| http::StatusCode::OK));
+        change.version = outcome.map_err(|error| ApiError {
+            message: format!(
+                "service {}: {}; {done} of {count} changes are made, and a retry makes the rest",
+                change.name, error.message
+            ),
+            ..error
+        })?;
+    }
+    Ok(())
+}
+
+/// The definition as the catalog would have it. A service that does not exist has none.
+fn current(api: &Api, catalog: &Catalog, name: &str) -> Option<String> {
+    let definition = catalog.service(name).map_or(Some(FROM_FILE), |change| change.definition.as_deref())?;
+    (definition != FROM_FILE || api.state.editor.of_file(name).is_some()).then(|| definition.to_owned())
+}

@@ -1,0 +1,205 @@
+//! The history of a service, the difference of two versions, and the return to one.
+
+use axum::{
+    Extension, Json,
+    extract::{Path, State},
+};
+use http::{HeaderMap, StatusCode};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use starling_base::access_log::timestamp;
+
+use super::{ServiceSet, check, commit, file_definition, may_set, none};
+use crate::{
+    admin::{
+        Answer, Api, ApiError, audit,
+        auth::Permit,
+        extract::{JsonBody, Params},
+    },
+    audit::Author,
+    services::{
+        FROM_FILE, diff,
+        history::{self, Cause, VersionAction},
+        staging::StagedRecord,
+    },
+};
+
+const STAGED: &str = "staged";
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ServiceHistory {
+    pub name: String,
+    /// The newest first.
+    pub versions: Vec<ServiceVersion>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ServiceVersion {
+    /// Version 0 is the definition in this node's file.
+    pub version: u64,
+    /// RFC 3339. Version 0 has none.
+    pub time: Option<String>,
+    pub author: Author,
+    pub action: VersionAction,
+    /// The version that a rollback returned to.
+    pub restores: Option<u64>,
+    pub current: bool,
+    /// Only an unrestricted `admin` token sees it. A definition from the file lacks its secrets, and a deletion has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub definition: Option<String>,
+}
+
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct ServiceDiff {
+    pub name: String,
+    pub from: String,
+    pub to: String,
+    /// The hunks of a unified diff. It is empty if the definitions are the same.
+    pub diff: String,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(in crate::admin) struct Compared {
+    /// A version, or `staged`. The default is the version before `to`.
+    from: Option<String>,
+    /// A version, or `staged`. The default is the staged change if there is one, and otherwise the current version.
+    to: Option<String>,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(in crate::admin) struct ServiceRollback {
+    /// The default is the last version that differs from the current one.
+    version: Option<u64>,
+}
+
+pub(in crate::admin) async fn list(
+    State(api): State<Api>,
+    Extension(permit): Extension<Permit>,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+) -> Answer<Json<ServiceHistory>> {
+    permit.demand(&name)?;
+    let (with_definition, mut versions) = (may_set(&api, &headers), versions(&api, &name)?);
+    for version in &mut versions {
+        version.definition = shown(&api, &name, version.definition.take().filter(|_| with_definition));
+    }
+    Ok(Json(ServiceHistory { name, versions }))
+}
+
+pub(in crate::admin) async fn compare(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    Params(Compared { from, to }): Params<Compared>,
+) -> Answer<Json<ServiceDiff>> {
+    let versions = versions(&api, &name)?;
+    let staged =
+        StagedRecord::running(&api.state.records.catalog(), &name).and_then(|record| record.definition);
+    let current = versions.iter().find(|version| version.current).unwrap_or(&versions[0]).version;
+    let to = to.unwrap_or_else(|| if staged.is_some() { STAGED.to_owned() } else { current.to_string() });
+    let definition = |wanted: &str| match wanted {
+        STAGED => staged.clone().map(Some).ok_or_else(|| super::staged::not_running(&name)),
+        _ => find(&versions, wanted).map(|version| version.definition.clone()),
+    };
+    let new = definition(&to)?;
+    let from = from.or_else(|| match to.parse::<u64>() {
+        Ok(to) => {
+            versions.iter().find(|version| version.version < to).map(|version| version.version.to_string())
+        }
+        Err(_) => Some(current.to_string()),
+    });
+    let old = from.as_deref().map(definition).transpose()?.flatten();
+    let diff = between(&api, &name, old, new);
+    Ok(Json(ServiceDiff { name, from: from.unwrap_or_else(|| "nothing".to_owned()), to, diff }))
+}
+
+pub(in crate::admin) async fn roll_back(
+    State(api): State<Api>,
+    Path(name): Path<String>,
+    JsonBody(ServiceRollback { version }): JsonBody<ServiceRollback>,
+) -> Answer<Json<ServiceSet>> {
+    let versions = versions(&api, &name)?;
+    let conflict = |message: String| ApiError::new(StatusCode::CONFLICT, "no-version", message);
+    let wanted = match version {
+        Some(number) => find(&versions, &number.to_string())?,
+        // The operator may mean the staged change, and would get an older version on all PoPs.
+        None if StagedRecord::running(&api.state.records.catalog(), &name).is_some() => {
+            return Err(conflict(format!("a change of {name} is staged: abort it, or name a version")));
+        }
+        None => {
+            let mut earlier = versions.iter().skip_while(|version| !version.current);
+            let current = earlier.next().and_then(|version| version.definition.as_ref());
+            let previous =
+                earlier.find(|version| version.definition.as_ref().is_some_and(|text| Some(text) != current));
+            previous.ok_or_else(|| conflict(format!("{name} has no earlier version")))?
+        }
+    };
+    let Some(definition) = wanted.definition.clone() else {
+        return Err(conflict(format!(
+            "version {} is a deletion; `starling services delete` repeats it",
+            wanted.version
+        )));
+    };
+    if definition != FROM_FILE {
+        check(&api, &name, &definition).await?;
+    }
+    let cause = Cause {
+        author: audit::current().author,
+        action: VersionAction::Rollback,
+        restores: Some(wanted.version),
+    };
+    commit(&api, name, Some(definition), cause).await.map(Json)
+}
+
+/// Compares two definitions as the catalog has them. The file's has lost its layout, so the other one loses its own too.
+pub(super) fn between(api: &Api, name: &str, old: Option<String>, new: Option<String>) -> String {
+    let has_file = [&old, &new].iter().any(|text| text.as_deref() == Some(FROM_FILE));
+    let [old, new] = [old, new].map(|text| {
+        let text = shown(api, name, text).unwrap_or_default();
+        let Some(mut table) = text.parse::<toml::Table>().ok().filter(|_| has_file) else { return text };
+        table.remove("name");
+        table.to_string()
+    });
+    diff::unified(&old, &new)
+}
+
+fn shown(api: &Api, name: &str, definition: Option<String>) -> Option<String> {
+    if definition.as_deref() == Some(FROM_FILE) { file_definition(api, name) } else { definition }
+}
+
+/// At least one version, the newest first, with the definitions as the catalog has them.
+fn versions(api: &Api, name: &str) -> Answer<Vec<ServiceVersion>> {
+    let (stored, current) = history::of(&api.state.records.catalog(), name);
+    let of_mesh = stored.into_iter().rev().map(|version| ServiceVersion {
+        version: version.number,
+        time: Some(timestamp(version.time_ms)),
+        author: version.cause.author,
+        action: version.cause.action,
+        restores: version.cause.restores,
+        current: current == Some(version.number),
+        definition: version.definition,
+    });
+    let of_file = api.state.editor.of_file(name).map(|_| ServiceVersion {
+        version: 0,
+        time: None,
+        author: Author::default(),
+        action: VersionAction::File,
+        restores: None,
+        current: current.is_none(),
+        definition: Some(FROM_FILE.to_owned()),
+    });
+    Some(Vec::from_iter(of_mesh.chain(of_file))).filter(|all| !all.is_empty()).ok_or_else(|| none(name))
+}
+
+fn find<'a>(versions: &'a [ServiceVersion], wanted: &str) -> Answer<&'a ServiceVersion> {
+    versions.iter().find(|version| wanted.parse() == Ok(version.version)).ok_or_else(|| {
+        let kept =
+            Vec::from_iter(versions.iter().rev().map(|version| version.version.to_string())).join(", ");
+        ApiError::new(
+            StatusCode::NOT_FOUND,
+            "no-version",
+            format!("there is no version {wanted:?}; the history has {kept}"),
+        )
+    })
+}

@@ -1,0 +1,162 @@
+//! What the API needs of the registry to check several changes together, and to stage one.
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
+
+use parking_lot::{Mutex, MutexGuard};
+use starling_base::channels::seen;
+use starling_edge::{Service, ServiceSettings};
+use starling_proto::purge::{Catalog, ServiceChange};
+use tokio::sync::{Notify, watch};
+
+use super::{FROM_FILE, Reconciler, SETTLE_TIMEOUT, registry::Registry, staging::STAGED};
+
+/// Services share so many locks.
+pub(super) const TURNS: usize = 64;
+
+/// The name of a service, and its new definition or none to delete it.
+pub type Edit = (String, Option<String>);
+
+/// A cheap handle.
+#[derive(Clone)]
+pub struct Editor {
+    registry: Arc<Mutex<Registry>>,
+    catalog: watch::Receiver<Arc<Catalog>>,
+    settled: watch::Receiver<Arc<Catalog>>,
+    changed: Arc<Notify>,
+    turns: Arc<[tokio::sync::Mutex<()>]>,
+}
+
+impl Reconciler {
+    pub fn editor(&self) -> Editor {
+        Editor {
+            registry: Arc::clone(&self.registry),
+            catalog: self.catalog.clone(),
+            settled: self.settled.subscribe(),
+            changed: Arc::clone(&self.file_changed),
+            turns: Arc::clone(&self.turns),
+        }
+    }
+
+    /// Serves the changes that are staged on this PoP from now on.
+    pub fn serve_staged(&self, region: &str, pop: &str) {
+        self.registry.lock().place_at(region, pop);
+        self.file_changed.notify_one();
+    }
+}
+
+impl Editor {
+    /// Serialises this node's changes of a service.
+    pub async fn turn(&self, name: &str) -> tokio::sync::MutexGuard<'_, ()> {
+        self.turns[usize::from(blake3::hash(name.as_bytes()).as_bytes()[0]) % TURNS].lock().await
+    }
+
+    /// The service as this node's file defines it, even if it is overridden.
+    pub fn of_file(&self, name: &str) -> Option<Arc<ServiceSettings>> {
+        self.registry.lock().file().get(name).cloned()
+    }
+
+    /// Checks edits against the state that they lead to. Returns them in an order in which each host is free when it is
+    /// claimed, or a line for each problem. It may read files.
+    pub fn order(&self, edits: Vec<Edit>) -> Result<Vec<Edit>, Vec<String>> {
+        let (mut open, mut problems) = (Vec::new(), Vec::new());
+        for edit in edits {
+            match self.hosts_after(&edit) {
+                Ok(hosts) => open.push((edit, hosts)),
+                Err(why) => problems.push(why),
+            }
+        }
+        let (mut ordered, mut done, mut claimed) =
+            (Vec::<Edit>::new(), HashSet::new(), HashMap::<String, String>::new());
+        let mut catalog = Catalog::clone(&self.catalog.borrow());
+        loop {
+            let (before, mut conflicts) = (open.len(), Vec::new());
+            for ((name, definition), hosts) in std::mem::take(&mut open) {
+                let registry = self.registry();
+                let rival = |host: &String| {
+                    let earlier =
+                        registry.claimants(host).find(|owner| **owner != name && !done.contains(*owner));
+                    Some(format!("{host:?} belongs to the service {:?}", earlier.or(claimed.get(host))?))
+                };
+                if let Some(conflict) = hosts.iter().find_map(rival) {
+                    conflicts.push(format!("service {name}: hosts: {conflict}"));
+                    open.push(((name, definition), hosts));
+                    continue;
+                }
+                problems.extend(
+                    catalog
+                        .room_for(&name, definition.as_deref())
+                        .err()
+                        .map(|why| format!("service {name}: {why}")),
+                );
+                let at = catalog.latest().next(Default::default(), 0);
+                catalog.merge(&[ServiceChange { name: name.clone(), at, definition: definition.clone() }]);
+                claimed.extend(hosts.into_iter().map(|host| (host, name.clone())));
+                done.insert(name.clone());
+                ordered.push((name, definition));
+            }
+            if open.len() == before {
+                problems.extend(conflicts);
+                return if problems.is_empty() { Ok(ordered) } else { Err(problems) };
+            }
+        }
+    }
+
+    /// Checks that one PoP can serve this definition while the others serve the current one.
+    pub fn check_staged(&self, name: &str, definition: &str) -> Result<(), String> {
+        let registry = self.registry();
+        let Some((_, current)) = registry.wanted(name) else {
+            return Err(format!("service {name}: it is new, and only a change of a service can be staged"));
+        };
+        match current.mesh_wide_difference(&registry.parse(name, definition)?) {
+            Some(what) => {
+                Err(format!("service {name}: a change of {what} concerns all PoPs, and cannot be staged"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Stops serving a staged change at this node, whatever the catalog says.
+    pub fn withdraw(&self, name: &str, id: &str) {
+        if self.registry.lock().withdraw(name, id) {
+            self.changed.notify_one();
+        }
+    }
+
+    /// Waits briefly until the edge follows what the catalog has now for this service.
+    pub async fn settle(&self, name: &str) {
+        let times = |catalog: &Catalog| {
+            (
+                catalog.service(name).map(|change| change.at),
+                catalog.record(STAGED, name).map(|record| record.at),
+            )
+        };
+        let wanted = times(&self.catalog.borrow());
+        let is_served = |catalog: &Arc<Catalog>| times(catalog).0 >= wanted.0 && times(catalog).1 >= wanted.1;
+        // The change is committed either way.
+        let _ = tokio::time::timeout(SETTLE_TIMEOUT, seen(&mut self.settled.clone(), is_served)).await;
+    }
+
+    fn hosts_after(&self, (name, definition): &Edit) -> Result<Vec<String>, String> {
+        match definition.as_deref() {
+            None => Ok(Vec::new()),
+            Some(FROM_FILE) => {
+                Ok(self.of_file(name).map(|settings| settings.hosts.clone()).unwrap_or_default())
+            }
+            Some(definition) => {
+                let settings = self.registry.lock().parse(name, definition)?;
+                let hosts = settings.hosts.clone();
+                Service::check(settings).map(|()| hosts).map_err(|error| error.to_string())
+            }
+        }
+    }
+
+    fn registry(&self) -> MutexGuard<'_, Registry> {
+        let mut registry = self.registry.lock();
+        let latest = Arc::clone(&self.catalog.borrow());
+        registry.apply(&latest);
+        registry
+    }
+}

@@ -1,0 +1,88 @@
+//! The services of the file as the API shows them. Whoever may call the API need not be allowed to read the file, so secrets are
+//! left out.
+
+use std::collections::HashMap;
+
+use toml::{Table, Value};
+
+use crate::edge::ServiceSettings;
+
+const HIDDEN: &str = "(hidden)";
+
+/// Gives each service its TOML from the text of a valid file.
+pub(super) fn add(services: &mut [ServiceSettings], file: &str) {
+    let written = match file.parse::<Table>().ok().and_then(|mut file| file.remove("services")) {
+        Some(Value::Array(tables)) => tables,
+        other => Vec::from_iter(other),
+    };
+    let named = |mut table: Value| Some((table.as_table_mut()?.remove("name")?.as_str()?.to_owned(), table));
+    let mut written: HashMap<_, _> = written.into_iter().filter_map(named).collect();
+    for service in services {
+        let mut table = written.remove(&service.name).unwrap_or_else(|| of_flags(service));
+        hide("", &mut table);
+        service.shown = table.as_table().map(|table| table.to_string().into());
+    }
+}
+
+/// The service that `--origin` creates.
+fn of_flags(service: &ServiceSettings) -> Value {
+    let origins: Vec<_> = service.pool.origins.iter().map(|origin| origin.url.clone()).collect();
+    let mut table = Table::from_iter([
+        ("hosts".to_owned(), service.hosts.clone().into()),
+        ("origins".to_owned(), origins.into()),
+    ]);
+    if let Some(host) = &service.pool.host_header {
+        table.insert(
+            "origin".to_owned(),
+            Table::from_iter([("host_header".to_owned(), host.clone().into())]).into(),
+        );
+    }
+    table.into()
+}
+
+fn hide(parent: &str, value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| hide(parent, item)),
+        Value::Table(table) => {
+            for (key, value) in table {
+                if is_secret(parent, key) { *value = HIDDEN.into() } else { hide(key, value) }
+            }
+        }
+        _ => {}
+    }
+}
+
+fn is_secret(parent: &str, key: &str) -> bool {
+    match (parent, key) {
+        ("request_headers", "value" | "expression") | ("keys", "key") | ("forward_auth", "url") => true,
+        ("health", "path") | (_, "header_value" | "users" | "access_key_id") => true,
+        _ => ["secret", "password", "token"].iter().any(|word| key.contains(word)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_secret_of_the_file_is_shown() {
+        let file = r#"[[services]]
+            name = "shop"
+            hosts = ["shop.example"]
+            origin.s3 = { access_key_id = "S3CRET", secret_access_key = "S3CRET" }
+            bypass = [{ header = "x-preview", header_value = "S3CRET" }]
+            response_headers = [{ set = "x-frame-options", value = "DENY" }]
+            routes = [{ path = "/a", request_headers = [{ set = "authorization", value = "S3CRET" }] }]
+            [[services.rules]]
+            signed.keys = [{ id = "one", key = "S3CRET" }]
+            basic_auth.users = ["ann:S3CRET"]
+            forward_auth.url = "http://auth/?key=S3CRET""#;
+        let mut services = [ServiceSettings { name: "shop".to_owned(), ..ServiceSettings::default() }];
+        add(&mut services, file);
+        let shown = services[0].shown.as_deref().unwrap();
+        assert!(
+            !shown.contains("S3CRET") && shown.contains("DENY") && shown.contains("authorization"),
+            "{shown}"
+        );
+    }
+}
