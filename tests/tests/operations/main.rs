@@ -3,6 +3,7 @@
 mod analytics;
 mod applications;
 mod certificates;
+mod containers;
 mod fleet;
 mod monitoring;
 mod service_manager;
