@@ -47,7 +47,7 @@ pub struct Load {
 #[derive(clap::Args)]
 #[command(group = clap::ArgGroup::new("source").required(true))]
 pub struct Options {
-    /// A log in common or combined format; `-` is standard input, `.xz` and `.gz` are unpacked
+    /// A log in JSON, common or combined format; `-` is standard input, `.xz` and `.gz` are unpacked
     #[arg(long, group = "source", value_name = "FILE")]
     log: Option<PathBuf>,
     /// A trace with an `id size` or an `id` on each line, as with `--log`

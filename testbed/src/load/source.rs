@@ -84,7 +84,7 @@ pub struct ReadSoFar {
 /// Requests, until there are no more or reading fails.
 pub type Source = Box<dyn Iterator<Item = anyhow::Result<Wanted>> + Send>;
 
-/// Opens a log in common or combined format.
+/// Opens a node's JSON log, or one in common or combined format.
 pub fn log(
     path: &Path,
     shape: &Shape,
