@@ -77,7 +77,7 @@ impl FaultCommand {
         let commands = match commands(&self.commands) {
             Ok(commands) => commands,
             Err(bad) => {
-                eprintln!("{bad}\n\n{COMMANDS}");
+                eprintln!("{COMMANDS}\n\n{bad}");
                 return Ok(2);
             }
         };

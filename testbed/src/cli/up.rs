@@ -85,6 +85,10 @@ pub struct Down {}
 
 impl Down {
     pub async fn run(self, dir: &Path) -> anyhow::Result<u8> {
+        if !Cluster::exists(dir) {
+            say!("there is no testbed in {}", dir.display());
+            return Ok(0);
+        }
         Cluster::attach(dir)?.down(&mut |line| say!("{line}")).await?;
         Ok(0)
     }
@@ -123,12 +127,17 @@ pub(super) async fn started<T>(
 
 /// Lists the testbed's addresses and some commands to try.
 fn describe_testbed(state: &State, dir: &Path, took: Duration) -> String {
-    let mut lines = vec![format!(
+    let option = if is_default(dir) { String::new() } else { format!(" --dir {}", dir.display()) };
+    let token = state.token.as_ref().map(|token| format!(" (token: {token})")).unwrap_or_default();
+    let mut lines =
+        Vec::from_iter(state.nodes.first().map(|node| format!("Dashboard: http://{}/{token}", node.admin)));
+    lines.push(format!("Traffic for it: testbed/load --zipf 0.9 --rate 200 --for 5m{option}\n"));
+    lines.push(format!(
         "{} nodes are ready after {:.1} s. Their data and logs are in {}.",
         state.nodes.len(),
         took.as_secs_f64(),
         dir.join("nodes").display()
-    )];
+    ));
     lines.push(format!("The origin is http://{}\n", state.origin.address));
     lines.push(format!("{:<10} {:<5} {:<6} {:<28} {}", "node", "pop", "region", "clients", "admin"));
     lines.extend(state.nodes.iter().map(|node| {
@@ -142,7 +151,6 @@ fn describe_testbed(state: &State, dir: &Path, took: Duration) -> String {
             shown(&state.node_binary),
             last.admin
         );
-        let option = if is_default(dir) { String::new() } else { format!(" --dir {}", dir.display()) };
         lines.push(String::from("\nWorth trying:"));
         lines.extend(
             [

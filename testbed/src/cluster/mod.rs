@@ -157,6 +157,11 @@ impl Cluster {
         Ok(Self::of(state_dir, state))
     }
 
+    /// Whether the directory holds a testbed, or may hold one that this user cannot read.
+    pub fn exists(dir: &Path) -> bool {
+        dir.join(state_dir::STATE).try_exists().unwrap_or(true)
+    }
+
     fn of(state_dir: StateDir, state: State) -> Self {
         let client = Client::new(ADMIN_TIMEOUT, ANSWER_BYTES_MAX);
         let read = Mutex::new((state_dir.version(), state));
@@ -382,6 +387,11 @@ impl Cluster {
     /// Checks that a request reaches the origin through the node.
     async fn first_request(&self, node: &Node) -> anyhow::Result<()> {
         let answer = self.inner.client.ask(&HttpRequest::get(node.http, "", "/demo/clock")).await?;
+        ensure!(
+            answer.status != http::StatusCode::MISDIRECTED_REQUEST,
+            "{} has no service for the testbed's own requests: give one service of the topology hosts = [\"*\"]",
+            node.name
+        );
         ensure!(answer.status.is_success(), "{} answers the first request with {}", node.name, answer.status);
         Ok(())
     }

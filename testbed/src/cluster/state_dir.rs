@@ -16,7 +16,7 @@ use nix::{
 
 use super::State;
 
-const STATE: &str = "cluster.json";
+pub(super) const STATE: &str = "cluster.json";
 const LOCK: &str = "lock";
 
 /// A change takes milliseconds.

@@ -111,11 +111,9 @@ impl Quality {
 
 /// Names become parts of file names, addresses and commands.
 pub(super) fn check_name(name: &str) -> anyhow::Result<()> {
-    let is_plain =
-        name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-');
-    let is_fit =
-        !name.is_empty() && name.len() <= 32 && is_plain && !name.starts_with('-') && !name.ends_with('-');
-    ensure!(is_fit, "{name:?} is not a name: lower-case letters, digits and - inside, at most 32");
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+    let is_fit = (1..=32).contains(&name.len()) && is_plain && name.trim_matches(['-', '.']) == name;
+    ensure!(is_fit, "{name:?} is not a name: letters, digits, _, and - or . inside, at most 32");
     ensure!(!WORDS.contains(&name), "{name:?} is not a name: it is reserved for node selectors");
     Ok(())
 }

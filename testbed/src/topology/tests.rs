@@ -85,6 +85,12 @@ fn a_topology_places_each_node() {
 }
 
 #[test]
+fn names_that_nodes_accept_are_accepted() {
+    assert!(["EU", "us_east.1"].into_iter().all(|name| super::check::check_name(name).is_ok()));
+    assert!(["..", "-a", "a/b"].into_iter().all(|name| super::check::check_name(name).is_err()));
+}
+
+#[test]
 fn an_invalid_topology_is_reported_with_its_field() {
     let cases = [
         (r#"["lon", "nyc"]"#, r#"["lon", "nyx"]"#, vec!["paths[0].between", "\"nyx\"", "lon, nyc"]),

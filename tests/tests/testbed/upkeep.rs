@@ -24,10 +24,15 @@ async fn a_testbed_comes_up_serves_and_leaves_nothing() {
     assert!(unknown.stderr.contains("lon-77") && unknown.stderr.contains("lon-1"), "{}", unknown.stderr);
     let nonsense = bed.run(&["fault", "clock", "lon-1", "sideways"]).await;
     assert_ne!(nonsense.code, Some(0));
-    assert!(nonsense.stderr.contains("sideways"), "{}", nonsense.stderr);
+    assert!(
+        nonsense.stderr.lines().last().is_some_and(|line| line.contains("sideways")),
+        "{}",
+        nonsense.stderr
+    );
 
     bed.down().await;
     assert!(!bed.dir().exists());
+    bed.done(&["down"]).await;
     assert_eq!(bed.processes(), Vec::<String>::new());
     for port in 11_000..11_100_u16 {
         let taken = std::net::TcpStream::connect(("127.0.0.1", port));

@@ -22,7 +22,7 @@ const _: () = {
 
 /// The name of the protocol with a PoP or provider.
 pub fn named(name: &str) -> String {
-    format!("with_{}", name.replace('-', "_"))
+    format!("with_{}", name.replace(['-', '.'], "_"))
 }
 
 /// The name of the protocol with a node.
